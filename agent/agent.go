@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 )
 
-// secretMin is the length of the shortest secret. A local program can try many secrets per second.
-const secretMin = 16
+// secretBytesMin is the length of the shortest secret. A local program can try many secrets per second.
+const secretBytesMin = 16
 
 // Account lets programs that know a secret act as the user of a client profile.
 type Account struct {
@@ -26,17 +26,17 @@ type Account struct {
 
 // User is a user of the cluster.
 type User struct {
-	Name           string          // in the certificate
+	Name           string          // the name in the certificate
 	Client         *clients.Client // shared by all programs that act as this user
 	PriorityClient *clients.Client // for small requests that must succeed even if Client is overloaded
 
-	profile string
-	options []clients.Option
+	profileFile string
+	options     []clients.Option
 }
 
 // Dial returns another client for this user, with its own limit of operations in flight. The caller must close it.
 func (u *User) Dial(ctx context.Context) (*clients.Client, error) {
-	client, err := profile.Dial(ctx, u.profile, u.options...)
+	client, err := profile.Dial(ctx, u.profileFile, u.options...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the cluster as user %q: %w", u.Name, err)
 	}
@@ -58,11 +58,11 @@ func Connect(ctx context.Context, ownProfile string, accounts []Account, options
 		return nil, err
 	}
 	for _, a := range accounts {
-		if len(a.Secret) < secretMin {
-			return nil, fmt.Errorf("the secret for %s is too short: use at least %d characters", a.Profile, secretMin)
+		if len(a.Secret) < secretBytesMin {
+			return nil, fmt.Errorf("the secret for %s is too short: use at least %d characters", a.Profile, secretBytesMin)
 		}
 		if other, taken := us.Login(a.Secret); taken {
-			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.profile, a.Profile)
+			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.profileFile, a.Profile)
 		}
 		u, err := us.add(a.Profile)
 		if err != nil {
@@ -88,7 +88,7 @@ func (us *Users) add(file string) (*User, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &User{Name: p.User, profile: file}
+	u := &User{Name: p.User, profileFile: file}
 	us.all = append(us.all, u)
 	return u, nil
 }

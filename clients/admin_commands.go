@@ -30,12 +30,12 @@ type CommandInfo struct {
 	ID       string    `json:"id,omitempty"` // "2.17" is command 17 of replica 2; empty if it was not proposed yet
 	Leader   ReplicaID `json:"leader"`
 	Keys     []string  `json:"keys"`
-	MoreKeys int       `json:"more_keys,omitempty"` // that are not in Keys
-	Requests int       `json:"requests"`            // that are packed into it, or queued for the same reason
+	MoreKeys int       `json:"more_keys,omitempty"` // number of keys that are not in Keys
+	Requests int       `json:"requests"`            // requests that are packed into it, or queued for the same reason
 	User     string    `json:"user,omitempty"`      // only its leader knows the user and the client
 	Client   string    `json:"client,omitempty"`
 	Began    time.Time `json:"began"`           // when it arrived, or when this replica learned of it
-	Micros   int64     `json:"us"`              // from then until its response, or until now
+	Micros   int64     `json:"us"`              // time from Began until its response, or until now
 	Phase    Phase     `json:"phase,omitempty"` // the current one; empty if the command is finished
 	// Phases contains the microseconds in each phase so far. Only its leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
@@ -49,7 +49,7 @@ type CommandInfo struct {
 	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
 	WaitsFor      string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
 	WaitedFor     []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that delayed it most, longest first
-	MoreWaits     int         `json:"more_waits,omitempty"`   // that are not in WaitedFor
+	MoreWaits     int         `json:"more_waits,omitempty"`   // number of dependencies that are not in WaitedFor
 }
 
 // WaitInfo describes a command that another one has waited for.
@@ -59,7 +59,7 @@ type WaitInfo struct {
 	Keys        []string  `json:"keys,omitempty"` // missing if the replica does not know the command
 	MoreKeys    int       `json:"more_keys,omitempty"`
 	RecoveredBy ReplicaID `json:"recovered_by,omitempty"`
-	Micros      int64     `json:"us"` // for how long
+	Micros      int64     `json:"us"` // duration of the wait
 }
 
 // SlowWrites returns the slowest writes that a replica has led in the last five to ten minutes, including those in
@@ -75,7 +75,7 @@ func (a Admin) InFlight(ctx context.Context, replica ReplicaID, key string) ([]C
 }
 
 func (a Admin) commandInfos(ctx context.Context, r Request, kind wire.RequestKind) ([]CommandInfo, error) {
-	reply, err := a.client.start(ctx, r, kind).Wait()
+	reply, err := a.client.startOperation(ctx, r, kind).Wait()
 	if err != nil {
 		return nil, err
 	}

@@ -32,8 +32,8 @@ type Member struct {
 	Replica     ReplicaID `json:"replica"`
 	Name        string    `json:"name,omitempty"` // region or site
 	Addr        string    `json:"addr"`           // host:port
-	Incarnation string    `json:"incarnation"`    // of its data directory, hexadecimal
-	Fingerprint string    `json:"fingerprint"`    // of its key, hexadecimal
+	Incarnation string    `json:"incarnation"`    // ID of its data directory, hexadecimal
+	Fingerprint string    `json:"fingerprint"`    // hash of its key, hexadecimal
 }
 
 // Clone returns a copy.
@@ -185,7 +185,7 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 		option(&o)
 	}
 	if !o.force {
-		if err := a.checkMembers(ctx, &next); err != nil {
+		if err := a.checkQuorumAfterChange(ctx, &next); err != nil {
 			return Members{}, err
 		}
 	}
@@ -198,7 +198,7 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 	defer cancel()
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &record}
 	request := Request{Payload: wire.AppendControl(nil, &control)}
-	reply, err := a.client.start(requestCtx, request, wire.RequestControl).Wait()
+	reply, err := a.client.startOperation(requestCtx, request, wire.RequestControl).Wait()
 	if err != nil {
 		if OutcomeOf(err) != Unknown {
 			return Members{}, err
@@ -225,9 +225,9 @@ func changeRefusedError(reason string, causes ...error) error {
 	return &Error{Code: CodeInvalid, Outcome: NotApplied, Detail: reason, causes: causes}
 }
 
-// checkMembers returns an error if the running replicas could not form a quorum after the change, or if only one of
-// several voters would remain.
-func (a Admin) checkMembers(ctx context.Context, next *Members) error {
+// checkQuorumAfterChange returns an error if the running replicas could not form a quorum after the change, or if only
+// one of several voters would remain.
+func (a Admin) checkQuorumAfterChange(ctx context.Context, next *Members) error {
 	need := len(next.Voters) - next.F
 	running := a.fetchStatuses(ctx, next.Voters, need)
 	if len(running) < need && !slices.ContainsFunc(running, func(s *Status) bool {
@@ -364,8 +364,8 @@ func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, membe
 // These constants determine how far a learner can be behind when it becomes a voter, and how far a voter can be
 // behind to be considered caught up.
 const (
-	learnerLagMax = 2 * time.Second
-	backlogMax    = 10_000 // instances
+	learnerLagMax       = 2 * time.Second
+	backlogInstancesMax = 10_000 // instances
 )
 
 // AwaitMember waits until a replica has a role and has caught up. In the meantime, progress is called regularly with
@@ -405,7 +405,7 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 		return "waits for a quorum"
 	case role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
 		return fmt.Sprintf("is %v behind", time.Duration(s.Transfer.LagMS)*time.Millisecond)
-	case s.Behind() > backlogMax:
+	case s.Behind() > backlogInstancesMax:
 		return fmt.Sprintf("still has to execute about %d instances", s.Behind())
 	}
 	return ""

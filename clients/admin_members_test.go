@@ -32,7 +32,7 @@ func TestMembersAfterALostResponse(t *testing.T) {
 		report(before)
 		after := before.Clone()
 		after.Epoch, after.Voters[0].Name = 2, "lima"
-		r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 			report(after)
 			refuseWith(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
 		})

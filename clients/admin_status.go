@@ -12,7 +12,7 @@ import (
 
 // Status returns the status of a replica. If replica is 0, the nearest one is used.
 func (a Admin) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
-	reply, err := a.client.start(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
+	reply, err := a.client.startOperation(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +28,7 @@ type Status struct {
 	Replica    ReplicaID `json:"replica"`
 	Name       string    `json:"name,omitempty"`
 	Cluster    string    `json:"cluster"`
-	Version    string    `json:"version"` // of the program
+	Version    string    `json:"version"` // version of the program
 	Time       time.Time `json:"time"`    // clock of the replica, when it created this status
 	Role       Role      `json:"role"`
 	Members    Members   `json:"members"`
@@ -58,7 +58,7 @@ type Status struct {
 	JournalBytes int      `json:"journal_bytes"`
 	Malformed    uint64   `json:"malformed"`
 	Groups       uint64   `json:"groups"`
-	// What can be deleted (docs/protocol.md, section K).
+	// These fields show which part of the log can be truncated (docs/protocol.md, section K).
 	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
 	Truncated     []uint64         `json:"truncated"`   // prefix of each column for which every replica knows that
 	GroupFirst    uint64           `json:"group_first"` // oldest group of the log
@@ -67,7 +67,7 @@ type Status struct {
 	HeldBy        ReplicaID        `json:"held_by"`          // the replica that is farthest behind; 0 if there is none
 	HeldInstances uint64           `json:"held_instances"`   // instances that it has not executed durably
 	HeldMS        int64            `json:"held_progress_ms"` // time since its last progress
-	Lags          []LagStatus      `json:"lags,omitempty"`   // for the other voters
+	Lags          []LagStatus      `json:"lags,omitempty"`   // one entry for each other voter
 	Transfer      TransferStatus   `json:"transfer"`
 	Snapshots     []SnapshotStatus `json:"snapshots,omitempty"` // snapshots that can be read here
 	EpochHeld     bool             `json:"epoch_held"`          // whether the initial state of the epoch is pinned
@@ -89,14 +89,14 @@ type Status struct {
 type SnapshotStatus struct {
 	ID     string `json:"id"`
 	LeftMS int64  `json:"left_ms"` // remaining time
-	Bytes  uint64 `json:"bytes"`   // saved since the snapshot, which cannot be deleted yet
+	Bytes  uint64 `json:"bytes"`   // bytes saved since the snapshot, which cannot be deleted yet
 }
 
 // ComparisonStatus is the result of the last comparison that found a majority or a difference. Voters that have not
 // reported their checksum are in neither list.
 type ComparisonStatus struct {
 	AgeMS     int64       `json:"age_ms"`
-	Checksum  string      `json:"checksum"`            // of this replica's data, in hexadecimal
+	Checksum  string      `json:"checksum"`            // checksum of this replica's data, in hexadecimal
 	Equal     []ReplicaID `json:"equal"`               // voters with the same checksum, including this one
 	Different []ReplicaID `json:"different,omitempty"` // voters with another checksum
 	Majority  bool        `json:"majority"`            // whether Equal is a majority of the voters
@@ -118,7 +118,7 @@ type PeerStatus struct {
 	Suspected bool      `json:"suspected"`
 	RTTMicros int64     `json:"rtt_us"` // smoothed; 0 if unknown
 	Dropped   uint64    `json:"dropped"`
-	SentBytes uint64    `json:"sent_bytes"` // passed to QUIC, including heartbeats
+	SentBytes uint64    `json:"sent_bytes"` // bytes passed to QUIC, including heartbeats
 	LastError string    `json:"last_error,omitempty"`
 }
 
@@ -177,12 +177,12 @@ const (
 type TransferStatus struct {
 	Source      ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
 	Full        bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
-	Bytes       uint64    `json:"bytes,omitempty"`  // of the current transfer, or else of the last one
-	Keys        uint64    `json:"keys,omitempty"`   // like the previous field
+	Bytes       uint64    `json:"bytes,omitempty"`  // size of the current transfer, or else of the last one
+	Keys        uint64    `json:"keys,omitempty"`   // number of keys in that transfer
 	Rate        uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
 	Rounds      uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
 	Failed      string    `json:"failed,omitempty"` // why the last transfer failed
-	LagGroups   uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead,
-	LagMS       int64     `json:"lag_ms"`           // and the maximum age of the state
-	ServedBytes uint64    `json:"served_bytes"`     // sent to others since the start
+	LagGroups   uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead
+	LagMS       int64     `json:"lag_ms"`           // for learners: maximum age of the state
+	ServedBytes uint64    `json:"served_bytes"`     // bytes sent to others since the start
 }

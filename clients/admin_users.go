@@ -14,7 +14,7 @@ type User struct {
 	Name  string   `json:"name"`
 	Admin bool     `json:"admin"`           // everything, also changes of members and users, and backups
 	Read  []string `json:"read,omitempty"`  // prefixes of keys; an empty string means all keys
-	Write []string `json:"write,omitempty"` // like the previous field
+	Write []string `json:"write,omitempty"` // prefixes of keys, as in Read
 
 	// Quota limits the bytes of all keys and values with a prefix of Write, see ErrQuota. Writes in flight may exceed it.
 	// Zero means no limit. Administrators cannot have one.
@@ -53,7 +53,7 @@ func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	if _, err := wire.DecodeControl(payload); err != nil {
 		return nil, changeRefusedError("too many prefixes, or a name is too long")
 	}
-	reply, err := a.client.start(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
+	reply, err := a.client.startOperation(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
 	if err != nil {
 		return nil, err
 	}

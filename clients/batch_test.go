@@ -95,7 +95,7 @@ func TestObserver(t *testing.T) {
 		if last.Kind != clients.KindCommand || last.Copies != 1 || last.Request.IsZero() || last.Took <= 0 || last.Err != nil {
 			t.Errorf("%+v", last)
 		}
-		w.replicas[currentReplica(c)].proposer.set(neverRespond)
+		w.replicas[currentReplica(c)].proposer.setHandler(neverRespond)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil || last.Copies != 2 {
 			t.Errorf("%v, %+v, want 2 copies", err, last)
 		}

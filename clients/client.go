@@ -24,15 +24,15 @@ const endpointsMax = wire.MembersMax
 // safe for concurrent use.
 type Client struct {
 	options
-	ctx       context.Context // done when the client is closed
-	stop      context.CancelCauseFunc
-	wg        sync.WaitGroup
-	transport *quic.Transport
-	slots     chan struct{} // one token per unfinished operation
+	ctx           context.Context // done when the client is closed
+	stop          context.CancelCauseFunc
+	wg            sync.WaitGroup
+	transport     *quic.Transport
+	inFlightSlots chan struct{} // one token per unfinished operation
 
-	current   atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
-	timerIdle atomic.Bool          // the timer loop only waits for the next probe
-	timerWake chan struct{}        // wakes the timer loop
+	currentConn atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
+	timerIdle   atomic.Bool          // the timer loop only waits for the next probe
+	timerWake   chan struct{}        // wakes the timer loop
 
 	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.
 	mu            sync.Mutex
@@ -40,16 +40,16 @@ type Client struct {
 	cluster       [16]byte // all zero until known
 	dialers       []*dialer
 	conns         []*conn // at most one per replica, only with members
-	drainingConns []*conn // with former members, until their last response
+	drainingConns []*conn // connections with former members, until their last response
 	members       []wire.MemberInfo
-	epoch         epaxos.Epoch   // of members, the newest we know of; 0 if unknown
-	history       epaxos.History // the newest we know of; we do not use replicas of earlier ones
+	epoch         epaxos.Epoch   // the newest known epoch, to which members belongs; 0 if unknown
+	history       epaxos.History // the newest known history; we do not use replicas of earlier ones
 	selector      selector
-	waiting       []*Future // queued operations without a connection
+	waitingOps    []*Future // queued operations without a connection
 	forbiddenErr  *Error    // why a replica has rejected the user; nil if one has accepted the user since
 
-	session    *session     // makes writes take effect exactly once
-	sessionOps atomic.Int32 // session operations in flight; they take no slots
+	session            *session     // makes writes take effect exactly once
+	sessionOpsInFlight atomic.Int32 // session operations in flight; they take no slots
 
 	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
 
@@ -71,7 +71,7 @@ type latch struct {
 
 func newLatch() latch { return latch{opened: make(chan struct{}), once: new(sync.Once)} }
 
-func (g latch) open() { g.once.Do(func() { close(g.opened) }) }
+func (l latch) open() { l.once.Do(func() { close(l.opened) }) }
 
 // Dial connects to the cluster at the given endpoints ("host:port"). It returns as soon as the first replica is
 // connected. Connections to the other replicas are created in the background, including those that the first one
@@ -97,18 +97,18 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		o.tls = o.tls.Clone()
 		o.tls.NextProtos = []string{clientproto.ALPN}
 	}
-	packets, err := o.packetConn()
+	packets, err := o.openPacketConn()
 	if err != nil {
 		return nil, fmt.Errorf("dial: open a socket: %w", err)
 	}
 	c := &Client{
 		options: o, cluster: o.cluster, history: o.history,
-		transport:   &quic.Transport{Conn: packets},
-		slots:       make(chan struct{}, o.inFlight),
-		timerWake:   make(chan struct{}, 1),
-		selector:    newSelector(o.policy),
-		connected:   newLatch(),
-		allRejected: newLatch(),
+		transport:     &quic.Transport{Conn: packets},
+		inFlightSlots: make(chan struct{}, o.inFlightLimit),
+		timerWake:     make(chan struct{}, 1),
+		selector:      newSelector(o.policy),
+		connected:     newLatch(),
+		allRejected:   newLatch(),
 	}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.session = newSession(c, o.sessionTTL)
@@ -170,9 +170,9 @@ func (c *Client) Close() error {
 		return nil
 	}
 	c.closed = true
-	c.current.Store(nil)
-	waiting, conns := c.waiting, slices.Concat(c.conns, c.drainingConns)
-	c.waiting = nil
+	c.currentConn.Store(nil)
+	waiting, conns := c.waitingOps, slices.Concat(c.conns, c.drainingConns)
+	c.waitingOps = nil
 	c.mu.Unlock()
 
 	c.stop(ErrClosed)
@@ -187,7 +187,7 @@ func (c *Client) Close() error {
 	return errors.Join(err, ignoreClosed(c.transport.Conn.Close()))
 }
 
-func (c *Client) start(ctx context.Context, request Request, kind wire.RequestKind) *Future {
+func (c *Client) startOperation(ctx context.Context, request Request, kind wire.RequestKind) *Future {
 	f := &Future{client: c, ctx: ctx, request: request, kind: kind}
 	f.start()
 	return f

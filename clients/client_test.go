@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withExamples{m}) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(exampleClusterRunner{m}) }
 
 // wantError checks the fields of an error that programs may depend on.
 func wantError(t *testing.T, err error, code clients.Code, outcome clients.Outcome) {
@@ -44,7 +44,7 @@ func TestDeadlineReachesTheReplica(t *testing.T) {
 		want := time.Now().Add(700 * ms)
 		_, err := c.Raw().Do(ctx, nil)
 		require.NoError(t, err)
-		got := r.proposer.handled[0].Deadline
+		got := r.proposer.requests[0].Deadline
 		if d := got.Sub(want); d < 0 || d > 20*ms {
 			t.Errorf("the proposer sees a deadline %v after the caller's, want the way there at most", d)
 		}
@@ -54,7 +54,7 @@ func TestDeadlineReachesTheReplica(t *testing.T) {
 func TestReplicaMayAnswerNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.set(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false))
+		r.proposer.setHandler(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false))
 		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 	})
@@ -63,13 +63,13 @@ func TestReplicaMayAnswerNotApplied(t *testing.T) {
 func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.set(neverRespond)
+		r.proposer.setHandler(neverRespond)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		_, err := c.Raw().Do(ctx, nil)
 		wantError(t, err, clients.CodeCanceled, clients.NotApplied)
-		if n := r.proposer.count(); n != 0 {
+		if n := r.proposer.requestCount(); n != 0 {
 			t.Errorf("a cancelled operation was sent")
 		}
 
@@ -114,7 +114,7 @@ func TestCallbacks(t *testing.T) {
 			t.Errorf("%+v", e)
 		}
 
-		r.proposer.set(neverRespond)
+		r.proposer.setHandler(neverRespond)
 		ctx, cancel := context.WithCancel(t.Context())
 		start(ctx)
 		time.Sleep(time.Second)
@@ -132,7 +132,7 @@ func TestCallbacks(t *testing.T) {
 func TestOperationsInFlightAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t, clients.WithInFlight(2), clients.WithTimeout(time.Second))
-		r.proposer.set(neverRespond)
+		r.proposer.setHandler(neverRespond)
 		first, second := startWrite(t.Context(), c, nil), startWrite(t.Context(), c, nil)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
@@ -140,14 +140,14 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 		_, err := c.Raw().Do(ctx, nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		time.Sleep(100 * ms)
-		if n := r.proposer.count(); n != 2 {
+		if n := r.proposer.requestCount(); n != 2 {
 			t.Errorf("%d operations reached the replica, want 2", n)
 		}
 		for _, f := range []*clients.Future{first, second} {
 			_, err := f.Wait()
 			wantError(t, err, clients.CodeTimeout, clients.Unknown)
 		}
-		r.proposer.set(echo)
+		r.proposer.setHandler(echo)
 		if _, err := c.Raw().Do(t.Context(), nil); err != nil {
 			t.Errorf("with slots free again: %v", err)
 		}
@@ -157,7 +157,7 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.set(neverRespond)
+		r.proposer.setHandler(neverRespond)
 		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
@@ -191,7 +191,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 				w, c := dialThreeReplicas(t, clients.WithPolicy(policy), clients.WithTimeout(30*time.Second))
 				release := make(chan struct{})
 				defer close(release)
-				w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) { <-release })
+				w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) { <-release })
 				var futures []*clients.Future
 				for i := range 40 {
 					payload := make([]byte, 40<<10)
@@ -199,7 +199,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 					futures = append(futures, startWrite(t.Context(), c, payload))
 				}
 				time.Sleep(time.Second)
-				w.replicas[1].packets.setPlugged(false)
+				w.replicas[1].socket.setPlugged(false)
 				wantSentOnce(t, w, futures)
 			})
 		})
@@ -225,7 +225,7 @@ func wantSentOnce(t *testing.T, w *fakeCluster, futures []*clients.Future) {
 	if applied == 0 || len(unknown) == 0 {
 		t.Fatalf("%d applied elsewhere, %d unknown: want some of both", applied, len(unknown))
 	}
-	for _, request := range w.replicas[2].proposer.handled {
+	for _, request := range w.replicas[2].proposer.requests {
 		if unknown[request.Payload[0]] {
 			t.Errorf("operation %d was sent twice", request.Payload[0])
 		}
@@ -265,7 +265,7 @@ func TestDialRefused(t *testing.T) {
 func TestDialWithoutReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*ms)
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		_, err := w.tryDial()
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("error %v, want the deadline", err)
@@ -303,7 +303,7 @@ func TestResponsesMatchTheirRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
 		var turn atomic.Int64
-		r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 			delay := time.Duration(turn.Add(7)%13) * ms
 			time.AfterFunc(delay, func() { echo(request, done) })
 		})

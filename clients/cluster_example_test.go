@@ -35,10 +35,10 @@ func exampleEndpoints() (endpoints []string, config *tls.Config) {
 	return c.access.Endpoints, c.access.TLS
 }
 
-// withExamples stops the examples' cluster after the tests, so that goleak only finds leaked goroutines.
-type withExamples struct{ *testing.M }
+// exampleClusterRunner stops the examples' cluster after the tests, so that goleak only finds leaked goroutines.
+type exampleClusterRunner struct{ *testing.M }
 
-func (w withExamples) Run() int {
+func (w exampleClusterRunner) Run() int {
 	code := w.M.Run()
 	if exampleCluster.Cluster != nil {
 		if err := exampleCluster.Close(); err != nil {

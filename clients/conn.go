@@ -18,34 +18,34 @@ import (
 )
 
 const (
-	// flushBytes limits one write to the stream. Requests can still be sent to another replica as long as they are in
+	// writeBytesMax limits one write to the stream. Requests can still be sent to another replica as long as they are in
 	// the queue, and larger writes would not be faster.
-	flushBytes = 12 << 10
+	writeBytesMax = 12 << 10
 	// readBufferBytes is the size of the read buffer.
 	readBufferBytes = 32 << 10
 	// Probes are padded, because a restarted replica only responds to longer packets with a stateless reset. Thus, the
 	// next probe detects a restart.
-	probePadding = 64
-	// frameOverhead is an upper bound for the size of a request's frame without its payload.
-	frameOverhead = 128
+	probePaddingBytes = 64
+	// frameOverheadBytes is an upper bound for the size of a request's frame without its payload.
+	frameOverheadBytes = 128
 )
 
 // PayloadMax is the largest payload of a request, in bytes. The largest possible payload may be slightly smaller,
 // because the keys of the request count against the same limit.
 const PayloadMax = wire.CommandMax
 
-// connection is a stream to one replica, with a queue and two goroutines, one for writing and one for reading.
+// conn is a stream to one replica, with a queue and two goroutines, one for writing and one for reading.
 //
 // Invariants, under mu: queue contains the operations that have not been sent yet, in order; inFlight contains those in
 // flight, by ID; both are empty if the connection is closed.
 type conn struct {
-	client   *Client
-	quicConn *quic.Conn
-	stream   *quic.Stream
-	frames   *wire.FrameReader
-	endpoint string           // the endpoint that we have dialled
-	hello    wire.ServerHello // the first hello
-	helloRTT time.Duration    // round trip of the hello
+	client      *Client
+	quicConn    *quic.Conn
+	stream      *quic.Stream
+	frameReader *wire.FrameReader
+	endpoint    string           // the endpoint that we have dialled
+	hello       wire.ServerHello // the first hello
+	helloRTT    time.Duration    // round trip of the hello
 
 	wake chan struct{} // wakes the writer
 	done chan struct{} // closed when the connection is closed
@@ -55,33 +55,33 @@ type conn struct {
 	queue            []*Future
 	inFlight         map[uint64]attempt
 	hedged           map[uint64]attempt // sent here, but another connection is now responsible for them
-	lastProgress     time.Time          // of the last result that needed a quorum
-	watchPolls       int                // number of watches in inFlight; they normally stay open for long
+	lastProgressAt   time.Time          // time of the last result that needed a quorum
+	watchPollCount   int                // number of watches in inFlight; they normally stay open for long
 	lastID           uint64
 	probe            probe
 	earliestDeadline time.Time // no operation of this connection has an earlier deadline; zero if there is none
-	answered         uint64    // number of operations that the replica executed or rejected, without those in failed
-	failed           uint64    // number of operations that timed out or that the replica could not serve
+	answeredCount    uint64    // operations that the replica executed or rejected, without failedCount
+	failedCount      uint64    // number of operations that timed out or that the replica could not serve
 }
 
 // attempt is a copy of an operation that has no response yet.
 type attempt struct {
 	*Future
-	sent time.Time
+	sentAt time.Time
 }
 
 // probe is the state of the current ping.
 type probe struct {
-	state probeState
-	id    uint64
-	since time.Time
+	state     probeState
+	id        uint64
+	startedAt time.Time
 }
 
 type probeState uint8
 
 const (
 	probeIdle probeState = iota
-	probeDue             // to be written
+	probeDue             // the writer must send a probe
 	probeSent
 )
 
@@ -117,7 +117,7 @@ func (cn *conn) startProbe() {
 	start := cn.probe.state == probeIdle && !cn.closed
 	if start {
 		cn.probe.state = probeDue
-		cn.probe.since = time.Now()
+		cn.probe.startedAt = time.Now()
 	}
 	cn.mu.Unlock()
 	if start {
@@ -162,8 +162,8 @@ type outgoingRequest struct {
 	future *Future // nil for a probe
 }
 
-// takeBatch moves queued operations, up to flushBytes, to inFlight. Since they may take effect from now on, their state
-// becomes stateSent here.
+// takeBatch moves queued operations, up to writeBytesMax, to inFlight. Since they may take effect from now on, their
+// state becomes stateSent here.
 func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -172,27 +172,27 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	}
 	if cn.probe.state == probeDue {
 		cn.lastID++
-		cn.probe = probe{state: probeSent, id: cn.lastID, since: time.Now()}
+		cn.probe = probe{state: probeSent, id: cn.lastID, startedAt: time.Now()}
 		batch = append(batch, outgoingRequest{id: cn.lastID})
 	}
 	bytes, taken, now := 0, 0, time.Now()
 	for _, f := range cn.queue {
-		if bytes >= flushBytes {
+		if bytes >= writeBytesMax {
 			break
 		}
 		taken++
-		f.replica.Store(uint32(cn.hello.Replica))
+		f.lastReplica.Store(uint32(cn.hello.Replica))
 		if !f.state.CompareAndSwap(stateQueued, stateSent) {
 			continue
 		}
-		f.copies.Add(1)
+		f.copiesSent.Add(1)
 		cn.lastID++
 		cn.inFlight[cn.lastID] = attempt{f, now}
 		if f.isWatchPoll() {
-			cn.watchPolls++
+			cn.watchPollCount++
 		}
 		batch = append(batch, outgoingRequest{id: cn.lastID, future: f})
-		bytes += len(f.request.Payload) + frameOverhead
+		bytes += len(f.request.Payload) + frameOverheadBytes
 	}
 	rest := copy(cn.queue, cn.queue[taken:])
 	clear(cn.queue[rest:])
@@ -200,7 +200,7 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	return batch, rest > 0
 }
 
-var padding [probePadding]byte
+var padding [probePaddingBytes]byte
 
 // appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the
 // replica's clock may be different.
@@ -247,7 +247,7 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 // readLoop handles responses until the stream ends, and returns the reason.
 func (cn *conn) readLoop() error {
 	for {
-		body, err := cn.frames.Next()
+		body, err := cn.frameReader.Next()
 		if err != nil {
 			return fmt.Errorf("read responses: %w", err)
 		}
@@ -292,7 +292,7 @@ func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Lock()
 	if cn.probe.state == probeSent && cn.probe.id == response.ID {
-		rtt := time.Since(cn.probe.since)
+		rtt := time.Since(cn.probe.startedAt)
 		cn.probe = probe{}
 		cn.mu.Unlock()
 		cn.client.recordRTT(cn, rtt)
@@ -307,19 +307,19 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	}
 	now, succeeded := time.Now(), f.Future != nil && response.Code == wire.CodeOK
 	if succeeded && f.needsQuorum() {
-		cn.lastProgress = now
+		cn.lastProgressAt = now
 	}
 	switch response.Code {
 	case wire.CodeTimeout, wire.CodeUnavailable, wire.CodeInternal:
 		if !open || !f.isWatchPoll() {
-			cn.failed++
+			cn.failedCount++
 		}
 	default:
-		cn.answered++
+		cn.answeredCount++
 	}
 	cn.mu.Unlock()
 	if open || succeeded { // an error of a hedged operation says nothing about its other copy
-		cn.client.hedger.recordResponse(f.Future, response.Code, now.Sub(f.sent))
+		cn.client.hedger.recordResponse(f.Future, response.Code, now.Sub(f.sentAt))
 		cn.client.handleResponse(f.Future, response)
 	}
 }
@@ -328,16 +328,16 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 func (cn *conn) removeInFlight(id uint64, f *Future) {
 	delete(cn.inFlight, id)
 	if f.isWatchPoll() {
-		cn.watchPolls--
+		cn.watchPollCount--
 	}
 }
 
 // connStats describes a connection for the timer loop.
 type connStats struct {
-	inFlight int           // operations in flight, without watches
-	answered uint64        // so far
-	failed   uint64        // so far
-	probeAge time.Duration // age of the unanswered probe; 0 if there is none
+	inFlightCount int           // operations in flight, without watches
+	answeredCount uint64        // total since the connection began
+	failedCount   uint64        // total since the connection began
+	probeAge      time.Duration // age of the unanswered probe; 0 if there is none
 }
 
 // expireOverdue fails the operations that have passed their deadline. If full is set, all contexts are checked as well.
@@ -349,10 +349,11 @@ func (cn *conn) expireOverdue(now time.Time, full bool) connStats {
 		ended = cn.collectExpired(now)
 	}
 	stats := connStats{
-		inFlight: len(cn.inFlight) + len(cn.hedged) - cn.watchPolls, answered: cn.answered, failed: cn.failed,
+		inFlightCount: len(cn.inFlight) + len(cn.hedged) - cn.watchPollCount,
+		answeredCount: cn.answeredCount, failedCount: cn.failedCount,
 	}
 	if cn.probe.state != probeIdle {
-		stats.probeAge = now.Sub(cn.probe.since)
+		stats.probeAge = now.Sub(cn.probe.startedAt)
 	}
 	cn.mu.Unlock()
 	for _, e := range ended {
@@ -396,7 +397,7 @@ func (cn *conn) collectExpired(now time.Time) []expiredOp {
 		if !stays(f.Future) {
 			cn.removeInFlight(id, f.Future)
 			if !f.isWatchPoll() {
-				cn.failed++
+				cn.failedCount++
 			}
 		}
 	}

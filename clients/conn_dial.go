@@ -29,15 +29,15 @@ const (
 // dialer maintains the connection to an endpoint until the client is closed or the endpoint belongs to a removed
 // member.
 type dialer struct {
-	client   *Client
-	endpoint string
-	isSeed   bool // passed to Dial, not announced by a replica
-	attempts int
-	wakeup   chan struct{} // signals that the result of dialStateOf may have changed
+	client       *Client
+	endpoint     string
+	isSeed       bool // passed to Dial, not announced by a replica
+	attemptCount int
+	wakeup       chan struct{} // signals that the result of dialStateOf may have changed
 
-	// Under the client's mu.
+	// Client.mu protects these fields.
 	refused bool      // the last attempt failed permanently
-	lastErr error     // of the last attempt
+	lastErr error     // error of the last attempt
 	replica ReplicaID // last connected replica, or 0
 }
 
@@ -146,8 +146,8 @@ func (d *dialer) serve(cn *conn) error {
 // connect dials the endpoint and exchanges hellos.
 func (d *dialer) connect() (*conn, error) {
 	c := d.client
-	address, host, err := resolveEndpoint(c.ctx, d.endpoint, d.attempts)
-	d.attempts++
+	address, host, err := resolveEndpoint(c.ctx, d.endpoint, d.attemptCount)
+	d.attemptCount++
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, err)
 	}
@@ -227,7 +227,7 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
 	return &conn{
-		client: c, quicConn: quicConn, stream: stream, frames: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
+		client: c, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedged: make(map[uint64]attempt),
 	}, nil
@@ -269,7 +269,7 @@ func isPermanent(err error) bool {
 		return true // a certificate or an authority that one end does not accept
 	}
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
-	return ok && closed.Remote && clientproto.Permanent(closed.ErrorCode)
+	return ok && closed.Remote && clientproto.IsPermanent(closed.ErrorCode)
 }
 
 // resolveEndpoint returns the address of an endpoint, and the host name for the certificate check. Since some addresses

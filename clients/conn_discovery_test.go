@@ -18,23 +18,23 @@ import (
 )
 
 // memberInfos returns the members with the given IDs. Negative ones are learners.
-func (w *fakeCluster) memberInfos(ids ...int) []wire.MemberInfo {
+func (fc *fakeCluster) memberInfos(ids ...int) []wire.MemberInfo {
 	var members []wire.MemberInfo
 	for _, id := range ids {
 		m := wire.MemberInfo{Replica: epaxos.ReplicaID(max(id, -id))}
 		if id < 0 {
 			m.Role = wire.RoleLearner
 		}
-		m.Endpoint = w.replicas[m.Replica].address.String()
+		m.Endpoint = fc.replicas[m.Replica].address.String()
 		members = append(members, m)
 	}
 	return members
 }
 
 // announceMembers makes all replicas announce new members to their clients.
-func (w *fakeCluster) announceMembers(epoch epaxos.Epoch, ids ...int) {
-	for _, r := range w.replicas {
-		r.gateway.SetMembers(epoch, w.memberInfos(ids...))
+func (fc *fakeCluster) announceMembers(epoch epaxos.Epoch, ids ...int) {
+	for _, r := range fc.replicas {
+		r.gateway.SetMembers(epoch, fc.memberInfos(ids...))
 	}
 }
 
@@ -52,7 +52,7 @@ func wantConnected(t *testing.T, c *clients.Client, want ...epaxos.ReplicaID) {
 
 func (r *fakeReplica) wantNoClients(t *testing.T) {
 	t.Helper()
-	if n := r.openConns.Load(); n != 0 {
+	if n := r.openConnCount.Load(); n != 0 {
 		t.Errorf("replica %d has %d connections, want none", r.id, n)
 	}
 }
@@ -63,20 +63,20 @@ type manualProposer struct {
 	callbacks []func(gateway.Answer)
 }
 
-func (m *manualProposer) propose(_ gateway.Request, done func(gateway.Answer)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.callbacks = append(m.callbacks, done)
+func (p *manualProposer) propose(_ gateway.Request, done func(gateway.Answer)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.callbacks = append(p.callbacks, done)
 }
 
-func (m *manualProposer) answerAll(answer gateway.Answer) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, done := range m.callbacks {
+func (p *manualProposer) answerAll(answer gateway.Answer) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, done := range p.callbacks {
 		done(answer)
 	}
-	n := len(m.callbacks)
-	m.callbacks = nil
+	n := len(p.callbacks)
+	p.callbacks = nil
 	return n
 }
 
@@ -103,11 +103,11 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		wantServedBy(t, c, 3)
 		var open manualProposer
-		w.replicas[3].proposer.set(open.propose)
+		w.replicas[3].proposer.setHandler(open.propose)
 		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		time.Sleep(100 * ms)
-		before := w.replicas[3].proposer.count()
+		before := w.replicas[3].proposer.requestCount()
 
 		// Another replica announces the new epoch first. The client must use the newest epoch.
 		w.replicas[1].gateway.SetMembers(2, w.memberInfos(1, 2))
@@ -120,7 +120,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 			}
 		}
 		wantConnected(t, c, 1, 2)
-		if n := w.replicas[3].proposer.count(); n != before {
+		if n := w.replicas[3].proposer.requestCount(); n != before {
 			t.Errorf("%d requests went to the former member", n-before)
 		}
 		time.Sleep(time.Second)
@@ -150,7 +150,7 @@ func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		wantServedBy(t, c, 3)
 		var open manualProposer
-		w.replicas[3].proposer.set(open.propose)
+		w.replicas[3].proposer.setHandler(open.propose)
 		var futures []*clients.Future
 		for range 10 {
 			futures = append(futures, startWrite(t.Context(), c, []byte("write")))
@@ -170,14 +170,14 @@ func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 
 // executionCounter counts how often the replicas have executed each payload.
 type executionCounter struct {
-	mu    sync.Mutex
-	times map[string]int
+	mu             sync.Mutex
+	countByPayload map[string]int
 }
 
-func (l *executionCounter) execute(request gateway.Request, done func(gateway.Answer)) {
-	l.mu.Lock()
-	l.times[string(request.Payload)]++
-	l.mu.Unlock()
+func (c *executionCounter) execute(request gateway.Request, done func(gateway.Answer)) {
+	c.mu.Lock()
+	c.countByPayload[string(request.Payload)]++
+	c.mu.Unlock()
 	echo(request, done)
 }
 
@@ -186,9 +186,9 @@ func (l *executionCounter) execute(request gateway.Request, done func(gateway.An
 func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*ms, 20*ms, 30*ms, 40*ms, 50*ms, 60*ms)
-		done := executionCounter{times: make(map[string]int)}
+		done := executionCounter{countByPayload: make(map[string]int)}
 		for _, r := range w.replicas {
-			r.proposer.set(done.execute)
+			r.proposer.setHandler(done.execute)
 		}
 		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
@@ -212,14 +212,14 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 			w.announceMembers(next, step+1, step+2, step+3, step+4)
 			time.Sleep(longtest.Pick(time.Second, 3*time.Second))
 			// The leaving replica must reject the requests that it has not executed, and all new ones.
-			draining.proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+			draining.proposer.setHandler(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 			time.Sleep(50 * ms)
 			w.announceMembers(next+1, step+2, step+3, step+4)
 			limit, stop := context.WithTimeout(t.Context(), 5*time.Second)
 			if err := draining.gateway.Drain(limit); err != nil {
 				t.Error(err)
 			}
-			for draining.openConns.Load() > 0 && limit.Err() == nil {
+			for draining.openConnCount.Load() > 0 && limit.Err() == nil {
 				time.Sleep(10 * ms)
 			}
 			draining.wantNoClients(t)
@@ -230,10 +230,10 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 		cancel()
 		workers.Wait()
 		wantConnected(t, c, 4, 5, 6)
-		if n := operations.Load(); n < 1000 || int(n) != len(done.times) {
-			t.Errorf("%d operations, of which %d were carried out", n, len(done.times))
+		if n := operations.Load(); n < 1000 || int(n) != len(done.countByPayload) {
+			t.Errorf("%d operations, of which %d were carried out", n, len(done.countByPayload))
 		}
-		for payload, times := range done.times {
+		for payload, times := range done.countByPayload {
 			if times != 1 {
 				t.Errorf("violation of once: %s was carried out %d times", payload, times)
 			}
@@ -257,11 +257,11 @@ func TestLearnersGetNoWrites(t *testing.T) {
 		if _, err := c.Admin().Status(t.Context(), 3); err != nil {
 			t.Errorf("a request that names a learner: %v", err)
 		}
-		w.replicas[1].packets.setPlugged(false)
-		w.replicas[2].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
+		w.replicas[2].socket.setPlugged(false)
 		write := startWrite(t.Context(), c, []byte("write"))
 		time.Sleep(8 * time.Second)
-		if n := w.replicas[3].proposer.count(); n != 0 {
+		if n := w.replicas[3].proposer.requestCount(); n != 0 {
 			t.Errorf("%d commands went to a learner", n)
 		}
 		w.announceMembers(2, 1, 2, 3) // promoted
@@ -294,7 +294,7 @@ func TestDialedEndpointIsTheLastResort(t *testing.T) {
 			time.Sleep(time.Second)
 			w.replicas[1].wantNoClients(t)
 		}
-		w.replicas[2].packets.setPlugged(false)
+		w.replicas[2].socket.setPlugged(false)
 		w.replicas[1].gateway.SetMembers(3, w.memberInfos(1))
 		if reply, err := c.Raw().Query(t.Context(), []byte("read")); err != nil || reply.Replica != 1 {
 			t.Errorf("%+v, %v", reply, err)
@@ -311,7 +311,7 @@ func TestOnlyMembersAnnounceMembers(t *testing.T) {
 		c := w.dial()
 		time.Sleep(5 * time.Second)
 		var open manualProposer
-		w.replicas[3].proposer.set(open.propose)
+		w.replicas[3].proposer.setHandler(open.propose)
 		write := startWrite(t.Context(), c, []byte("write")) // keeps the connection in use
 		time.Sleep(100 * ms)
 		w.replicas[1].gateway.SetMembers(2, w.memberInfos(1, 2))

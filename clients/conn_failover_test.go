@@ -79,7 +79,7 @@ func TestLeavesADrainingReplicaAtOnceAndComesBack(t *testing.T) {
 		first.gateway.SetDraining(true)
 		time.Sleep(20 * ms)
 		wantServedBy(t, c, 2)
-		if n := first.proposer.count(); n != 0 {
+		if n := first.proposer.requestCount(); n != 0 {
 			t.Errorf("the draining replica was given %d commands", n)
 		}
 		first.gateway.SetDraining(false)
@@ -140,14 +140,14 @@ func TestFailsOverWhenTheReplicaStops(t *testing.T) {
 func TestUnresponsiveReplicaIsAvoidedUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		time.Sleep(2500 * ms)
 		wantServedBy(t, c, 2)
 		time.Sleep(20 * time.Second) // until the connection times out
 		if got := len(c.Replicas()); got != 2 {
 			t.Fatalf("%d replicas are connected, want 2", got)
 		}
-		w.replicas[1].packets.setPlugged(true)
+		w.replicas[1].socket.setPlugged(true)
 		time.Sleep(20 * time.Second)
 		wantServedBy(t, c, 1)
 	})
@@ -158,7 +158,7 @@ func TestUnresponsiveReplicaIsAvoidedUntilItRecovers(t *testing.T) {
 func TestOnlyReadsAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		write := startWrite(t.Context(), c, []byte("write"))
 		reply, err := read.Wait()
@@ -170,7 +170,7 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 			t.Fatalf("write: %v, want its outcome unknown", err)
 		}
 		for id, r := range w.replicas {
-			for _, request := range r.proposer.handled {
+			for _, request := range r.proposer.requests {
 				if string(request.Payload) == "write" {
 					t.Errorf("the write reached replica %d", id)
 				}
@@ -184,7 +184,7 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 func TestAStalledReplicaIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
-		w.replicas[1].proposer.set(neverRespond)
+		w.replicas[1].proposer.setHandler(neverRespond)
 		stuck := startWrite(t.Context(), c, []byte("stuck"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(4 * time.Second)
@@ -195,7 +195,7 @@ func TestAStalledReplicaIsLeft(t *testing.T) {
 		if _, err := stuck.Wait(); !errors.Is(err, clients.ErrOutcomeUnknown) {
 			t.Errorf("stuck: %v, want its outcome unknown", err)
 		}
-		w.replicas[1].proposer.set(echo)
+		w.replicas[1].proposer.setHandler(echo)
 		time.Sleep(time.Minute)
 		wantServedBy(t, c, 1)
 	})
@@ -208,10 +208,10 @@ func TestReadsAreNotRepeatedAtTheOnlyReplica(t *testing.T) {
 		w := newFakeCluster(t, 10*ms)
 		c := w.dial()
 		p := w.replicas[1].proposer
-		p.set(neverRespond)
+		p.setHandler(neverRespond)
 		_, err := c.Raw().Query(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
-		if n := p.count(); n != 1 {
+		if n := p.requestCount(); n != 1 {
 			t.Errorf("the read was sent %d times", n)
 		}
 	})
@@ -223,7 +223,7 @@ func TestAnIsolatedReplicaIsLeftAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		first := w.replicas[1]
-		first.proposer.set(neverRespond)
+		first.proposer.setHandler(neverRespond)
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
 		first.gateway.SetIsolated(true)
@@ -233,7 +233,7 @@ func TestAnIsolatedReplicaIsLeftAtOnce(t *testing.T) {
 			t.Errorf("read: %+v, %v after %v", reply, err, took)
 		}
 		wantServedBy(t, c, 2)
-		first.proposer.set(echo)
+		first.proposer.setHandler(echo)
 		first.gateway.SetIsolated(false)
 		time.Sleep(3 * time.Second)
 		wantServedBy(t, c, 1)
@@ -250,7 +250,7 @@ func TestShortTimeoutsDoNotHideAStall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := dialThreeReplicas(t, clients.WithTimeout(500*ms))
-				w.replicas[1].proposer.set(answer)
+				w.replicas[1].proposer.setHandler(answer)
 				for range 10 {
 					if reply, err := c.Raw().Do(t.Context(), nil); err == nil {
 						if reply.Replica != 2 {
@@ -281,9 +281,9 @@ func TestRefusalsAreRetriedElsewhere(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := dialThreeReplicas(t)
 				first := w.replicas[1].proposer
-				first.set(refuseWith(test.code, wire.OutcomeNotApplied, true))
+				first.setHandler(refuseWith(test.code, wire.OutcomeNotApplied, true))
 				wantServedBy(t, c, 2)
-				if got := first.count(); got != test.calls {
+				if got := first.requestCount(); got != test.calls {
 					t.Errorf("%d attempts at the replica that rejects them, want %d", got, test.calls)
 				}
 				if got := currentReplica(c); got != test.staysAt {
@@ -297,7 +297,7 @@ func TestRefusalsAreRetriedElsewhere(t *testing.T) {
 func TestUnknownIsNeverRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
-		w.replicas[1].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeUnknown, true))
+		w.replicas[1].proposer.setHandler(refuseWith(wire.CodeUnavailable, wire.OutcomeUnknown, true))
 		_, err := c.Raw().Do(t.Context(), []byte("write"))
 		e, ok := errors.AsType[*clients.Error](err)
 		if !ok || e.Outcome != clients.Unknown || e.Retryable || e.Replica != 1 || !errors.Is(err, clients.ErrUnavailable) {
@@ -332,17 +332,17 @@ func TestRefusalsOfTheOnlyReplicaAreRetriedUntilTheDeadline(t *testing.T) {
 		w := newFakeCluster(t, 10*ms)
 		c := w.dial()
 		p := w.replicas[1].proposer
-		p.set(refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true))
+		p.setHandler(refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true))
 		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if !clients.IsRetryable(err) || !errors.Is(err, clients.ErrOverloaded) {
 			t.Fatalf("error %v, want a retryable one that mentions the overload", err)
 		}
-		if n := p.count(); n < 5 || n > 40 {
+		if n := p.requestCount(); n < 5 || n > 40 {
 			t.Errorf("%d attempts in 10 s, want backoff up to a second", n)
 		}
-		p.set(func(request gateway.Request, done func(gateway.Answer)) {
-			if p.count()%3 != 0 {
+		p.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+			if p.requestCount()%3 != 0 {
 				refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true)(request, done)
 				return
 			}

@@ -79,7 +79,7 @@ func (h *hedger) trySpend() bool {
 // isHedgeable reports whether any healthy replica completes the operation in about the usual time.
 func (f *Future) isHedgeable() bool {
 	r := &f.request
-	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.sessionUpkeep) &&
+	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.isSessionUpkeep) &&
 		r.Replica == 0 && r.Snapshot.IsZero() && len(r.Payload) <= hedgeBytesMax
 }
 
@@ -91,11 +91,11 @@ func (f *Future) needsQuorum() bool {
 }
 
 // lateness returns how long the oldest operation has been waiting while the replica made no progress. It may return 0
-// instead of a time below least.
+// instead of a time below minimum.
 func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	sinceProgress := now.Sub(cn.lastProgress)
+	sinceProgress := now.Sub(cn.lastProgressAt)
 	if sinceProgress < minimum {
 		return 0
 	}
@@ -103,7 +103,7 @@ func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
 	for _, flights := range [...]map[uint64]attempt{cn.inFlight, cn.hedged} {
 		for _, f := range flights {
 			if f.isHedgeable() {
-				oldest = max(oldest, now.Sub(f.sent))
+				oldest = max(oldest, now.Sub(f.sentAt))
 			}
 		}
 	}
@@ -136,7 +136,7 @@ func (cn *conn) takeHedgeable() []*Future {
 		return f.isHedgeable()
 	})
 	for id, f := range cn.inFlight {
-		if f.isHedgeable() && f.isIdempotent() && f.copies.Load() == 1 && cn.client.hedger.trySpend() && f.requeue() {
+		if f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1 && cn.client.hedger.trySpend() && f.requeue() {
 			cn.removeInFlight(id, f.Future)
 			cn.hedged[id] = f
 			movable = append(movable, f.Future)

@@ -21,14 +21,14 @@ func echoAfter(by time.Duration) func(gateway.Request, func(gateway.Answer)) {
 
 func TestFailoverIsShort(t *testing.T) {
 	for name, fail := range map[string]func(*fakeCluster, *machine){
-		"crash":        func(w *fakeCluster, _ *machine) { w.replicas[1].packets.setPlugged(false) },
-		"hanging disk": func(w *fakeCluster, _ *machine) { w.replicas[1].proposer.set(neverRespond) },
+		"crash":        func(w *fakeCluster, _ *machine) { w.replicas[1].socket.setPlugged(false) },
+		"hanging disk": func(w *fakeCluster, _ *machine) { w.replicas[1].proposer.setHandler(neverRespond) },
 		"lost responses": func(w *fakeCluster, m *machine) {
-			w.replicas[1].proposer.set(func(r gateway.Request, _ func(gateway.Answer)) { m.do(&r) })
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(gateway.Answer)) { m.execute(&r) })
 		},
 		"the next replica has crashed": func(w *fakeCluster, _ *machine) {
-			w.replicas[1].proposer.set(neverRespond)
-			w.replicas[2].packets.setPlugged(false)
+			w.replicas[1].proposer.setHandler(neverRespond)
+			w.replicas[2].socket.setPlugged(false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -55,12 +55,12 @@ func TestLateReplicaCanStillRespond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.set(echoAfter(700 * ms))
-		w.replicas[2].proposer.set(neverRespond)
+		w.replicas[1].proposer.setHandler(echoAfter(700 * ms))
+		w.replicas[2].proposer.setHandler(neverRespond)
 		if reply, err := c.Raw().Query(t.Context(), nil); err != nil || reply.Replica != 1 {
 			t.Fatalf("read: %+v, %v", reply, err)
 		}
-		if copies := w.replicas[2].proposer.count() + w.replicas[3].proposer.count(); copies != 1 {
+		if copies := w.replicas[2].proposer.requestCount() + w.replicas[3].proposer.requestCount(); copies != 1 {
 			t.Errorf("the client sent %d copies, want 1", copies)
 		}
 		time.Sleep(20 * ms)
@@ -73,10 +73,10 @@ func TestLateRefusalIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			time.AfterFunc(300*ms, func() { refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false)(r, done) })
 		})
-		w.replicas[2].proposer.set(echoAfter(500 * ms))
+		w.replicas[2].proposer.setHandler(echoAfter(500 * ms))
 		id := clients.RequestID{Session: clients.SessionID{1}, Number: 1}
 		if reply, err := c.Raw().Start(t.Context(), clients.Request{ID: id}).Wait(); err != nil || reply.Replica != 2 {
 			t.Fatalf("violation of once: %+v, %v", reply, err)
@@ -88,7 +88,7 @@ func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Consistency == wire.Stale {
 				echo(r, done)
 			}
@@ -112,7 +112,7 @@ func TestHedgesAreLimited(t *testing.T) {
 		const rounds, batch = 20, 50
 		for round := range rounds {
 			for _, r := range w.replicas {
-				r.proposer.set(echoAfter(time.Duration(round%2) * time.Second))
+				r.proposer.setHandler(echoAfter(time.Duration(round%2) * time.Second))
 			}
 			for range batch {
 				c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
@@ -121,7 +121,7 @@ func TestHedgesAreLimited(t *testing.T) {
 		}
 		copies := -rounds * batch
 		for _, r := range w.replicas {
-			copies += r.proposer.count()
+			copies += r.proposer.requestCount()
 		}
 		if copies == 0 || copies > 32+rounds*batch/10 {
 			t.Errorf("the client sent %d copies of %d reads", copies, rounds*batch)
@@ -147,12 +147,12 @@ func TestLargeRequestOnlyLeavesAnUnreachableReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
-		w.replicas[1].proposer.set(echoAfter(7 * time.Second))
+		w.replicas[1].proposer.setHandler(echoAfter(7 * time.Second))
 		large := make([]byte, 100<<10)
 		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica != 1 {
 			t.Fatalf("slow replica: got a reply of replica %d, %v", reply.Replica, err)
 		}
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica == 1 {
 			t.Fatalf("crashed replica: got a reply of replica %d, %v", reply.Replica, err)
 		}

@@ -68,7 +68,7 @@ type replicaHealth struct {
 	isolated     bool      // does not reach a quorum
 	learner      bool      // never chosen
 	avoidUntil   time.Time // do not use the replica before, because requests failed
-	penalties    int       // number of consecutive penalties
+	penaltyCount int       // number of consecutive penalties
 	nearerStreak int       // number of consecutive probes for which it was clearly nearer than current
 }
 
@@ -151,14 +151,14 @@ func (s *selector) penalize(replica ReplicaID, now time.Time) {
 	if r == nil || now.Before(r.avoidUntil) {
 		return
 	}
-	r.avoidUntil = now.Add(s.policy.AvoidFor << min(r.penalties, penaltyDoublingsMax))
-	r.penalties++
+	r.avoidUntil = now.Add(s.policy.AvoidFor << min(r.penaltyCount, penaltyDoublingsMax))
+	r.penaltyCount++
 }
 
 // resetPenalty records that the replica is executing requests, so that the next penalty is short again.
 func (s *selector) resetPenalty(replica ReplicaID) {
 	if r := s.lookup(replica); r != nil {
-		r.penalties = 0
+		r.penaltyCount = 0
 	}
 }
 

@@ -14,9 +14,9 @@ const (
 	busyTickInterval = 10 * time.Millisecond
 	// sweepInterval is how often contexts are checked if there is no goroutine waiting for the operation.
 	sweepInterval = 100 * time.Millisecond
-	// The first probes of a connection, initialProbes of them, are sent ten times as often as later ones. This allows a
-	// client to find its nearest replica within a second.
-	initialProbes = 5
+	// The first probes of a connection, initialProbeCount of them, are sent ten times as often as later ones. This allows
+	// a client to find its nearest replica within a second.
+	initialProbeCount = 5
 	// A replica that the client does not need only gets one in standbyProbeFactor probes. An isolated probe costs about as
 	// much CPU time as a write.
 	standbyProbeFactor = 4
@@ -24,14 +24,14 @@ const (
 
 // connHealth is the timer loop's state for one connection. Only the timer loop may use it.
 type connHealth struct {
-	packets      uint64    // received so far
-	lastPacketAt time.Time // when packets last changed
-	nextProbe    time.Time
-	probes       int
-	lastStats    connStats
-	stalledSince time.Time // operations have been in flight without a response since then
-	almostLate   bool      // an operation will soon be late, so all replicas were probed
-	unresponsive bool      // a probe is overdue, and the operations were moved to other replicas
+	packetsReceived uint64    // packets received so far
+	lastPacketAt    time.Time // when packetsReceived last changed
+	nextProbeAt     time.Time
+	probeCount      int
+	lastStats       connStats
+	stalledSince    time.Time // operations have been in flight without a response since then
+	almostLate      bool      // an operation will soon be late, so all replicas were probed
+	unresponsive    bool      // a probe is overdue, and the operations were moved to other replicas
 }
 
 // timerLoop runs the timer loop, which is responsible for all timers of the client: deadlines, retries, probes,
@@ -71,15 +71,15 @@ func (c *Client) wakeTimerLoop() {
 func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) time.Duration {
 	c.timerIdle.Store(true)
 	c.mu.Lock()
-	waiting := len(c.waiting)
+	waiting := len(c.waitingOps)
 	c.mu.Unlock()
-	if len(c.slots) > 0 || c.sessionOps.Load() > 0 || waiting > 0 {
+	if len(c.inFlightSlots) > 0 || c.sessionOpsInFlight.Load() > 0 || waiting > 0 {
 		c.timerIdle.Store(false)
 		return busyTickInterval
 	}
 	pause := c.probeInterval
 	for _, health := range healthByConn {
-		pause = min(pause, health.nextProbe.Sub(now))
+		pause = min(pause, health.nextProbeAt.Sub(now))
 		if health.lastStats.probeAge > 0 { // notice a silent replica in time even without traffic
 			pause = min(pause, c.probeInterval/4)
 		}
@@ -99,12 +99,12 @@ func (c *Client) tick(healthByConn map[*conn]*connHealth, now time.Time, full bo
 	for _, cn := range conns {
 		health := healthByConn[cn]
 		if health == nil {
-			health = &connHealth{nextProbe: now, stalledSince: now}
+			health = &connHealth{nextProbeAt: now, stalledSince: now}
 			healthByConn[cn] = health
 		}
-		if !now.Before(health.nextProbe) {
+		if !now.Before(health.nextProbeAt) {
 			c.scheduleProbe(health, now)
-			if health.probes <= initialProbes || health.probes%standbyProbeFactor == 0 || !c.isStandby(cn) {
+			if health.probeCount <= initialProbeCount || health.probeCount%standbyProbeFactor == 0 || !c.isStandby(cn) {
 				cn.startProbe()
 			}
 		}
@@ -132,30 +132,31 @@ func (c *Client) isStandby(cn *conn) bool {
 
 func (c *Client) scheduleProbe(health *connHealth, now time.Time) {
 	interval := c.probeInterval
-	if health.probes < initialProbes {
+	if health.probeCount < initialProbeCount {
 		interval = max(interval/10, probeIntervalMin)
 	}
-	health.probes++
-	health.nextProbe = now.Add(interval)
+	health.probeCount++
+	health.nextProbeAt = now.Add(interval)
 }
 
 // checkHealth detects replicas that do not respond to probes, and replicas that respond to probes but do not execute
 // operations.
 func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now time.Time) {
-	answered, failed := stats.answered != health.lastStats.answered, stats.failed != health.lastStats.failed
-	busy := stats.inFlight > 0 || failed
+	answered := stats.answeredCount != health.lastStats.answeredCount
+	failed := stats.failedCount != health.lastStats.failedCount
+	busy := stats.inFlightCount > 0 || failed
 	stalled := false
 	switch {
 	case answered || !busy:
-		health.stalledSince, health.lastStats.failed = now, stats.failed
+		health.stalledSince, health.lastStats.failedCount = now, stats.failedCount
 	case now.Sub(health.stalledSince) >= c.policy.StallAfter && !cn.hasLargeRequest():
 		stalled = true
-		health.stalledSince, health.lastStats.failed = now, stats.failed
+		health.stalledSince, health.lastStats.failedCount = now, stats.failedCount
 	}
-	health.lastStats.answered, health.lastStats.probeAge = stats.answered, stats.probeAge
+	health.lastStats.answeredCount, health.lastStats.probeAge = stats.answeredCount, stats.probeAge
 
-	if packets := cn.quicConn.ConnectionStats().PacketsReceived; packets != health.packets {
-		health.packets, health.lastPacketAt = packets, now
+	if packets := cn.quicConn.ConnectionStats().PacketsReceived; packets != health.packetsReceived {
+		health.packetsReceived, health.lastPacketAt = packets, now
 	}
 	if stats.probeAge >= c.policy.SuspectAfter && cn.hasLargeRequest() { // the probe may be stuck behind the request
 		stats.probeAge = min(stats.probeAge, now.Sub(health.lastPacketAt))
@@ -175,7 +176,7 @@ func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now 
 	reroute := (stalled || silent && !health.unresponsive) && c.selector.alternative(replica, now) != 0
 	health.unresponsive = silent && (health.unresponsive || reroute)
 	if reroute {
-		c.log.Warn("replica does not respond", "replica", replica, "probe", stats.probeAge, "open", stats.inFlight)
+		c.log.Warn("replica does not respond", "replica", replica, "probe", stats.probeAge, "open", stats.inFlightCount)
 		c.reselect(now)
 	}
 	c.mu.Unlock()
@@ -189,21 +190,21 @@ func (c *Client) routeWaiting(now time.Time) {
 	var due []*Future
 	var ended []expiredOp
 	c.mu.Lock()
-	kept := c.waiting[:0]
-	for _, f := range c.waiting {
+	kept := c.waitingOps[:0]
+	for _, f := range c.waitingOps {
 		cause := f.contextErr(now)
 		switch {
 		case f.finished():
 		case cause != nil:
 			ended = append(ended, expiredOp{f, cause})
-		case now.Before(f.notBefore):
+		case now.Before(f.retryAt):
 			kept = append(kept, f)
 		default:
 			due = append(due, f)
 		}
 	}
-	clear(c.waiting[len(kept):])
-	c.waiting = kept
+	clear(c.waitingOps[len(kept):])
+	c.waitingOps = kept
 	c.mu.Unlock()
 	for _, e := range ended {
 		e.future.expire(e.cause)
@@ -218,10 +219,10 @@ func (c *Client) reselect(now time.Time) {
 	previous := c.selector.current
 	choice := c.selector.choose(now)
 	cn := c.connTo(c.selector.fallbackIfLate(choice, now))
-	if c.closed || cn == c.current.Load() {
+	if c.closed || cn == c.currentConn.Load() {
 		return
 	}
-	c.current.Store(cn)
+	c.currentConn.Store(cn)
 	if previous != choice {
 		c.log.Info("moved", "from", previous, "to", choice)
 	}

@@ -64,30 +64,30 @@ var serverTLS, clientTLS = func() (*tls.Config, *tls.Config) {
 
 // fakeProposer is a fake replica. The test can change its responses while it is running.
 type fakeProposer struct {
-	mu      sync.Mutex
-	handler func(gateway.Request, func(gateway.Answer))
-	handled []gateway.Request
+	mu       sync.Mutex
+	handler  func(gateway.Request, func(gateway.Answer))
+	requests []gateway.Request
 }
 
 func (p *fakeProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	p.mu.Lock()
-	p.handled = append(p.handled, request)
+	p.requests = append(p.requests, request)
 	answer := p.handler
 	p.mu.Unlock()
 	answer(request, done)
 }
 
-func (p *fakeProposer) set(answer func(gateway.Request, func(gateway.Answer))) {
+func (p *fakeProposer) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
 	p.mu.Lock()
 	p.handler = answer
 	p.mu.Unlock()
 }
 
-// count returns the number of requests so far.
-func (p *fakeProposer) count() int {
+// requestCount returns the number of requests so far.
+func (p *fakeProposer) requestCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.handled)
+	return len(p.requests)
 }
 
 func echo(request gateway.Request, done func(gateway.Answer)) {
@@ -105,26 +105,26 @@ func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.R
 // fakeCluster is a simulated network with one client and replicas at the given distances. It must run in a synctest
 // bubble, so that all time is virtual.
 type fakeCluster struct {
-	t        *testing.T
-	net      *simnet.Simnet
-	mu       sync.Mutex
-	rtt      map[string]time.Duration // by the replica's address
-	sockets  []net.PacketConn         // for further clients, because all sockets must exist before the network starts
-	replicas map[epaxos.ReplicaID]*fakeReplica
+	t             *testing.T
+	net           *simnet.Simnet
+	mu            sync.Mutex
+	rtt           map[string]time.Duration // round trips by the replica's address
+	clientSockets []net.PacketConn         // sockets for further clients; all must exist before the network starts
+	replicas      map[epaxos.ReplicaID]*fakeReplica
 
 	histories map[epaxos.ReplicaID]epaxos.History
 }
 
 type fakeReplica struct {
-	status    atomic.Pointer[[]byte] // what it reports, if set
-	cluster   *fakeCluster
-	id        epaxos.ReplicaID
-	address   *net.UDPAddr
-	gateway   *gateway.Gateway
-	proposer  *fakeProposer
-	packets   *unpluggableConn
-	openConns atomic.Int32
-	stop      func()
+	status        atomic.Pointer[[]byte] // the status that it reports, if set
+	cluster       *fakeCluster
+	id            epaxos.ReplicaID
+	address       *net.UDPAddr
+	gateway       *gateway.Gateway
+	proposer      *fakeProposer
+	socket        *unpluggableConn
+	openConnCount atomic.Int32
+	stop          func()
 }
 
 func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
@@ -141,10 +141,10 @@ func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]ep
 		rtt: make(map[string]time.Duration), replicas: make(map[epaxos.ReplicaID]*fakeReplica),
 	}
 	for i, rtt := range rtts {
-		w.add(epaxos.ReplicaID(i+1), rtt)
+		w.addReplica(epaxos.ReplicaID(i+1), rtt)
 	}
 	for i := range 2 {
-		w.sockets = append(w.sockets, w.net.NewEndpoint(
+		w.clientSockets = append(w.clientSockets, w.net.NewEndpoint(
 			&net.UDPAddr{IP: net.IPv4(10, 0, 1, byte(i)), Port: 9000},
 			simnet.NodeBiDiLinkSettings{
 				LatencyFunc: w.latency, Downlink: minMTULink, Uplink: minMTULink,
@@ -162,58 +162,58 @@ func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]ep
 	return w
 }
 
-func (w *fakeCluster) add(id epaxos.ReplicaID, rtt time.Duration) {
+func (fc *fakeCluster) addReplica(id epaxos.ReplicaID, rtt time.Duration) {
 	r := &fakeReplica{
-		cluster: w, id: id, proposer: &fakeProposer{handler: echo},
+		cluster: fc, id: id, proposer: &fakeProposer{handler: echo},
 		address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, byte(id)), Port: 7000},
 	}
-	w.rtt[r.address.String()] = rtt
-	r.packets = &unpluggableConn{PacketConn: w.net.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})}
-	w.replicas[id] = r
+	fc.rtt[r.address.String()] = rtt
+	r.socket = &unpluggableConn{PacketConn: fc.net.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})}
+	fc.replicas[id] = r
 }
 
 // latency delays the packets to the client by the whole round trip time.
-func (w *fakeCluster) latency(p simnet.Packet) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.rtt[p.From.String()]
+func (fc *fakeCluster) latency(p simnet.Packet) time.Duration {
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	return fc.rtt[p.From.String()]
 }
 
-func (w *fakeCluster) setRTT(id epaxos.ReplicaID, rtt time.Duration) {
-	w.mu.Lock()
-	w.rtt[w.replicas[id].address.String()] = rtt
-	w.mu.Unlock()
+func (fc *fakeCluster) setRTT(id epaxos.ReplicaID, rtt time.Duration) {
+	fc.mu.Lock()
+	fc.rtt[fc.replicas[id].address.String()] = rtt
+	fc.mu.Unlock()
 }
 
-func (w *fakeCluster) members() []wire.MemberInfo {
+func (fc *fakeCluster) members() []wire.MemberInfo {
 	var members []wire.MemberInfo
-	for id := epaxos.ReplicaID(1); int(id) <= len(w.replicas); id++ {
+	for id := epaxos.ReplicaID(1); int(id) <= len(fc.replicas); id++ {
 		members = append(members, wire.MemberInfo{
-			Replica: id, Endpoint: w.replicas[id].address.String(), Name: fmt.Sprintf("site%d", id),
+			Replica: id, Endpoint: fc.replicas[id].address.String(), Name: fmt.Sprintf("site%d", id),
 		})
 	}
 	return members
 }
 
 // dial connects a client without a session to replica 1. The client is closed at the end of the test.
-func (w *fakeCluster) dial(opts ...clients.Option) *clients.Client {
-	w.t.Helper()
-	c, err := w.tryDial(opts...)
-	require.NoError(w.t, err)
-	w.t.Cleanup(func() { c.Close() })
+func (fc *fakeCluster) dial(opts ...clients.Option) *clients.Client {
+	fc.t.Helper()
+	c, err := fc.tryDial(opts...)
+	require.NoError(fc.t, err)
+	fc.t.Cleanup(func() { c.Close() })
 	return c
 }
 
-func (w *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) {
+func (fc *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) {
 	open := func() (net.PacketConn, error) {
-		socket := w.sockets[0]
-		w.sockets = w.sockets[1:]
+		socket := fc.clientSockets[0]
+		fc.clientSockets = fc.clientSockets[1:]
 		return socket, nil
 	}
 	opts = append([]clients.Option{
 		clients.WithTLS(clientTLS), clients.WithPacketConn(open), clients.WithoutSession(),
 	}, opts...)
-	return clients.Dial(context.Background(), []string{w.replicas[1].address.String()}, opts...)
+	return clients.Dial(context.Background(), []string{fc.replicas[1].address.String()}, opts...)
 }
 
 // start runs the replica's gateway until stop is called.
@@ -228,7 +228,7 @@ func (r *fakeReplica) start() {
 			return fmt.Appendf(nil, `{"replica":%d}`, r.id)
 		},
 	})
-	r.stop = sync.OnceFunc(listen(r.cluster.t, r.packets, r.gateway, &r.openConns))
+	r.stop = sync.OnceFunc(listen(r.cluster.t, r.socket, r.gateway, &r.openConnCount))
 }
 
 // listen serves client connections on a socket. Call the returned function to stop it gracefully.
@@ -265,40 +265,40 @@ func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway, openConns 
 // unpluggableConn is a network interface that can be unplugged. All packets are then lost.
 type unpluggableConn struct {
 	net.PacketConn
-	mu  sync.Mutex
-	off bool
+	mu        sync.Mutex
+	unplugged bool
 }
 
-func (s *unpluggableConn) setPlugged(in bool) {
-	s.mu.Lock()
-	s.off = !in
-	s.mu.Unlock()
+func (c *unpluggableConn) setPlugged(in bool) {
+	c.mu.Lock()
+	c.unplugged = !in
+	c.mu.Unlock()
 }
 
-func (s *unpluggableConn) isOff() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.off
+func (c *unpluggableConn) isUnplugged() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.unplugged
 }
 
-func (s *unpluggableConn) WriteTo(p []byte, to net.Addr) (int, error) {
-	if s.isOff() {
+func (c *unpluggableConn) WriteTo(p []byte, to net.Addr) (int, error) {
+	if c.isUnplugged() {
 		return len(p), nil
 	}
-	return s.PacketConn.WriteTo(p, to)
+	return c.PacketConn.WriteTo(p, to)
 }
 
-func (s *unpluggableConn) ReadFrom(p []byte) (int, net.Addr, error) {
+func (c *unpluggableConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
-		n, from, err := s.PacketConn.ReadFrom(p)
-		if err != nil || !s.isOff() {
+		n, from, err := c.PacketConn.ReadFrom(p)
+		if err != nil || !c.isUnplugged() {
 			return n, from, err
 		}
 	}
 }
 
-func (s *unpluggableConn) SetReadBuffer(int) error  { return nil }
-func (s *unpluggableConn) SetWriteBuffer(int) error { return nil }
+func (c *unpluggableConn) SetReadBuffer(int) error  { return nil }
+func (c *unpluggableConn) SetWriteBuffer(int) error { return nil }
 
 // currentReplica returns the replica that is currently being used for requests.
 func currentReplica(c *clients.Client) epaxos.ReplicaID {

@@ -60,34 +60,34 @@ const (
 
 // Future is an operation in flight. It is safe for concurrent use.
 type Future struct {
-	client        *Client
-	ctx           context.Context
-	request       Request
-	kind          wire.RequestKind
-	sessionUpkeep bool // a keep-alive or a checkpoint
-	deadline      time.Time
-	id            atomic.Pointer[RequestID] // the request ID; nil if there is none
+	client          *Client
+	ctx             context.Context
+	request         Request
+	kind            wire.RequestKind
+	isSessionUpkeep bool // a keep-alive or a checkpoint
+	deadline        time.Time
+	id              atomic.Pointer[RequestID] // the request ID; nil if there is none
 
 	// maybeApplied is set if an earlier copy was sent that may have taken effect.
 	maybeApplied atomic.Bool
 
-	state   atomic.Uint32
-	replica atomic.Uint32 // last sent to
-	ready   chan struct{} // closed when finished; nil if Request.Done is set
-	reply   Reply
-	err     *Error
+	state       atomic.Uint32
+	lastReplica atomic.Uint32 // the replica that it was last sent to
+	ready       chan struct{} // closed when finished; nil if Request.Done is set
+	reply       Reply
+	err         *Error
 
 	batch          *Batch // the batch it belongs to, or nil
 	notifyObserver func() // notifies the observer of the end; may be nil
-	copies         atomic.Int32
+	copiesSent     atomic.Int32
 
 	// These fields are used for retries, and only by the goroutine that moved the operation to stateQueued.
-	attempts        int
-	avoid           ReplicaID
-	notBefore       time.Time
-	lackSnapshot    []ReplicaID           // replicas that do not have the snapshot that it reads
-	allLackSnapshot bool                  // all connected replicas are in lackSnapshot
-	lastRefusal     atomic.Pointer[Error] // the last rejection that had no effect
+	attemptCount            int
+	avoidReplica            ReplicaID
+	retryAt                 time.Time
+	replicasLackingSnapshot []ReplicaID           // replicas that do not have the snapshot that it reads
+	allLackSnapshot         bool                  // all connected replicas are in replicasLackingSnapshot
+	lastRefusal             atomic.Pointer[Error] // the last rejection that had no effect
 }
 
 // Done returns a channel that is closed when the operation has finished. It is nil if Request.Done is set.
@@ -183,7 +183,7 @@ func (f *Future) start() {
 		return
 	}
 	pinned := f.request.Replica != 0 || f.request.Consistency == Stale || !f.request.Snapshot.IsZero()
-	if cn := c.current.Load(); pinned || cn == nil || !cn.enqueue(f) {
+	if cn := c.currentConn.Load(); pinned || cn == nil || !cn.enqueue(f) {
 		c.route(f)
 	}
 }
@@ -207,17 +207,17 @@ func (f *Future) admit() *Error {
 	}
 	switch f.kind {
 	case wire.RequestSession: // operations that hold slots may be waiting for it
-		c.sessionOps.Add(1)
+		c.sessionOpsInFlight.Add(1)
 		return nil
 	case wire.RequestWatch: // it may stay open for long and costs the timer loop nothing
 		return nil
 	default:
 	}
-	if f.isThrottleable() && c.throttle.reject(now, rand.Float64()) {
+	if f.isThrottleable() && c.throttle.shouldReject(now, rand.Float64()) {
 		return f.newError(stateQueued, CodeOverloaded, throttledDetail, nil)
 	}
 	select {
-	case c.slots <- struct{}{}:
+	case c.inFlightSlots <- struct{}{}:
 		return nil
 	default:
 	}
@@ -227,7 +227,7 @@ func (f *Future) admit() *Error {
 	timer := time.NewTimer(deadline.Sub(now))
 	defer timer.Stop()
 	select {
-	case c.slots <- struct{}{}:
+	case c.inFlightSlots <- struct{}{}:
 		return nil
 	case <-f.ctx.Done():
 		return f.unsentError(f.ctx.Err())
@@ -274,10 +274,10 @@ func (f *Future) finish(from uint32, reply Reply, err *Error) bool {
 	f.reply, f.err = reply, err
 	switch f.kind {
 	case wire.RequestSession:
-		f.client.sessionOps.Add(-1)
+		f.client.sessionOpsInFlight.Add(-1)
 	case wire.RequestWatch:
 	default:
-		<-f.client.slots
+		<-f.client.inFlightSlots
 	}
 	if id := f.id.Load(); id != nil && f.usesClientSession() {
 		f.client.session.finishRequest(*id, err != nil && err.Outcome == Unknown, len(reply.Result))
@@ -309,7 +309,7 @@ func (f *Future) fail(code Code, detail string, causes ...error) {
 
 func (f *Future) newError(state uint32, code Code, detail string, causes []error) *Error {
 	err := &Error{
-		Code: code, Outcome: f.outcome(state), Replica: ReplicaID(f.replica.Load()),
+		Code: code, Outcome: f.outcome(state), Replica: ReplicaID(f.lastReplica.Load()),
 		Request: f.RequestID(), Detail: detail, causes: causes,
 	}
 	if f.usesClientSession() && err.Request.IsZero() {

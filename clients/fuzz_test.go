@@ -18,8 +18,8 @@ import (
 func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	const futures = 3
 	c := &Client{
-		options: options{policy: Policy{}.withDefaults(), probeInterval: probeIntervalDefault},
-		slots:   make(chan struct{}, futures), timerWake: make(chan struct{}, 1),
+		options:       options{policy: Policy{}.withDefaults(), probeInterval: probeIntervalDefault},
+		inFlightSlots: make(chan struct{}, futures), timerWake: make(chan struct{}, 1),
 		selector: newSelector(Policy{}), connected: newLatch(), allRejected: newLatch(), dialers: make([]*dialer, endpointsMax),
 	}
 	for i := range c.dialers {
@@ -27,9 +27,9 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	}
 	c.log = slog.New(slog.DiscardHandler)
 	cn := &conn{
-		client: c, frames: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
+		client: c, frameReader: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
 		wake: make(chan struct{}, 1), done: make(chan struct{}), inFlight: map[uint64]attempt{},
-		probe: probe{state: probeSent, id: 9, since: time.Now()},
+		probe: probe{state: probeSent, id: 9, startedAt: time.Now()},
 	}
 	c.conns = []*conn{cn}
 	c.selector.add(1)
@@ -40,16 +40,16 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 			deadline: time.Now().Add(time.Hour),
 		}
 		future.state.Store(stateSent)
-		c.slots <- struct{}{}
+		c.inFlightSlots <- struct{}{}
 		cn.inFlight[id+1] = attempt{Future: future}
 		all = append(all, future)
 	}
 	return cn, all
 }
 
-// FuzzRead passes the bytes from a replica after its hello to a client. Each operation must end at most once and with
-// an outcome, and the error must explain why the stream has ended.
-func FuzzRead(f *testing.F) {
+// FuzzReadResponses passes the bytes from a replica after its hello to a client. Each operation must end at most once
+// and with an outcome, and the error must explain why the stream has ended.
+func FuzzReadResponses(f *testing.F) {
 	answer := func(r wire.ClientResponse) func([]byte) []byte {
 		return func(b []byte) []byte { return wire.AppendClientResponse(b, &r) }
 	}
@@ -109,7 +109,7 @@ func FuzzRead(f *testing.F) {
 				t.Errorf("violation of once: operation %d may have been applied, and its error is retryable", i+1)
 			}
 		}
-		if open := len(cn.client.slots); open != len(futures)-finished {
+		if open := len(cn.client.inFlightSlots); open != len(futures)-finished {
 			t.Errorf("violation of once: %d of %d operations ended, but %d are open", finished, len(futures), open)
 		}
 	})

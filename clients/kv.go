@@ -42,8 +42,8 @@ type Result struct {
 
 	Replica ReplicaID     // the command leader, or the replica that served the read
 	Fast    bool          // the command was committed on the fast path; false for reads that need no command
-	Home    ReplicaID     // see Reply.Home
-	Age     time.Duration // for stale reads, see Reply
+	Home    ReplicaID     // the replica that led the command for a contended key, see Reply.Home
+	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }
 
 // Int returns the value of a counter. A key that does not exist counts as 0.
@@ -58,20 +58,20 @@ func (r Result) Int() (int64, error) {
 // linearizable, unless an option is used: SessionConsistent, Stale, a ReadToken or a Snapshot. Reads do not delay
 // writes or other reads.
 func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Result, error) {
-	return c.apply(ctx, wire.Op{Kind: wire.OpGet, Key: []byte(key)}, options...)
+	return c.applyOp(ctx, wire.Op{Kind: wire.OpGet, Key: []byte(key)}, options...)
 }
 
 // Put sets the value of a key, up to 1 MiB. When it returns without an error, the value is on disk at a majority of
 // the replicas. The options replace the lease and the TTL of the key. Like every write except Add, it
 // interferes with all other operations on the key.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
-	return c.apply(ctx, OpPut(key, value, options...).op)
+	return c.applyOp(ctx, OpPut(key, value, options...).op)
 }
 
 // PutIfAbsent creates a key. If the key already exists, nothing is written. Succeeded is then false, and Version and
 // Lease describe the existing key. WithCurrentValue also returns its value.
 func (c *Client) PutIfAbsent(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
-	return c.apply(ctx, OpPutIfAbsent(key, value, options...).op)
+	return c.applyOp(ctx, OpPutIfAbsent(key, value, options...).op)
 }
 
 type withCurrentValue struct{}
@@ -85,22 +85,22 @@ func WithCurrentValue() PutOption { return withCurrentValue{} }
 // Append appends bytes to the value of a key. If the key does not exist, it is created. If the new value would exceed
 // 256 KiB, nothing is written and ErrLimit is returned.
 func (c *Client) Append(ctx context.Context, key string, value []byte) (Result, error) {
-	return c.apply(ctx, OpAppend(key, value).op)
+	return c.applyOp(ctx, OpAppend(key, value).op)
 }
 
 // Swap sets the value of a key and returns the previous value. Found reports whether the key existed.
 func (c *Client) Swap(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
-	return c.apply(ctx, OpSwap(key, value, options...).op)
+	return c.applyOp(ctx, OpSwap(key, value, options...).op)
 }
 
 // Take deletes a key and returns its last value. Found reports whether the key existed.
 func (c *Client) Take(ctx context.Context, key string) (Result, error) {
-	return c.apply(ctx, OpTake(key).op)
+	return c.applyOp(ctx, OpTake(key).op)
 }
 
 // Delete deletes a key. If the key does not exist, Found is false and the error is nil.
 func (c *Client) Delete(ctx context.Context, key string) (Result, error) {
-	return c.apply(ctx, OpDelete(key).op)
+	return c.applyOp(ctx, OpDelete(key).op)
 }
 
 // Increment adds delta to the decimal value of a key, modulo 2^64, and returns the sum in Result.Value. If the key
@@ -108,14 +108,14 @@ func (c *Client) Delete(ctx context.Context, key string) (Result, error) {
 //
 // Increments of the same key wait for each other. If you do not need the sum, use Add.
 func (c *Client) Increment(ctx context.Context, key string, delta int64) (Result, error) {
-	return c.apply(ctx, OpIncrement(key, delta).op)
+	return c.applyOp(ctx, OpIncrement(key, delta).op)
 }
 
 // Add is like Increment but returns neither the sum nor the version. As a result, additions to the same key do not
 // interfere with each other, but only with reads and other writes of the key. An addition takes one round trip to the
 // nearest quorum, even if there are many regions that add to the same key at the same time.
 func (c *Client) Add(ctx context.Context, key string, delta int64) (Result, error) {
-	return c.apply(ctx, OpAdd(key, delta).op)
+	return c.applyOp(ctx, OpAdd(key, delta).op)
 }
 
 // CompareAndSet sets the value of a key, provided that the current value is old. If the key does not exist, this is
@@ -138,14 +138,14 @@ func (c *Client) CompareVersionAndSet(
 func (c *Client) compareAndSet(
 	ctx context.Context, compare Compare, value []byte, options []PutOption,
 ) (Result, error) {
-	return c.apply(ctx, putOp(wire.Op{
+	return c.applyOp(ctx, putOp(wire.Op{
 		Kind: wire.OpCompareAndSet, Key: compare.compare.Key, Value: value,
 		Compares: []wire.Compare{compare.compare},
 	}, options))
 }
 
-// apply executes one operation and waits for its result.
-func (c *Client) apply(ctx context.Context, op wire.Op, options ...ReadOption) (Result, error) {
+// applyOp executes one operation and waits for its result.
+func (c *Client) applyOp(ctx context.Context, op wire.Op, options ...ReadOption) (Result, error) {
 	result, reply, err := c.execute(ctx, &op, isReadOnly(&op), options...)
 	if err != nil {
 		return Result{}, err

@@ -36,17 +36,17 @@ func KeepTTL() PutOption { return withExpiry(func() wire.Expiry { return wire.Ex
 // Replicas write the value again, so the limit of Append applies: for a value of more than 256 KiB, Expire, ExpireAt
 // and Persist return ErrLimit. Put such a value again instead.
 func (c *Client) Expire(ctx context.Context, key string, ttl time.Duration) (Result, error) {
-	return c.apply(ctx, OpExpire(key, ttl).op)
+	return c.applyOp(ctx, OpExpire(key, ttl).op)
 }
 
 // ExpireAt is like Expire with the time that is left until at, by the clock of this process.
 func (c *Client) ExpireAt(ctx context.Context, key string, at time.Time) (Result, error) {
-	return c.apply(ctx, OpExpireAt(key, at).op)
+	return c.applyOp(ctx, OpExpireAt(key, at).op)
 }
 
 // Persist removes the expiry of a key, and returns it in Result.Expires. If there is none, nothing is written.
 func (c *Client) Persist(ctx context.Context, key string) (Result, error) {
-	return c.apply(ctx, OpPersist(key).op)
+	return c.applyOp(ctx, OpPersist(key).op)
 }
 
 // AddWithTTL is like Add, and also sets a TTL if the key has none. Further additions do not postpone the expiry, so
@@ -55,7 +55,7 @@ func (c *Client) Persist(ctx context.Context, key string) (Result, error) {
 // Additions have no agreed order. If they specify different TTLs, the longest one applies, starting with the first
 // addition that has it.
 func (c *Client) AddWithTTL(ctx context.Context, key string, delta int64, ttl time.Duration) (Result, error) {
-	return c.apply(ctx, OpAddWithTTL(key, delta, ttl).op)
+	return c.applyOp(ctx, OpAddWithTTL(key, delta, ttl).op)
 }
 
 // OpExpire sets the TTL of a key, like Client.Expire. In a transaction, the value of the key counts towards the limit

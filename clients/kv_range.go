@@ -31,7 +31,7 @@ type Page struct {
 
 	Replica ReplicaID     // which replica led the command
 	Fast    bool          // the command was committed on the fast path
-	Age     time.Duration // for stale reads, see Reply
+	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }
 
 // More reports whether the range continues after this page.
@@ -74,7 +74,7 @@ func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOptio
 func (c *Client) Range(ctx context.Context, span Span, options ...RangeOption) (Page, error) {
 	var readOptions Request
 	op := rangeOp(wire.OpRange, span, &readOptions, options)
-	result, err := c.apply(ctx, op, copyReadOptions(readOptions))
+	result, err := c.applyOp(ctx, op, copyReadOptions(readOptions))
 	return result.Page, err
 }
 
@@ -106,7 +106,7 @@ func (c *Client) Scan(ctx context.Context, span Span, options ...RangeOption) it
 // about 900 keys, or fewer if they are long, and examines at most 4,096. If there are more, Page.Next contains the
 // key to continue with. It interferes with all operations in the span.
 func (c *Client) DeleteRange(ctx context.Context, span Span) (Page, error) {
-	result, err := c.apply(ctx, rangeOp(wire.OpDeleteRange, span, nil, nil))
+	result, err := c.applyOp(ctx, rangeOp(wire.OpDeleteRange, span, nil, nil))
 	return result.Page, err
 }
 

@@ -196,9 +196,9 @@ func TestRangesAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		for _, r := range w.replicas {
-			r.proposer.set(newKVProposer().Propose)
+			r.proposer.setHandler(newKVProposer().Propose)
 		}
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		if page, err := c.Range(t.Context(), clients.Span{}); err != nil || page.Replica != 2 {
 			t.Errorf("%+v, %v", page, err)
 		}

@@ -33,27 +33,27 @@ func (emptyStore) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
 func (emptyStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
 
-func (s *kvProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (p *kvProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	result, err := s.state.Run(kv.Machine{}, footprint, request.Payload)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	result, err := p.state.Run(kv.Machine{}, footprint, request.Payload)
 	if err != nil {
 		panic(err)
 	}
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: result})
 }
 
-// dialKVReplica returns a client of a replica that runs a table.
+// dialKVReplica returns a client of a replica that runs a key-value machine.
 func dialKVReplica(t *testing.T) *clients.Client {
 	t.Helper()
 	r, c := dialSingleReplica(t)
 	s := newKVProposer()
-	r.proposer.set(s.Propose)
+	r.proposer.setHandler(s.Propose)
 	return c
 }
 
@@ -125,7 +125,7 @@ func TestKeyValue(t *testing.T) {
 	})
 }
 
-func TestWrongType(t *testing.T) {
+func TestCounterOpsRejectNonNumbers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dialKVReplica(t)
 		_, err := c.Put(t.Context(), "k", []byte("word"))
@@ -173,9 +173,9 @@ func TestOnlyTransactionsThatReadAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		for _, r := range w.replicas {
-			r.proposer.set(newKVProposer().Propose)
+			r.proposer.setHandler(newKVProposer().Propose)
 		}
-		w.replicas[1].packets.setPlugged(false)
+		w.replicas[1].socket.setPlugged(false)
 		write := make(chan error)
 		go func() {
 			_, err := c.Txn(t.Context()).Then(clients.OpGet("k")).Else(clients.OpPut("k", nil)).Commit()
@@ -190,7 +190,7 @@ func TestOnlyTransactionsThatReadAreRepeated(t *testing.T) {
 	})
 }
 
-func TestResultsOfAnotherMachine(t *testing.T) {
+func TestResultsOfAnotherStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := dialSingleReplica(t) // its replica returns the request
 		_, err := c.Put(t.Context(), "k", []byte("v"))
@@ -203,7 +203,7 @@ func TestResultsOfAnotherMachine(t *testing.T) {
 func TestCommitChecksTheNumberOfResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.set(func(_ gateway.Request, done func(gateway.Answer)) {
+		r.proposer.setHandler(func(_ gateway.Request, done func(gateway.Answer)) {
 			done(gateway.Answer{
 				Code: wire.CodeOK, Outcome: wire.OutcomeApplied,
 				Result: wire.AppendResult(nil, &wire.Result{Status: wire.OpOK, Succeeded: true}),
@@ -255,11 +255,11 @@ func TestExpireAtReplacesTheExpiry(t *testing.T) {
 func TestExpireAtSendsTheRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)
-		r.proposer.set(newKVProposer().Propose)
+		r.proposer.setHandler(newKVProposer().Propose)
 		for left, wantMillis := range map[time.Duration]uint64{time.Minute: 60_000, -time.Minute: 1} {
 			must(c.ExpireAt(t.Context(), "k", time.Now().Add(left)))
-			last := r.proposer.count() - 1
-			if op := must(wire.DecodeOp(r.proposer.handled[last].Payload)); op.Expiry.TTL != wantMillis {
+			last := r.proposer.requestCount() - 1
+			if op := must(wire.DecodeOp(r.proposer.requests[last].Payload)); op.Expiry.TTL != wantMillis {
 				t.Errorf("expiry in %v: sent a TTL of %d ms, want %d", left, op.Expiry.TTL, wantMillis)
 			}
 		}

@@ -165,10 +165,10 @@ func (t *Txn) Else(ops ...Op) *Txn {
 // TxnResult is the result of a transaction.
 type TxnResult struct {
 	Succeeded bool     // all conditions were true
-	Results   []Result // of the executed operations, in their order
+	Results   []Result // results of the executed operations, in their order
 	Replica   ReplicaID
 	Fast      bool
-	Home      ReplicaID // see Reply.Home
+	Home      ReplicaID // the replica that led the command for a contended key, see Reply.Home
 }
 
 // Commit sends the transaction and waits for its result.

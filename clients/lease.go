@@ -38,8 +38,9 @@ const (
 	LeaseKeysMax  = wire.LeaseKeysMax
 	LeaseBytesMax = wire.LeaseBytesMax
 
-	// Clocks may run at different rates. Therefore, a lease counts as lost when 1/leaseMargin of its time to live is left.
-	leaseMargin = 10
+	// Clocks may run at different rates. Therefore, a lease counts as lost when 1/leaseMarginDivisor of its time to live
+	// is left.
+	leaseMarginDivisor = 10
 	// keepAlivesPerTTL is the number of keep-alives per time to live.
 	keepAlivesPerTTL = 3
 )
@@ -86,14 +87,14 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 		}
 	}
 	sent := time.Now()
-	result, err := c.grant(ctx, ttl)
+	result, err := c.requestLease(ctx, ttl)
 	if err != nil {
 		return nil, err
 	}
 	return c.startLease(LeaseID(result.ID), &result.Session, sent)
 }
 
-func (c *Client) grant(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
+func (c *Client) requestLease(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
 	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds())}
 	return c.createSession(ctx, &op)
 }
@@ -130,7 +131,7 @@ type LeaseInfo struct {
 	TTL    time.Duration
 	Idle   time.Duration // time since the last keep-alive that the replica knows
 	Count  int           // number of keys; for Client.Leases, it includes some that were detached recently
-	Keys   []string      // in ascending order
+	Keys   []string      // the attached keys, in ascending order
 }
 
 // Leases iterates over the leases of the cluster in the order of their IDs. It reads the current state of the nearest
@@ -169,7 +170,7 @@ func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseI
 
 func (c *Client) sessionsPage(ctx context.Context, r *wire.SessionsRequest) (wire.SessionsPage, error) {
 	request := Request{Payload: wire.AppendSessionsRequest(nil, r), ReadOnly: true}
-	reply, err := c.start(ctx, request, wire.RequestListSessions).Wait()
+	reply, err := c.startOperation(ctx, request, wire.RequestListSessions).Wait()
 	if err != nil {
 		return wire.SessionsPage{}, err
 	}
@@ -193,7 +194,7 @@ func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionKind)
 	f, result, err := c.doSessionOp(ctx, SessionID(id), &wire.SessionOp{Kind: kind})
 	if err == nil && result.NotFound {
 		err = &Error{
-			Code: CodeSessionGone, Outcome: NotApplied, Replica: ReplicaID(f.replica.Load()),
+			Code: CodeSessionGone, Outcome: NotApplied, Replica: ReplicaID(f.lastReplica.Load()),
 			Detail: "the lease is gone: " + c.sessionGoneReason(SessionID(id)),
 			causes: []error{ErrLeaseGone},
 		}
@@ -264,7 +265,7 @@ func (l *Lease) Revoke(ctx context.Context) error {
 
 // safeTTL returns how long the lease exists for certain after a keep-alive was sent, provided that it is acknowledged.
 // Replicas start to count later, when they execute the keep-alive.
-func (l *Lease) safeTTL() time.Duration { return l.ttl - l.ttl/leaseMargin }
+func (l *Lease) safeTTL() time.Duration { return l.ttl - l.ttl/leaseMarginDivisor }
 
 // checkExpiry closes Done if the lease may have expired.
 func (l *Lease) checkExpiry() {

@@ -22,69 +22,69 @@ import (
 type keepAliveRecorder struct {
 	*machine
 
-	mu           sync.Mutex
-	lastExecuted time.Time
-	keepAlives   int
-	random       *rand.Rand
-	silent       bool
-	lossPercent  int           // percentage of lost requests
-	delayMax     time.Duration // maximum delay before the execution
+	mu             sync.Mutex
+	lastExecutedAt time.Time
+	keepAliveCount int
+	random         *rand.Rand
+	silent         bool
+	lossPercent    int           // percentage of lost requests
+	delayMax       time.Duration // maximum delay before the execution
 }
 
-func (l *keepAliveRecorder) do(request *gateway.Request) gateway.Answer {
+func (r *keepAliveRecorder) execute(request *gateway.Request) gateway.Answer {
 	if request.Kind == wire.RequestSession {
 		if op, err := wire.DecodeSessionOp(request.Payload); err == nil &&
 			(op.Kind.Opens() || op.Kind == wire.SessionKeepAlive) {
-			l.mu.Lock()
-			l.lastExecuted = time.Now()
-			l.keepAlives++
-			l.mu.Unlock()
+			r.mu.Lock()
+			r.lastExecutedAt = time.Now()
+			r.keepAliveCount++
+			r.mu.Unlock()
 		}
 	}
-	return l.machine.do(request)
+	return r.machine.execute(request)
 }
 
-func (l *keepAliveRecorder) Propose(request gateway.Request, done func(gateway.Answer)) {
-	done(l.do(&request))
+func (r *keepAliveRecorder) Propose(request gateway.Request, done func(gateway.Answer)) {
+	done(r.execute(&request))
 }
 
 // proposeLossy calls Propose after a random time, or never.
-func (l *keepAliveRecorder) proposeLossy(request gateway.Request, done func(gateway.Answer)) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.silent || l.random.IntN(100) < l.lossPercent {
+func (r *keepAliveRecorder) proposeLossy(request gateway.Request, done func(gateway.Answer)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.silent || r.random.IntN(100) < r.lossPercent {
 		return
 	}
-	there, back := l.random.Int64N(int64(l.delayMax)/2), l.random.Int64N(int64(l.delayMax)/2)
+	there, back := r.random.Int64N(int64(r.delayMax)/2), r.random.Int64N(int64(r.delayMax)/2)
 	time.AfterFunc(time.Duration(there), func() {
-		answer := l.do(&request)
+		answer := r.execute(&request)
 		time.AfterFunc(time.Duration(back), func() { done(answer) })
 	})
 }
 
-func (l *keepAliveRecorder) stopResponding() {
-	l.mu.Lock()
-	l.silent = true
-	l.mu.Unlock()
+func (r *keepAliveRecorder) stopResponding() {
+	r.mu.Lock()
+	r.silent = true
+	r.mu.Unlock()
 }
 
 // lastKeepAlive returns the time of the last executed keep-alive.
-func (l *keepAliveRecorder) lastKeepAlive() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.lastExecuted
+func (r *keepAliveRecorder) lastKeepAlive() time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lastExecutedAt
 }
 
-func (l *keepAliveRecorder) count() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.keepAlives
+func (r *keepAliveRecorder) count() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.keepAliveCount
 }
 
 // setHandler makes all replicas of a fake cluster return the same responses.
-func (w *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
-	for _, r := range w.replicas {
-		r.proposer.set(answer)
+func (fc *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
+	for _, r := range fc.replicas {
+		r.proposer.setHandler(answer)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestLeaseIsLost(t *testing.T) {
 		w.shareMachine(m)
 		c := w.dial()
 		lease := newLease(t, c, time.Second)
-		m.expire(lease.ID())
+		m.expireSession(lease.ID())
 		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrLeaseGone) {
 			t.Errorf("a lease that expired says %v", lease.Err())
 		}
@@ -224,8 +224,8 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 	})
 }
 
-// TestGrantRefused checks that the client rejects invalid times to live.
-func TestGrantRefused(t *testing.T) {
+// TestGrantRejectsInvalidTTLs checks that the client rejects invalid times to live.
+func TestGrantRejectsInvalidTTLs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*ms)
 		w.shareMachine(newMachine())
@@ -235,7 +235,7 @@ func TestGrantRefused(t *testing.T) {
 				t.Errorf("a lease of %v: %v", ttl, err)
 			}
 		}
-		w.replicas[1].proposer.set(neverRespond)
+		w.replicas[1].proposer.setHandler(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.GrantLease(ctx, time.Minute); !errors.Is(err, clients.ErrOutcomeUnknown) {

@@ -31,11 +31,11 @@ func newMachineInHistory(history epaxos.History) *machine {
 }
 
 func (m *machine) Propose(request gateway.Request, done func(answer gateway.Answer)) {
-	done(m.do(&request))
+	done(m.execute(&request))
 }
 
-// do executes one copy of a request.
-func (m *machine) do(request *gateway.Request) gateway.Answer {
+// execute executes one copy of a request.
+func (m *machine) execute(request *gateway.Request) gateway.Answer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := epaxos.Request{Session: request.Session, Number: request.Number, Payload: request.Payload}
@@ -82,8 +82,8 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 	return answer
 }
 
-// expire ends a session in the same way as the replicas.
-func (m *machine) expire(id [16]byte) {
+// expireSession ends a session in the same way as the replicas.
+func (m *machine) expireSession(id [16]byte) {
 	op := wire.SessionOp{Kind: wire.SessionClose}
-	m.do(&gateway.Request{Kind: wire.RequestSession, Session: id, Payload: wire.AppendSessionOp(nil, &op)})
+	m.execute(&gateway.Request{Kind: wire.RequestSession, Session: id, Payload: wire.AppendSessionOp(nil, &op)})
 }

@@ -38,9 +38,9 @@ func (k Kind) String() string {
 type Report struct {
 	Kind    Kind
 	Copies  int           // how often it was sent; 0 if it never was
-	Took    time.Duration // from the call to the response
+	Took    time.Duration // time from the call to the response
 	Request RequestID     // zero if there is no request ID
-	Reply   Reply         // without the result
+	Reply   Reply         // the reply, without the result
 	Err     error         // nil or an *Error
 }
 
@@ -79,7 +79,7 @@ func (f *Future) startObserver() {
 	}
 	f.notifyObserver = func() {
 		report := Report{
-			Kind: kind, Copies: int(f.copies.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
+			Kind: kind, Copies: int(f.copiesSent.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
 		}
 		report.Reply.Result = nil
 		if f.err != nil {

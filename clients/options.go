@@ -29,18 +29,18 @@ const (
 type Option func(*options)
 
 type options struct {
-	tls           *tls.Config
-	packetConn    func() (net.PacketConn, error)
-	probeInterval time.Duration
-	name          string
-	cluster       [16]byte
-	history       History
-	policy        Policy
-	inFlight      int
-	timeout       time.Duration
-	sessionTTL    time.Duration // 0 for no session
-	observer      Observer
-	log           *slog.Logger
+	tls            *tls.Config
+	openPacketConn func() (net.PacketConn, error)
+	probeInterval  time.Duration
+	name           string
+	cluster        [16]byte
+	history        History
+	policy         Policy
+	inFlightLimit  int
+	timeout        time.Duration
+	sessionTTL     time.Duration // 0 for no session
+	observer       Observer
+	log            *slog.Logger
 }
 
 // WithTLS sets the client's certificate and the trusted authorities. It is required. config is not modified. The
@@ -51,7 +51,7 @@ func WithTLS(config *tls.Config) Option { return func(o *options) { o.tls = conf
 // called once, and the connection is closed at the end. The default is a UDP socket on a free port. The optimizations
 // of QUIC are only supported by UDP sockets.
 func WithPacketConn(open func() (net.PacketConn, error)) Option {
-	return func(o *options) { o.packetConn = open }
+	return func(o *options) { o.openPacketConn = open }
 }
 
 // WithProbeInterval sets how often the round trip to each replica is measured. The default is 500 ms, the minimum 10
@@ -75,7 +75,7 @@ func WithHistory(history History) Option { return func(o *options) { o.history =
 func WithPolicy(policy Policy) Option { return func(o *options) { o.policy = policy } }
 
 // WithInFlight limits the operations in flight. Further ones wait. The default is 1024.
-func WithInFlight(limit int) Option { return func(o *options) { o.inFlight = limit } }
+func WithInFlight(limit int) Option { return func(o *options) { o.inFlightLimit = limit } }
 
 // WithTimeout sets the timeout of operations if their context has no deadline. The default is 10 s.
 func WithTimeout(timeout time.Duration) Option { return func(o *options) { o.timeout = timeout } }
@@ -94,12 +94,12 @@ func WithoutSession() Option { return func(o *options) { o.sessionTTL = 0 } }
 func WithLogger(log *slog.Logger) Option { return func(o *options) { o.log = log } }
 
 func newOptions(opts []Option) (options, error) {
-	o := options{packetConn: openUDP, sessionTTL: sessionTTLDefault}
+	o := options{openPacketConn: openUDP, sessionTTL: sessionTTLDefault}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	o.probeInterval = cmp.Or(o.probeInterval, probeIntervalDefault)
-	o.inFlight = cmp.Or(o.inFlight, inFlightDefault)
+	o.inFlightLimit = cmp.Or(o.inFlightLimit, inFlightDefault)
 	o.timeout = cmp.Or(o.timeout, timeoutDefault)
 	o.policy = o.policy.withDefaults()
 	if o.log == nil {
@@ -112,14 +112,14 @@ func (o *options) validate() error {
 	switch {
 	case o.tls == nil:
 		return errors.New("no TLS configuration: pass WithTLS")
-	case o.packetConn == nil:
+	case o.openPacketConn == nil:
 		return errors.New("WithPacketConn(nil): pass a function or omit the option")
 	case o.probeInterval < probeIntervalMin:
 		return fmt.Errorf("probe interval %v: need at least %v", o.probeInterval, probeIntervalMin)
 	case len(o.name) > wire.NameMax:
 		return fmt.Errorf("name of %d bytes: the limit is %d", len(o.name), wire.NameMax)
-	case o.inFlight < 1 || o.inFlight > inFlightMax:
-		return fmt.Errorf("%d operations in flight: must be between 1 and %d", o.inFlight, inFlightMax)
+	case o.inFlightLimit < 1 || o.inFlightLimit > inFlightMax:
+		return fmt.Errorf("%d operations in flight: must be between 1 and %d", o.inFlightLimit, inFlightMax)
 	case o.sessionTTL != 0 && (o.sessionTTL < sessionTTLMin || o.sessionTTL > sessionTTLMax):
 		return fmt.Errorf("session TTL %v: must be between %v and %v", o.sessionTTL, sessionTTLMin, sessionTTLMax)
 	case o.timeout < time.Millisecond:

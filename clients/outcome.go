@@ -84,7 +84,7 @@ func (c *Client) doSessionOp(
 ) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
-		sessionUpkeep: op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint,
+		isSessionUpkeep: op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint,
 	}
 	f.id.Store(&RequestID{Session: id})
 	f.start()
@@ -106,7 +106,7 @@ func (c *Client) doSessionOp(
 func (c *Client) createSession(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
 	f, result, err := c.doSessionOp(ctx, SessionID{}, op)
 	if err == nil && result.NotFound { // the random ID was already taken
-		err = protocolError(ReplicaID(f.replica.Load()), errors.New("the replica has not created a session"))
+		err = protocolError(ReplicaID(f.lastReplica.Load()), errors.New("the replica has not created a session"))
 	}
 	return result, err
 }

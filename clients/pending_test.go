@@ -23,13 +23,13 @@ func TestBackPressure(t *testing.T) {
 		w.shareMachine(m)
 		c := w.dial(clients.WithInFlight(limit))
 		replica := w.replicas[1]
-		replica.proposer.set(neverRespond)
+		replica.proposer.setHandler(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var mu sync.Mutex
 		var begun []*clients.Pending
 		var wg sync.WaitGroup
-		before := replica.proposer.count()
+		before := replica.proposer.requestCount()
 		wg.Go(func() {
 			for range 3 * limit {
 				p := c.Begin(ctx, clients.OpAdd("n", 1))
@@ -41,9 +41,9 @@ func TestBackPressure(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(500 * ms)
 		mu.Lock()
-		if len(begun) != limit || replica.proposer.count()-before != limit {
+		if len(begun) != limit || replica.proposer.requestCount()-before != limit {
 			t.Errorf("%d operations begun and %d sent without a response, want %d", len(begun),
-				replica.proposer.count()-before, limit)
+				replica.proposer.requestCount()-before, limit)
 		}
 		mu.Unlock()
 		wg.Wait() // the end of the context ends both waiting and started operations
@@ -74,11 +74,11 @@ func TestBackPressure(t *testing.T) {
 	})
 }
 
-// TestBackPressureOfBatches does the same for a batch that is larger than the limit.
+// TestBackPressureOfBatches checks the in-flight limit for a batch that is larger than the limit.
 func TestBackPressureOfBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t, clients.WithInFlight(2))
-		r.proposer.set(neverRespond)
+		r.proposer.setHandler(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		b := c.Batch(ctx)
@@ -86,8 +86,8 @@ func TestBackPressureOfBatches(t *testing.T) {
 			b.Add(clients.OpAdd("n", 1))
 		}
 		results, err := b.Do()
-		if err == nil || len(results) != 10 || r.proposer.count() != 2 {
-			t.Fatalf("%d results, %v, %d reached the replica, want 10, an error and 2", len(results), err, r.proposer.count())
+		if err == nil || len(results) != 10 || r.proposer.requestCount() != 2 {
+			t.Fatalf("%d results, %v, %d reached the replica, want 10, an error and 2", len(results), err, r.proposer.requestCount())
 		}
 		for i, result := range results {
 			want := clients.NotApplied
@@ -101,8 +101,8 @@ func TestBackPressureOfBatches(t *testing.T) {
 	})
 }
 
-// TestPending checks that a Pending returns the results and errors of the key-value machine.
-func TestPending(t *testing.T) {
+// TestPendingReturnsResultsAndErrors checks that a Pending returns the results and errors of the key-value machine.
+func TestPendingReturnsResultsAndErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		w.shareMachine(m)

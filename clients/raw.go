@@ -35,7 +35,7 @@ func (r Raw) Query(ctx context.Context, payload []byte, options ...ReadOption) (
 // Start starts an operation and returns without waiting for the response. It only blocks if WithInFlight operations
 // are already in flight. The deadline is that of ctx, or WithTimeout if ctx has no deadline.
 func (r Raw) Start(ctx context.Context, request Request) *Future {
-	return r.client.start(ctx, request, wire.RequestCommand)
+	return r.client.startOperation(ctx, request, wire.RequestCommand)
 }
 
 // OpenSession opens a session that expires if KeepSession is not called for ttl. It is not kept alive by this client.

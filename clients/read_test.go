@@ -16,7 +16,7 @@ import (
 func (p *fakeProposer) reads() (reads []gateway.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, r := range p.handled {
+	for _, r := range p.requests {
 		if r.Kind == wire.RequestRead {
 			reads = append(reads, r)
 		}
@@ -97,8 +97,8 @@ func TestReplicasForReads(t *testing.T) {
 		if at := get(clients.SessionConsistent, clients.AtReplica(2)); at != 2 {
 			t.Errorf("a read at replica 2 went to replica %d", at)
 		}
-		w.replicas[1].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
-		w.replicas[3].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+		w.replicas[1].proposer.setHandler(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+		w.replicas[3].proposer.setHandler(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 		if at := get(clients.SessionConsistent); at != 2 {
 			t.Errorf("replica %d served a read that replica 1 rejected, want 2", at)
 		}

@@ -119,17 +119,17 @@ func AtReplica(replica ReplicaID) ReadOption { return atReplica(replica) }
 
 type atReplica ReplicaID
 
-func (p atReplica) applyRange(_ *wire.Op, request *Request) { p.applyRead(request) }
+func (a atReplica) applyRange(_ *wire.Op, request *Request) { a.applyRead(request) }
 
-func (p atReplica) applyRead(request *Request) { request.Replica = ReplicaID(p) }
+func (a atReplica) applyRead(request *Request) { request.Replica = ReplicaID(a) }
 
 // copyReadOptions is an option that applies the read options of another request.
 type copyReadOptions Request
 
-func (l copyReadOptions) applyRange(_ *wire.Op, request *Request) { l.applyRead(request) }
+func (o copyReadOptions) applyRange(_ *wire.Op, request *Request) { o.applyRead(request) }
 
-func (l copyReadOptions) applyRead(request *Request) {
-	request.Consistency, request.Token, request.Replica, request.Snapshot = l.Consistency, l.Token, l.Replica, l.Snapshot
+func (o copyReadOptions) applyRead(request *Request) {
+	request.Consistency, request.Token, request.Replica, request.Snapshot = o.Consistency, o.Token, o.Replica, o.Snapshot
 }
 
 // ReadToken identifies a state of the cluster: everything that has been written and read by a client. If it is passed

@@ -19,7 +19,7 @@ func (c *Client) enqueueWaiting(f *Future) {
 	c.mu.Lock()
 	closed := c.closed
 	if !closed {
-		c.waiting = append(c.waiting, f)
+		c.waitingOps = append(c.waitingOps, f)
 	}
 	c.mu.Unlock()
 	switch {
@@ -55,7 +55,7 @@ func (c *Client) route(f *Future) {
 	}
 	waits := false
 	if cn == nil || !cn.enqueue(f) {
-		c.waiting = append(c.waiting, f)
+		c.waitingOps = append(c.waitingOps, f)
 		waits = f.isWatchPoll()
 	}
 	c.mu.Unlock()
@@ -70,17 +70,17 @@ func (c *Client) pickConn(f *Future, now time.Time) *conn {
 	case f.request.Replica != 0:
 		return c.connTo(f.request.Replica)
 	case !f.request.Snapshot.IsZero():
-		return c.connTo(c.selector.bestUntried(f.lackSnapshot, f.avoid, now))
+		return c.connTo(c.selector.bestUntried(f.replicasLackingSnapshot, f.avoidReplica, now))
 	case f.request.Consistency == Stale:
-		if nearest := c.selector.nearest(f.avoid, now); nearest != 0 {
+		if nearest := c.selector.nearest(f.avoidReplica, now); nearest != 0 {
 			return c.connTo(nearest)
 		}
-	case f.avoid != 0:
-		if other := c.selector.alternative(f.avoid, now); other != 0 {
+	case f.avoidReplica != 0:
+		if other := c.selector.alternative(f.avoidReplica, now); other != 0 {
 			return c.connTo(other)
 		}
 	}
-	return c.current.Load()
+	return c.currentConn.Load()
 }
 
 func (c *Client) connTo(replica ReplicaID) *conn {
@@ -94,7 +94,7 @@ func (c *Client) connTo(replica ReplicaID) *conn {
 
 // reroute routes an operation that a connection has returned, to another replica if possible.
 func (c *Client) reroute(f *Future, from ReplicaID) {
-	f.avoid = from
+	f.avoidReplica = from
 	c.route(f)
 }
 
@@ -162,7 +162,7 @@ func (c *Client) classifyError(f *Future, err *Error) {
 	switch {
 	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Is(ErrOverloaded)):
 		f.maybeApplied.Store(true)
-		err.Retryable = true // at another replica
+		err.Retryable = true // another replica may accept it
 	case err.Outcome == NotApplied && f.maybeApplied.Load():
 		err.Outcome = Unknown // another copy may have taken effect
 		err.Retryable = err.Retryable && !gone
@@ -185,19 +185,19 @@ func (c *Client) retry(f *Future, refusal *Error) {
 		return
 	}
 	f.lastRefusal.Store(refusal)
-	if refusal.Code == CodeOverloaded && f.isThrottleable() && c.throttle.reject(time.Now(), rand.Float64()) {
+	if refusal.Code == CodeOverloaded && f.isThrottleable() && c.throttle.shouldReject(time.Now(), rand.Float64()) {
 		f.fail(CodeOverloaded, throttledDetail)
 		return
 	}
-	f.attempts++
-	f.avoid = 0
-	if refusal.Code != CodeOverloaded || f.attempts > 1 {
-		f.avoid = refusal.Replica
+	f.attemptCount++
+	f.avoidReplica = 0
+	if refusal.Code != CodeOverloaded || f.attemptCount > 1 {
+		f.avoidReplica = refusal.Replica
 	}
-	pause := min(retryDelayMin<<min(f.attempts-1, 16), retryDelayMax)
-	f.notBefore = time.Now().Add(pause/2 + rand.N(pause/2))
-	if f.deadline.Sub(f.notBefore) < pause/8 { // the response would be too late, and the outcome unknown
-		f.notBefore = f.deadline.Add(pause)
+	pause := min(retryDelayMin<<min(f.attemptCount-1, 16), retryDelayMax)
+	f.retryAt = time.Now().Add(pause/2 + rand.N(pause/2))
+	if f.deadline.Sub(f.retryAt) < pause/8 { // the response would be too late, and the outcome unknown
+		f.retryAt = f.deadline.Add(pause)
 	}
 	c.enqueueWaiting(f)
 }
@@ -221,22 +221,22 @@ const throttledDetail = "the replicas refuse most requests of this client, so it
 //
 // This is "client-side throttling" from Site Reliability Engineering, chapter 21.
 type throttle struct {
-	mu        sync.Mutex
-	served    float64 // recently; see throttleHalfLife
-	refused   float64 // by a replica or the client
-	decayedAt time.Time
+	mu            sync.Mutex
+	recentServed  float64 // recently served requests; see throttleHalfLife
+	recentRefused float64 // requests recently refused by a replica or the client
+	decayedAt     time.Time
 }
 
-// reject decides whether to reject a request locally. chance is a random number between 0 and 1.
-func (t *throttle) reject(now time.Time, chance float64) bool {
+// shouldReject decides whether to reject a request locally. chance is a random number between 0 and 1.
+func (t *throttle) shouldReject(now time.Time, chance float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.decay(now)
-	excess := t.refused - throttleBurst - throttleRatio*t.served
-	if excess <= chance*(t.served+t.refused) {
+	excess := t.recentRefused - throttleBurst - throttleRatio*t.recentServed
+	if excess <= chance*(t.recentServed+t.recentRefused) {
 		return false
 	}
-	t.refused++
+	t.recentRefused++
 	return true
 }
 
@@ -246,16 +246,16 @@ func (t *throttle) recordResponse(now time.Time, refused bool) {
 	defer t.mu.Unlock()
 	t.decay(now)
 	if refused {
-		t.refused++
+		t.recentRefused++
 	} else {
-		t.served++
+		t.recentServed++
 	}
 }
 
 func (t *throttle) decay(now time.Time) {
 	if times := now.Sub(t.decayedAt) / throttleHalfLife; times > 0 {
-		t.served *= math.Exp2(-float64(times))
-		t.refused *= math.Exp2(-float64(times))
+		t.recentServed *= math.Exp2(-float64(times))
+		t.recentRefused *= math.Exp2(-float64(times))
 		t.decayedAt = now
 	}
 }

@@ -13,7 +13,7 @@ func TestThrottle(t *testing.T) {
 	var wc throttle
 	second := func(wanted int) (sent, served int) {
 		for i := range wanted {
-			if !wc.reject(now, random.Float64()) {
+			if !wc.shouldReject(now, random.Float64()) {
 				sent++
 				serves := served <= 1000*i/wanted
 				if serves {
@@ -42,7 +42,7 @@ func TestThrottleLetsSomeRequestsThrough(t *testing.T) {
 	sent := 0
 	const seconds = 60
 	for range seconds * 1000 { // the replicas refuse everything
-		if !wc.reject(now, random.Float64()) {
+		if !wc.shouldReject(now, random.Float64()) {
 			sent++
 			wc.recordResponse(now, true)
 		}

@@ -35,8 +35,8 @@ const (
 // if several copies are sent (docs/protocol.md, section O). The session is opened when it is needed for the first
 // request, and replaced with a new one if it has expired.
 //
-// Invariants, under mu: states has an entry for each number in [floor, next), which are at most SessionWindow; all
-// numbers below firstUnresolved have a response.
+// Invariants, under mu: numberStates has an entry for each number in [floor, nextNumber), which are at most
+// SessionWindow; all numbers below firstUnresolved have a response.
 type session struct {
 	client  *Client
 	ttl     time.Duration
@@ -49,12 +49,12 @@ type session struct {
 	openRequested bool      // requests are waiting for a session
 	keepAliveAt   time.Time // time of the next keep-alive
 
-	// The window of request numbers: floor <= firstUnresolved <= next.
+	// The window of request numbers: floor <= firstUnresolved <= nextNumber.
 	floor           uint64 // a checkpoint covers all lower numbers
 	firstUnresolved uint64 // all lower numbers have a response
-	next            uint64 // the number of the next request
-	states          [wire.SessionWindow]numberState
-	resultSizes     [wire.SessionWindow]int32 // indexed like states
+	nextNumber      uint64 // the number of the next request
+	numberStates    [wire.SessionWindow]numberState
+	resultSizes     [wire.SessionWindow]int32 // indexed like numberStates
 	recordedBytes   int                       // sum of resultSizes
 	unknownCount    int                       // how many numbers are in numberUnknown
 
@@ -63,8 +63,8 @@ type session struct {
 	checkpointUnconfirmed bool          // a checkpoint failed that may have been executed
 	checkpointed          chan struct{} // closed and replaced after each checkpoint, and when the session is gone
 
-	resolved      map[RequestID]Outcome // outcomes that were unknown until a checkpoint reported them
-	resolvedOrder []RequestID           // the keys of resolved, oldest first
+	resolvedOutcomes map[RequestID]Outcome // outcomes that were unknown until a checkpoint reported them
+	resolvedOrder    []RequestID           // the keys of resolvedOutcomes, oldest first
 }
 
 type numberState uint8
@@ -79,7 +79,7 @@ const (
 func newSession(c *Client, ttl time.Duration) *session {
 	return &session{
 		client: c, ttl: ttl, wake: make(chan struct{}, 1), checkpointed: make(chan struct{}),
-		resolved: map[RequestID]Outcome{},
+		resolvedOutcomes: map[RequestID]Outcome{},
 	}
 }
 
@@ -90,21 +90,23 @@ func (s *session) wakeLoop() {
 	}
 }
 
-func (s *session) state(number uint64) *numberState { return &s.states[number%wire.SessionWindow] }
+func (s *session) state(number uint64) *numberState {
+	return &s.numberStates[number%wire.SessionWindow]
+}
 
 // assignID assigns a request ID. It returns false if there is no session or its window is full. In this case, the timer
 // loop tries again.
 func (s *session) assignID(f *Future) bool {
 	s.mu.Lock()
-	if s.closing || s.id.IsZero() || s.next-s.floor >= wire.SessionWindow {
+	if s.closing || s.id.IsZero() || s.nextNumber-s.floor >= wire.SessionWindow {
 		s.openRequested = true
 		s.mu.Unlock()
 		s.wakeLoop()
 		return false
 	}
-	id := &RequestID{Session: s.id, Number: s.next}
-	*s.state(s.next) = numberInFlight
-	s.next++
+	id := &RequestID{Session: s.id, Number: s.nextNumber}
+	*s.state(s.nextNumber) = numberInFlight
+	s.nextNumber++
 	_, due := s.checkpointTarget()
 	f.id.Store(id)
 	s.mu.Unlock()
@@ -143,7 +145,7 @@ func (s *session) finishRequest(id RequestID, unknown bool, resultBytes int) {
 }
 
 func (s *session) skipResolved() {
-	for s.firstUnresolved < s.next && *s.state(s.firstUnresolved) == numberDone {
+	for s.firstUnresolved < s.nextNumber && *s.state(s.firstUnresolved) == numberDone {
 		s.firstUnresolved++
 	}
 }
@@ -151,7 +153,7 @@ func (s *session) skipResolved() {
 // checkpointTarget returns the number below which the cluster can forget requests, and whether a checkpoint is due. As
 // long as there is space, requests with an unknown outcome are kept, so that the caller can look it up.
 func (s *session) checkpointTarget() (to uint64, due bool) {
-	used := s.next - s.floor
+	used := s.nextNumber - s.floor
 	to = max(s.firstUnresolved, s.forcedFloor)
 	if (used >= windowHighWater || s.recordedBytes >= highWaterBytes) && s.unknownCount > 0 {
 		to = s.firstInFlight()
@@ -160,10 +162,10 @@ func (s *session) checkpointTarget() (to uint64, due bool) {
 	return to, used >= windowHalf && to-s.floor >= checkpointRequestsMin || full && to > s.floor
 }
 
-// firstInFlight returns the lowest number in flight, or next. mu must be held.
+// firstInFlight returns the lowest number in flight, or nextNumber. mu must be held.
 func (s *session) firstInFlight() uint64 {
 	number := s.firstUnresolved
-	for number < s.next && *s.state(number) != numberInFlight {
+	for number < s.nextNumber && *s.state(number) != numberInFlight {
 		number++
 	}
 	return number
@@ -275,7 +277,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	case op.Kind == wire.SessionOpen:
 		s.openErr.Store(nil)
 		s.id, s.openRequested = result.ID, false
-		s.floor, s.firstUnresolved, s.next = result.Session.Floor, result.Session.Floor, result.Session.Floor
+		s.floor, s.firstUnresolved, s.nextNumber = result.Session.Floor, result.Session.Floor, result.Session.Floor
 		s.keepAliveAt = began.Add(s.ttl / 3)
 	case op.Kind == wire.SessionKeepAlive && id == s.id:
 		s.keepAliveAt = began.Add(s.ttl / 3)
@@ -296,7 +298,7 @@ func (s *session) failWaiting(reason *Error) {
 	s.openRequested = false // until there is another request
 	s.mu.Unlock()
 	s.client.mu.Lock()
-	waiting := slices.Clone(s.client.waiting) // the timer loop drops those that have finished
+	waiting := slices.Clone(s.client.waitingOps) // the timer loop drops those that have finished
 	s.client.mu.Unlock()
 	for _, f := range waiting {
 		if f.usesClientSession() && f.id.Load() == nil {
@@ -312,7 +314,7 @@ func (s *session) applyCheckpoint(floor uint64, missing []uint64, complete bool)
 	for _, number := range missing {
 		never[number] = true
 	}
-	for ; s.floor < min(floor, s.next); s.floor++ {
+	for ; s.floor < min(floor, s.nextNumber); s.floor++ {
 		if *s.state(s.floor) == numberUnknown {
 			s.unknownCount--
 			id, outcome := RequestID{s.id, s.floor}, Applied
@@ -338,11 +340,11 @@ func (s *session) applyCheckpoint(floor uint64, missing []uint64, complete bool)
 // recordOutcome remembers the outcome of a request. mu must be held.
 func (s *session) recordOutcome(id RequestID, outcome Outcome) {
 	if len(s.resolvedOrder) >= wire.SessionWindow {
-		delete(s.resolved, s.resolvedOrder[0])
+		delete(s.resolvedOutcomes, s.resolvedOrder[0])
 		s.resolvedOrder = s.resolvedOrder[1:]
 	}
 	s.resolvedOrder = append(s.resolvedOrder, id)
-	s.resolved[id] = outcome
+	s.resolvedOutcomes[id] = outcome
 }
 
 // notifyCheckpoint wakes the goroutines that are waiting for a checkpoint. mu must be held.
@@ -363,10 +365,10 @@ func (s *session) markExpiredLocked(id SessionID) {
 		return
 	}
 	s.id, s.unknownCount, s.checkpointUnconfirmed = SessionID{}, 0, false
-	s.floor, s.firstUnresolved, s.next, s.forcedFloor = 0, 0, 0, 0
+	s.floor, s.firstUnresolved, s.nextNumber, s.forcedFloor = 0, 0, 0, 0
 	s.recordedBytes, s.checkpointAt = 0, time.Time{}
 	clear(s.resultSizes[:])
-	clear(s.states[:])
+	clear(s.numberStates[:])
 	s.notifyCheckpoint()
 	s.client.log.Warn("the session has expired", "session", id)
 }
@@ -375,7 +377,7 @@ func (s *session) markExpiredLocked(id SessionID) {
 // session is left open until it expires, because the outcome may be looked up by another client.
 func (s *session) close() {
 	s.mu.Lock()
-	id, idle := s.id, s.unknownCount == 0 && s.firstUnresolved == s.next
+	id, idle := s.id, s.unknownCount == 0 && s.firstUnresolved == s.nextNumber
 	s.closing = true
 	s.mu.Unlock()
 	if id.IsZero() || !idle {
@@ -387,15 +389,15 @@ func (s *session) close() {
 	s.client.doSessionOp(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
 }
 
-// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint may return it,
-// recall returns a channel that is closed after the next one.
+// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint may return it, it
+// returns a channel that is closed after the next one.
 func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if outcome := s.resolved[id]; outcome != 0 {
+	if outcome := s.resolvedOutcomes[id]; outcome != 0 {
 		return outcome, nil
 	}
-	if id.Session != s.id || id.Number < s.floor || id.Number >= s.next {
+	if id.Session != s.id || id.Number < s.floor || id.Number >= s.nextNumber {
 		return 0, nil
 	}
 	return 0, s.checkpointed
@@ -406,7 +408,7 @@ func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
 func (s *session) markResolved(id RequestID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if id.Session == s.id && id.Number >= s.floor && id.Number < s.next && *s.state(id.Number) == numberUnknown {
+	if id.Session == s.id && id.Number >= s.floor && id.Number < s.nextNumber && *s.state(id.Number) == numberUnknown {
 		*s.state(id.Number) = numberDone
 		s.unknownCount--
 		s.skipResolved()

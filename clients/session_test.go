@@ -23,9 +23,9 @@ import (
 )
 
 // shareMachine makes all replicas of a fake cluster use the same state machine.
-func (w *fakeCluster) shareMachine(m *machine) {
-	for _, r := range w.replicas {
-		r.proposer.set(m.Propose)
+func (fc *fakeCluster) shareMachine(m *machine) {
+	for _, r := range fc.replicas {
+		r.proposer.setHandler(m.Propose)
 	}
 }
 
@@ -63,8 +63,8 @@ func TestExactlyOnceAcrossFailover(t *testing.T) {
 		_, err := c.Increment(t.Context(), "n", 1)
 		require.NoError(t, err)
 		at := currentReplica(c)
-		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
-			m.do(&r) // the response is lost
+		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			m.execute(&r) // the response is lost
 		})
 		r, err := c.Increment(t.Context(), "n", 1)
 		if n, _ := r.Int(); err != nil || n != 2 || r.Replica == at {
@@ -112,15 +112,15 @@ func TestOutcome(t *testing.T) {
 		_, err := c.Increment(t.Context(), "n", 1)
 		require.NoError(t, err)
 		lose := func(execute bool) clients.RequestID {
-			w.replicas[1].proposer.set(func(r gateway.Request, _ func(gateway.Answer)) {
+			w.replicas[1].proposer.setHandler(func(r gateway.Request, _ func(gateway.Answer)) {
 				if execute {
-					m.do(&r)
+					m.execute(&r)
 				}
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			_, err := c.Increment(ctx, "n", 5)
-			w.replicas[1].proposer.set(m.Propose)
+			w.replicas[1].proposer.setHandler(m.Propose)
 			return requestIDOf(t, err)
 		}
 		done, lost := lose(true), lose(false)
@@ -140,7 +140,7 @@ func TestOutcome(t *testing.T) {
 		}
 		// The lost copy arrives late.
 		op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 5})
-		late := m.do(&gateway.Request{Kind: wire.RequestCommand, Session: lost.Session, Number: lost.Number, Payload: op})
+		late := m.execute(&gateway.Request{Kind: wire.RequestCommand, Session: lost.Session, Number: lost.Number, Payload: op})
 		if late.Code != wire.CodeSettled {
 			t.Errorf("violation of once: a copy of a settled request returned %+v", late)
 		}
@@ -160,9 +160,9 @@ func TestSessionWindowMoves(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Kind == wire.RequestCommand && r.Number%2 == 0 {
-				m.do(&r)
+				m.execute(&r)
 			}
 		})
 		var lost []clients.RequestID
@@ -172,7 +172,7 @@ func TestSessionWindowMoves(t *testing.T) {
 			cancel()
 			lost = append(lost, requestIDOf(t, err))
 		}
-		w.replicas[1].proposer.set(m.Propose)
+		w.replicas[1].proposer.setHandler(m.Propose)
 		id := c.SessionID()
 		var futures []*clients.Future
 		for range 5000 {
@@ -204,16 +204,16 @@ func TestLostCheckpoint(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) {})
+		w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Increment(ctx, "n", 1)
 		lost := requestIDOf(t, err)
 		var dropped atomic.Bool
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			op, err := wire.DecodeSessionOp(r.Payload)
 			if r.Kind == wire.RequestSession && err == nil && op.Kind == wire.SessionCheckpoint && !dropped.Swap(true) {
-				m.do(&r)
+				m.execute(&r)
 				return
 			}
 			m.Propose(r, done)
@@ -239,7 +239,7 @@ func TestLostCheckpoint(t *testing.T) {
 func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Kind == wire.RequestCommand && r.Number == 2 {
 				time.AfterFunc(2*time.Second, func() { m.Propose(r, done) })
 				return
@@ -276,14 +276,14 @@ func TestRequestsAfterSessionExpiry(t *testing.T) {
 			t.Fatal(err)
 		}
 		first := c.SessionID()
-		m.expire(first)
+		m.expireSession(first)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil || c.SessionID() == first {
 			t.Errorf("%v in session %v: a request with one copy, which had no effect, may go on in another", err, c.SessionID())
 		}
 		at := currentReplica(c)
-		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
-			m.do(&r)
-			m.expire(r.Session) // before the copy arrives
+		w.replicas[at].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			m.execute(&r)
+			m.expireSession(r.Session) // before the copy arrives
 		})
 		_, err := c.Increment(t.Context(), "n", 1)
 		if !errors.Is(err, clients.ErrSessionExpired) || clients.OutcomeOf(err) != clients.Unknown {
@@ -303,7 +303,7 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var kinds [wire.SessionClose + 1]atomic.Int32
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession {
 				kinds[op.Kind].Add(1)
 			}
@@ -333,7 +333,7 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var denied atomic.Int32
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession && !op.Kind.Opens() {
 				denied.Add(1)
 				done(gateway.Answer{Code: wire.CodeForbidden, Outcome: wire.OutcomeNotApplied})
@@ -381,13 +381,13 @@ func (p *flakyProposer) propose(r gateway.Request, done func(gateway.Answer)) {
 		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
 	case roll < 10: // the replica stops, but the command may have been decided
 		if roll%2 == 0 {
-			p.machine.do(&r)
+			p.machine.execute(&r)
 		}
 		done(gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown})
 	case roll < 15: // the copy is executed after others, possibly when the client no longer waits
 		time.AfterFunc(late, func() { p.machine.Propose(r, done) })
 	case roll < 20: // the response is lost
-		p.machine.do(&r)
+		p.machine.execute(&r)
 	default:
 		p.machine.Propose(r, done)
 	}
@@ -399,7 +399,7 @@ func runIncrementsWithFaults(t *testing.T, seed uint64) {
 	for id := range w.replicas {
 		p := &flakyProposer{rand: rand.New(rand.NewPCG(seed, uint64(id))), machine: m}
 		proposers = append(proposers, p)
-		w.replicas[id].proposer.set(p.propose)
+		w.replicas[id].proposer.setHandler(p.propose)
 	}
 	c := w.dial(withSession, clients.WithPolicy(clients.Policy{StallAfter: 500 * ms}))
 	random := rand.New(rand.NewPCG(seed, 99))
@@ -413,7 +413,7 @@ func runIncrementsWithFaults(t *testing.T, seed uint64) {
 			futures = append(futures, c.Raw().Start(ctx, clients.Request{Payload: op}))
 		}
 		if seed%2 == 1 && round%8 == 7 {
-			m.expire(c.SessionID())
+			m.expireSession(c.SessionID())
 		}
 		for _, f := range futures {
 			_, err := f.Wait()
@@ -504,7 +504,7 @@ func TestCheckpointsBySizeAndAge(t *testing.T) {
 func loseRequest(t *testing.T, w *fakeCluster, c *clients.Client) clients.RequestID {
 	t.Helper()
 	must(c.Put(t.Context(), "k", nil)) // opens the session
-	w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) {})
+	w.replicas[1].proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := c.Put(ctx, "k", nil)
@@ -520,8 +520,8 @@ func TestCheckpointWithUnknownOutcome(t *testing.T) {
 		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var failed atomic.Bool
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
-			answer := m.do(&r)
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			answer := m.execute(&r)
 			op, _ := wire.DecodeSessionOp(r.Payload)
 			if r.Kind == wire.RequestSession && op.Number > lost.Number && !failed.Swap(true) {
 				answer = gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown}
@@ -545,7 +545,7 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var floor atomic.Uint64
-		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case r.Number > floor.Load():
 				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
@@ -553,7 +553,7 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 			case r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)
 			}
-			done(m.do(&r))
+			done(m.execute(&r))
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

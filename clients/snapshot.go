@@ -67,7 +67,7 @@ func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapsh
 	control := wire.Control{Kind: wire.ControlSnapshot, TTL: uint64(ttl.Milliseconds())}
 	// If a response is lost, the retry creates a second snapshot. This does not do any harm.
 	request := Request{Payload: wire.AppendControl(nil, &control), ReadOnly: true}
-	reply, err := c.start(ctx, request, wire.RequestControl).Wait()
+	reply, err := c.startOperation(ctx, request, wire.RequestControl).Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	return s.client.start(ctx, request, wire.RequestSnapshotPart).Wait()
+	return s.client.startOperation(ctx, request, wire.RequestSnapshotPart).Wait()
 }
 
 // partTimeout is how long Save tries to read a part from any replica.
@@ -215,8 +215,8 @@ func (s *Snapshot) Release(ctx context.Context) error {
 // extendTimeout limits how long to wait for a replica to extend or drop a snapshot.
 const extendTimeout = 2 * time.Second
 
-// extend requests that all voters keep the snapshot for ttl, or to drop it if ttl is 0. It returns the number of
-// voters that have done so.
+// extend requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of voters
+// that have done so.
 func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
@@ -225,7 +225,7 @@ func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int,
 	var futures []*Future
 	for _, replica := range s.client.voters() {
 		request := Request{Payload: payload, ReadOnly: true, Replica: replica}
-		futures = append(futures, s.client.start(ctx, request, wire.RequestExtendSnapshot))
+		futures = append(futures, s.client.startOperation(ctx, request, wire.RequestExtendSnapshot))
 	}
 	for _, f := range futures {
 		if _, err := f.Wait(); err != nil {
@@ -248,7 +248,7 @@ func (c *Client) voters() (voters []ReplicaID) {
 	}
 	for _, cn := range c.conns {
 		if c.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
-			voters = append(voters, cn.hello.Replica) // of a cluster that does not announce its members
+			voters = append(voters, cn.hello.Replica) // the cluster does not announce its members
 		}
 	}
 	return voters
@@ -269,12 +269,12 @@ func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 		return
 	}
 	f.lastRefusal.Store(refusal)
-	f.lackSnapshot = append(f.lackSnapshot, refusal.Replica)
+	f.replicasLackingSnapshot = append(f.replicasLackingSnapshot, refusal.Replica)
 	now := time.Now()
 	c.mu.Lock()
-	next := c.selector.bestUntried(f.lackSnapshot, 0, now)
+	next := c.selector.bestUntried(f.replicasLackingSnapshot, 0, now)
 	allTried := c.epoch > 0 && !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
-		return m.Role == wire.RoleVoter && !slices.Contains(f.lackSnapshot, m.Replica)
+		return m.Role == wire.RoleVoter && !slices.Contains(f.replicasLackingSnapshot, m.Replica)
 	})
 	c.mu.Unlock()
 	switch {
@@ -283,7 +283,7 @@ func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 	case allTried:
 		c.failSnapshotRead(f)
 	default:
-		f.allLackSnapshot, f.notBefore = true, now.Add(snapshotConnectTimeout)
+		f.allLackSnapshot, f.retryAt = true, now.Add(snapshotConnectTimeout)
 		c.enqueueWaiting(f)
 	}
 }
@@ -291,5 +291,5 @@ func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 // failSnapshotRead fails a read because its snapshot is not available at any replica.
 func (c *Client) failSnapshotRead(f *Future) {
 	f.fail(CodeSnapshotGone,
-		fmt.Sprintf("snapshot %v: replicas %d do not have it any more", f.request.Snapshot, f.lackSnapshot))
+		fmt.Sprintf("snapshot %v: replicas %d do not have it any more", f.request.Snapshot, f.replicasLackingSnapshot))
 }

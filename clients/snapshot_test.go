@@ -53,23 +53,23 @@ func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 				t.Errorf("it takes %v", took)
 			}
 		}
-		w.replicas[1].proposer.set(serveSnapshotRead)
+		w.replicas[1].proposer.setHandler(serveSnapshotRead)
 		get(1)
-		w.replicas[1].proposer.set(refuseSnapshotGone)
-		w.replicas[2].proposer.set(refuseSnapshotGone)
-		w.replicas[3].proposer.set(serveSnapshotRead)
+		w.replicas[1].proposer.setHandler(refuseSnapshotGone)
+		w.replicas[2].proposer.setHandler(refuseSnapshotGone)
+		w.replicas[3].proposer.setHandler(serveSnapshotRead)
 		get(3)
-		w.replicas[1].proposer.set(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, true)) // not executed yet
+		w.replicas[1].proposer.setHandler(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, true)) // not executed yet
 		get(3)
-		w.replicas[1].proposer.set(refuseSnapshotGone)
-		w.replicas[3].proposer.set(refuseSnapshotGone)
-		asked := w.replicas[3].proposer.count()
+		w.replicas[1].proposer.setHandler(refuseSnapshotGone)
+		w.replicas[3].proposer.setHandler(refuseSnapshotGone)
+		asked := w.replicas[3].proposer.requestCount()
 		_, err := snapshot.Get(t.Context(), "k")
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
-		if !errors.Is(err, clients.ErrSnapshotGone) || clients.IsRetryable(err) || w.replicas[3].proposer.count() != asked+1 {
-			t.Errorf("%v, and replica 3 received %d requests", err, w.replicas[3].proposer.count()-asked)
+		if !errors.Is(err, clients.ErrSnapshotGone) || clients.IsRetryable(err) || w.replicas[3].proposer.requestCount() != asked+1 {
+			t.Errorf("%v, and replica 3 received %d requests", err, w.replicas[3].proposer.requestCount()-asked)
 		}
-		w.replicas[2].proposer.set(serveSnapshotRead)
+		w.replicas[2].proposer.setHandler(serveSnapshotRead)
 		_, err = c.Get(t.Context(), "k", snapshot, clients.AtReplica(1))
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 		get(2)
@@ -83,9 +83,9 @@ func TestSnapshotReadsSkipUnreachableReplicas(t *testing.T) {
 		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[1].proposer.set(refuseSnapshotGone)
-		w.replicas[3].proposer.set(refuseSnapshotGone)
-		w.replicas[2].packets.setPlugged(false)
+		w.replicas[1].proposer.setHandler(refuseSnapshotGone)
+		w.replicas[3].proposer.setHandler(refuseSnapshotGone)
+		w.replicas[2].socket.setPlugged(false)
 		time.Sleep(20 * time.Second)
 		began := time.Now()
 		_, err := c.OpenSnapshot(testSnapshotID).Get(t.Context(), "k")
@@ -102,12 +102,12 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[2].proposer.set(refuseWith(wire.CodeInvalid, wire.OutcomeNotApplied, false))
+		w.replicas[2].proposer.setHandler(refuseWith(wire.CodeInvalid, wire.OutcomeNotApplied, false))
 		if err := c.OpenSnapshot(testSnapshotID).Release(t.Context()); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("%v", err)
 		}
 		for id, r := range w.replicas {
-			got := r.proposer.handled
+			got := r.proposer.requests
 			if len(got) != 1 || got[0].Kind != wire.RequestExtendSnapshot {
 				t.Errorf("replica %d received %+v", id, got)
 				continue
@@ -154,13 +154,13 @@ func TestSaveSnapshot(t *testing.T) {
 		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[1].proposer.set(serveSnapshotParts(t, ""))
-		w.replicas[2].proposer.set(serveSnapshotParts(t, ""))
+		w.replicas[1].proposer.setHandler(serveSnapshotParts(t, ""))
+		w.replicas[2].proposer.setHandler(serveSnapshotParts(t, ""))
 		var whole, resumed bytes.Buffer
 		require.NoError(t, c.OpenSnapshot(testSnapshotID).Save(t.Context(), &whole))
-		w.replicas[2].proposer.set(serveSnapshotParts(t, "a"))
+		w.replicas[2].proposer.setHandler(serveSnapshotParts(t, "a"))
 		slow := writerFunc(func(b []byte) (int, error) {
-			w.replicas[1].proposer.set(refuseSnapshotGone)
+			w.replicas[1].proposer.setHandler(refuseSnapshotGone)
 			time.Sleep(5 * time.Minute)
 			return resumed.Write(b)
 		})
@@ -169,7 +169,7 @@ func TestSaveSnapshot(t *testing.T) {
 			t.Error("violation of agreement: a backup from two replicas differs from one of one replica")
 		}
 		extended := 0
-		for _, r := range w.replicas[2].proposer.handled {
+		for _, r := range w.replicas[2].proposer.requests {
 			if r.Kind == wire.RequestExtendSnapshot {
 				extended++
 			}
@@ -178,13 +178,13 @@ func TestSaveSnapshot(t *testing.T) {
 			t.Errorf("the snapshot was extended only %d times", extended)
 		}
 		broken := errors.New("broken")
-		w.replicas[1].proposer.set(serveSnapshotParts(t, ""))
+		w.replicas[1].proposer.setHandler(serveSnapshotParts(t, ""))
 		err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), writerFunc(func([]byte) (int, error) { return 0, broken }))
 		if !errors.Is(err, broken) {
 			t.Errorf("with a broken writer: %v", err)
 		}
 		for _, r := range w.replicas {
-			r.proposer.set(func(gateway.Request, func(gateway.Answer)) {}) // never responds
+			r.proposer.setHandler(func(gateway.Request, func(gateway.Answer)) {}) // never responds
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -208,7 +208,7 @@ func TestSaveRejectsMalformedParts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, c := dialSingleReplica(t)
-				r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+				r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 					done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendSnapshotPart(nil, &part)})
 				})
 				if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), io.Discard); err == nil {

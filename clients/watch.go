@@ -55,7 +55,7 @@ func (t EventType) String() string {
 
 // ChangeID identifies one change of one key. It is the same on every replica.
 type ChangeID struct {
-	History  epaxos.History    // of the cluster
+	History  epaxos.History    // the cluster's history in which the change was made
 	Instance epaxos.InstanceID // the command that made the change
 	Index    uint32            // position among the changes of the command
 }
@@ -67,7 +67,7 @@ type Event struct {
 	Value   []byte
 	Version uint64 // 0 for EventAdd, because additions have no agreed order
 	Delta   int64
-	Change  ChangeID // for EventPut, EventDelete and EventAdd
+	Change  ChangeID // set for EventPut, EventDelete and EventAdd
 }
 
 // WatchOption determines where a watch begins.
@@ -91,8 +91,8 @@ func FromToken(token WatchToken) WatchOption {
 const (
 	// watchPollDuration is how long a poll stays open if nothing changes.
 	watchPollDuration = 10 * time.Second
-	// watchSlack is the additional time that the client waits for the response.
-	watchSlack = 5 * time.Second
+	// watchResponseSlack is the additional time that the client waits for the response.
+	watchResponseSlack = 5 * time.Second
 	// watchFallbackTimeout limits each request for changes that another replica has discarded.
 	watchFallbackTimeout = 2 * time.Second
 )
@@ -115,12 +115,12 @@ type Watch struct {
 	span      Span
 	withState bool
 	started   bool           // token is valid
-	values    *watchedValues // for WithValues; otherwise nil
+	values    *watchedValues // nil unless WithValues is used
 
-	token    WatchToken // covers the events that Next has returned
-	pending  []wire.WatchEvent
-	marker   EventType // follows pending; 0 for none
-	endToken WatchToken
+	token         WatchToken // covers the events that Next has returned
+	pendingEvents []wire.WatchEvent
+	pendingMarker EventType // follows pendingEvents; 0 for none
+	endToken      WatchToken
 }
 
 // Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch. The
@@ -184,22 +184,22 @@ func (w *Watch) Events(ctx context.Context) iter.Seq2[Event, error] {
 func (w *Watch) Token() WatchToken { return w.token.clone() }
 
 // Close ends the watch. It is optional, since there is nothing to be released outside of the Watch.
-func (w *Watch) Close() { w.pending, w.marker = nil, 0 }
+func (w *Watch) Close() { w.pendingEvents, w.pendingMarker = nil, 0 }
 
 // popEvent returns the next event that has already been received.
 func (w *Watch) popEvent() (Event, bool) {
 	switch {
-	case len(w.pending) > 0:
-		e := w.pending[0]
-		w.pending = w.pending[1:]
+	case len(w.pendingEvents) > 0:
+		e := w.pendingEvents[0]
+		w.pendingEvents = w.pendingEvents[1:]
 		w.advanceToken(&e)
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
 			Change: ChangeID{History: w.endToken.token.History, Instance: e.Instance, Index: e.Index},
 		}, true
-	case w.marker != 0:
-		event := Event{Type: w.marker}
-		w.marker, w.token = 0, w.endToken
+	case w.pendingMarker != 0:
+		event := Event{Type: w.pendingMarker}
+		w.pendingMarker, w.token = 0, w.endToken
 		return event, true
 	default:
 		return Event{}, false
@@ -208,16 +208,16 @@ func (w *Watch) popEvent() (Event, bool) {
 
 // advanceToken moves the token past an event.
 func (w *Watch) advanceToken(e *wire.WatchEvent) {
-	if len(w.pending) == 0 && w.marker == 0 {
+	if len(w.pendingEvents) == 0 && w.pendingMarker == 0 {
 		w.token = w.endToken
 		return
 	}
-	w.token.token.Advance(e, w.pending, &w.endToken.token)
+	w.token.token.Advance(e, w.pendingEvents, &w.endToken.token)
 }
 
 // poll sends one request and handles the response.
 func (w *Watch) poll(ctx context.Context) error {
-	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchSlack)
+	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
 	if err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && e.Retryable && ctx.Err() == nil {
 			return nil // the response is overdue: another replica may respond
@@ -249,7 +249,7 @@ func (w *Watch) sendPoll(
 		request.Consistency = SessionConsistent
 	}
 	request.Payload = wire.AppendWatchRequest(nil, &poll)
-	reply, err := w.client.start(ctx, request, wire.RequestWatch).Wait()
+	reply, err := w.client.startOperation(ctx, request, wire.RequestWatch).Wait()
 	if err != nil {
 		return wire.WatchResult{}, 0, err
 	}
@@ -292,20 +292,20 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	if err != nil {
 		return protocolError(replica, err)
 	}
-	w.pending, w.endToken, w.marker = result.Events, WatchToken{token}, 0
+	w.pendingEvents, w.endToken, w.pendingMarker = result.Events, WatchToken{token}, 0
 	if w.values != nil {
-		w.pending = withoutEarlierAdds(w.pending)
+		w.pendingEvents = withoutEarlierAdds(w.pendingEvents)
 	}
 	switch {
 	case result.Resync:
-		w.marker = EventResync
+		w.pendingMarker = EventResync
 	case result.Current:
-		w.marker = EventCurrent
+		w.pendingMarker = EventCurrent
 	}
 	switch {
-	case len(result.Events) == 0 && w.marker == 0:
+	case len(result.Events) == 0 && w.pendingMarker == 0:
 		w.token = w.endToken
-	case !w.started: // with the state, of which no event has been returned yet
+	case !w.started: // the watch begins with the state, of which no event has been returned yet
 		w.token = WatchToken{wire.WatchToken{RangeHash: token.RangeHash, Cursor: []byte(w.span.From)}}
 	}
 	w.started = true

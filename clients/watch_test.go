@@ -25,90 +25,90 @@ import (
 // immediately.
 type watchCluster struct {
 	*fakeCluster
-	machine  *machine
-	mu       sync.Mutex
-	journals map[epaxos.ReplicaID]*watchReplica
-	log      [][]execution.Change // indexed by slot - 1
+	machine       *machine
+	mu            sync.Mutex
+	watchReplicas map[epaxos.ReplicaID]*watchReplica
+	changesBySlot [][]execution.Change // the changes of each command, indexed by slot - 1
 }
 
 // watchReplica is the journal of one replica.
 type watchReplica struct {
-	cluster    *watchCluster
-	watches    *watch.Watches
-	openPolls  map[epaxos.ProposalID]func(gateway.Answer)
-	executed   int  // how much of the log it has executed
-	lagging    bool // executes nothing
-	lastPollID epaxos.ProposalID
-	pollCount  int
-	refuses    bool
+	cluster       *watchCluster
+	watches       *watch.Watches
+	openPolls     map[epaxos.ProposalID]func(gateway.Answer)
+	executedCount int  // number of commands that it has executed
+	lagging       bool // executes nothing
+	lastPollID    epaxos.ProposalID
+	pollCount     int
+	refuses       bool
 }
 
 func newWatchCluster(t *testing.T, rtts ...time.Duration) *watchCluster {
-	wc := &watchCluster{fakeCluster: newFakeCluster(t, rtts...), machine: newMachine(), journals: map[epaxos.ReplicaID]*watchReplica{}}
+	wc := &watchCluster{fakeCluster: newFakeCluster(t, rtts...), machine: newMachine(), watchReplicas: map[epaxos.ReplicaID]*watchReplica{}}
 	wc.machine.state.RecordChanges()
 	for id, r := range wc.replicas {
 		s := &watchReplica{cluster: wc, openPolls: map[epaxos.ProposalID]func(gateway.Answer){}}
-		wc.journals[id] = s
+		wc.watchReplicas[id] = s
 		s.restart(0)
-		r.proposer.set(s.propose)
+		r.proposer.setHandler(s.propose)
 	}
 	return wc
 }
 
 // restart makes the journal begin after a slot.
-func (s *watchReplica) restart(behind epaxos.Slot) {
-	s.watches = watch.New(1<<20, 100)
+func (wr *watchReplica) restart(behind epaxos.Slot) {
+	wr.watches = watch.New(1<<20, 100)
 	executed := wire.InstanceSet{Epoch: 1}
 	if behind > 0 {
 		executed.AddRange(1, 1, behind)
 	}
-	s.watches.Restart(executed)
-	s.executed = int(behind)
-	s.execute()
+	wr.watches.Restart(executed)
+	wr.executedCount = int(behind)
+	wr.execute()
 }
 
 // execute continues with the log, unless the replica is lagging.
-func (s *watchReplica) execute() {
-	for ; !s.lagging && s.executed < len(s.cluster.log); s.executed++ {
-		s.watches.Executed(1, epaxos.Slot(s.executed)+1, s.cluster.log[s.executed])
+func (wr *watchReplica) execute() {
+	for ; !wr.lagging && wr.executedCount < len(wr.cluster.changesBySlot); wr.executedCount++ {
+		wr.watches.Executed(1, epaxos.Slot(wr.executedCount)+1, wr.cluster.changesBySlot[wr.executedCount])
 	}
 }
 
-func (s *watchReplica) Event(c *execution.Change) (execution.Event, bool, error) {
+func (wr *watchReplica) Event(c *execution.Change) (execution.Event, bool, error) {
 	return kv.Machine{}.Event(c)
 }
 
-func (s *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
-	return s.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
+func (wr *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
+	return wr.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
-func (s *watchReplica) Work() uint64 { return s.cluster.machine.state.Work() }
+func (wr *watchReplica) Work() uint64 { return wr.cluster.machine.state.Work() }
 
-func (s *watchReplica) propose(request gateway.Request, done func(gateway.Answer)) {
-	wc := s.cluster
+func (wr *watchReplica) propose(request gateway.Request, done func(gateway.Answer)) {
+	wc := wr.cluster
 	wc.mu.Lock()
 	defer wc.mu.Unlock()
 	switch {
 	case request.Kind != wire.RequestWatch:
-		answer := wc.machine.do(&request)
-		for len(wc.log) < int(wc.machine.slot) {
-			wc.log = append(wc.log, slices.Clone(wc.machine.state.TakeChanges()))
-			for _, one := range wc.journals {
+		answer := wc.machine.execute(&request)
+		for len(wc.changesBySlot) < int(wc.machine.slot) {
+			wc.changesBySlot = append(wc.changesBySlot, slices.Clone(wc.machine.state.TakeChanges()))
+			for _, one := range wc.watchReplicas {
 				one.execute()
 			}
 		}
 		done(answer)
-	case s.refuses:
+	case wr.refuses:
 		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
 	default:
-		s.poll(request, done)
+		wr.poll(request, done)
 	}
-	for _, one := range wc.journals {
-		one.serve()
+	for _, one := range wc.watchReplicas {
+		one.servePolls()
 	}
 }
 
-func (s *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) {
+func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) {
 	r, err := wire.DecodeWatchRequest(request.Payload)
 	poll := watch.Poll{From: string(r.From), End: string(r.End), WithState: r.WithState, BytesMax: 1 << 10}
 	if len(r.Token) > 0 && err == nil {
@@ -116,39 +116,39 @@ func (s *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) 
 		token, err = wire.DecodeWatchToken(r.Token)
 		poll.Token = &token
 	} else if after, wrong := wire.DecodeReadToken(request.Token); wrong == nil && len(after.Deps) > 0 {
-		poll.Ready = func() bool { return int(after.Deps[0]) <= s.executed }
+		poll.Ready = func() bool { return int(after.Deps[0]) <= wr.executedCount }
 	}
-	s.lastPollID++
-	s.pollCount++
-	poll.ID = s.lastPollID
+	wr.lastPollID++
+	wr.pollCount++
+	poll.ID = wr.lastPollID
 	if err == nil {
-		err = s.watches.Open(poll)
+		err = wr.watches.Open(poll)
 	}
 	if err != nil {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
-	s.openPolls[poll.ID] = done
+	wr.openPolls[poll.ID] = done
 	time.AfterFunc(time.Duration(r.Wait)*time.Millisecond, func() {
-		s.cluster.mu.Lock()
-		defer s.cluster.mu.Unlock()
-		s.finishPoll(poll.ID, s.watches.Expire(poll.ID))
+		wr.cluster.mu.Lock()
+		defer wr.cluster.mu.Unlock()
+		wr.finishPoll(poll.ID, wr.watches.Expire(poll.ID))
 	})
 }
 
-func (s *watchReplica) serve() {
-	answers, err := s.watches.Serve(s)
+func (wr *watchReplica) servePolls() {
+	answers, err := wr.watches.Serve(wr)
 	if err != nil {
 		panic(err)
 	}
 	for _, a := range answers {
-		s.finishPoll(a.ID, a.Result)
+		wr.finishPoll(a.ID, a.Result)
 	}
 }
 
-func (s *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
-	done := s.openPolls[id]
-	delete(s.openPolls, id)
+func (wr *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
+	done := wr.openPolls[id]
+	delete(wr.openPolls, id)
 	switch {
 	case done == nil:
 	case result == nil:
@@ -161,7 +161,7 @@ func (s *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
 // put writes a key as another client.
 func (wc *watchCluster) put(key, value string) {
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)}
-	wc.journals[1].propose(
+	wc.watchReplicas[1].propose(
 		gateway.Request{Kind: wire.RequestCommand, Payload: wire.AppendOp(nil, &op)}, func(gateway.Answer) {})
 }
 
@@ -169,17 +169,17 @@ func (wc *watchCluster) put(key, value string) {
 func (wc *watchCluster) restartReplica(id epaxos.ReplicaID) {
 	wc.mu.Lock()
 	defer wc.mu.Unlock()
-	s := wc.journals[id]
+	s := wc.watchReplicas[id]
 	for id := range s.openPolls {
 		s.finishPoll(id, nil)
 	}
-	s.restart(epaxos.Slot(len(wc.log)))
+	s.restart(epaxos.Slot(len(wc.changesBySlot)))
 }
 
 func (wc *watchCluster) pollCount() (all int) {
 	wc.mu.Lock()
 	defer wc.mu.Unlock()
-	for _, s := range wc.journals {
+	for _, s := range wc.watchReplicas {
 		all += s.pollCount
 	}
 	return all
@@ -294,12 +294,12 @@ func TestWatchFailsOver(t *testing.T) {
 			waiting <- fmt.Sprint(formatEvent(e), err)
 		}()
 		synctest.Wait()
-		wc.replicas[1].packets.setPlugged(false)
+		wc.replicas[1].socket.setPlugged(false)
 		wc.put("k2", "2")
 		if got := <-waiting; got != "put k2=2@1<nil>" {
 			t.Errorf("got %s", got)
 		}
-		wc.journals[2].refuses = true
+		wc.watchReplicas[2].refuses = true
 		wc.put("k3", "3")
 		wantEvents(t, w, "put k3=3@1")
 	})
@@ -428,10 +428,10 @@ func TestWatchBeginsAfterWhatTheClientHasSeen(t *testing.T) {
 func (wc *watchCluster) setLagging(late bool) {
 	wc.mu.Lock()
 	defer wc.mu.Unlock()
-	for _, s := range wc.journals {
+	for _, s := range wc.watchReplicas {
 		s.lagging = late
 		s.execute()
-		s.serve()
+		s.servePolls()
 	}
 }
 

@@ -13,7 +13,7 @@ func WithValues() WatchOption { return watchOption(func(w *Watch) { w.values = n
 
 // watchedValues contains the values that a watch read because of additions.
 type watchedValues struct {
-	fetched map[string]Result // for the EventAdd events that have arrived and were not returned yet
+	fetched map[string]Result // values for the EventAdd events that have arrived and were not returned yet
 	// deliveredVersions contains the versions of values that the watch has returned. They may be newer than the next
 	// events of the same key, which then must be skipped.
 	deliveredVersions map[string]uint64
@@ -42,16 +42,16 @@ const valueReadsMax = 64
 // committed, they are always included.
 func (w *Watch) fetchAddedValues(ctx context.Context) error {
 	v := w.values
-	if v == nil || len(w.pending) == 0 || w.pending[0].Kind != wire.WatchAdd {
+	if v == nil || len(w.pendingEvents) == 0 || w.pendingEvents[0].Kind != wire.WatchAdd {
 		return nil
 	}
-	if _, known := v.fetched[string(w.pending[0].Key)]; known {
+	if _, known := v.fetched[string(w.pendingEvents[0].Key)]; known {
 		return nil
 	}
 	v.fetched = map[string]Result{}
 	reads := map[string]*Pending{}
-	for i := range w.pending {
-		if key := string(w.pending[i].Key); w.pending[i].Kind == wire.WatchAdd && len(reads) < valueReadsMax {
+	for i := range w.pendingEvents {
+		if key := string(w.pendingEvents[i].Key); w.pendingEvents[i].Kind == wire.WatchAdd && len(reads) < valueReadsMax {
 			reads[key] = w.client.Begin(ctx, OpGet(key))
 		}
 	}
@@ -64,7 +64,7 @@ func (w *Watch) fetchAddedValues(ctx context.Context) error {
 		}
 		v.fetched[key] = result
 	}
-	if _, known := v.fetched[string(w.pending[0].Key)]; known {
+	if _, known := v.fetched[string(w.pendingEvents[0].Key)]; known {
 		return nil
 	}
 	return failed

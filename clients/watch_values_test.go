@@ -34,13 +34,13 @@ func TestWatchWithValues(t *testing.T) {
 
 		// Change the key before the client reads it.
 		interfere := ""
-		wc.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 			if request.Kind == wire.RequestRead && interfere != "" {
 				value := interfere
 				interfere = ""
 				wc.put("n", value)
 			}
-			wc.journals[1].propose(request, done)
+			wc.watchReplicas[1].propose(request, done)
 		})
 		add(1)
 		interfere = "100"
@@ -52,17 +52,17 @@ func TestWatchWithValues(t *testing.T) {
 
 		// No event must be lost if a read fails.
 		add(1)
-		wc.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 			if request.Kind == wire.RequestRead {
 				refuseWith(wire.CodeInternal, wire.OutcomeNotApplied, false)(request, done)
 				return
 			}
-			wc.journals[1].propose(request, done)
+			wc.watchReplicas[1].propose(request, done)
 		})
 		if e, err := w.Next(t.Context()); err == nil {
 			t.Fatalf("%v: want the error of the read", formatEvent(e))
 		}
-		wc.replicas[1].proposer.set(wc.journals[1].propose)
+		wc.replicas[1].proposer.setHandler(wc.watchReplicas[1].propose)
 		wantEvents(t, w, "state n=9@8")
 
 		// The key has been deleted when the client reads it.

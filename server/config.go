@@ -61,14 +61,14 @@ type Config struct {
 	// initialMembers contains the voters of the first epoch, including this replica. If the replica is joining a cluster,
 	// it contains the replicas to contact first. It is ignored if the replica already has a state, because the members are
 	// contained there.
-	initialMembers wire.Members
-	join           bool
-	adapt          func(*replica.Config) // in experiments; see package hooks
+	initialMembers  wire.Members
+	join            bool
+	adaptNodeConfig func(*replica.Config) // lets experiments change the node's configuration; see package hooks
 }
 
 func init() {
 	hooks.ServerConfig = fromSettings
-	hooks.AdaptReplica = func(c *Config, adapt func(*replica.Config)) { c.adapt = adapt }
+	hooks.AdaptReplica = func(c *Config, adapt func(*replica.Config)) { c.adaptNodeConfig = adapt }
 }
 
 // Timing contains the periods of a replica. They affect performance, but never safety.
@@ -167,8 +167,8 @@ func (c *Config) storeOptions() diskstore.Options {
 	}
 }
 
-// credential loads the replica's certificate and key.
-func (c *Config) credential() (*identity.Credential, error) {
+// loadCredential loads the replica's certificate and key.
+func (c *Config) loadCredential() (*identity.Credential, error) {
 	credential, err := identity.LoadFiles(identity.Files{CA: c.CAFile, Cert: c.CertFile, Key: c.KeyFile})
 	if err != nil {
 		return nil, err
@@ -198,10 +198,11 @@ func (c *Config) listen() (net.PacketConn, error) {
 // memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
 // Config.MemoryBytes with them. The rest is for Badger, sessions and garbage (docs/performance.md).
 type memoryLimits struct {
-	cache, journal, timers int
-	clients                int // once each for open requests, unread responses and the states of long reads
-	commands               int // see retention
-	connections, windows   int // of clients
+	cacheBytes, journalBytes, timerBytes int
+	// clientBytes applies once each to open requests, unread responses and the states of long reads.
+	clientBytes                  int
+	commandBytes                 int // recent commands, see commandLifetime
+	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }
 
 const clientBytesMax = 128 << 20
@@ -214,13 +215,13 @@ func (c *Config) memoryLimits() memoryLimits {
 		return int(min(int64(wanted), c.MemoryBytes/parts))
 	}
 	return memoryLimits{
-		cache:   share(state.CacheBytesDefault, 16),
-		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
-		timers:  share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
-		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),
+		cacheBytes:   share(state.CacheBytesDefault, 16),
+		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
+		timerBytes:   share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
+		clientBytes:  max(share(clientBytesMax, 8), 2*PayloadBytesMax),
 
-		connections: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
-		commands:    share(math.MaxInt32, 8),
-		windows:     share(2*clientBytesMax, 32),
+		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
+		commandBytes:    share(math.MaxInt32, 8),
+		windowBytes:     share(2*clientBytesMax, 32),
 	}
 }

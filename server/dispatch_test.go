@@ -83,7 +83,7 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 		asked := 0
 		r.Reserve = func(bytes int) error {
 			asked += bytes
-			return gateway.ErrShare
+			return gateway.ErrShareExhausted
 		}
 		a := <-propose(c.Servers[0], r, txnOn(keys, wire.OpGet))
 		if asked < 100*keys || a.Code != wire.CodeOverloaded || a.Outcome != wire.OutcomeNotApplied || !a.Retry {

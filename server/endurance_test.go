@@ -18,21 +18,21 @@ import (
 )
 
 var (
-	commandsFlag = flag.Int("commands", 0, "commands of TestEndurance; 0 is few")
-	everyFlag    = flag.Int("every", 500_000, "commands between two lines of TestEndurance")
-	conflictFlag = flag.Float64("conflict", 2, "percent of the commands of TestEndurance that go to one key")
+	commandsFlag    = flag.Int("commands", 0, "commands of TestEndurance; 0 is few")
+	reportEveryFlag = flag.Int("every", 500_000, "commands between two lines of TestEndurance")
+	conflictFlag    = flag.Float64("conflict", 2, "percent of the commands of TestEndurance that go to one key")
 )
 
 // resourceUsage is one line of the output of TestEndurance.
 type resourceUsage struct {
-	Commands  int64   `json:"commands"`
-	Seconds   float64 `json:"seconds"`
-	HeapBytes uint64  `json:"heap_bytes"` // of all replicas, after a garbage collection
-	DiskBytes uint64  `json:"disk_bytes"` // of the largest data directory
-	LogBytes  uint64  `json:"log_bytes"`  // of the longest log
-	Groups    uint64  `json:"groups"`     // saved by the replica with the most
-	Kept      uint64  `json:"kept"`       // maximum number that a replica still has
-	Fast      float64 `json:"fast"`       // fast path commits per instance
+	Commands      int64   `json:"commands"`
+	Seconds       float64 `json:"seconds"`
+	HeapBytes     uint64  `json:"heap_bytes"` // heap of all replicas, after a garbage collection
+	DiskBytes     uint64  `json:"disk_bytes"` // size of the largest data directory
+	LogBytes      uint64  `json:"log_bytes"`  // size of the longest log
+	GroupsSaved   uint64  `json:"groups"`     // most log groups that any replica has saved
+	GroupsKept    uint64  `json:"kept"`       // most log groups that any replica still has
+	FastPathShare float64 `json:"fast"`       // fast path commits per instance
 }
 
 func (c *cluster) measureUsage(commands int64, since time.Time) resourceUsage {
@@ -44,11 +44,11 @@ func (c *cluster) measureUsage(commands int64, since time.Time) resourceUsage {
 	for _, s := range c.Servers {
 		status := s.StatusNow()
 		e.DiskBytes, e.LogBytes = max(e.DiskBytes, status.DiskBytes), max(e.LogBytes, status.LogBytes)
-		e.Groups, e.Kept = max(e.Groups, status.Groups), max(e.Kept, status.Groups+1-status.GroupFirst)
+		e.GroupsSaved, e.GroupsKept = max(e.GroupsSaved, status.Groups), max(e.GroupsKept, status.Groups+1-status.GroupFirst)
 		fast += status.Fast
 		led += status.Fast + status.Slow
 	}
-	e.Fast = float64(fast) / float64(max(led, 1))
+	e.FastPathShare = float64(fast) / float64(max(led, 1))
 	return e
 }
 
@@ -99,7 +99,7 @@ func (c *cluster) runWriters(t *testing.T, commands int) {
 				if !c.put(t, s, wire.AppendOp(nil, &op)) {
 					return
 				}
-				if n%int64(*everyFlag) == 0 {
+				if n%int64(*reportEveryFlag) == 0 {
 					line, err := json.Marshal(c.measureUsage(n, began))
 					if err != nil {
 						t.Error(err)

@@ -13,17 +13,17 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-var expiringFlag = flag.Int("expiring", longtest.Pick(300, 2000), "number of keys for TestKeysExpire")
+var expiringKeysFlag = flag.Int("expiring", longtest.Pick(300, 2000), "number of keys for TestKeysExpire")
 
 // TestKeysExpire checks that keys are deleted after their TTL, and not before. All expire at the same moment, which is
 // the worst case.
 func TestKeysExpire(t *testing.T) {
 	c := startCluster(t, 3)
 	began := time.Now()
-	end := began.Add(time.Second + time.Duration(*expiringFlag)*100*time.Microsecond)
-	for key := 0; key < *expiringFlag; {
+	end := began.Add(time.Second + time.Duration(*expiringKeysFlag)*100*time.Microsecond)
+	for key := 0; key < *expiringKeysFlag; {
 		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTL: uint64(max(time.Until(end).Milliseconds(), 1))}
-		for ; len(txn.Then) < wire.OpsMax && key < *expiringFlag; key++ {
+		for ; len(txn.Then) < wire.OpsMax && key < *expiringKeysFlag; key++ {
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "session/%08d", key), Expiry: ttl})
 		}
 		if !c.put(t, c.Servers[key%len(c.Servers)], wire.AppendOp(nil, &txn)) {
@@ -37,7 +37,7 @@ func TestKeysExpire(t *testing.T) {
 		time.Since(began), c.Servers[0].StatusNow().ExpiringKeys, memory.HeapAlloc/3>>20)
 
 	client := c.Dial(t.Context())
-	sampleSize := min(*expiringFlag, 100)
+	sampleSize := min(*expiringKeysFlag, 100)
 	var slowest time.Duration
 	poll.Within(t, 2*time.Minute+3*end.Sub(began), "all keys to expire", func() (string, bool) {
 		time.Sleep(50 * time.Millisecond) // limits the load

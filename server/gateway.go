@@ -17,39 +17,40 @@ import (
 )
 
 // proposer implements gateway.Proposer.
-type proposer struct{ s *Server }
+type proposer struct{ server *Server }
 
 // Propose implements gateway.Proposer.
 func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
-	done = p.s.withMetrics(&request, done)
+	done = p.server.withMetrics(&request, done)
 	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
 	r := epaxos.Request{
 		Session: request.Session, Number: request.Number, Payload: request.Payload, User: request.User,
-		Issued: request.Issued,
+		Issued: request.CertIssuedAt,
 	}
 	switch request.Kind {
 	case wire.RequestControl:
-		p.s.submitControl(&call{
+		p.server.submitControl(&call{
 			request:  epaxos.Request{Payload: r.Payload, User: r.User, Issued: r.Issued},
 			deadline: request.Deadline, done: answered,
 		})
 	case wire.RequestSnapshotPart:
-		p.s.submitSnapshotPart(&request, answered)
+		p.server.submitSnapshotPart(&request, answered)
 	case wire.RequestSession:
-		p.s.submitSession(r, request.Client, request.Deadline, answered)
+		p.server.submitSession(r, request.Client, request.Deadline, answered)
 	case wire.RequestRead:
-		p.s.submitRead(&request, answered)
+		p.server.submitRead(&request, answered)
 	case wire.RequestWatch:
-		p.s.submitWatch(&request, answered)
+		p.server.submitWatch(&request, answered)
 	case wire.RequestListSessions:
-		p.s.listSessions(&request, answered)
+		p.server.listSessions(&request, answered)
 	case wire.RequestExtendSnapshot:
-		p.s.extendSnapshot(&request, answered)
+		p.server.extendSnapshot(&request, answered)
 	case wire.RequestSlowLog, wire.RequestInFlight:
-		p.s.listCommands(&request, answered)
+		p.server.listCommands(&request, answered)
 	default:
-		p.s.submit(&call{
-			request: r, deadline: request.Deadline, unread: request.Unread, client: request.Client, done: answered,
+		p.server.submit(&call{
+			request: r, deadline: request.Deadline, clientNotReading: request.ClientNotReading,
+			client: request.Client, done: answered,
 			reserve: request.Reserve,
 		})
 	}
@@ -73,7 +74,7 @@ func (s *Server) audit(r *gateway.Request, code wire.Code) {
 func answerOf(reply Reply, err error) gateway.Answer {
 	answer := gateway.Answer{
 		Code: wire.CodeOK, Outcome: wire.Outcome(reply.Outcome), Fast: reply.Fast, Result: reply.Result,
-		Token: reply.token, Age: reply.age, Home: reply.home,
+		Token: reply.token, Age: reply.ageMicros, Home: reply.home,
 	}
 	if err == nil {
 		return answer
@@ -114,7 +115,7 @@ var errorCodes = []struct {
 	{snapshots.ErrGone, wire.CodeSnapshotGone, false},
 	{state.OverBudget, wire.CodeOverBudget, false},
 	{sessions.ErrTooManyRecords, wire.CodeTooManyRecords, true},
-	{gateway.ErrShare, wire.CodeOverloaded, true},
+	{gateway.ErrShareExhausted, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrTooManyReads, wire.CodeOverloaded, true},
 	{sessions.ErrTooMany, wire.CodeOverloaded, true},
@@ -123,7 +124,7 @@ var errorCodes = []struct {
 	{replica.ErrTooManyPolls, wire.CodeOverloaded, true},
 	{snapshots.ErrTooMany, wire.CodeOverloaded, true},
 	{errBusyLease, wire.CodeOverloaded, true},
-	{errUnread, wire.CodeOverloaded, true},
+	{errClientNotReading, wire.CodeOverloaded, true},
 	{ErrDeadline, wire.CodeTimeout, false},
 	{snapshots.ErrNotExecuted, wire.CodeTimeout, true},
 	{replica.ErrProbation, wire.CodeUnavailable, true},
@@ -137,7 +138,7 @@ var errorCodes = []struct {
 	{errStateReplaced, wire.CodeUnavailable, true},
 }
 
-// Who may be connected (rules U11 and U12 of docs/protocol.md).
+// These errors reject a client's connection (rules U11 and U12 of docs/protocol.md).
 
 var (
 	errNoUser  = fmt.Errorf("%w: its user does not exist; see \"epaxos access add\"", gateway.ErrForbidden)
@@ -147,8 +148,8 @@ var (
 // userTable contains the users by name, as far as this replica has executed. It is immutable.
 type userTable map[string]*wire.User
 
-// check returns an error unless a certificate belongs to a user and is not revoked.
-func (t userTable) check(user string, issued uint64) error {
+// checkCertificate returns an error unless a certificate belongs to a user and is not revoked.
+func (t userTable) checkCertificate(user string, issued uint64) error {
 	switch u := t[user]; {
 	case u == nil:
 		return errNoUser
@@ -172,7 +173,7 @@ func (s *Server) publishUsers() error {
 	}
 	s.users.Store(&table)
 	if s.outbox.host != nil { // otherwise there is no gateway yet
-		s.gateway.Disconnect(table.check)
+		s.gateway.Disconnect(table.checkCertificate)
 	}
 	return nil
 }
@@ -180,7 +181,7 @@ func (s *Server) publishUsers() error {
 // authorize implements gateway.Config.Authorize. A revocation is final, but a user whom this replica does not know
 // may just have been added at another one.
 func (s *Server) authorize(user string, issued uint64, deadline time.Time) error {
-	if err := s.users.Load().check(user, issued); !errors.Is(err, errNoUser) {
+	if err := s.users.Load().checkCertificate(user, issued); !errors.Is(err, errNoUser) {
 		return err
 	}
 	read := make(chan error, 1)
@@ -194,12 +195,12 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 	if err := <-read; err != nil {
 		return fmt.Errorf("this replica does not know user %q, and cannot ask the others: %w", user, err)
 	}
-	return s.users.Load().check(user, issued)
+	return s.users.Load().checkCertificate(user, issued)
 }
 
-// stampRemoval returns the payload of a request that removes a user. It revokes all certificates of this user that this
-// replica can have accepted so far.
-func stampRemoval(control *wire.Control, now time.Time) []byte {
+// timestampUserRemoval returns the payload of a request that removes a user. It revokes all certificates of this user
+// that this replica can have accepted so far.
+func timestampUserRemoval(control *wire.Control, now time.Time) []byte {
 	control.User.NotBefore = uint64(now.Unix()) + 1
 	return wire.AppendControl(nil, control)
 }

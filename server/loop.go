@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// eventLoop is the event loop. It is the only goroutine that uses the node.
+// eventLoop runs turns until the replica stops. It is the only goroutine that uses the node.
 func (s *Server) eventLoop() {
 	timer := time.NewTimer(s.config.Timing.Tick)
 	defer timer.Stop()
@@ -30,7 +30,7 @@ func (s *Server) eventLoop() {
 			if !idle {
 				s.stallMeter.tickDelay = max(s.stallMeter.tickDelay, time.Since(due))
 			}
-		case <-s.outbox.timer.C:
+		case <-s.outbox.delayTimer.C:
 			s.outbox.sendDelayed()
 			continue
 		case <-s.inbox.signal:
@@ -42,7 +42,7 @@ func (s *Server) eventLoop() {
 			s.endLoop(err, stopAbrupt)
 			return
 		}
-		quiet := s.node.Quiet() && s.scheduler.queued == 0
+		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0
 		switch {
 		case ticked && quiet:
 			timer.Reset(idleTickFactor * s.config.Timing.Tick)
@@ -58,8 +58,8 @@ func (s *Server) eventLoop() {
 // idleTickFactor is the factor by which ticks are slower if the replica is idle.
 const idleTickFactor = 50
 
-// longTurn is the duration of a turn from which we assume that requests mainly wait for this replica.
-const longTurn = 10 * time.Millisecond
+// longTurnThreshold is the duration of a turn from which we assume that requests mainly wait for this replica.
+const longTurnThreshold = 10 * time.Millisecond
 
 // turn processes a batch of inputs in five stages:
 //
@@ -112,7 +112,7 @@ func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 	if s.backgroundErr != nil {
 		return s.backgroundErr
 	}
-	s.dispatch(now, in.calls)
+	s.dispatchCalls(now, in.calls)
 	if ticked {
 		return s.tick(now)
 	}
@@ -143,7 +143,7 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 	saved = s.now()
 	s.noteStall(start, saved, 0)
 	s.reportStall(start, saved)
-	s.recordProposed(start, saved)
+	s.noteProposed(start, saved)
 	return messages, saved, nil
 }
 
@@ -152,14 +152,14 @@ func (s *Server) execute(start, saved time.Duration) ([]replica.Answer, error) {
 	s.node.NotePause(saved - s.lastTurnEnd)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
-	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-start > longTurn)
+	s.congested.Store(s.node.Queued()+s.scheduler.waitingCount > 0 || s.now()-start > longTurnThreshold)
 	return answers, err
 }
 
 // endTurn publishes a change of the members, and requests another turn if work is left.
 func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 	s.publishMembers(start)
-	if s.node.Busy() && s.node.DiskFull() == nil || responded && s.scheduler.queued > 0 {
+	if s.node.Busy() && s.node.DiskFull() == nil || responded && s.scheduler.waitingCount > 0 {
 		s.inbox.wake()
 	}
 	s.lastTurnEnd = s.now()
@@ -167,7 +167,7 @@ func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 }
 
 // now returns the time for the node: monotonic, since the start of the replica.
-func (s *Server) now() time.Duration { return time.Since(s.started) }
+func (s *Server) now() time.Duration { return time.Since(s.startedAt) }
 
 // updateSuspicions passes the suspicions of the transport to the node. A new peer is given some time to connect first.
 func (s *Server) updateSuspicions(now time.Duration) {
@@ -175,7 +175,7 @@ func (s *Server) updateSuspicions(now time.Duration) {
 		return
 	}
 	for _, p := range s.published.peers {
-		if now-p.since >= s.config.Timing.Suspect {
+		if now-p.knownSince >= s.config.Timing.Suspect {
 			s.node.Suspect(now, p.id, s.outbox.host.Suspected(p.id))
 		}
 	}
@@ -243,60 +243,60 @@ func newInbox() *inbox {
 	return b
 }
 
-func (b *inbox) wake() {
+func (in *inbox) wake() {
 	select {
-	case b.signal <- struct{}{}:
+	case in.signal <- struct{}{}:
 	default:
 	}
 }
 
 // addFrame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
-func (b *inbox) addFrame(f frame) {
-	b.mu.Lock()
-	for b.waiting.bytes >= inboxBytesMax && !b.closed {
-		b.notFull.Wait()
+func (in *inbox) addFrame(f frame) {
+	in.mu.Lock()
+	for in.waiting.bytes >= inboxBytesMax && !in.closed {
+		in.notFull.Wait()
 	}
-	if b.closed {
-		b.mu.Unlock()
+	if in.closed {
+		in.mu.Unlock()
 		return
 	}
-	b.waiting.frames = append(b.waiting.frames, f)
-	b.waiting.bytes += f.bytes
-	b.mu.Unlock()
-	b.wake()
+	in.waiting.frames = append(in.waiting.frames, f)
+	in.waiting.bytes += f.bytes
+	in.mu.Unlock()
+	in.wake()
 }
 
 // addCall adds a request. It returns false if the replica has stopped.
-func (b *inbox) addCall(c *call) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed {
+func (in *inbox) addCall(c *call) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.closed {
 		return false
 	}
-	b.waiting.calls = append(b.waiting.calls, c)
-	b.wake()
+	in.waiting.calls = append(in.waiting.calls, c)
+	in.wake()
 	return true
 }
 
-// do runs f on the event loop and waits until it has returned. If the replica stopped before f was called, do returns
-// false.
-func (b *inbox) do(f func()) bool {
+// runOnLoop runs f on the event loop and waits until it has returned. If the replica stopped before f was called, it
+// returns false.
+func (in *inbox) runOnLoop(f func()) bool {
 	done := make(chan struct{})
-	b.mu.Lock()
-	if b.closed {
-		b.mu.Unlock()
+	in.mu.Lock()
+	if in.closed {
+		in.mu.Unlock()
 		return false
 	}
-	b.waiting.funcs = append(b.waiting.funcs, func() { f(); close(done) })
-	b.mu.Unlock()
-	b.wake()
+	in.waiting.funcs = append(in.waiting.funcs, func() { f(); close(done) })
+	in.mu.Unlock()
+	in.wake()
 	select {
 	case <-done:
 		return true
-	case <-b.ended:
+	case <-in.ended:
 	}
 	select {
-	case <-done: // in the last turn
+	case <-done: // f ran in the last turn
 		return true
 	default:
 		return false
@@ -304,32 +304,32 @@ func (b *inbox) do(f func()) bool {
 }
 
 // take returns all inputs. It reuses the memory of the previous ones.
-func (b *inbox) take(reuse inputs) inputs {
+func (in *inbox) take(reuse inputs) inputs {
 	clear(reuse.frames)
 	clear(reuse.calls)
 	clear(reuse.funcs)
-	b.mu.Lock()
-	taken := b.waiting
-	b.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], funcs: reuse.funcs[:0]}
-	b.mu.Unlock()
-	b.notFull.Broadcast()
+	in.mu.Lock()
+	taken := in.waiting
+	in.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], funcs: reuse.funcs[:0]}
+	in.mu.Unlock()
+	in.notFull.Broadcast()
 	return taken
 }
 
 // close rejects further inputs and returns the remaining ones. Only the event loop may call it.
-func (b *inbox) close() inputs {
-	b.mu.Lock()
-	b.closed = true
-	close(b.ended)
-	b.mu.Unlock()
-	return b.take(inputs{})
+func (in *inbox) close() inputs {
+	in.mu.Lock()
+	in.closed = true
+	close(in.ended)
+	in.mu.Unlock()
+	return in.take(inputs{})
 }
 
 // stallMeter measures stalls of the event loop, in order to detect that this replica is slow (rule L12).
 type stallMeter struct {
-	lastGroup  uint64        // the last saved one
-	tickDelay  time.Duration // the longest delay of a tick since then
-	longStalls int           // stalls that have confirmed that the replica is slow
+	lastGroup      uint64        // the last saved group of the log
+	tickDelay      time.Duration // the longest delay of a tick since then
+	longStallCount int           // stalls that have confirmed that the replica is slow
 }
 
 // reportStall reports the time of a turn to the node if it has saved something.
@@ -343,16 +343,16 @@ func (s *Server) reportStall(began, saved time.Duration) {
 	s.node.NoteStall(saved, stall)
 	switch slowness := s.node.Slowness(s.config.Replica); {
 	case slowness == 0:
-		p.longStalls = 0
+		p.longStallCount = 0
 	case stall >= slowness/4:
-		p.longStalls++
+		p.longStallCount++
 	}
 }
 
 // reportedSlowness is the slowness for operators. It needs more evidence than clients do, because it triggers alerts.
 func (s *Server) reportedSlowness() time.Duration {
 	const evidence = 10
-	if s.stallMeter.longStalls < evidence {
+	if s.stallMeter.longStallCount < evidence {
 		return 0
 	}
 	return s.node.Slowness(s.config.Replica)

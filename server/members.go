@@ -23,7 +23,7 @@ type publishedMembers struct {
 	members      wire.Members
 	role         replica.Role
 	peers        []peer // the replicas that this one talks to, in ascending order
-	peersVersion int    // see replica.Node.PeersVersion
+	peersVersion int    // the result of replica.Node.PeersVersion for peers
 
 	unneededSince time.Duration // since when the others can do without this replica; 0 if they cannot
 	removalErr    error         // the last message from a member which knows that this replica was removed
@@ -31,8 +31,8 @@ type publishedMembers struct {
 
 // peer is another replica that this one talks to.
 type peer struct {
-	id    epaxos.ReplicaID
-	since time.Duration // when this replica learned about it
+	id         epaxos.ReplicaID
+	knownSince time.Duration // when this replica learned about it
 }
 
 // removedLinger is how long this replica keeps running after it is no longer needed.
@@ -49,15 +49,15 @@ func (s *Server) publishMembers(now time.Duration) {
 		s.log.Info("members", "epoch", members.Epoch, "voters", idsOf(members.Voters),
 			"learners", idsOf(members.Learners), "f", members.F, "e", members.E, "role", role)
 	}
-	s.recordMembers(now, members, role)
+	s.updatePublishedMembers(now, members, role)
 	if s.outbox.host != nil {
 		s.announceMembers()
 	}
 	s.publishStatus()
 }
 
-// recordMembers records the current members of the node.
-func (s *Server) recordMembers(now time.Duration, members wire.Members, role replica.Role) {
+// updatePublishedMembers copies the current members and peers of the node to s.published.
+func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members, role replica.Role) {
 	f := &s.published
 	before := f.peers
 	f.members, f.role, f.peers, f.peersVersion = members, role, nil, s.node.PeersVersion()
@@ -65,7 +65,7 @@ func (s *Server) recordMembers(now time.Duration, members wire.Members, role rep
 		if m.Replica == s.config.Replica {
 			continue
 		}
-		p := peer{id: m.Replica, since: now}
+		p := peer{id: m.Replica, knownSince: now}
 		if i := slices.IndexFunc(before, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
 			p = before[i]
 		}
@@ -74,7 +74,7 @@ func (s *Server) recordMembers(now time.Duration, members wire.Members, role rep
 }
 
 func (s *Server) announceMembers() {
-	identities, err := s.identities()
+	identities, err := s.peerIdentities()
 	if err == nil {
 		err = s.outbox.host.SetMembers(identities)
 	}
@@ -109,9 +109,9 @@ func (s *Server) publishHealth() {
 	s.gateway.SetSlowness(s.node.Slowness(s.config.Replica))
 }
 
-// identities returns the replicas that this one communicates with. If a removed replica has the same address or key
+// peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address or key
 // as a member, only the member is included.
-func (s *Server) identities() (*identity.Members, error) {
+func (s *Server) peerIdentities() (*identity.Members, error) {
 	f := &s.published
 	var all []identity.Member
 	add := func(m wire.Member) {
@@ -157,15 +157,15 @@ func (s *Server) checkRemoved(now time.Duration) error {
 // handleNotMember is called when a member reports that this replica is not a member.
 func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
-		s.inbox.do(func() {
+		s.inbox.runOnLoop(func() {
 			s.node.NoteRejectedBy(s.now(), by)
 			s.published.removalErr = fmt.Errorf("replica %d says: %w", by, why)
 		})
 	}
 }
 
-// checkMembers returns an error if replicas would not be able to connect to these members.
-func (s *Server) checkMembers(m *wire.Members) error {
+// checkMembersConnectable returns an error if replicas would not be able to connect to these members.
+func (s *Server) checkMembersConnectable(m *wire.Members) error {
 	all := make([]identity.Member, 0, len(m.Voters)+len(m.Learners))
 	for _, one := range m.All() {
 		all = append(all, identity.Member{
@@ -192,9 +192,9 @@ func (s *Server) checkMembers(m *wire.Members) error {
 }
 
 var (
-	// See replica.Answer.Aborted.
+	// errAborted is the error for replica.Answer.Aborted.
 	errAborted = errors.New("the epoch ended before the request was executed, and this replica does not vote in the next")
-	// See replica.Answer.Unknown.
+	// errMissedEpochEnd is the error for replica.Answer.Unknown.
 	errMissedEpochEnd = errors.New("the replica missed the end of the epoch in which it proposed the request")
 )
 
@@ -255,8 +255,8 @@ type laggingVoter struct {
 
 // checkLags checks which voters are behind. It is called on the event loop, twice a second.
 func (s *Server) checkLags(now time.Duration, n *replica.Status) {
-	before := s.lagging
-	s.lagging = map[epaxos.ReplicaID]*laggingVoter{}
+	before := s.laggingVoters
+	s.laggingVoters = map[epaxos.ReplicaID]*laggingVoter{}
 	for _, lag := range n.Watermarks.Lags {
 		if lag.Instances == 0 {
 			continue
@@ -265,7 +265,7 @@ func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 		if l == nil {
 			l = &laggingVoter{}
 		}
-		s.lagging[lag.Replica] = l
+		s.laggingVoters[lag.Replica] = l
 		if lag.Duration >= lagWarningDelay && (l.warnedAt == 0 || now-l.warnedAt >= lagWarningInterval) {
 			l.warnedAt = now
 			s.log.Warn("a replica holds the others back: repair, remove or replace it (epaxos member)",

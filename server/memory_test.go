@@ -12,9 +12,9 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// TestMemoryTable compares the heap with the table in docs/performance.md. It must not run in parallel with other
-// tests.
-func TestMemoryTable(t *testing.T) {
+// TestHeapMatchesDocumentedSizes compares the heap with the table in docs/performance.md. It must not run in parallel
+// with other tests.
+func TestHeapMatchesDocumentedSizes(t *testing.T) {
 	longtest.Only(t, "fills all caches")
 	const (
 		limit          = 128 << 20

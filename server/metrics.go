@@ -15,13 +15,13 @@ import (
 // docs/metrics.md. A scrape just reads the published status, so it does not disturb the replica.
 func (s *Server) Collector() prometheus.Collector { return collector{s} }
 
-type collector struct{ s *Server }
+type collector struct{ server *Server }
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(to chan<- *prometheus.Desc) {
-	c.s.latency.vec.Describe(to)
-	c.s.phases.vec.Describe(to)
-	c.s.failures.Describe(to)
+	c.server.latency.vec.Describe(to)
+	c.server.phaseHistograms.vec.Describe(to)
+	c.server.failureCounter.Describe(to)
 	for i := range metrics {
 		to <- metrics[i].desc
 	}
@@ -29,10 +29,10 @@ func (c collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	c.s.latency.vec.Collect(to)
-	c.s.phases.vec.Collect(to)
-	c.s.failures.Collect(to)
-	status := c.s.Status()
+	c.server.latency.vec.Collect(to)
+	c.server.phaseHistograms.vec.Collect(to)
+	c.server.failureCounter.Collect(to)
+	status := c.server.Status()
 	for i := range metrics {
 		m := &metrics[i]
 		m.read(&status, func(value float64, labels ...string) {
@@ -184,11 +184,11 @@ var metrics = []metric{
 type latencyHistograms struct {
 	vec    *prometheus.HistogramVec
 	write  prometheus.Observer
-	reads  [wire.SnapshotConsistency + 1]prometheus.Observer // by consistency
+	reads  [wire.SnapshotConsistency + 1]prometheus.Observer // one histogram for each consistency level
 	others prometheus.Observer
 }
 
-func newLatency() latencyHistograms {
+func newLatencyHistograms() latencyHistograms {
 	l := latencyHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "epaxos_request_duration_seconds",
 		Help: "Time from the arrival of a client's request until its response, by kind. Watches are not included.",
@@ -219,7 +219,7 @@ func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer
 	}
 }
 
-func newFailures() *prometheus.CounterVec {
+func newFailureCounter() *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "epaxos_request_failures_total",
 		Help: "Requests of clients that returned an error, by code.",
@@ -242,5 +242,5 @@ func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func
 }
 
 func (s *Server) countFailure(code wire.Code) {
-	s.failures.WithLabelValues(clients.Code(code).String()).Inc()
+	s.failureCounter.WithLabelValues(clients.Code(code).String()).Inc()
 }

@@ -13,21 +13,21 @@ import (
 type outbox struct {
 	server     *Server
 	host       *transport.Host // nil until the network is up
-	lanes      int
+	laneCount  int
 	frames     map[epaxos.ReplicaID][][]byte // one buffer per lane, which is reused
 	recipients []epaxos.ReplicaID            // peers that have messages in this turn
-	bulk       []byte
+	bulkBuffer []byte
 
 	commitDelay commitDelay
-	delayed     []epaxos.Envelope // wait for the next message that cannot wait
-	timer       *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
+	delayed     []epaxos.Envelope // messages that wait for the next message that cannot wait
+	delayTimer  *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
 }
 
 func (o *outbox) init(s *Server) {
-	o.server, o.lanes = s, max(1, s.config.PeerConnections)
+	o.server, o.laneCount = s, max(1, s.config.PeerConnections)
 	o.frames = map[epaxos.ReplicaID][][]byte{}
-	o.timer = time.NewTimer(commitDelayMax)
-	o.timer.Stop()
+	o.delayTimer = time.NewTimer(commitDelayMax)
+	o.delayTimer.Stop()
 }
 
 // send sends the messages of a turn, at the latest after commitDelayMax.
@@ -53,12 +53,12 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	switch {
 	case wait:
 		if len(o.delayed) == 0 {
-			o.timer.Reset(commitDelayMax)
+			o.delayTimer.Reset(commitDelayMax)
 		}
 		o.delayed = append(o.delayed, messages...)
 		return nil
 	case len(o.delayed) > 0:
-		o.timer.Stop()
+		o.delayTimer.Stop()
 		messages, o.delayed = append(o.delayed, messages...), nil
 	}
 	return messages
@@ -73,12 +73,12 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	for i := range messages {
 		e := &messages[i]
 		if _, large := e.Message.(epaxos.StateChunk); large {
-			o.bulk = wire.AppendFrameHeader(o.bulk[:0], header)
-			o.bulk = wire.AppendMessage(o.bulk, e.Message)
-			o.host.SendBulk(e.To, o.bulk)
+			o.bulkBuffer = wire.AppendFrameHeader(o.bulkBuffer[:0], header)
+			o.bulkBuffer = wire.AppendMessage(o.bulkBuffer, e.Message)
+			o.host.SendBulk(e.To, o.bulkBuffer)
 			continue
 		}
-		lane := o.lane(e.Message)
+		lane := o.laneFor(e.Message)
 		buffer := o.buffer(e.To, lane)
 		if len(*buffer) == 0 {
 			*buffer = wire.AppendFrameHeader(*buffer, header)
@@ -89,7 +89,7 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 		}
 	}
 	for _, id := range o.recipients {
-		for lane := range o.lanes {
+		for lane := range o.laneCount {
 			o.flush(id, lane)
 		}
 		if len(o.frames) > bufferedPeersMax {
@@ -109,7 +109,7 @@ func (o *outbox) buffer(to epaxos.ReplicaID, lane int) *[]byte {
 	}
 	lanes := o.frames[to]
 	if lanes == nil {
-		lanes = make([][]byte, o.lanes)
+		lanes = make([][]byte, o.laneCount)
 		o.frames[to] = lanes
 	}
 	return &lanes[lane]
@@ -123,19 +123,19 @@ func (o *outbox) flush(to epaxos.ReplicaID, lane int) {
 	}
 }
 
-// lane distributes the instances over the connections to a peer, because each connection has a separate congestion
+// laneFor distributes the instances over the connections to a peer, because each connection has a separate congestion
 // window.
-func (o *outbox) lane(m epaxos.Message) int {
-	if o.lanes == 1 {
+func (o *outbox) laneFor(m epaxos.Message) int {
+	if o.laneCount == 1 {
 		return 0
 	}
 	id := epaxos.InstanceOf(m)
-	return int((uint64(id.Slot) + uint64(id.Replica)) % uint64(o.lanes))
+	return int((uint64(id.Slot) + uint64(id.Replica)) % uint64(o.laneCount))
 }
 
 func (s *Server) hello(to epaxos.ReplicaID) []byte {
 	var hello wire.Hello
-	if !s.inbox.do(func() { hello = s.node.Hello(to) }) {
+	if !s.inbox.runOnLoop(func() { hello = s.node.Hello(to) }) {
 		return nil
 	}
 	return wire.AppendHello(nil, hello)
@@ -150,16 +150,16 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 		return errWrongReplica
 	}
 	err = ErrStopped
-	s.inbox.do(func() { err = s.node.HandleHello(s.now(), hello) })
+	s.inbox.runOnLoop(func() { err = s.node.HandleHello(s.now(), hello) })
 	return err
 }
 
-// receive decodes a frame. This is done on the goroutine of the transport, to reduce the load of the event loop.
-func (s *Server) receive(from epaxos.ReplicaID, body []byte) {
+// receiveFrame decodes a frame. This is done on the goroutine of the transport, to reduce the load of the event loop.
+func (s *Server) receiveFrame(from epaxos.ReplicaID, body []byte) {
 	header, messages, err := wire.DecodeFrame(body)
 	if err != nil {
 		s.log.Warn("a peer sent a malformed frame; make sure that all replicas support the same format, and report a bug "+
-			"if they do", "peer", from, "error", err, "unreadable_so_far", s.malformedFrames.Add(1))
+			"if they do", "peer", from, "error", err, "unreadable_so_far", s.malformedFrameCount.Add(1))
 		return
 	}
 	s.inbox.addFrame(frame{from: from, header: header, messages: messages, bytes: len(body)})
@@ -167,7 +167,7 @@ func (s *Server) receive(from epaxos.ReplicaID, body []byte) {
 
 func (s *Server) peerUp(peer epaxos.ReplicaID, _ []byte) {
 	s.log.Info("peer is up", "peer", peer)
-	s.inbox.do(s.publishHealth) // an idle replica would turn its clients away until the next tick
+	s.inbox.runOnLoop(s.publishHealth) // an idle replica would turn its clients away until the next tick
 }
 
 func (s *Server) peerDown(peer epaxos.ReplicaID, err error) {
@@ -185,36 +185,36 @@ const (
 // the case if we expect the PreAccept soon, and no write or linearizable read at the peer is likely to need the Commit.
 // For the protocol, this is just a slower network.
 type commitDelay struct {
-	lastCommit  time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
-	backToBack  bool                               // the last PreAccept followed a Commit within commitDelayMax
-	activeUntil map[epaxos.ReplicaID]time.Duration // until when
+	lastCommitAt time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
+	backToBack   bool                               // the last PreAccept followed a Commit within commitDelayMax
+	activeUntil  map[epaxos.ReplicaID]time.Duration // until when each peer receives Commits without a delay
 }
 
 // noteReceived marks a peer as active if its messages show that it serves requests. It must see every frame.
-func (h *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, messages []epaxos.Message) {
+func (d *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, messages []epaxos.Message) {
 	for _, m := range messages {
 		switch m.(type) {
 		case epaxos.PreAccept, epaxos.Forward, epaxos.ReadQuery:
-			if h.activeUntil == nil || len(h.activeUntil) > bufferedPeersMax {
-				h.activeUntil = map[epaxos.ReplicaID]time.Duration{}
+			if d.activeUntil == nil || len(d.activeUntil) > bufferedPeersMax {
+				d.activeUntil = map[epaxos.ReplicaID]time.Duration{}
 			}
-			h.activeUntil[from] = now + peerActivePeriod
+			d.activeUntil[from] = now + peerActivePeriod
 			return
 		}
 	}
 }
 
 // mayDelay reports whether a message may wait. It must see every outgoing message.
-func (h *commitDelay) mayDelay(now time.Duration, e *epaxos.Envelope) bool {
+func (d *commitDelay) mayDelay(now time.Duration, e *epaxos.Envelope) bool {
 	switch m := e.Message.(type) {
 	case epaxos.PreAccept:
-		if h.lastCommit > 0 {
-			h.backToBack, h.lastCommit = now-h.lastCommit < commitDelayMax, 0
+		if d.lastCommitAt > 0 {
+			d.backToBack, d.lastCommitAt = now-d.lastCommitAt < commitDelayMax, 0
 		}
 	case epaxos.Commit:
 		if m.Value.Kind == epaxos.Known { // otherwise it is a reply, or the end of a recovery
-			h.lastCommit = now
-			return h.backToBack && now >= h.activeUntil[e.To]
+			d.lastCommitAt = now
+			return d.backToBack && now >= d.activeUntil[e.To]
 		}
 	}
 	return false

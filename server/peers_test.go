@@ -28,7 +28,7 @@ func TestCommitsWaitForTheNextMessage(t *testing.T) {
 	o.commitDelay.noteReceived(now, 2, []epaxos.Message{epaxos.ReadQuery{}})
 	step("a commit for a peer with readers", 0, commit, 1)
 	step("a commit after they have left", peerActivePeriod, commit, 0)
-	<-o.timer.C // it must not wait forever
+	<-o.delayTimer.C // it must not wait forever
 	step("a write after a pause", commitDelayMax, epaxos.PreAccept{}, 2)
 	step("its commit", 0, commit, 1)
 }

@@ -20,8 +20,8 @@ import (
 type slowSnapshot struct {
 	storage.Snapshot // nil
 
-	err  error
-	open *atomic.Int64
+	err       error
+	openCount *atomic.Int64
 }
 
 func (s *slowSnapshot) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
@@ -29,11 +29,11 @@ func (s *slowSnapshot) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
 	return s.err
 }
 
-func (s *slowSnapshot) Close() { s.open.Add(-1) }
+func (s *slowSnapshot) Close() { s.openCount.Add(-1) }
 
-// TestQueriesEnd checks that every long read returns one result and releases its resources. This must hold if it
-// succeeds, if it fails, if there are too many reads, and if the client is no longer waiting.
-func TestQueriesEnd(t *testing.T) {
+// TestLongReadsReleaseTheirResources checks that every long read returns one result and releases its resources. This
+// must hold if it succeeds, if it fails, if there are too many reads, and if the client is no longer waiting.
+func TestLongReadsReleaseTheirResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
 		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax)}
@@ -46,12 +46,12 @@ func TestQueriesEnd(t *testing.T) {
 		failures := []error{nil, storage.ErrGone, storage.ErrClosed, errors.New("damaged")}
 		for i := range answered {
 			c := &call{
-				read:   &replica.Read{Payload: payload, Footprint: footprint},
-				unread: func() bool { return i%5 == 0 },
-				done:   func(Reply, error) { answered[i].Add(1) },
+				read:             &replica.Read{Payload: payload, Footprint: footprint},
+				clientNotReading: func() bool { return i%5 == 0 },
+				done:             func(Reply, error) { answered[i].Add(1) },
 			}
 			states.Add(1)
-			state := &slowSnapshot{err: failures[random.IntN(len(failures))], open: &states}
+			state := &slowSnapshot{err: failures[random.IntN(len(failures))], openCount: &states}
 			s.startQuery(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
 		time.Sleep(queriesMax * time.Second)
@@ -67,7 +67,7 @@ func TestQueriesEnd(t *testing.T) {
 	})
 }
 
-func TestQueriesAreShared(t *testing.T) {
+func TestUsersShareTheQueryPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, end := newQueryPool(queriesMax), make(chan struct{})
 		defer close(end)

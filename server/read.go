@@ -28,7 +28,7 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	c := &call{deadline: r.Deadline, unread: r.Unread, reserve: r.Reserve, done: done}
+	c := &call{deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done}
 	if read.Consistency == wire.Linearizable && !read.Footprint.IsSingleKey() {
 		c.request, c.footprint = epaxos.Request{Payload: r.Payload, User: r.User}, read.Footprint
 		s.enqueueCommand(c)
@@ -91,19 +91,19 @@ const (
 )
 
 var (
-	errUnread        = errors.New("the client does not read its responses")
-	errStateReplaced = errors.New("the replica installed another state during the read: try again")
+	errClientNotReading = errors.New("the client does not read its responses")
+	errStateReplaced    = errors.New("the replica installed another state during the read: try again")
 )
 
 // queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
 type queryPool struct {
-	stateBytes int // what a pinned state counts for without its unsaved writes
+	pinnedStateBytes int // memory that we count for a pinned state, without its unsaved writes
 
-	mu      sync.Mutex
-	waiting share.Queue[queuedQuery]
-	running *share.Pool
-	memory  *share.Pool
-	newest  state.Unsaved // of the last read; nil if none is open
+	mu            sync.Mutex
+	waiting       share.Queue[queuedQuery]
+	running       *share.Pool
+	memory        *share.Pool
+	newestUnsaved state.Unsaved // unsaved writes of the last read; nil if none is open
 }
 
 type queuedQuery struct {
@@ -114,7 +114,7 @@ type queuedQuery struct {
 
 func newQueryPool(bytes int) *queryPool {
 	return &queryPool{
-		stateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
+		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
 	}
 }
 
@@ -122,21 +122,21 @@ func newQueryPool(bytes int) *queryPool {
 func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	bytes := q.stateBytes
-	if q.memory.Held(user) > 0 && !unsaved.Same(q.newest) { // the first read must fit however much is unsaved
+	bytes := q.pinnedStateBytes
+	if q.memory.Held(user) > 0 && !unsaved.Same(q.newestUnsaved) { // the first read must fit however much is unsaved
 		bytes += unsaved.Bytes()
 	}
 	if !q.memory.Take(user, admin, bytes) {
 		return false
 	}
-	q.newest = unsaved
+	q.newestUnsaved = unsaved
 	q.waiting.Push(user, queuedQuery{user, bytes, run})
-	q.start()
+	q.startWaiting()
 	return true
 }
 
-// start starts the reads that may run. mu must be held.
-func (q *queryPool) start() {
+// startWaiting starts the reads that may run. mu must be held.
+func (q *queryPool) startWaiting() {
 	for {
 		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, false) > 0 })
 		if !ok {
@@ -149,9 +149,9 @@ func (q *queryPool) start() {
 			defer q.mu.Unlock()
 			q.running.Add(next.user, -1)
 			if q.memory.Add(next.user, -next.bytes); q.memory.Total() == 0 {
-				q.newest = nil
+				q.newestUnsaved = nil
 			}
-			q.start()
+			q.startWaiting()
 		}()
 	}
 }
@@ -177,7 +177,7 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
 	switch {
-	case c.snapshotPart:
+	case c.isSnapshotPart:
 		return s.readSnapshotPart(saved, c.read.Payload)
 	case c.read != nil:
 		return state.Query(saved, unsaved, s.machine, c.read.Footprint, c.read.Payload)
@@ -196,32 +196,32 @@ type yieldingReader struct {
 // keysPerYield is the number of keys between two yields, about 30 µs.
 const keysPerYield = 64
 
-func (p *yieldingReader) yield() error {
-	if p.keysRead++; p.keysRead%keysPerYield != 1 {
+func (r *yieldingReader) yield() error {
+	if r.keysRead++; r.keysRead%keysPerYield != 1 {
 		return nil
 	}
 	runtime.Gosched()
-	if p.call.abandoned() {
-		return errUnread
+	if r.call.abandoned() {
+		return errClientNotReading
 	}
 	return nil
 }
 
 // Head implements storage.HeadReader. Every read of a key begins with it.
-func (p *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
-	if err := p.yield(); err != nil {
+func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
+	if err := r.yield(); err != nil {
 		return nil, 0, false, err
 	}
-	return p.Snapshot.Head(key)
+	return r.Snapshot.Head(key)
 }
 
 // Scan implements state.Reader.
-func (p *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	if err := p.yield(); err != nil {
+func (r *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	if err := r.yield(); err != nil {
 		return err
 	}
-	return p.Snapshot.Scan(from, to, func(key, value []byte) error {
-		if err := p.yield(); err != nil {
+	return r.Snapshot.Scan(from, to, func(key, value []byte) error {
+		if err := r.yield(); err != nil {
 			return err
 		}
 		return visit(key, value)
@@ -229,12 +229,12 @@ func (p *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) err
 }
 
 // ScanHeads implements storage.HeadReader.
-func (p *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	if err := p.yield(); err != nil {
+func (r *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := r.yield(); err != nil {
 		return err
 	}
-	return p.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if err := p.yield(); err != nil {
+	return r.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := r.yield(); err != nil {
 			return err
 		}
 		return visit(key, head, size, load)
@@ -244,7 +244,7 @@ func (p *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) e
 // queryError distinguishes a state that is no longer available from other errors.
 func queryError(err error, c *call) error {
 	switch {
-	case errors.Is(err, errUnread):
+	case errors.Is(err, errClientNotReading):
 		return c.abortReason()
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
@@ -261,10 +261,10 @@ func queryError(err error, c *call) error {
 // ends. Since the position is stored in the token of the request, any replica can serve the next request.
 
 const (
-	watchWait    = 10 * time.Second // default
-	watchWaitMax = 30 * time.Second
-	// pollGrowth is how much larger a poll can be in memory than in its request.
-	pollGrowth = 10
+	watchWaitDefault = 10 * time.Second
+	watchWaitMax     = 30 * time.Second
+	// pollMemoryFactor is how much larger a poll can be in memory than in its request.
+	pollMemoryFactor = 10
 )
 
 var (
@@ -283,11 +283,11 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	if err := r.Reserve(pollGrowth * len(r.Payload)); err != nil {
+	if err := r.Reserve(pollMemoryFactor * len(r.Payload)); err != nil {
 		done(Reply{Outcome: NotApplied}, err)
 		return
 	}
-	wait := watchWait
+	wait := watchWaitDefault
 	if request.Wait > 0 {
 		highest := uint64(watchWaitMax.Milliseconds())
 		wait = time.Duration(min(request.Wait, highest)) * time.Millisecond
@@ -296,7 +296,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	if r.Deadline.Before(deadline) {
 		deadline = r.Deadline
 	}
-	s.enqueue(&call{poll: poll, deadline: deadline, unread: r.Unread, done: done})
+	s.enqueue(&call{poll: poll, deadline: deadline, clientNotReading: r.ClientNotReading, done: done})
 }
 
 // startPoll passes a poll to the node.
@@ -324,7 +324,7 @@ func (s *Server) endWatch(c *call) {
 // abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
 // while the replica is draining.
 func (s *Server) abortWatches() {
-	s.inbox.do(func() { s.respond(s.node.AbortWatches()) })
+	s.inbox.runOnLoop(func() { s.respond(s.node.AbortWatches()) })
 }
 
 // parseSnapshotID returns the instance that created a snapshot.
@@ -370,14 +370,14 @@ func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error))
 		return
 	}
 	s.enqueue(&call{
-		deadline: r.Deadline, unread: r.Unread, done: done, snapshotPart: true,
+		deadline: r.Deadline, clientNotReading: r.ClientNotReading, done: done, isSnapshotPart: true,
 		read: &replica.Read{Payload: r.Payload, User: r.User, Consistency: wire.SnapshotConsistency, Snapshot: snapshot},
 	})
 }
 
-// partBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the store
-// fits into a frame.
-const partBytes = 384 << 10
+// snapshotPartBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the
+// store fits into a frame.
+const snapshotPartBytes = 384 << 10
 
 var errPartFull = errors.New("the part is full")
 
@@ -397,7 +397,7 @@ func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, err
 	}
 	err := state.Scan(from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)
-		if bytes > 0 && bytes+size > partBytes {
+		if bytes > 0 && bytes+size > snapshotPartBytes {
 			part.Last = false
 			return errPartFull
 		}

@@ -25,21 +25,21 @@ const (
 	classCount
 )
 
-// retained reports whether the calls of a class count towards scheduler.recent.
-func (c callClass) retained() bool { return c == classCommand || c == classContended }
+// countsAsRecent reports whether the calls of a class count towards scheduler.recentBytes.
+func (c callClass) countsAsRecent() bool { return c == classCommand || c == classContended }
 
 const (
-	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoad
+	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoadUnit
 	// bytes, and a range has rangeLoad.
-	windowMin     = 256
-	windowInitial = 1024
-	windowMax     = 4096
-	bytesPerLoad  = 512
-	rangeLoad     = 16
+	windowMin        = 256
+	windowInitial    = 1024
+	windowMax        = 4096
+	bytesPerLoadUnit = 512
+	rangeLoad        = 16
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
-	// retention is about the time for which all replicas keep a command in memory (rules K), unless one lags.
-	retention = time.Second
+	// commandLifetime is about the time for which all replicas keep a command in memory (rules K), unless one lags.
+	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
@@ -48,9 +48,9 @@ const (
 )
 
 // cost is the size of a call.
-type cost struct{ keys, ranges, bytes int }
+type cost struct{ keyCount, rangeCount, bytes int }
 
-func (c cost) load() int { return max(1, c.keys+c.ranges*rangeLoad, c.bytes/bytesPerLoad) }
+func (c cost) load() int { return max(1, c.keyCount+c.rangeCount*rangeLoad, c.bytes/bytesPerLoadUnit) }
 
 // costOf returns the cost of a payload and its footprint.
 func costOf(payload []byte, f epaxos.Footprint) cost {
@@ -60,11 +60,11 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 		case a.Space == epaxos.SpaceSession:
 			continue
 		case a.Mode == epaxos.Everything: // all later commands wait for it
-			c.keys += windowMin
+			c.keyCount += windowMin
 		case a.Range:
-			c.ranges++
+			c.rangeCount++
 		default:
-			c.keys++
+			c.keyCount++
 		}
 		c.bytes += max(accessBytes, keyCopies*(len(f[i].Key)+len(f[i].End)))
 	}
@@ -104,21 +104,21 @@ func (w *window) adjust(load int, busyTime time.Duration) {
 // full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
 // uses it.
 type scheduler struct {
-	measure   func(*call) cost // the result may change while the call waits
-	waiting   [classCount]share.Queue[*call]
-	queued    int
-	busyTime  time.Duration // total duration of all turns, without their saves
-	lastClass callClass     // the one that was served last
-	windows   map[string]*[classCount]window
+	costOf       func(*call) cost // the result may change while the call waits
+	waiting      [classCount]share.Queue[*call]
+	waitingCount int
+	busyTime     time.Duration // total duration of all turns, without their saves
+	lastClass    callClass     // the class that was served last
+	windows      map[string]*[classCount]window
 
-	recent  *share.Pool // bytes of the commands within retention
-	charges []charge    // what recent holds, oldest first
+	recentBytes *share.Pool    // bytes of the commands within commandLifetime
+	charges     []memoryCharge // the commands that count in recentBytes, oldest first
 
-	retention time.Duration // see updateRetention
-	lag       lagMeter
+	commandLifetime time.Duration // how long a command counts in recentBytes, see updateLagThrottle
+	lag             lagMeter
 }
 
-type charge struct {
+type memoryCharge struct {
 	user  string
 	bytes int
 	at    time.Duration
@@ -126,8 +126,8 @@ type charge struct {
 
 func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
 	return scheduler{
-		measure: measure, windows: map[string]*[classCount]window{}, recent: share.NewPool(recentBytes),
-		retention: retention,
+		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
+		commandLifetime: commandLifetime,
 	}
 }
 
@@ -143,46 +143,46 @@ func (s *scheduler) push(c *call) {
 	}
 	c.window = &windows[c.class]
 	s.waiting[c.class].Push(c.user(), c)
-	s.queued++
+	s.waitingCount++
 }
 
 // pop returns the next call that may start, or nil. A command counts once for each voter, because a replica also keeps
 // the commands that the user sends to the others.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
-	for ; len(s.charges) > 0 && now-s.charges[0].at >= s.retention; s.charges = s.charges[1:] {
-		s.recent.Add(s.charges[0].user, -s.charges[0].bytes)
+	for ; len(s.charges) > 0 && now-s.charges[0].at >= s.commandLifetime; s.charges = s.charges[1:] {
+		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
 	}
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
 		if c.window.load >= c.window.size {
 			return false
 		}
-		c.cost = s.measure(c)
-		return !c.class.retained() || s.recent.Room(c.user(), false) >= voters*c.cost.bytes ||
-			s.recent.Held(c.user()) == 0
+		c.cost = s.costOf(c)
+		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
+			s.recentBytes.Held(c.user()) == 0
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
 		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
-			s.queued--
+			s.waitingCount--
 			return c
 		}
 	}
 	return nil
 }
 
-// start counts a call that pop has returned and that the node has accepted.
-func (s *scheduler) start(now time.Duration, voters int, c *call) {
+// markStarted counts a call that pop has returned and that the node has accepted.
+func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if c.class == classLocal {
 		return
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
-	if !c.class.retained() {
+	if !c.class.countsAsRecent() {
 		return
 	}
-	next := charge{c.user(), voters * c.cost.bytes, now}
-	s.recent.Add(next.user, next.bytes)
+	next := memoryCharge{c.user(), voters * c.cost.bytes, now}
+	s.recentBytes.Add(next.user, next.bytes)
 	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == now {
 		s.charges[n-1].bytes += next.bytes
 	} else {
@@ -201,21 +201,22 @@ func (s *scheduler) remove(matches func(*call) bool) (removed []*call) {
 			return true
 		})
 	}
-	s.queued -= len(removed)
+	s.waitingCount -= len(removed)
 	return removed
 }
 
-// dispatch adds new calls to the scheduler, and passes calls to the node until none may start or the turn gets long.
-func (s *Server) dispatch(now time.Duration, arrived []*call) {
+// dispatchCalls adds new calls to the scheduler, and passes calls to the node until none may start or the turn gets
+// long.
+func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	for _, c := range arrived {
 		s.calls.open[c.id] = c
 		s.scheduler.push(c)
 	}
-	if s.scheduler.queued == 0 {
+	if s.scheduler.waitingCount == 0 {
 		return
 	}
 	voters := len(s.published.members.Voters)
-	for until := s.now() + longTurn; s.now() < until; {
+	for until := s.now() + longTurnThreshold; s.now() < until; {
 		c := s.scheduler.pop(now, voters)
 		if c == nil {
 			return
@@ -226,7 +227,7 @@ func (s *Server) dispatch(now time.Duration, arrived []*call) {
 			continue
 		}
 		if s.propose(now, c); s.calls.open[c.id] == c {
-			s.scheduler.start(now, voters, c)
+			s.scheduler.markStarted(now, voters, c)
 		}
 	}
 	s.inbox.wake()
@@ -241,10 +242,10 @@ func (s *Server) callCost(c *call) cost {
 		return costOf(c.read.Payload, c.read.Footprint)
 	}
 	size := costOf(c.request.Payload, c.footprint)
-	size.keys = max(size.keys, c.ops-size.ranges)
+	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
 	if c.class == classCommand && c.request.Number == 0 && !c.request.Session.IsZero() {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
-		size = cost{keys: keys, bytes: size.bytes + keys*accessBytes + bytes}
+		size = cost{keyCount: keys, bytes: size.bytes + keys*accessBytes + bytes}
 	}
 	return size
 }
@@ -278,7 +279,7 @@ func (s *Server) propose(now time.Duration, c *call) {
 // (rule U2). It reads an arbitrary key, because a change of rights interferes with all of them.
 func (s *Server) confirmRights(c *call) {
 	s.enqueue(&call{
-		request: epaxos.Request{User: c.request.User}, deadline: c.deadline, unread: c.unread,
+		request: epaxos.Request{User: c.request.User}, deadline: c.deadline, clientNotReading: c.clientNotReading,
 		read: &replica.Read{Admin: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}},
 		done: func(reply Reply, err error) {
 			if err != nil {
@@ -294,38 +295,39 @@ func (s *Server) confirmRights(c *call) {
 // submitInspection responds to a request with the result of a function, which runs on the event loop.
 func (s *Server) submitInspection(r *gateway.Request, done func(Reply, error), inspect func() ([]byte, error)) {
 	s.enqueue(&call{
-		request: epaxos.Request{User: r.User}, inspect: inspect, deadline: r.Deadline, unread: r.Unread, done: done,
+		request: epaxos.Request{User: r.User}, inspect: inspect, deadline: r.Deadline,
+		clientNotReading: r.ClientNotReading, done: done,
 	})
 }
 
-// retentionMax limits how much a voter that lags can slow down the users who fill their share of recent commands.
-const retentionMax = 4 * retention
+// commandLifetimeMax limits how much a voter that lags can slow down the users who fill their share of recent commands.
+const commandLifetimeMax = 4 * commandLifetime
 
 // lagMeter measures for how long the slowest voter has not executed what this replica has executed.
 type lagMeter struct {
-	samples []lagSample // those that it has not reached, oldest first
+	samples []lagSample // samples that the slowest voter has not reached, oldest first
 }
 
 type lagSample struct {
-	at       time.Duration
-	executed uint64
+	at            time.Duration
+	executedCount uint64
 }
 
 // update returns how long commands stay in memory. executed counts the instances that this replica has executed in its
 // epoch, and missing those of them that the slowest voter has not.
 func (m *lagMeter) update(now time.Duration, executed, missing uint64) time.Duration {
 	m.samples = slices.DeleteFunc(append(m.samples, lagSample{now, executed}), func(s lagSample) bool {
-		return s.executed <= executed-missing || s.executed > executed || now-s.at > retentionMax
+		return s.executedCount <= executed-missing || s.executedCount > executed || now-s.at > commandLifetimeMax
 	})
 	if len(m.samples) == 0 {
-		return retention
+		return commandLifetime
 	}
-	return min(max(now-m.samples[0].at+statusInterval, retention), retentionMax)
+	return min(max(now-m.samples[0].at+statusInterval, commandLifetime), commandLifetimeMax)
 }
 
-// updateRetention makes commands count for their users until all reachable voters have executed them. Otherwise, a
+// updateLagThrottle makes commands count for their users until all reachable voters have executed them. Otherwise, a
 // quorum could commit faster than another voter executes, whose backlog would then grow without a limit.
-func (s *Server) updateRetention(w *epaxos.Watermarks) {
+func (s *Server) updateLagThrottle(w *epaxos.Watermarks) {
 	var executed, missing uint64
 	for _, slot := range w.Executed {
 		executed += uint64(slot)
@@ -335,5 +337,5 @@ func (s *Server) updateRetention(w *epaxos.Watermarks) {
 			missing = max(missing, lag.Instances)
 		}
 	}
-	s.scheduler.retention = s.scheduler.lag.update(s.now(), executed, missing)
+	s.scheduler.commandLifetime = s.scheduler.lag.update(s.now(), executed, missing)
 }

@@ -32,7 +32,7 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 	s.t.Helper()
 	got := map[string]int{}
 	for c := s.pop(now, 3); c != nil; c = s.pop(now, 3) {
-		s.start(now, 3, c)
+		s.markStarted(now, 3, c)
 		got[c.user()]++
 		started = append(started, c)
 	}
@@ -43,10 +43,10 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 }
 
 func TestEachUserHasAWindow(t *testing.T) {
-	for _, quarter := range []cost{{keys: windowInitial / 4}, {ranges: windowInitial / rangeLoad / 4}, {bytes: windowInitial * bytesPerLoad / 4}} {
+	for _, quarter := range []cost{{keyCount: windowInitial / 4}, {rangeCount: windowInitial / rangeLoad / 4}, {bytes: windowInitial * bytesPerLoadUnit / 4}} {
 		s := newSchedulerTest(t, 1<<30)
 		s.send(10, "greedy", classCommand, quarter)
-		s.send(2, "modest", classCommand, cost{keys: 2 * windowInitial})
+		s.send(2, "modest", classCommand, cost{keyCount: 2 * windowInitial})
 		started := s.wantStarts(0, map[string]int{"greedy": 4, "modest": 1})
 		if started[1].user() != "modest" {
 			t.Error("the users do not take turns")
@@ -64,14 +64,14 @@ func TestRecentCommandsAreShared(t *testing.T) {
 	s.send(20, "greedy", classCommand, cost{bytes: 1000})
 	s.wantStarts(0, map[string]int{"greedy": 12})
 	s.send(2, "modest", classCommand, cost{bytes: 1000})
-	s.wantStarts(retention/2, map[string]int{"modest": 2})
-	s.wantStarts(retention, map[string]int{"greedy": 8})
+	s.wantStarts(commandLifetime/2, map[string]int{"modest": 2})
+	s.wantStarts(commandLifetime, map[string]int{"greedy": 8})
 }
 
 func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 	w := window{size: windowInitial}
 	for _, test := range []struct {
-		each time.Duration // for a unit of load
+		each time.Duration // time for a unit of load
 		want int
 	}{{time.Microsecond, windowMax}, {delayTarget / 500, 500}, {time.Second, windowMin}, {time.Microsecond, windowMax}} {
 		for range 2 * windowMax {
@@ -115,8 +115,8 @@ func TestCommandsCountWhileAVoterLags(t *testing.T) {
 		now               time.Duration
 		executed, missing uint64
 		starts            int
-	}{{0, 12, 12, 12}, {2 * retention, 12, 1, 0}, {retentionMax, 12, 1, 12}, {retentionMax + retention, 24, 0, 6}} {
-		s.retention = s.lag.update(step.now, step.executed, step.missing)
+	}{{0, 12, 12, 12}, {2 * commandLifetime, 12, 1, 0}, {commandLifetimeMax, 12, 1, 12}, {commandLifetimeMax + commandLifetime, 24, 0, 6}} {
+		s.commandLifetime = s.lag.update(step.now, step.executed, step.missing)
 		s.send(1, "modest", classCommand, cost{})
 		want := map[string]int{"modest": 1}
 		if step.starts > 0 {

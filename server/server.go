@@ -31,11 +31,11 @@ import (
 
 // Server is a running replica. Its methods are safe for concurrent use.
 type Server struct {
-	config  Config
-	machine execution.StateMachine
-	logKey  [32]byte // authenticates what this replica says about its log
-	log     *slog.Logger
-	started time.Time
+	config     Config
+	machine    execution.StateMachine
+	logAuthKey [32]byte // authenticates what this replica says about its log
+	log        *slog.Logger
+	startedAt  time.Time
 
 	store   *diskstore.Store
 	node    *replica.Node // owned by the event loop
@@ -53,28 +53,28 @@ type Server struct {
 	draining   atomic.Bool      // set by Drain
 
 	backgroundErr error                              // an error of another goroutine; owned by the event loop
-	lagging       map[epaxos.ReplicaID]*laggingVoter // owned by the event loop
-	scrubs        atomic.Uint64                      // number of finished scrubs
+	laggingVoters map[epaxos.ReplicaID]*laggingVoter // owned by the event loop
+	scrubCount    atomic.Uint64                      // number of finished scrubs
 	lastScrubEnd  atomic.Int64                       // end of the last scrub, on the replica's clock
 
-	malformedFrames atomic.Uint64 // malformed frames from peers
+	malformedFrameCount atomic.Uint64 // malformed frames from peers
 
-	status      atomic.Pointer[Status]
-	users       atomic.Pointer[userTable]
-	latency     latencyHistograms
-	phases      phaseHistograms
-	slowLog     slowLog        // owned by the event loop
-	busyKeys    busyKeyCounter // owned by the event loop
-	lastTurnEnd time.Duration  // end of the last turn; owned by the event loop
-	stallMeter  stallMeter
-	lastStall   stall // the last one; owned by the event loop
-	failures    *prometheus.CounterVec
-	cancel      context.CancelFunc
-	tasks       sync.WaitGroup // goroutines that serve clients or scrub
-	stop        chan stopMode
-	done        chan struct{}
-	err         error // set before done is closed
-	stopOnce    sync.Once
+	status          atomic.Pointer[Status]
+	users           atomic.Pointer[userTable]
+	latency         latencyHistograms
+	phaseHistograms phaseHistograms
+	slowLog         slowLog        // owned by the event loop
+	busyKeys        busyKeyCounter // owned by the event loop
+	lastTurnEnd     time.Duration  // end of the last turn; owned by the event loop
+	stallMeter      stallMeter
+	lastStall       stall // owned by the event loop
+	failureCounter  *prometheus.CounterVec
+	cancel          context.CancelFunc
+	tasks           sync.WaitGroup // goroutines that serve clients or scrub
+	stop            chan stopMode
+	done            chan struct{}
+	err             error // set before done is closed
+	stopOnce        sync.Once
 }
 
 // stopMode determines how a replica stops.
@@ -100,19 +100,19 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	}
 	s := &Server{
 		config: config, machine: machine,
-		log: slog.New(limitLog(config.Logger.Handler())).With("replica", config.Replica), started: time.Now(),
-		latency: newLatency(), phases: newPhaseHistograms(), failures: newFailures(),
-		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clients),
+		log: slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", config.Replica), startedAt: time.Now(),
+		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
+		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
 		stop: make(chan stopMode, 1), done: make(chan struct{}),
 	}
 	var err error
-	if s.credential, err = config.credential(); err != nil {
+	if s.credential, err = config.loadCredential(); err != nil {
 		return nil, err
 	}
-	if s.logKey, err = s.credential.Secret("log positions"); err != nil {
+	if s.logAuthKey, err = s.credential.Secret("log positions"); err != nil {
 		return nil, err
 	}
-	s.scheduler = newScheduler(config.memoryLimits().commands, s.callCost)
+	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }
@@ -143,24 +143,24 @@ func (s *Server) openNode() error {
 	if err := s.publishUsers(); err != nil {
 		return s.retireIfDamaged(errors.Join(err, store.Close()))
 	}
-	s.recordMembers(0, members, role)
+	s.updatePublishedMembers(0, members, role)
 	return nil
 }
 
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	memory := s.config.memoryLimits()
 	c := replica.Config{
-		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logKey, Cluster: s.config.Cluster,
+		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logAuthKey, Cluster: s.config.Cluster,
 		Members: s.config.initialMembers, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
-		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
-		Expiry: ttl.Config{Bytes: memory.timers}, CacheBytes: memory.cache,
-		Watches:      replica.WatchConfig{JournalBytes: memory.journal, PollsMax: s.config.Watches},
+		Awaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
+		Expiry: ttl.Config{Bytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
+		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
-	if s.config.adapt != nil {
-		s.config.adapt(&c)
+	if s.config.adaptNodeConfig != nil {
+		s.config.adaptNodeConfig(&c)
 	}
 	return c
 }
@@ -177,7 +177,7 @@ func (s *Server) newCore(m epaxos.Membership) (*epaxos.Replica, error) {
 }
 
 func (s *Server) openNetwork() error {
-	members, err := s.identities()
+	members, err := s.peerIdentities()
 	if err != nil {
 		return err
 	}
@@ -196,16 +196,16 @@ func (s *Server) openNetwork() error {
 		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
 		History: s.status.Load().Members.History,
 		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
-		Admin: s.isAdmin, OpenMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
-		Congested: s.congested.Load, Refused: s.countFailure,
-		RequestsMax: memory.clients, UnsentMax: memory.clients,
-		ConnsMax: memory.connections / gateway.ConnBytes, WindowsMax: memory.windows,
+		IsAdmin: s.isAdmin, OpenRequestsMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
+		Congested: s.congested.Load, OnRefused: s.countFailure,
+		RequestBytesMax: memory.clientBytes, UnsentBytesMax: memory.clientBytes,
+		ConnsMax: memory.connectionBytes / gateway.ConnBytes, WindowBytesMax: memory.windowBytes,
 	})
 	go s.eventLoop()
 	s.host, err = transport.NewHost(transport.Config{
 		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
-		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receive,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, NotMember: s.handleNotMember,
+		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receiveFrame,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		Lanes:               s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
@@ -215,7 +215,7 @@ func (s *Server) openNetwork() error {
 		s.gateway.Close()
 		return err
 	}
-	s.inbox.do(func() {
+	s.inbox.runOnLoop(func() {
 		s.outbox.host = s.host
 		s.announceMembers()
 	})
@@ -395,18 +395,18 @@ type logCounts struct {
 }
 
 type logCount struct {
-	since            time.Time
+	windowStart      time.Time
 	written, omitted int
 }
 
-func limitLog(h slog.Handler) slog.Handler {
+func newRateLimitedHandler(h slog.Handler) slog.Handler {
 	return rateLimitedHandler{h, &logCounts{messages: map[string]*logCount{}}}
 }
 
 // Handle implements slog.Handler. The first message in a new window includes the number of omitted ones.
 func (l rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError {
-		omitted, write := l.counts.take(r.Message, r.Time)
+		omitted, write := l.counts.allow(r.Message, r.Time)
 		if !write {
 			return nil
 		}
@@ -428,8 +428,8 @@ func (l rateLimitedHandler) WithGroup(name string) slog.Handler {
 	return rateLimitedHandler{l.Handler.WithGroup(name), l.counts}
 }
 
-// take counts a message. It reports whether to write it, and how many were omitted before.
-func (c *logCounts) take(message string, now time.Time) (omitted int, write bool) {
+// allow counts a message. It reports whether to write it, and how many were omitted before.
+func (c *logCounts) allow(message string, now time.Time) (omitted int, write bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.messages[message]
@@ -437,12 +437,12 @@ func (c *logCounts) take(message string, now time.Time) (omitted int, write bool
 		if len(c.messages) == logMessagesMax {
 			clear(c.messages)
 		}
-		m = &logCount{since: now}
+		m = &logCount{windowStart: now}
 		c.messages[message] = m
 	}
-	if now.Sub(m.since) >= logWindow {
+	if now.Sub(m.windowStart) >= logWindow {
 		omitted = m.omitted
-		*m = logCount{since: now}
+		*m = logCount{windowStart: now}
 	}
 	if m.written == logBurst {
 		m.omitted++
@@ -483,11 +483,11 @@ func (s *Server) scrub(ctx context.Context) {
 		case errors.Is(err, storage.ErrClosed):
 			return
 		case err != nil:
-			s.inbox.do(func() { s.backgroundErr = fmt.Errorf("verify the saved data: %w", err) })
+			s.inbox.runOnLoop(func() { s.backgroundErr = fmt.Errorf("verify the saved data: %w", err) })
 			return
 		case done:
 			at = storage.ScrubPosition{}
-			s.scrubs.Add(1)
+			s.scrubCount.Add(1)
 			s.lastScrubEnd.Store(int64(s.now()))
 		default:
 			at = next

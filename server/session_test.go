@@ -25,19 +25,19 @@ var durationFlag = flag.Duration("duration", longtest.Pick(time.Second, 4*time.S
 // outcomeCounts counts the outcomes that the clients of a run have received.
 type outcomeCounts struct{ acknowledged, applied, notApplied, unresolved atomic.Int64 }
 
-func (t *outcomeCounts) String() string {
+func (c *outcomeCounts) String() string {
 	return fmt.Sprintf("%d acknowledged, %d unknown and found applied, %d unknown and found not applied, %d not resolvable",
-		t.acknowledged.Load(), t.applied.Load(), t.notApplied.Load(), t.unresolved.Load())
+		c.acknowledged.Load(), c.applied.Load(), c.notApplied.Load(), c.unresolved.Load())
 }
 
 // increment adds 1 to a counter with a timeout. If the outcome is unknown, it is looked up.
-func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, key string, timeout time.Duration) error {
+func (c *outcomeCounts) increment(ctx context.Context, client *clients.Client, key string, timeout time.Duration) error {
 	attemptCtx, cancel := context.WithTimeout(ctx, timeout)
 	_, err := client.Increment(attemptCtx, key, 1)
 	cancel()
 	switch clients.OutcomeOf(err) {
 	case clients.Applied:
-		t.acknowledged.Add(1)
+		c.acknowledged.Add(1)
 		return nil
 	case clients.NotApplied:
 		return nil
@@ -51,16 +51,16 @@ func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, k
 		r, err := client.Outcome(ctx, failed.Request)
 		switch {
 		case errors.Is(err, clients.ErrSessionExpired), errors.Is(err, clients.ErrOutcomeForgotten):
-			t.unresolved.Add(1)
+			c.unresolved.Add(1)
 			return nil
 		case ctx.Err() != nil:
 			return err
 		case err != nil:
 		case r.Outcome == clients.Applied:
-			t.applied.Add(1)
+			c.applied.Add(1)
 			return nil
 		default:
-			t.notApplied.Add(1)
+			c.notApplied.Add(1)
 			return nil
 		}
 	}

@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	slowLogMax    = 32              // writes that we keep for each period
-	slowLogPeriod = 5 * time.Minute // see slowest
-	inFlightMax   = 256             // commands in the response about a key
+	slowLogMax        = 32              // writes that we keep for each period
+	slowLogPeriod     = 5 * time.Minute // the log covers the current period and the previous one
+	inFlightListedMax = 256             // commands in the response about a key
 )
 
 // slowLog contains the slowest writes of the current period and of the previous one.
 type slowLog struct {
-	periodStart       time.Duration // of the current period
+	periodStart       time.Duration // start of the current period
 	current, previous []clients.CommandInfo
 }
 
-// add adds a finished write if it is among the slowest ones. Only then it calls describe.
+// add adds a finished write if it is among the slowest ones. Only then does it call describe.
 func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandInfo) {
 	s.rotate(now)
 	place := len(s.current)
@@ -71,13 +71,13 @@ func bySlowness(a, b clients.CommandInfo) int { return cmp.Compare(b.Micros, a.M
 // SlowWrites returns the slowest writes that this replica has led in the last five to ten minutes, including those in
 // flight.
 func (s *Server) SlowWrites() (all []clients.CommandInfo) {
-	s.inbox.do(func() { all = s.slowWrites() })
+	s.inbox.runOnLoop(func() { all = s.slowWrites() })
 	return all
 }
 
 // InFlight returns the commands on a key that this replica has not executed, slowest first.
 func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
-	s.inbox.do(func() { all = s.inFlight(&viewer{node: s.node, admin: true}, key) })
+	s.inbox.runOnLoop(func() { all = s.inFlight(&viewer{node: s.node, isAdmin: true}, key) })
 	return all
 }
 
@@ -91,8 +91,8 @@ func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 			}
 			return s.slowWrites(), nil
 		}
-		v, key := &viewer{node: s.node, user: r.User, admin: err == nil}, string(r.Payload)
-		if !v.admin && !s.node.MayRead(r.User, &epaxos.Access{Key: key}) {
+		v, key := &viewer{node: s.node, user: r.User, isAdmin: err == nil}, string(r.Payload)
+		if !v.isAdmin && !s.node.MayRead(r.User, &epaxos.Access{Key: key}) {
 			return nil, err
 		}
 		return s.inFlight(v, key), nil
@@ -108,19 +108,19 @@ func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 
 // slowWrites returns the slowest writes of this replica, including those in flight. Only the event loop can call it.
 func (s *Server) slowWrites() []clients.CommandInfo {
-	now, v := s.now(), &viewer{node: s.node, admin: true}
+	now, v := s.now(), &viewer{node: s.node, isAdmin: true}
 	s.slowLog.rotate(now)
 	all := append([]clients.CommandInfo{}, s.slowLog.current...)
 	all = append(all, s.slowLog.previous...)
 	var open []*call
 	for _, c := range s.calls.open {
-		if c.writes() {
+		if c.isWrite() {
 			open = append(open, c)
 		}
 	}
 	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(a.id, b.id) })
 	open = slices.CompactFunc(open, func(a, b *call) bool { // requests of the same command
-		return a.progress.proposed > 0 && a.progress.instance == b.progress.instance
+		return a.progress.proposedAt > 0 && a.progress.instance == b.progress.instance
 	})
 	for _, c := range open[:min(len(open), slowLogMax)] {
 		all = append(all, s.describeCall(now, c, v))
@@ -141,7 +141,7 @@ func (s *Server) inFlight(v *viewer, key string) []clients.CommandInfo {
 	for _, c := range s.calls.open {
 		switch {
 		case c.read != nil || c.poll != nil:
-		case c.progress.proposed > 0:
+		case c.progress.proposedAt > 0:
 			leads[c.progress.instance] = c
 		case !c.footprint.Interferes(access):
 		case queued == nil || c.id < queued.id:
@@ -163,16 +163,16 @@ func (s *Server) inFlight(v *viewer, key string) []clients.CommandInfo {
 		}
 	}
 	slices.SortStableFunc(all, bySlowness)
-	return all[:min(len(all), inFlightMax)]
+	return all[:min(len(all), inFlightListedMax)]
 }
 
 // writeProgress says how far a write has come, in the time of Server.now.
 type writeProgress struct {
-	arrived  time.Duration
-	proposed time.Duration // 0 while it is queued
-	synced   time.Duration // when its first record was on disk
-	limit    epaxos.Limit  // that has delayed it before it was proposed
-	instance epaxos.InstanceID
+	arrivedAt  time.Duration
+	proposedAt time.Duration // 0 while it is queued
+	syncedAt   time.Duration // when its first record was on disk
+	delayedBy  epaxos.Limit  // the limit that has delayed it before it was proposed
+	instance   epaxos.InstanceID
 }
 
 // stall is a time in which the replica did nothing: its disk did not respond, it was stopped, or it had no CPU time.
@@ -207,8 +207,8 @@ func newPhaseHistograms() phaseHistograms {
 	return p
 }
 
-// recordProposed notes which writes were proposed in this turn, and that their records are on disk.
-func (s *Server) recordProposed(proposed, synced time.Duration) {
+// noteProposed notes which writes were proposed in this turn, and that their records are on disk.
+func (s *Server) noteProposed(proposed, synced time.Duration) {
 	for _, b := range s.node.Proposed() {
 		for _, id := range b.Proposals {
 			c := s.calls.open[id]
@@ -216,45 +216,45 @@ func (s *Server) recordProposed(proposed, synced time.Duration) {
 				continue
 			}
 			c.progress.instance = b.ID
-			if c.progress.proposed == 0 { // otherwise the previous instance has become a no-op
-				c.progress.proposed, c.progress.synced, c.progress.limit = proposed, synced, b.Limit
+			if c.progress.proposedAt == 0 { // otherwise the previous instance has become a no-op
+				c.progress.proposedAt, c.progress.syncedAt, c.progress.delayedBy = proposed, synced, b.Limit
 			}
 		}
 	}
 }
 
-// recordFinished measures a write after its response.
-func (s *Server) recordFinished(c *call, a *replica.Answer, executed time.Duration) {
+// noteFinished measures a write after its response.
+func (s *Server) noteFinished(c *call, a *replica.Answer, executed time.Duration) {
 	p := &c.progress
-	if a.Led.ID.IsZero() || !c.writes() {
+	if a.Led.ID.IsZero() || !c.isWrite() {
 		return
 	}
-	if p.proposed == 0 { // the home of its key has led it, and we only know when it was executed
-		p.proposed, p.synced, a.Led.DecidedAt, a.Led.LastVote = p.arrived, p.arrived, executed, a.Led.ID.Replica
+	if p.proposedAt == 0 { // the home of its key has led it, and we only know when it was executed
+		p.proposedAt, p.syncedAt, a.Led.DecidedAt, a.Led.LastVote = p.arrivedAt, p.arrivedAt, executed, a.Led.ID.Replica
 	}
 	now := s.now()
-	ends := [...]time.Duration{p.arrived, p.proposed, p.synced, max(p.synced, a.Led.DecidedAt), executed, now}
-	for i, phase := range s.phases.observers {
+	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}
+	for i, phase := range s.phaseHistograms.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
 	s.busyKeys.add(now, c.footprint)
-	s.slowLog.add(now, now-p.arrived, func() clients.CommandInfo { return s.describeFinished(c, a, ends[:]) })
+	s.slowLog.add(now, now-p.arrivedAt, func() clients.CommandInfo { return s.describeFinished(c, a, ends[:]) })
 }
 
 // viewer is the user for whom we describe commands.
 type viewer struct {
-	node  *replica.Node
-	user  string
-	admin bool // also sees which users and clients have sent the commands
+	node    *replica.Node
+	user    string
+	isAdmin bool // also sees which users and clients have sent the commands
 }
 
 const (
-	keysShown     = 3
+	keysShownMax  = 3
 	keyShownBytes = 48
 )
 
-// keys returns the first keys in a footprint that the viewer may read, and the number of the others.
-func (v *viewer) keys(footprint epaxos.Footprint) (shown []string, more int) {
+// visibleKeys returns the first keys in a footprint that the viewer may read, and the number of the others.
+func (v *viewer) visibleKeys(footprint epaxos.Footprint) (shown []string, more int) {
 	shown = []string{}
 	for i := range footprint {
 		a := &footprint[i]
@@ -262,7 +262,7 @@ func (v *viewer) keys(footprint epaxos.Footprint) (shown []string, more int) {
 		case a.Mode == epaxos.Everything:
 			return []string{"(all keys)"}, 0
 		case a.Space != epaxos.SpaceState:
-		case len(shown) == keysShown || !v.admin && !v.node.MayRead(v.user, a):
+		case len(shown) == keysShownMax || !v.isAdmin && !v.node.MayRead(v.user, a):
 			more++
 		case !a.Range:
 			shown = append(shown, shortenKey(a.Key))
@@ -291,44 +291,45 @@ var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epa
 // describeCall describes a write in flight that a client has sent to this replica.
 func (s *Server) describeCall(now time.Duration, c *call, v *viewer) clients.CommandInfo {
 	p := &c.progress
-	if p.proposed == 0 {
+	if p.proposedAt == 0 {
 		one := clients.CommandInfo{Requests: 1, Phase: clients.PhaseQueue, Limit: limitNames[s.node.DelayedBy(c.id)]}
-		s.addCall(&one, c, v, p.arrived, now)
+		s.addLeaderDetails(&one, c, v, p.arrivedAt, now)
 		return one
 	}
 	var one clients.CommandInfo
-	ends := []time.Duration{p.arrived, p.proposed, p.synced}
+	ends := []time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt}
 	if instance, known := s.node.Progress(p.instance); known {
 		one = s.describeInstance(now, &instance, v)
 		if instance.CommittedAt > 0 {
-			ends = append(ends, max(p.synced, instance.CommittedAt))
+			ends = append(ends, max(p.syncedAt, instance.CommittedAt))
 		}
 	}
-	s.addCall(&one, c, v, append(ends, now)...)
+	s.addLeaderDetails(&one, c, v, append(ends, now)...)
 	return one
 }
 
-// addCall adds what only the leader of a command knows. ends contains when it arrived and when each phase ended.
-func (s *Server) addCall(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
+// addLeaderDetails adds what only the leader of a command knows. ends contains when it arrived and when each phase
+// ended.
+func (s *Server) addLeaderDetails(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
 	last := len(ends) - 1
 	one.Leader = s.config.Replica
-	one.Keys, one.MoreKeys = v.keys(c.footprint)
-	if v.admin {
+	one.Keys, one.MoreKeys = v.visibleKeys(c.footprint)
+	if v.isAdmin {
 		one.User, one.Client = c.request.User, c.client
 	}
-	s.addTime(one, ends[0], ends[last])
+	s.addTiming(one, ends[0], ends[last])
 	one.StalledMicros = max(0, min(ends[last], s.lastStall.to)-max(ends[0], s.lastStall.from)).Microseconds()
 	one.Phases = map[clients.Phase]int64{}
 	for i := range last {
 		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
 	}
-	if c.progress.limit != 0 {
-		one.Limit = limitNames[c.progress.limit]
+	if c.progress.delayedBy != 0 {
+		one.Limit = limitNames[c.progress.delayedBy]
 	}
 }
 
-func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
-	one.Began, one.Micros = s.started.Add(from), (to - from).Microseconds()
+func (s *Server) addTiming(one *clients.CommandInfo, from, to time.Duration) {
+	one.Began, one.Micros = s.startedAt.Add(from), (to - from).Microseconds()
 }
 
 // describeInstance describes a command that is not executed.
@@ -338,31 +339,31 @@ func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *vie
 		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes,
 	}
 	if p.Command != nil {
-		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)
+		one.Keys, one.MoreKeys = v.visibleKeys(p.Command.Footprint)
 		one.Requests = len(p.Command.Requests)
 	}
 	if p.CommittedAt > 0 {
 		one.Phase = clients.PhaseExecution
 	}
-	s.addTime(&one, p.KnownAt, now)
-	s.addDelay(&one, p.Delay, v)
+	s.addTiming(&one, p.KnownAt, now)
+	s.addDependencyWaits(&one, p.Delay, v)
 	return one
 }
 
 // describeFinished describes a write of a client after its response.
 func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Duration) clients.CommandInfo {
-	everything := &viewer{node: s.node, admin: true}
+	everything := &viewer{node: s.node, isAdmin: true}
 	one := clients.CommandInfo{ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVote}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
 		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
 	}
-	s.addCall(&one, c, everything, ends...)
-	s.addDelay(&one, a.Delay, everything)
+	s.addLeaderDetails(&one, c, everything, ends...)
+	s.addDependencyWaits(&one, a.Delay, everything)
 	return one
 }
 
-// addDelay adds the dependencies that have delayed a command.
-func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
+// addDependencyWaits adds the dependencies that have delayed a command.
+func (s *Server) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
 	if d == nil {
 		return
 	}
@@ -375,7 +376,7 @@ func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
 		if p, known := s.node.Progress(held.Instance); known {
 			w.RecoveredBy = p.RecoveredBy
 			if p.Command != nil {
-				w.Keys, w.MoreKeys = v.keys(p.Command.Footprint)
+				w.Keys, w.MoreKeys = v.visibleKeys(p.Command.Footprint)
 			}
 		}
 		one.WaitedFor = append(one.WaitedFor, w)
@@ -390,18 +391,18 @@ type BusyKey struct {
 }
 
 const (
-	busyPeriod  = 10 * time.Second
-	busyKeysMax = 64
+	busyKeysPeriod = 10 * time.Second
+	busyKeysMax    = 64
 )
 
 // busyKeyCounter counts the writes to the busiest keys in a period. It uses the algorithm Space-Saving (Metwally,
 // Agrawal and El Abbadi, ICDT 2005): an unknown key takes over the smallest counter.
 type busyKeyCounter struct {
-	periodStart time.Duration
-	total       uint64
-	counts      []keyCount
-	index       map[string]int // of counts
-	last        []BusyKey      // of the previous period
+	periodStart     time.Duration
+	totalWrites     uint64
+	counts          []keyCount
+	index           map[string]int // position of each key in counts
+	previousBusiest []BusyKey      // the busiest keys of the previous period
 }
 
 type keyCount struct {
@@ -414,13 +415,13 @@ func (b *busyKeyCounter) add(now time.Duration, f epaxos.Footprint) {
 	b.rotate(now)
 	for i := range f {
 		if a := &f[i]; a.Space == epaxos.SpaceState && !a.Range && a.Mode != epaxos.Read && a.Mode != epaxos.Everything {
-			b.count(a.Key)
+			b.countKey(a.Key)
 		}
 	}
 }
 
-func (b *busyKeyCounter) count(key string) {
-	b.total++
+func (b *busyKeyCounter) countKey(key string) {
+	b.totalWrites++
 	if i, known := b.index[key]; known {
 		b.counts[i].count++
 		return
@@ -445,30 +446,30 @@ func (b *busyKeyCounter) count(key string) {
 
 // rotate begins a new period if the current one is over.
 func (b *busyKeyCounter) rotate(now time.Duration) {
-	if b.index != nil && now-b.periodStart < busyPeriod {
+	if b.index != nil && now-b.periodStart < busyKeysPeriod {
 		return
 	}
-	b.last = []BusyKey{}
-	if seconds := (now - b.periodStart).Seconds(); now-b.periodStart < 2*busyPeriod {
+	b.previousBusiest = []BusyKey{}
+	if seconds := (now - b.periodStart).Seconds(); now-b.periodStart < 2*busyKeysPeriod {
 		for _, c := range b.counts {
 			// Without this limit, we would report random keys if all are equally busy.
-			if writes := c.count - c.overestimate; writes > max(1, b.total/100) {
-				b.last = append(b.last, BusyKey{shortenKey(c.key), float64(writes) / seconds})
+			if writes := c.count - c.overestimate; writes > max(1, b.totalWrites/100) {
+				b.previousBusiest = append(b.previousBusiest, BusyKey{shortenKey(c.key), float64(writes) / seconds})
 			}
 		}
 	}
-	slices.SortFunc(b.last, func(a, c BusyKey) int {
+	slices.SortFunc(b.previousBusiest, func(a, c BusyKey) int {
 		return cmp.Or(cmp.Compare(c.Rate, a.Rate), cmp.Compare(a.Key, c.Key))
 	})
-	b.periodStart, b.total, b.counts, b.index = now, 0, b.counts[:0], map[string]int{}
+	b.periodStart, b.totalWrites, b.counts, b.index = now, 0, b.counts[:0], map[string]int{}
 }
 
 // BusyKeys returns the keys that clients of this replica have written most often in the last ten seconds, busiest
 // first.
 func (s *Server) BusyKeys() (all []BusyKey) {
-	s.inbox.do(func() {
+	s.inbox.runOnLoop(func() {
 		s.busyKeys.rotate(s.now())
-		all = s.busyKeys.last
+		all = s.busyKeys.previousBusiest
 	})
 	return all
 }

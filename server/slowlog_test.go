@@ -69,17 +69,17 @@ func TestBusyKeysAreCounted(t *testing.T) {
 			write(now, "warm")
 		}
 	}
-	b.rotate(busyPeriod)
-	if len(b.last) != 2 || b.last[0].Key != "hot" || b.last[1].Key != "warm" {
-		t.Fatalf("busy keys: %v", b.last)
+	b.rotate(busyKeysPeriod)
+	if len(b.previousBusiest) != 2 || b.previousBusiest[0].Key != "hot" || b.previousBusiest[1].Key != "warm" {
+		t.Fatalf("busy keys: %v", b.previousBusiest)
 	}
 	for i, rate := range []float64{100, 40} { // the counters may miss the first writes
-		if got := b.last[i].Rate; got > rate || got < 0.8*rate {
-			t.Errorf("%s was written %v times per second, want %v", b.last[i].Key, got, rate)
+		if got := b.previousBusiest[i].Rate; got > rate || got < 0.8*rate {
+			t.Errorf("%s was written %v times per second, want %v", b.previousBusiest[i].Key, got, rate)
 		}
 	}
-	b.rotate(3 * busyPeriod)
-	if len(b.last) > 0 {
-		t.Errorf("busy keys after a pause: %v", b.last)
+	b.rotate(3 * busyKeysPeriod)
+	if len(b.previousBusiest) > 0 {
+		t.Errorf("busy keys after a pause: %v", b.previousBusiest)
 	}
 }

@@ -93,7 +93,7 @@ func (s *Server) publishStatus() {
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
-	status.Queued += s.scheduler.queued
+	status.Queued += s.scheduler.waitingCount
 	status.Name = nameOf(&status.Members, s.config.Replica)
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
@@ -109,7 +109,7 @@ func (s *Server) publishStatus() {
 		})
 	}
 	status.EpochHeld, status.EpochBytes = usage.Held != 0, usage.HeldBytes
-	if status.Scrubs = s.scrubs.Load(); status.Scrubs > 0 {
+	if status.Scrubs = s.scrubCount.Load(); status.Scrubs > 0 {
 		status.ScrubbedMS = (s.now() - time.Duration(s.lastScrubEnd.Load())).Milliseconds()
 	}
 	s.addComparison(status, &n.Comparison)
@@ -131,7 +131,7 @@ func (s *Server) publishStatus() {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.checkLags(s.now(), &n)
-	s.updateRetention(&n.Watermarks)
+	s.updateLagThrottle(&n.Watermarks)
 }
 
 func slots(d epaxos.Dependencies) []uint64 {
@@ -145,7 +145,7 @@ func slots(d epaxos.Dependencies) []uint64 {
 // StatusNow is like Status but updates the counters first, for measurements. If the replica has stopped, the last
 // status is returned.
 func (s *Server) StatusNow() Status {
-	s.inbox.do(s.publishStatus)
+	s.inbox.runOnLoop(s.publishStatus)
 	return s.Status()
 }
 
@@ -186,7 +186,7 @@ type Digest struct {
 func (s *Server) Digest() (Digest, error) {
 	var d Digest
 	err := ErrStopped
-	s.inbox.do(func() {
+	s.inbox.runOnLoop(func() {
 		if err = s.node.Flush(); err != nil {
 			return
 		}

@@ -39,7 +39,7 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	require.NoError(t, err)
 	requests := []struct {
 		name    string
-		allowed bool // for a user who may write shop/ and read config/
+		allowed bool // expected for a user who may write shop/ and read config/
 		do      func(*clients.Client) error
 	}{
 		{"put", true, func(c *clients.Client) error { return errorOf(c.Put(ctx, "shop/1", nil)) }},

@@ -145,35 +145,35 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 type watchChecker struct {
 	versions     map[string]uint64
 	maybeDeleted map[string]bool // may have been deleted before a resync
-	events       int
-	resyncs      int
+	eventCount   int
+	resyncCount  int
 }
 
 // checkEvent returns an error if the event cannot be the next one.
-func (o *watchChecker) checkEvent(e clients.Event) error {
-	o.events++
-	before := o.versions[e.Key]
+func (wc *watchChecker) checkEvent(e clients.Event) error {
+	wc.eventCount++
+	before := wc.versions[e.Key]
 	switch e.Type {
 	case clients.EventResync:
-		o.resyncs++
-		for key := range o.versions {
-			o.maybeDeleted[key] = true
+		wc.resyncCount++
+		for key := range wc.versions {
+			wc.maybeDeleted[key] = true
 		}
 	case clients.EventState:
 		if e.Version < before {
 			return fmt.Errorf("violation of watch: %s goes back from version %d to %d", e.Key, before, e.Version)
 		}
-		o.versions[e.Key] = e.Version
-		delete(o.maybeDeleted, e.Key)
+		wc.versions[e.Key] = e.Version
+		delete(wc.maybeDeleted, e.Key)
 	case clients.EventAdd:
-		o.versions[e.Key]++
+		wc.versions[e.Key]++
 	case clients.EventPut, clients.EventDelete:
-		follows := e.Version == before+1 || o.maybeDeleted[e.Key] && e.Version > before
-		delete(o.maybeDeleted, e.Key)
+		follows := e.Version == before+1 || wc.maybeDeleted[e.Key] && e.Version > before
+		delete(wc.maybeDeleted, e.Key)
 		if !follows {
 			return fmt.Errorf("violation of watch: %s: version %d after %d", e.Key, e.Version, before)
 		}
-		o.versions[e.Key] = e.Version
+		wc.versions[e.Key] = e.Version
 	default:
 	}
 	return nil
@@ -181,17 +181,17 @@ func (o *watchChecker) checkEvent(e clients.Event) error {
 
 // watch follows a watch until it has seen all changes. From time to time it is stopped, and another client continues
 // with its token.
-func (o *watchChecker) watch(ctx context.Context, c *cluster, random *rand.Rand, done func(map[string]uint64) bool) error {
+func (wc *watchChecker) watch(ctx context.Context, c *cluster, random *rand.Rand, done func(map[string]uint64) bool) error {
 	client := c.Dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
 	w, err := client.Watch(ctx, clients.Prefix("k"), clients.WithState())
-	for err == nil && !done(o.versions) {
+	for err == nil && !done(wc.versions) {
 		nextCtx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		var e clients.Event
 		e, err = w.Next(nextCtx)
 		cancel()
 		switch {
 		case err == nil:
-			err = o.checkEvent(e)
+			err = wc.checkEvent(e)
 		case ctx.Err() == nil && clients.IsRetryable(err):
 			err = nil
 		}
@@ -264,7 +264,7 @@ func TestWatchersMissNothing(t *testing.T) {
 	final.Store(&want)
 	watchers.Wait()
 	for i, o := range checkers {
-		t.Logf("watcher %d: %d events, %d resyncs", i, o.events, o.resyncs)
+		t.Logf("watcher %d: %d events, %d resyncs", i, o.eventCount, o.resyncCount)
 	}
 }
 

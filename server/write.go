@@ -38,9 +38,9 @@ type Reply struct {
 	Fast    bool    // the command was committed on the fast path
 	Outcome Outcome // also valid if there is an error
 
-	token []byte           // covers everything that the result may show
-	home  epaxos.ReplicaID // the leader, if it is another replica
-	age   uint64           // of a stale read
+	token     []byte           // covers everything that the result may show
+	home      epaxos.ReplicaID // the leader, if it is another replica
+	ageMicros uint64           // maximum age of a stale read, in microseconds
 }
 
 var (
@@ -61,8 +61,9 @@ func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
 	ends := make(chan end, 1)
 	deadline, _ := ctx.Deadline()
 	s.submit(&call{
-		request: epaxos.Request{Payload: payload}, deadline: deadline, unread: func() bool { return ctx.Err() != nil },
-		done: func(r Reply, err error) { ends <- end{r, err} },
+		request: epaxos.Request{Payload: payload}, deadline: deadline,
+		clientNotReading: func() bool { return ctx.Err() != nil },
+		done:             func(r Reply, err error) { ends <- end{r, err} },
 	})
 	select {
 	case e := <-ends:
@@ -84,7 +85,7 @@ func (s *Server) submit(c *call) {
 		return
 	}
 	if m, ok := s.machine.(operationCounter); ok {
-		c.ops = m.Operations(c.request.Payload)
+		c.opCount = m.Operations(c.request.Payload)
 	}
 	if c.footprint.ReadsOnly() { // it may be executed any number of times, so it needs no record (rule O10)
 		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
@@ -116,15 +117,15 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSpaces(footprint); err != nil {
+	if err := checkKeySpaces(footprint); err != nil {
 		return nil, err
 	}
 	return footprint, nil
 }
 
-// checkSpaces returns an error if a state machine accesses keys of the service itself. It is only allowed to write
+// checkKeySpaces returns an error if a state machine accesses keys of the service itself. It is only allowed to write
 // the leases of its keys.
-func checkSpaces(footprint epaxos.Footprint) error {
+func checkKeySpaces(footprint epaxos.Footprint) error {
 	for i := range footprint {
 		a := &footprint[i]
 		_, named := epaxos.ParseSessionKey(a.Key)
@@ -147,9 +148,9 @@ func (s *Server) submitControl(c *call) {
 		control.Kind == wire.ControlExpire:
 		err = errors.New("only replicas may clean up deleted or expired keys")
 	case control.User != nil && control.User.HasNoRights():
-		c.request.Payload = stampRemoval(&control, time.Now())
+		c.request.Payload = timestampUserRemoval(&control, time.Now())
 	case control.Members != nil:
-		err = s.checkMembers(control.Members)
+		err = s.checkMembersConnectable(control.Members)
 	}
 	if err != nil {
 		c.refuse(wrapInvalid(err))
@@ -193,7 +194,7 @@ func (s *Server) enqueue(c *call) {
 			return
 		}
 	}
-	c.id, c.progress = epaxos.ProposalID(s.calls.lastID.Add(1)), writeProgress{arrived: s.now()}
+	c.id, c.progress = epaxos.ProposalID(s.calls.lastID.Add(1)), writeProgress{arrivedAt: s.now()}
 	if !s.inbox.addCall(c) {
 		c.refuse(ErrStopped)
 	}
@@ -201,27 +202,27 @@ func (s *Server) enqueue(c *call) {
 
 // call is a request that the replica is processing.
 type call struct {
-	id              epaxos.ProposalID // set by enqueue
-	request         epaxos.Request
-	footprint       epaxos.Footprint
-	read            *replica.Read          // if set, replaces request and footprint
-	poll            *replica.Poll          // if set, replaces request and footprint
-	inspect         func() ([]byte, error) // if set, replaces request and footprint
-	reserve         func(bytes int) error  // see gateway.Request; may be nil
-	deadline        time.Time              // zero if there is none
-	unread          func() bool            // whether the client will not read a response soon; may be nil
-	done            func(Reply, error)
-	snapshotPart    bool   // read contains the key before a part of a snapshot
-	client          string // name and address of the client, if known
-	progress        writeProgress
-	rightsConfirmed bool // see confirmRights
+	id               epaxos.ProposalID // set by enqueue
+	request          epaxos.Request
+	footprint        epaxos.Footprint
+	read             *replica.Read          // if set, replaces request and footprint
+	poll             *replica.Poll          // if set, replaces request and footprint
+	inspect          func() ([]byte, error) // if set, replaces request and footprint
+	reserve          func(bytes int) error  // reserves memory, see gateway.Request.Reserve; may be nil
+	deadline         time.Time              // zero if there is none
+	clientNotReading func() bool            // whether the client will not read a response soon; may be nil
+	done             func(Reply, error)
+	isSnapshotPart   bool   // read contains the key before a part of a snapshot
+	client           string // name and address of the client, if known
+	progress         writeProgress
+	rightsConfirmed  bool // confirmRights has already run for this call
 
 	// These fields belong to the scheduler.
 	class         callClass
 	cost          cost
-	ops           int // see operationCounter; 0 if unknown
+	opCount       int // number of operations in the payload; 0 if unknown
 	window        *window
-	load          int           // what the call holds of window; 0 until it has started
+	load          int           // its part of window.load; 0 until it has started
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
@@ -241,7 +242,9 @@ func (c *call) user() string {
 func (c *call) refuse(err error) { c.done(Reply{Outcome: NotApplied}, err) }
 
 // abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
-func (c *call) abandoned() bool { return c.overdue() || c.unread != nil && c.unread() }
+func (c *call) abandoned() bool {
+	return c.overdue() || c.clientNotReading != nil && c.clientNotReading()
+}
 
 func (c *call) overdue() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
 
@@ -251,7 +254,7 @@ func (c *call) abortReason() error {
 	case c.overdue():
 		return ErrDeadline
 	case c.abandoned():
-		return errUnread
+		return errClientNotReading
 	default:
 		return errAborted
 	}
@@ -259,13 +262,13 @@ func (c *call) abortReason() error {
 
 // callTable contains the requests that are still being processed. Except for lastID, only the event loop uses it.
 type callTable struct {
-	lastID     atomic.Uint64
-	open       map[epaxos.ProposalID]*call
-	lastExpiry time.Time // last run of expireCalls
+	lastID            atomic.Uint64
+	open              map[epaxos.ProposalID]*call
+	lastExpiryCheckAt time.Time // last run of expireCalls
 }
 
-// expiryInterval is the interval at which deadlines are checked.
-const expiryInterval = 100 * time.Millisecond
+// callExpiryInterval is the interval at which deadlines are checked.
+const callExpiryInterval = 100 * time.Millisecond
 
 // respond returns the results of a turn to the clients. They share one token, except for those of snapshots.
 func (s *Server) respond(answers []replica.Answer) {
@@ -294,19 +297,19 @@ func (s *Server) respond(answers []replica.Answer) {
 			reply.token = token
 		}
 		if c.read != nil && c.read.Consistency == wire.Stale {
-			reply.age = s.ageOf(a)
+			reply.ageMicros = s.ageOf(a)
 		}
 		if a.Snapshot != nil {
 			s.startQuery(c, a, reply)
 		} else {
 			c.done(reply, err)
-			s.recordFinished(c, a, executed)
+			s.noteFinished(c, a, executed)
 		}
 	}
 }
 
-// writes reports whether a call is a write, and not a read, a poll or an inspection.
-func (c *call) writes() bool {
+// isWrite reports whether a call is a write, and not a read, a poll or an inspection.
+func (c *call) isWrite() bool {
 	return c.read == nil && c.poll == nil && c.inspect == nil && !c.footprint.ReadsOnly()
 }
 
@@ -335,8 +338,8 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	return Unknown, a.Status
 }
 
-// awaited reports whether the client of a request is still waiting.
-func (c *callTable) awaited(id epaxos.ProposalID) bool {
+// isAwaited reports whether the client of a request is still waiting.
+func (c *callTable) isAwaited(id epaxos.ProposalID) bool {
 	one := c.open[id]
 	return one != nil && !one.abandoned()
 }
@@ -358,13 +361,14 @@ func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refus
 // expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left.
 // All other requests stay open until they are executed, because we don't know their outcome before that.
 func (s *Server) expireCalls(now time.Time) {
-	if now.Sub(s.calls.lastExpiry) < expiryInterval {
+	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval {
 		return
 	}
-	s.calls.lastExpiry = now
+	s.calls.lastExpiryCheckAt = now
 	late := map[*call]bool{} // decided once, because clients leave concurrently
 	for _, c := range s.calls.open {
-		if !c.deadline.IsZero() && now.After(c.deadline) || !c.writes() && c.unread != nil && c.unread() {
+		if !c.deadline.IsZero() && now.After(c.deadline) ||
+			!c.isWrite() && c.clientNotReading != nil && c.clientNotReading() {
 			late[c] = true
 		}
 	}
@@ -375,7 +379,7 @@ func (s *Server) expireCalls(now time.Time) {
 		if c.overdue() {
 			s.calls.refuse(c.id, ErrDeadline)
 		} else {
-			s.calls.refuse(c.id, errUnread)
+			s.calls.refuse(c.id, errClientNotReading)
 		}
 	}
 	for _, c := range s.scheduler.remove(func(c *call) bool { return late[c] }) {
@@ -433,7 +437,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		op.Holder = holder
 		c.request.Session = s.newSessionID()
 	case wire.SessionClose:
-		c.done, c.class = s.retryClose(c, done), classCommand
+		c.done, c.class = s.retrySessionClose(c, done), classCommand
 	case wire.SessionInspect:
 		c.class = classCommand
 	default:
@@ -458,12 +462,12 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 	})
 }
 
-// closeAttempts limits the number of attempts to close a session while keys are being attached to it.
-const closeAttempts = 10
+// sessionCloseAttemptsMax limits the number of attempts to close a session while keys are being attached to it.
+const sessionCloseAttemptsMax = 10
 
-// retryClose returns the done function for a call that closes a session. It proposes the call again if keys were
+// retrySessionClose returns the done function for a call that closes a session. It proposes the call again if keys were
 // attached in the meantime, because they were not in its footprint.
-func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error) {
+func (s *Server) retrySessionClose(c *call, done func(Reply, error)) func(Reply, error) {
 	attempts := 0
 	return func(reply Reply, err error) {
 		if err != nil {
@@ -472,7 +476,7 @@ func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error)
 		}
 		result, err := wire.DecodeSessionResult(reply.Result)
 		if attempts++; err == nil && !result.NotFound {
-			if attempts < closeAttempts {
+			if attempts < sessionCloseAttemptsMax {
 				s.enqueueCommand(c)
 				return
 			}

@@ -37,13 +37,13 @@ func (h *Host) acceptLoop() {
 
 // enqueueClient passes a client's connection to AcceptClient.
 func (h *Host) enqueueClient(conn *quic.Conn) {
-	if h.clientsOpen.Add(1) > int64(h.config.ClientsMax) {
-		h.clientsOpen.Add(-1)
+	if h.openClientCount.Add(1) > int64(h.config.ClientsMax) {
+		h.openClientCount.Add(-1)
 		closeConn(conn, CloseBusy, fmt.Sprintf("%d clients are already connected", h.config.ClientsMax))
 		return
 	}
 	h.wg.Go(func() {
-		defer h.clientsOpen.Add(-1)
+		defer h.openClientCount.Add(-1)
 		select {
 		case <-conn.Context().Done():
 		case <-h.ctx.Done():
@@ -51,7 +51,7 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 		}
 	})
 	select {
-	case h.clients <- conn:
+	case h.acceptedClients <- conn:
 	default:
 		closeConn(conn, CloseBusy, "too many clients are connecting at the same time")
 	}
@@ -73,7 +73,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 	stop := context.AfterFunc(p.ctx, func() { p.closeAfterStop(conn) })
 	defer stop()
 	err = p.receive(conn)
-	closeConn(conn, codeFor(err), err.Error())
+	closeConn(conn, closeCodeFor(err), err.Error())
 	end := closeCause(conn, err)
 	if h.ctx.Err() == nil {
 		p.logger.Info("a connection from the peer ended", slog.Any("reason", end))
@@ -98,10 +98,10 @@ func (h *Host) checkNonMemberHello(conn *quic.Conn) {
 
 // incomingHello is the first frame of a connection that another replica dialed.
 type incomingHello struct {
-	stream *quic.Stream // with a deadline
-	frames *frameReader
-	lane   int
-	hello  []byte // valid until the next frame
+	stream      *quic.Stream // its deadline is still set
+	frameReader *frameReader
+	lane        int
+	hello       []byte // valid until the next frame
 }
 
 func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err error) {
@@ -113,8 +113,8 @@ func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err err
 	if err = g.stream.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return g, err
 	}
-	g.frames = newFrameReader(g.stream, 1+HelloBytesMax)
-	g.lane, g.hello, err = readHello(g.frames)
+	g.frameReader = newFrameReader(g.stream, 1+HelloBytesMax)
+	g.lane, g.hello, err = readHello(g.frameReader)
 	return g, err
 }
 
@@ -147,8 +147,8 @@ func (p *peer) receive(conn *quic.Conn) error {
 	}
 	// The connection must be registered before we respond. After our response, the dialer assumes that an older connection
 	// of this lane delivers no more frames.
-	p.register(g.lane, conn)
-	defer p.unregister(g.lane, conn)
+	p.registerConn(g.lane, conn)
+	defer p.unregisterConn(g.lane, conn)
 	own := config.Hello(p.member.Replica)
 	if len(own) == 0 {
 		return errNoHello
@@ -165,9 +165,9 @@ func (p *peer) receive(conn *quic.Conn) error {
 		lane.redialNow()
 	}
 	p.bulk.redialNow()
-	g.frames.bodyMax = max(config.FrameBytesMax, heartbeatBytes)
-	g.frames.r = livenessReader{g.frames.r, p}
-	return p.serveFrames(g.frames, stream)
+	g.frameReader.bodyBytesMax = max(config.FrameBytesMax, heartbeatBytes)
+	g.frameReader.r = livenessReader{g.frameReader.r, p}
+	return p.serveFrames(g.frameReader, stream)
 }
 
 // livenessReader counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
@@ -176,10 +176,10 @@ type livenessReader struct {
 	peer *peer
 }
 
-func (h livenessReader) Read(b []byte) (int, error) {
-	n, err := h.Reader.Read(b)
+func (r livenessReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
 	if n > 0 {
-		h.peer.markAlive()
+		r.peer.markAlive()
 	}
 	return n, err
 }

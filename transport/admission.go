@@ -31,10 +31,10 @@ var errTooManyHandshakes = errors.New("too many handshakes at the same time")
 // admission limits the connections without a completed handshake. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
 type admission struct {
-	mu         sync.Mutex
-	verified   handshakeCounter
-	unverified handshakeCounter
-	refused    uint64
+	mu           sync.Mutex
+	verified     handshakeCounter
+	unverified   handshakeCounter
+	refusedCount uint64
 }
 
 // handshakeCounter counts the handshakes in progress.
@@ -61,7 +61,7 @@ func (h *handshakeCounter) delay(source netip.Addr) time.Duration {
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
 	release func()
-	startAt time.Time // of the key exchange
+	startAt time.Time // when the key exchange may start
 }
 
 type slotKey struct{}
@@ -82,7 +82,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !kind.hasRoom(source) {
-		a.refused++
+		a.refusedCount++
 		return nil, errTooManyHandshakes
 	}
 	kind.total++

@@ -16,18 +16,18 @@ func BenchmarkPingPong(b *testing.B) {
 	pong := make(chan struct{}, 1)
 	var two *replica
 	ready := make(chan struct{})
-	two = cluster.start(2, func(c *Config) {
+	two = cluster.startReplica(2, func(c *Config) {
 		c.Receive = func(from epaxos.ReplicaID, body []byte) {
 			<-ready
 			two.Send(from, 0, body)
 		}
 	})
 	close(ready)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.Receive = func(epaxos.ReplicaID, []byte) { pong <- struct{}{} }
 	})
-	next(b, one.ups, "peer")
-	next(b, two.ups, "peer")
+	awaitValue(b, one.peerUps, "peer")
+	awaitValue(b, two.peerUps, "peer")
 	body := make([]byte, 100)
 	b.ResetTimer()
 	for b.Loop() {
@@ -42,11 +42,11 @@ func BenchmarkFlood(b *testing.B) {
 	const messages, messageBytes = 64, 150
 	cluster := newTestCluster(b, 2)
 	var received atomic.Uint64
-	cluster.start(2, func(c *Config) {
+	cluster.startReplica(2, func(c *Config) {
 		c.Receive = func(_ epaxos.ReplicaID, body []byte) { received.Add(uint64(len(body) / messageBytes)) }
 	})
-	one := cluster.start(1, nil)
-	next(b, one.ups, "peer")
+	one := cluster.startReplica(1, nil)
+	awaitValue(b, one.peerUps, "peer")
 	body := bytes.Repeat(binary.BigEndian.AppendUint16(nil, 0xabcd), messages*messageBytes/2)
 	b.SetBytes(messageBytes)
 	b.ReportAllocs()

@@ -26,7 +26,7 @@ func (p *peer) sendBulk(body []byte) bool {
 
 // runBulk maintains a connection as long as there is something to send.
 func (l *lane) runBulk() {
-	backoff := redialMin
+	backoff := redialDelayMin
 	for {
 		select {
 		case <-l.queue.ready:
@@ -38,7 +38,7 @@ func (l *lane) runBulk() {
 		}
 		uptime, err := l.runBulkConn()
 		if errors.Is(err, errIdle) {
-			backoff = redialMin
+			backoff = redialDelayMin
 			continue
 		}
 		// Drop all queued frames. If the receiver still needs them, it requests them again.
@@ -48,7 +48,7 @@ func (l *lane) runBulk() {
 		}
 		l.peer.recordFailure(err, uptime)
 		if uptime >= stableConnAge {
-			backoff = redialMin
+			backoff = redialDelayMin
 		}
 		longest := l.maxBackoff(err)
 		l.backOff(backoff)
@@ -66,7 +66,7 @@ func (l *lane) runBulkConn() (uptime time.Duration, err error) {
 	defer stop()
 	stream, frames, _, err := l.exchangeHellos(conn)
 	if err != nil {
-		closeConn(conn, codeFor(err), err.Error())
+		closeConn(conn, closeCodeFor(err), err.Error())
 		return 0, fmt.Errorf("exchange hellos: %w", closeCause(conn, err))
 	}
 	up := l.peer.host.clock()
@@ -74,7 +74,7 @@ func (l *lane) runBulkConn() (uptime time.Duration, err error) {
 	go func() {
 		// The peer must not send any data on this stream, so any frame is a protocol violation.
 		err := l.readEchoes(frames)
-		closeConn(conn, codeFor(err), err.Error())
+		closeConn(conn, closeCodeFor(err), err.Error())
 		reads <- err
 	}()
 	err = l.writeBulk(conn, stream)
@@ -83,7 +83,7 @@ func (l *lane) runBulkConn() (uptime time.Duration, err error) {
 		<-reads
 		return 0, err
 	}
-	closeConn(conn, codeFor(err), err.Error())
+	closeConn(conn, closeCodeFor(err), err.Error())
 	return max(1, l.peer.host.clock()-up), errors.Join(closeCause(conn, err), asProtocolError(<-reads))
 }
 
@@ -91,7 +91,7 @@ func (l *lane) runBulkConn() (uptime time.Duration, err error) {
 // normal lanes detect whether the peer is healthy, and QUIC's idle timeout detects a broken connection.
 func (l *lane) writeBulk(conn *quic.Conn, stream *quic.Stream) error {
 	config := &l.peer.host.config
-	idle := time.NewTimer(config.BulkIdle)
+	idle := time.NewTimer(config.BulkIdleTimeout)
 	defer idle.Stop()
 	paced := &pacedStream{
 		stream: stream, peer: l.peer, closed: conn.Context().Done(), pacer: newPacer(config.BulkBytesPerSecond),
@@ -110,7 +110,7 @@ func (l *lane) writeBulk(conn *quic.Conn, stream *quic.Stream) error {
 				return err
 			}
 			spare = batch
-			idle.Reset(config.BulkIdle)
+			idle.Reset(config.BulkIdleTimeout)
 		}
 	}
 }
@@ -123,11 +123,11 @@ type pacedStream struct {
 	pacer  *pacer
 }
 
-// pacedBytes is how much we write between two pauses.
-const pacedBytes = 10 << 10
+// pacedPieceBytes is how much we write between two pauses.
+const pacedPieceBytes = 10 << 10
 
 func (s *pacedStream) Write(all []byte) (written int, err error) {
-	for piece := range slices.Chunk(all, pacedBytes) {
+	for piece := range slices.Chunk(all, pacedPieceBytes) {
 		n, err := s.write(piece)
 		if written += n; err != nil {
 			return written, err

@@ -25,17 +25,17 @@ func BenchmarkBesideBulk(b *testing.B) {
 	}{
 		{"alone", 0, 0}, {"one by one", 1, 0}, {"flood", 1 << 30, 0}, {"flood, not paced", 1 << 30, 1 << 40},
 	} {
-		b.Run(c.name, func(b *testing.B) { besideBulk(b, c.window, c.rate) })
+		b.Run(c.name, func(b *testing.B) { benchmarkBesideBulk(b, c.window, c.rate) })
 	}
 }
 
-func besideBulk(b *testing.B, window int64, rate int) {
+func benchmarkBesideBulk(b *testing.B, window int64, rate int) {
 	cluster := newTestCluster(b, 2)
 	pong := make(chan struct{}, 1)
 	var chunks atomic.Int64
 	var two *replica
 	ready := make(chan struct{})
-	two = cluster.start(2, func(c *Config) {
+	two = cluster.startReplica(2, func(c *Config) {
 		c.Receive = func(from epaxos.ReplicaID, body []byte) {
 			if len(body) == chunkBytes {
 				chunks.Add(1)
@@ -46,12 +46,12 @@ func besideBulk(b *testing.B, window int64, rate int) {
 		}
 	})
 	close(ready)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.BulkBytesPerSecond = rate
 		c.Receive = func(epaxos.ReplicaID, []byte) { pong <- struct{}{} }
 	})
-	next(b, one.ups, "peer")
-	next(b, two.ups, "peer")
+	awaitValue(b, one.peerUps, "peer")
+	awaitValue(b, two.peerUps, "peer")
 	done := make(chan struct{})
 	var sender sync.WaitGroup
 	sender.Go(func() { sendChunks(one.Host, &chunks, window, done) })

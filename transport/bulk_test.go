@@ -15,16 +15,16 @@ func (r *replica) hasBulkFrom(from epaxos.ReplicaID) bool {
 	p := r.peerTable.Load().peers[from]
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.accepted[bulkLane] != nil
+	return p.acceptedConns[bulkLane] != nil
 }
 
 func TestBulkHasAConnectionWhileItIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		one := cluster.startFake(network, 1, nil)
-		two := cluster.startFake(network, 2, func(c *Config) { c.BulkIdle = 10 * time.Second })
-		<-one.ups
-		<-two.ups
+		two := cluster.startFake(network, 2, func(c *Config) { c.BulkIdleTimeout = 10 * time.Second })
+		<-one.peerUps
+		<-two.peerUps
 		time.Sleep(time.Minute)
 		if one.hasBulkFrom(2) {
 			t.Fatal("a bulk connection without a need")
@@ -58,7 +58,7 @@ func TestBulkHasAConnectionWhileItIsUsed(t *testing.T) {
 		if !s.Up || s.Connects != 1 || s.BulkBytesSent < 8*chunkBytes || s.BulkQueueBytes != 0 || s.BulkDropped != 0 {
 			t.Errorf("%+v", s)
 		}
-		if len(one.ups)+len(one.downs)+len(two.ups)+len(two.downs) != 0 {
+		if len(one.peerUps)+len(one.peerDowns)+len(two.peerUps)+len(two.peerDowns) != 0 {
 			t.Error("bulk connections count as the peer's ups and downs")
 		}
 	})
@@ -112,7 +112,7 @@ func TestBlockedBulkOnlyDelaysBulk(t *testing.T) {
 				chunks.Add(1)
 			}
 		})
-		<-one.ups
+		<-one.peerUps
 		chunk := make([]byte, chunkBytes)
 		sent := int64(0)
 		for range 40 {
@@ -120,12 +120,12 @@ func TestBlockedBulkOnlyDelaysBulk(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if inFlight := sent * chunkBytes; inFlight > streamWindow+2*DefaultBulkQueueBytes {
+		if inFlight := sent * chunkBytes; inFlight > streamWindowBytes+2*DefaultBulkQueueBytes {
 			t.Errorf("%d bytes in flight to a peer that reads nothing", inFlight)
 		}
 		one.Send(2, 0, []byte("protocol"))
 		start := time.Now()
-		if got := <-two.received; got.body != "protocol" || time.Since(start) > 2*oneWay {
+		if got := <-two.received; got.body != "protocol" || time.Since(start) > 2*oneWayDelay {
 			t.Errorf("received %d bytes after %v", len(got.body), time.Since(start))
 		}
 		close(release)
@@ -141,7 +141,7 @@ func TestBulkRateLimit(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		one := cluster.startFake(network, 1, func(c *Config) { c.BulkBytesPerSecond = 1 << 20 })
 		two := cluster.startFake(network, 2, nil)
-		<-one.ups
+		<-one.peerUps
 		start := time.Now()
 		body := bytes.Repeat([]byte{1}, chunkBytes)
 		for range 12 {
@@ -190,7 +190,7 @@ func TestPacerSlowsDown(t *testing.T) {
 	}
 
 	now := time.Unix(1, 0)
-	q := &pacer{max: 1e6, rate: 1e6}
+	q := &pacer{rateMax: 1e6, rate: 1e6}
 	if wait := q.reserve(1000, now); wait != 0 {
 		t.Errorf("a first millisecond's worth waits %v", wait)
 	}

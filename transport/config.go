@@ -19,7 +19,7 @@ import (
 const (
 	DefaultQueueBytes        = 8 << 20
 	DefaultBulkQueueBytes    = 4 << 20
-	DefaultBulkIdle          = 30 * time.Second
+	DefaultBulkIdleTimeout   = 30 * time.Second
 	DefaultBulkRate          = 64 << 20
 	DefaultFrameBytesMax     = 16 << 20
 	DefaultHeartbeatInterval = 300 * time.Millisecond
@@ -60,10 +60,10 @@ type Config struct {
 	// call. PeerDown, if set, is called with the reason when the last lane has ended. The calls alternate.
 	PeerUp   func(peer epaxos.ReplicaID, hello []byte)
 	PeerDown func(peer epaxos.ReplicaID, err error)
-	// NotMember, if set, is called when a member closes or rejects a connection because this replica is not a member. It
+	// OnNotMember, if set, is called when a member closes or rejects a connection because this replica is not a member. It
 	// is called after each attempt. CloseNotMember may be temporary, because that member may not have learned yet that
 	// this replica was added. CloseRemoved is final, because replica IDs are never reused.
-	NotMember func(by epaxos.ReplicaID, why *PeerError)
+	OnNotMember func(by epaxos.ReplicaID, why *PeerError)
 	// AllowWindowIncrease, if set, decides whether the receive window of an incoming connection grows by a number of
 	// bytes. It must not use the connection.
 	AllowWindowIncrease func(conn *quic.Conn, bytes uint64) bool
@@ -74,7 +74,7 @@ type Config struct {
 	// BulkBytesPerSecond limits the rate of SendBulk per peer. The default is DefaultBulkRate. The actual rate is lower
 	// if the transfer increases the round trip time.
 	BulkBytesPerSecond int
-	BulkIdle           time.Duration // time after which an idle bulk connection is closed; 0 means DefaultBulkIdle
+	BulkIdleTimeout    time.Duration // time after which an idle bulk connection is closed; 0 means DefaultBulkIdleTimeout
 	FrameBytesMax      int           // largest body; 0 means DefaultFrameBytesMax
 	HeartbeatInterval  time.Duration // 0 means DefaultHeartbeatInterval
 	SuspectAfter       time.Duration // time without a frame after which a peer is suspected; 0 means DefaultSuspectAfter
@@ -90,7 +90,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.QueueBytes = orDefault(c.QueueBytes, DefaultQueueBytes)
 	c.BulkQueueBytes = orDefault(c.BulkQueueBytes, DefaultBulkQueueBytes)
 	c.BulkBytesPerSecond = orDefault(c.BulkBytesPerSecond, DefaultBulkRate)
-	c.BulkIdle = orDefault(c.BulkIdle, DefaultBulkIdle)
+	c.BulkIdleTimeout = orDefault(c.BulkIdleTimeout, DefaultBulkIdleTimeout)
 	c.FrameBytesMax = orDefault(c.FrameBytesMax, DefaultFrameBytesMax)
 	c.HeartbeatInterval = orDefault(c.HeartbeatInterval, DefaultHeartbeatInterval)
 	c.SuspectAfter = orDefault(c.SuspectAfter, DefaultSuspectAfter)
@@ -124,7 +124,7 @@ func (c Config) validate() error {
 			c.FrameBytesMax, frameBytesLimit)
 	case c.QueueBytes < 1 || c.ClientsMax < 1:
 		return errors.New("transport: QueueBytes and ClientsMax must be positive")
-	case c.BulkQueueBytes < 1 || c.BulkBytesPerSecond < 1 || c.BulkIdle < 0:
+	case c.BulkQueueBytes < 1 || c.BulkBytesPerSecond < 1 || c.BulkIdleTimeout < 0:
 		return errors.New("transport: BulkQueueBytes, BulkBytesPerSecond and BulkIdle must be positive")
 	case c.HeartbeatInterval < time.Millisecond || c.SuspectAfter < c.HeartbeatInterval:
 		return fmt.Errorf("transport: heartbeat every %v, suspicion after %v: need 1ms <= heartbeat <= suspicion",

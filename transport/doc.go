@@ -25,9 +25,9 @@
 //
 // SetMembers changes the members while the host is running (members.go). TLS accepts every replica with a certificate
 // of the cluster. If the replica isn't a member, the connection is then closed with a code and a reason, which are
-// passed to Config.NotMember on the other side. CloseNotMember is returned to a joining replica until the members have
-// learned of it, and CloseRemoved to a removed one, including the epoch. A joining replica therefore just needs the
-// addresses of some members, and there is no need for a separate protocol.
+// passed to Config.OnNotMember on the other side. CloseNotMember is returned to a joining replica until the members
+// have learned of it, and CloseRemoved to a removed one, including the epoch. A joining replica therefore just needs
+// the addresses of some members, and there is no need for a separate protocol.
 //
 // # Guarantees
 //

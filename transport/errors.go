@@ -66,8 +66,8 @@ type PeerError struct {
 	Reason string // an explanation for people
 }
 
-// notMember returns the PeerError in err if this replica is not a member according to the peer.
-func notMember(err error) (*PeerError, bool) {
+// asNotMemberError returns the PeerError in err if this replica is not a member according to the peer.
+func asNotMemberError(err error) (*PeerError, bool) {
 	var closed *PeerError
 	if errors.As(err, &closed) && (closed.Code == CloseRemoved || closed.Code == CloseNotMember) {
 		return closed, true
@@ -80,11 +80,11 @@ func (e *PeerError) Error() string {
 }
 
 // protocolError is an invalid or unexpected frame.
-type protocolError struct{ what string }
+type protocolError struct{ detail string }
 
 // Error returns a message that both sides log.
 func (e protocolError) Error() string {
-	return "the peer violates the protocol: " + e.what + "; make sure that both replicas support the same format"
+	return "the peer violates the protocol: " + e.detail + "; make sure that both replicas support the same format"
 }
 
 // helloError is an error of CheckHello.
@@ -97,8 +97,8 @@ func (e helloError) Unwrap() error { return e.err }
 // can't be sent, since the peer would consider it an error.
 var errNoHello = errors.New("this replica is stopping")
 
-// codeFor returns the close code for an error of this side.
-func codeFor(err error) CloseCode {
+// closeCodeFor returns the close code for an error of this side.
+func closeCodeFor(err error) CloseCode {
 	var broken protocolError
 	var refused helloError
 	switch {
@@ -115,10 +115,10 @@ func codeFor(err error) CloseCode {
 
 // Reasons for the end of a connection.
 var (
-	errRestarted    = errors.New("the peer has restarted")
-	errSilent       = errors.New("the peer does not respond")
-	errCertRefused  = errors.New("the peer rejected this replica's certificate; see the peer's log for the reason")
-	errHandshakeMax = errors.New("the peer has too many handshakes in progress")
+	errRestarted          = errors.New("the peer has restarted")
+	errSilent             = errors.New("the peer does not respond")
+	errCertRefused        = errors.New("the peer rejected this replica's certificate; see the peer's log for the reason")
+	errPeerHandshakeLimit = errors.New("the peer has too many handshakes in progress")
 )
 
 // translateError translates QUIC errors for operators.
@@ -133,7 +133,7 @@ func translateError(err error) error {
 	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode.IsCryptoError():
 		return fmt.Errorf("%w: %w", errCertRefused, err)
 	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode == quic.ConnectionRefused:
-		return fmt.Errorf("%w: %w", errHandshakeMax, err)
+		return fmt.Errorf("%w: %w", errPeerHandshakeLimit, err)
 	case errors.As(err, &reset):
 		return fmt.Errorf("%w: %w", errRestarted, err)
 	case errors.As(err, &idle):

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// pathBytes is the largest datagram that fakeNet can transmit. IPv6 only guarantees 1,280 bytes including headers.
-const pathBytes = 1232
+// pathMTU is the largest datagram that fakeNet can transmit. IPv6 only guarantees 1,280 bytes including headers.
+const pathMTU = 1232
 
 // fakeNet is an in-memory packet network for tests in virtual time. All datagrams have the same delay. They are
 // dropped if they are too long, or if one of the addresses is disconnected.
@@ -22,18 +22,18 @@ type fakeNet struct {
 }
 
 type datagram struct {
-	due     time.Time
+	dueAt   time.Time
 	from    *net.UDPAddr
 	payload []byte
 }
 
 // fakeConn is a socket of a fakeNet.
 type fakeConn struct {
-	net     *fakeNet
-	addr    *net.UDPAddr
-	arrived chan datagram
-	expired chan struct{} // closed by a read deadline in the past
-	once    sync.Once
+	net             *fakeNet
+	addr            *net.UDPAddr
+	arrived         chan datagram
+	deadlineExpired chan struct{} // closed by a read deadline in the past
+	once            sync.Once
 }
 
 func newFakeNet(latency time.Duration) *fakeNet {
@@ -43,10 +43,10 @@ func newFakeNet(latency time.Duration) *fakeNet {
 func (n *fakeNet) listen(addr string) *fakeConn {
 	at := netip.MustParseAddrPort(addr)
 	c := &fakeConn{
-		net:     n,
-		addr:    net.UDPAddrFromAddrPort(at),
-		arrived: make(chan datagram, 4096),
-		expired: make(chan struct{}),
+		net:             n,
+		addr:            net.UDPAddrFromAddrPort(at),
+		arrived:         make(chan datagram, 4096),
+		deadlineExpired: make(chan struct{}),
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -65,7 +65,7 @@ func (c *fakeConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	far, found := c.net.conns[to]
-	if found && len(p) <= pathBytes && !c.net.down[to] && !c.net.down[c.addr.AddrPort()] {
+	if found && len(p) <= pathMTU && !c.net.down[to] && !c.net.down[c.addr.AddrPort()] {
 		select {
 		case far.arrived <- datagram{time.Now().Add(c.net.latency), c.addr, append([]byte(nil), p...)}:
 		default:
@@ -78,11 +78,11 @@ func (c *fakeConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	select {
 	case d := <-c.arrived:
 		select {
-		case <-time.After(time.Until(d.due)):
+		case <-time.After(time.Until(d.dueAt)):
 			return copy(p, d.payload), d.from, nil
-		case <-c.expired:
+		case <-c.deadlineExpired:
 		}
-	case <-c.expired:
+	case <-c.deadlineExpired:
 	}
 	return 0, nil, os.ErrDeadlineExceeded
 }
@@ -98,7 +98,7 @@ func (c *fakeConn) Close() error {
 
 func (c *fakeConn) SetReadDeadline(t time.Time) error {
 	if !t.IsZero() && !t.After(time.Now()) {
-		c.once.Do(func() { close(c.expired) })
+		c.once.Do(func() { close(c.deadlineExpired) })
 	}
 	return nil
 }

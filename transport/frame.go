@@ -65,14 +65,14 @@ func appendFrame(b []byte, kind frameKind, parts ...[]byte) []byte {
 // frameReader splits a stream into frames. The length in the header is not trusted, and memory is only allocated when
 // data arrives. A frame that announces 16 MiB but never sends them doesn't use any memory.
 type frameReader struct {
-	r          io.Reader
-	buf        []byte
-	start, end int // buf[start:end] is not consumed yet
-	bodyMax    int
+	r            io.Reader
+	buf          []byte
+	start, end   int // buf[start:end] is not consumed yet
+	bodyBytesMax int
 }
 
 func newFrameReader(r io.Reader, bodyMax int) *frameReader {
-	return &frameReader{r: r, bodyMax: bodyMax}
+	return &frameReader{r: r, bodyBytesMax: bodyMax}
 }
 
 // next returns the next frame. The body is valid until the next call. io.EOF is returned if the stream has ended
@@ -82,9 +82,9 @@ func (f *frameReader) next() (kind frameKind, body []byte, err error) {
 		return 0, nil, err
 	}
 	length := binary.BigEndian.Uint32(f.buf[f.start:])
-	if length == 0 || uint64(length) > uint64(f.bodyMax)+1 {
+	if length == 0 || uint64(length) > uint64(f.bodyBytesMax)+1 {
 		return 0, nil, protocolError{fmt.Sprintf("frame of %d bytes: must be between 1 and %d",
-			length, f.bodyMax+1)}
+			length, f.bodyBytesMax+1)}
 	}
 	if err := f.fill(4 + int(length)); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -128,7 +128,7 @@ func (f *frameReader) makeRoom(n int) {
 	unread := f.end - f.start
 	into := f.buf
 	if size := min(n, max(readBufferBytes, 2*unread)); size > len(f.buf) {
-		into = make([]byte, max(size, min(readBufferBytes, f.bodyMax+frameHeaderBytes)))
+		into = make([]byte, max(size, min(readBufferBytes, f.bodyBytesMax+frameHeaderBytes)))
 	}
 	copy(into, f.buf[f.start:f.end])
 	f.buf, f.start, f.end = into, 0, unread

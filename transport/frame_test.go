@@ -136,14 +136,14 @@ func FuzzReadHello(f *testing.F) {
 			t.Errorf("violation of boundedness: a hello of %d bytes on lane %d", len(hello), lane)
 		case err == nil && !bytes.HasPrefix(stream, appendFrame(nil, frameHello, []byte{byte(lane)}, hello)):
 			t.Error("violation of integrity: the hello is not what the stream holds")
-		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) && codeFor(err) != CloseProtocol:
+		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) && closeCodeFor(err) != CloseProtocol:
 			t.Errorf("violation of integrity: the peer does not receive the error %v", err)
 		}
 	})
 }
 
 func TestQueueIsBoundedAndReleasesItsBudget(t *testing.T) {
-	b := &budget{max: 100}
+	b := &budget{maxBytes: 100}
 	q := newQueue(b)
 	for _, push := range []struct {
 		bytes int
@@ -154,8 +154,8 @@ func TestQueueIsBoundedAndReleasesItsBudget(t *testing.T) {
 		}
 	}
 	batch := q.take(nil)
-	if len(batch) != 60+30+2*frameHeaderBytes || b.used.Load() != int64(len(batch)) {
-		t.Errorf("took %d bytes, %d in use", len(batch), b.used.Load())
+	if len(batch) != 60+30+2*frameHeaderBytes || b.usedBytes.Load() != int64(len(batch)) {
+		t.Errorf("took %d bytes, %d in use", len(batch), b.usedBytes.Load())
 	}
 	if q.push(frameData, nil) {
 		t.Error("what is being written does not count")
@@ -169,11 +169,11 @@ func TestQueueIsBoundedAndReleasesItsBudget(t *testing.T) {
 	}
 }
 
-type brokenStream struct{ room int }
+type brokenStream struct{ bytesUntilError int }
 
 func (b *brokenStream) Write(p []byte) (int, error) {
-	n := min(b.room, len(p))
-	if b.room -= n; n < len(p) {
+	n := min(b.bytesUntilError, len(p))
+	if b.bytesUntilError -= n; n < len(p) {
 		return n, io.ErrClosedPipe
 	}
 	return n, nil
@@ -183,7 +183,7 @@ func (b *brokenStream) Write(p []byte) (int, error) {
 // regardless of how much was written.
 func TestBrokenConnectionReleasesItsBudget(t *testing.T) {
 	for _, room := range []int{0, 1, writePieceBytes, 2*writePieceBytes + 1, 5 * writePieceBytes} {
-		p := &peer{budget: budget{max: 1 << 20}}
+		p := &peer{budget: budget{maxBytes: 1 << 20}}
 		l := newLane(p, 0, &p.budget)
 		l.queue.push(frameData, make([]byte, 3*writePieceBytes))
 		batch := l.queue.take(nil)
@@ -191,7 +191,7 @@ func TestBrokenConnectionReleasesItsBudget(t *testing.T) {
 		if broken := room < len(batch); broken != (err != nil) {
 			t.Errorf("with room for %d of %d bytes: %v", room, len(batch), err)
 		}
-		if used := p.budget.used.Load(); used != 0 {
+		if used := p.budget.usedBytes.Load(); used != 0 {
 			t.Errorf("with room for %d bytes, %d are still in use", room, used)
 		}
 	}
@@ -200,7 +200,7 @@ func TestBrokenConnectionReleasesItsBudget(t *testing.T) {
 // TestTheQueueKeepsBuffersThatAreUsed checks that the buffers of a burst are freed, but not those that are needed
 // constantly.
 func TestTheQueueKeepsBuffersThatAreUsed(t *testing.T) {
-	q := newQueue(&budget{max: 1 << 30})
+	q := newQueue(&budget{maxBytes: 1 << 30})
 	used := make([]byte, 4*queueKeptBytes)
 	q.take(used)
 	if cap(q.pending) != cap(used) {

@@ -21,9 +21,9 @@ type message struct {
 // replica is a host under test, with the arguments of its callbacks.
 type replica struct {
 	*Host
-	received chan message
-	ups      chan string // "<peer>:<hello>"
-	downs    chan epaxos.ReplicaID
+	received  chan message
+	peerUps   chan string // "<peer>:<hello>"
+	peerDowns chan epaxos.ReplicaID
 }
 
 // testCluster is a cluster on loopback whose members are started individually by the test.
@@ -54,51 +54,51 @@ func listen(t testing.TB, addr string) net.PacketConn {
 	return conn
 }
 
-func (b *testCluster) members() *identity.Members {
-	members, err := identity.NewMembers(b.identities.ID, b.identities.Members)
-	require.NoError(b.t, err)
+func (tc *testCluster) members() *identity.Members {
+	members, err := identity.NewMembers(tc.identities.ID, tc.identities.Members)
+	require.NoError(tc.t, err)
 	return members
 }
 
 // config returns the configuration of a replica. IDs start with 1. The calls of the callbacks are recorded in r.
-func (b *testCluster) config(id epaxos.ReplicaID, r *replica) Config {
+func (tc *testCluster) config(id epaxos.ReplicaID, r *replica) Config {
 	return Config{
 		Self:              id,
-		Credential:        b.identities.Replicas[id-1],
-		Members:           b.members(),
+		Credential:        tc.identities.Replicas[id-1],
+		Members:           tc.members(),
 		ResetKey:          [32]byte{byte(id)},
 		HeartbeatInterval: 10 * time.Millisecond,
 		SuspectAfter:      200 * time.Millisecond,
 		Hello:             func(epaxos.ReplicaID) []byte { return fmt.Appendf(nil, "hello of %d", id) },
 		CheckHello:        func(epaxos.ReplicaID, []byte) error { return nil },
 		Receive:           func(from epaxos.ReplicaID, body []byte) { r.received <- message{from, string(body)} },
-		PeerUp:            func(peer epaxos.ReplicaID, hello []byte) { r.ups <- fmt.Sprintf("%d:%s", peer, hello) },
-		PeerDown:          func(peer epaxos.ReplicaID, _ error) { r.downs <- peer },
+		PeerUp:            func(peer epaxos.ReplicaID, hello []byte) { r.peerUps <- fmt.Sprintf("%d:%s", peer, hello) },
+		PeerDown:          func(peer epaxos.ReplicaID, _ error) { r.peerDowns <- peer },
 	}
 }
 
-// start starts a replica that is closed at the end of the test. change modifys its configuration.
-func (b *testCluster) start(id epaxos.ReplicaID, change func(*Config)) *replica {
-	b.t.Helper()
+// startReplica starts a replica that is closed at the end of the test. change modifies its configuration.
+func (tc *testCluster) startReplica(id epaxos.ReplicaID, change func(*Config)) *replica {
+	tc.t.Helper()
 	r := &replica{
-		received: make(chan message, 1024),
-		ups:      make(chan string, 64),
-		downs:    make(chan epaxos.ReplicaID, 64),
+		received:  make(chan message, 1024),
+		peerUps:   make(chan string, 64),
+		peerDowns: make(chan epaxos.ReplicaID, 64),
 	}
-	config := b.config(id, r)
-	config.Conn = listen(b.t, b.identities.Members[id-1].Addr)
+	config := tc.config(id, r)
+	config.Conn = listen(tc.t, tc.identities.Members[id-1].Addr)
 	if change != nil {
 		change(&config)
 	}
 	host, err := NewHost(config)
-	require.NoError(b.t, err)
+	require.NoError(tc.t, err)
 	r.Host = host
-	b.t.Cleanup(func() { host.Close() })
+	tc.t.Cleanup(func() { host.Close() })
 	return r
 }
 
-// next waits for a value. The timeout is only there to end a broken test.
-func next[T any](t testing.TB, from <-chan T, what string) T {
+// awaitValue waits for a value. The timeout is only there to end a broken test.
+func awaitValue[T any](t testing.TB, from <-chan T, what string) T {
 	t.Helper()
 	select {
 	case v := <-from:

@@ -19,13 +19,13 @@ import (
 const (
 	handshakeIdleTimeout = 5 * time.Second
 	idleTimeout          = 5 * time.Second
-	keepAlive            = idleTimeout / 2 // usually, a heartbeat or a probe comes first
-	streamWindow         = 8 << 20
-	connWindow           = 12 << 20
+	keepAlivePeriod      = idleTimeout / 2 // usually, a heartbeat or a probe comes first
+	streamWindowBytes    = 8 << 20
+	connWindowBytes      = 12 << 20
 	helloTimeout         = 5 * time.Second
-	// initialWindow is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the first
-	// congestion window, and grows at least as fast.
-	initialWindow = 64 << 10
+	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the
+	// first congestion window, and grows at least as fast.
+	initialWindowBytes = 64 << 10
 )
 
 // Host is the network endpoint of a replica. It connects to all other members and accepts connections from members
@@ -35,7 +35,7 @@ type Host struct {
 	quic      *quic.Transport
 	listener  *quic.Listener
 	admission *admission
-	start     time.Time // zero of the clock for heartbeats and lastHeard
+	startedAt time.Time // zero of the clock for heartbeats and lastHeard
 
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -46,8 +46,8 @@ type Host struct {
 	peerTable atomic.Pointer[peerTable]
 	membersMu sync.Mutex // serializes SetMembers and Close
 
-	clients     chan *quic.Conn
-	clientsOpen atomic.Int64
+	acceptedClients chan *quic.Conn
+	openClientCount atomic.Int64
 
 	refusedCount atomic.Uint64
 }
@@ -61,10 +61,10 @@ func NewHost(config Config) (*Host, error) {
 		return nil, errors.Join(err, closeSocket(config.Conn))
 	}
 	h := &Host{
-		config:    config,
-		admission: newAdmission(),
-		start:     time.Now(),
-		clients:   make(chan *quic.Conn, config.ClientsMax),
+		config:          config,
+		admission:       newAdmission(),
+		startedAt:       time.Now(),
+		acceptedClients: make(chan *quic.Conn, config.ClientsMax),
 	}
 	h.peerTable.Store(&peerTable{})
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
@@ -100,7 +100,7 @@ func closeSocket(conn net.PacketConn) error {
 func (h *Host) acceptConfig() *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams = 1
-	config.InitialConnectionReceiveWindow = initialWindow
+	config.InitialConnectionReceiveWindow = initialWindowBytes
 	config.AllowConnectionWindowIncrease = h.config.AllowWindowIncrease
 	return config
 }
@@ -112,11 +112,11 @@ func dialConfig() *quic.Config {
 		InitialPacketSize:          wire.InitialPacketBytes,
 		HandshakeIdleTimeout:       handshakeIdleTimeout,
 		MaxIdleTimeout:             idleTimeout,
-		KeepAlivePeriod:            keepAlive,
+		KeepAlivePeriod:            keepAlivePeriod,
 		MaxIncomingStreams:         -1,
 		MaxIncomingUniStreams:      -1,
-		MaxStreamReceiveWindow:     streamWindow,
-		MaxConnectionReceiveWindow: connWindow,
+		MaxStreamReceiveWindow:     streamWindowBytes,
+		MaxConnectionReceiveWindow: connWindowBytes,
 	}
 }
 
@@ -141,7 +141,7 @@ func (h *Host) SendBulk(to epaxos.ReplicaID, body []byte) bool {
 // the connection. AcceptClient fails when ctx ends or the host is closed.
 func (h *Host) AcceptClient(ctx context.Context) (*quic.Conn, error) {
 	select {
-	case conn := <-h.clients:
+	case conn := <-h.acceptedClients:
 		return conn, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -167,7 +167,7 @@ func (h *Host) Close() error {
 }
 
 // clock returns the time since the start of the host.
-func (h *Host) clock() time.Duration { return time.Since(h.start) }
+func (h *Host) clock() time.Duration { return time.Since(h.startedAt) }
 
 // logRefusedCaller logs a caller that failed to authenticate or isn't a member.
 func (h *Host) logRefusedCaller(remote net.Addr, err error) {
@@ -175,10 +175,10 @@ func (h *Host) logRefusedCaller(remote net.Addr, err error) {
 		slog.Any("reason", err), slog.Uint64("refused_so_far", h.refusedCount.Add(1)))
 }
 
-// Refused returns the number of callers that have been rejected since the start, because they had no valid
+// RefusedCount returns the number of callers that have been rejected since the start, because they had no valid
 // certificate, were not members, or were too many at the same time.
-func (h *Host) Refused() uint64 {
+func (h *Host) RefusedCount() uint64 {
 	h.admission.mu.Lock()
 	defer h.admission.mu.Unlock()
-	return h.refusedCount.Load() + h.admission.refused
+	return h.refusedCount.Load() + h.admission.refusedCount
 }

@@ -21,20 +21,20 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 	cluster := newTestCluster(t, 3)
-	one, two, three := cluster.start(1, nil), cluster.start(2, nil), cluster.start(3, nil)
-	if got := next(t, two.ups, "peer"); got != "1:hello of 1" && got != "3:hello of 3" {
+	one, two, three := cluster.startReplica(1, nil), cluster.startReplica(2, nil), cluster.startReplica(3, nil)
+	if got := awaitValue(t, two.peerUps, "peer"); got != "1:hello of 1" && got != "3:hello of 3" {
 		t.Fatalf("up: %q", got)
 	}
 	for range 2 {
-		next(t, one.ups, "peer")
+		awaitValue(t, one.peerUps, "peer")
 	}
 	if !one.Send(2, 0, []byte("to two")) || !one.Send(3, 7, []byte("to three")) {
 		t.Fatal("Send dropped a body that fits")
 	}
-	if got := next(t, two.received, "body"); got != (message{1, "to two"}) {
+	if got := awaitValue(t, two.received, "body"); got != (message{1, "to two"}) {
 		t.Fatalf("replica 2 received %+v", got)
 	}
-	if got := next(t, three.received, "body"); got != (message{1, "to three"}) {
+	if got := awaitValue(t, three.received, "body"); got != (message{1, "to three"}) {
 		t.Fatalf("replica 3 received %+v", got)
 	}
 	if one.Send(1, 0, nil) || one.Send(4, 0, nil) {
@@ -46,12 +46,12 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 func TestCallbacksMayCallTheHost(t *testing.T) {
 	cluster := newTestCluster(t, 2)
 	hosts, statuses := make(chan *Host, 1), make(chan PeerStatus, 1)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.PeerUp = func(epaxos.ReplicaID, []byte) { statuses <- (<-hosts).Peers()[0] }
 	})
 	hosts <- one.Host
-	cluster.start(2, nil)
-	if s := next(t, statuses, "status"); s.Replica != 2 || !s.Up {
+	cluster.startReplica(2, nil)
+	if s := awaitValue(t, statuses, "status"); s.Replica != 2 || !s.Up {
 		t.Errorf("status %+v", s)
 	}
 }
@@ -60,8 +60,8 @@ func TestCallbacksMayCallTheHost(t *testing.T) {
 func TestEachStripeKeepsItsOrder(t *testing.T) {
 	const stripes, bodies = 6, 25
 	cluster := newTestCluster(t, 2)
-	one := cluster.start(1, func(c *Config) { c.Lanes = 4 })
-	two := cluster.start(2, nil)
+	one := cluster.startReplica(1, func(c *Config) { c.Lanes = 4 })
+	two := cluster.startReplica(2, nil)
 	size := func(i int) int { return (i * i * i * 7) % 100_000 }
 	for i := range bodies {
 		for stripe := range stripes {
@@ -73,7 +73,7 @@ func TestEachStripeKeepsItsOrder(t *testing.T) {
 	}
 	var seen [stripes]int
 	for range stripes * bodies {
-		got := next(t, two.received, "body").body
+		got := awaitValue(t, two.received, "body").body
 		stripe, i := int(got[0]), int(got[1])
 		if i != seen[stripe] || len(got) != 2+size(i) || strings.Trim(got[2:], string([]byte{byte(i)})) != "" {
 			t.Fatalf("stripe %d: body %d of %d bytes where body %d should be", stripe, i, len(got), seen[stripe])
@@ -94,21 +94,21 @@ func (r *replica) crash() {
 func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 	cluster := newTestCluster(t, 2)
 	reasons := make(chan error, 16)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 	})
-	two := cluster.start(2, nil)
-	next(t, one.ups, "peer")
+	two := cluster.startReplica(2, nil)
+	awaitValue(t, one.peerUps, "peer")
 	two.crash()
-	two = cluster.start(2, nil)
+	two = cluster.startReplica(2, nil)
 	// Replica 2 dials as well. However, replica 1's own connection can only be ended before the idle timeout by a
 	// stateless reset, which must be triggered by a heartbeat, because nothing else is being sent.
-	if reason := next(t, reasons, "end of the old connection"); !errors.Is(reason, errRestarted) {
+	if reason := awaitValue(t, reasons, "end of the old connection"); !errors.Is(reason, errRestarted) {
 		t.Errorf("down because: %v", reason)
 	}
-	next(t, one.ups, "peer")
+	awaitValue(t, one.peerUps, "peer")
 	one.Send(2, 0, []byte("welcome back"))
-	if got := next(t, two.received, "body"); got.body != "welcome back" {
+	if got := awaitValue(t, two.received, "body"); got.body != "welcome back" {
 		t.Errorf("received %+v", got)
 	}
 }
@@ -116,7 +116,7 @@ func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	const queueBytes, bodyBytes = 10_000, 95
 	cluster := newTestCluster(t, 2)
-	one := cluster.start(1, func(c *Config) { c.QueueBytes = queueBytes })
+	one := cluster.startReplica(1, func(c *Config) { c.QueueBytes = queueBytes })
 	sent := 0
 	for one.Send(2, 0, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
 		sent++
@@ -127,9 +127,9 @@ func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	if s := one.status(t, 2); s.QueueBytes > queueBytes || s.FramesDropped != 1 || s.Up || !s.Suspected {
 		t.Errorf("status %+v", s)
 	}
-	two := cluster.start(2, nil)
+	two := cluster.startReplica(2, nil)
 	for i := range sent {
-		if got := next(t, two.received, "body").body; got != fmt.Sprintf("%0*d", bodyBytes, i) {
+		if got := awaitValue(t, two.received, "body").body; got != fmt.Sprintf("%0*d", bodyBytes, i) {
 			t.Fatalf("body %d is %q", i, got)
 		}
 	}
@@ -142,16 +142,16 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 	cluster := newTestCluster(t, 3)
 	gate := make(chan struct{})
 	slow := make(chan int, 1<<16)
-	one := cluster.start(1, func(c *Config) { c.QueueBytes = 256 << 10 })
-	cluster.start(2, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) { c.QueueBytes = 256 << 10 })
+	cluster.startReplica(2, func(c *Config) {
 		c.Receive = func(_ epaxos.ReplicaID, body []byte) {
 			<-gate
 			slow <- len(body)
 		}
 	})
-	three := cluster.start(3, nil)
-	next(t, one.ups, "peer")
-	next(t, one.ups, "peer")
+	three := cluster.startReplica(3, nil)
+	awaitValue(t, one.peerUps, "peer")
+	awaitValue(t, one.peerUps, "peer")
 	// The queue, the buffers of both sides and QUIC's windows fill up. They are full when Send keeps returning false.
 	sent, refused := 0, 0
 	for refused < 200 {
@@ -163,7 +163,7 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 		}
 	}
 	one.Send(3, 0, []byte("unhindered"))
-	if got := next(t, three.received, "body"); got.body != "unhindered" {
+	if got := awaitValue(t, three.received, "body"); got.body != "unhindered" {
 		t.Errorf("received %+v", got)
 	}
 	if one.Suspected(2) {
@@ -171,7 +171,7 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 	}
 	close(gate)
 	for range sent {
-		if got := next(t, slow, "body"); got != 16<<10 {
+		if got := awaitValue(t, slow, "body"); got != 16<<10 {
 			t.Fatalf("a body of %d bytes", got)
 		}
 	}
@@ -180,15 +180,15 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 func TestCloseNotifiesThePeer(t *testing.T) {
 	cluster := newTestCluster(t, 2)
 	reasons := make(chan error, 16)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 	})
-	two := cluster.start(2, nil)
-	next(t, one.ups, "peer")
-	next(t, two.ups, "peer")
+	two := cluster.startReplica(2, nil)
+	awaitValue(t, one.peerUps, "peer")
+	awaitValue(t, two.peerUps, "peer")
 	require.NoError(t, two.Close())
 	var closed *PeerError
-	if reason := next(t, reasons, "end"); !errors.As(reason, &closed) || closed.Code != CloseShutdown {
+	if reason := awaitValue(t, reasons, "end"); !errors.As(reason, &closed) || closed.Code != CloseShutdown {
 		t.Errorf("down because: %v", reason)
 	}
 	if err := two.Close(); err != nil {
@@ -204,7 +204,7 @@ func TestRejectedHelloReportsTheReason(t *testing.T) {
 		t.Run(fmt.Sprintf("by replica %d", refuser), func(t *testing.T) {
 			cluster := newTestCluster(t, 2)
 			start := func(id epaxos.ReplicaID) *replica {
-				return cluster.start(id, func(c *Config) {
+				return cluster.startReplica(id, func(c *Config) {
 					if id == refuser {
 						c.CheckHello = func(epaxos.ReplicaID, []byte) error {
 							return errors.New("incarnation 7, the membership says 8")
@@ -215,7 +215,7 @@ func TestRejectedHelloReportsTheReason(t *testing.T) {
 			one, two := start(1), start(2)
 			awaitError(t, one, 2, "incarnation 7, the membership says 8")
 			awaitError(t, two, 1, "incarnation 7, the membership says 8")
-			if len(one.ups)+len(two.ups) != 0 {
+			if len(one.peerUps)+len(two.peerUps) != 0 {
 				t.Error("a peer is up although a hello was rejected")
 			}
 		})
@@ -226,10 +226,10 @@ func TestRejectedHelloReportsTheReason(t *testing.T) {
 // reported as malformed by its peers.
 func TestStoppingReplicaNotifiesItsPeers(t *testing.T) {
 	cluster := newTestCluster(t, 2)
-	one := cluster.start(1, func(c *Config) {
+	one := cluster.startReplica(1, func(c *Config) {
 		c.Hello = func(epaxos.ReplicaID) []byte { return nil }
 	})
-	two := cluster.start(2, func(c *Config) {
+	two := cluster.startReplica(2, func(c *Config) {
 		c.CheckHello = func(_ epaxos.ReplicaID, hello []byte) error {
 			t.Errorf("a replica without a hello sent %q", hello)
 			return nil
@@ -237,7 +237,7 @@ func TestStoppingReplicaNotifiesItsPeers(t *testing.T) {
 	})
 	awaitError(t, one, 2, "this replica is stopping")
 	awaitError(t, two, 1, "shutting down: \"this replica is stopping\"")
-	if len(one.ups)+len(two.ups) != 0 {
+	if len(one.peerUps)+len(two.peerUps) != 0 {
 		t.Error("a peer came up although there was no hello")
 	}
 }
@@ -259,9 +259,9 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	cluster := newTestCluster(t, 3)
 	second, err := cluster.identities.Authority.IssueReplica(2, time.Now())
 	require.NoError(t, err)
-	one, three := cluster.start(1, nil), cluster.start(3, nil)
+	one, three := cluster.startReplica(1, nil), cluster.startReplica(3, nil)
 	// The impostor uses members that contain its own key, unlike the other replicas.
-	impostor := cluster.start(2, func(c *Config) {
+	impostor := cluster.startReplica(2, func(c *Config) {
 		claimed := append([]identity.Member(nil), cluster.identities.Members...)
 		claimed[1].Fingerprint = second.Fingerprint()
 		c.Credential = second
@@ -270,13 +270,13 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	})
 	awaitError(t, one, 2, "according to the membership it has key")
 	awaitError(t, impostor, 1, "not a member: \"replica 2 uses key")
-	for one.Refused() == 0 {
+	for one.RefusedCount() == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	awaitNoHandshakes(t, one)
-	next(t, one.ups, "peer")
+	awaitValue(t, one.peerUps, "peer")
 	one.Send(3, 0, []byte("business as usual"))
-	if got := next(t, three.received, "body"); got.body != "business as usual" {
+	if got := awaitValue(t, three.received, "body"); got.body != "business as usual" {
 		t.Errorf("received %+v", got)
 	}
 }
@@ -316,10 +316,10 @@ func TestReplicasTalkAcrossAnEmulatedNetwork(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	one, two := cluster.start(1, at(1)), cluster.start(2, at(2))
-	next(t, one.ups, "peer")
+	one, two := cluster.startReplica(1, at(1)), cluster.startReplica(2, at(2))
+	awaitValue(t, one.peerUps, "peer")
 	one.Send(2, 0, []byte("from afar"))
-	if got := next(t, two.received, "body"); got.body != "from afar" {
+	if got := awaitValue(t, two.received, "body"); got.body != "from afar" {
 		t.Errorf("received %+v", got)
 	}
 	for range 2000 {

@@ -38,42 +38,42 @@ func newRawDialer(t *testing.T) *rawDialer {
 }
 
 // dial opens a connection with a certificate and a protocol.
-func (c *rawDialer) dial(b *testCluster, to epaxos.ReplicaID, credential *identity.Credential, protocol string) *quic.Conn {
-	c.t.Helper()
+func (d *rawDialer) dial(b *testCluster, to epaxos.ReplicaID, credential *identity.Credential, protocol string) *quic.Conn {
+	d.t.Helper()
 	addr, err := net.ResolveUDPAddr("udp", b.identities.Members[to-1].Addr)
-	require.NoError(c.t, err)
+	require.NoError(d.t, err)
 	config := credential.PeerConfig(b.identities.Members[to-1])
 	config.NextProtos = []string{protocol}
 	config.VerifyConnection = nil
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	conn, err := c.quic.Dial(ctx, addr, config, dialConfig())
-	require.NoError(c.t, err)
+	conn, err := d.quic.Dial(ctx, addr, config, dialConfig())
+	require.NoError(d.t, err)
 	return conn
 }
 
 // send opens a stream and writes bytes to it.
-func (c *rawDialer) send(conn *quic.Conn, content []byte) *quic.Stream {
-	c.t.Helper()
+func (d *rawDialer) send(conn *quic.Conn, content []byte) *quic.Stream {
+	d.t.Helper()
 	stream, err := conn.OpenStreamSync(context.Background())
-	require.NoError(c.t, err)
+	require.NoError(d.t, err)
 	_, err = stream.Write(content)
-	require.NoError(c.t, err)
+	require.NoError(d.t, err)
 	return stream
 }
 
 // awaitClose waits until the host closes the connection.
-func (c *rawDialer) awaitClose(conn *quic.Conn) *PeerError {
-	c.t.Helper()
-	next(c.t, conn.Context().Done(), "end of the connection")
+func (d *rawDialer) awaitClose(conn *quic.Conn) *PeerError {
+	d.t.Helper()
+	awaitValue(d.t, conn.Context().Done(), "end of the connection")
 	var closed *PeerError
 	if err := translateError(context.Cause(conn.Context())); !errors.As(err, &closed) {
-		c.t.Fatalf("the connection ended with %v", err)
+		d.t.Fatalf("the connection ended with %v", err)
 	}
 	return closed
 }
 
-func hello(lane int, content string) []byte {
+func helloFrame(lane int, content string) []byte {
 	return appendFrame(nil, frameHello, []byte{byte(lane)}, []byte(content))
 }
 
@@ -81,8 +81,8 @@ func hello(lane int, content string) []byte {
 // though it is authenticated.
 func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 	cluster := newTestCluster(t, 3)
-	one := cluster.start(1, func(c *Config) { c.FrameBytesMax = 1 << 20 })
-	after := func(frame []byte) []byte { return append(hello(0, "hi"), frame...) }
+	one := cluster.startReplica(1, func(c *Config) { c.FrameBytesMax = 1 << 20 })
+	after := func(frame []byte) []byte { return append(helloFrame(0, "hi"), frame...) }
 	claim := func(length uint32) []byte { return binary.BigEndian.AppendUint32(nil, length) }
 	for name, test := range map[string]struct {
 		says []byte
@@ -93,10 +93,10 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 		"an empty frame":            {after(claim(0)), "frame of 0 bytes"},
 		"an oversized hello":        {claim(HelloBytesMax + 3), "frame of 65539 bytes"},
 		"data before the hello":     {appendFrame(nil, frameData, []byte("x")), "need a hello"},
-		"a second hello":            {after(hello(0, "hi")), "unexpected frame: hello"},
+		"a second hello":            {after(helloFrame(0, "hi")), "unexpected frame: hello"},
 		"an echo to the acceptor":   {after(appendFrame(nil, frameEcho)), "unexpected frame: echo"},
 		"an unknown kind":           {after(appendFrame(nil, 99)), "unexpected frame: kind 99"},
-		"a lane too high":           {hello(bulkLane+1, "hi"), "lane 17"},
+		"a lane too high":           {helloFrame(bulkLane+1, "hi"), "lane 17"},
 		"a hello without a lane":    {appendFrame(nil, frameHello), "need a hello"},
 		"a heartbeat too short":     {after(appendFrame(nil, frameHeartbeat, []byte("x"))), "heartbeat of 1 bytes"},
 	} {
@@ -109,22 +109,22 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 			}
 		})
 	}
-	three := cluster.start(3, nil)
-	next(t, one.ups, "other peer")
+	three := cluster.startReplica(3, nil)
+	awaitValue(t, one.peerUps, "other peer")
 	one.Send(3, 0, []byte("still here"))
-	if got := next(t, three.received, "body"); got.body != "still here" {
+	if got := awaitValue(t, three.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
 	}
 }
 
 func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
 	cluster := newTestCluster(t, 2)
-	cluster.start(1, nil)
+	cluster.startReplica(1, nil)
 	caller := newRawDialer(t)
 	var conns []*quic.Conn
 	for range 2 {
 		conn := caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
-		frames := newFrameReader(caller.send(conn, hello(3, "hi")), HelloBytesMax)
+		frames := newFrameReader(caller.send(conn, helloFrame(3, "hi")), HelloBytesMax)
 		_, _, err := readHello(frames)
 		require.NoError(t, err)
 		conns = append(conns, conn)
@@ -139,7 +139,7 @@ func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
 
 func TestGarbageIsIgnored(t *testing.T) {
 	cluster := newTestCluster(t, 2)
-	one := cluster.start(1, nil)
+	one := cluster.startReplica(1, nil)
 	to, err := net.ResolveUDPAddr("udp", cluster.identities.Members[0].Addr)
 	require.NoError(t, err)
 	socket := listen(t, "127.0.0.1:0")
@@ -158,17 +158,17 @@ func TestGarbageIsIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	two := cluster.start(2, nil)
-	next(t, one.ups, "peer")
+	two := cluster.startReplica(2, nil)
+	awaitValue(t, one.peerUps, "peer")
 	one.Send(2, 0, []byte("still here"))
-	if got := next(t, two.received, "body"); got.body != "still here" {
+	if got := awaitValue(t, two.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
 	}
 }
 
 func TestClientsAreHandedOverAndBounded(t *testing.T) {
 	cluster := newTestCluster(t, 1)
-	one := cluster.start(1, func(c *Config) { c.ClientsMax = 2 })
+	one := cluster.startReplica(1, func(c *Config) { c.ClientsMax = 2 })
 	alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
 	require.NoError(t, err)
 	caller := newRawDialer(t)
@@ -191,7 +191,7 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 	}
 	// When a connection ends, it must be possible to open another one.
 	far[0].CloseWithError(0, "bye")
-	for one.clientsOpen.Load() == 2 {
+	for one.openClientCount.Load() == 2 {
 		time.Sleep(time.Millisecond)
 	}
 	caller.dial(cluster, 1, alice, identity.ClientProtocol)
@@ -208,15 +208,15 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 func awaitNoHandshakes(t *testing.T, r *replica) {
 	t.Helper()
 	for range 2000 {
-		if r.admission.open() == 0 {
+		if r.admission.openHandshakes() == 0 {
 			return
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	t.Fatalf("%d handshakes never end", r.admission.open())
+	t.Fatalf("%d handshakes never end", r.admission.openHandshakes())
 }
 
-func (a *admission) open() int {
+func (a *admission) openHandshakes() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.verified.total + a.unverified.total
@@ -262,7 +262,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 		t.Errorf("%d handshakes at a time", a.verified.total)
 	}
 	end()
-	for a.open() > 0 {
+	for a.openHandshakes() > 0 {
 		time.Sleep(time.Millisecond)
 	}
 	if len(a.verified.bySource)+len(a.unverified.bySource) != 0 {
@@ -328,7 +328,7 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		if _, err := a.admit(ctx, &quic.ClientInfo{RemoteAddr: addr("192.0.2.1"), AddrVerified: true}); err != nil {
 			t.Errorf("%s: the caller is locked out: %v", name, err)
 		}
-		if open := a.open(); open > unverifiedHandshakesMax+1 {
+		if open := a.openHandshakes(); open > unverifiedHandshakesMax+1 {
 			t.Errorf("%s: %d handshakes are open", name, open)
 		}
 		end()

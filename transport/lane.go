@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	redialMin = 50 * time.Millisecond
-	redialMax = 2 * time.Second
-	// redialRemovedMax is used if this replica was removed according to the peer.
-	redialRemovedMax = 30 * time.Second
+	redialDelayMin = 50 * time.Millisecond
+	redialDelayMax = 2 * time.Second
+	// redialDelayRemovedMax is used if this replica was removed according to the peer.
+	redialDelayRemovedMax = 30 * time.Second
 	// stableConnAge is the time after which a connection is considered successful. Otherwise, we would redial in a tight
 	// loop if a peer accepts connections and closes them at once.
 	stableConnAge = time.Second
@@ -39,7 +39,7 @@ type lane struct {
 	queue  *queue
 	redial chan struct{} // signals that the peer can be dialed
 
-	failures int // failed dials; each further one may use another address of the peer
+	failedDialCount int // failed dials; each further one may use another address of the peer
 
 	mu         sync.Mutex
 	cancelDial context.CancelFunc // nil if there is no dial in progress
@@ -64,10 +64,10 @@ func (l *lane) redialNow() {
 	}
 }
 
-// run dials until the peer is stopped. The pause between two attempts is random, in an interval that doubles. This
+// dialLoop dials until the peer is stopped. The pause between two attempts is random, in an interval that doubles. This
 // avoids that all replicas which have lost the same peer try to reconnect at the same time.
-func (l *lane) run() {
-	backoff := redialMin
+func (l *lane) dialLoop() {
+	backoff := redialDelayMin
 	for l.peer.ctx.Err() == nil {
 		uptime, err := l.runConn()
 		if l.peer.ctx.Err() != nil {
@@ -75,7 +75,7 @@ func (l *lane) run() {
 		}
 		l.peer.recordFailure(err, uptime)
 		if uptime >= stableConnAge {
-			backoff = redialMin
+			backoff = redialDelayMin
 		}
 		longest := l.maxBackoff(err)
 		l.backOff(backoff)
@@ -83,7 +83,7 @@ func (l *lane) run() {
 	}
 }
 
-// backOff waits for a random part of ceiling, or until the peer can be dialed.
+// backOff waits for a random part of backoff, or until the peer can be dialed.
 func (l *lane) backOff(backoff time.Duration) {
 	wait := time.NewTimer(time.Duration(l.peer.host.config.Rand() * float64(backoff)))
 	defer wait.Stop()
@@ -95,12 +95,12 @@ func (l *lane) backOff(backoff time.Duration) {
 }
 
 // maxBackoff returns the longest pause after a failure. It is longer if this replica was removed, because further
-// attempts fail as well. If necessary, Config.NotMember is called.
+// attempts fail as well. If necessary, Config.OnNotMember is called.
 func (l *lane) maxBackoff(err error) time.Duration {
 	if why, found := l.peer.reportNotMember(err); found && why.Code == CloseRemoved {
-		return redialRemovedMax
+		return redialDelayRemovedMax
 	}
-	return redialMax
+	return redialDelayMax
 }
 
 // runConn runs one connection. It returns the reason for its end, and how long the lane was connected, or 0 if it
@@ -114,7 +114,7 @@ func (l *lane) runConn() (uptime time.Duration, err error) {
 	defer stop()
 	stream, frames, hello, err := l.exchangeHellos(conn)
 	if err != nil {
-		closeConn(conn, codeFor(err), err.Error())
+		closeConn(conn, closeCodeFor(err), err.Error())
 		return 0, fmt.Errorf("exchange hellos: %w", closeCause(conn, err))
 	}
 	l.peer.laneUp(hello)
@@ -123,11 +123,11 @@ func (l *lane) runConn() (uptime time.Duration, err error) {
 	echoes := make(chan error, 1)
 	go func() {
 		err := l.readEchoes(frames)
-		closeConn(conn, codeFor(err), err.Error())
+		closeConn(conn, closeCodeFor(err), err.Error())
 		echoes <- err
 	}()
 	err = l.writeLoop(conn, stream)
-	closeConn(conn, codeFor(err), err.Error())
+	closeConn(conn, closeCodeFor(err), err.Error())
 	err = errors.Join(closeCause(conn, err), asProtocolError(<-echoes))
 	return max(1, l.peer.host.clock()-up), err
 }
@@ -159,15 +159,15 @@ func (l *lane) dial() (*quic.Conn, error) {
 	l.setCancelDial(cancel)
 	defer l.setCancelDial(nil)
 	host := l.peer.host
-	addr, err := resolve(ctx, host.Addr(), l.peer.addr(l.failures))
+	addr, err := resolve(ctx, host.Addr(), l.peer.nextDialAddr(l.failedDialCount))
 	if err != nil {
-		l.failures++
+		l.failedDialCount++
 		return nil, err
 	}
 	tlsConfig := host.config.Credential.PeerConfig(l.peer.member)
 	conn, err := host.quic.Dial(ctx, addr, tlsConfig, dialConfig())
 	if err != nil {
-		l.failures++
+		l.failedDialCount++
 	}
 	return conn, err
 }

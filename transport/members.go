@@ -27,8 +27,8 @@ func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 // may still be running.
 //
 // An error is returned if the members belong to another cluster or to an older epoch. This replica doesn't have to be
-// one of them. Its calls are then rejected, which Config.NotMember reports, until the members have learned that it was
-// added.
+// one of them. Its calls are then rejected, which Config.OnNotMember reports, until the members have learned that it
+// was added.
 func (h *Host) SetMembers(members *identity.Members) error {
 	if members == nil {
 		return errors.New("transport: no members")
@@ -57,7 +57,7 @@ func (h *Host) SetMembers(members *identity.Members) error {
 	}
 	for id, p := range after.peers {
 		if old := before.peers[id]; old != p {
-			p.run(old)
+			p.runLanes(old)
 		}
 	}
 	return nil
@@ -92,17 +92,17 @@ func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peer
 }
 
 // closeReasonFor returns the reason for closing the connections of a peer that is not in the new peer table.
-func (r *peerTable) closeReasonFor(id epaxos.ReplicaID) closeReason {
-	if _, stays := r.peers[id]; stays {
+func (t *peerTable) closeReasonFor(id epaxos.ReplicaID) closeReason {
+	if _, stays := t.peers[id]; stays {
 		return closeReason{CloseRedial, fmt.Sprintf(
-			"the key, address or incarnation of replica %d changed in epoch %d", id, r.members.Epoch())}
+			"the key, address or incarnation of replica %d changed in epoch %d", id, t.members.Epoch())}
 	}
-	return r.rejectionFor(id, identity.ErrUnknownMember)
+	return t.rejectionFor(id, identity.ErrUnknownMember)
 }
 
 // rejectionFor returns the reason for rejecting a replica that is not a member. unknown is the error of the lookup.
-func (r *peerTable) rejectionFor(id epaxos.ReplicaID, unknown error) closeReason {
-	epoch, departed := r.removedIn[id]
+func (t *peerTable) rejectionFor(id epaxos.ReplicaID, unknown error) closeReason {
+	epoch, departed := t.removedIn[id]
 	switch {
 	case departed && epoch != 0:
 		return closeReason{CloseRemoved, fmt.Sprintf("replica %d was removed in epoch %d", id, epoch)}
@@ -121,4 +121,4 @@ type closeReason struct {
 	reason string
 }
 
-func (d closeReason) Error() string { return d.code.String() + ": " + d.reason }
+func (r closeReason) Error() string { return r.code.String() + ": " + r.reason }

@@ -19,23 +19,23 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// epoch returns members with the given IDs.
-func (b *testCluster) epoch(epoch epaxos.Epoch, ids ...epaxos.ReplicaID) *identity.Members {
-	b.t.Helper()
+// membersOfEpoch returns the members of an epoch, with the given IDs.
+func (tc *testCluster) membersOfEpoch(epoch epaxos.Epoch, ids ...epaxos.ReplicaID) *identity.Members {
+	tc.t.Helper()
 	var list []identity.Member
 	for _, id := range ids {
-		list = append(list, b.identities.Members[id-1])
+		list = append(list, tc.identities.Members[id-1])
 	}
-	members, err := identity.NewMembers(b.identities.ID, list)
-	require.NoError(b.t, err)
+	members, err := identity.NewMembers(tc.identities.ID, list)
+	require.NoError(tc.t, err)
 	return members.InEpoch(epoch, 0)
 }
 
-// withMembers returns a change that starts a replica with the given members and records the calls of NotMember.
+// withMembers returns a change that starts a replica with the given members and records the calls of OnNotMember.
 func withMembers(members *identity.Members, notMemberErrs chan<- string) func(*Config) {
 	return func(c *Config) {
 		c.Members = members
-		c.NotMember = func(by epaxos.ReplicaID, why *PeerError) {
+		c.OnNotMember = func(by epaxos.ReplicaID, why *PeerError) {
 			select {
 			case notMemberErrs <- fmt.Sprintf("%d: %d: %s", by, why.Code, why.Reason):
 			default:
@@ -53,12 +53,12 @@ func TestSetMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 4)
 		said := make(chan string, 1000)
-		old := cluster.epoch(4, 1, 2, 4)
+		old := cluster.membersOfEpoch(4, 1, 2, 4)
 		one := cluster.startFake(network, 1, withMembers(old, said))
 		two := cluster.startFake(network, 2, withMembers(old, said))
-		three := cluster.startFake(network, 3, withMembers(cluster.epoch(4, 1, 2, 3, 4), said)) // joins and already knows the new members
+		three := cluster.startFake(network, 3, withMembers(cluster.membersOfEpoch(4, 1, 2, 3, 4), said)) // joins and already knows the new members
 		four := cluster.startFake(network, 4, withMembers(old, said))
-		up := []string{<-one.ups, <-one.ups}
+		up := []string{<-one.peerUps, <-one.peerUps}
 		slices.Sort(up)
 		if want := []string{"2:hello of 2", "4:hello of 4"}; !slices.Equal(up, want) {
 			t.Fatalf("up: %v", up)
@@ -72,21 +72,21 @@ func TestSetMembers(t *testing.T) {
 		if s := three.status(t, 1); s.Up || !strings.Contains(s.LastError, refusal) {
 			t.Errorf("at the joiner: %+v", s)
 		}
-		if len(three.ups) != 0 || one.Refused() < 5 {
-			t.Errorf("%d members accepted the joining replica, which was rejected %d times", len(three.ups), one.Refused())
+		if len(three.peerUps) != 0 || one.RefusedCount() < 5 {
+			t.Errorf("%d members accepted the joining replica, which was rejected %d times", len(three.peerUps), one.RefusedCount())
 		}
 
 		// Replica 3 joins and replica 2 leaves. Replica 4 must not be affected.
-		next := cluster.epoch(5, 1, 3, 4)
+		next := cluster.membersOfEpoch(5, 1, 3, 4)
 		three.setMembers(t, next)
 		one.setMembers(t, next)
-		if got := <-one.ups; got != "3:hello of 3" {
+		if got := <-one.peerUps; got != "3:hello of 3" {
 			t.Fatalf("up: %q", got)
 		}
-		if got := <-one.downs; got != 2 {
+		if got := <-one.peerDowns; got != 2 {
 			t.Fatalf("down: %d", got)
 		}
-		if got := <-three.ups; got != "1:hello of 1" {
+		if got := <-three.peerUps; got != "1:hello of 1" {
 			t.Fatalf("up at the joiner: %q", got)
 		}
 		for len(said) > 0 {
@@ -120,14 +120,14 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		said := make(chan string, 1000)
-		one := cluster.startFake(network, 1, withMembers(cluster.epoch(4, 1, 2), nil))
-		two := cluster.startFake(network, 2, withMembers(cluster.epoch(4, 1, 2), said))
-		<-one.ups
-		<-two.ups
+		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(4, 1, 2), nil))
+		two := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(4, 1, 2), said))
+		<-one.peerUps
+		<-two.peerUps
 		removed := time.Now()
-		one.setMembers(t, cluster.epoch(5, 1))
+		one.setMembers(t, cluster.membersOfEpoch(5, 1))
 		want := fmt.Sprintf("1: %d: replica 2 was removed in epoch 5", CloseRemoved)
-		if got := <-said; got != want || time.Since(removed) > 3*oneWay {
+		if got := <-said; got != want || time.Since(removed) > 3*oneWayDelay {
 			t.Errorf("got %q after %v", got, time.Since(removed))
 		}
 		time.Sleep(10 * time.Minute)
@@ -142,17 +142,17 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 		}
 		// A new process can only find out about the removal from the range of used IDs.
 		one.Close()
-		time.Sleep(time.Second) // for packets in flight
+		time.Sleep(time.Second) // wait for packets in flight
 		for len(said) > 0 {
 			<-said
 		}
-		again := cluster.startFake(network, 1, withMembers(cluster.epoch(7, 1).InEpoch(7, 3), nil))
+		again := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(7, 1).InEpoch(7, 3), nil))
 		time.Sleep(2 * time.Minute)
 		want = fmt.Sprintf("1: %d: replica 2 was removed: it is no longer a member in epoch 7", CloseRemoved)
 		if got := <-said; got != want {
 			t.Errorf("got %q", got)
 		}
-		if again.Refused() == 0 {
+		if again.RefusedCount() == 0 {
 			t.Error("no caller was rejected")
 		}
 	})
@@ -161,7 +161,7 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 func TestAQueueEndsWithItsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 3)
-		one := cluster.startFake(network, 1, withMembers(cluster.epoch(1, 1, 2, 3), nil)) // the others are not running
+		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2, 3), nil)) // the others are not running
 		body := make([]byte, 1000)
 		for range 100 {
 			if !one.Send(2, 0, body) || !one.Send(3, 0, body) || !one.SendBulk(2, body) {
@@ -169,8 +169,8 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 			}
 		}
 		leaving := one.peerTable.Load().peers[2]
-		one.setMembers(t, cluster.epoch(2, 1, 3))
-		if used := leaving.budget.used.Load() + leaving.bulkBudget.used.Load(); used != 0 {
+		one.setMembers(t, cluster.membersOfEpoch(2, 1, 3))
+		if used := leaving.budget.usedBytes.Load() + leaving.bulkBudget.usedBytes.Load(); used != 0 {
 			t.Errorf("%d bytes wait for a former member", used)
 		}
 		if leaving.send(0, body) || leaving.sendBulk(body) {
@@ -180,7 +180,7 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 		if s := one.status(t, 3); s.QueueBytes == 0 {
 			t.Errorf("the queue of a member that stayed: %+v", s)
 		}
-		three := cluster.startFake(network, 3, withMembers(cluster.epoch(2, 1, 3), nil))
+		three := cluster.startFake(network, 3, withMembers(cluster.membersOfEpoch(2, 1, 3), nil))
 		for range 100 {
 			<-three.received
 		}
@@ -191,20 +191,20 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 func TestMemberChangesItsAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
-		one := cluster.startFake(network, 1, withMembers(cluster.epoch(1, 1, 2), nil))
-		two := cluster.startFake(network, 2, withMembers(cluster.epoch(1, 1, 2), nil))
-		<-one.ups
-		<-two.ups
+		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2), nil))
+		two := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(1, 1, 2), nil))
+		<-one.peerUps
+		<-two.peerUps
 		two.Close()
-		<-one.downs
+		<-one.peerDowns
 		cluster.identities.Members[1].Addr = "127.0.0.1:40099"
 		cluster.identities.Members[1].Incarnation++
-		moved := cluster.epoch(2, 1, 2)
+		moved := cluster.membersOfEpoch(2, 1, 2)
 		before := one.peerTable.Load().peers[2]
 		one.setMembers(t, moved)
 		two = cluster.startFake(network, 2, withMembers(moved, nil))
-		<-one.ups
-		<-two.ups
+		<-one.peerUps
+		<-two.peerUps
 		one.Send(2, 0, []byte("welcome"))
 		if got := <-two.received; got.body != "welcome" {
 			t.Errorf("received %+v", got)
@@ -216,8 +216,8 @@ func TestMemberChangesItsAddress(t *testing.T) {
 		}
 		// A changed incarnation must also be checked with a new hello.
 		cluster.identities.Members[1].Incarnation++
-		one.setMembers(t, cluster.epoch(3, 1, 2))
-		if down, up := <-one.downs, <-one.ups; down != 2 || up != "2:hello of 2" {
+		one.setMembers(t, cluster.membersOfEpoch(3, 1, 2))
+		if down, up := <-one.peerDowns, <-one.peerUps; down != 2 || up != "2:hello of 2" {
 			t.Errorf("down %d, up %q", down, up)
 		}
 	})
@@ -233,9 +233,9 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, network := newFakeCluster(t, 2)
-				known := cluster.epoch(1, 1, 2)
+				known := cluster.membersOfEpoch(1, 1, 2)
 				if test.other != "" {
-					known = cluster.epoch(1, 2)
+					known = cluster.membersOfEpoch(1, 2)
 				}
 				cluster.startFake(network, 2, withMembers(known, nil))
 				two := &cluster.identities.Members[1]
@@ -243,7 +243,7 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 					two.OtherAddr = two.Addr
 				}
 				two.Addr = "127.0.0.1:1"
-				one := cluster.startFake(network, 1, withMembers(cluster.epoch(1, 1, 2), nil))
+				one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2), nil))
 				time.Sleep(30 * time.Second)
 				if s := one.status(t, 2); s.Up != (test.want == "") || !strings.Contains(s.LastError, test.want) {
 					t.Errorf("%+v", s)
@@ -260,10 +260,10 @@ func TestHelloOfAnUnknownReplica(t *testing.T) {
 		cluster, network := newFakeCluster(t, 3)
 		heard := make(chan epaxos.ReplicaID, 100)
 		one := cluster.startFake(network, 1, func(c *Config) {
-			c.Members = cluster.epoch(3, 1).InEpoch(3, 3)
+			c.Members = cluster.membersOfEpoch(3, 1).InEpoch(3, 3)
 			c.CheckHello = func(from epaxos.ReplicaID, _ []byte) error { heard <- from; return nil }
 		})
-		all := cluster.epoch(4, 1, 2, 3)
+		all := cluster.membersOfEpoch(4, 1, 2, 3)
 		cluster.startFake(network, 2, withMembers(all, nil))
 		cluster.startFake(network, 3, withMembers(all, nil))
 		time.Sleep(5 * time.Second)
@@ -275,8 +275,8 @@ func TestHelloOfAnUnknownReplica(t *testing.T) {
 				t.Errorf("the hello of replica %d was checked", from)
 			}
 		}
-		one.setMembers(t, cluster.epoch(3, 1, 3).InEpoch(3, 3))
-		if got := <-one.ups; got != "3:hello of 3" {
+		one.setMembers(t, cluster.membersOfEpoch(3, 1, 3).InEpoch(3, 3))
+		if got := <-one.peerUps; got != "3:hello of 3" {
 			t.Errorf("up: %q", got)
 		}
 	})
@@ -286,9 +286,9 @@ func TestInvalidMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		foreign, _ := newFakeCluster(t, 2)
-		one := cluster.startFake(network, 1, withMembers(cluster.epoch(3, 1, 2), nil))
+		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(3, 1, 2), nil))
 		for name, members := range map[string]*identity.Members{
-			"none": nil, "of another cluster": foreign.epoch(4, 1), "of an epoch that has ended": cluster.epoch(2, 1),
+			"none": nil, "of another cluster": foreign.membersOfEpoch(4, 1), "of an epoch that has ended": cluster.membersOfEpoch(2, 1),
 		} {
 			if err := one.SetMembers(members); err == nil {
 				t.Errorf("%s: accepted", name)
@@ -298,7 +298,7 @@ func TestInvalidMembers(t *testing.T) {
 			t.Errorf("members of epoch %d: %v", now.Epoch(), now.All())
 		}
 		one.Close()
-		if err := one.SetMembers(cluster.epoch(4, 1)); err == nil {
+		if err := one.SetMembers(cluster.membersOfEpoch(4, 1)); err == nil {
 			t.Error("a closed host follows")
 		}
 	})
@@ -342,7 +342,7 @@ func TestConcurrentMembershipChanges(t *testing.T) {
 		moved.identities, identities.Members = &identities, slices.Clone(identities.Members)
 		identities.Members[2].Incarnation++
 		memberships := []*identity.Members{
-			cluster.epoch(0, all...), cluster.epoch(0, 1, 2), moved.epoch(0, 1, 3, 4), cluster.epoch(0, 1), moved.epoch(0, all...),
+			cluster.membersOfEpoch(0, all...), cluster.membersOfEpoch(0, 1, 2), moved.membersOfEpoch(0, 1, 3, 4), cluster.membersOfEpoch(0, 1), moved.membersOfEpoch(0, all...),
 		}
 		for k := range 3 {
 			loop(time.Duration(70+k*110)*time.Millisecond, func(i int) {
@@ -361,8 +361,8 @@ func TestConcurrentMembershipChanges(t *testing.T) {
 		})
 		time.Sleep(4 * time.Second)
 		for _, p := range one.peerTable.Load().peers {
-			if p.budget.used.Load() < 0 || p.bulkBudget.used.Load() < 0 {
-				t.Errorf("the room of replica %d: %d, %d bytes", p.member.Replica, p.budget.used.Load(), p.bulkBudget.used.Load())
+			if p.budget.usedBytes.Load() < 0 || p.bulkBudget.usedBytes.Load() < 0 {
+				t.Errorf("the room of replica %d: %d, %d bytes", p.member.Replica, p.budget.usedBytes.Load(), p.bulkBudget.usedBytes.Load())
 			}
 		}
 		cancel()

@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	datagramsMax  = 8 // for one system call, as in quic-go
-	datagramBytes = 64 << 10
-	controlBytes  = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
+	datagramsMax        = 8 // datagrams for one system call, as in quic-go
+	datagramBytes       = 64 << 10
+	controlMessageBytes = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
 )
 
-// splitter splits the datagrams that the kernel has combined.
-type splitter struct {
+// datagramSplitter splits the datagrams that the kernel has combined.
+type datagramSplitter struct {
 	*net.UDPConn
-	batches *ipv4.PacketConn // also works for IPv6
-	buffers []ipv4.Message
-	unread  []ipv4.Message // a part of buffers
-	offset  int            // of the next packet in unread[0]
+	batchReader *ipv4.PacketConn // also works for IPv6
+	buffers     []ipv4.Message
+	unread      []ipv4.Message // a part of buffers
+	offset      int            // start of the next packet in unread[0]
 }
 
 // enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
@@ -39,18 +39,20 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	if closed := raw.Control(enable); closed != nil || err != nil {
 		return socket
 	}
-	s := &splitter{UDPConn: socket, batches: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax)}
+	s := &datagramSplitter{
+		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
+	}
 	for i := range s.buffers {
-		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlBytes)}
+		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
 	}
 	return s
 }
 
 // ReadBatch stores one packet in the first buffer of each message, and returns their number. It truncates packets
 // that are too long. quic-go reads with this method if a connection has it. It is not safe for concurrent use.
-func (s *splitter) ReadBatch(packets []ipv4.Message, flags int) (n int, err error) {
+func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, err error) {
 	if len(s.unread) == 0 {
-		count, err := s.batches.ReadBatch(s.buffers, flags)
+		count, err := s.batchReader.ReadBatch(s.buffers, flags)
 		if err != nil {
 			return 0, err
 		}

@@ -17,7 +17,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver, ok := enableReceiveOffload(socket).(*splitter)
+	receiver, ok := enableReceiveOffload(socket).(*datagramSplitter)
 	if !ok {
 		t.Skip("this kernel has no GRO")
 	}
@@ -28,7 +28,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	check(err)
 	packets := make([]ipv4.Message, 2)
 	for i := range packets {
-		packets[i] = ipv4.Message{Buffers: [][]byte{make([]byte, 4)}, OOB: make([]byte, controlBytes)}
+		packets[i] = ipv4.Message{Buffers: [][]byte{make([]byte, 4)}, OOB: make([]byte, controlMessageBytes)}
 	}
 	for _, c := range []struct {
 		sent string

@@ -35,17 +35,17 @@ type peer struct {
 	callbackMu sync.Mutex
 	lanesUp    atomic.Int32
 
-	mu           sync.Mutex
-	accepted     [bulkLane + 1]*quic.Conn // by lane number
-	observedAddr string                   // the address from which the peer has last called
-	lastErr      error                    // why the last attempt or connection failed
+	mu            sync.Mutex
+	acceptedConns [bulkLane + 1]*quic.Conn // incoming connections, by lane number
+	observedAddr  string                   // the address from which the peer has last called
+	lastErr       error                    // why the last attempt or connection failed
 
 	rtt         rttEstimate
 	lastFrameAt atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
 	counters    counters
 }
 
-// counters never decrease.
+// counters contains the traffic statistics of a peer. They never decrease.
 type counters struct {
 	framesSent, bytesSent         atomic.Uint64
 	framesReceived, bytesReceived atomic.Uint64
@@ -59,10 +59,10 @@ func newPeer(h *Host, member identity.Member) *peer {
 		host:   h,
 		member: member,
 		logger: h.config.Logger.With(slog.Uint64("peer", uint64(member.Replica)), slog.String("addr", member.Addr)),
-		budget: budget{max: int64(h.config.QueueBytes)},
+		budget: budget{maxBytes: int64(h.config.QueueBytes)},
 		ended:  make(chan struct{}),
 
-		bulkBudget: budget{max: int64(h.config.BulkQueueBytes)},
+		bulkBudget: budget{maxBytes: int64(h.config.BulkQueueBytes)},
 	}
 	p.ctx, p.cancel = context.WithCancelCause(h.ctx)
 	for number := range h.config.Lanes {
@@ -72,8 +72,9 @@ func newPeer(h *Host, member identity.Member) *peer {
 	return p
 }
 
-// run starts the lanes after the previous peer for the same replica has ended, so that PeerUp and PeerDown alternate.
-func (p *peer) run(before *peer) {
+// runLanes starts the lanes after the previous peer for the same replica has ended, so that PeerUp and PeerDown
+// alternate.
+func (p *peer) runLanes(before *peer) {
 	p.host.wg.Go(func() {
 		defer close(p.ended)
 		if before != nil {
@@ -81,7 +82,7 @@ func (p *peer) run(before *peer) {
 		}
 		var lanes sync.WaitGroup
 		for _, l := range p.lanes {
-			lanes.Go(l.run)
+			lanes.Go(l.dialLoop)
 		}
 		lanes.Go(p.bulk.runBulk)
 		lanes.Wait()
@@ -107,11 +108,11 @@ func (p *peer) closeAfterStop(conn *quic.Conn) {
 	closeConn(conn, CloseShutdown, "the replica is shutting down")
 }
 
-// reportNotMember calls Config.NotMember if err means that this replica is not considered a member by the peer.
+// reportNotMember calls Config.OnNotMember if err means that this replica is not considered a member by the peer.
 func (p *peer) reportNotMember(err error) (why *PeerError, found bool) {
-	why, found = notMember(err)
-	if found && p.ctx.Err() == nil && p.host.config.NotMember != nil {
-		p.host.config.NotMember(p.member.Replica, why)
+	why, found = asNotMemberError(err)
+	if found && p.ctx.Err() == nil && p.host.config.OnNotMember != nil {
+		p.host.config.OnNotMember(p.member.Replica, why)
 	}
 	return why, found
 }
@@ -166,30 +167,30 @@ func (p *peer) recordFailure(err error, uptime time.Duration) {
 // markAlive records that a frame has arrived from the peer.
 func (p *peer) markAlive() { p.lastFrameAt.Store(max(1, int64(p.host.clock()))) }
 
-// register stores the accepted connection of a lane and closes an older one. Either the peer was restarted, or it has
-// noticed before us that the older connection is broken.
-func (p *peer) register(number int, conn *quic.Conn) {
+// registerConn stores the accepted connection of a lane and closes an older one. Either the peer was restarted, or it
+// has noticed before us that the older connection is broken.
+func (p *peer) registerConn(number int, conn *quic.Conn) {
 	p.mu.Lock()
-	old := p.accepted[number]
-	p.accepted[number], p.observedAddr = conn, conn.RemoteAddr().String()
+	old := p.acceptedConns[number]
+	p.acceptedConns[number], p.observedAddr = conn, conn.RemoteAddr().String()
 	p.mu.Unlock()
 	if old != nil {
 		closeConn(old, CloseSuperseded, "the same lane was opened again")
 	}
 }
 
-func (p *peer) unregister(number int, conn *quic.Conn) {
+func (p *peer) unregisterConn(number int, conn *quic.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.accepted[number] == conn {
-		p.accepted[number] = nil
+	if p.acceptedConns[number] == conn {
+		p.acceptedConns[number] = nil
 	}
 }
 
-// addr returns the address for the next dial after a number of failures. We alternate between the address in the
-// membership, the one in the configuration and the one that was last used by the peer. Thus a wrong address in the
+// nextDialAddr returns the address for the next dial after a number of failures. We alternate between the address in
+// the membership, the one in the configuration and the one that was last used by the peer. Thus a wrong address in the
 // membership does not isolate a peer.
-func (p *peer) addr(failures int) string {
+func (p *peer) nextDialAddr(failures int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := []string{p.member.Addr}
@@ -206,14 +207,14 @@ func (p *peer) addr(failures int) string {
 type rttEstimate struct {
 	mu                  sync.Mutex
 	smoothed, min, last time.Duration
-	samples             uint64 // number of samples since the start
+	sampleCount         uint64 // number of samples since the start
 }
 
 func (r *rttEstimate) add(sample time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last = sample
-	r.samples++
+	r.sampleCount++
 	if r.smoothed == 0 {
 		r.smoothed, r.min = sample, sample
 		return
@@ -232,7 +233,7 @@ func (r *rttEstimate) reset() {
 func (r *rttEstimate) newest() (number uint64, last, least time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.samples, r.last, r.min
+	return r.sampleCount, r.last, r.min
 }
 
 func (r *rttEstimate) get() (smoothed, least time.Duration) {
@@ -252,17 +253,17 @@ type PeerStatus struct {
 	LastHeard time.Time     // time of the last frame; zero if there was none
 	LastError string        // why the last connection failed; empty if there was no error
 
-	QueueBytes     int64  // currently queued
-	FramesDropped  uint64 // by Send, since the start
-	FramesSent     uint64 // accepted by Send
-	BytesSent      uint64 // passed to QUIC
+	QueueBytes     int64  // bytes currently queued
+	FramesDropped  uint64 // frames that Send has dropped since the start
+	FramesSent     uint64 // frames accepted by Send
+	BytesSent      uint64 // bytes passed to QUIC
 	FramesReceived uint64
 	BytesReceived  uint64
 	Connects       uint64 // number of successful connections
 
-	BulkQueueBytes int64  // currently queued by SendBulk
-	BulkBytesSent  uint64 // passed to QUIC
-	BulkDropped    uint64 // rejected by SendBulk or lost with the connection
+	BulkQueueBytes int64  // bytes currently queued by SendBulk
+	BulkBytesSent  uint64 // bulk bytes passed to QUIC
+	BulkDropped    uint64 // frames rejected by SendBulk or lost with the connection
 }
 
 // Peers returns the status of all peers in the order of their IDs.
@@ -282,14 +283,14 @@ func (p *peer) status() PeerStatus {
 		Up:             p.lanesUp.Load() > 0,
 		Suspected:      p.suspected(),
 		LastHeard:      p.lastHeard(),
-		QueueBytes:     p.budget.used.Load(),
+		QueueBytes:     p.budget.usedBytes.Load(),
 		FramesDropped:  p.counters.framesDropped.Load(),
 		FramesSent:     p.counters.framesSent.Load(),
 		BytesSent:      p.counters.bytesSent.Load(),
 		FramesReceived: p.counters.framesReceived.Load(),
 		BytesReceived:  p.counters.bytesReceived.Load(),
 		Connects:       p.counters.connects.Load(),
-		BulkQueueBytes: p.bulkBudget.used.Load(),
+		BulkQueueBytes: p.bulkBudget.usedBytes.Load(),
 		BulkBytesSent:  p.counters.bulkBytesSent.Load(),
 		BulkDropped:    p.counters.bulkDropped.Load(),
 	}
@@ -333,7 +334,7 @@ func (p *peer) lastHeard() time.Time {
 	if heard == 0 {
 		return time.Time{}
 	}
-	return p.host.start.Add(time.Duration(heard))
+	return p.host.startedAt.Add(time.Duration(heard))
 }
 
 func (p *peer) suspected() bool {

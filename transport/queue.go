@@ -11,21 +11,21 @@ const queueKeptBytes = 256 << 10
 
 // budget limits the queues of a peer. Its lanes share it.
 type budget struct {
-	used atomic.Int64
-	max  int64
+	usedBytes atomic.Int64
+	maxBytes  int64
 }
 
 // reserve reserves n bytes. It returns false if this would exceed the budget. A frame that needs more than half of the
 // budget only counts as half here. Otherwise, it may never be sent.
 func (b *budget) reserve(n int) bool {
-	if before := b.used.Add(int64(n)) - int64(n); before+min(int64(n), b.max/2) > b.max {
-		b.used.Add(-int64(n))
+	if before := b.usedBytes.Add(int64(n)) - int64(n); before+min(int64(n), b.maxBytes/2) > b.maxBytes {
+		b.usedBytes.Add(-int64(n))
 		return false
 	}
 	return true
 }
 
-func (b *budget) release(n int) { b.used.Add(-int64(n)) }
+func (b *budget) release(n int) { b.usedBytes.Add(-int64(n)) }
 
 // queue contains the encoded frames for a lane's writer, which always takes all of them at once. Thus, frames that are
 // queued during a write are sent together, without the need for a timer.
@@ -33,10 +33,10 @@ type queue struct {
 	budget *budget
 	ready  chan struct{} // holds a token if pending may be non-empty
 
-	mu      sync.Mutex
-	pending []byte
-	frames  int // in pending
-	closed  bool
+	mu         sync.Mutex
+	pending    []byte
+	frameCount int // number of frames in pending
+	closed     bool
 }
 
 func newQueue(b *budget) *queue { return &queue{budget: b, ready: make(chan struct{}, 1)} }
@@ -50,7 +50,7 @@ func (q *queue) push(kind frameKind, body []byte) bool {
 	closed := q.closed
 	if !closed {
 		q.pending = appendFrame(q.pending, kind, body)
-		q.frames++
+		q.frameCount++
 	}
 	q.mu.Unlock()
 	if closed {
@@ -78,9 +78,9 @@ func (q *queue) close() {
 
 // clear empties the queue. The caller holds mu.
 func (q *queue) clear() (frames int) {
-	frames = q.frames
+	frames = q.frameCount
 	q.budget.release(len(q.pending))
-	q.pending, q.frames = nil, 0
+	q.pending, q.frameCount = nil, 0
 	return frames
 }
 
@@ -106,6 +106,6 @@ func (q *queue) take(spare []byte) []byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	batch := q.pending
-	q.pending, q.frames = spare[:0], 0
+	q.pending, q.frameCount = spare[:0], 0
 	return batch
 }

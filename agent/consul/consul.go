@@ -29,14 +29,14 @@ import (
 )
 
 const (
-	// valueMax is Consul's limit for a value, and for the body of a transaction.
-	valueMax = 512 << 10
+	// valueBytesMax is Consul's limit for a value, and for the body of a transaction.
+	valueBytesMax = 512 << 10
 	// bufferCopies is the number of copies of the data in the agent's memory: one as received, and one converted for the
 	// other side.
 	bufferCopies = 2
-	// fieldOverhead is what we count for a header or query parameter, in addition to its length.
-	fieldOverhead = 48
-	// goroutineBytes is what we count for a goroutine that waits for the cluster.
+	// fieldOverheadBytes is the memory that we count for a header or query parameter, in addition to its length.
+	fieldOverheadBytes = 48
+	// goroutineBytes is the memory that we count for a goroutine that waits for the cluster.
 	goroutineBytes = 8 << 10
 	// transferTimeout limits how long a program may take to send a body or to read a response.
 	transferTimeout = 30 * time.Second
@@ -53,8 +53,8 @@ GET /v1/agent/self, /v1/status/leader
 // Handler is an http.Handler for Consul's API. It is safe for concurrent use.
 type Handler struct {
 	users          *agent.Users
-	node           string
-	pool           *memory.Pool
+	nodeName       string
+	memoryPool     *memory.Pool
 	watches        *watchRegistry
 	indexes        *indexTable
 	largeReadSlots sync.Map // a semaphore for each user, which limits the responses that need more than one page
@@ -66,7 +66,8 @@ func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
 	pool := memory.NewPool()
 	return &Handler{
-		users: users, node: cmp.Or(node, "epaxos"), pool: pool, watches: newWatchRegistry(pool), indexes: newIndexTable(),
+		users: users, nodeName: cmp.Or(node, "epaxos"), memoryPool: pool,
+		watches: newWatchRegistry(pool), indexes: newIndexTable(),
 	}
 }
 
@@ -82,7 +83,7 @@ type request struct {
 	body  []byte
 	user  *agent.User
 
-	memory        *memory.Reservation // all that the request holds; nil until the user is known
+	memory        *memory.Reservation // the memory that the request holds; nil until the user is known
 	largeReadSlot chan struct{}       // a semaphore of Handler.largeReadSlots, or nil
 }
 
@@ -95,7 +96,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("X-Consul-LastContact", "0")
 	err := r.authenticate(req)
 	if err == nil {
-		r.memory = h.pool.Reserve(r.user.Name)
+		r.memory = h.memoryPool.Reserve(r.user.Name)
 		defer r.memory.Set(0)
 		err = r.readBody(req)
 	}
@@ -138,36 +139,36 @@ func (r *request) authenticate(req *http.Request) (err error) {
 	return r.countConnection()
 }
 
-// reserve reserves memory until the end of the request. Its error tells the program that nothing was written.
-func (r *request) reserve(bytes int) error {
+// reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.
+func (r *request) reserveMemory(bytes int) error {
 	if !r.memory.Take(bytes) {
-		return errMemory
+		return errOutOfMemory
 	}
 	return nil
 }
 
-var errMemory = errorf(http.StatusTooManyRequests,
+var errOutOfMemory = errorf(http.StatusTooManyRequests,
 	"This user holds too much of the agent's memory, so nothing was written: try again later")
 
 func (r *request) readBody(req *http.Request) (err error) {
-	size := int(min(req.ContentLength, valueMax))
+	size := int(min(req.ContentLength, valueBytesMax))
 	if size < 0 {
-		size = valueMax
+		size = valueBytesMax
 	}
 	size += len(req.RequestURI)
 	for _, fields := range []map[string][]string{req.Header, r.query} {
 		for name, values := range fields {
 			for _, value := range values {
-				size += len(name) + len(value) + fieldOverhead
+				size += len(name) + len(value) + fieldOverheadBytes
 			}
 		}
 	}
-	if err := r.reserve(bufferCopies * size); err != nil {
+	if err := r.reserveMemory(bufferCopies * size); err != nil {
 		return err
 	}
-	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueMax))
+	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueBytesMax))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return errorf(http.StatusRequestEntityTooLarge, "Request body too large, max size: %d bytes", valueMax)
+		return errorf(http.StatusRequestEntityTooLarge, "Request body too large, max size: %d bytes", valueBytesMax)
 	} else if err != nil {
 		return errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
 	}
@@ -189,7 +190,7 @@ var routes = []struct {
 	{http.MethodGet, "/v1/kv/", (*request).getKV},
 	{http.MethodPut, "/v1/kv/", (*request).putKV},
 	{http.MethodDelete, "/v1/kv/", (*request).deleteKV},
-	{http.MethodPut, "/v1/txn", (*request).txn},
+	{http.MethodPut, "/v1/txn", (*request).serveTxn},
 	{http.MethodPut, "/v1/session/create", withPriorityClient((*request).createSession)},
 	{http.MethodPut, "/v1/session/renew/", withPriorityClient((*request).renewSession)},
 	{http.MethodPut, "/v1/session/destroy/", withPriorityClient((*request).destroySession)},
@@ -223,9 +224,9 @@ func (r *request) route(method, path string) error {
 func (r *request) agentSelf(string) error {
 	type object = map[string]any
 	return r.reply(object{
-		"Config":      object{"Datacenter": "dc1", "NodeName": r.node, "Server": false, "Version": "1.16.0"},
+		"Config":      object{"Datacenter": "dc1", "NodeName": r.nodeName, "Server": false, "Version": "1.16.0"},
 		"DebugConfig": object{"SessionTTLMin": sessionTTLMin.String()},
-		"Member":      object{"Name": r.node, "Addr": "127.0.0.1", "Status": 1},
+		"Member":      object{"Name": r.nodeName, "Addr": "127.0.0.1", "Status": 1},
 		"Meta":        object{"implementation": "epaxos"},
 	})
 }
@@ -273,9 +274,9 @@ func (r *request) checkExclusiveParams(names ...string) error {
 	return nil
 }
 
-func (r *request) reply(value any) error { return r.replyWith(http.StatusOK, value) }
+func (r *request) reply(value any) error { return r.replyWithStatus(http.StatusOK, value) }
 
-func (r *request) replyWith(code int, value any) (err error) {
+func (r *request) replyWithStatus(code int, value any) (err error) {
 	var body []byte
 	if r.query.Has("pretty") {
 		body, err = json.MarshalIndent(value, "", "    ")

@@ -54,7 +54,7 @@ func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAge
 func startTwoAgents(t *testing.T) (a, b testAgent) {
 	if url := os.Getenv("REAL_CONSUL"); url != "" && strings.HasPrefix(t.Name(), "TestLikeConsul") {
 		a = testAgent{T: t, url: url, header: http.Header{}}
-		a.want("DELETE kv/?recurse", "200 true")
+		a.wantResponse("DELETE kv/?recurse", "200 true")
 		return a, a
 	}
 	t.Parallel()
@@ -82,8 +82,8 @@ func (a testAgent) do(line string) (response, index string) {
 	return fmt.Sprintf("%d %s", resp.StatusCode, body), resp.Header.Get("X-Consul-Index")
 }
 
-// want checks that a response contains the parts in this order.
-func (a testAgent) want(line string, parts ...string) (index string) {
+// wantResponse checks that a response contains the parts in this order.
+func (a testAgent) wantResponse(line string, parts ...string) (index string) {
 	a.Helper()
 	response, index := a.do(line)
 	for rest, found := response, false; len(parts) > 0; parts = parts[1:] {
@@ -94,7 +94,7 @@ func (a testAgent) want(line string, parts ...string) (index string) {
 	return index
 }
 
-func (a testAgent) session(body string) string {
+func (a testAgent) createSession(body string) string {
 	a.Helper()
 	response, _ := a.do("PUT session/create " + body)
 	id, ok := strings.CutPrefix(strings.TrimSuffix(response, `"}`), `200 {"ID":"`)
@@ -104,8 +104,8 @@ func (a testAgent) session(body string) string {
 	return id
 }
 
-// txn returns the request for operations of the form "VERB KEY" or "VERB KEY ,FIELDS".
-func txn(ops ...string) string {
+// txnRequest returns the request for operations of the form "VERB KEY" or "VERB KEY ,FIELDS".
+func txnRequest(ops ...string) string {
 	for i, op := range ops {
 		parts := append(strings.SplitN(op, " ", 3), "")
 		ops[i] = fmt.Sprintf(`{"KV":{"Verb":%q,"Key":%q%s}}`, parts[0], parts[1], parts[2])
@@ -117,117 +117,117 @@ const sessionWithoutLockDelay = `{"lockdelay": "0s", "ttl": "600.0s"}`
 
 func TestLikeConsulKV(t *testing.T) {
 	a, b := startTwoAgents(t)
-	a.want("GET kv/a", "404 ")
-	a.want("GET kv/a?keys", "404 ")
-	a.want("GET kv/?keys", "200 []")
-	a.want("PUT kv/a?cas=7 x", "200 false")
-	a.want("PUT kv/a?cas=0&flags=18446744073709551615 x", "200 true")
-	a.want("PUT kv/a?cas=0 y", "200 false")
-	index := b.want("GET kv/a", `200 [{"LockIndex":0,"Key":"a","Flags":18446744073709551615,"Value":"eA==","Create`)
-	b.want("PUT kv/a?cas="+index, "200 true")
-	b.want("PUT kv/a?cas="+index+" z", "200 false")
-	b.want("DELETE kv/a?cas="+index, "200 false")
-	index = a.want("GET kv/a?consistent", `"Flags":0,"Value":null`)
-	b.want("DELETE kv/a?cas="+index, "200 true")
-	b.want("DELETE kv/a?cas="+index, "200 true")
+	a.wantResponse("GET kv/a", "404 ")
+	a.wantResponse("GET kv/a?keys", "404 ")
+	a.wantResponse("GET kv/?keys", "200 []")
+	a.wantResponse("PUT kv/a?cas=7 x", "200 false")
+	a.wantResponse("PUT kv/a?cas=0&flags=18446744073709551615 x", "200 true")
+	a.wantResponse("PUT kv/a?cas=0 y", "200 false")
+	index := b.wantResponse("GET kv/a", `200 [{"LockIndex":0,"Key":"a","Flags":18446744073709551615,"Value":"eA==","Create`)
+	b.wantResponse("PUT kv/a?cas="+index, "200 true")
+	b.wantResponse("PUT kv/a?cas="+index+" z", "200 false")
+	b.wantResponse("DELETE kv/a?cas="+index, "200 false")
+	index = a.wantResponse("GET kv/a?consistent", `"Flags":0,"Value":null`)
+	b.wantResponse("DELETE kv/a?cas="+index, "200 true")
+	b.wantResponse("DELETE kv/a?cas="+index, "200 true")
 	for _, value := range []string{"\xff\xff\xff", "\xff\xffconsul" + strings.Repeat("x", 40), strings.Repeat("x", 512<<10)} {
-		a.want("PUT kv/a "+value, "200 true")
-		b.want("GET kv/a?raw", "200 "+value)
+		a.wantResponse("PUT kv/a "+value, "200 true")
+		b.wantResponse("GET kv/a?raw", "200 "+value)
 	}
-	a.want("PUT kv/a "+strings.Repeat("x", 512<<10+1), "413 ")
+	a.wantResponse("PUT kv/a "+strings.Repeat("x", 512<<10+1), "413 ")
 	for _, key := range []string{"d/", "d/1", "d/e/2", "d/e/3", "dd"} {
-		a.want("PUT kv/"+key+" v", "200 true")
+		a.wantResponse("PUT kv/"+key+" v", "200 true")
 	}
-	b.want("GET kv/d/?keys&separator=/", `200 ["d/","d/1","d/e/"]`)
-	b.want("GET kv/d/e?recurse&stale", `"d/e/2"`, `"d/e/3"`)
-	b.want("DELETE kv/d/?recurse", "200 true")
-	b.want("DELETE kv/a", "200 true")
-	a.want("GET kv/?keys", `200 ["dd"]`)
-	a.want("GET kv/", "400 Missing key name")
-	a.want("GET kv/a?wait=soon", "400 Invalid wait time")
-	a.want("PUT kv/a?cas=1&acquire=x", "400 Conflicting flags")
-	a.want("POST kv/a", "405 ")
-	a.want("GET status/leader", `200 "127.0.0.1:`)
+	b.wantResponse("GET kv/d/?keys&separator=/", `200 ["d/","d/1","d/e/"]`)
+	b.wantResponse("GET kv/d/e?recurse&stale", `"d/e/2"`, `"d/e/3"`)
+	b.wantResponse("DELETE kv/d/?recurse", "200 true")
+	b.wantResponse("DELETE kv/a", "200 true")
+	a.wantResponse("GET kv/?keys", `200 ["dd"]`)
+	a.wantResponse("GET kv/", "400 Missing key name")
+	a.wantResponse("GET kv/a?wait=soon", "400 Invalid wait time")
+	a.wantResponse("PUT kv/a?cas=1&acquire=x", "400 Conflicting flags")
+	a.wantResponse("POST kv/a", "405 ")
+	a.wantResponse("GET status/leader", `200 "127.0.0.1:`)
 }
 
 func TestLikeConsulLocks(t *testing.T) {
 	a, b := startTwoAgents(t)
-	first, second := a.session(sessionWithoutLockDelay), b.session(`{"LockDelay": 0, "Behavior": "delete", "Name": "two"}`)
-	a.want("GET session/info/"+second, `"Name":"two"`, `"LockDelay":0,"Behavior":"delete"`)
-	a.want("GET session/list", first)
-	b.want("PUT session/renew/"+first, first, `"TTL":"600.0s"`)
-	a.want("PUT kv/l?acquire="+first, "200 true")
-	a.want("PUT kv/l?acquire="+first, "200 true")
-	b.want("PUT kv/l?acquire="+second, "200 false")
-	b.want("PUT kv/l?release="+second, "200 false")
-	b.want("GET kv/l", `"LockIndex":1`)
-	b.want("PUT kv/l x", "200 true")
-	held := b.want("GET kv/l", `"Value":"eA==","Session":"`+first)
-	a.want("GET kv/?keys", `200 ["l"]`)
+	first, second := a.createSession(sessionWithoutLockDelay), b.createSession(`{"LockDelay": 0, "Behavior": "delete", "Name": "two"}`)
+	a.wantResponse("GET session/info/"+second, `"Name":"two"`, `"LockDelay":0,"Behavior":"delete"`)
+	a.wantResponse("GET session/list", first)
+	b.wantResponse("PUT session/renew/"+first, first, `"TTL":"600.0s"`)
+	a.wantResponse("PUT kv/l?acquire="+first, "200 true")
+	a.wantResponse("PUT kv/l?acquire="+first, "200 true")
+	b.wantResponse("PUT kv/l?acquire="+second, "200 false")
+	b.wantResponse("PUT kv/l?release="+second, "200 false")
+	b.wantResponse("GET kv/l", `"LockIndex":1`)
+	b.wantResponse("PUT kv/l x", "200 true")
+	held := b.wantResponse("GET kv/l", `"Value":"eA==","Session":"`+first)
+	a.wantResponse("GET kv/?keys", `200 ["l"]`)
 
-	b.want("PUT session/destroy/"+first, "200 true")
-	b.want("GET session/info/"+first, "200 []")
-	b.want("PUT session/renew/"+first, "404 Session id")
-	b.want("PUT kv/l?acquire="+first, "500 invalid session")
-	released := a.want("GET kv/l?index="+held, `"Value":"eA==","Create`)
-	a.want("GET kv/?recurse", `"Value":"eA==","Create`, `"ModifyIndex":`+released)
-	a.want("PUT kv/l?cas="+held, "200 false")
-	a.want("PUT kv/l?cas="+released+" y", "200 true")
-	a.want("PUT kv/l?cas="+released+" z", "200 false")
+	b.wantResponse("PUT session/destroy/"+first, "200 true")
+	b.wantResponse("GET session/info/"+first, "200 []")
+	b.wantResponse("PUT session/renew/"+first, "404 Session id")
+	b.wantResponse("PUT kv/l?acquire="+first, "500 invalid session")
+	released := a.wantResponse("GET kv/l?index="+held, `"Value":"eA==","Create`)
+	a.wantResponse("GET kv/?recurse", `"Value":"eA==","Create`, `"ModifyIndex":`+released)
+	a.wantResponse("PUT kv/l?cas="+held, "200 false")
+	a.wantResponse("PUT kv/l?cas="+released+" y", "200 true")
+	a.wantResponse("PUT kv/l?cas="+released+" z", "200 false")
 
 	for _, line := range []string{"l?acquire=", "l?release=", "m?acquire=", "m?flags=1 "} {
-		b.want("PUT kv/"+line+second, "200 true")
+		b.wantResponse("PUT kv/"+line+second, "200 true")
 	}
-	a.want("PUT session/destroy/"+second, "200 true")
-	a.want("GET kv/l", "200 ")
-	a.want("GET kv/m", "404 ")
-	a.want(`PUT session/create {"TTL": "1ms"}`, "500 Invalid Session TTL")
+	a.wantResponse("PUT session/destroy/"+second, "200 true")
+	a.wantResponse("GET kv/l", "200 ")
+	a.wantResponse("GET kv/m", "404 ")
+	a.wantResponse(`PUT session/create {"TTL": "1ms"}`, "500 Invalid Session TTL")
 }
 
 func TestLikeConsulLockDelay(t *testing.T) {
 	a, b := startTwoAgents(t)
 	for _, behavior := range []string{"release", "delete"} {
-		first, second := a.session(`{"LockDelay": 60, "Behavior": "`+behavior+`"}`), a.session("")
+		first, second := a.createSession(`{"LockDelay": 60, "Behavior": "`+behavior+`"}`), a.createSession("")
 		key := "PUT kv/" + first
-		a.want(key+"?acquire="+second, "200 true")
-		a.want(txn(`unlock `+first+` ,"Session":"`+second+`"`, `lock `+first+` ,"Session":"`+first+`"`), "200 ")
-		b.want("PUT session/destroy/"+first, "200 true")
-		a.want(key+"?acquire="+second, "200 false")
-		a.want("DELETE kv/"+first, "200 true")
-		a.want(key+"?acquire="+second, "200 false")
+		a.wantResponse(key+"?acquire="+second, "200 true")
+		a.wantResponse(txnRequest(`unlock `+first+` ,"Session":"`+second+`"`, `lock `+first+` ,"Session":"`+first+`"`), "200 ")
+		b.wantResponse("PUT session/destroy/"+first, "200 true")
+		a.wantResponse(key+"?acquire="+second, "200 false")
+		a.wantResponse("DELETE kv/"+first, "200 true")
+		a.wantResponse(key+"?acquire="+second, "200 false")
 	}
 }
 
 func TestLikeConsulTxn(t *testing.T) {
 	a, b := startTwoAgents(t)
-	session := ` ,"Session":"` + a.session(sessionWithoutLockDelay) + `"`
-	a.want(txn(`set t/a ,"Value":"eA=="`, "lock t/b"+session, "check-session t/b"+session, "get t/a", "get-tree t/"),
+	session := ` ,"Session":"` + a.createSession(sessionWithoutLockDelay) + `"`
+	a.wantResponse(txnRequest(`set t/a ,"Value":"eA=="`, "lock t/b"+session, "check-session t/b"+session, "get t/a", "get-tree t/"),
 		"200 ", `"Key":"t/a","Flags":0,"Value":null`, `"t/b"`, `"t/b"`, `"Value":"eA=="`, `"Value":"eA=="`, session[1:])
-	index := b.want("GET kv/t/a?raw", "200 x")
-	b.want(txn("delete t/a", "check-not-exists t/b", "get t/c"),
+	index := b.wantResponse("GET kv/t/a?raw", "200 x")
+	b.wantResponse(txnRequest("delete t/a", "check-not-exists t/b", "get t/c"),
 		"409 ", `"OpIndex":1,"What":"key \"t/b\" exists"`, `"OpIndex":2,"What":"key \"t/c\" doesn't exist"`)
-	b.want(txn(`check-index t/a ,"Index":`+index, "delete-tree t/", "check-not-exists t/a", "cas t/b"), "200 ")
-	a.want("GET kv/t/?recurse", `200 [{"LockIndex":0,"Key":"t/b","Flags":0,"Value":null,"Create`)
-	a.want("PUT txn {", "400 Failed to parse body")
+	b.wantResponse(txnRequest(`check-index t/a ,"Index":`+index, "delete-tree t/", "check-not-exists t/a", "cas t/b"), "200 ")
+	a.wantResponse("GET kv/t/?recurse", `200 [{"LockIndex":0,"Key":"t/b","Flags":0,"Value":null,"Create`)
+	a.wantResponse("PUT txn {", "400 Failed to parse body")
 }
 
-func TestLikeConsulBlocking(t *testing.T) {
+func TestLikeConsulBlockingQueries(t *testing.T) {
 	a, b := startTwoAgents(t)
-	session := a.session(sessionWithoutLockDelay)
+	session := a.createSession(sessionWithoutLockDelay)
 	for _, change := range []string{"PUT kv/w/k?acquire=" + session, "PUT session/destroy/" + session, "DELETE kv/w/k"} {
 		var wg sync.WaitGroup
 		for _, query := range []string{"GET kv/w/k?", "GET kv/w/?recurse&", "GET kv/w/?keys&stale&"} {
-			index := a.want(query)
-			if again := a.want(query + "wait=20ms&index=" + index); again != index {
+			index := a.wantResponse(query)
+			if again := a.wantResponse(query + "wait=20ms&index=" + index); again != index {
 				t.Errorf("%s: the index changed from %s to %s without a write", query, index, again)
 			}
 			wg.Go(func() {
-				if next := a.want(query + "index=" + index); next == index || next == "" {
+				if next := a.wantResponse(query + "index=" + index); next == index || next == "" {
 					t.Errorf("%s: got index %q after %s, want another than %s", query, next, change, index)
 				}
 			})
 		}
-		b.want(change, "200 true")
+		b.wantResponse(change, "200 true")
 		wg.Wait()
 	}
 }
@@ -235,7 +235,7 @@ func TestLikeConsulBlocking(t *testing.T) {
 // Increments by transactions at two agents must not get lost.
 func TestConcurrentTransactions(t *testing.T) {
 	a, b := startTwoAgents(t)
-	a.want("PUT kv/n?acquire="+a.session(sessionWithoutLockDelay)+" 0", "200 true")
+	a.wantResponse("PUT kv/n?acquire="+a.createSession(sessionWithoutLockDelay)+" 0", "200 true")
 	var wg sync.WaitGroup
 	for _, at := range []testAgent{a, b, a, b} {
 		wg.Go(func() {
@@ -252,16 +252,16 @@ func TestConcurrentTransactions(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	a.want("GET kv/n?raw", "200 40")
+	a.wantResponse("GET kv/n?raw", "200 40")
 }
 
 // Whether a session expires or is destroyed, only the released key must be left after the lock delay.
 func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	a, _ := startTwoAgents(t)
-	a.do("PUT kv/k?acquire=" + a.session(`{"TTL": "2s", "LockDelay": "50ms"}`))
-	destroyed := a.session(`{"LockDelay": "50ms", "Behavior": "delete"}`)
-	a.want("PUT kv/m?acquire="+destroyed, "200 true")
-	a.want("PUT session/destroy/"+destroyed, "200 true")
+	a.do("PUT kv/k?acquire=" + a.createSession(`{"TTL": "2s", "LockDelay": "50ms"}`))
+	destroyed := a.createSession(`{"LockDelay": "50ms", "Behavior": "delete"}`)
+	a.wantResponse("PUT kv/m?acquire="+destroyed, "200 true")
+	a.wantResponse("PUT session/destroy/"+destroyed, "200 true")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var left []clients.Pair
@@ -269,7 +269,7 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	for ; err == nil; _, err = watch.Next(ctx) {
 		page, err := a.client.Range(ctx, clients.Span{}, clients.KeysOnly())
 		if left = page.Pairs; err == nil && len(left) <= 1 {
-			a.want("PUT kv/k?acquire="+a.session(""), "200 true")
+			a.wantResponse("PUT kv/k?acquire="+a.createSession(""), "200 true")
 			return
 		}
 	}
@@ -279,16 +279,16 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 // Sixteen keys of 4,000 bytes reach the limit for the key names of one lease.
 func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
 	a, _ := startTwoAgents(t)
-	session := a.session("")
+	session := a.createSession("")
 	key := func(i int) string { return fmt.Sprintf("%04000d", i) }
 	for i := range 16 {
-		a.want("PUT kv/"+key(i)+"?acquire="+session, "200 true")
+		a.wantResponse("PUT kv/"+key(i)+"?acquire="+session, "200 true")
 	}
-	guarded := txn("lock "+key(16)+` ,"Session":"`+session+`"`, "set guarded")
-	a.want(guarded, "413 Session holds too many keys")
-	a.want("GET kv/guarded", "404 ")
-	a.want("PUT kv/"+key(0)+"?release="+session, "200 true")
-	a.want(guarded, "200 ")
+	guarded := txnRequest("lock "+key(16)+` ,"Session":"`+session+`"`, "set guarded")
+	a.wantResponse(guarded, "413 Session holds too many keys")
+	a.wantResponse("GET kv/guarded", "404 ")
+	a.wantResponse("PUT kv/"+key(0)+"?release="+session, "200 true")
+	a.wantResponse(guarded, "200 ")
 }
 
 // Renewing and destroying a session must work even if the user's main client is closed.
@@ -297,38 +297,38 @@ func TestSessionsWorkWithoutTheMainClient(t *testing.T) {
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	require.NoError(t, err)
 	admin := startAgent(t, profile)
-	admin.allow("shop", ".consul/shop/", "k")
+	admin.grantAccess("shop", ".consul/shop/", "k")
 	a := startAgent(t, shop)
-	session := a.session(`{"TTL": "1h"}`)
-	a.want("PUT kv/k?acquire="+session, "200 true")
+	session := a.createSession(`{"TTL": "1h"}`)
+	a.wantResponse("PUT kv/k?acquire="+session, "200 true")
 	a.client.Close()
-	a.want("PUT session/renew/"+session, "200 ")
-	a.want("PUT session/destroy/"+session, "200 true")
-	admin.want("GET kv/k", `"Value":null,"Create`)
-	admin.want("PUT kv/k?acquire="+admin.session(""), "200 false")
+	a.wantResponse("PUT session/renew/"+session, "200 ")
+	a.wantResponse("PUT session/destroy/"+session, "200 true")
+	admin.wantResponse("GET kv/k", `"Value":null,"Create`)
+	admin.wantResponse("PUT kv/k?acquire="+admin.createSession(""), "200 false")
 }
 
-func (a testAgent) allow(user string, prefixes ...string) {
+func (a testAgent) grantAccess(user string, prefixes ...string) {
 	require.NoError(a, a.client.Admin().SetUser(a.Context(), clients.User{Name: user, Write: prefixes}))
 }
 
 func TestLargeTrees(t *testing.T) {
 	a, _ := startTwoAgents(t)
-	session, batch := a.session(sessionWithoutLockDelay), a.client.Batch(t.Context())
+	session, batch := a.createSession(sessionWithoutLockDelay), a.client.Batch(t.Context())
 	for i := range 1500 {
 		batch.Add(clients.OpPut(fmt.Sprintf("big/%04d", i), make([]byte, 1000)))
 	}
 	_, err := batch.Do()
 	require.NoError(t, err)
 	for range longtest.Pick(1, 6) { // six exceed the limit of large reads if their slots leak
-		a.want("GET kv/big?recurse", "200 ", "big/0000", "big/1499")
+		a.wantResponse("GET kv/big?recurse", "200 ", "big/0000", "big/1499")
 	}
-	a.want(txn("set x", "get-tree big"), "413 ")
-	a.want(txn("set x", "delete-tree big"), "413 ")
-	a.want("GET kv/x", "404 ")
-	a.want("DELETE kv/?recurse", "200 true")
-	a.want("GET kv/?keys", "200 []")
-	a.want("PUT session/renew/"+session, "200 ")
+	a.wantResponse(txnRequest("set x", "get-tree big"), "413 ")
+	a.wantResponse(txnRequest("set x", "delete-tree big"), "413 ")
+	a.wantResponse("GET kv/x", "404 ")
+	a.wantResponse("DELETE kv/?recurse", "200 true")
+	a.wantResponse("GET kv/?keys", "200 []")
+	a.wantResponse("PUT session/renew/"+session, "200 ")
 }
 
 func TestTokenSelectsTheUser(t *testing.T) {
@@ -336,35 +336,35 @@ func TestTokenSelectsTheUser(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	require.NoError(t, err)
-	startAgent(t, profile).allow("shop", "shop/")
+	startAgent(t, profile).grantAccess("shop", "shop/")
 	a := startAgent(t, shop, agent.Account{Secret: secret, Profile: profile})
-	a.want("PUT kv/shop/a", "200 true")
-	a.want("PUT kv/a", "403 Permission denied")
-	a.want("GET kv/?recurse&index=1", "403 Permission denied")
-	a.want("PUT session/create", "403 ", "--write .consul/shop/")
-	a.want("GET status/leader", `200 "127.0.0.1:`)
-	a.want("GET kv/shop/a?token=wrong", "403 ACL not found")
+	a.wantResponse("PUT kv/shop/a", "200 true")
+	a.wantResponse("PUT kv/a", "403 Permission denied")
+	a.wantResponse("GET kv/?recurse&index=1", "403 Permission denied")
+	a.wantResponse("PUT session/create", "403 ", "--write .consul/shop/")
+	a.wantResponse("GET status/leader", `200 "127.0.0.1:`)
+	a.wantResponse("GET kv/shop/a?token=wrong", "403 ACL not found")
 	a.header.Set("X-Consul-Token", secret)
-	a.want("PUT kv/a", "200 true")
+	a.wantResponse("PUT kv/a", "200 true")
 	a.header.Set("Host", "evil.example:8500")
-	a.want("PUT kv/a", "403 Host")
+	a.wantResponse("PUT kv/a", "403 Host")
 }
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
 	a, _ := startTwoAgents(t)
-	a.want("GET catalog/services", "501 ", "/v1/kv/KEY")
-	a.want(`PUT txn [{"Node":{}}]`, "501 ")
-	a.want(`PUT session/create {"Checks":["db"]}`, "501 ")
-	a.want("PUT session/destroy/", "400 Missing session")
-	a.want("PUT kv/a%00lock", "400 Invalid key")
-	a.want("DELETE kv/.consul/?recurse", "400 Invalid key")
-	a.want("PUT kv/a?acquire=nonsense", "500 invalid session")
-	a.want(txn(strings.Split(strings.Repeat("get a;", 64)+"get a", ";")...), "413 ")
+	a.wantResponse("GET catalog/services", "501 ", "/v1/kv/KEY")
+	a.wantResponse(`PUT txn [{"Node":{}}]`, "501 ")
+	a.wantResponse(`PUT session/create {"Checks":["db"]}`, "501 ")
+	a.wantResponse("PUT session/destroy/", "400 Missing session")
+	a.wantResponse("PUT kv/a%00lock", "400 Invalid key")
+	a.wantResponse("DELETE kv/.consul/?recurse", "400 Invalid key")
+	a.wantResponse("PUT kv/a?acquire=nonsense", "500 invalid session")
+	a.wantResponse(txnRequest(strings.Split(strings.Repeat("get a;", 64)+"get a", ";")...), "413 ")
 
-	query := "GET kv/a?index=" + a.want("GET kv/a")
-	a.want(query+"&wait=10ms", "404 ")
+	query := "GET kv/a?index=" + a.wantResponse("GET kv/a")
+	a.wantResponse(query+"&wait=10ms", "404 ")
 	var wg sync.WaitGroup
-	wg.Go(func() { a.want(query, "500 ") })
+	wg.Go(func() { a.wantResponse(query, "500 ") })
 	a.handler.Close()
 	wg.Wait()
 }
@@ -373,24 +373,24 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 func TestMemoryIsLimitedPerUser(t *testing.T) {
 	a, b := startTwoAgents(t)
 	large := strings.Repeat("x", 20_000)
-	b.want("PUT kv/big "+large, "200 true")
+	b.wantResponse("PUT kv/big "+large, "200 true")
 	requests := []string{
-		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?" + large, txn("get big"), txn("get-tree b"),
+		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?" + large, txnRequest("get big"), txnRequest("get-tree b"),
 		"GET kv/small?index=99", "PUT session/create",
 	}
-	full := a.handler.Pool().Reserve("client")
-	full.Set(memory.Capacity)
-	session := a.session(`{"TTL": "1h"}`)
-	a.want("PUT kv/small?acquire="+session, "200 true")
-	a.want("PUT session/renew/"+session, "200 ")
+	full := a.handler.MemoryPool().Reserve("client")
+	full.Set(memory.CapacityBytes)
+	session := a.createSession(`{"TTL": "1h"}`)
+	a.wantResponse("PUT kv/small?acquire="+session, "200 true")
+	a.wantResponse("PUT session/renew/"+session, "200 ")
 	for _, request := range requests {
-		a.want(request, "429 ")
+		a.wantResponse(request, "429 ")
 	}
-	b.want("GET kv/a", "404 ")
+	b.wantResponse("GET kv/a", "404 ")
 	full.Set(0)
-	a.handler.Pool().Reserve("another").Set(memory.Capacity)
+	a.handler.MemoryPool().Reserve("another").Set(memory.CapacityBytes)
 	for _, request := range requests {
-		a.want(request, "200 ")
+		a.wantResponse(request, "200 ")
 	}
 }
 
@@ -400,14 +400,14 @@ func TestBlockingQueryLosesRight(t *testing.T) {
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	require.NoError(t, err)
 	admin := startAgent(t, profile)
-	admin.allow("shop", "a", "b")
+	admin.grantAccess("shop", "a", "b")
 	a := startAgent(t, shop)
 	for _, step := range [][]string{{"a", "b"}, {"b"}} { // the key, and the prefixes that remain
-		query := "GET kv/" + step[0] + "?index=" + a.want("GET kv/"+step[0])
-		a.want(query+"&wait=10ms", "404 ")
+		query := "GET kv/" + step[0] + "?index=" + a.wantResponse("GET kv/"+step[0])
+		a.wantResponse(query+"&wait=10ms", "404 ")
 		var wg sync.WaitGroup
-		wg.Go(func() { a.want(query, "403 ") })
-		admin.allow("shop", step[1:]...)
+		wg.Go(func() { a.wantResponse(query, "403 ") })
+		admin.grantAccess("shop", step[1:]...)
 		wg.Wait()
 	}
 }
@@ -417,7 +417,7 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	require.NoError(t, err)
-	startAgent(t, profile).allow("shop", "a")
+	startAgent(t, profile).grantAccess("shop", "a")
 	web := httptest.NewUnstartedServer(startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler)
 	consul.LimitConnections(web.Config, 4)
 	web.Start()

@@ -22,8 +22,8 @@ const (
 // reservedPrefix is the prefix of the keys that describe sessions. The API does not show them.
 const reservedPrefix = ".consul/"
 
-// keyMax leaves room for the markers in a key of the cluster.
-const keyMax = 4000
+// keyBytesMax leaves room for the markers in a key of the cluster.
+const keyBytesMax = 4000
 
 // headerMagic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all other values.
 const headerMagic = "\xff\xffconsul"
@@ -130,8 +130,8 @@ func checkKey(key string, prefix bool) error {
 	switch {
 	case key == "" && !prefix:
 		return errorf(http.StatusBadRequest, "Missing key name")
-	case len(key) > keyMax:
-		return errorf(http.StatusBadRequest, "Key too long, max size: %d bytes", keyMax)
+	case len(key) > keyBytesMax:
+		return errorf(http.StatusBadRequest, "Key too long, max size: %d bytes", keyBytesMax)
 	case isHiddenKey(key):
 		return errorf(http.StatusBadRequest, "Invalid key: must not contain a zero byte or begin with %q", reservedPrefix)
 	}

@@ -2,4 +2,4 @@ package consul
 
 import "github.com/epaxos/epaxos/agent/internal/memory"
 
-func (h *Handler) Pool() *memory.Pool { return h.pool }
+func (h *Handler) MemoryPool() *memory.Pool { return h.memoryPool }

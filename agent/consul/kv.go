@@ -43,10 +43,10 @@ func (r *request) getKV(key string) error {
 // readKey reads the first key of a span. It only reads the markers if necessary, because a range costs a command.
 func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
 	result, err := client.Get(r.ctx, span.From, r.consistency())
-	if err = cmp.Or(err, r.reserve(bufferCopies*len(result.Value))); err != nil {
+	if err = cmp.Or(err, r.reserveMemory(bufferCopies*len(result.Value))); err != nil {
 		return nil, 0, err
 	}
-	r.setAge(result.Age)
+	r.setAgeHeader(result.Age)
 	if e := parseEntry(span.From, result.Value, result.Version); e.usesLockMarker() {
 		pairs, err := r.readRange(client, span)
 		if err != nil {
@@ -148,7 +148,7 @@ func (r *request) writeBlind(op *kvOp) (done bool, err error) {
 		write = clients.OpDelete(op.Key)
 	}
 	switch op.Verb {
-	case "set", "delete": // negated, because no comparison holds for a missing key
+	case "set", "delete": // the write is in Else, because the opposite comparison would be false for a missing key
 		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, lockedValueMin)).Else(write).Commit()
 		return !result.Succeeded, err
 	case "cas", "delete-cas":

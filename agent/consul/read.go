@@ -16,10 +16,10 @@ const (
 	waitDefault = 5 * time.Minute
 	waitMax     = 10 * time.Minute
 
-	largeReadsMax     = 4        // of one user at a time; each one needs a snapshot
-	largeReadBytesMax = 64 << 20 // of one large read
-	pairOverhead      = 256      // counted towards these bytes for each key
-	indexesMax        = 1 << 16  // of one user
+	largeReadsMax     = 4        // concurrent large reads of one user; each one needs a snapshot
+	largeReadBytesMax = 64 << 20 // size of one large read
+	pairOverheadBytes = 256      // bytes that each key adds to the size of a read
+	indexesPerUserMax = 1 << 16  // entries of one user in indexTable
 )
 
 // spanReader returns the content of a span, and its index.
@@ -86,8 +86,8 @@ func (r *request) consistency() clients.Consistency {
 	return clients.Linearizable
 }
 
-// setAge reports to the program how old a stale result can be. It must be a number, so an unknown age is a day.
-func (r *request) setAge(age time.Duration) {
+// setAgeHeader reports to the program how old a stale result can be. It must be a number, so an unknown age is a day.
+func (r *request) setAgeHeader(age time.Duration) {
 	if age < 0 {
 		age = 24 * time.Hour
 	}
@@ -100,7 +100,7 @@ func (r *request) readRange(
 ) (pairs []clients.Pair, err error) {
 	page, err := client.Range(r.ctx, span, append(options, r.consistency())...)
 	if err != nil || !page.More() {
-		r.setAge(page.Age)
+		r.setAgeHeader(page.Age)
 		return page.Pairs, cmp.Or(err, r.reservePairs(page.Pairs...))
 	}
 	if err := r.acquireLargeReadSlot(); err != nil {
@@ -111,13 +111,13 @@ func (r *request) readRange(
 	if err != nil {
 		return nil, err
 	}
-	defer snapshot.Release(detached) //nolint:errcheck // otherwise it expires
+	defer snapshot.Release(detached) //nolint:errcheck // a snapshot expires anyway
 	size := 0
 	for pair, err := range snapshot.Scan(r.ctx, span, options...) {
 		if err != nil {
 			return nil, err
 		}
-		if size += sizeOf(pair); size > largeReadBytesMax {
+		if size += pairBytes(pair); size > largeReadBytesMax {
 			return nil, errorf(http.StatusRequestEntityTooLarge,
 				"Result too large, max size: %d bytes: use a longer prefix", largeReadBytesMax)
 		}
@@ -133,12 +133,12 @@ func (r *request) readRange(
 func (r *request) reservePairs(pairs ...clients.Pair) error {
 	size := 0
 	for _, p := range pairs {
-		size += sizeOf(p)
+		size += pairBytes(p)
 	}
-	return r.reserve(bufferCopies * size)
+	return r.reserveMemory(bufferCopies * size)
 }
 
-func sizeOf(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverhead }
+func pairBytes(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverheadBytes }
 
 func (r *request) acquireLargeReadSlot() error {
 	value, _ := r.largeReadSlots.LoadOrStore(r.user, make(chan struct{}, largeReadsMax))
@@ -168,12 +168,12 @@ func (r *request) releaseLargeReadSlot() {
 type indexTable struct {
 	seed maphash.Seed
 
-	mu    sync.Mutex
-	last  uint64
-	spans map[string]map[uint64]spanIndex // by user, and by the hash of the span
+	mu        sync.Mutex
+	lastIndex uint64
+	spans     map[string]map[uint64]spanIndex // indexes by user, and by the hash of the span
 }
 
-type spanIndex struct{ content, index uint64 }
+type spanIndex struct{ contentHash, index uint64 }
 
 func newIndexTable() *indexTable {
 	return &indexTable{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
@@ -190,13 +190,13 @@ func (x *indexTable) indexOf(user string, span clients.Span, pairs []clients.Pai
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if known, ok := x.spans[user][name]; ok && known.content == content.Sum64() {
+	if known, ok := x.spans[user][name]; ok && known.contentHash == content.Sum64() {
 		return known.index
 	}
-	if n := len(x.spans[user]); n == 0 || n >= indexesMax {
+	if n := len(x.spans[user]); n == 0 || n >= indexesPerUserMax {
 		x.spans[user] = map[uint64]spanIndex{} // each blocking query returns once without a change, which Consul allows
 	}
-	x.last = max(x.last+1, uint64(time.Now().UnixMicro()))
-	x.spans[user][name] = spanIndex{content.Sum64(), x.last}
-	return x.last
+	x.lastIndex = max(x.lastIndex+1, uint64(time.Now().UnixMicro()))
+	x.spans[user][name] = spanIndex{content.Sum64(), x.lastIndex}
+	return x.lastIndex
 }

@@ -10,7 +10,7 @@ import (
 func TestIndexesAreIsolatedPerUser(t *testing.T) {
 	x, span := newIndexTable(), clients.Span{From: "a"}
 	quiet, greedy := x.indexOf("quiet", span, nil), x.indexOf("greedy", span, nil)
-	for i := range indexesMax {
+	for i := range indexesPerUserMax {
 		x.indexOf("greedy", clients.Span{From: strconv.Itoa(i)}, nil)
 	}
 	if x.indexOf("greedy", span, nil) <= greedy {

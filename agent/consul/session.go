@@ -17,8 +17,9 @@ import (
 
 const (
 	sessionTTLMin = time.Second
-	// agentTTL is how long a session without a TTL survives its agent. This replaces Consul's health check of the node.
-	agentTTL = 30 * time.Second
+	// agentSessionTTL is how long a session without a TTL survives its agent. This replaces Consul's health check of the
+	// node.
+	agentSessionTTL = 30 * time.Second
 
 	lockDelayDefault = 15 * time.Second
 	lockDelayMax     = time.Minute
@@ -26,7 +27,7 @@ const (
 	lockDelayMin = 10 * time.Millisecond
 
 	sessionBytesMax = 4 << 10
-	nodeCheck       = "serfHealth"
+	nodeCheckName   = "serfHealth"
 )
 
 var errInvalidSession = errors.New("invalid session")
@@ -84,8 +85,8 @@ func (r *request) sessionPrefix() string { return reservedPrefix + r.user.Name +
 
 func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionPrefix() + id.String() }
 
-// explainRights adds which rights are missing if an access to the description of a session was denied.
-func (r *request) explainRights(err error) error {
+// explainMissingRights adds which rights are missing if an access to the description of a session was denied.
+func (r *request) explainMissingRights(err error) error {
 	if errors.Is(err, clients.ErrForbidden) {
 		return fmt.Errorf("to use sessions, user %q needs --write %s: %w", r.user.Name, r.sessionPrefix(), err)
 	}
@@ -121,9 +122,9 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		return s, 0, errorf(http.StatusBadRequest, "Request decode failed: %v", err)
 	}
 	s = wanted.session
-	s.Node, s.Behavior = cmp.Or(s.Node, r.node), cmp.Or(s.Behavior, "release")
+	s.Node, s.Behavior = cmp.Or(s.Node, r.nodeName), cmp.Or(s.Behavior, "release")
 	s.LockDelay = min(max(s.LockDelay, 0), lockDelay(lockDelayMax))
-	unknown := func(check string) bool { return check != nodeCheck }
+	unknown := func(check string) bool { return check != nodeCheckName }
 	switch ttl, err = time.ParseDuration(cmp.Or(s.TTL, "0s")); {
 	case err != nil || ttl != 0 && (ttl < sessionTTLMin || ttl > clients.LeaseTTLMax):
 		err = errorf(http.StatusInternalServerError,
@@ -134,7 +135,7 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 		err = errorf(http.StatusNotImplemented, "Health checks are not supported: use a session with a TTL")
 	}
 	if s.NodeChecks = []string{}; ttl == 0 {
-		s.NodeChecks = []string{nodeCheck}
+		s.NodeChecks = []string{nodeCheckName}
 	}
 	return s, ttl, err
 }
@@ -145,12 +146,12 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	s, delay := storedSession{session: wanted}, time.Duration(wanted.LockDelay)
-	leaseTTL := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentTTL) // Consul also doubles the TTL
+	leaseTTL := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentSessionTTL) // Consul also doubles the TTL
 	var leases []*clients.Lease
 	defer func() {
 		for _, l := range leases {
 			if err != nil {
-				_ = l.Revoke(r.ctx) // otherwise it expires
+				_ = l.Revoke(r.ctx) // if this fails, the lease expires
 			} else if ttl > 0 {
 				l.Close() // the program renews it from now on
 			}
@@ -189,9 +190,9 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 
 // reserveUntil reserves memory for a session that the agent keeps alive. It has no connection, and so no allowance.
 func (r *request) reserveUntil(ended <-chan struct{}) error {
-	reserved := r.pool.Reserve(r.user.Name)
-	if !reserved.Take(memory.Allowance + 4*goroutineBytes) {
-		return errMemory
+	reserved := r.memoryPool.Reserve(r.user.Name)
+	if !reserved.Take(memory.AllowanceBytes + 4*goroutineBytes) {
+		return errOutOfMemory
 	}
 	go func() {
 		<-ended
@@ -201,14 +202,14 @@ func (r *request) reserveUntil(ended <-chan struct{}) error {
 }
 
 // withPriorityClient runs a change of a session with the user's priority client, so that a flood of other requests
-// cannot cost a lock.
+// cannot make the user lose a lock.
 func withPriorityClient(serve func(*request, *clients.Client, string) error) func(*request, string) error {
 	return func(r *request, id string) error {
 		err := serve(r, r.user.PriorityClient, id)
 		if errors.Is(err, clients.ErrOutcomeUnknown) {
 			return errorf(http.StatusInternalServerError, "The request may or may not take effect, please repeat it: %v", err)
 		}
-		return r.explainRights(err)
+		return r.explainMissingRights(err)
 	}
 }
 
@@ -257,7 +258,7 @@ func (r *request) startLockDelay(client *clients.Client, id clients.LeaseID, s *
 	if err != nil {
 		return err
 	}
-	if err := r.reserve(max(len(info.Keys)-1, 0) * goroutineBytes); err != nil {
+	if err := r.reserveMemory(max(len(info.Keys)-1, 0) * goroutineBytes); err != nil {
 		return err
 	}
 	errs := make(chan error, len(info.Keys))
@@ -295,7 +296,7 @@ func (r *request) replySessions(span clients.Span, node string) error {
 	}
 	pairs, err := runBlockingQuery(r, span, read)
 	if err != nil {
-		return r.explainRights(err)
+		return r.explainMissingRights(err)
 	}
 	sessions := []session{}
 	for _, p := range pairs {

@@ -24,8 +24,8 @@ const (
 	// commitOpsMax is the limit of clients.Txn for conditions and for operations.
 	commitOpsMax = 128
 	// Within these limits for all trees of a transaction, one command can read or delete them.
-	treeReadBytes   = 768 << 10
-	treeDeleteBytes = 120 << 10
+	treeReadBytesMax   = 768 << 10
+	treeDeleteBytesMax = 120 << 10
 	// retryTimeout is how long we repeat a transaction that loses against other writes.
 	retryTimeout = 10 * time.Second
 )
@@ -50,7 +50,7 @@ type txnFailure struct {
 	err     error
 }
 
-func (r *request) txn(string) error {
+func (r *request) serveTxn(string) error {
 	ops, err := parseTxn(r.body)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (r *request) txn(string) error {
 	if len(t.failures) > 0 {
 		code = http.StatusConflict
 	}
-	return r.replyWith(code, map[string]any{"Results": t.results, "Errors": t.failures})
+	return r.replyWithStatus(code, map[string]any{"Results": t.results, "Errors": t.failures})
 }
 
 // parseTxn decodes one operation at a time, so that we never allocate more than txnOpsMax of them.
@@ -93,12 +93,12 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 // transaction is one attempt to execute some operations.
 type transaction struct {
 	*request
-	fetched         map[string]clients.Result // not all at the same moment
-	readSet         map[string]bool           // the keys of read that the outcome depends on
+	fetched         map[string]clients.Result // the keys that were read, not all at the same moment
+	readSet         map[string]bool           // the keys of fetched that the outcome depends on
 	countGuards     []clients.Compare         // the sizes of the trees to delete
 	staged          map[string]*stagedEntry
 	deletedPrefixes []string                 // prefixes that have been deleted
-	leases          map[clients.LeaseID]bool // that get more keys
+	growingLeases   map[clients.LeaseID]bool // leases that get more keys
 	writes          []clients.Op
 	resultBuilders  []resultBuilder
 
@@ -116,7 +116,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 		r.memory.Set(before)
 		t := &transaction{
 			request: r, fetched: map[string]clients.Result{}, readSet: map[string]bool{}, staged: map[string]*stagedEntry{},
-			leases: map[clients.LeaseID]bool{},
+			growingLeases: map[clients.LeaseID]bool{},
 		}
 		began := time.Now()
 		if err := t.prepare(ops); err != nil {
@@ -127,7 +127,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 			return nil, errorf(http.StatusRequestEntityTooLarge, "Session holds too many keys: release some, or use another")
 		case errors.Is(err, clients.ErrLimit): // released keys count until the lease is inspected
 			pruned = true
-			for id := range t.leases {
+			for id := range t.growingLeases {
 				_, _ = r.user.Client.LeaseInfo(r.ctx, id) // the next attempt reports any problem
 			}
 		case done || err != nil:
@@ -172,7 +172,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 // readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve the first.
 func (t *transaction) readKeys(keys []string) error {
 	const keysOfOneOp = 4 // a single lock must work when the user's memory is exhausted
-	if err := t.reserve(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
+	if err := t.reserveMemory(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
 		return err
 	}
 	results, errs := make([]clients.Result, len(keys)), make([]error, len(keys))
@@ -180,7 +180,7 @@ func (t *transaction) readKeys(keys []string) error {
 	for i, key := range keys {
 		reads.Go(func() {
 			result, err := t.user.Client.Get(t.ctx, key)
-			if errs[i] = cmp.Or(err, t.reserve(bufferCopies*len(result.Value))); errs[i] == nil {
+			if errs[i] = cmp.Or(err, t.reserveMemory(bufferCopies*len(result.Value))); errs[i] == nil {
 				results[i] = result
 			}
 		})
@@ -195,7 +195,7 @@ func (t *transaction) readKeys(keys []string) error {
 // checkSize returns an error if the operations read or delete more than one command can. It reserves memory for the
 // results.
 func (t *transaction) checkSize(ops []kvOp) error {
-	readable, deletable := treeReadBytes, treeDeleteBytes
+	readable, deletable := treeReadBytesMax, treeDeleteBytesMax
 	for _, op := range ops {
 		if op.Verb == "get" || op.Verb == "get-or-empty" {
 			readable -= len(t.fetched[op.Key].Value)
@@ -213,10 +213,10 @@ func (t *transaction) checkSize(ops []kvOp) error {
 				return err
 			}
 			for _, p := range page.Pairs {
-				*room -= sizeOf(p)
+				*room -= pairBytes(p)
 			}
 			if page.More() || *room < 0 {
-				return errTxnSize
+				return errTxnTooLarge
 			}
 			if op.Verb == "delete-tree" {
 				t.countGuards = append(t.countGuards, clients.CompareCount(span, clients.LessOrEqual, uint64(page.Count)))
@@ -224,12 +224,12 @@ func (t *transaction) checkSize(ops []kvOp) error {
 		}
 	}
 	if readable < 0 {
-		return errTxnSize
+		return errTxnTooLarge
 	}
-	return t.reserve(bufferCopies * (treeReadBytes - readable))
+	return t.reserveMemory(bufferCopies * (treeReadBytesMax - readable))
 }
 
-var errTxnSize = errorf(http.StatusRequestEntityTooLarge,
+var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
 	"Transaction too large: it reads, deletes or locks too many keys; split it")
 
 // commit returns false if the transaction must be repeated. It also checks the versions after a failed operation,
@@ -242,7 +242,7 @@ func (t *transaction) commit() (done bool, err error) {
 	var committed clients.TxnResult
 	switch {
 	case max(len(guards), len(t.writes)) > commitOpsMax:
-		return false, errTxnSize
+		return false, errTxnTooLarge
 	case len(guards) > 1 || len(t.writes) > 0:
 		if committed, err = t.user.Client.Txn(t.ctx).If(guards...).Then(t.writes...).Commit(); !committed.Succeeded {
 			return false, err

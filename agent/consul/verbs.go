@@ -48,7 +48,7 @@ func (t *transaction) apply(op *kvOp) error {
 		return nil
 	}
 	d := t.stage(op.Key)
-	if err := d.check(op); err != nil {
+	if err := d.checkCondition(op); err != nil {
 		return err
 	}
 	switch op.Verb {
@@ -76,8 +76,8 @@ func (t *transaction) apply(op *kvOp) error {
 	return nil
 }
 
-// check returns an error if the condition of an operation does not hold.
-func (e *entry) check(op *kvOp) error {
+// checkCondition returns an error if the condition of an operation does not hold.
+func (e *entry) checkCondition(op *kvOp) error {
 	exists, holder := e.index != 0, e.toKVPair().Session
 	holds := strings.EqualFold(holder, op.Session)
 	switch verb := op.Verb; {
@@ -131,12 +131,12 @@ func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 		return fmt.Errorf("failed to lock key %q due to lock delay", d.key)
 	}
 	d.LockIndex++
-	t.leases[id] = true
+	t.growingLeases[id] = true
 	if d.Holder, d.Ephemeral = id, s.Behavior == "delete"; !d.Ephemeral {
 		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
 	}
 	if !s.DelayLease.IsZero() {
-		t.leases[s.DelayLease] = true
+		t.growingLeases[s.DelayLease] = true
 		t.writes = append(t.writes, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
 	}
 	t.put(d, op)

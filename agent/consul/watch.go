@@ -32,8 +32,8 @@ type sharedWatch struct {
 	stop  context.CancelFunc
 
 	// These are protected by watchRegistry.mu.
-	queries   int
-	idleTimer *time.Timer
+	queryCount int
+	idleTimer  *time.Timer
 }
 
 type watchKey struct {
@@ -44,22 +44,22 @@ type watchKey struct {
 // watchState is the state of a shared watch between two changes.
 type watchState struct {
 	changed chan struct{}   // closed when there is a new state
-	client  *clients.Client // of the watch, while it is running
+	client  *clients.Client // the client of the watch, while it is running
 	err     error           // why the watch has ended
 }
 
-func (f *sharedWatch) publish(next watchState) {
+func (sw *sharedWatch) publish(next watchState) {
 	next.changed = make(chan struct{})
-	if old := f.state.Swap(&next); old != nil {
+	if old := sw.state.Swap(&next); old != nil {
 		close(old.changed)
 	}
 }
 
-// watch publishes a new state when the watch has begun and after each change. It always returns an error.
-func (f *sharedWatch) watch(ctx context.Context, client *clients.Client) error {
-	w, err := client.Watch(ctx, f.span)
+// publishChanges publishes a new state when the watch has begun and after each change. It always returns an error.
+func (sw *sharedWatch) publishChanges(ctx context.Context, client *clients.Client) error {
+	w, err := client.Watch(ctx, sw.span)
 	for err == nil {
-		f.publish(watchState{client: client})
+		sw.publish(watchState{client: client})
 		_, err = w.Next(ctx)
 	}
 	return err
@@ -68,17 +68,17 @@ func (f *sharedWatch) watch(ctx context.Context, client *clients.Client) error {
 // watchClient is a client for watches. They stay open for long, and must not use up the requests of the user's main
 // client.
 type watchClient struct {
-	user    *agent.User
-	dial    func() (*clients.Client, error) // dials once, and caches the result
-	watches int
+	user       *agent.User
+	dial       func() (*clients.Client, error) // dials once, and caches the result
+	watchCount int
 }
 
 // watchRegistry contains the shared watches of a handler.
 type watchRegistry struct {
-	ctx  context.Context
-	stop context.CancelFunc
-	wg   sync.WaitGroup
-	pool *memory.Pool
+	ctx        context.Context
+	stop       context.CancelFunc
+	wg         sync.WaitGroup
+	memoryPool *memory.Pool
 
 	mu      sync.Mutex
 	byKey   map[watchKey]*sharedWatch
@@ -87,7 +87,7 @@ type watchRegistry struct {
 
 func newWatchRegistry(pool *memory.Pool) *watchRegistry {
 	ctx, stop := context.WithCancel(context.Background())
-	return &watchRegistry{ctx: ctx, stop: stop, pool: pool, byKey: map[watchKey]*sharedWatch{}}
+	return &watchRegistry{ctx: ctx, stop: stop, memoryPool: pool, byKey: map[watchKey]*sharedWatch{}}
 }
 
 // acquire returns the shared watch for a span. The caller must pass it to release.
@@ -96,34 +96,35 @@ func (reg *watchRegistry) acquire(user *agent.User, span clients.Span) (*sharedW
 	defer reg.mu.Unlock()
 	key := watchKey{user, span}
 	if f := reg.byKey[key]; f != nil {
-		f.queries++
+		f.queryCount++
 		return f, nil
 	}
-	reserved := reg.pool.Reserve(user.Name)
+	reserved := reg.memoryPool.Reserve(user.Name)
 	switch {
 	case reg.ctx.Err() != nil:
 		return nil, errClosed
-	case reg.count(user) >= sharedWatchesMax:
+	case reg.countWatches(user) >= sharedWatchesMax:
 		return nil, errorf(http.StatusTooManyRequests,
 			"Blocking queries are waiting for %d different keys: watch a common prefix instead", sharedWatchesMax)
-	case !reserved.Take(memory.Allowance + goroutineBytes + bufferCopies*len(span.From+span.End)): // it has no connection
-		return nil, errMemory
+	// A shared watch has no connection, and so no allowance.
+	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(span.From+span.End)):
+		return nil, errOutOfMemory
 	}
 	ctx, stop := context.WithCancel(reg.ctx)
-	f, l := &sharedWatch{watchKey: key, stop: stop, queries: 1}, reg.clientFor(user)
+	f, l := &sharedWatch{watchKey: key, stop: stop, queryCount: 1}, reg.clientFor(user)
 	f.idleTimer = time.AfterFunc(watchIdleTimeout, func() {
 		reg.mu.Lock()
 		defer reg.mu.Unlock()
-		if f.queries == 0 {
+		if f.queryCount == 0 {
 			reg.remove(f)
 		}
 	})
 	f.publish(watchState{})
 	reg.byKey[key] = f
-	l.watches++
+	l.watchCount++
 	reg.wg.Go(func() {
 		defer reserved.Set(0)
-		reg.run(ctx, f, l)
+		reg.runWatch(ctx, f, l)
 	})
 	return f, nil
 }
@@ -131,16 +132,16 @@ func (reg *watchRegistry) acquire(user *agent.User, span clients.Span) (*sharedW
 func (reg *watchRegistry) release(f *sharedWatch) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if f.queries--; f.queries == 0 && reg.byKey[f.watchKey] == f {
+	if f.queryCount--; f.queryCount == 0 && reg.byKey[f.watchKey] == f {
 		f.idleTimer.Reset(watchIdleTimeout)
 	}
 }
 
-// count returns the number of shared watches of a user. The caller must hold mu.
-func (reg *watchRegistry) count(user *agent.User) (n int) {
+// countWatches returns the number of shared watches of a user. The caller must hold mu.
+func (reg *watchRegistry) countWatches(user *agent.User) (n int) {
 	for _, l := range reg.clients {
 		if l.user == user {
-			n += l.watches
+			n += l.watchCount
 		}
 	}
 	return n
@@ -149,7 +150,7 @@ func (reg *watchRegistry) count(user *agent.User) (n int) {
 // clientFor returns a client with room for another shared watch. The caller must hold mu.
 func (reg *watchRegistry) clientFor(user *agent.User) *watchClient {
 	for _, l := range reg.clients {
-		if l.user == user && l.watches < watchesPerClient {
+		if l.user == user && l.watchCount < watchesPerClient {
 			return l
 		}
 	}
@@ -167,11 +168,11 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 	}
 }
 
-// run runs a shared watch until it fails or is stopped.
-func (reg *watchRegistry) run(ctx context.Context, f *sharedWatch, l *watchClient) {
+// runWatch runs a shared watch until it fails or is stopped.
+func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *watchClient) {
 	client, err := l.dial()
 	if err == nil {
-		err = f.watch(ctx, client)
+		err = f.publishChanges(ctx, client)
 	}
 	if reg.ctx.Err() != nil {
 		err = errClosed
@@ -179,7 +180,7 @@ func (reg *watchRegistry) run(ctx context.Context, f *sharedWatch, l *watchClien
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	reg.remove(f)
-	if l.watches--; client == nil {
+	if l.watchCount--; client == nil {
 		reg.clients = slices.DeleteFunc(reg.clients, func(other *watchClient) bool { return other == l })
 	}
 	f.publish(watchState{err: err})

@@ -3,16 +3,16 @@ package redis
 import "sync"
 
 const (
-	cacheBytesMax = 32 << 20
-	cacheOverhead = 128 // bytes that we count for each entry
+	cacheBytesMax           = 32 << 20
+	cacheEntryOverheadBytes = 128 // bytes that we count for each entry
 )
 
 // cache is a map that evicts its oldest entries. The zero value is empty, and safe for concurrent use.
 type cache[V any] struct {
-	mu     sync.Mutex
-	values map[string]V
-	order  []cacheEntry
-	bytes  int
+	mu             sync.Mutex
+	values         map[string]V
+	insertionOrder []cacheEntry
+	bytes          int
 }
 
 type cacheEntry struct {
@@ -38,10 +38,10 @@ func (c *cache[V]) add(key string, value V, bytes int) {
 		c.values = map[string]V{}
 	}
 	c.values[key] = value
-	c.order = append(c.order, cacheEntry{key, bytes + cacheOverhead})
-	for c.bytes += bytes + cacheOverhead; c.bytes > cacheBytesMax; c.order = c.order[1:] {
-		delete(c.values, c.order[0].key)
-		c.bytes -= c.order[0].bytes
+	c.insertionOrder = append(c.insertionOrder, cacheEntry{key, bytes + cacheEntryOverheadBytes})
+	for c.bytes += bytes + cacheEntryOverheadBytes; c.bytes > cacheBytesMax; c.insertionOrder = c.insertionOrder[1:] {
+		delete(c.values, c.insertionOrder[0].key)
+		c.bytes -= c.insertionOrder[0].bytes
 	}
 }
 
@@ -54,5 +54,5 @@ func (c *cache[V]) len() int {
 func (c *cache[V]) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.values, c.order, c.bytes = nil, nil, 0
+	c.values, c.insertionOrder, c.bytes = nil, nil, 0
 }

@@ -10,7 +10,7 @@ func TestCacheDropsOldest(t *testing.T) {
 	var c cache[int]
 	for i := range 2 * fitting {
 		for range 2 { // a key only counts once
-			c.add(strconv.Itoa(i), i, cacheBytesMax/fitting-cacheOverhead)
+			c.add(strconv.Itoa(i), i, cacheBytesMax/fitting-cacheEntryOverheadBytes)
 		}
 	}
 	for i := range 2 * fitting {

@@ -26,7 +26,7 @@ const (
 	flagSplittable // runs in parts if it has too many keys
 )
 
-// keyPositions is reported by COMMAND.
+// keyPositions says which arguments of a command are keys. COMMAND reports it.
 type keyPositions struct{ first, last, stride int64 }
 
 var (
@@ -63,7 +63,7 @@ var commands = []command{
 	{"decrby", 3, flagWrite, oneKey, increment(-1)},
 	{"incrbyfloat", 3, flagWrite, oneKey, incrementFloat},
 	{"epaxos.add", -3, flagWrite, oneKey, epaxosAdd},
-	{"epaxos.peek", 2, flagRead | flagBarrier, oneKey, immediate(epaxosPeek)},
+	{"epaxos.peek", 2, flagRead | flagBarrier, oneKey, immediateCommand(epaxosPeek)},
 
 	{"expire", -3, flagWrite, oneKey, expire(seconds)},
 	{"pexpire", -3, flagWrite, oneKey, expire(millis)},
@@ -82,35 +82,35 @@ var commands = []command{
 	{"type", 2, flagRead, oneKey, typeOf},
 	{"rename", 3, flagWrite, twoKeys, rename},
 	{"renamenx", 3, flagWrite, twoKeys, rename},
-	{"scan", -2, flagRead | flagBarrier, noKeys, immediate(scan)},
-	{"keys", 2, flagRead | flagBarrier, noKeys, immediate(listKeys)},
-	{"dbsize", 1, flagRead | flagBarrier, noKeys, immediate(dbSize)},
-	{"flushdb", -1, flagWrite | flagBarrier, noKeys, immediate(flushKeys)},
-	{"flushall", -1, flagWrite | flagBarrier, noKeys, immediate(flushKeys)},
+	{"scan", -2, flagRead | flagBarrier, noKeys, immediateCommand(scan)},
+	{"keys", 2, flagRead | flagBarrier, noKeys, immediateCommand(listKeys)},
+	{"dbsize", 1, flagRead | flagBarrier, noKeys, immediateCommand(dbSize)},
+	{"flushdb", -1, flagWrite | flagBarrier, noKeys, immediateCommand(flushKeys)},
+	{"flushall", -1, flagWrite | flagBarrier, noKeys, immediateCommand(flushKeys)},
 
-	{"multi", 1, flagNoQueue, noKeys, immediate(beginMulti)},
+	{"multi", 1, flagNoQueue, noKeys, immediateCommand(beginMulti)},
 	{"exec", 1, flagNoQueue, noKeys, exec},
-	{"discard", 1, flagNoQueue, noKeys, immediate(discard)},
-	{"watch", -2, flagNoQueue | flagBarrier, allKeys, immediate(watch)},
-	{"unwatch", 1, flagNoScript, noKeys, immediate(unwatch)},
+	{"discard", 1, flagNoQueue, noKeys, immediateCommand(discard)},
+	{"watch", -2, flagNoQueue | flagBarrier, allKeys, immediateCommand(watch)},
+	{"unwatch", 1, flagNoScript, noKeys, immediateCommand(unwatch)},
 	{"eval", -3, flagNoScript, noKeys, eval},
 	{"eval_ro", -3, flagNoScript, noKeys, eval},
 	{"evalsha", -3, flagNoScript, noKeys, eval},
 	{"evalsha_ro", -3, flagNoScript, noKeys, eval},
-	{"script", -2, flagNoScript, noKeys, immediate(manageScripts)},
+	{"script", -2, flagNoScript, noKeys, immediateCommand(manageScripts)},
 
-	{"ping", -1, 0, noKeys, immediate(ping)},
-	{"echo", 2, 0, noKeys, immediate(echo)},
-	{"time", 1, 0, noKeys, immediate(serverTime)},
-	{"select", 2, 0, noKeys, immediate(selectDB)},
-	{"auth", -2, flagBarrier, noKeys, immediate(auth)},
-	{"hello", -1, flagBarrier, noKeys, immediate(hello)},
-	{"reset", 1, flagNoQueue | flagBarrier, noKeys, immediate(reset)},
-	{"quit", -1, flagNoQueue, noKeys, immediate(quit)},
-	{"client", -2, flagBarrier, noKeys, immediate(manageClient)},
-	{"command", -1, flagBarrier, noKeys, immediate(describeCommands)},
-	{"config", -2, flagNoScript, noKeys, immediate(config)},
-	{"info", -1, 0, noKeys, immediate(info)},
+	{"ping", -1, 0, noKeys, immediateCommand(ping)},
+	{"echo", 2, 0, noKeys, immediateCommand(echo)},
+	{"time", 1, 0, noKeys, immediateCommand(serverTime)},
+	{"select", 2, 0, noKeys, immediateCommand(selectDB)},
+	{"auth", -2, flagBarrier, noKeys, immediateCommand(auth)},
+	{"hello", -1, flagBarrier, noKeys, immediateCommand(hello)},
+	{"reset", 1, flagNoQueue | flagBarrier, noKeys, immediateCommand(reset)},
+	{"quit", -1, flagNoQueue, noKeys, immediateCommand(quit)},
+	{"client", -2, flagBarrier, noKeys, immediateCommand(manageClient)},
+	{"command", -1, flagBarrier, noKeys, immediateCommand(describeCommands)},
+	{"config", -2, flagNoScript, noKeys, immediateCommand(reportConfig)},
+	{"info", -1, 0, noKeys, immediateCommand(info)},
 }
 
 func commandsByName() map[string]*command {
@@ -121,8 +121,8 @@ func commandsByName() map[string]*command {
 	return byName
 }
 
-// lookup finds a command and checks the number of arguments. The command is nil if it is unknown.
-func (s *Server) lookup(args []string) (*command, error) {
+// lookupCommand finds a command and checks the number of arguments. The command is nil if it is unknown.
+func (s *Server) lookupCommand(args []string) (*command, error) {
 	cmd := s.commands[strings.ToLower(args[0])]
 	if cmd == nil {
 		quoted := ""
@@ -144,26 +144,28 @@ func errArity(name string) respError {
 // request is a command with its arguments.
 type request struct {
 	conn *conn
-	name string   // in lower case
-	args []string // including the name
-	db   *int     // of the connection, or of the script
+	name string   // the command's name, in lower case
+	args []string // the arguments, including the name
+	db   *int     // the selected database of the connection, or of the script
 }
 
-func (r request) prefix(db int) string { return r.conn.server.options.Prefix + strconv.Itoa(db) + "/" }
+func (r request) keyPrefix(db int) string {
+	return r.conn.server.options.Prefix + strconv.Itoa(db) + "/"
+}
 
 // key returns the key in the cluster that argument i refers to.
-func (r request) key(i int) string { return r.prefix(*r.db) + r.args[i] }
+func (r request) key(i int) string { return r.keyPrefix(*r.db) + r.args[i] }
 
 // lowerArg returns argument i in lower case.
 func (r request) lowerArg(i int) string { return strings.ToLower(r.args[i]) }
 
-func (r request) errSubcommand() respError {
+func (r request) errUnknownSubcommand() respError {
 	return respErrorf("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
 }
 
-// immediate defines a command that is executed when it is parsed. If it uses the cluster, it needs flagBarrier. Of what
-// it reserves, only its reply stays reserved.
-func immediate(run func(request) reply) func(request) step {
+// immediateCommand defines a command that is executed when it is parsed. If it uses the cluster, it needs flagBarrier.
+// Afterwards, only the memory for its reply stays reserved.
+func immediateCommand(run func(request) reply) func(request) step {
 	return func(r request) step {
 		before := r.conn.workMemory.Held()
 		result := run(r)
@@ -180,7 +182,7 @@ func executeInChunks(cmd *command, r request) reply {
 	var sum int64
 	var values []reply
 	bytes := 0
-	for keys := range slices.Chunk(r.args[1:], keysMax) {
+	for keys := range slices.Chunk(r.args[1:], txnKeysMax) {
 		r.args = append([]string{r.name}, keys...)
 		part, err := r.conn.execute(cmd.parse(r), nil)
 		if err != nil {

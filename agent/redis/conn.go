@@ -17,7 +17,7 @@ import (
 const pendingBytesMax = 128 << 10
 
 const (
-	stepBytes = 256 // what we count for a parsed command, in addition to its arguments
+	stepOverheadBytes = 256 // memory for a parsed command, in addition to its arguments
 	// smallReplyBytes bounds the reply of a command that only changes something, and the description of a command or
 	// a connection.
 	smallReplyBytes = 1 << 10
@@ -25,27 +25,27 @@ const (
 
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
 type conn struct {
-	server *Server
-	socket net.Conn
-	id     int64
-	opened time.Time
-	outbox outbox
-	out    encoder
+	server   *Server
+	socket   net.Conn
+	id       int64
+	openedAt time.Time
+	outbox   outbox
+	out      encoder
 
-	user           *userState
-	assignedToUser bool // Server.sockets counts the connection for user
-	db             int
-	multi          *multiState       // nil outside of MULTI
-	watched        map[string]uint64 // the version of each key at WATCH
-	watchFailed    bool              // a WATCH has failed, so EXEC must not succeed
-	closing        bool
+	user            *userState
+	assignedToUser  bool // Server.sockets counts the connection for user
+	db              int
+	multi           *multiState       // nil outside of MULTI
+	watchedVersions map[string]uint64 // the version of each key at WATCH
+	watchFailed     bool              // a WATCH has failed, so EXEC must not succeed
+	closing         bool
 
-	pending      []step // parsed, but not executed
-	pendingBytes int
-	midCommand   bool          // a part of a command has arrived
-	readBytes    int           // of that command
-	waited       time.Duration // for the rest of that command
-	bufferFilled bool          // the last read filled the buffer
+	pendingSteps     []step // commands that are parsed, but not executed
+	pendingBytes     int
+	midCommand       bool          // a part of a command has arrived
+	commandBytesRead int           // received bytes of that command
+	commandWaitTime  time.Duration // time spent waiting for the rest of that command
+	bufferFilled     bool          // the last read filled the buffer
 
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
@@ -55,10 +55,10 @@ type conn struct {
 }
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
-	c := &conn{server: s, socket: socket, id: id, opened: time.Now(), user: s.stateOf(s.users.Default())}
+	c := &conn{server: s, socket: socket, id: id, openedAt: time.Now(), user: s.stateOf(s.users.Default())}
 	c.inputMemory, c.workMemory = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
 	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
-	c.outbox.sent.L = &c.outbox.mu
+	c.outbox.unsentDecreased.L = &c.outbox.mu
 	c.out.Writer = bufio.NewWriterSize(&c.outbox, 1024)
 	return c
 }
@@ -81,8 +81,8 @@ func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
 		// A large transaction holds a part of Server.memory, so it must arrive in time, like a single command.
-		if c.midCommand, c.readBytes = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
-			c.waited = 0
+		if c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
+			c.commandWaitTime = 0
 		}
 		var args []string
 		_, err := in.Peek(1)
@@ -91,16 +91,16 @@ func (c *conn) serve() {
 			args, err = readCommand(in)
 		}
 		if f, ok := errors.AsType[respError](err); ok {
-			c.pending = append(c.pending, replyStep(f))
+			c.pendingSteps = append(c.pendingSteps, replyStep(f))
 		}
 		if err != nil {
 			break
 		}
 		if len(args) > 0 {
-			c.handle(args)
+			c.handleCommand(args)
 		}
 	}
-	c.flush()
+	c.executePending()
 	c.outbox.wait()
 	c.inputMemory.Set(0)
 }
@@ -108,20 +108,20 @@ func (c *conn) serve() {
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a
 // pipeline are executed together, and a single command is not delayed.
 func (c *conn) Read(p []byte) (int, error) {
-	if c.bufferFilled && len(c.pending) > 0 && c.reserveInput() {
+	if c.bufferFilled && len(c.pendingSteps) > 0 && c.reserveInput() {
 		if n, err := c.receive(p, time.Now().Add(time.Millisecond)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
-	if c.flush(); !c.reserveInput() {
+	if c.executePending(); !c.reserveInput() {
 		return 0, errOutOfMemory
 	}
 	if !c.midCommand {
 		return c.receive(p, time.Time{})
 	}
 	began := time.Now()
-	n, err := c.receive(p, began.Add(c.server.options.Timeout-c.waited))
-	c.waited += time.Since(began)
+	n, err := c.receive(p, began.Add(c.server.options.Timeout-c.commandWaitTime))
+	c.commandWaitTime += time.Since(began)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = respError("ERR Protocol error: the rest of the command or transaction did not arrive in time")
 	}
@@ -130,12 +130,12 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // reserveInput reserves what the connection has received and still holds, and reports whether there is room for it.
 func (c *conn) reserveInput() bool {
-	held := c.readBytes + c.pendingBytes + len(c.pending)*stepBytes
+	held := c.commandBytesRead + c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
 	if c.multi != nil {
 		held += c.multi.bytes
 	}
-	for key := range c.watched {
-		held += len(key) + argumentBytes
+	for key := range c.watchedVersions {
+		held += len(key) + argumentOverheadBytes
 	}
 	return c.inputMemory.Take(held - c.inputMemory.Held())
 }
@@ -146,30 +146,30 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		return 0, ErrServerClosed // we may have replaced the deadline of Shutdown
 	}
 	n, err := c.socket.Read(p)
-	c.readBytes += n
+	c.commandBytesRead += n
 	if c.bufferFilled = n == len(p); c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
 }
 
-func (c *conn) handle(args []string) {
+func (c *conn) handleCommand(args []string) {
 	// A web page can make a browser send an HTTP request to this port, with commands in its body.
 	if strings.EqualFold(args[0], "post") || strings.EqualFold(args[0], "host:") {
 		c.server.options.Logger.Warn("closed a Redis connection that sent an HTTP request", "from", c.socket.RemoteAddr())
-		c.pending, c.closing = nil, true
+		c.pendingSteps, c.closing = nil, true
 		return
 	}
 	next := c.dispatch(args)
-	c.pending = append(c.pending, next)
+	c.pendingSteps = append(c.pendingSteps, next)
 	c.pendingBytes += sizeOfArgs(args)
 	if max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
-		c.flush()
+		c.executePending()
 	}
 }
 
 func (c *conn) dispatch(args []string) step {
-	cmd, err := c.server.lookup(args)
+	cmd, err := c.server.lookupCommand(args)
 	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
 		return replyStep(c.multi.enqueue(cmd, args, err))
 	}
@@ -180,21 +180,21 @@ func (c *conn) dispatch(args []string) step {
 		return errorStep(err)
 	}
 	if cmd.flags&flagBarrier != 0 {
-		c.flush()
+		c.executePending()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}
-	if cmd.flags&flagSplittable != 0 && len(args)-1 > keysMax {
-		c.flush()
+	if cmd.flags&flagSplittable != 0 && len(args)-1 > txnKeysMax {
+		c.executePending()
 		return replyStep(executeInChunks(cmd, r))
 	}
 	return cmd.parse(r)
 }
 
-// flush executes the pending commands and sends their replies.
-func (c *conn) flush() {
-	parsed := c.workMemory.Held() // for the replies that pending contains already
+// executePending executes the pending commands and sends their replies.
+func (c *conn) executePending() {
+	parsed := c.workMemory.Held() // memory for the replies that pendingSteps already contains
 	defer c.workMemory.Set(0)
-	for steps := c.pending; len(steps) > 0; {
+	for steps := c.pendingSteps; len(steps) > 0; {
 		n := batchLength(steps)
 		for _, r := range c.executeAll(steps[:n]) {
 			c.out.encode(r)
@@ -206,18 +206,18 @@ func (c *conn) flush() {
 		}
 		steps = steps[n:]
 	}
-	c.pending, c.pendingBytes = nil, 0
+	c.pendingSteps, c.pendingBytes = nil, 0
 }
 
 func sizeOfArgs(args []string) (bytes int) {
 	for _, arg := range args {
-		bytes += len(arg) + argumentBytes
+		bytes += len(arg) + argumentOverheadBytes
 	}
 	return bytes
 }
 
 func sizeOfReply(r reply) int {
-	bytes := argumentBytes
+	bytes := argumentOverheadBytes
 	switch r := r.(type) {
 	case string:
 		bytes += len(r)

@@ -30,9 +30,9 @@ func serverTime(request) reply {
 func selectDB(r request) reply {
 	db, ok := parseInt(r.args[1])
 	if !ok {
-		return errInteger
+		return errNotInteger
 	}
-	if db < 0 || db >= databases {
+	if db < 0 || db >= databaseCount {
 		return respError("ERR DB index is out of range")
 	}
 	*r.db = int(db)
@@ -132,7 +132,7 @@ func (c *conn) describe() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d flags=N lib-name=%s lib-ver=%s",
-		c.id, c.socket.RemoteAddr(), c.socket.LocalAddr(), c.labels.name, int(time.Since(c.opened).Seconds()),
+		c.id, c.socket.RemoteAddr(), c.socket.LocalAddr(), c.labels.name, int(time.Since(c.openedAt).Seconds()),
 		c.labels.library, c.labels.version)
 }
 
@@ -171,6 +171,6 @@ func manageClient(r request) reply {
 		}
 		return list.String()
 	default:
-		return r.errSubcommand()
+		return r.errUnknownSubcommand()
 	}
 }

@@ -16,7 +16,7 @@ func increment(sign int64) func(request) step {
 			delta, ok = parseInt(r.args[2])
 		}
 		if !ok {
-			return errorStep(errInteger)
+			return errorStep(errNotInteger)
 		}
 		if sign < 0 && delta == math.MinInt64 {
 			return errorStep(respError("ERR decrement would overflow"))
@@ -24,9 +24,9 @@ func increment(sign int64) func(request) step {
 		return singleOpStep(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
 			switch sum, err := result.Int(); {
 			case result.Omitted:
-				return errOmitted
+				return errReplyOmitted
 			case err != nil:
-				return errInteger
+				return errNotInteger
 			case !result.Succeeded:
 				return respError("ERR increment or decrement would overflow")
 			default:
@@ -41,7 +41,7 @@ func increment(sign int64) func(request) step {
 func epaxosAdd(r request) step {
 	delta, ok := parseInt(r.args[2])
 	if !ok {
-		return errorStep(errInteger)
+		return errorStep(errNotInteger)
 	}
 	o := op{kind: opAdd, key: r.key(1), delta: delta}
 	if len(r.args) > 3 {
@@ -56,7 +56,7 @@ func epaxosAdd(r request) step {
 	}
 	return singleOpStep(o, func(result clients.Result) reply {
 		if !result.Succeeded {
-			return errInteger
+			return errNotInteger
 		}
 		return statusOK
 	})

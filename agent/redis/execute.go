@@ -16,10 +16,10 @@ const rereadsMax = 4
 const (
 	errOutOfMemory    = respError("OOM this user holds too much of the agent's memory: try again later")
 	errTooManyClients = respError("ERR max number of clients reached")
-	errSplit          = respError("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
+	errSplitPipeline  = respError("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
 	errTooManyKeys    = respError("ERR a transaction or script can use at most 128 keys; nothing was written")
 	errContended      = respError("NOTAPPLIED other clients kept changing the keys; nothing was written")
-	errOmitted        = respError("ERR the command was executed, but its reply was too large: read fewer values " +
+	errReplyOmitted   = respError("ERR the command was executed, but its reply was too large: read fewer values " +
 		"together with writes")
 )
 
@@ -51,7 +51,7 @@ func (c *conn) commandContext() (context.Context, context.CancelFunc) {
 // executeAll executes independent steps in order, and returns a reply for each.
 func (c *conn) executeAll(steps []step) []reply {
 	whole := combineSteps(steps)
-	whole.pipeline = len(steps) > 1 && whole.run == nil
+	whole.isPipeline = len(steps) > 1 && whole.run == nil
 	before := c.workMemory.Held()
 	all, err := c.execute(whole, nil)
 	if err == nil {
@@ -68,7 +68,7 @@ func (c *conn) executeAll(steps []step) []reply {
 	replies := make([]reply, len(steps))
 	for i, s := range steps {
 		if replies[i] = errorReply(err); s.run == nil && len(s.ops) == 0 {
-			replies[i] = s.reply(nil)
+			replies[i] = s.makeReply(nil)
 		}
 	}
 	return replies
@@ -88,18 +88,18 @@ func (c *conn) repeatReads(steps []step, replies []reply) []reply {
 
 func hasOmittedValue(r reply) bool {
 	elements, _ := r.([]reply)
-	return r == errOmitted || slices.ContainsFunc(elements, hasOmittedValue)
+	return r == errReplyOmitted || slices.ContainsFunc(elements, hasOmittedValue)
 }
 
 // execute executes a step atomically. If a watched key has another version, it has no effect and the reply is
 // nullArray. If the error is a respError, nothing was written.
 func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	if s.run == nil && len(s.ops)+len(watched) == 0 {
-		return s.reply(nil), nil
+		return s.makeReply(nil), nil
 	}
 	keys := slices.AppendSeq(slices.Clone(s.keys), maps.Keys(watched))
 	slices.Sort(keys)
-	if keys = slices.Compact(keys); len(keys) > keysMax {
+	if keys = slices.Compact(keys); len(keys) > txnKeysMax {
 		return nil, errTooManyKeys
 	}
 	ctx, cancel := c.commandContext()
@@ -110,7 +110,7 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		p.conditions = append(p.conditions, clients.CompareVersion(key, clients.Equal, version))
 	}
 	if !p.addStep(s) {
-		v.read(keys)
+		v.fetchKeys(keys)
 		return c.executeOnView(v, s, watched)
 	}
 	if slices.ContainsFunc(p.ops, func(o op) bool { return o.needsOldValue && o.isWrite() }) &&
@@ -122,7 +122,7 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		return nil, err
 	}
 	if !result.Succeeded {
-		v.load(keys, result.Results)
+		v.storeResults(keys, result.Results)
 		return c.executeOnView(v, s, watched)
 	}
 	results := result.Results
@@ -135,18 +135,18 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		if !c.workMemory.Fits(valueBytesMax) {
 			return nil, errOutOfMemory
 		}
-		v.read(keys)
+		v.fetchKeys(keys)
 		return c.executeOnView(v, s, watched)
 	}
 	if incomplete {
-		c.expireLarge(p.ops, results)
+		c.expireLargeValues(p.ops, results)
 	}
-	return s.reply(results), nil
+	return s.makeReply(results), nil
 }
 
-// expireLarge completes a transaction in which the cluster has refused to change some expiries, because it would have
-// had to copy too much. We write these values again, unless they have changed since.
-func (c *conn) expireLarge(ops []op, results []clients.Result) {
+// expireLargeValues completes a transaction in which the cluster has refused to change some expiries, because it would
+// have had to copy too much. We write these values again, unless they have changed since.
+func (c *conn) expireLargeValues(ops []op, results []clients.Result) {
 	var writes sync.WaitGroup
 	for i, o := range ops {
 		if o.kind == opExpire && !results[i].Succeeded {
@@ -182,7 +182,7 @@ func (p *txnPlan) commit(ctx context.Context, client *clients.Client, keys []str
 
 // reserveValue reserves memory for the value in a result, or omits the value. A number is always kept.
 func (c *conn) reserveValue(r *clients.Result) {
-	if len(r.Value) > argumentBytes && !c.workMemory.Take(len(r.Value)) {
+	if len(r.Value) > argumentOverheadBytes && !c.workMemory.Take(len(r.Value)) {
 		r.Value, r.Omitted = nil, true
 	}
 }
@@ -203,11 +203,11 @@ func (c *conn) fetchOmittedValues(ctx context.Context, ops []op, results []clien
 	var reads sync.WaitGroup
 	for key, indexes := range missing {
 		full := ops[indexes[0]].needsOldValue && !c.workMemory.Fits(valueBytesMax)
-		if full || !c.user.rereads.acquire(ctx) {
+		if full || !c.user.rereadSlots.acquire(ctx) {
 			continue
 		}
 		reads.Go(func() {
-			defer c.user.rereads.release()
+			defer c.user.rereadSlots.release()
 			again, err := c.user.Client.Get(ctx, key)
 			c.reserveValue(&again)
 			for _, i := range indexes {
@@ -233,9 +233,9 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 				return nullArray{}, nil
 			}
 		}
-		r := v.run(s)
+		r := v.runStep(s)
 		changed := v.changedKeys()
-		if v.err != nil || len(changed) == 0 && v.reads <= 1 {
+		if v.err != nil || len(changed) == 0 && v.readCount <= 1 {
 			return r, v.err
 		}
 		if !locked && len(changed) > 0 {
@@ -255,8 +255,8 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 		if committed {
 			return r, nil
 		}
-		if s.pipeline && v.err == nil {
-			return nil, errSplit // on their own, most of its steps cannot conflict
+		if s.isPipeline && v.err == nil {
+			return nil, errSplitPipeline // on their own, most of its steps cannot conflict
 		}
 	}
 	return nil, v.err

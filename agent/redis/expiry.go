@@ -66,11 +66,11 @@ var (
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
 )
 
-// parseExpiry parses argument i, which must not be less than least.
+// parseExpiry parses argument i, which must not be less than minimum.
 func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	n, ok := parseInt(r.args[i])
 	if !ok {
-		return expiry{}, errInteger
+		return expiry{}, errNotInteger
 	}
 	nowMillis := time.Now().UnixMilli()
 	base := nowMillis * boolToInt(!u.absolute)
@@ -120,7 +120,7 @@ func expire(u timeUnit) func(request) step {
 	}
 }
 
-// replyIfExpirySet returns r, unless conn.expireLarge has failed.
+// replyIfExpirySet returns r, unless conn.expireLargeValues has failed.
 func replyIfExpirySet(result clients.Result, r reply) reply {
 	if !result.Succeeded {
 		return respError("UNKNOWN the expiry of this large value may not have been changed: send the command on its own")

@@ -15,7 +15,7 @@ const redisVersion, redisVersionNumber = "7.0.15", 0x07_00_0f
 func info(r request) reply {
 	s := r.conn.server
 	s.mu.Lock()
-	connected, accepted := len(s.conns), s.lastID
+	connected, accepted := len(s.conns), s.lastConnID
 	s.mu.Unlock()
 	var sections []string
 	section := func(title, fields string, values ...any) {
@@ -28,7 +28,7 @@ func info(r request) reply {
 		}
 	}
 	section("Server", "redis_version:%s server_name:epaxos redis_mode:standalone arch_bits:%d uptime_in_seconds:%d",
-		redisVersion, strconv.IntSize, int(time.Since(s.started).Seconds()))
+		redisVersion, strconv.IntSize, int(time.Since(s.startedAt).Seconds()))
 	section("Clients", "connected_clients:%d maxclients:%d blocked_clients:0", connected, s.options.MaxConnections)
 	section("Memory", "mem_clients_normal:%d number_of_cached_scripts:%d maxmemory:0 maxmemory_policy:noeviction",
 		s.memory.Total(), r.conn.user.scripts.len())
@@ -39,15 +39,15 @@ func info(r request) reply {
 	return strings.Join(sections, "\r\n")
 }
 
-// config reports the settings with which Redis would behave most like the agent.
-func config(r request) reply {
+// reportConfig reports the settings with which Redis would behave most like the agent.
+func reportConfig(r request) reply {
 	if r.lowerArg(1) != "get" || len(r.args) < 3 {
-		return r.errSubcommand()
+		return r.errUnknownSubcommand()
 	}
 	var found mapReply
 	for _, setting := range [][2]string{
 		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"},
-		{"databases", strconv.Itoa(databases)}, {"maxclients", strconv.Itoa(r.conn.server.options.MaxConnections)},
+		{"databases", strconv.Itoa(databaseCount)}, {"maxclients", strconv.Itoa(r.conn.server.options.MaxConnections)},
 		{"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
 		{"proto-max-bulk-len", strconv.Itoa(valueBytesMax)}, {"save", ""}, {"timeout", "0"},
 	} {
@@ -81,7 +81,7 @@ func describeCommands(r request) reply {
 	case len(r.args) == 2 && r.lowerArg(1) == "count":
 		return int64(len(all))
 	default:
-		return r.errSubcommand()
+		return r.errUnknownSubcommand()
 	}
 	return list
 }

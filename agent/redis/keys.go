@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	databases       = 16
-	patternBytesMax = 1024
-	errPattern      = respError("ERR a pattern can have at most 1024 bytes")
-	// scanCount is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
-	scanCount = 100
+	databaseCount     = 16
+	patternBytesMax   = 1024
+	errPatternTooLong = respError("ERR a pattern can have at most 1024 bytes")
+	// scanCountDefault is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
+	scanCountDefault = 100
 )
 
 // countFound applies an operation to all keys, and replies with the number of those that existed.
@@ -65,10 +65,10 @@ func rename(r request) step {
 // from, and next is empty after the last page. Both include the prefix.
 func (r request) readKeyPage(pattern, from string, limit int) (names []reply, next string, err error) {
 	if len(pattern) > patternBytesMax {
-		return nil, "", errPattern
+		return nil, "", errPatternTooLong
 	}
 	// A narrow range is cheaper, and the user may not be allowed to read more.
-	prefix := r.prefix(*r.db)
+	prefix := r.keyPrefix(*r.db)
 	span := clients.Prefix(prefix + pattern[:strings.IndexAny(pattern+"*", `*?[\`)])
 	if span.From = max(span.From, from); span.From >= span.End {
 		return nil, "", nil
@@ -90,12 +90,12 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 // scan implements SCAN. It keeps its positions in the agent, because clients expect a cursor to be a number. The
 // numbers are random, so that the cursors of other agents are rejected. They have 52 bits for the sake of JavaScript.
 func scan(r request) reply {
-	cursors := &r.conn.user.cursors
+	cursors := &r.conn.user.scanCursors
 	from, ok := cursors.get(r.args[1])
 	if !ok && r.args[1] != "0" {
 		return respError("ERR invalid cursor")
 	}
-	pattern, count, kind := "*", int64(scanCount), "string"
+	pattern, count, kind := "*", int64(scanCountDefault), "string"
 	for i := 2; i < len(r.args); i += 2 {
 		switch word := r.lowerArg(i); {
 		case i+1 == len(r.args):
@@ -106,7 +106,7 @@ func scan(r request) reply {
 			kind = r.lowerArg(i + 1)
 		case word == "count":
 			if count, ok = parseInt(r.args[i+1]); !ok {
-				return errInteger
+				return errNotInteger
 			}
 		default:
 			return errSyntax
@@ -147,7 +147,7 @@ func listKeys(r request) reply {
 
 // applyToAllPages applies an operation to all pages of a database, and returns the number of keys.
 func (r request) applyToAllPages(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
-	for span := clients.Prefix(r.prefix(db)); span.From != ""; {
+	for span := clients.Prefix(r.keyPrefix(db)); span.From != ""; {
 		ctx, cancel := r.conn.commandContext()
 		result, err := r.conn.user.Client.Begin(ctx, operation(span)).Wait()
 		cancel()
@@ -180,7 +180,7 @@ func flushKeys(r request) reply {
 		return errSyntax
 	}
 	var deleted int64
-	for db := range databases {
+	for db := range databaseCount {
 		if db == *r.db || r.name == "flushall" {
 			count, err := r.applyToAllPages(db, clients.OpDeleteRange)
 			if deleted += count; err != nil {

@@ -48,14 +48,14 @@ func discard(r request) reply {
 
 func exec(r request) step {
 	c := r.conn
-	m, watched, unsure := c.multi, c.watched, c.watchFailed
+	m, watched, unsure := c.multi, c.watchedVersions, c.watchFailed
 	if m == nil {
 		return errorStep(respError("ERR EXEC without MULTI"))
 	}
 	if discard(r); m.failed || unsure {
 		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
-	parsed := 2*m.bytes + len(m.queue)*2*stepBytes
+	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes
 	if !c.workMemory.Take(parsed) {
 		return errorStep(errOutOfMemory)
 	}
@@ -68,7 +68,7 @@ func exec(r request) step {
 		return combineSteps(steps) // it can share a round trip with the rest of the pipeline
 	}
 	parsed = c.workMemory.Held()
-	c.flush()
+	c.executePending()
 	c.workMemory.Set(parsed)
 	result, err := c.execute(combineSteps(steps), watched)
 	if err != nil {
@@ -87,14 +87,14 @@ func watch(r request) reply {
 	}
 	var keys []string
 	for i := 1; i < len(r.args); i++ {
-		if _, ok := c.watched[r.key(i)]; !ok {
+		if _, ok := c.watchedVersions[r.key(i)]; !ok {
 			keys = append(keys, r.key(i))
 		}
 	}
 	if len(keys) == 0 {
 		return statusOK
 	}
-	if len(c.watched)+len(keys) > keysMax {
+	if len(c.watchedVersions)+len(keys) > txnKeysMax {
 		c.watchFailed = true
 		return errTooManyKeys
 	}
@@ -105,16 +105,16 @@ func watch(r request) reply {
 		c.watchFailed = true
 		return errorReply(err)
 	}
-	if c.watched == nil {
-		c.watched = map[string]uint64{}
+	if c.watchedVersions == nil {
+		c.watchedVersions = map[string]uint64{}
 	}
 	for i, key := range keys {
-		c.watched[key] = results[i].Version
+		c.watchedVersions[key] = results[i].Version
 	}
 	return statusOK
 }
 
 func unwatch(r request) reply {
-	r.conn.watched, r.conn.watchFailed = nil, false
+	r.conn.watchedVersions, r.conn.watchFailed = nil, false
 	return statusOK
 }

@@ -11,9 +11,9 @@ import (
 
 const (
 	unsentBytesMax = 32 << 20 // replies of one connection; then it waits for its client
-	allowanceBytes = memory.Allowance
+	allowanceBytes = memory.AllowanceBytes
 
-	sendTimeout = 30 * time.Second // for a client that has stopped reading
+	sendTimeout = 30 * time.Second // how long to wait for a client that has stopped reading
 )
 
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading
@@ -22,28 +22,28 @@ type outbox struct {
 	memory *memory.Reservation
 	socket net.Conn
 
-	mu     sync.Mutex
-	sent   sync.Cond // unsent has decreased
-	queue  []byte
-	unsent int // bytes in the queue or being written; sendLoop runs as long as there are any
-	err    error
+	mu              sync.Mutex
+	unsentDecreased sync.Cond // signalled when unsentBytes has decreased
+	queue           []byte
+	unsentBytes     int // bytes in the queue or being written; sendLoop runs as long as there are any
+	err             error
 }
 
 func (o *outbox) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for part := range slices.Chunk(p, allowanceBytes) { // an empty outbox always has room for one
-		for o.err == nil && (o.unsent > unsentBytesMax || !o.memory.Take(len(part))) {
-			o.sent.Wait()
+		for o.err == nil && (o.unsentBytes > unsentBytesMax || !o.memory.Take(len(part))) {
+			o.unsentDecreased.Wait()
 		}
 		if o.err != nil {
 			return 0, o.err
 		}
-		if o.unsent == 0 {
+		if o.unsentBytes == 0 {
 			go o.sendLoop()
 		}
 		o.queue = append(o.queue, part...)
-		o.unsent += len(part)
+		o.unsentBytes += len(part)
 	}
 	return len(p), nil
 }
@@ -51,16 +51,16 @@ func (o *outbox) Write(p []byte) (int, error) {
 func (o *outbox) sendLoop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.unsent > 0 {
+	for o.unsentBytes > 0 {
 		data := o.queue
 		o.queue = nil
 		o.mu.Unlock()
 		err := o.transmit(data)
 		o.mu.Lock()
 		o.err = err
-		o.unsent -= len(data)
+		o.unsentBytes -= len(data)
 		o.memory.Release(len(data))
-		o.sent.Signal()
+		o.unsentDecreased.Signal()
 	}
 }
 
@@ -82,7 +82,7 @@ func (o *outbox) extendDeadline() { _ = o.socket.SetWriteDeadline(time.Now().Add
 func (o *outbox) wait() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.unsent > 0 {
-		o.sent.Wait()
+	for o.unsentBytes > 0 {
+		o.unsentDecreased.Wait()
 	}
 }

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	commandBytesMax = 4 << 20  // of one command, and of the commands between MULTI and EXEC
-	argumentsMax    = 64 << 10 // of one command
-	argumentBytes   = 32       // what we count for an argument, in addition to its length
-	lineBytesMax    = 64 << 10 // of an inline command
+	commandBytesMax       = 4 << 20  // size of one command, and of the commands between MULTI and EXEC
+	argumentsMax          = 64 << 10 // arguments of one command
+	argumentOverheadBytes = 32       // memory for an argument, in addition to its length
+	lineBytesMax          = 64 << 10 // length of an inline command
 )
 
 // A reply is nil, an int64, a string or []byte (both are bulk strings), a []reply, or one of the following types.
@@ -28,11 +28,11 @@ type (
 const (
 	statusOK = simpleString("OK")
 
-	errSyntax  = respError("ERR syntax error")
-	errInteger = respError("ERR value is not an integer or out of range")
+	errSyntax     = respError("ERR syntax error")
+	errNotInteger = respError("ERR value is not an integer or out of range")
 )
 
-func (f respError) Error() string { return string(f) }
+func (e respError) Error() string { return string(e) }
 
 func respErrorf(format string, args ...any) respError { return respError(fmt.Sprintf(format, args...)) }
 
@@ -174,55 +174,55 @@ var newlineReplacer = strings.NewReplacer("\r", " ", "\n", " ")
 func (e encoder) encode(r reply) {
 	switch r := r.(type) {
 	case nil:
-		e.null('$')
+		e.writeNull('$')
 	case nullArray:
-		e.null('*')
+		e.writeNull('*')
 	case simpleString:
-		e.line("+", newlineReplacer.Replace(string(r)))
+		e.writeLine("+", newlineReplacer.Replace(string(r)))
 	case respError:
-		e.line("-", newlineReplacer.Replace(string(r)))
+		e.writeLine("-", newlineReplacer.Replace(string(r)))
 	case int64:
-		e.number(':', r)
+		e.writeNumber(':', r)
 	case string:
-		e.number('$', int64(len(r)))
-		e.line("", r)
+		e.writeNumber('$', int64(len(r)))
+		e.writeLine("", r)
 	case []byte:
-		e.number('$', int64(len(r)))
+		e.writeNumber('$', int64(len(r)))
 		e.Write(r)
 		e.WriteString("\r\n")
 	case []reply:
-		e.aggregate('*', len(r), r)
+		e.writeAggregate('*', len(r), r)
 	case mapReply:
 		if e.resp3 {
-			e.aggregate('%', len(r)/2, r)
+			e.writeAggregate('%', len(r)/2, r)
 		} else {
-			e.aggregate('*', len(r), r)
+			e.writeAggregate('*', len(r), r)
 		}
 	default:
 		e.encode(respErrorf("ERR internal error: a reply has the type %T", r))
 	}
 }
 
-func (e encoder) aggregate(kind byte, length int, elements []reply) {
-	e.number(kind, int64(length))
+func (e encoder) writeAggregate(kind byte, length int, elements []reply) {
+	e.writeNumber(kind, int64(length))
 	for _, element := range elements {
 		e.encode(element)
 	}
 }
 
-func (e encoder) null(kind byte) {
+func (e encoder) writeNull(kind byte) {
 	if e.resp3 {
-		e.line("_", "")
+		e.writeLine("_", "")
 	} else {
-		e.number(kind, -1)
+		e.writeNumber(kind, -1)
 	}
 }
 
-func (e encoder) number(kind byte, n int64) {
+func (e encoder) writeNumber(kind byte, n int64) {
 	e.Write(append(strconv.AppendInt(append(e.AvailableBuffer(), kind), n, 10), '\r', '\n'))
 }
 
-func (e encoder) line(kind, text string) {
+func (e encoder) writeLine(kind, text string) {
 	e.WriteString(kind)
 	e.WriteString(text)
 	e.WriteString("\r\n")

@@ -15,7 +15,7 @@ import (
 func encodeCommand(args []string) string {
 	var text strings.Builder
 	e := encoder{Writer: bufio.NewWriter(&text)}
-	e.number('*', int64(len(args)))
+	e.writeNumber('*', int64(len(args)))
 	for _, arg := range args {
 		e.encode(arg)
 	}
@@ -42,14 +42,14 @@ func FuzzReadCommand(f *testing.F) {
 		if err != nil || !slices.Equal(args, again) {
 			t.Fatalf("%q became %q, %v", args, again, err)
 		}
-		if cmd, err := s.lookup(args); err == nil && cmd.flags&flagBarrier == 0 {
+		if cmd, err := s.lookupCommand(args); err == nil && cmd.flags&flagBarrier == 0 {
 			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().Reserve("")}
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
 			v := view{ctx: t.Context(), memory: c.workMemory, entries: map[string]*entry{}}
 			for _, key := range parsed.keys {
 				v.entries[key] = &entry{found: true, value: []byte("12345")}
 			}
-			v.run(parsed)
+			v.runStep(parsed)
 		}
 	})
 }

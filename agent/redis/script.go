@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	interpretersMax = 16 // scripts of one user that are compiled or run at the same time
-	replyDepthMax   = 100
-	errScriptTime   = respError("ERR the script did not finish in time; nothing was written")
+	interpretersMax  = 16 // scripts of one user that are compiled or run at the same time
+	replyDepthMax    = 100
+	errScriptTimeout = respError("ERR the script did not finish in time; nothing was written")
 )
 
 type script struct {
@@ -28,18 +28,18 @@ func digestOf(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// compile returns a script, and keeps it for EVALSHA.
-func (c *conn) compile(source string) (*script, error) {
+// compileScript returns a script, and keeps it for EVALSHA.
+func (c *conn) compileScript(source string) (*script, error) {
 	digest := digestOf(source)
 	if known, ok := c.user.scripts.get(digest); ok {
 		return known, nil
 	}
 	ctx, cancel := c.commandContext()
 	defer cancel()
-	if !c.user.interpreters.acquire(ctx) {
-		return nil, errScriptTime
+	if !c.user.interpreterSlots.acquire(ctx) {
+		return nil, errScriptTimeout
 	}
-	defer c.user.interpreters.release()
+	defer c.user.interpreterSlots.release()
 	compiled, err := newScript(source, digest)
 	if err == nil {
 		c.user.scripts.add(digest, compiled, compiled.program.Bytes)
@@ -88,7 +88,7 @@ func (s *script) parseShebang(words []string) error {
 func manageScripts(r request) reply {
 	switch word := r.lowerArg(1); {
 	case word == "load" && len(r.args) == 3:
-		compiled, err := r.conn.compile(r.args[2])
+		compiled, err := r.conn.compileScript(r.args[2])
 		if err != nil {
 			return errorReply(err)
 		}
@@ -104,13 +104,13 @@ func manageScripts(r request) reply {
 		r.conn.user.scripts.clear()
 		return statusOK
 	default:
-		return r.errSubcommand()
+		return r.errUnknownSubcommand()
 	}
 }
 
 func (r request) loadScript() (*script, error) {
 	if !strings.HasPrefix(r.name, "evalsha") {
-		return r.conn.compile(r.args[1])
+		return r.conn.compileScript(r.args[1])
 	}
 	if known, ok := r.conn.user.scripts.get(r.lowerArg(1)); ok {
 		return known, nil
@@ -122,7 +122,7 @@ func eval(r request) step {
 	count, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return errorStep(errInteger)
+		return errorStep(errNotInteger)
 	case count < 0:
 		return errorStep(respError("ERR Number of keys can't be negative"))
 	case count > int64(len(r.args)-3):
@@ -146,11 +146,11 @@ func eval(r request) step {
 		})
 	}
 	return viewStep(func(v *view) reply {
-		if !r.conn.user.interpreters.acquire(v.ctx) {
-			v.err = errScriptTime
+		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
+			v.err = errScriptTimeout
 			return nil
 		}
-		defer r.conn.user.interpreters.release()
+		defer r.conn.user.interpreterSlots.release()
 		compiled, ok := r.conn.user.scripts.get(digest)
 		if !ok {
 			compiled, _ = newScript(source, digest) // it has been compiled before
@@ -170,48 +170,48 @@ type scriptRun struct {
 
 // run executes a script. It keeps the writes of a script that raises an error, as Redis does. It discards them if a
 // limit is reached.
-func (e *scriptRun) run(s *script, keys, args []string) reply {
-	v := e.view
-	box := sandbox.New(v.ctx, v.charge)
+func (sr *scriptRun) run(s *script, keys, args []string) reply {
+	v := sr.view
+	box := sandbox.New(v.ctx, v.chargeBudget)
 	defer box.Close()
 	box.SetStrings("KEYS", keys)
 	box.SetStrings("ARGV", args)
-	e.install(box)
+	sr.defineRedisLibrary(box)
 	result, ok := box.Run(s.program)
 	if v.err == nil && v.ctx.Err() != nil {
-		v.err = errScriptTime
+		v.err = errScriptTimeout
 	}
 	if v.err == nil && box.Err() != nil {
 		v.err = respErrorf("ERR the script was aborted: %v; nothing was written", box.Err())
 	}
 	if ok {
-		return e.fromLua(result, 0)
+		return sr.fromLua(result, 0)
 	}
-	message, coded := e.fromLua(result, 0).(respError)
+	message, coded := sr.fromLua(result, 0).(respError)
 	if !coded {
 		message = respError("ERR " + result.String())
 	}
 	return respErrorf("%.4096s script: %s", message, s.digest)
 }
 
-// install defines the library "redis".
-func (e *scriptRun) install(box *sandbox.Interpreter) {
+// defineRedisLibrary defines the library "redis".
+func (sr *scriptRun) defineRedisLibrary(box *sandbox.Interpreter) {
 	library := box.DefineLibrary("redis", map[string]sandbox.Function{
 		"call": func(l *lua.LState) lua.LValue {
-			result := e.call(l)
+			result := sr.callCommand(l)
 			if _, failed := result.(respError); failed {
-				l.Error(e.toLua(l, result), 0)
+				l.Error(sr.toLua(l, result), 0)
 			}
-			return e.toLua(l, result)
+			return sr.toLua(l, result)
 		},
-		"pcall":        func(l *lua.LState) lua.LValue { return e.toLua(l, e.call(l)) },
-		"status_reply": func(l *lua.LState) lua.LValue { return e.toLua(l, simpleString(l.CheckString(1))) },
+		"pcall":        func(l *lua.LState) lua.LValue { return sr.toLua(l, sr.callCommand(l)) },
+		"status_reply": func(l *lua.LState) lua.LValue { return sr.toLua(l, simpleString(l.CheckString(1))) },
 		"error_reply": func(l *lua.LState) lua.LValue {
 			text := strings.TrimPrefix(l.CheckString(1), "-")
 			if !strings.Contains(text, " ") {
 				text = "ERR " + text
 			}
-			return e.toLua(l, respError(text))
+			return sr.toLua(l, respError(text))
 		},
 		"sha1hex": func(l *lua.LState) lua.LValue {
 			if l.GetTop() != 1 {
@@ -224,7 +224,7 @@ func (e *scriptRun) install(box *sandbox.Interpreter) {
 		},
 		"replicate_commands": func(*lua.LState) lua.LValue { return lua.LTrue },
 		"log": func(l *lua.LState) lua.LValue {
-			e.conn.server.options.Logger.Debug("message of a Redis script", "text", l.ToString(2))
+			sr.conn.server.options.Logger.Debug("message of a Redis script", "text", l.ToString(2))
 			return lua.LNil
 		},
 	})
@@ -236,7 +236,7 @@ func (e *scriptRun) install(box *sandbox.Interpreter) {
 	box.DefineUnsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
 }
 
-func (e *scriptRun) call(l *lua.LState) reply {
+func (sr *scriptRun) callCommand(l *lua.LState) reply {
 	if l.GetTop() == 0 {
 		return respError("ERR Please specify at least one argument for this redis lib call")
 	}
@@ -251,52 +251,52 @@ func (e *scriptRun) call(l *lua.LState) reply {
 			return respError("ERR Lua redis lib command arguments must be strings or integers")
 		}
 	}
-	if !e.view.charge(sizeOfArgs(args)) {
+	if !sr.view.chargeBudget(sizeOfArgs(args)) {
 		return nil
 	}
-	switch cmd, err := e.conn.server.lookup(args); {
+	switch cmd, err := sr.conn.server.lookupCommand(args); {
 	case cmd == nil:
 		return respError("ERR Unknown Redis command called from script")
 	case err != nil:
 		return respError("ERR Wrong number of args calling Redis command from script")
 	case !cmd.scriptable():
 		return respError("ERR This Redis command is not allowed from script")
-	case e.readOnly && cmd.flags&flagWrite != 0:
+	case sr.readOnly && cmd.flags&flagWrite != 0:
 		return respError("ERR Write commands are not allowed from read-only scripts.")
 	default:
-		return e.view.run(cmd.parse(request{conn: e.conn, name: cmd.name, args: args, db: &e.db}))
+		return sr.view.runStep(cmd.parse(request{conn: sr.conn, name: cmd.name, args: args, db: &sr.db}))
 	}
 }
 
-func (e *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
+func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	field := func(name, text string) lua.LValue {
-		e.view.charge(sandbox.TableBytes)
+		sr.view.chargeBudget(sandbox.TableBytes)
 		table := l.CreateTable(0, 1)
-		table.RawSetString(name, e.toLua(l, text))
+		table.RawSetString(name, sr.toLua(l, text))
 		return table
 	}
-	if e.view.err != nil {
+	if sr.view.err != nil {
 		return lua.LFalse
 	}
 	switch r := r.(type) {
 	case int64:
 		return lua.LNumber(r)
 	case string:
-		e.view.charge(len(r))
+		sr.view.chargeBudget(len(r))
 		return lua.LString(r)
 	case []byte:
-		return e.toLua(l, string(r))
+		return sr.toLua(l, string(r))
 	case simpleString:
 		return field("ok", string(r))
 	case respError:
 		return field("err", string(r))
 	case mapReply:
-		return e.toLua(l, []reply(r))
+		return sr.toLua(l, []reply(r))
 	case []reply:
-		e.view.charge(sandbox.TableBytes)
+		sr.view.chargeBudget(sandbox.TableBytes)
 		table := l.CreateTable(len(r), 0)
 		for _, element := range r {
-			table.Append(e.toLua(l, element))
+			table.Append(sr.toLua(l, element))
 		}
 		return table
 	default:
@@ -304,38 +304,38 @@ func (e *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	}
 }
 
-func (e *scriptRun) fromLua(value lua.LValue, depth int) reply {
+func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 	switch value := value.(type) {
 	case lua.LNumber:
 		return int64(value)
 	case lua.LString:
-		e.view.charge(len(value))
+		sr.view.chargeBudget(len(value))
 		return string(value)
 	case lua.LBool:
 		if value {
 			return int64(1)
 		}
 	case *lua.LTable:
-		if text, ok := value.RawGetString("err").(lua.LString); ok && e.view.charge(len(text)) {
+		if text, ok := value.RawGetString("err").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
 			return respError(text)
 		}
-		if text, ok := value.RawGetString("ok").(lua.LString); ok && e.view.charge(len(text)) {
+		if text, ok := value.RawGetString("ok").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
 			return simpleString(text)
 		}
 		for _, kind := range []string{"double", "map", "set", "big_number", "verbatim_string"} {
-			if value.RawGetString(kind) != lua.LNil && e.view.err == nil {
-				e.view.err = respErrorf("ERR a script cannot return the type %s; nothing was written", kind)
+			if value.RawGetString(kind) != lua.LNil && sr.view.err == nil {
+				sr.view.err = respErrorf("ERR a script cannot return the type %s; nothing was written", kind)
 			}
 		}
 		if depth == replyDepthMax {
-			if e.view.err == nil && len(e.view.changedKeys()) > 0 {
-				e.view.err = respError("ERR the reply of the script is nested too deeply; nothing was written")
+			if sr.view.err == nil && len(sr.view.changedKeys()) > 0 {
+				sr.view.err = respError("ERR the reply of the script is nested too deeply; nothing was written")
 			}
 			return respError("ERR reached lua stack limit")
 		}
 		var elements []reply
-		for i := 1; value.RawGetInt(i) != lua.LNil && e.view.charge(argumentBytes); i++ {
-			elements = append(elements, e.fromLua(value.RawGetInt(i), depth+1))
+		for i := 1; value.RawGetInt(i) != lua.LNil && sr.view.chargeBudget(argumentOverheadBytes); i++ {
+			elements = append(elements, sr.fromLua(value.RawGetInt(i), depth+1))
 		}
 		return elements
 	}

@@ -55,7 +55,7 @@ type Server struct {
 	users         *agent.Users
 	options       Options
 	commands      map[string]*command
-	started       time.Time
+	startedAt     time.Time
 	ctx           context.Context // ends with Close
 	cancel        context.CancelFunc
 	acceptCtx     context.Context // ends with Shutdown or Close
@@ -66,24 +66,24 @@ type Server struct {
 	sockets    *conns.Pool
 	userStates sync.Map // a *userState for each *agent.User
 
-	mu     sync.Mutex
-	conns  map[int64]*conn
-	lastID int64
+	mu         sync.Mutex
+	conns      map[int64]*conn
+	lastConnID int64
 }
 
 // userState is what the connections of one user share. No user can see, evict or wait for that of another one.
 type userState struct {
 	*agent.User
-	locks        keyLocks
-	cursors      cache[string] // the key at which each SCAN continues
-	scripts      cache[*script]
-	interpreters semaphore
-	rereads      semaphore
+	locks            keyLocks
+	scanCursors      cache[string] // the key at which each SCAN continues
+	scripts          cache[*script]
+	interpreterSlots semaphore
+	rereadSlots      semaphore
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
 	state, _ := s.userStates.LoadOrStore(user, &userState{
-		User: user, interpreters: make(semaphore, interpretersMax), rereads: make(semaphore, rereadsMax),
+		User: user, interpreterSlots: make(semaphore, interpretersMax), rereadSlots: make(semaphore, rereadsMax),
 	})
 	return state.(*userState)
 }
@@ -95,7 +95,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 	options.MaxConnections = cmp.Or(options.MaxConnections, 16384)
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
-		users: users, options: options, commands: commandsByName(), started: time.Now(),
+		users: users, options: options, commands: commandsByName(), startedAt: time.Now(),
 		memory: memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -112,7 +112,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		socket, err := listener.Accept()
 		switch {
 		case err == nil:
-			s.start(socket)
+			s.startConn(socket)
 		case s.acceptCtx.Err() != nil:
 			return ErrServerClosed
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
@@ -127,7 +127,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	}
 }
 
-func (s *Server) start(socket net.Conn) {
+func (s *Server) startConn(socket net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.acceptCtx.Err() != nil {
@@ -142,8 +142,8 @@ func (s *Server) start(socket net.Conn) {
 		})
 		return
 	}
-	s.lastID++
-	c := newConn(s, socket, s.lastID)
+	s.lastConnID++
+	c := newConn(s, socket, s.lastConnID)
 	s.conns[c.id] = c
 	s.serving.Go(func() {
 		defer socket.Close()

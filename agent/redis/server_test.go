@@ -46,7 +46,7 @@ type fixture struct {
 	*Server
 	t             *testing.T
 	addr          string
-	requests      atomic.Int64           // reads and commands sent to the cluster
+	requestCount  atomic.Int64           // reads and commands sent to the cluster
 	beforeRequest atomic.Pointer[func()] // is called before each of them
 	dropIncoming  atomic.Bool            // packets from the cluster are lost
 }
@@ -67,11 +67,11 @@ func (c lossyConn) ReadFrom(p []byte) (int, net.Addr, error) {
 func (c lossyConn) SetReadBuffer(n int) error  { return c.PacketConn.(*net.UDPConn).SetReadBuffer(n) }
 func (c lossyConn) SetWriteBuffer(n int) error { return c.PacketConn.(*net.UDPConn).SetWriteBuffer(n) }
 
-func start(t *testing.T) *fixture {
-	return serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Minute})
+func startFixture(t *testing.T) *fixture {
+	return startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: time.Minute})
 }
 
-func serve(t *testing.T, profile string, options Options, accounts ...agent.Account) *fixture {
+func startFixtureWithProfile(t *testing.T, profile string, options Options, accounts ...agent.Account) *fixture {
 	f := &fixture{t: t}
 	users, err := agent.Connect(t.Context(), profile, accounts,
 		clients.WithPacketConn(func() (net.PacketConn, error) {
@@ -80,7 +80,7 @@ func serve(t *testing.T, profile string, options Options, accounts ...agent.Acco
 		}),
 		clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
 			if kind == clients.KindCommand || kind == clients.KindRead {
-				f.requests.Add(1)
+				f.requestCount.Add(1)
 				if before := f.beforeRequest.Load(); before != nil {
 					(*before)()
 				}
@@ -119,8 +119,8 @@ func (f *fixture) dial() *client {
 	return &client{socket, f.t, bufio.NewReader(socket)}
 }
 
-// read returns the next reply as text. Errors are reduced to their code.
-func (c *client) read() string {
+// readReply returns the next reply as text. Errors are reduced to their code.
+func (c *client) readReply() string {
 	line, err := readLine(c.in)
 	if err != nil {
 		return "closed"
@@ -133,17 +133,17 @@ func (c *client) read() string {
 		io.ReadFull(c.in, bulk)
 		return string(bulk[:n])
 	case line[0] == '*':
-		return "[" + c.readAll(n) + "]"
+		return "[" + c.readReplies(n) + "]"
 	default:
 		code, _, _ := strings.Cut(line[1:], " ")
 		return code
 	}
 }
 
-func (c *client) readAll(n int) string {
+func (c *client) readReplies(n int) string {
 	replies := make([]string, n)
 	for i := range replies {
-		replies[i] = c.read()
+		replies[i] = c.readReply()
 	}
 	return strings.Join(replies, " ")
 }
@@ -156,7 +156,7 @@ func (c *client) do(pipeline string) string {
 		text.WriteString(encodeCommand(args))
 	}
 	io.WriteString(c, text.String())
-	return c.readAll(strings.Count(pipeline, ";") + 1)
+	return c.readReplies(strings.Count(pipeline, ";") + 1)
 }
 
 func (c *client) expect(pipeline, want string) {
@@ -174,8 +174,8 @@ func repeatNumbered(text string, n int) (all string) {
 	return all
 }
 
-func TestRoundTrips(t *testing.T) {
-	f := start(t)
+func TestRoundTripsPerCommand(t *testing.T) {
+	f := startFixture(t)
 	c := f.dial()
 	for _, test := range []struct {
 		pipeline, want string
@@ -201,9 +201,9 @@ func TestRoundTrips(t *testing.T) {
 		{"watch n; multi; incr n; exec", "OK OK QUEUED [5]", 2},
 		{"set n 9223372036854775807; incr n; get n", "OK ERR 9223372036854775807", 2},
 	} {
-		f.requests.Store(0)
-		if c.expect(test.pipeline, test.want); f.requests.Load() != test.requests {
-			t.Errorf("%s: %d requests, want %d", test.pipeline, f.requests.Load(), test.requests)
+		f.requestCount.Store(0)
+		if c.expect(test.pipeline, test.want); f.requestCount.Load() != test.requests {
+			t.Errorf("%s: %d requests, want %d", test.pipeline, f.requestCount.Load(), test.requests)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestContention(t *testing.T) {
 	var workers sync.WaitGroup
 	var f *fixture
 	for range 3 {
-		f = serve(t, profile, Options{Timeout: time.Minute})
+		f = startFixtureWithProfile(t, profile, Options{Timeout: time.Minute})
 		for _, work := range []func(*client){
 			func(c *client) { c.do("multi; incr a; decr b; exec") },
 			func(c *client) { c.do("multi; incrbyfloat b -1; incr a; exec") },
@@ -242,7 +242,7 @@ func TestContention(t *testing.T) {
 }
 
 func TestLargeValues(t *testing.T) {
-	c := start(t).dial()
+	c := startFixture(t).dial()
 	large := strings.Repeat("x", valueBytesMax)
 	c.expect(repeatNumbered("set k# "+large+";", 3)+"set k0 x"+large, "OK OK OK ERR")
 	c.expect("mget k0 k1 k2", fmt.Sprint([]string{large, large, large}))
@@ -255,11 +255,11 @@ func TestLargeValues(t *testing.T) {
 }
 
 func TestManyKeys(t *testing.T) {
-	f := start(t)
+	f := startFixture(t)
 	c, store := f.dial(), f.users.Default().Client
 	_, err := store.Put(t.Context(), "redis/other", nil)
 	check(t, err)
-	c.expect("mset"+repeatNumbered(" k# v", keysMax+1)+"; dbsize", "ERR 0")
+	c.expect("mset"+repeatNumbered(" k# v", txnKeysMax+1)+"; dbsize", "ERR 0")
 	c.expect(repeatNumbered("set k# #;", 2000)+"dbsize; keys k1?99x*; keys k[12]99", strings.Repeat("OK ", 2000)+"2000 [] [k199 k299]")
 	c.expect("mget none"+repeatNumbered(" k#", 300)+"; del"+repeatNumbered(" k#", 300), "[nil"+repeatNumbered(" #", 300)+"] 300")
 	found := 0
@@ -277,33 +277,33 @@ func TestManyKeys(t *testing.T) {
 }
 
 func TestFailedTransactionsWriteNothing(t *testing.T) {
-	c := start(t).dial()
+	c := startFixture(t).dial()
 	c.expect(`eval "redis.call('set', 'a', 1) pcall(string.rep, 'x', 1e9)" 0; append b x; get a`, "ERR 1 nil")
 	c.expect(`eval "for i = 0, 128 do redis.pcall('set', i, 1) end" 0; get 0`, "ERR nil")
-	c.expect("watch"+repeatNumbered(" k#", keysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
+	c.expect("watch"+repeatNumbered(" k#", txnKeysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
 	c.expect("watch b; set b y; multi; select 1; exec; get b", "OK OK OK QUEUED nil y")
 }
 
 func TestScriptCache(t *testing.T) {
-	c, digest := start(t).dial(), digestOf("return 1")
+	c, digest := startFixture(t).dial(), digestOf("return 1")
 	c.expect(`eval "return 1" 0; evalsha `+digest+" 0; script flush; evalsha "+digest+" 0", "1 1 OK NOSCRIPT")
 	c.expect(`eval "return redis.error_reply('MINE x')" 0; eval "return redis.status_reply('FINE')" 0`, "MINE FINE")
 }
 
 func TestShutdownWaitsForReplies(t *testing.T) {
-	f := start(t)
+	f := startFixture(t)
 	idle, busy := f.dial(), f.dial()
 	held := f.stateOf(f.users.Default()).locks.lock(t.Context(), []string{"redis/0/a"})
 	io.WriteString(busy, "append a x\n")
 	poll.Until(t, "a request", func() (any, bool) {
-		n := f.requests.Load()
+		n := f.requestCount.Load()
 		return n, n > 0
 	})
 	stopped := make(chan error)
 	go func() { stopped <- f.Shutdown(t.Context()) }()
-	got := idle.read()
+	got := idle.readReply()
 	f.stateOf(f.users.Default()).locks.unlock(held)
-	if got += " " + busy.readAll(2); got != "closed 1 closed" {
+	if got += " " + busy.readReplies(2); got != "closed 1 closed" {
 		t.Errorf("the clients received %s", got)
 	}
 	check(t, <-stopped)
@@ -314,9 +314,9 @@ func TestAuthSelectsTheUser(t *testing.T) {
 	admin := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
 	check(t, err)
-	owner := serve(t, admin, Options{}).users.Default()
+	owner := startFixtureWithProfile(t, admin, Options{}).users.Default()
 	check(t, owner.Client.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{"r/0/shop:"}}))
-	c := serve(t, shop, Options{Prefix: "r/"}, agent.Account{Secret: secret, Profile: admin}).dial()
+	c := startFixtureWithProfile(t, shop, Options{Prefix: "r/"}, agent.Account{Secret: secret, Profile: admin}).dial()
 	c.expect("incr shop:a; incr b; incr shop:a; keys shop:*; keys *; flushall", "1 NOPERM 2 [shop:a] NOPERM NOPERM")
 	c.expect(`eval "return redis.pcall('get', 'b')" 0`, "NOPERM")
 	c.expect("auth wrong; auth shop "+secret+"; hello 2 auth default x; get b", "WRONGPASS WRONGPASS WRONGPASS NOPERM")
@@ -327,14 +327,14 @@ func TestAuthSelectsTheUser(t *testing.T) {
 func TestWithoutQuorum(t *testing.T) {
 	cluster, err := loopback.New(loopback.Options{Replicas: 1})
 	check(t, err)
-	c := serve(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
+	c := startFixtureWithProfile(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
 	check(t, cluster.Close())
 	c.expect("get a; ping; append a x", "NOTAPPLIED PONG NOTAPPLIED")
 }
 
 func TestBadInput(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
-	f := serve(t, profile, Options{Timeout: 50 * time.Millisecond})
+	f := startFixtureWithProfile(t, profile, Options{Timeout: 50 * time.Millisecond})
 	for input, want := range map[string]string{
 		"*99999999\r\n":                             "ERR closed",
 		"*1\r\n$9999999999\r\n":                     "ERR closed",
@@ -349,14 +349,14 @@ func TestBadInput(t *testing.T) {
 	} {
 		c := f.dial()
 		io.WriteString(c, input)
-		if got := c.readAll(len(strings.Fields(want))); got != want {
+		if got := c.readReplies(len(strings.Fields(want))); got != want {
 			t.Errorf("%q: got %s, want %s", input, got, want)
 		}
 	}
-	f = serve(t, profile, Options{MaxConnections: 1})
+	f = startFixtureWithProfile(t, profile, Options{MaxConnections: 1})
 	c := f.dial()
 	c.expect("ping", "PONG")
-	if got := f.dial().readAll(2); got != "ERR closed" {
+	if got := f.dial().readReplies(2); got != "ERR closed" {
 		t.Errorf("a connection above the limit received %s", got)
 	}
 	f.exhaustMemoryExcept(0)
@@ -367,7 +367,7 @@ func TestBadInput(t *testing.T) {
 }
 
 func TestLimitsAbortScripts(t *testing.T) {
-	c := start(t).dial()
+	c := startFixture(t).dial()
 	for _, body := range []string{
 		"local function f() return 1 + f() end f()",
 		"local function f() pcall(f) end f()",
@@ -385,20 +385,20 @@ func TestLimitsAbortScripts(t *testing.T) {
 }
 
 func TestCompilationNeedsAnInterpreter(t *testing.T) {
-	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 50 * time.Millisecond})
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: 50 * time.Millisecond})
 	for range interpretersMax {
-		f.stateOf(f.users.Default()).interpreters.acquire(t.Context())
+		f.stateOf(f.users.Default()).interpreterSlots.acquire(t.Context())
 	}
 	f.dial().expect("script load return", "ERR")
 }
 
 func TestRereadsAreLimited(t *testing.T) {
-	f := start(t)
+	f := startFixture(t)
 	c, large := f.dial(), strings.Repeat("x", 600<<10)
 	c.do(repeatNumbered("set k# "+large+";", 12) + "ping")
-	f.requests.Store(0)
-	if c.do("mget" + strings.Repeat(" k0", 12)); f.requests.Load() != 2 {
-		t.Errorf("%d requests for one key, want 2", f.requests.Load())
+	f.requestCount.Store(0)
+	if c.do("mget" + strings.Repeat(" k0", 12)); f.requestCount.Load() != 2 {
+		t.Errorf("%d requests for one key, want 2", f.requestCount.Load())
 	}
 	// There is room for one value, and some more reads can start before it arrives.
 	f.exhaustMemoryExcept(2 * valueBytesMax)
@@ -407,11 +407,11 @@ func TestRereadsAreLimited(t *testing.T) {
 
 func TestPipelinesWithBusyKeys(t *testing.T) {
 	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
-	f, otherClient := serve(t, profile, options), serve(t, profile, options).dial()
+	f, otherClient := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
 	c, large := f.dial(), strings.Repeat("x", 600<<10)
 	otherClient.expect("set a "+large, "OK")
 	f.beforeRequest.Store(new(func() {
-		if f.requests.Load() <= 2 {
+		if f.requestCount.Load() <= 2 {
 			otherClient.expect("set b "+large, "OK")
 		}
 		otherClient.expect("set hot 1", "OK")
@@ -421,7 +421,7 @@ func TestPipelinesWithBusyKeys(t *testing.T) {
 }
 
 func TestIdleLargeTransactionTimesOut(t *testing.T) {
-	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 200 * time.Millisecond})
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: 200 * time.Millisecond})
 	small, large := f.dial(), f.dial()
 	small.expect("multi; ping", "OK QUEUED")
 	large.do("multi; echo " + strings.Repeat("x", allowanceBytes))
@@ -433,20 +433,20 @@ func TestIdleLargeTransactionTimesOut(t *testing.T) {
 }
 
 func TestSetWithPastExpiry(t *testing.T) {
-	c := start(t).dial()
+	c := startFixture(t).dial()
 	c.expect("set p v pxat 1; get p; set p w nx", "OK nil OK")
 	c.expect("set p v nx pxat 1; set p v get exat 1; exists p", "nil w 0")
 }
 
 func TestAbortedTransactionKeepsScripts(t *testing.T) {
-	c := start(t).dial()
+	c := startFixture(t).dial()
 	digest := c.do("script load return")
 	c.expect("watch a; incr a; multi; script flush; exec; script exists "+digest, "OK 1 OK ERR EXECABORT [1]")
 }
 
 // TestUnknownOutcome loses the reply to a write that takes effect.
 func TestUnknownOutcome(t *testing.T) {
-	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Second})
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: time.Second})
 	c := f.dial()
 	await := func(command, want string) {
 		poll.Until(t, command+" to return "+want, func() (string, bool) {
@@ -472,7 +472,7 @@ func TestReplicaKilled(t *testing.T) {
 			t.Cleanup(func() { check(t, cluster.Close()) })
 			_, err = cluster.DialAll(t.Context(), nil) // waits for the replicas
 			check(t, err)
-			f := serve(t, cluster.Layout.Profile, Options{Timeout: time.Minute})
+			f := startFixtureWithProfile(t, cluster.Layout.Profile, Options{Timeout: time.Minute})
 			var workers sync.WaitGroup
 			for range writers {
 				c := f.dial()
@@ -497,7 +497,7 @@ func TestReplicaKilled(t *testing.T) {
 // exhaustMemoryExcept uses up the share of the default user, except for some bytes.
 func (f *fixture) exhaustMemoryExcept(bytes int) {
 	r := f.memory.Reserve(f.users.Default().Name)
-	r.Set(memory.Capacity/4*3 + memory.Allowance - bytes)
+	r.Set(memory.CapacityBytes/4*3 + memory.AllowanceBytes - bytes)
 	f.t.Cleanup(func() { r.Set(0) })
 }
 
@@ -507,10 +507,10 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
 	check(t, err)
-	setup := serve(t, admin, options)
+	setup := startFixtureWithProfile(t, admin, options)
 	check(t, setup.users.Default().Client.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
 	setup.dial().do(repeatNumbered("set "+strings.Repeat("k", 1000)+"# 1;", 20) + "set big " + strings.Repeat("x", 50_000))
-	f := serve(t, shop, options, agent.Account{Secret: secret, Profile: admin})
+	f := startFixtureWithProfile(t, shop, options, agent.Account{Secret: secret, Profile: admin})
 	f.exhaustMemoryExcept(0)
 	c, other := f.dial(), f.dial()
 	other.expect("auth "+secret, "OK")
@@ -532,11 +532,11 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 }
 
 func TestUnreadRepliesCountAsMemory(t *testing.T) {
-	f := start(t)
+	f := startFixture(t)
 	f.exhaustMemoryExcept(3 << 20)
 	client, socket := net.Pipe() // unlike TCP, it has no buffer
 	defer client.Close()
-	f.start(socket)
+	f.startConn(socket)
 	const script = `eval "return string.rep('x', 1200000)" 0`
 	_, err := io.WriteString(client, script+"\r\n")
 	check(t, err)
@@ -547,7 +547,7 @@ func TestUnreadRepliesCountAsMemory(t *testing.T) {
 
 // A lack of memory must not remove one command from a transaction.
 func TestOutOfMemoryAbortsTheTransaction(t *testing.T) {
-	f := start(t)
+	f := startFixture(t)
 	c := f.dial()
 	digest := c.do(`script load "return redis.call('incr', 'b') --` + strings.Repeat("x", 20_000) + `"`)
 	f.exhaustMemoryExcept(0)
@@ -560,9 +560,9 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	admin := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
 	check(t, err)
-	setup := serve(t, admin, Options{}).users.Default().Client
+	setup := startFixtureWithProfile(t, admin, Options{}).users.Default().Client
 	check(t, setup.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
-	f := serve(t, shop, Options{MaxConnections: 4}, agent.Account{Secret: secret, Profile: admin})
+	f := startFixtureWithProfile(t, shop, Options{MaxConnections: 4}, agent.Account{Secret: secret, Profile: admin})
 	first := f.dial()
 	first.expect("ping", "PONG")
 	f.dial().expect("ping", "PONG")
@@ -570,7 +570,7 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	f.dial().expect("ping; ping", "ERR closed")
 	idle := f.dial()
 	f.dial().expect("auth "+secret+"; ping", "OK PONG")
-	if got := idle.read(); got != "closed" {
+	if got := idle.readReply(); got != "closed" {
 		t.Errorf("the anonymous connection received %s", got)
 	}
 	first.expect("quit; ping", "OK closed")
@@ -581,9 +581,9 @@ func TestQuota(t *testing.T) {
 	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
 	check(t, err)
-	owner := serve(t, admin, options).users.Default()
+	owner := startFixtureWithProfile(t, admin, options).users.Default()
 	check(t, owner.Client.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}, Quota: 1}))
-	c := serve(t, shop, options).dial()
+	c := startFixtureWithProfile(t, shop, options).dial()
 	c.expect("set a 1", "OK")
 	for range 10_000 { // the replica begins to count at its next tick
 		if c.do("set a 1") != "OK" {

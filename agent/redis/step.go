@@ -7,24 +7,24 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// keysMax is the cluster's limit for the conditions of a transaction, and for its operations.
-const keysMax = 128
+// txnKeysMax is the cluster's limit for the conditions of a transaction, and for its operations.
+const txnKeysMax = 128
 
 // step is a parsed command. It has either ops and reply, or run. The functions may be called several times.
 type step struct {
 	keys []string // the keys that are known before it runs
 
-	ops   []op
-	reply func([]clients.Result) reply // receives a result for each operation
+	ops       []op
+	makeReply func([]clients.Result) reply // receives a result for each operation
 
 	run func(*view) reply
 
-	pipeline bool // it consists of independent steps that need no view
+	isPipeline bool // it consists of independent steps that need no view
 }
 
 // opsStep returns a step whose operations do not depend on what they read.
 func opsStep(ops []op, makeReply func([]clients.Result) reply) step {
-	s := step{ops: ops, reply: makeReply}
+	s := step{ops: ops, makeReply: makeReply}
 	for _, o := range ops {
 		s.keys = append(s.keys, o.key)
 	}
@@ -53,15 +53,15 @@ func combineSteps(steps []step) step {
 		return viewStep(func(v *view) reply {
 			replies := make([]reply, len(steps))
 			for i, s := range steps {
-				replies[i] = v.run(s)
+				replies[i] = v.runStep(s)
 			}
 			return replies
 		}, keys...)
 	}
-	return step{keys: keys, ops: ops, reply: func(results []clients.Result) reply {
+	return step{keys: keys, ops: ops, makeReply: func(results []clients.Result) reply {
 		replies := make([]reply, len(steps))
 		for i, s := range steps {
-			replies[i], results = s.reply(results[:len(s.ops)]), results[len(s.ops):]
+			replies[i], results = s.makeReply(results[:len(s.ops)]), results[len(s.ops):]
 		}
 		return replies
 	}}
@@ -125,7 +125,7 @@ func (o op) toClientOp() clients.Op {
 // The cluster's increments wrap around, but those of Redis fail. A transaction cannot overflow within these bounds.
 const (
 	safeNumberMax = 1 << 62
-	safeDeltaMax  = safeNumberMax / (2 * keysMax)
+	safeDeltaMax  = safeNumberMax / (2 * txnKeysMax)
 )
 
 // txnPlan is a transaction that executes operations without reading their keys first. Its conditions describe the usual
@@ -134,7 +134,7 @@ type txnPlan struct {
 	conditions    []clients.Compare
 	ops           []op
 	keys          map[string]keyUse
-	bytes         int  // of the values
+	valueBytes    int  // total size of the values
 	returnsValues bool // an operation may return a large value
 }
 
@@ -147,7 +147,7 @@ func (p *txnPlan) addStep(s step) bool {
 		p.keys = map[string]keyUse{}
 	}
 	for _, o := range s.ops {
-		if !p.add(o) || max(len(p.ops), len(p.conditions)) > keysMax {
+		if !p.add(o) || max(len(p.ops), len(p.conditions)) > txnKeysMax {
 			return false
 		}
 	}
@@ -160,9 +160,9 @@ func (p *txnPlan) add(o op) bool {
 	if o.kind != opGet && (use.fetched || o.needsOldValue && p.returnsValues) {
 		return false
 	}
-	// The cluster may refuse to change the expiry of large values, see conn.expireLarge.
-	p.bytes += len(o.value)
-	if use.expiryChanged && !(o.kind == opGet && o.needsOldValue) || o.kind == opExpire && p.bytes > pendingBytesMax {
+	// The cluster may refuse to change the expiry of large values, see conn.expireLargeValues.
+	p.valueBytes += len(o.value)
+	if use.expiryChanged && !(o.kind == opGet && o.needsOldValue) || o.kind == opExpire && p.valueBytes > pendingBytesMax {
 		return false
 	}
 	use.expiryChanged = use.expiryChanged || o.kind == opExpire && !use.rangeChecked

@@ -7,15 +7,15 @@ import (
 )
 
 const (
-	valueBytesMax = 1 << 20
-	errLength     = respError("ERR string exceeds maximum allowed size (1 MiB)")
-	errBitOffset  = respError("ERR bit offset is not an integer or out of range")
+	valueBytesMax   = 1 << 20
+	errValueTooLong = respError("ERR string exceeds maximum allowed size (1 MiB)")
+	errBitOffset    = respError("ERR bit offset is not an integer or out of range")
 )
 
 func valueOf(result clients.Result) reply {
 	switch {
 	case result.Omitted:
-		return errOmitted
+		return errReplyOmitted
 	case result.Found:
 		return result.Value
 	default:
@@ -27,7 +27,7 @@ func valueOf(result clients.Result) reply {
 func readValueStep(key string, makeReply func(value []byte) reply) step {
 	return singleOpStep(op{kind: opGet, key: key, needsOldValue: true}, func(result clients.Result) reply {
 		if result.Omitted {
-			return errOmitted
+			return errReplyOmitted
 		}
 		return makeReply(result.Value)
 	})
@@ -161,7 +161,7 @@ func msetNX(r request) step {
 		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.get(key).found }) {
 			return int64(0)
 		}
-		v.run(puts)
+		v.runStep(puts)
 		return int64(1)
 	}, puts.keys...)
 }
@@ -174,7 +174,7 @@ func getRange(r request) step {
 	start, startOK := parseInt(r.args[2])
 	end, endOK := parseInt(r.args[3])
 	if !startOK || !endOK {
-		return errorStep(errInteger)
+		return errorStep(errNotInteger)
 	}
 	return readValueStep(r.key(1), func(value []byte) reply {
 		length := int64(len(value))
@@ -190,7 +190,7 @@ func getRange(r request) step {
 // overwrite replaces a part of a value, which is padded with zeros if necessary. It replies with the new length.
 func overwrite(v *view, key string, offset int64, part string) reply {
 	if offset > int64(valueBytesMax-len(part)) {
-		return errLength
+		return errValueTooLong
 	}
 	old := v.get(key).value
 	value := make([]byte, max(len(old), int(offset)+len(part)))
@@ -209,7 +209,7 @@ func setRange(r request) step {
 	offset, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return errorStep(errInteger)
+		return errorStep(errNotInteger)
 	case offset < 0:
 		return errorStep(respError("ERR offset is out of range"))
 	case r.args[3] == "":

@@ -12,8 +12,8 @@ import (
 
 const (
 	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
-	budgetBytes = 64 << 20
-	errBudget   = respError("ERR the script or transaction needs too much memory or too many instructions; " +
+	budgetBytes   = 64 << 20
+	errOverBudget = respError("ERR the script or transaction needs too much memory or too many instructions; " +
 		"nothing was written")
 )
 
@@ -24,14 +24,14 @@ type view struct {
 	memory        *memory.Reservation
 	reservedBytes int // taken from memory; a further attempt uses it again
 	entries       map[string]*entry
-	reads         int   // after more than one, the entries may be from different moments
-	chargedBytes  int   // of budgetBytes
+	readCount     int   // after more than one, the entries may be from different moments
+	chargedBytes  int   // the used part of budgetBytes
 	err           error // if it is set, replies are meaningless and nothing is committed
 }
 
 // entry is a key in a view. Values are shared with replies, and must not be changed in place.
 type entry struct {
-	version uint64 // in the cluster
+	version uint64 // the key's version in the cluster
 	found   bool
 	value   []byte
 	expiry  expiry // keep is set until it is changed
@@ -56,22 +56,22 @@ func readKeys(ctx context.Context, client *clients.Client, keys []string) ([]cli
 	return result.Results, err
 }
 
-func (v *view) read(keys []string) {
+func (v *view) fetchKeys(keys []string) {
 	if v.err != nil || len(keys) == 0 {
 		return
 	}
-	if len(v.entries)+len(keys) > keysMax {
+	if len(v.entries)+len(keys) > txnKeysMax {
 		v.err = errTooManyKeys
 		return
 	}
 	var results []clients.Result
 	if results, v.err = readKeys(v.ctx, v.client, keys); v.err == nil {
-		v.load(keys, results)
+		v.storeResults(keys, results)
 	}
 }
 
-func (v *view) load(keys []string, results []clients.Result) {
-	if v.reads++; v.entries == nil {
+func (v *view) storeResults(keys []string, results []clients.Result) {
+	if v.readCount++; v.entries == nil {
 		v.entries = map[string]*entry{}
 	}
 	var omitted []string
@@ -80,17 +80,17 @@ func (v *view) load(keys []string, results []clients.Result) {
 			omitted = append(omitted, keys[i])
 			continue
 		}
-		v.charge(len(r.Value))
+		v.chargeBudget(len(r.Value))
 		v.entries[keys[i]] = &entry{
 			version: r.Version, found: r.Found, value: r.Value, expiry: expiry{at: r.Expires, keep: true},
 		}
 	}
-	v.read(omitted)
+	v.fetchKeys(omitted)
 }
 
 func (v *view) get(key string) *entry {
 	if v.entries[key] == nil {
-		v.read([]string{key})
+		v.fetchKeys([]string{key})
 	}
 	if v.err != nil {
 		return &entry{}
@@ -99,7 +99,7 @@ func (v *view) get(key string) *entry {
 }
 
 func (v *view) put(key string, value []byte, x expiry) {
-	v.charge(len(value))
+	v.chargeBudget(len(value))
 	e := v.get(key)
 	if e.found, e.value, e.written = true, value, true; !x.keep {
 		e.expiry = x
@@ -112,15 +112,15 @@ func (v *view) delete(key string) {
 	}
 }
 
-// charge uses a part of the budget, and reports whether the step can continue.
-func (v *view) charge(bytes int) bool {
+// chargeBudget uses a part of the budget, and reports whether the step can continue.
+func (v *view) chargeBudget(bytes int) bool {
 	if v.err != nil {
 		return false
 	}
 	v.chargedBytes += bytes
 	switch more := v.chargedBytes - v.reservedBytes + 1024; { // a script must not lock the pool for each instruction
 	case v.chargedBytes > budgetBytes:
-		v.err = errBudget
+		v.err = errOverBudget
 	case v.chargedBytes <= v.reservedBytes:
 	case v.memory.Take(more):
 		v.reservedBytes += more
@@ -130,7 +130,7 @@ func (v *view) charge(bytes int) bool {
 	return v.err == nil
 }
 
-func (v *view) run(s step) reply {
+func (v *view) runStep(s step) reply {
 	if v.err != nil {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (v *view) run(s step) reply {
 	for i, o := range s.ops {
 		results[i] = v.apply(o)
 	}
-	return s.reply(results)
+	return s.makeReply(results)
 }
 
 // apply executes an operation as the cluster would.
@@ -203,7 +203,7 @@ func (v *view) commit(ctx context.Context) bool {
 	result, err := txn.Commit()
 	*v = view{ctx: v.ctx, client: v.client, memory: v.memory, reservedBytes: v.reservedBytes, err: err}
 	if err == nil && !result.Succeeded {
-		v.load(keys, result.Results)
+		v.storeResults(keys, result.Results)
 	}
 	return result.Succeeded
 }

@@ -21,7 +21,7 @@ type Profile struct {
 	History   clients.History
 	Endpoints []string
 	TLS       *tls.Config
-	Warnings  []string // about the certificate and the key
+	Warnings  []string // problems with the certificate and the key
 }
 
 // Load reads a profile and the certificate and key that it refers to.

@@ -28,7 +28,7 @@ type acquisition struct {
 	tokenKey       string     // written on success; its version is the token; if empty, holderKey is used
 	blockers       []blocker  // these must not exist
 	blockingQueues []string   // earlier waiters in these queues go first
-	queue          string     // the attempt's own queue
+	ownQueue       string     // the attempt's own queue
 
 	ticket    uint64
 	waiterKey string // key of the place in the queue; empty if there is none
@@ -41,22 +41,22 @@ type keyValue struct {
 
 // blocker is a key, or all keys with a prefix, that must not exist.
 type blocker struct {
-	key    string
-	prefix bool
+	key      string
+	isPrefix bool
 }
 
-func (o blocker) absent() clients.Compare {
-	if o.prefix {
-		return clients.Empty(clients.Prefix(o.key))
+func (b blocker) absentCondition() clients.Compare {
+	if b.isPrefix {
+		return clients.Empty(clients.Prefix(b.key))
 	}
-	return clients.Absent(o.key)
+	return clients.Absent(b.key)
 }
 
-func (o blocker) readOp() clients.Op {
-	if o.prefix {
-		return clients.OpRange(clients.Prefix(o.key), clients.Limit(1), clients.KeysOnly())
+func (b blocker) readOp() clients.Op {
+	if b.isPrefix {
+		return clients.OpRange(clients.Prefix(b.key), clients.Limit(1), clients.KeysOnly())
 	}
-	return clients.OpGet(o.key)
+	return clients.OpGet(b.key)
 }
 
 // acquire acquires the lock and returns the token. If wait is set, it waits as long as necessary. If it fails, no keys
@@ -82,9 +82,9 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 
 // These are the positions of the results if the transaction has not acquired the lock.
 const (
-	resultHolder       = 0
-	resultTicket       = 1 // or the key in the queue
-	resultPredecessors = 2 // first the queues, then the blockers
+	holderResultIndex       = 0
+	ticketResultIndex       = 1 // the ticket, or the key in the queue
+	predecessorsResultIndex = 2 // first the queues, then the blockers
 )
 
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it takes a ticket.
@@ -101,11 +101,11 @@ func (a *acquisition) acquireOrTakeTicket(ctx context.Context, wait bool) (token
 	if err != nil || token != 0 || !wait {
 		return token, err
 	}
-	a.ticket, err = strconv.ParseUint(string(r.Results[resultTicket].Value), 10, 64)
+	a.ticket, err = strconv.ParseUint(string(r.Results[ticketResultIndex].Value), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("key %s/tickets does not contain a number: another program has changed it", a.name)
 	}
-	a.waiterKey = fmt.Sprintf("%s/%s/%016x-%s", a.name, a.queue, a.ticket, a.id)
+	a.waiterKey = fmt.Sprintf("%s/%s/%016x-%s", a.name, a.ownQueue, a.ticket, a.id)
 	return 0, nil
 }
 
@@ -121,7 +121,7 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 		}
 		t := txn{then: readOps}
 		if queued {
-			readOps[resultTicket] = clients.OpGet(a.waiterKey)
+			readOps[ticketResultIndex] = clients.OpGet(a.waiterKey)
 			t = txn{
 				conditions: append(a.conditions(), clients.Exists(a.waiterKey)),
 				then:       append(a.acquireOps(), clients.OpDelete(a.waiterKey)), otherwise: readOps,
@@ -132,13 +132,13 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 			return 0, err
 		}
 		if !queued {
-			if err := leasedPutError(r.Results[resultTicket]); err != nil {
+			if err := leasedPutError(r.Results[ticketResultIndex]); err != nil {
 				return 0, err
 			}
 		} else if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
 			return token, err
 		}
-		queued = r.Results[resultTicket].Found // if someone has deleted it by hand, create it again
+		queued = r.Results[ticketResultIndex].Found // if someone has deleted it by hand, create it again
 		if err := a.awaitPredecessor(ctx, r); err != nil {
 			return 0, err
 		}
@@ -157,7 +157,7 @@ func (a *acquisition) predecessors(queue string) clients.Span {
 func (a *acquisition) conditions() []clients.Compare {
 	var conditions []clients.Compare
 	for _, o := range a.blockers {
-		conditions = append(conditions, o.absent())
+		conditions = append(conditions, o.absentCondition())
 	}
 	for _, queue := range a.blockingQueues {
 		conditions = append(conditions, clients.Empty(a.predecessors(queue)))
@@ -179,7 +179,7 @@ func (a *acquisition) acquireOps() []clients.Op {
 
 // acquiredToken returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
 func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token uint64, err error) {
-	holder := r.Results[resultHolder]
+	holder := r.Results[holderResultIndex]
 	if r.Succeeded {
 		for _, one := range r.Results[:len(a.acquireOps())] {
 			if err := leasedPutError(one); err != nil {
@@ -193,7 +193,7 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	case a.tokenKey == "":
 		return holder.Version, nil
 	case r.Succeeded:
-		return r.Results[resultHolder+1].Version, nil
+		return r.Results[holderResultIndex+1].Version, nil
 	}
 	// An earlier copy acquired the lock, and other processes may have written to tokenKey since. We can use a new token
 	// instead, as long as we hold the lock.
@@ -214,13 +214,13 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 // in the result r, so no change after that is missed (rule F7).
 func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) error {
 	for i := range a.blockingQueues {
-		if before := r.Results[resultPredecessors+i].Page.Pairs; len(before) > 0 {
+		if before := r.Results[predecessorsResultIndex+i].Page.Pairs; len(before) > 0 {
 			last := before[len(before)-1]
 			return awaitChange(ctx, a.session.store, keyVersion{last.Key, last.Version})
 		}
 	}
 	for i, o := range a.blockers {
-		observed := r.Results[resultPredecessors+len(a.blockingQueues)+i]
+		observed := r.Results[predecessorsResultIndex+len(a.blockingQueues)+i]
 		switch {
 		case len(observed.Page.Pairs) > 0:
 			return awaitChange(ctx, a.session.store, keyVersion{observed.Page.Pairs[0].Key, observed.Page.Pairs[0].Version})

@@ -15,54 +15,54 @@ type checker struct {
 	// believe at the same time that they have the lock, even without a fence.
 	noTimingFaults bool
 
-	mu              sync.Mutex
-	tokens          map[string]string // holder of each token of a lock
-	holders         map[string][]*holder
-	resources       map[string]*resource
-	terms           map[uint64]string // candidate of each term
-	items           map[string]*item
-	drained         []*item
-	unknownDequeues int // number of dequeues with an unknown outcome
-	coverage        coverage
+	mu                  sync.Mutex
+	holderByToken       map[string]string // holder of each token of a lock
+	holders             map[string][]*holder
+	resources           map[string]*resource
+	leaderByTerm        map[uint64]string // candidate of each term
+	items               map[string]*item
+	drainedItems        []*item
+	unknownDequeueCount int // number of dequeues with an unknown outcome
+	coverage            coverage
 }
 
 // coverage counts events, so that the test fails if the runs never reach them.
 type coverage struct {
-	acquired, waited, cancelled, lostLeases, tryLockRefusals int
-	fencedAccesses                                           int // accesses that a fence has rejected
-	overlaps                                                 int // two holders at the same time
-	observed, items                                          int
-	unknownOutcomes, pauses, kills, crashes, clockJumps      int
+	locksAcquired, lockWaits, locksCancelled, lostLeases, tryLockRefusals int
+	fencedAccesses                                                        int // accesses that a fence has rejected
+	holderOverlaps                                                        int // times that a lock had two holders
+	leadersObserved, itemsEnqueued                                        int
+	unknownOutcomes, pauses, kills, crashes, clockJumps                   int
 }
 
-func (t *coverage) add(o coverage) {
-	t.acquired += o.acquired
-	t.waited += o.waited
-	t.cancelled += o.cancelled
-	t.lostLeases += o.lostLeases
-	t.tryLockRefusals += o.tryLockRefusals
-	t.fencedAccesses += o.fencedAccesses
-	t.overlaps += o.overlaps
-	t.observed += o.observed
-	t.items += o.items
-	t.unknownOutcomes += o.unknownOutcomes
-	t.pauses += o.pauses
-	t.kills += o.kills
-	t.crashes += o.crashes
-	t.clockJumps += o.clockJumps
+func (c *coverage) add(o coverage) {
+	c.locksAcquired += o.locksAcquired
+	c.lockWaits += o.lockWaits
+	c.locksCancelled += o.locksCancelled
+	c.lostLeases += o.lostLeases
+	c.tryLockRefusals += o.tryLockRefusals
+	c.fencedAccesses += o.fencedAccesses
+	c.holderOverlaps += o.holderOverlaps
+	c.leadersObserved += o.leadersObserved
+	c.itemsEnqueued += o.itemsEnqueued
+	c.unknownOutcomes += o.unknownOutcomes
+	c.pauses += o.pauses
+	c.kills += o.kills
+	c.crashes += o.crashes
+	c.clockJumps += o.clockJumps
 }
 
 func newChecker(w *simulation) *checker {
 	return &checker{
-		sim: w, tokens: map[string]string{}, holders: map[string][]*holder{}, resources: map[string]*resource{},
-		terms: map[uint64]string{}, items: map[string]*item{},
+		sim: w, holderByToken: map[string]string{}, holders: map[string][]*holder{}, resources: map[string]*resource{},
+		leaderByTerm: map[uint64]string{}, items: map[string]*item{},
 	}
 }
 
-func (b *checker) reportViolation(name, format string, args ...any) {
-	b.sim.mu.Lock()
-	defer b.sim.mu.Unlock()
-	b.sim.fail(name, format, args...)
+func (c *checker) reportViolation(name, format string, args ...any) {
+	c.sim.mu.Lock()
+	defer c.sim.mu.Unlock()
+	c.sim.fail(name, format, args...)
 }
 
 // holder is a process that believes that it holds a lock.
@@ -70,187 +70,187 @@ type holder struct {
 	name     string
 	token    uint64
 	session  *Session
-	writes   bool
+	isWriter bool
 	released bool
 }
 
 // recordAcquire records that a process has acquired a lock.
-func (b *checker) recordAcquire(lock string, one *holder) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.coverage.acquired++
+func (c *checker) recordAcquire(lock string, one *holder) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.coverage.locksAcquired++
 	name := fmt.Sprintf("%s/%d", lock, one.token)
-	if before := b.tokens[name]; before != "" || one.token == 0 {
-		b.reportViolation("exclusion", "%s and %s have token %d of %s", before, one.name, one.token, lock)
+	if before := c.holderByToken[name]; before != "" || one.token == 0 {
+		c.reportViolation("exclusion", "%s and %s have token %d of %s", before, one.name, one.token, lock)
 	}
-	b.tokens[name] = one.name
+	c.holderByToken[name] = one.name
 	if one.session.Err() != nil {
 		return // it was notified at the same moment
 	}
-	kept := b.holders[lock][:0]
-	for _, other := range b.holders[lock] {
+	kept := c.holders[lock][:0]
+	for _, other := range c.holders[lock] {
 		if other.released || other.session.Err() != nil {
 			continue
 		}
 		kept = append(kept, other)
-		if !one.writes && !other.writes {
+		if !one.isWriter && !other.isWriter {
 			continue
 		}
-		b.coverage.overlaps++
-		if b.noTimingFaults {
-			b.reportViolation("exclusion", "%s holds %s with token %d, and so does %s with token %d",
+		c.coverage.holderOverlaps++
+		if c.noTimingFaults {
+			c.reportViolation("exclusion", "%s holds %s with token %d, and so does %s with token %d",
 				one.name, lock, one.token, other.name, other.token)
 		}
 	}
-	b.holders[lock] = append(kept, one)
+	c.holders[lock] = append(kept, one)
 }
 
-func (b *checker) recordRelease(one *holder) {
-	b.mu.Lock()
+func (c *checker) recordRelease(one *holder) {
+	c.mu.Lock()
 	one.released = true
-	b.mu.Unlock()
+	c.mu.Unlock()
 }
 
 // resource is a number that a lock and a fence protect. It also checks the fence.
 type resource struct {
-	fence       Fence
-	value       int
-	writes      int
-	accessToken uint64 // largest token of an access
-	writeToken  uint64 // largest token of a write
+	fence              Fence
+	value              int
+	writeCount         int
+	highestAccessToken uint64 // largest token of an access
+	highestWriteToken  uint64 // largest token of a write
 }
 
-func (b *checker) resource(lock string) *resource {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.resources[lock] == nil {
-		b.resources[lock] = &resource{}
+func (c *checker) resource(lock string) *resource {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.resources[lock] == nil {
+		c.resources[lock] = &resource{}
 	}
-	return b.resources[lock]
+	return c.resources[lock]
 }
 
 // access is a request to a resource.
 type access struct {
-	lock   string
-	token  uint64
-	reads  bool // with a lock for reading
-	change bool
-	value  int
+	lockName    string
+	token       uint64
+	hasReadLock bool // the caller holds a read lock
+	isWrite     bool
+	value       int
 }
 
 // accessResource sends a request to a resource and returns the response. Both may take a long time.
-func (b *checker) accessResource(p *process, r *rand.Rand, a access) (value int, err error) {
-	p.waitWhilePaused([]byte(a.lock))
+func (c *checker) accessResource(p *process, r *rand.Rand, a access) (value int, err error) {
+	p.waitWhilePaused([]byte(a.lockName))
 	time.Sleep(time.Duration(r.Int64N(int64(3 * time.Millisecond))))
-	if r.IntN(20) == 0 && !b.noTimingFaults {
+	if r.IntN(20) == 0 && !c.noTimingFaults {
 		time.Sleep(time.Duration(r.Int64N(int64(4 * time.Second))))
 	}
-	one := b.resource(a.lock)
-	b.mu.Lock()
-	value, err = b.applyAccess(one, a)
-	b.mu.Unlock()
+	one := c.resource(a.lockName)
+	c.mu.Lock()
+	value, err = c.applyAccess(one, a)
+	c.mu.Unlock()
 	time.Sleep(time.Duration(r.Int64N(int64(3 * time.Millisecond))))
-	p.waitWhilePaused([]byte(a.lock))
+	p.waitWhilePaused([]byte(a.lockName))
 	return value, err
 }
 
-func (b *checker) applyAccess(one *resource, a access) (int, error) {
+func (c *checker) applyAccess(one *resource, a access) (int, error) {
 	checkToken := one.fence.Write
-	if a.reads {
+	if a.hasReadLock {
 		checkToken = one.fence.Read
 	}
 	if err := checkToken(a.token); err != nil {
 		if !errors.Is(err, ErrStale) {
-			b.reportViolation("fencing", "the fence says %v", err)
+			c.reportViolation("fencing", "the fence says %v", err)
 		}
-		b.coverage.fencedAccesses++
+		c.coverage.fencedAccesses++
 		return 0, err
 	}
-	if a.token < one.writeToken || a.token < one.accessToken && !a.reads {
-		b.reportViolation("fencing", "token %d is let in after %d, and %d has written", a.token, one.accessToken, one.writeToken)
+	if a.token < one.highestWriteToken || a.token < one.highestAccessToken && !a.hasReadLock {
+		c.reportViolation("fencing", "token %d is let in after %d, and %d has written", a.token, one.highestAccessToken, one.highestWriteToken)
 	}
-	one.accessToken = max(one.accessToken, a.token)
-	if !a.reads {
-		one.writeToken = max(one.writeToken, a.token)
+	one.highestAccessToken = max(one.highestAccessToken, a.token)
+	if !a.hasReadLock {
+		one.highestWriteToken = max(one.highestWriteToken, a.token)
 	}
-	if a.change {
+	if a.isWrite {
 		one.value = a.value
-		one.writes++
+		one.writeCount++
 	}
 	return one.value, nil
 }
 
 // recordTerm records the leader of a term.
-func (b *checker) recordTerm(token uint64, candidate string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if before := b.terms[token]; before != "" && before != candidate {
-		b.reportViolation("exclusion", "%s and %s lead in term %d", before, candidate, token)
+func (c *checker) recordTerm(token uint64, candidate string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if before := c.leaderByTerm[token]; before != "" && before != candidate {
+		c.reportViolation("exclusion", "%s and %s lead in term %d", before, candidate, token)
 	}
-	b.terms[token] = candidate
+	c.leaderByTerm[token] = candidate
 }
 
 // item is an item of a queue.
 type item struct {
-	value        string
-	began, ended time.Duration
-	enqueued     bool // Enqueue has returned nil
-	dequeues     int
+	value                            string
+	enqueueStartedAt, enqueueEndedAt time.Duration
+	enqueued                         bool // Enqueue has returned nil
+	dequeueCount                     int
 }
 
-func (b *checker) recordEnqueueStart(value string) *item {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	i := &item{value: value, began: b.sim.now(), ended: -1}
-	b.items[value] = i
+func (c *checker) recordEnqueueStart(value string) *item {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i := &item{value: value, enqueueStartedAt: c.sim.now(), enqueueEndedAt: -1}
+	c.items[value] = i
 	return i
 }
 
-func (b *checker) recordEnqueueDone(i *item) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	i.enqueued, i.ended = true, b.sim.now()
-	b.coverage.items++
+func (c *checker) recordEnqueueDone(i *item) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i.enqueued, i.enqueueEndedAt = true, c.sim.now()
+	c.coverage.itemsEnqueued++
 }
 
-func (b *checker) recordDequeue(value string) *item {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	i := b.items[value]
+func (c *checker) recordDequeue(value string) *item {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i := c.items[value]
 	if i == nil {
-		b.reportViolation("once", "item %q was never put", value)
+		c.reportViolation("once", "item %q was never put", value)
 		return &item{}
 	}
-	i.dequeues++
-	if i.dequeues > 1 {
-		b.reportViolation("once", "item %q was taken twice", value)
+	i.dequeueCount++
+	if i.dequeueCount > 1 {
+		c.reportViolation("once", "item %q was taken twice", value)
 	}
 	return i
 }
 
-// check compares the final state with the results of the operations.
-func (b *checker) check() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for lock, r := range b.resources {
-		if r.value != r.writes {
-			b.reportViolation("exclusion", "the resource of %s has value %d after %d increments under its lock",
-				lock, r.value, r.writes)
+// checkFinalValues compares the final state with the results of the operations.
+func (c *checker) checkFinalValues() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for lock, r := range c.resources {
+		if r.value != r.writeCount {
+			c.reportViolation("exclusion", "the resource of %s has value %d after %d increments under its lock",
+				lock, r.value, r.writeCount)
 		}
 	}
 	missing := 0
-	for _, i := range b.items {
-		if i.enqueued && i.dequeues == 0 {
+	for _, i := range c.items {
+		if i.enqueued && i.dequeueCount == 0 {
 			missing++
 		}
 	}
-	if missing > b.unknownDequeues {
-		b.reportViolation("once", "%d items are lost, and the outcome of %d takes is unknown", missing, b.unknownDequeues)
+	if missing > c.unknownDequeueCount {
+		c.reportViolation("once", "%d items are lost, and the outcome of %d takes is unknown", missing, c.unknownDequeueCount)
 	}
-	for i, one := range b.drained {
-		for _, later := range b.drained[i+1:] {
-			if later.ended >= 0 && later.ended < one.began {
-				b.reportViolation("order", "item %q comes out before %q", one.value, later.value)
+	for i, one := range c.drainedItems {
+		for _, later := range c.drainedItems[i+1:] {
+			if later.enqueueEndedAt >= 0 && later.enqueueEndedAt < one.enqueueStartedAt {
+				c.reportViolation("order", "item %q comes out before %q", one.value, later.value)
 			}
 		}
 	}

@@ -44,7 +44,7 @@ func (c clientStore) resolveOutcome(ctx context.Context, id clients.RequestID) (
 	return r.Outcome, err
 }
 
-func (c clientStore) grant(ctx context.Context, ttl time.Duration) (lease, error) {
+func (c clientStore) grantLease(ctx context.Context, ttl time.Duration) (lease, error) {
 	return c.client.GrantLease(ctx, ttl)
 }
 

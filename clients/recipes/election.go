@@ -73,14 +73,14 @@ func (l *Leadership) Resign(ctx context.Context) error {
 
 // Leader is the leader at one moment.
 type Leader struct {
-	Token uint64 // of the term; 0 if there is no leader
+	Token uint64 // fencing token of the term; 0 if there is no leader
 	Value []byte
 }
 
 // Leader returns the current leader. It may have changed by the time the result is received.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	o := observer{store: e.mutex.session.store, name: e.mutex.name}
-	leader, _, err := o.read(ctx)
+	leader, _, err := o.readLeader(ctx)
 	return leader, err
 }
 
@@ -97,8 +97,8 @@ type observer struct {
 	name  string
 }
 
-// read returns the leader and the version of its value.
-func (o observer) read(ctx context.Context) (Leader, keyVersion, error) {
+// readLeader returns the leader and the version of its value.
+func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
 	r, err := commit(ctx, o.store, txn{then: []clients.Op{
 		clients.OpGet(o.name + "/holder"), clients.OpGet(o.name + "/value"),
 	}})
@@ -112,7 +112,7 @@ func (o observer) read(ctx context.Context) (Leader, keyVersion, error) {
 func (o observer) leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		for first, before := true, (keyVersion{}); ; {
-			leader, seen, err := o.read(ctx)
+			leader, seen, err := o.readLeader(ctx)
 			if err == nil && (first || seen != before) && !yield(leader, nil) {
 				return
 			}

@@ -9,9 +9,9 @@ import (
 // data of the resource and checked atomically with each access. The zero Fence accepts any token. It is safe for
 // concurrent use.
 type Fence struct {
-	mu      sync.Mutex
-	written uint64 // largest token of a write
-	seen    uint64 // largest token of any access
+	mu                sync.Mutex
+	highestWriteToken uint64 // largest token of a write
+	highestToken      uint64 // largest token of any access
 }
 
 // Write checks the token before a write. The token must come from a Mutex, an Election or RWMutex.Lock. If a greater
@@ -19,10 +19,10 @@ type Fence struct {
 func (f *Fence) Write(token uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if token < f.seen {
-		return fmt.Errorf("write under token %d: %w: %d", token, ErrStale, f.seen)
+	if token < f.highestToken {
+		return fmt.Errorf("write under token %d: %w: %d", token, ErrStale, f.highestToken)
 	}
-	f.seen, f.written = token, token
+	f.highestToken, f.highestWriteToken = token, token
 	return nil
 }
 
@@ -31,9 +31,9 @@ func (f *Fence) Write(token uint64) error {
 func (f *Fence) Read(token uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if token < f.written {
-		return fmt.Errorf("read under token %d: %w: %d", token, ErrStale, f.written)
+	if token < f.highestWriteToken {
+		return fmt.Errorf("read under token %d: %w: %d", token, ErrStale, f.highestWriteToken)
 	}
-	f.seen = max(f.seen, token)
+	f.highestToken = max(f.highestToken, token)
 	return nil
 }

@@ -13,18 +13,18 @@ import (
 // simLease keeps itself alive in the same way as clients.Lease. From the view of the process, it ends before a
 // replica can end it. The time is counted from when the last acknowledged keep-alive was sent.
 type simLease struct {
-	p    *process
-	id   epaxos.SessionID
-	ttl  time.Duration
-	done chan struct{}
-	once sync.Once
+	process *process
+	id      epaxos.SessionID
+	ttl     time.Duration
+	done    chan struct{}
+	once    sync.Once
 
 	mu         sync.Mutex
 	validUntil time.Time
 	err        error
 }
 
-func (p *process) grant(ctx context.Context, ttl time.Duration) (lease, error) {
+func (p *process) grantLease(ctx context.Context, ttl time.Duration) (lease, error) {
 	began := time.Now()
 	r, err := p.doSessionOp(ctx, epaxos.SessionID{}, wire.SessionOp{
 		Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds()),
@@ -32,7 +32,7 @@ func (p *process) grant(ctx context.Context, ttl time.Duration) (lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &simLease{p: p, id: r.ID, ttl: ttl, done: make(chan struct{})}
+	l := &simLease{process: p, id: r.ID, ttl: ttl, done: make(chan struct{})}
 	l.validUntil = began.Add(ttl * 9 / 10)
 	go l.keepAliveLoop()
 	go l.expiryLoop()
@@ -65,7 +65,7 @@ func (l *simLease) keepAliveLoop() {
 	go func() {
 		select {
 		case <-l.done:
-		case <-l.p.dead:
+		case <-l.process.dead:
 			l.end(clients.ErrClosed)
 		}
 		cancel()
@@ -76,9 +76,9 @@ func (l *simLease) keepAliveLoop() {
 		case <-ctx.Done():
 			return
 		}
-		l.p.waitWhilePaused([]byte("keep"))
+		l.process.waitWhilePaused([]byte("keep"))
 		sent := time.Now()
-		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeepAlive})
+		r, err := l.process.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeepAlive})
 		switch {
 		case err != nil:
 		case r.NotFound:
@@ -89,12 +89,12 @@ func (l *simLease) keepAliveLoop() {
 			l.validUntil = sent.Add(l.ttl * 9 / 10)
 			l.mu.Unlock()
 		}
-		l.p.sim.mu.Lock()
-		sessionID := l.p.session
-		l.p.sim.mu.Unlock()
+		l.process.sim.mu.Lock()
+		sessionID := l.process.session
+		l.process.sim.mu.Unlock()
 		if !sessionID.IsZero() {
-			if r, err := l.p.doSessionOp(ctx, sessionID, wire.SessionOp{Kind: wire.SessionKeepAlive}); err == nil && r.NotFound {
-				l.p.dropSession(sessionID)
+			if r, err := l.process.doSessionOp(ctx, sessionID, wire.SessionOp{Kind: wire.SessionKeepAlive}); err == nil && r.NotFound {
+				l.process.dropSession(sessionID)
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func (l *simLease) expiryLoop() {
 		left := time.Until(l.validUntil)
 		l.mu.Unlock()
 		if left <= 0 {
-			l.p.waitWhilePaused([]byte("doubt"))
+			l.process.waitWhilePaused([]byte("doubt"))
 			l.end(clients.ErrLeaseUnconfirmed)
 			return
 		}
@@ -122,8 +122,8 @@ func (l *simLease) expiryLoop() {
 func (l *simLease) Revoke(ctx context.Context) error {
 	l.end(clients.ErrClosed)
 	for {
-		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionClose})
-		if err == nil && r.NotFound || ctx.Err() != nil || l.p.killed() {
+		r, err := l.process.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionClose})
+		if err == nil && r.NotFound || ctx.Err() != nil || l.process.killed() {
 			return err
 		}
 	}

@@ -39,7 +39,7 @@ func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
 	holder := m.name + "/holder"
 	return &acquisition{
 		session: m.session, name: m.name, id: m.session.newID(), holderKey: holder, extraKeys: extra,
-		blockers: []blocker{{key: holder}}, blockingQueues: []string{"waiters"}, queue: "waiters",
+		blockers: []blocker{{key: holder}}, blockingQueues: []string{"waiters"}, ownQueue: "waiters",
 	}
 }
 

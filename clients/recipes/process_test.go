@@ -21,16 +21,16 @@ type process struct {
 	seed uint64
 	dead chan struct{}
 
-	// Protected by w.mu.
-	partitioned     bool
-	pausedUntil     time.Duration
-	sessionless     bool // has no session on the cluster
-	session         epaxos.SessionID
-	next            uint64
-	unresolved      map[uint64]bool // request numbers with an unknown outcome
-	floor           uint64
-	unknownOutcomes int
-	pauses          int
+	// simulation.mu protects these fields.
+	partitioned         bool
+	pausedUntil         time.Duration
+	sessionless         bool // has no session on the cluster
+	session             epaxos.SessionID
+	nextNumber          uint64
+	unresolved          map[uint64]bool // request numbers with an unknown outcome
+	sessionFloor        uint64
+	unknownOutcomeCount int
+	pauseCount          int
 	// chooseFault, if set, decides what happens to the next copy of a request.
 	chooseFault func(op *wire.Op) messageFault
 }
@@ -41,23 +41,23 @@ const (
 	noFault messageFault = iota
 	requestLost
 	responseLost
-	requestDelayed // by requestDelay
+	requestDelayed // the request arrives after requestDelay
 )
 
 // requestDelay is longer than any process waits for a response.
 const requestDelay = 20 * time.Second
 
-func (w *simulation) newProcess(seed uint64) *process {
+func (s *simulation) newProcess(seed uint64) *process {
 	return &process{
-		sim: w, seed: seed, dead: make(chan struct{}),
-		next: 1, floor: 1, unresolved: map[uint64]bool{},
+		sim: s, seed: seed, dead: make(chan struct{}),
+		nextNumber: 1, sessionFloor: 1, unresolved: map[uint64]bool{},
 	}
 }
 
 const (
 	callTimeout      = 3100 * time.Millisecond // not a multiple of the next one, so that two timeouts do not coincide
 	resendInterval   = 500 * time.Millisecond
-	clientSessionTTL = 5 * time.Second // of the session that numbers the requests
+	clientSessionTTL = 5 * time.Second // TTL of the session that numbers the requests
 )
 
 // randFor returns the random numbers for one message. They only depend on its content and the time, so that goroutines
@@ -87,7 +87,7 @@ func (p *process) waitWhilePaused(key []byte) {
 
 func (p *process) pause(d time.Duration) {
 	p.pausedUntil = p.sim.now() + d
-	p.pauses++
+	p.pauseCount++
 }
 
 func (p *process) killed() bool {
@@ -179,7 +179,7 @@ func (p *process) send(request epaxos.Request, answers chan<- replica.Answer, re
 	if p.partitioned || w.dropsMessage(r) || fate == requestLost {
 		return
 	}
-	delay := w.delay(r)
+	delay := w.messageDelay(r)
 	if fate == requestDelayed {
 		delay += requestDelay
 	}
@@ -209,23 +209,23 @@ func (p *process) send(request epaxos.Request, answers chan<- replica.Answer, re
 	})
 }
 
-// sendResponse sends a response.
-func (w *simulation) sendResponse(p *process, arrives func()) {
-	if w.dropsMessage(w.rand) {
+// sendResponse calls arrives when a response reaches the process, unless it is lost.
+func (s *simulation) sendResponse(p *process, arrives func()) {
+	if s.dropsMessage(s.rand) {
 		return
 	}
-	w.after(w.delay(w.rand), func() {
-		if !p.partitioned && !w.partitioned {
+	s.after(s.messageDelay(s.rand), func() {
+		if !p.partitioned && !s.partitioned {
 			arrives()
 		}
 	})
 }
 
-// encoder is a nil client, which suffices to encode transactions.
-var encoder *clients.Client
+// txnEncoder is a nil client, which suffices to encode transactions.
+var txnEncoder *clients.Client
 
 func (p *process) commit(ctx context.Context, t txn) (clients.TxnResult, error) {
-	payload := encoder.Txn(ctx).If(t.conditions...).Then(t.then...).Else(t.otherwise...).Payload()
+	payload := txnEncoder.Txn(ctx).If(t.conditions...).Then(t.then...).Else(t.otherwise...).Payload()
 	reads := isReadOnly(payload)
 	request := epaxos.Request{Payload: payload}
 	if !reads {
@@ -248,7 +248,7 @@ func (p *process) commit(ctx context.Context, t txn) (clients.TxnResult, error) 
 		return clients.TxnResult{}, p.unknownOutcome(clients.CodeSessionGone, request, errors.New("not executed"))
 	}
 	p.markResolved(request.Number)
-	return publicTxn(a.Result)
+	return decodeTxnResult(a.Result)
 }
 
 func isReadOnly(payload []byte) bool {
@@ -268,7 +268,7 @@ func isReadOnly(payload []byte) bool {
 
 func (p *process) unknownOutcome(code clients.Code, request epaxos.Request, cause error) error {
 	p.sim.mu.Lock()
-	p.unknownOutcomes++
+	p.unknownOutcomeCount++
 	p.sim.mu.Unlock()
 	return clientError(code, clients.Unknown, request, cause)
 }
@@ -284,8 +284,8 @@ func clientError(code clients.Code, outcome clients.Outcome, request epaxos.Requ
 	}
 }
 
-// publicTxn decodes a response like Txn.Commit.
-func publicTxn(body []byte) (clients.TxnResult, error) {
+// decodeTxnResult decodes a response like Txn.Commit.
+func decodeTxnResult(body []byte) (clients.TxnResult, error) {
 	result, err := wire.DecodeResult(body)
 	if err != nil {
 		return clients.TxnResult{}, err
@@ -307,7 +307,7 @@ func (p *process) assignRequestID(ctx context.Context, request *epaxos.Request) 
 		return nil
 	}
 	p.sim.mu.Lock()
-	session, covered := p.session, p.next-p.floor > 200
+	session, covered := p.session, p.nextNumber-p.sessionFloor > 200
 	p.sim.mu.Unlock()
 	if session.IsZero() {
 		r, err := p.doSessionOp(ctx, session, wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(clientSessionTTL.Milliseconds())})
@@ -316,7 +316,7 @@ func (p *process) assignRequestID(ctx context.Context, request *epaxos.Request) 
 		}
 		p.sim.mu.Lock()
 		if p.session.IsZero() {
-			p.session, p.next, p.floor, p.unresolved = r.ID, 1, 1, map[uint64]bool{}
+			p.session, p.nextNumber, p.sessionFloor, p.unresolved = r.ID, 1, 1, map[uint64]bool{}
 		}
 		p.sim.mu.Unlock()
 	} else if covered {
@@ -324,9 +324,9 @@ func (p *process) assignRequestID(ctx context.Context, request *epaxos.Request) 
 	}
 	p.sim.mu.Lock()
 	defer p.sim.mu.Unlock()
-	request.Session, request.Number = p.session, p.next
-	p.unresolved[p.next] = true
-	p.next++
+	request.Session, request.Number = p.session, p.nextNumber
+	p.unresolved[p.nextNumber] = true
+	p.nextNumber++
 	if request.Session.IsZero() { // it was lost in the meantime
 		return clientError(clients.CodeUnavailable, clients.NotApplied, *request, errors.New("no session"))
 	}
@@ -335,7 +335,7 @@ func (p *process) assignRequestID(ctx context.Context, request *epaxos.Request) 
 
 func (p *process) checkpoint(ctx context.Context, session epaxos.SessionID) {
 	p.sim.mu.Lock()
-	floor := p.next
+	floor := p.nextNumber
 	for number := range p.unresolved {
 		floor = min(floor, number)
 	}
@@ -344,7 +344,7 @@ func (p *process) checkpoint(ctx context.Context, session epaxos.SessionID) {
 	p.sim.mu.Lock()
 	defer p.sim.mu.Unlock()
 	if err == nil && p.session == session {
-		p.floor = floor
+		p.sessionFloor = floor
 	}
 }
 
@@ -428,7 +428,7 @@ func (p *process) subscribe(key string, version uint64, changed chan<- struct{})
 	if p.partitioned || w.dropsMessage(r) {
 		return
 	}
-	w.afterWithRand(r, w.delay(r), func() {
+	w.afterWithRand(r, w.messageDelay(r), func() {
 		if p.partitioned || w.partitioned || w.node == nil {
 			return
 		}
@@ -440,7 +440,7 @@ func (p *process) subscribe(key string, version uint64, changed chan<- struct{})
 				}
 			})
 		}
-		if w.version(key) != version {
+		if w.versionOfKey(key) != version {
 			notify()
 			return
 		}

@@ -23,7 +23,7 @@ type Queue struct {
 	name    string
 
 	mu           sync.Mutex
-	idleReceipts []receipt // not in use
+	idleReceipts []receipt // receipts that are not in use
 }
 
 // NewQueue returns the queue with the given name. It uses all keys that begin with the name and a slash.

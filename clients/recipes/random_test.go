@@ -22,21 +22,21 @@ var (
 	runsFlag = flag.Uint64("runs", longtest.Pick[uint64](1, 3), "how many seeds")
 )
 
-// workload are processes that use all recipes, first with faults and then without.
+// workload runs processes that use all recipes, first with faults and then without.
 type workload struct {
 	*simulation
 	*checker
 	seed        uint64
 	wg          sync.WaitGroup
-	faultsEnded bool // the faults have ended
+	faultsEnded bool
 }
 
 const (
 	leaseTTL        = 2 * time.Second
 	faultDuration   = 40 * time.Second
 	progressTimeout = 2 * time.Minute // after the faults, everything must finish within this time
-	processes       = 5
-	lockNames       = 2
+	processCount    = 5
+	lockCount       = 2
 	keyPrefix       = "sim/"
 )
 
@@ -62,8 +62,8 @@ func TestRecipesUnderFaults(t *testing.T) {
 		}
 	}
 	t.Logf("%+v", sum)
-	if *seedFlag == 0 && *runsFlag >= 10 && (sum.waited == 0 || sum.fencedAccesses == 0 || sum.lostLeases == 0 || sum.unknownOutcomes == 0 ||
-		sum.cancelled == 0 || sum.observed == 0 || sum.items == 0 || sum.overlaps == 0) {
+	if *seedFlag == 0 && *runsFlag >= 10 && (sum.lockWaits == 0 || sum.fencedAccesses == 0 || sum.lostLeases == 0 || sum.unknownOutcomes == 0 ||
+		sum.locksCancelled == 0 || sum.leadersObserved == 0 || sum.itemsEnqueued == 0 || sum.holderOverlaps == 0) {
 		t.Errorf("the test covers too little: %+v", sum)
 	}
 }
@@ -75,12 +75,12 @@ func runSeed(t *testing.T, seed uint64) (sum coverage, err error) {
 		a := &workload{simulation: w, checker: newChecker(w), seed: seed}
 		a.noTimingFaults = seed%3 == 0
 		time.Sleep(500 * time.Millisecond)
-		for i := range uint64(processes) {
+		for i := range uint64(processCount) {
 			a.wg.Go(func() { a.runProcesses(i) })
 		}
 		a.wg.Go(a.injectReplicaFaults)
 		a.wg.Wait()
-		if w.failed() == nil {
+		if w.firstFailure() == nil {
 			a.finish()
 		}
 		err = w.stop()
@@ -89,63 +89,63 @@ func runSeed(t *testing.T, seed uint64) (sum coverage, err error) {
 	return sum, err
 }
 
-func (w *simulation) failed() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.failure
+func (s *simulation) firstFailure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure
 }
 
 // isStopping reports whether processes must start no more operations.
-func (a *workload) isStopping() bool {
-	a.simulation.mu.Lock()
-	defer a.simulation.mu.Unlock()
-	return a.faultsEnded || a.stopped
+func (w *workload) isStopping() bool {
+	w.simulation.mu.Lock()
+	defer w.simulation.mu.Unlock()
+	return w.faultsEnded || w.stopped
 }
 
 // runProcesses runs one process after the other on the same machine.
-func (a *workload) runProcesses(i uint64) {
-	for incarnation := uint64(0); !a.isStopping(); incarnation++ {
-		p := a.newProcess(a.seed*1000 + i*100 + incarnation)
-		r := rand.New(rand.NewPCG(a.seed*1000+i*100+incarnation, 3))
-		p.sessionless = i == 4 && a.seed%2 == 0
+func (w *workload) runProcesses(i uint64) {
+	for incarnation := uint64(0); !w.isStopping(); incarnation++ {
+		p := w.newProcess(w.seed*1000 + i*100 + incarnation)
+		r := rand.New(rand.NewPCG(w.seed*1000+i*100+incarnation, 3))
+		p.sessionless = i == 4 && w.seed%2 == 0
 		if r.IntN(2) == 0 {
-			a.afterWithRand(r, time.Duration(r.Int64N(int64(faultDuration))), func() {
-				if !a.faultsEnded && !p.killed() {
+			w.afterWithRand(r, time.Duration(r.Int64N(int64(faultDuration))), func() {
+				if !w.faultsEnded && !p.killed() {
 					close(p.dead)
-					a.coverage.kills++
+					w.coverage.kills++
 				}
 			})
 		}
-		a.injectProcessFaults(p, rand.New(rand.NewPCG(p.seed, 5)))
-		a.runSessions(p, r, fmt.Sprintf("p%d.%d", i, incarnation))
-		a.simulation.mu.Lock()
-		a.coverage.unknownOutcomes += p.unknownOutcomes
-		a.coverage.pauses += p.pauses
-		a.simulation.mu.Unlock()
+		w.injectProcessFaults(p, rand.New(rand.NewPCG(p.seed, 5)))
+		w.runSessions(p, r, fmt.Sprintf("p%d.%d", i, incarnation))
+		w.simulation.mu.Lock()
+		w.coverage.unknownOutcomes += p.unknownOutcomeCount
+		w.coverage.pauses += p.pauseCount
+		w.simulation.mu.Unlock()
 		time.Sleep(time.Duration(r.Int64N(int64(time.Second))))
 	}
 }
 
 // injectProcessFaults sometimes suspends a process or disconnects it.
-func (a *workload) injectProcessFaults(p *process, r *rand.Rand) {
-	a.afterWithRand(r, time.Duration(r.Int64N(int64(15*time.Second))), func() {
-		if a.faultsEnded || p.killed() {
+func (w *workload) injectProcessFaults(p *process, r *rand.Rand) {
+	w.afterWithRand(r, time.Duration(r.Int64N(int64(15*time.Second))), func() {
+		if w.faultsEnded || p.killed() {
 			return
 		}
 		length := time.Duration(r.Int64N(int64(3 * leaseTTL)))
-		if r.IntN(2) == 0 && !a.noTimingFaults {
+		if r.IntN(2) == 0 && !w.noTimingFaults {
 			p.pause(length)
 		} else {
 			p.partitioned = true
-			a.after(length, func() { p.partitioned = false })
+			w.after(length, func() { p.partitioned = false })
 		}
-		a.injectProcessFaults(p, r)
+		w.injectProcessFaults(p, r)
 	})
 }
 
 // runSessions uses one session after the other.
-func (a *workload) runSessions(p *process, r *rand.Rand, caller string) {
-	for sessions := 0; !a.isStopping() && !p.killed(); sessions++ {
+func (w *workload) runSessions(p *process, r *rand.Rand, caller string) {
+	for sessions := 0; !w.isStopping() && !p.killed(); sessions++ {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		s, err := newSession(ctx, p, leaseTTL)
 		cancel()
@@ -155,9 +155,9 @@ func (a *workload) runSessions(p *process, r *rand.Rand, caller string) {
 		}
 		var background sync.WaitGroup
 		watching, stop := context.WithCancel(s.ctx)
-		background.Go(func() { a.observe(watching, NewElection(s, keyPrefix+"election")) })
-		for turn := 0; s.Err() == nil && !a.isStopping() && turn < 30; turn++ {
-			if a.useRandomRecipe(s, p, r, fmt.Sprintf("%s.%d.%d", caller, sessions, turn)) {
+		background.Go(func() { w.observe(watching, NewElection(s, keyPrefix+"election")) })
+		for turn := 0; s.Err() == nil && !w.isStopping() && turn < 30; turn++ {
+			if w.useRandomRecipe(s, p, r, fmt.Sprintf("%s.%d.%d", caller, sessions, turn)) {
 				break // it still holds something, which only the end of its session releases
 			}
 			time.Sleep(time.Duration(r.Int64N(int64(100 * time.Millisecond))))
@@ -168,49 +168,49 @@ func (a *workload) runSessions(p *process, r *rand.Rand, caller string) {
 		_ = s.Close(ctx) // if it fails, the lease expires
 		cancel()
 		if errors.Is(s.Err(), ErrLost) {
-			a.count(func(t *coverage) { t.lostLeases++ })
+			w.updateCoverage(func(t *coverage) { t.lostLeases++ })
 		}
 	}
 }
 
-func (a *workload) count(one func(*coverage)) {
-	a.checker.mu.Lock()
-	one(&a.coverage)
-	a.checker.mu.Unlock()
+func (w *workload) updateCoverage(one func(*coverage)) {
+	w.checker.mu.Lock()
+	one(&w.coverage)
+	w.checker.mu.Unlock()
 }
 
 // useRandomRecipe uses one recipe. It reports whether there is something that is still being held.
-func (a *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller string) (holds bool) {
+func (w *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller string) (holds bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
 	defer func() {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			a.reportViolation("progress", "%s waits for ever", caller)
+			w.reportViolation("progress", "%s waits for ever", caller)
 		}
 	}()
 	if r.IntN(4) == 0 { // the caller cancels at a random time
 		defer time.AfterFunc(time.Duration(r.Int64N(int64(500*time.Millisecond))), cancel).Stop()
 	}
-	name := fmt.Sprintf("%slock%d", keyPrefix, r.IntN(lockNames))
+	name := fmt.Sprintf("%slock%d", keyPrefix, r.IntN(lockCount))
 	switch k := r.IntN(11); {
 	case k < 4:
 		l, err := NewMutex(s, name).Lock(ctx)
-		return a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, writes: true}, p, r)
+		return w.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, isWriter: true}, p, r)
 	case k < 5:
 		l, err := NewMutex(s, name).TryLock(ctx)
-		return a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, writes: true}, p, r)
+		return w.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, isWriter: true}, p, r)
 	case k < 6:
 		l, err := NewRWMutex(s, keyPrefix+"rw").Lock(ctx)
-		return a.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err, writes: true}, p, r)
+		return w.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err, isWriter: true}, p, r)
 	case k < 8:
 		l, err := NewRWMutex(s, keyPrefix+"rw").RLock(ctx)
-		return a.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err}, p, r)
+		return w.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err}, p, r)
 	case k < 9:
-		a.campaign(ctx, s, p, r, caller)
+		w.campaign(ctx, s, p, r, caller)
 	case k < 10:
-		a.enqueue(ctx, s, caller)
+		w.enqueue(ctx, s, caller)
 	default:
-		a.dequeue(ctx, NewQueue(s, keyPrefix+"queue"))
+		w.dequeue(ctx, NewQueue(s, keyPrefix+"queue"))
 	}
 	return false
 }
@@ -220,16 +220,16 @@ type lockResult struct {
 	caller, name string
 	lock         *Lock
 	err          error
-	writes       bool
+	isWriter     bool
 }
 
 // runCriticalSection reads and writes a resource under a lock, with pauses. It reports whether the process has
 // forgotten to release the lock.
-func (a *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (forgotten bool) {
+func (w *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (forgotten bool) {
 	if h.err != nil {
-		a.count(func(t *coverage) {
+		w.updateCoverage(func(t *coverage) {
 			if errors.Is(h.err, context.Canceled) {
-				t.cancelled++
+				t.locksCancelled++
 			}
 			if errors.Is(h.err, ErrHeld) {
 				t.tryLockRefusals++
@@ -237,53 +237,53 @@ func (a *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (f
 		})
 		return false
 	}
-	one := &holder{name: h.caller, token: h.lock.Token(), session: h.lock.acquisition.session, writes: h.writes}
-	a.recordAcquire(h.name, one)
+	one := &holder{name: h.caller, token: h.lock.Token(), session: h.lock.acquisition.session, isWriter: h.isWriter}
+	w.recordAcquire(h.name, one)
 	if h.lock.acquisition.ticket > 0 {
-		a.count(func(t *coverage) { t.waited++ })
+		w.updateCoverage(func(t *coverage) { t.lockWaits++ })
 	}
-	first, err := a.accessResource(p, r, access{lock: h.name, token: one.token, reads: !h.writes})
+	first, err := w.accessResource(p, r, access{lockName: h.name, token: one.token, hasReadLock: !h.isWriter})
 	if err == nil {
 		time.Sleep(time.Duration(r.Int64N(int64(50 * time.Millisecond))))
-		next := access{lock: h.name, token: one.token, reads: !h.writes, change: h.writes, value: first + 1}
-		second, err := a.accessResource(p, r, next)
-		if err == nil && !h.writes && second != first {
-			a.reportViolation("exclusion", "%s reads %d and then %d of %s under one lock", h.caller, first, second, h.name)
+		next := access{lockName: h.name, token: one.token, hasReadLock: !h.isWriter, isWrite: h.isWriter, value: first + 1}
+		second, err := w.accessResource(p, r, next)
+		if err == nil && !h.isWriter && second != first {
+			w.reportViolation("exclusion", "%s reads %d and then %d of %s under one lock", h.caller, first, second, h.name)
 		}
 	}
-	a.recordRelease(one)
+	w.recordRelease(one)
 	if r.IntN(10) == 0 {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(1+r.Int64N(int64(5*time.Second))))
 	defer cancel()
-	if err := h.lock.Unlock(ctx); err != nil && a.noTimingFaults && errors.Is(err, ErrLost) && one.session.Err() == nil {
-		a.reportViolation("exclusion", "%s has lost %s, and its lease lives: %v", h.caller, h.name, err)
+	if err := h.lock.Unlock(ctx); err != nil && w.noTimingFaults && errors.Is(err, ErrLost) && one.session.Err() == nil {
+		w.reportViolation("exclusion", "%s has lost %s, and its lease lives: %v", h.caller, h.name, err)
 	}
 	return false
 }
 
-func (a *workload) campaign(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
+func (w *workload) campaign(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
 	e := NewElection(s, keyPrefix+"election")
 	l, err := e.Campaign(ctx, []byte(caller+" one"))
 	if err != nil {
 		return
 	}
-	a.recordTerm(l.Token(), caller)
-	one := &holder{name: caller, token: l.Token(), session: s, writes: true}
-	a.recordAcquire("election", one)
-	_, _ = a.accessResource(p, r, access{lock: "election", token: l.Token()})
+	w.recordTerm(l.Token(), caller)
+	one := &holder{name: caller, token: l.Token(), session: s, isWriter: true}
+	w.recordAcquire("election", one)
+	_, _ = w.accessResource(p, r, access{lockName: "election", token: l.Token()})
 	limited, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	if r.IntN(2) == 0 {
 		_ = l.Proclaim(limited, []byte(caller+" two"))
 	}
-	a.recordRelease(one)
+	w.recordRelease(one)
 	_ = l.Resign(limited)
 }
 
 // observe follows the election until the session ends.
-func (a *workload) observe(ctx context.Context, e *Election) {
+func (w *workload) observe(ctx context.Context, e *Election) {
 	last := uint64(0)
 	for leader, err := range e.Observe(ctx) {
 		switch {
@@ -292,123 +292,123 @@ func (a *workload) observe(ctx context.Context, e *Election) {
 		case leader.Token == 0:
 			continue
 		case leader.Token < last:
-			a.reportViolation("order", "an observer sees term %d after %d", leader.Token, last)
+			w.reportViolation("order", "an observer sees term %d after %d", leader.Token, last)
 		}
 		last = leader.Token
 		candidate, _, _ := strings.Cut(string(leader.Value), " ")
-		a.recordTerm(leader.Token, candidate)
-		a.count(func(t *coverage) { t.observed++ })
+		w.recordTerm(leader.Token, candidate)
+		w.updateCoverage(func(t *coverage) { t.leadersObserved++ })
 	}
 }
 
 // enqueue adds an item and records the outcome.
-func (a *workload) enqueue(ctx context.Context, s *Session, caller string) {
-	i := a.recordEnqueueStart(caller)
+func (w *workload) enqueue(ctx context.Context, s *Session, caller string) {
+	i := w.recordEnqueueStart(caller)
 	switch err := NewQueue(s, keyPrefix+"queue").Enqueue(ctx, []byte(caller)); {
 	case err == nil:
-		a.recordEnqueueDone(i)
+		w.recordEnqueueDone(i)
 	case !errors.Is(err, clients.ErrOutcomeUnknown):
-		a.checker.mu.Lock()
-		delete(a.items, caller) // it must not be in the queue
-		a.checker.mu.Unlock()
+		w.checker.mu.Lock()
+		delete(w.items, caller) // it must not be in the queue
+		w.checker.mu.Unlock()
 	}
 }
 
-func (a *workload) dequeue(ctx context.Context, q *Queue) {
+func (w *workload) dequeue(ctx context.Context, q *Queue) {
 	value, err := q.TryDequeue(ctx)
 	switch {
 	case err == nil:
-		a.recordDequeue(string(value))
+		w.recordDequeue(string(value))
 	case errors.Is(err, clients.ErrOutcomeUnknown):
-		a.checker.mu.Lock()
-		a.unknownDequeues++
-		a.checker.mu.Unlock()
+		w.checker.mu.Lock()
+		w.unknownDequeueCount++
+		w.checker.mu.Unlock()
 	}
 }
 
 // injectReplicaFaults injects faults into the replica and its network.
-func (a *workload) injectReplicaFaults() {
-	r := rand.New(rand.NewPCG(a.seed, 4))
-	for end := a.now() + faultDuration; a.now() < end && !a.isStopping(); {
+func (w *workload) injectReplicaFaults() {
+	r := rand.New(rand.NewPCG(w.seed, 4))
+	for end := w.now() + faultDuration; w.now() < end && !w.isStopping(); {
 		time.Sleep(time.Duration(r.Int64N(int64(4 * time.Second))))
-		a.simulation.mu.Lock()
-		a.injectReplicaFault(r)
-		a.simulation.mu.Unlock()
+		w.simulation.mu.Lock()
+		w.injectReplicaFault(r)
+		w.simulation.mu.Unlock()
 	}
-	a.simulation.mu.Lock()
-	defer a.simulation.mu.Unlock()
-	a.faultsEnded, a.lossPercent, a.simulation.partitioned = true, 0, false
-	a.clock.set(a.now(), a.replicaTime(), 1)
-	if a.node == nil {
-		a.start()
+	w.simulation.mu.Lock()
+	defer w.simulation.mu.Unlock()
+	w.faultsEnded, w.lossPercent, w.simulation.partitioned = true, 0, false
+	w.clock.set(w.now(), w.replicaTime(), 1)
+	if w.node == nil {
+		w.startReplica()
 	}
 }
 
 // injectReplicaFault injects one fault.
-func (a *workload) injectReplicaFault(r *rand.Rand) {
+func (w *workload) injectReplicaFault(r *rand.Rand) {
 	length := time.Duration(r.Int64N(int64(3 * time.Second)))
 	switch k := r.IntN(10); {
-	case k < 3 && a.node != nil:
-		a.crash()
-		a.coverage.crashes++
-		a.after(length, func() {
-			if a.node == nil {
-				a.start()
+	case k < 3 && w.node != nil:
+		w.crashReplica()
+		w.coverage.crashes++
+		w.after(length, func() {
+			if w.node == nil {
+				w.startReplica()
 			}
 		})
 	case k < 5:
-		a.simulation.partitioned = true
-		a.after(length, func() { a.simulation.partitioned = false })
+		w.simulation.partitioned = true
+		w.after(length, func() { w.simulation.partitioned = false })
 	case k < 7:
-		a.lossPercent = 1 + r.IntN(20)
-		a.after(length, func() { a.lossPercent = 0 })
-	case a.noTimingFaults || a.node == nil:
+		w.lossPercent = 1 + r.IntN(20)
+		w.after(length, func() { w.lossPercent = 0 })
+	case w.noTimingFaults || w.node == nil:
 	case k < 9:
-		a.coverage.clockJumps++
-		a.clock.set(a.now(), a.replicaTime()+time.Duration(r.Int64N(int64(10*time.Second))), a.clock.rate)
+		w.coverage.clockJumps++
+		w.clock.set(w.now(), w.replicaTime()+time.Duration(r.Int64N(int64(10*time.Second))), w.clock.rate)
 	default:
-		a.clock.set(a.now(), a.replicaTime(), 0.2+3*r.Float64())
+		w.clock.set(w.now(), w.replicaTime(), 0.2+3*r.Float64())
 	}
 }
 
 // finish uses every recipe once more without faults, and checks what is left behind.
-func (a *workload) finish() {
+func (w *workload) finish() {
 	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	for i := range uint64(processes) {
+	for i := range uint64(processCount) {
 		wg.Go(func() {
-			p := a.newProcess(a.seed*1000 + 900 + i)
+			p := w.newProcess(w.seed*1000 + 900 + i)
 			defer close(p.dead)
-			r := rand.New(rand.NewPCG(a.seed*1000+900+i, 3))
+			r := rand.New(rand.NewPCG(w.seed*1000+900+i, 3))
 			s, err := newSession(ctx, p, leaseTTL)
 			if err != nil {
-				a.reportViolation("progress", "no session can be opened: %v", err)
+				w.reportViolation("progress", "no session can be opened: %v", err)
 				return
 			}
-			a.useEveryLock(ctx, s, p, r, fmt.Sprintf("last%d", i))
+			w.useEveryLock(ctx, s, p, r, fmt.Sprintf("last%d", i))
 			if err := s.Close(ctx); err != nil {
-				a.reportViolation("progress", "a session cannot be closed: %v", err)
+				w.reportViolation("progress", "a session cannot be closed: %v", err)
 			}
 		})
 	}
 	wg.Wait()
-	if a.failed() == nil {
-		a.checkFinalState(ctx)
+	if w.firstFailure() == nil {
+		w.checkFinalState(ctx)
 	}
 }
 
-func (a *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
-	for i := range lockNames {
+func (w *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
+	for i := range lockCount {
 		name := fmt.Sprintf("%slock%d", keyPrefix, i)
 		l, err := NewMutex(s, name).Lock(ctx)
 		if err != nil {
-			a.reportViolation("progress", "%s: %v", caller, err)
+			w.reportViolation("progress", "%s: %v", caller, err)
 			return
 		}
-		if a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, writes: true}, p, r) {
+		if w.runCriticalSection(lockResult{caller: caller, name: name, lock: l, isWriter: true}, p, r) {
 			if err := l.Unlock(ctx); err != nil {
-				a.reportViolation("progress", "%s: %v", caller, err)
+				w.reportViolation("progress", "%s: %v", caller, err)
 			}
 		}
 	}
@@ -420,27 +420,27 @@ func (a *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *
 			err = l.Unlock(ctx)
 		}
 		if err != nil {
-			a.reportViolation("progress", "%s: %v", caller, err)
+			w.reportViolation("progress", "%s: %v", caller, err)
 			return
 		}
 	}
 	l, err := NewElection(s, keyPrefix+"election").Campaign(ctx, []byte(caller+" one"))
 	if err == nil {
-		a.recordTerm(l.Token(), caller)
+		w.recordTerm(l.Token(), caller)
 		err = l.Resign(ctx)
 	}
 	if err != nil {
-		a.reportViolation("progress", "%s: %v", caller, err)
+		w.reportViolation("progress", "%s: %v", caller, err)
 	}
 }
 
 // checkFinalState empties the queue and searches for keys that have outlived their leases.
-func (a *workload) checkFinalState(ctx context.Context) {
-	p := a.newProcess(a.seed*1000 + 999)
+func (w *workload) checkFinalState(ctx context.Context) {
+	p := w.newProcess(w.seed*1000 + 999)
 	defer close(p.dead)
 	s, err := newSession(ctx, p, leaseTTL)
 	if err != nil {
-		a.reportViolation("progress", "no session can be opened: %v", err)
+		w.reportViolation("progress", "no session can be opened: %v", err)
 		return
 	}
 	q := NewQueue(s, keyPrefix+"queue")
@@ -450,27 +450,27 @@ func (a *workload) checkFinalState(ctx context.Context) {
 			break
 		}
 		if err != nil {
-			a.reportViolation("progress", "the queue cannot be emptied: %v", err)
+			w.reportViolation("progress", "the queue cannot be emptied: %v", err)
 			return
 		}
-		a.drained = append(a.drained, a.recordDequeue(string(value)))
+		w.drainedItems = append(w.drainedItems, w.recordDequeue(string(value)))
 	}
 	if err := s.Close(ctx); err != nil {
-		a.reportViolation("progress", "a session cannot be closed: %v", err)
+		w.reportViolation("progress", "a session cannot be closed: %v", err)
 	}
-	a.check()
+	w.checkFinalValues()
 	time.Sleep(5 * leaseTTL) // the leases of killed processes expire
-	a.simulation.mu.Lock()
-	defer a.simulation.mu.Unlock()
-	a.checkNoLeakedKeys()
+	w.simulation.mu.Lock()
+	defer w.simulation.mu.Unlock()
+	w.checkNoLeakedKeys()
 }
 
 // checkNoLeakedKeys searches for keys that have outlived their leases.
-func (a *workload) checkNoLeakedKeys() {
+func (w *workload) checkNoLeakedKeys() {
 	span := clients.Prefix(keyPrefix)
-	result, err := a.read(&wire.Op{Kind: wire.OpRange, Key: []byte(span.From), End: []byte(span.End)})
+	result, err := w.read(&wire.Op{Kind: wire.OpRange, Key: []byte(span.From), End: []byte(span.End)})
 	if err != nil {
-		a.simulation.fail("integrity", "the keys cannot be read: %v", err)
+		w.simulation.fail("integrity", "the keys cannot be read: %v", err)
 		return
 	}
 	for _, pair := range result.Pairs {
@@ -478,7 +478,7 @@ func (a *workload) checkNoLeakedKeys() {
 		switch last {
 		case "tickets", "token", "numbers", "pulse":
 		default:
-			a.simulation.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
+			w.simulation.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
 		}
 	}
 }

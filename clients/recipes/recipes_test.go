@@ -635,7 +635,7 @@ func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
 // TestInvalidNamesAreRejected checks that invalid names are rejected before anything is sent.
 func TestInvalidNamesAreRejected(t *testing.T) {
 	runScenario(t, 1, func(s *scenario) {
-		for _, name := range []string{"", strings.Repeat("n", nameMax+1)} {
+		for _, name := range []string{"", strings.Repeat("n", nameBytesMax+1)} {
 			if _, err := NewMutex(s.sessions[0], name).Lock(s.ctx); err == nil {
 				t.Errorf("a name of %d bytes", len(name))
 			}

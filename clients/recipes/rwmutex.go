@@ -26,7 +26,7 @@ func NewRWMutex(s *Session, name string) *RWMutex { return &RWMutex{session: s, 
 func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
 	a := m.newAcquisition("writing")
 	a.holderKey = m.name + "/writer"
-	a.blockers = []blocker{{key: a.holderKey}, {key: m.name + "/readers/", prefix: true}}
+	a.blockers = []blocker{{key: a.holderKey}, {key: m.name + "/readers/", isPrefix: true}}
 	a.blockingQueues = []string{"writing", "reading"}
 	return m.lock(ctx, a, "lock")
 }
@@ -47,6 +47,6 @@ func (m *RWMutex) lock(ctx context.Context, a *acquisition, action string) (*Loc
 
 func (m *RWMutex) newAcquisition(queue string) *acquisition {
 	return &acquisition{
-		session: m.session, name: m.name, id: m.session.newID(), tokenKey: m.name + "/token", queue: queue,
+		session: m.session, name: m.name, id: m.session.newID(), tokenKey: m.name + "/token", ownQueue: queue,
 	}
 }

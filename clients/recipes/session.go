@@ -27,7 +27,7 @@ type Session struct {
 }
 
 func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, error) {
-	lease, err := s.grant(ctx, ttl)
+	lease, err := s.grantLease(ctx, ttl)
 	if err != nil {
 		return nil, fmt.Errorf("open a session: %w", err)
 	}
@@ -71,13 +71,13 @@ func (s *Session) Close(ctx context.Context) error {
 
 func (s *Session) markLost(reason error) { s.stop(errors.Join(ErrLost, reason)) }
 
-// nameMax leaves enough space for the suffixes that are appended to a name by recipes. A key can have 4 KiB.
-const nameMax = 3 << 10
+// nameBytesMax leaves enough space for the suffixes that are appended to a name by recipes. A key can have 4 KiB.
+const nameBytesMax = 3 << 10
 
 // checkUsable returns an error if it is not possible to start an operation with this name.
 func (s *Session) checkUsable(ctx context.Context, name string) error {
-	if name == "" || len(name) > nameMax {
-		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameMax)
+	if name == "" || len(name) > nameBytesMax {
+		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameBytesMax)
 	}
 	return cmp.Or(s.Err(), context.Cause(ctx))
 }

@@ -25,8 +25,8 @@ import (
 // recipes share a virtual clock. Events never happen at the same time, so that a seed (almost) always leads to the same
 // run.
 type simulation struct {
-	t     testing.TB
-	began time.Time
+	t         testing.TB
+	startedAt time.Time
 
 	mu           sync.Mutex // protects the following fields and the node
 	rand         *rand.Rand
@@ -50,16 +50,16 @@ type simulation struct {
 // clock is the clock of the replica. It can run at a different rate and jump forward, as if the machine had been
 // suspended.
 type clock struct {
-	reading, since time.Duration
+	reading, setAt time.Duration
 	rate           float64
 }
 
 func (c *clock) now(now time.Duration) time.Duration {
-	return c.reading + time.Duration(float64(now-c.since)*c.rate)
+	return c.reading + time.Duration(float64(now-c.setAt)*c.rate)
 }
 
 func (c *clock) set(now, read time.Duration, rate float64) {
-	c.reading, c.since, c.rate = read, now, rate
+	c.reading, c.setAt, c.rate = read, now, rate
 }
 
 // keyWatch is a process that is waiting until a key changes.
@@ -76,10 +76,10 @@ const (
 
 func newSimulation(t testing.TB, seed uint64) *simulation {
 	w := &simulation{
-		t: t, began: time.Now(), rand: rand.New(rand.NewPCG(seed, 1)),
+		t: t, startedAt: time.Now(), rand: rand.New(rand.NewPCG(seed, 1)),
 		events: make(chan func(), 1<<16), store: memstore.New(memstore.Options{}), clock: clock{rate: 1},
 	}
-	go w.run()
+	go w.runEvents()
 	w.config = replica.Config{
 		ID: 1, Incarnation: 1, Machine: kv.Machine{}, WriteBack: 100 * time.Millisecond,
 		Members: wire.Members{
@@ -94,134 +94,134 @@ func newSimulation(t testing.TB, seed uint64) *simulation {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.start()
+	w.startReplica()
 	return w
 }
 
-func (w *simulation) now() time.Duration { return time.Since(w.began) }
+func (s *simulation) now() time.Duration { return time.Since(s.startedAt) }
 
 // after calls a function later, at a time that no other event uses.
-func (w *simulation) after(d time.Duration, do func()) { w.afterWithRand(w.rand, d, do) }
+func (s *simulation) after(d time.Duration, do func()) { s.afterWithRand(s.rand, d, do) }
 
-// afterWithRand is like after but uses different random numbers. Only events must use w.rand.
-func (w *simulation) afterWithRand(r *rand.Rand, d time.Duration, do func()) {
+// afterWithRand is like after but uses different random numbers. Only events may use simulation.rand.
+func (s *simulation) afterWithRand(r *rand.Rand, d time.Duration, do func()) {
 	jitter := time.Duration(r.IntN(int(time.Millisecond)))
-	time.AfterFunc(d+jitter, func() { w.events <- do })
+	time.AfterFunc(d+jitter, func() { s.events <- do })
 }
 
-// run executes events on a single goroutine, so that only its stack has to grow.
-func (w *simulation) run() {
-	for do := range w.events {
+// runEvents executes events on a single goroutine, so that only its stack has to grow.
+func (s *simulation) runEvents() {
+	for do := range s.events {
 		if do == nil {
 			return
 		}
-		w.mu.Lock()
-		if !w.stopped {
+		s.mu.Lock()
+		if !s.stopped {
 			do()
 		}
-		w.mu.Unlock()
+		s.mu.Unlock()
 	}
 }
 
 // fail ends the run.
-func (w *simulation) fail(name, format string, args ...any) {
-	if w.failure == nil {
-		w.failure = fmt.Errorf("at %v: violation of %s: %s", w.now(), name, fmt.Sprintf(format, args...))
+func (s *simulation) fail(name, format string, args ...any) {
+	if s.failure == nil {
+		s.failure = fmt.Errorf("at %v: violation of %s: %s", s.now(), name, fmt.Sprintf(format, args...))
 	}
-	w.stopped = true
+	s.stopped = true
 }
 
 // stop ends the simulation.
-func (w *simulation) stop() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.stopped = true
-	w.events <- nil
-	return w.failure
+func (s *simulation) stop() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopped = true
+	s.events <- nil
+	return s.failure
 }
 
-// start starts or restarts the replica.
-func (w *simulation) start() {
-	w.incarnation++
-	w.config.Store = w.store
-	w.calls, w.watches, w.turnScheduled = map[epaxos.ProposalID]func(replica.Answer){}, nil, false
-	w.clock.set(w.now(), 0, w.clock.rate) // the clock of a process starts at zero
-	n, err := replica.New(w.config)
+// startReplica starts or restarts the replica.
+func (s *simulation) startReplica() {
+	s.incarnation++
+	s.config.Store = s.store
+	s.calls, s.watches, s.turnScheduled = map[epaxos.ProposalID]func(replica.Answer){}, nil, false
+	s.clock.set(s.now(), 0, s.clock.rate) // the clock of a process starts at zero
+	n, err := replica.New(s.config)
 	if err != nil {
-		w.fail("integrity", "the replica does not start: %v", err)
+		s.fail("integrity", "the replica does not start: %v", err)
 		return
 	}
-	w.node = n
-	w.tick(w.incarnation)
+	s.node = n
+	s.tick(s.incarnation)
 }
 
-// crash crashes the replica. All data that has not been synced is lost.
-func (w *simulation) crash() {
-	w.store = w.store.Crash(false)
-	w.node = nil
+// crashReplica crashes the replica. All data that has not been synced is lost.
+func (s *simulation) crashReplica() {
+	s.store = s.store.Crash(false)
+	s.node = nil
 }
 
-func (w *simulation) replicaTime() time.Duration { return w.clock.now(w.now()) }
+func (s *simulation) replicaTime() time.Duration { return s.clock.now(s.now()) }
 
-func (w *simulation) tick(incarnation int) {
-	w.after(tickInterval, func() {
-		if w.node == nil || w.incarnation != incarnation {
+func (s *simulation) tick(incarnation int) {
+	s.after(tickInterval, func() {
+		if s.node == nil || s.incarnation != incarnation {
 			return
 		}
-		w.node.Tick(w.replicaTime())
-		w.scheduleTurn()
-		w.tick(incarnation)
+		s.node.Tick(s.replicaTime())
+		s.scheduleTurn()
+		s.tick(incarnation)
 	})
 }
 
-func (w *simulation) dropsMessage(r *rand.Rand) bool { return r.IntN(100) < w.lossPercent }
+func (s *simulation) dropsMessage(r *rand.Rand) bool { return r.IntN(100) < s.lossPercent }
 
-// delay returns the delay of one message, which is usually short.
-func (w *simulation) delay(r *rand.Rand) time.Duration {
+// messageDelay returns the delay of one message, which is usually short.
+func (s *simulation) messageDelay(r *rand.Rand) time.Duration {
 	d := time.Duration(r.Int64N(int64(latencyMax)))
-	if w.lossPercent > 0 && r.IntN(20) == 0 {
+	if s.lossPercent > 0 && r.IntN(20) == 0 {
 		d += time.Duration(r.Int64N(int64(time.Second)))
 	}
 	return d
 }
 
 // scheduleTurn schedules a turn of the replica: save, execute and respond.
-func (w *simulation) scheduleTurn() {
-	if w.turnScheduled || w.node == nil {
+func (s *simulation) scheduleTurn() {
+	if s.turnScheduled || s.node == nil {
 		return
 	}
-	w.turnScheduled = true
-	incarnation := w.incarnation
-	w.after(0, func() {
-		if w.node == nil || w.incarnation != incarnation {
+	s.turnScheduled = true
+	incarnation := s.incarnation
+	s.after(0, func() {
+		if s.node == nil || s.incarnation != incarnation {
 			return
 		}
-		w.turnScheduled = false
-		if _, err := w.node.Save(w.replicaTime()); err != nil {
-			w.fail("integrity", "the replica cannot save: %v", err)
+		s.turnScheduled = false
+		if _, err := s.node.Save(s.replicaTime()); err != nil {
+			s.fail("integrity", "the replica cannot save: %v", err)
 			return
 		}
-		w.execute()
-		if w.node.Busy() {
-			w.scheduleTurn()
+		s.execute()
+		if s.node.Busy() {
+			s.scheduleTurn()
 		}
 	})
 }
 
-func (w *simulation) execute() {
-	answers, err := w.node.Execute(w.replicaTime())
+func (s *simulation) execute() {
+	answers, err := s.node.Execute(s.replicaTime())
 	if err != nil {
-		w.fail("integrity", "the replica cannot execute: %v", err)
+		s.fail("integrity", "the replica cannot execute: %v", err)
 		return
 	}
 	for _, a := range answers {
-		if done := w.calls[a.Proposal]; done != nil {
-			delete(w.calls, a.Proposal)
+		if done := s.calls[a.Proposal]; done != nil {
+			delete(s.calls, a.Proposal)
 			done(a)
 		}
 	}
-	w.watches = slices.DeleteFunc(w.watches, func(one *keyWatch) bool {
-		changed := w.version(one.key) != one.version
+	s.watches = slices.DeleteFunc(s.watches, func(one *keyWatch) bool {
+		changed := s.versionOfKey(one.key) != one.version
 		if changed {
 			one.done()
 		}
@@ -229,21 +229,21 @@ func (w *simulation) execute() {
 	})
 }
 
-func (w *simulation) version(key string) uint64 {
-	result, err := w.read(&wire.Op{Kind: wire.OpGet, Key: []byte(key)})
+func (s *simulation) versionOfKey(key string) uint64 {
+	result, err := s.read(&wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	if err != nil {
-		w.fail("integrity", "%q cannot be read: %v", key, err)
+		s.fail("integrity", "%q cannot be read: %v", key, err)
 	}
 	return result.Version
 }
 
-func (w *simulation) read(op *wire.Op) (wire.Result, error) {
+func (s *simulation) read(op *wire.Op) (wire.Result, error) {
 	payload := wire.AppendOp(nil, op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		return wire.Result{}, err
 	}
-	body, err := w.node.State().Run(kv.Machine{}, footprint, payload)
+	body, err := s.node.State().Run(kv.Machine{}, footprint, payload)
 	if err != nil {
 		return wire.Result{}, err
 	}
@@ -255,36 +255,36 @@ func (w *simulation) read(op *wire.Op) (wire.Result, error) {
 const openSessionNumber = math.MaxUint64
 
 // propose passes a request to the replica. done is called with the result, or never.
-func (w *simulation) propose(request epaxos.Request, done func(replica.Answer)) error {
-	if w.node == nil {
+func (s *simulation) propose(request epaxos.Request, done func(replica.Answer)) error {
+	if s.node == nil {
 		return errors.New("the replica is down")
 	}
 	if request.Number == openSessionNumber {
 		var random [12]byte
-		binary.BigEndian.PutUint64(random[:], uint64(w.lastProposal+1))
+		binary.BigEndian.PutUint64(random[:], uint64(s.lastProposal+1))
 		request.Session, request.Number = epaxos.NewSessionID(0, random), 0
 	}
 	footprint, err := footprintOf(&request)
 	if err != nil {
 		return err
 	}
-	w.lastProposal++
-	w.calls[w.lastProposal] = func(a replica.Answer) {
+	s.lastProposal++
+	s.calls[s.lastProposal] = func(a replica.Answer) {
 		if a.Snapshot != nil { // a read of a range returns the state to read
 			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, request.Payload)
 			a.Snapshot.Close()
 			if err != nil {
-				w.fail("integrity", "the state cannot be read: %v", err)
+				s.fail("integrity", "the state cannot be read: %v", err)
 			}
 			a.Result = result
 		}
 		done(a)
 	}
-	if err := w.node.Propose(w.replicaTime(), w.lastProposal, request, footprint); err != nil {
-		delete(w.calls, w.lastProposal)
+	if err := s.node.Propose(s.replicaTime(), s.lastProposal, request, footprint); err != nil {
+		delete(s.calls, s.lastProposal)
 		return err
 	}
-	w.scheduleTurn()
+	s.scheduleTurn()
 	return nil
 }
 

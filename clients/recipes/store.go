@@ -19,8 +19,8 @@ type store interface {
 	resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error)
 	// awaitChange waits until the version of the key differs from the given one, which is 0 if the key does not exist.
 	awaitChange(ctx context.Context, key string, version uint64) error
-	// grant creates a lease that is kept alive.
-	grant(ctx context.Context, ttl time.Duration) (lease, error)
+	// grantLease creates a lease that is kept alive.
+	grantLease(ctx context.Context, ttl time.Duration) (lease, error)
 }
 
 // lease is implemented by *clients.Lease.

@@ -19,7 +19,7 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 	cluster, stolenDir := filepath.Dir(vars[cli.ProfileEnv]), t.TempDir()
 	do := func(succeeds bool, wantText string, args ...string) {
 		t.Helper()
-		if got := invoke(t.Context(), "", vars, args...); (got.code == 0) != succeeds || !strings.Contains(got.out+got.err, wantText) {
+		if got := runCommand(t.Context(), "", vars, args...); (got.exitCode == 0) != succeeds || !strings.Contains(got.stdout+got.stderr, wantText) {
 			t.Fatalf("%v: %+v, want %q", args, got, wantText)
 		}
 	}

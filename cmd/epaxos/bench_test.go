@@ -25,32 +25,33 @@ func TestBenchUsage(t *testing.T) {
 		{[]string{"--duration", "0s"}, "--duration must be positive"},
 		{nil, "no profile"},
 	} {
-		end := invoke(t.Context(), "", nil, append([]string{"bench"}, c.args...)...)
-		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
-			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
+		end := runCommand(t.Context(), "", nil, append([]string{"bench"}, c.args...)...)
+		if end.exitCode != cli.ExitUsage || !strings.Contains(end.stderr, c.why) || end.stdout != "" {
+			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.exitCode, end.stdout, end.stderr, c.why)
 		}
 	}
 }
 
-// TestBench checks that all output formats agree, and that --out writes the same files as an experiment.
-func TestBench(t *testing.T) {
+// TestBenchOutputFormatsAgree checks that all output formats agree, and that --out writes the same files as an
+// experiment.
+func TestBenchOutputFormatsAgree(t *testing.T) {
 	t.Parallel()
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	dir := t.TempDir()
 	hdr, out := filepath.Join(dir, "latency.hgrm"), filepath.Join(dir, "results")
 	short := []string{"bench", "--warmup", "100ms", "--duration", "500ms"}
 
-	end := invoke(t.Context(), "", vars, append(short, "--at", "each", "--load", "open:100", "--writes", "40", "--adds", "20",
+	end := runCommand(t.Context(), "", vars, append(short, "--at", "each", "--load", "open:100", "--writes", "40", "--adds", "20",
 		"--txns", "10", "--conflict", "30", "--hdr", hdr, "--out", out, "-o", "json")...)
-	if end.code != cli.ExitOK {
-		t.Fatalf("exit code %d: %s", end.code, end.err)
+	if end.exitCode != cli.ExitOK {
+		t.Fatalf("exit code %d: %s", end.exitCode, end.stderr)
 	}
 	var document struct {
 		Result measure.Result
 		Counts map[string]int `json:"operations_answered"`
 	}
-	if err := json.Unmarshal([]byte(end.out), &document); err != nil {
-		t.Fatalf("%v: %s", err, end.out)
+	if err := json.Unmarshal([]byte(end.stdout), &document); err != nil {
+		t.Fatalf("%v: %s", err, end.stdout)
 	}
 	r := document.Result
 	answered := 0
@@ -70,13 +71,13 @@ func TestBench(t *testing.T) {
 		}
 	}
 
-	end = invoke(t.Context(), "", vars, append(short, "--load", "closed:4", "--at", "2", "--no-session", "--consistency", "stale",
+	end = runCommand(t.Context(), "", vars, append(short, "--load", "closed:4", "--at", "2", "--no-session", "--consistency", "stale",
 		"--writes", "50", "--zipf", "0.9", "--keys", "100")...)
-	if end.code != cli.ExitOK || !strings.Contains(end.out, "PER SECOND") || !strings.Contains(end.err, "without sessions") {
-		t.Errorf("exit code %d, output %q, error %q", end.code, end.out, end.err)
+	if end.exitCode != cli.ExitOK || !strings.Contains(end.stdout, "PER SECOND") || !strings.Contains(end.stderr, "without sessions") {
+		t.Errorf("exit code %d, output %q, error %q", end.exitCode, end.stdout, end.stderr)
 	}
-	end = invoke(t.Context(), "", vars, append(short, "--at", "1,nowhere")...)
-	if end.code != cli.ExitUsage || !strings.Contains(end.err, `there is no voter with the ID or name "nowhere"`) {
-		t.Errorf("exit code %d, error %q", end.code, end.err)
+	end = runCommand(t.Context(), "", vars, append(short, "--at", "1,nowhere")...)
+	if end.exitCode != cli.ExitUsage || !strings.Contains(end.stderr, `there is no voter with the ID or name "nowhere"`) {
+		t.Errorf("exit code %d, error %q", end.exitCode, end.stderr)
 	}
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// TestCheck examines a machine and its cluster. There may be real problems on the machine that runs the test, so we
-// only look at checks that do not depend on it.
-func TestCheck(t *testing.T) {
+// TestCheckCommand examines a machine and its cluster. There may be real problems on the machine that runs the test, so
+// we only look at checks that do not depend on it.
+func TestCheckCommand(t *testing.T) {
 	t.Parallel()
 	profile := servertest.StartCluster(t, 3)
 	file := filepath.Join(filepath.Dir(profile), "n1", "config.yaml")
 	got := poll.Until(t, "the replicas to connect", func() (commandResult, bool) {
-		got := invoke(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
-		return got, strings.Contains(collapseSpaces(got.out), "quorum ok 3")
+		got := runCommand(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
+		return got, strings.Contains(collapseSpaces(got.stdout), "quorum ok 3")
 	})
 	for _, line := range []string{
 		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
 		"replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",
 	} {
-		if !strings.Contains(collapseSpaces(got.out), line) {
+		if !strings.Contains(collapseSpaces(got.stdout), line) {
 			t.Errorf("the output lacks %q", line)
 		}
 	}
@@ -36,9 +36,9 @@ func TestCheck(t *testing.T) {
 // TestCheckStoppedMachine examines a machine without a data directory while the cluster is not running.
 func TestCheckStoppedMachine(t *testing.T) {
 	layout := initCluster(t)
-	got := invoke(t.Context(), "", nil, "check", "--config", layout.Configs[0], "--timeout", "1s")
+	got := runCommand(t.Context(), "", nil, "check", "--config", layout.Configs[0], "--timeout", "1s")
 	for _, text := range []string{"certificate ok", "replica 2 FIX", "replica 3 FIX", "allow UDP to 127.0.0.1"} {
-		if !strings.Contains(collapseSpaces(got.out), text) || got.code != cli.ExitFailed {
+		if !strings.Contains(collapseSpaces(got.stdout), text) || got.exitCode != cli.ExitFailed {
 			t.Errorf("the output lacks %q: %+v", text, got)
 		}
 	}

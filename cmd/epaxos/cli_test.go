@@ -19,12 +19,12 @@ import (
 
 // commandResult is the result of a command.
 type commandResult struct {
-	code     int
-	out, err string
+	exitCode       int
+	stdout, stderr string
 }
 
-// invoke runs a command line in this process. The environment only contains env.
-func invoke(ctx context.Context, in string, vars map[string]string, args ...string) commandResult {
+// runCommand runs a command line in this process. The environment only contains vars.
+func runCommand(ctx context.Context, in string, vars map[string]string, args ...string) commandResult {
 	var out, errs bytes.Buffer
 	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute}
 	env.LookupEnv = func(name string) (string, bool) {
@@ -151,9 +151,9 @@ func TestCommands(t *testing.T) {
 		{"", "put " + strings.Repeat("k", 5000) + " v", 1, "", "invalid request"},
 		{strings.Repeat("v", 1<<20+1), "put big", 1, "", "longer than"},
 	} {
-		got := invoke(t.Context(), c.in, vars, strings.Fields(c.args)...)
-		if got.code != c.code || !strings.Contains(collapseSpaces(got.out), collapseSpaces(c.says)) ||
-			!strings.Contains(got.err, c.errs) || c.errs == "" && got.err != "" {
+		got := runCommand(t.Context(), c.in, vars, strings.Fields(c.args)...)
+		if got.exitCode != c.code || !strings.Contains(collapseSpaces(got.stdout), collapseSpaces(c.says)) ||
+			!strings.Contains(got.stderr, c.errs) || c.errs == "" && got.stderr != "" {
 			t.Errorf("step %d, %.60s: %+v, want code %d, output %q, error %q", i, c.args, got, c.code, c.says, c.errs)
 		}
 	}
@@ -208,22 +208,22 @@ func TestUsage(t *testing.T) {
 		{"", "serve here", "unknown command"},
 		{"", "status all", "unknown command"},
 	} {
-		got := invoke(t.Context(), c.in, profile, strings.Fields(c.args)...)
-		if got.code != cli.ExitUsage || !strings.Contains(got.err, c.says) || got.out != "" {
+		got := runCommand(t.Context(), c.in, profile, strings.Fields(c.args)...)
+		if got.exitCode != cli.ExitUsage || !strings.Contains(got.stderr, c.says) || got.stdout != "" {
 			t.Errorf("%s: %+v, want code 2 and %q", c.args, got, c.says)
 		}
 	}
-	if got := invoke(t.Context(), "", nil, "get", "a"); got.code != cli.ExitUsage || !strings.Contains(got.err, cli.ProfileEnv) {
+	if got := runCommand(t.Context(), "", nil, "get", "a"); got.exitCode != cli.ExitUsage || !strings.Contains(got.stderr, cli.ProfileEnv) {
 		t.Errorf("no profile: %+v", got)
 	}
-	if got := invoke(t.Context(), "", profile, "get", "a"); got.code != cli.ExitFailed ||
-		!strings.Contains(got.err, "does-not-matter.yaml") {
+	if got := runCommand(t.Context(), "", profile, "get", "a"); got.exitCode != cli.ExitFailed ||
+		!strings.Contains(got.stderr, "does-not-matter.yaml") {
 		t.Errorf("no such profile: %+v", got)
 	}
-	if got := invoke(t.Context(), "", nil, "version"); got.code != cli.ExitOK || !strings.Contains(got.out, "format levels") {
+	if got := runCommand(t.Context(), "", nil, "version"); got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "format levels") {
 		t.Errorf("version: %+v", got)
 	}
-	if got := invoke(t.Context(), "", nil); got.code != cli.ExitOK || !strings.Contains(got.out, "Exit codes:") {
+	if got := runCommand(t.Context(), "", nil); got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "Exit codes:") {
 		t.Errorf("no command: %+v", got)
 	}
 }
@@ -239,8 +239,8 @@ func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	for _, command := range []string{"put a b", "get a", "status"} {
 		args := append(strings.Fields(command), "--timeout", "50ms")
-		if got := invoke(t.Context(), "", vars, args...); got.code != cli.ExitUnavailable ||
-			!strings.Contains(got.err, silent.LocalAddr().String()) {
+		if got := runCommand(t.Context(), "", vars, args...); got.exitCode != cli.ExitUnavailable ||
+			!strings.Contains(got.stderr, silent.LocalAddr().String()) {
 			t.Errorf("%s: %+v", command, got)
 		}
 	}
@@ -274,7 +274,7 @@ func TestLostOutputHasItsOwnExitCode(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d: %s", c.args, code, c.code, errs.String())
 		}
 	}
-	if got := invoke(t.Context(), "", vars, "get", "colour", "-o", "raw"); got.out != "green" {
+	if got := runCommand(t.Context(), "", vars, "get", "colour", "-o", "raw"); got.stdout != "green" {
 		t.Errorf("the commands have not run: %+v", got)
 	}
 }
@@ -286,8 +286,8 @@ func TestCancelledConnectIsUnavailable(t *testing.T) {
 	_, err := server.Init(dir, "127.0.0.1:9")
 	require.NoError(t, err)
 	time.AfterFunc(10*time.Millisecond, cancel)
-	got := invoke(ctx, "", map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}, "put", "a", "b")
-	if got.code != cli.ExitUnavailable {
+	got := runCommand(ctx, "", map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}, "put", "a", "b")
+	if got.exitCode != cli.ExitUnavailable {
 		t.Errorf("%+v", got)
 	}
 }

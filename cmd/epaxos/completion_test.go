@@ -18,9 +18,9 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// TestComplete requests completions in the same way as the shell scripts: with the complete words and the beginning
+// TestCompletions requests completions in the same way as the shell scripts: with the complete words and the beginning
 // of the next one.
-func TestComplete(t *testing.T) {
+func TestCompletions(t *testing.T) {
 	t.Parallel()
 	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
@@ -32,7 +32,7 @@ func TestComplete(t *testing.T) {
 		}
 		in += fmt.Sprintf("then put many/%03d/x 1\n", i)
 	}
-	if got := invoke(t.Context(), in, vars, "shell"); got.code != cli.ExitOK {
+	if got := runCommand(t.Context(), in, vars, "shell"); got.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	for _, c := range []struct {
@@ -64,23 +64,23 @@ func TestComplete(t *testing.T) {
 		{[]string{"sess"}, []string{"session"}},
 		{[]string{"session", "se"}, []string{"settle"}},
 	} {
-		got := invoke(t.Context(), "", vars, append([]string{cobra.ShellCompRequestCmd}, c.words...)...)
-		lines := strings.Split(strings.TrimSuffix(got.out, "\n"), "\n")
+		got := runCommand(t.Context(), "", vars, append([]string{cobra.ShellCompRequestCmd}, c.words...)...)
+		lines := strings.Split(strings.TrimSuffix(got.stdout, "\n"), "\n")
 		var offered []string
 		for _, line := range lines[:len(lines)-1] {
 			text, _, _ := strings.Cut(line, "\t")
 			offered = append(offered, text)
 		}
-		if got.code != cli.ExitOK || !slices.Equal(offered, c.want) {
+		if got.exitCode != cli.ExitOK || !slices.Equal(offered, c.want) {
 			t.Errorf("%q: offered %q, want %q; %+v", c.words, offered, c.want, got)
 		}
 	}
-	got := invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "many/")
-	if n := strings.Count(got.out, "many/"); n != keyCompletionsMax {
+	got := runCommand(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "many/")
+	if n := strings.Count(got.stdout, "many/"); n != keyCompletionsMax {
 		t.Errorf("%d of 200 keys are offered", n)
 	}
-	got = invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--endpoint", "")
-	if strings.Count(got.out, "127.0.0.1:") != 3 {
+	got = runCommand(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--endpoint", "")
+	if strings.Count(got.stdout, "127.0.0.1:") != 3 {
 		t.Errorf("endpoints: %+v", got)
 	}
 }
@@ -97,13 +97,13 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 	} {
 		in += fmt.Sprintf("put %q 1\nput %q 1\n", fmt.Sprintf("jobs/%s%d", name, i), fmt.Sprintf("%s%d/jobs", name, i))
 	}
-	if got := invoke(t.Context(), in+"put -- -rf 1\n", vars, "shell"); got.code != cli.ExitOK {
+	if got := runCommand(t.Context(), in+"put -- -rf 1\n", vars, "shell"); got.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	for prefix, want := range map[string]string{"jobs/": "jobs/fine-1.a:b+c@d\njobs/größe\n:4\n", "": "jobs/\n:6\n", "-": ":4\n"} {
-		got := invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--", prefix)
-		if got.out != want {
-			t.Errorf("%q: offered %q, want %q", prefix, got.out, want)
+		got := runCommand(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--", prefix)
+		if got.stdout != want {
+			t.Errorf("%q: offered %q, want %q", prefix, got.stdout, want)
 		}
 	}
 }
@@ -135,9 +135,9 @@ func TestCompletionScripts(t *testing.T) {
 	for shell, check := range map[string][]string{
 		"bash": {"-n"}, "zsh": {"-n"}, "fish": {"--no-execute"}, "powershell": nil,
 	} {
-		got := invoke(t.Context(), "", nil, "completion", shell)
-		if got.code != cli.ExitOK || !strings.Contains(got.out, cobra.ShellCompRequestCmd) {
-			t.Errorf("%s: %+v", shell, got.code)
+		got := runCommand(t.Context(), "", nil, "completion", shell)
+		if got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, cobra.ShellCompRequestCmd) {
+			t.Errorf("%s: %+v", shell, got.exitCode)
 			continue
 		}
 		program, err := exec.LookPath(shell)
@@ -145,13 +145,13 @@ func TestCompletionScripts(t *testing.T) {
 			continue
 		}
 		file := filepath.Join(t.TempDir(), "epaxos")
-		require.NoError(t, os.WriteFile(file, []byte(got.out), 0o600))
+		require.NoError(t, os.WriteFile(file, []byte(got.stdout), 0o600))
 		if out, err := exec.Command(program, append(check, file)...).CombinedOutput(); err != nil {
 			t.Errorf("%s: %v\n%s", shell, err, out)
 		}
 	}
 	for _, args := range []string{"completion", "completion tcsh", "completion bash zsh"} {
-		if got := invoke(t.Context(), "", nil, strings.Fields(args)...); got.code != cli.ExitUsage {
+		if got := runCommand(t.Context(), "", nil, strings.Fields(args)...); got.exitCode != cli.ExitUsage {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}

@@ -22,17 +22,17 @@ func TestDemoUsage(t *testing.T) {
 		{[]string{"--replica", "3"}, "unknown flag"},
 		{[]string{"3"}, "unknown command"},
 	} {
-		end := invoke(t.Context(), "", nil, append([]string{"demo"}, c.args...)...)
-		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
-			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
+		end := runCommand(t.Context(), "", nil, append([]string{"demo"}, c.args...)...)
+		if end.exitCode != cli.ExitUsage || !strings.Contains(end.stderr, c.why) || end.stdout != "" {
+			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.exitCode, end.stdout, end.stderr, c.why)
 		}
 	}
 }
 
 func TestDemoFailsWithoutTempDir(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
-	end := invoke(t.Context(), "", nil, "demo")
-	if end.code != cli.ExitFailed || !strings.Contains(end.err, "make a directory for the replicas") {
-		t.Errorf("exit code %d, error %q", end.code, end.err)
+	end := runCommand(t.Context(), "", nil, "demo")
+	if end.exitCode != cli.ExitFailed || !strings.Contains(end.stderr, "make a directory for the replicas") {
+		t.Errorf("exit code %d, error %q", end.exitCode, end.stderr)
 	}
 }

@@ -29,19 +29,19 @@ func TestExperimentUsage(t *testing.T) {
 		{[]string{"plan", "--protocols", "fastpaxos"}, "plan supports"},
 		{[]string{"family", "3"}, "unknown command"},
 	} {
-		end := invoke(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
-		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
-			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
+		end := runCommand(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
+		if end.exitCode != cli.ExitUsage || !strings.Contains(end.stderr, c.why) || end.stdout != "" {
+			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.exitCode, end.stdout, end.stderr, c.why)
 		}
 	}
 }
 
 func TestExperimentRuns(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "results")
-	end := invoke(t.Context(), "", nil, "experiment", "conflict-rate", "--replicas", "3", "--protocols", "epaxos,multipaxos",
+	end := runCommand(t.Context(), "", nil, "experiment", "conflict-rate", "--replicas", "3", "--protocols", "epaxos,multipaxos",
 		"--conflicts", "0,50", "--duration", "500ms", "--warmup", "200ms", "--out", out)
-	if end.code != 0 || !strings.Contains(end.out, "multipaxos") || !strings.Contains(end.err, "4 of 4 runs") {
-		t.Fatalf("exit code %d, output %q, error %q", end.code, end.out, end.err)
+	if end.exitCode != 0 || !strings.Contains(end.stdout, "multipaxos") || !strings.Contains(end.stderr, "4 of 4 runs") {
+		t.Fatalf("exit code %d, output %q, error %q", end.exitCode, end.stdout, end.stderr)
 	}
 	for _, name := range []string{"results.csv", "results.json", "report.html", "run.json"} {
 		if content, err := os.ReadFile(filepath.Join(out, name)); err != nil || len(content) == 0 {

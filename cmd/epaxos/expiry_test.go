@@ -29,8 +29,8 @@ func TestExpireCommand(t *testing.T) {
 		{"expire a 30", cli.ExitUsage, "such as 30s"},
 		{"put a 1 --ttl 0s", cli.ExitUsage, "at least 1ms"},
 	} {
-		e := invoke(t.Context(), "", vars, strings.Fields(step.args)...)
-		if e.code != step.code || !strings.Contains(collapseSpaces(e.out+e.err), step.says) {
+		e := runCommand(t.Context(), "", vars, strings.Fields(step.args)...)
+		if e.exitCode != step.code || !strings.Contains(collapseSpaces(e.stdout+e.stderr), step.says) {
 			t.Fatalf("epaxos %s: %+v, want code %d and %q", step.args, e, step.code, step.says)
 		}
 	}

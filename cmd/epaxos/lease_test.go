@@ -19,11 +19,11 @@ func TestLeaseCommand(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, longtest.Pick(1, 3))}
 	epaxos := func(code int, wantText, in string, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), in, vars, args...)
-		if e.code != code || !strings.Contains(collapseSpaces(e.out+e.err), wantText) {
+		e := runCommand(t.Context(), in, vars, args...)
+		if e.exitCode != code || !strings.Contains(collapseSpaces(e.stdout+e.stderr), wantText) {
 			t.Fatalf("epaxos %v: %+v, want code %d and %q", args, e, code, wantText)
 		}
-		return e.out
+		return e.stdout
 	}
 	grant := func() string { return strings.TrimSpace(epaxos(cli.ExitOK, "", "", "lease", "grant", "-o", "raw")) }
 	lease, other := grant(), grant()
@@ -58,7 +58,7 @@ func TestLeaseCommand(t *testing.T) {
 	epaxos(cli.ExitOK, "k ok", "", "put", "k", "1", "--lease", kept)
 	ctx, interrupt := context.WithCancel(t.Context())
 	done := make(chan commandResult, 1)
-	go func() { done <- invoke(ctx, "", vars, "lease", "keep", kept, "--loop") }()
+	go func() { done <- runCommand(ctx, "", vars, "lease", "keep", kept, "--loop") }()
 	select {
 	case e := <-done:
 		t.Errorf("keep --loop ends by itself: %+v", e)
@@ -66,12 +66,12 @@ func TestLeaseCommand(t *testing.T) {
 	}
 	epaxos(cli.ExitOK, "k ok", "", "get", "k")
 	interrupt()
-	if e := <-done; e.code != cli.ExitOK || !strings.Contains(e.out, kept) {
+	if e := <-done; e.exitCode != cli.ExitOK || !strings.Contains(e.stdout, kept) {
 		t.Errorf("interrupted, keep --loop ends with %+v", e)
 	}
-	go func() { done <- invoke(t.Context(), "", vars, "lease", "keep", kept, "--loop") }()
+	go func() { done <- runCommand(t.Context(), "", vars, "lease", "keep", kept, "--loop") }()
 	epaxos(cli.ExitOK, "revoked", "", "lease", "revoke", kept)
-	if e := <-done; e.code != cli.ExitFailed || !strings.Contains(e.err, "the lease is gone") {
+	if e := <-done; e.exitCode != cli.ExitFailed || !strings.Contains(e.stderr, "the lease is gone") {
 		t.Errorf("of a lease that was revoked, keep --loop says %+v", e)
 	}
 
@@ -86,14 +86,14 @@ func TestLeaseCommand(t *testing.T) {
 // checkRestoreEndsLeases checks that leases and their keys end soon after a restore, and that versions continue.
 func checkRestoreEndsLeases(t *testing.T, file string, vars map[string]string) {
 	dir := filepath.Join(t.TempDir(), "restored")
-	if e := invoke(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", servertest.FreeAddr(t)); e.code != cli.ExitOK {
+	if e := runCommand(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", servertest.FreeAddr(t)); e.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", e)
 	}
 	servertest.OpenCluster(t, dir, 1).StartAll()
 	vars = map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	poll.Until(t, "the restored lease to end", func() (commandResult, bool) {
-		e := invoke(t.Context(), "", vars, "get", "b")
-		return e, e.code != cli.ExitOK
+		e := runCommand(t.Context(), "", vars, "get", "b")
+		return e, e.exitCode != cli.ExitOK
 	})
 	for _, c := range []struct {
 		says string
@@ -104,7 +104,7 @@ func checkRestoreEndsLeases(t *testing.T, file string, vars map[string]string) {
 		{"c ok 2 1000000000002", cli.ExitOK, []string{"get", "c"}},
 		{"b ok - 1000000000004", cli.ExitOK, []string{"put", "b", "3"}}, // put, set, end of the lease, put
 	} {
-		if e := invoke(t.Context(), "", vars, c.args...); e.code != c.code || !strings.Contains(collapseSpaces(e.out), c.says) {
+		if e := runCommand(t.Context(), "", vars, c.args...); e.exitCode != c.code || !strings.Contains(collapseSpaces(e.stdout), c.says) {
 			t.Errorf("restored, %v: %+v, want %q", c.args, e, c.says)
 		}
 	}

@@ -47,9 +47,9 @@ func TestLock(t *testing.T) {
 		for i := range words {
 			words[i] = strings.ReplaceAll(words[i], "¬", " ")
 		}
-		got := invoke(t.Context(), "", vars, words...)
-		if got.code != c.code || collapseSpaces(got.out) != c.says || !strings.Contains(got.err, c.errs) ||
-			c.errs == "" && got.err != "" {
+		got := runCommand(t.Context(), "", vars, words...)
+		if got.exitCode != c.code || collapseSpaces(got.stdout) != c.says || !strings.Contains(got.stderr, c.errs) ||
+			c.errs == "" && got.stderr != "" {
 			t.Errorf("step %d, %s: %+v, want code %d, output %q, error %q", i, c.args, got, c.code, c.says, c.errs)
 		}
 	}
@@ -83,8 +83,8 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	defer cancel()
 	vars := map[string]string{cli.ProfileEnv: file}
 	release := holdLock(t, ctx, file, "a")
-	if got := invoke(ctx, "", vars, "lock", "a", "--wait", "50ms", "--", "true"); got.code != cli.ExitFailed ||
-		!strings.Contains(got.err, "still held by others") {
+	if got := runCommand(ctx, "", vars, "lock", "a", "--wait", "50ms", "--", "true"); got.exitCode != cli.ExitFailed ||
+		!strings.Contains(got.stderr, "still held by others") {
 		t.Errorf("a lock that is held: %+v", got)
 	}
 	release()

@@ -26,7 +26,7 @@ import (
 func addReplica(ctx context.Context, t *testing.T, c *servertest.Cluster, i int, wantText string, args ...string) {
 	t.Helper()
 	done := make(chan commandResult, 1)
-	go func() { done <- invoke(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...) }()
+	go func() { done <- runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...) }()
 	poll.Until(t, "the configuration of the new replica", func() (any, bool) {
 		_, err := os.Stat(c.ConfigFile(i))
 		return err, err == nil || len(done) > 0
@@ -34,7 +34,7 @@ func addReplica(ctx context.Context, t *testing.T, c *servertest.Cluster, i int,
 	if len(done) == 0 {
 		c.Start(i)
 	}
-	if got := <-done; got.code != cli.ExitOK || !strings.Contains(collapseSpaces(got.out), wantText) {
+	if got := <-done; got.exitCode != cli.ExitOK || !strings.Contains(collapseSpaces(got.stdout), wantText) {
 		t.Fatalf("%v: %+v, want %q", args, got, wantText)
 	}
 }
@@ -50,8 +50,8 @@ func TestMemberCommands(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: profile}
 	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(ctx, "", vars, args...)
-		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+		got := runCommand(ctx, "", vars, args...)
+		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText) {
 			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 		return got
@@ -113,8 +113,8 @@ func TestUnreachableAddress(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: profile}
 	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(t.Context(), "", vars, args...)
-		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+		got := runCommand(t.Context(), "", vars, args...)
+		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText) {
 			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 		return got
@@ -137,8 +137,8 @@ func TestAllAddressesChange(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	do := func(wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(t.Context(), "", vars, args...)
-		if got.code != 0 || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+		got := runCommand(t.Context(), "", vars, args...)
+		if got.exitCode != 0 || !strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText) {
 			t.Fatalf("%v: %+v, want %q", args, got, wantText)
 		}
 		return got
@@ -153,7 +153,7 @@ func TestAllAddressesChange(t *testing.T) {
 func memberAddr(t *testing.T, got commandResult, i int) string {
 	t.Helper()
 	var list struct{ Members []struct{ Addr string } }
-	require.NoError(t, json.Unmarshal([]byte(got.out), &list))
+	require.NoError(t, json.Unmarshal([]byte(got.stdout), &list))
 	return list.Members[i].Addr
 }
 
@@ -167,8 +167,8 @@ func TestForceNewCluster(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: c.Profile}
 	do := func(code int, wantText string, args ...string) {
 		t.Helper()
-		got := invoke(ctx, "", vars, args...)
-		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+		got := runCommand(ctx, "", vars, args...)
+		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText) {
 			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 	}

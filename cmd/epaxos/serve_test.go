@@ -82,17 +82,17 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 			}
 			t.Chdir(layout.Dir)
 			args := append([]string{"serve", "--config", "n1/config.yaml"}, strings.Fields(c.flags)...)
-			got := invoke(t.Context(), "", nil, args...)
+			got := runCommand(t.Context(), "", nil, args...)
 			want := cli.ExitFailed
 			if slices.Contains(c.says, "Never start this replica again") {
 				want = cli.ExitRetired
 			}
-			if got.code != want || got.out != "" {
+			if got.exitCode != want || got.stdout != "" {
 				t.Errorf("%+v, want code %d", got, want)
 			}
 			for _, wantText := range c.says {
-				if !strings.Contains(got.err, wantText) {
-					t.Errorf("%q lacks %q", got.err, wantText)
+				if !strings.Contains(got.stderr, wantText) {
+					t.Errorf("%q lacks %q", got.stderr, wantText)
 				}
 			}
 		})
@@ -119,26 +119,26 @@ func TestServeAddressInUse(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	layout := initCluster(t)
-	got := invoke(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
-	if got.code != cli.ExitFailed || !strings.Contains(got.err, "Is this replica already running?") {
+	got := runCommand(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
+	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, "Is this replica already running?") {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestServeConfiguration(t *testing.T) {
-	got := invoke(t.Context(), "", nil, "serve")
-	if got.code != cli.ExitFailed || !strings.Contains(got.err, "EPAXOS_CONFIG") || !strings.Contains(got.err, "tls.key: is not set") {
+	got := runCommand(t.Context(), "", nil, "serve")
+	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, "EPAXOS_CONFIG") || !strings.Contains(got.stderr, "tls.key: is not set") {
 		t.Errorf("no configuration: %+v", got)
 	}
 	layout := initCluster(t)
 	vars := map[string]string{"EPAXOS_CONFIG": layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
-	got = invoke(t.Context(), "", vars, "serve", "--f", "1")
-	if got.code != cli.ExitFailed || !strings.Contains(got.err, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
-		strings.Contains(got.err, "EPAXOS_F:") {
+	got = runCommand(t.Context(), "", vars, "serve", "--f", "1")
+	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
+		strings.Contains(got.stderr, "EPAXOS_F:") {
 		t.Errorf("environment: %+v", got)
 	}
-	got = invoke(t.Context(), "", vars, "serve", "--log-format", "json")
-	if got.code != cli.ExitFailed || !strings.HasPrefix(got.err, `{"time":`) || strings.Count(got.err, "\n") != 1 {
+	got = runCommand(t.Context(), "", vars, "serve", "--log-format", "json")
+	if got.exitCode != cli.ExitFailed || !strings.HasPrefix(got.stderr, `{"time":`) || strings.Count(got.stderr, "\n") != 1 {
 		t.Errorf("a fatal error in a JSON log: %+v", got)
 	}
 }

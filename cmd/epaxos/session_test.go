@@ -19,11 +19,11 @@ func TestSessionCommand(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), "", vars, args...)
-		if e.code != code {
-			t.Fatalf("epaxos %v: code %d, want %d\n%s%s", args, e.code, code, e.out, e.err)
+		e := runCommand(t.Context(), "", vars, args...)
+		if e.exitCode != code {
+			t.Fatalf("epaxos %v: code %d, want %d\n%s%s", args, e.exitCode, code, e.stdout, e.stderr)
 		}
-		return e.out
+		return e.stdout
 	}
 	s := strings.TrimSpace(epaxos(cli.ExitOK, "session", "open", "-o", "raw"))
 	for range 3 {
@@ -44,11 +44,11 @@ func TestSessionCommand(t *testing.T) {
 	}
 	epaxos(cli.ExitOK, "session", "keep", s)
 	epaxos(cli.ExitOK, "session", "checkpoint", s, "3")
-	epaxos(cli.ExitForgotten, "session", "settle", s+"/1")
+	epaxos(cli.ExitOutcomeForgotten, "session", "settle", s+"/1")
 	epaxos(cli.ExitOK, "session", "close", s)
 	epaxos(cli.ExitFailed, "session", "close", s)
-	epaxos(cli.ExitForgotten, "session", "settle", s+"/3")
-	epaxos(cli.ExitForgotten, "incr", "n", "--request", s+"/3")
+	epaxos(cli.ExitOutcomeForgotten, "session", "settle", s+"/3")
+	epaxos(cli.ExitOutcomeForgotten, "incr", "n", "--request", s+"/3")
 	epaxos(cli.ExitUsage, "incr", "n", "--request", "17")
 	epaxos(cli.ExitUsage, "session", "keep", "17")
 }
@@ -59,12 +59,12 @@ func TestConsistencyFlag(t *testing.T) {
 	t.Parallel()
 	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
-	put := invoke(t.Context(), "", vars, "put", "k", "v", "-o", "json")
+	put := runCommand(t.Context(), "", vars, "put", "k", "v", "-o", "json")
 	var result struct {
 		Token string `json:"token"`
 	}
-	if err := json.Unmarshal([]byte(put.out), &result); err != nil || result.Token == "" {
-		t.Fatalf("put shows %s%s, %v", put.out, put.err, err)
+	if err := json.Unmarshal([]byte(put.stdout), &result); err != nil || result.Token == "" {
+		t.Fatalf("put shows %s%s, %v", put.stdout, put.stderr, err)
 	}
 	for _, c := range []struct {
 		code  int
@@ -78,23 +78,23 @@ func TestConsistencyFlag(t *testing.T) {
 		{cli.ExitUsage, "--token", []string{"--token", result.Token}},
 		{cli.ExitUsage, "--token", []string{"--consistency", "session", "--token", "x"}},
 	} {
-		e := invoke(t.Context(), "", vars, append([]string{"get", "k"}, c.args...)...)
-		if e.code != c.code || !strings.Contains(e.out+e.err, c.shows) || c.code == cli.ExitOK && !strings.Contains(e.out, " v ") {
-			t.Errorf("get k %v: code %d, %s%s, want %d and %s", c.args, e.code, e.out, e.err, c.code, c.shows)
+		e := runCommand(t.Context(), "", vars, append([]string{"get", "k"}, c.args...)...)
+		if e.exitCode != c.code || !strings.Contains(e.stdout+e.stderr, c.shows) || c.code == cli.ExitOK && !strings.Contains(e.stdout, " v ") {
+			t.Errorf("get k %v: code %d, %s%s, want %d and %s", c.args, e.exitCode, e.stdout, e.stderr, c.code, c.shows)
 		}
 	}
 	for _, stale := range [][]string{{"get", "k", "--replica", "1"}, {"range", "--replica", "2"}} {
 		stale = append(stale, "--consistency", "stale")
-		if e := invoke(t.Context(), "", vars, stale...); e.code > cli.ExitFailed || !strings.Contains(e.out, "(age unknown)") {
+		if e := runCommand(t.Context(), "", vars, stale...); e.exitCode > cli.ExitFailed || !strings.Contains(e.stdout, "(age unknown)") {
 			t.Errorf("the first stale read of a replica: %+v", e)
 		}
 		poll.Until(t, "a stale read with an age", func() (commandResult, bool) {
-			e := invoke(t.Context(), "", vars, stale...)
-			return e, strings.Contains(e.out, " (up to ")
+			e := runCommand(t.Context(), "", vars, stale...)
+			return e, strings.Contains(e.stdout, " (up to ")
 		})
 	}
-	e := invoke(t.Context(), "", vars, "range", "--consistency", "session", "--token", result.Token)
-	if e.code != cli.ExitOK || !strings.Contains(e.out, " locally") {
+	e := runCommand(t.Context(), "", vars, "range", "--consistency", "session", "--token", result.Token)
+	if e.exitCode != cli.ExitOK || !strings.Contains(e.stdout, " locally") {
 		t.Errorf("range: %+v", e)
 	}
 }

@@ -71,8 +71,8 @@ func shellCommand(env *cli.Env) *cobra.Command {
 			}
 		}
 		shared := *env
-		shared.Shared = &cli.SharedClient{Profile: c.Profile, Endpoints: c.Endpoints}
-		defer shared.Shared.Close()
+		shared.SharedClient = &cli.SharedClient{Profile: c.Profile, Endpoints: c.Endpoints}
+		defer shared.SharedClient.Close()
 		r.env = &shared
 		if !cmd.Flags().Changed("history") {
 			history = historyFile(env.LookupEnv)
@@ -112,11 +112,11 @@ func (r *repl) openInput(args []string, history string) (closeInput func() error
 		if err != nil {
 			return nil, fmt.Errorf("read the commands: %w", err)
 		}
-		r.lines = prompt.NewPlainReader(file)
+		r.lineReader = prompt.NewPlainReader(file)
 		return file.Close, nil
 	}
 	if r.env.Stdin != os.Stdin || !prompt.IsTerminal(os.Stdin) || !prompt.IsTerminal(os.Stdout) {
-		r.lines = prompt.NewPlainReader(r.env.Stdin)
+		r.lineReader = prompt.NewPlainReader(r.env.Stdin)
 		return closeInput, nil
 	}
 	r.interactive, r.history = true, &prompt.History{}
@@ -129,7 +129,7 @@ func (r *repl) openInput(args []string, history string) (closeInput func() error
 	if err != nil {
 		return nil, err
 	}
-	r.lines = terminal
+	r.lineReader = terminal
 	r.screen.out, r.env.Stdout = os.Stdout, &r.screen
 	r.interrupts = make(chan os.Signal, 1)
 	signal.Notify(r.interrupts, os.Interrupt)
@@ -161,34 +161,34 @@ func (r *repl) connectAndGreet(ctx context.Context, c *cli.ClientFlags, access p
 
 // inlineInput is the standard input of a command in a shell. It consists of the following lines, up to a single dot.
 type inlineInput struct {
-	r      *repl
+	repl   *repl
 	begun  bool
 	ended  bool
 	unread []byte
 }
 
-func (f *inlineInput) Read(p []byte) (int, error) {
-	for len(f.unread) == 0 {
-		if f.ended {
+func (in *inlineInput) Read(p []byte) (int, error) {
+	for len(in.unread) == 0 {
+		if in.ended {
 			return 0, io.EOF
 		}
-		if !f.begun && f.r.interactive {
-			fmt.Fprintln(f.r.env.Stdout, `End the input with a line that contains only a dot (.).`)
+		if !in.begun && in.repl.interactive {
+			fmt.Fprintln(in.repl.env.Stdout, `End the input with a line that contains only a dot (.).`)
 		}
-		line, err := f.r.readLine(f.r.lines.ReadContinuation, "... ")
+		line, err := in.repl.readLine(in.repl.lineReader.ReadContinuation, "... ")
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
 		}
-		if f.ended = err != nil || line == "."; f.ended {
+		if in.ended = err != nil || line == "."; in.ended {
 			continue
 		}
-		if f.begun {
-			f.unread = append(f.unread, '\n')
+		if in.begun {
+			in.unread = append(in.unread, '\n')
 		}
-		f.unread = append(f.unread, line...)
-		f.begun = true
+		in.unread = append(in.unread, line...)
+		in.begun = true
 	}
-	n := copy(p, f.unread)
-	f.unread = f.unread[n:]
+	n := copy(p, in.unread)
+	in.unread = in.unread[n:]
 	return n, nil
 }

@@ -23,18 +23,18 @@ import (
 // repl runs the commands of one shell.
 type repl struct {
 	env         *cli.Env
-	lines       prompt.LineReader
+	lineReader  prompt.LineReader
 	history     *prompt.History // nil unless interactive
 	interactive bool
 	interrupts  chan os.Signal // nil if an interrupt ends the process
 	keepGoing   bool
 	settings    map[string]string // flags for all commands
 
-	screen       cursorWriter // interactive output
-	lineNumber   int          // of the current line
-	lastCode     int          // exit code of the last command
-	firstFailure int          // first exit code that was not 0
-	exited       bool         // the user entered "exit"
+	screen           cursorWriter // interactive output
+	lineNumber       int          // number of the current line
+	lastExitCode     int          // exit code of the last command
+	firstFailureCode int          // first exit code that was not 0
+	exited           bool         // the user entered "exit"
 }
 
 // loop runs commands until the input ends. If --keep-going is not set, it stops when a command fails.
@@ -43,10 +43,10 @@ func (r *repl) loop(ctx context.Context) error {
 		if r.interactive {
 			r.screen.finishLine()
 		}
-		line, err := r.readLine(r.lines.ReadLine, r.prompt())
+		line, err := r.readLine(r.lineReader.ReadLine, r.prompt())
 		switch {
 		case errors.Is(err, prompt.ErrInterrupted):
-			r.lastCode = cli.ExitOK
+			r.lastExitCode = cli.ExitOK
 			continue
 		case errors.Is(err, io.EOF):
 			if r.interactive {
@@ -57,7 +57,7 @@ func (r *repl) loop(ctx context.Context) error {
 			return fmt.Errorf("read commands: %w", err)
 		}
 		r.runLine(ctx, line)
-		if r.lastCode != cli.ExitOK && !r.interactive && !r.keepGoing {
+		if r.lastExitCode != cli.ExitOK && !r.interactive && !r.keepGoing {
 			break
 		}
 	}
@@ -71,33 +71,33 @@ type cursorWriter struct {
 	midLine bool
 }
 
-func (s *cursorWriter) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (w *cursorWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if len(p) > 0 {
-		s.midLine = p[len(p)-1] != '\n'
+		w.midLine = p[len(p)-1] != '\n'
 	}
-	return s.out.Write(p)
+	return w.out.Write(p)
 }
 
 // finishLine ends the current line if the command has not done this, for example after a raw value. Otherwise, the
 // prompt would follow the value or overwrite it.
-func (s *cursorWriter) finishLine() {
-	s.mu.Lock()
-	midLine := s.midLine
-	s.mu.Unlock()
+func (w *cursorWriter) finishLine() {
+	w.mu.Lock()
+	midLine := w.midLine
+	w.mu.Unlock()
 	if midLine {
-		fmt.Fprintln(s)
+		fmt.Fprintln(w)
 	}
 }
 
 // exitError returns the exit code of the shell. In an interactive shell, it is 0, because the user has already seen all
 // errors.
 func (r *repl) exitError() error {
-	if r.interactive || r.firstFailure == cli.ExitOK {
+	if r.interactive || r.firstFailureCode == cli.ExitOK {
 		return nil
 	}
-	return &cli.ExitError{Code: r.firstFailure}
+	return &cli.ExitError{Code: r.firstFailureCode}
 }
 
 func (r *repl) readLine(read func(string) (string, error), prompt string) (string, error) {
@@ -107,10 +107,10 @@ func (r *repl) readLine(read func(string) (string, error), prompt string) (strin
 }
 
 func (r *repl) prompt() string {
-	if r.lastCode == cli.ExitOK {
+	if r.lastExitCode == cli.ExitOK {
 		return "epaxos> "
 	}
-	return fmt.Sprintf("epaxos [%d]> ", r.lastCode)
+	return fmt.Sprintf("epaxos [%d]> ", r.lastExitCode)
 }
 
 // runLine runs one command and prints its error.
@@ -122,13 +122,13 @@ func (r *repl) runLine(ctx context.Context, line string) {
 	}
 	switch {
 	case err != nil:
-		r.lastCode = cli.ExitUsage
+		r.lastExitCode = cli.ExitUsage
 	case len(words) == 0:
 		return
 	default:
 		// Some commands don't return an error if they are interrupted.
 		_ = r.runInterruptible(ctx, func(ctx context.Context) error {
-			r.lastCode, err = cli.Execute(ctx, r.rootCommand(), words)
+			r.lastExitCode, err = cli.Execute(ctx, r.rootCommand(), words)
 			return nil
 		})
 	}
@@ -137,11 +137,11 @@ func (r *repl) runLine(ctx context.Context, line string) {
 		fmt.Fprintf(r.env.Stderr, "epaxos: %v\n", err)
 	case err != nil:
 		fmt.Fprintf(r.env.Stderr, "epaxos: line %d: %v\n", at, err)
-	case !r.interactive && !r.keepGoing && r.lastCode != cli.ExitOK: // the user must see where the script stopped
-		fmt.Fprintf(r.env.Stderr, "epaxos: line %d failed with exit code %d\n", at, r.lastCode)
+	case !r.interactive && !r.keepGoing && r.lastExitCode != cli.ExitOK: // the user must see where the script stopped
+		fmt.Fprintf(r.env.Stderr, "epaxos: line %d failed with exit code %d\n", at, r.lastExitCode)
 	}
-	if r.firstFailure == cli.ExitOK {
-		r.firstFailure = r.lastCode
+	if r.firstFailureCode == cli.ExitOK {
+		r.firstFailureCode = r.lastExitCode
 	}
 }
 
@@ -171,7 +171,7 @@ func (r *repl) runInterruptible(ctx context.Context, f func(context.Context) err
 // rootCommand returns the commands of the shell: those that connect to a cluster, and those that control the shell.
 func (r *repl) rootCommand() *cobra.Command {
 	inner := *r.env
-	inner.Stdin, inner.ShellStdin = &inlineInput{r: r}, nil
+	inner.Stdin, inner.ShellStdin = &inlineInput{repl: r}, nil
 	if r.interactive {
 		inner.ShellStdin = r.env.Stdin
 	}

@@ -65,15 +65,15 @@ func TestShell(t *testing.T) {
 		{"status", "", 0, "3 of 3 replicas respond", ""},
 		{strings.Repeat("x", prompt.LineBytesMax+1), "", cli.ExitFailed, "", "longer than"},
 	} {
-		got := invoke(t.Context(), c.in, vars, append([]string{"shell"}, strings.Fields(c.flags)...)...)
-		if got.code != c.code || !strings.Contains(collapseSpaces(got.out), c.says) || !strings.Contains(got.err, c.errs) ||
-			c.errs == "" && got.err != "" {
+		got := runCommand(t.Context(), c.in, vars, append([]string{"shell"}, strings.Fields(c.flags)...)...)
+		if got.exitCode != c.code || !strings.Contains(collapseSpaces(got.stdout), c.says) || !strings.Contains(got.stderr, c.errs) ||
+			c.errs == "" && got.stderr != "" {
 			t.Errorf("step %d, %.60q: %+v, want code %d, output %q, error %q", i, c.in, got, c.code, c.says, c.errs)
 		}
 	}
 	script := filepath.Join(t.TempDir(), "script")
 	require.NoError(t, os.WriteFile(script, []byte("incr n\nget n -o raw"), 0o600))
-	if got := invoke(t.Context(), "get none", vars, "shell", script); got.code != cli.ExitOK || !strings.HasSuffix(got.out, "\n9") {
+	if got := runCommand(t.Context(), "get none", vars, "shell", script); got.exitCode != cli.ExitOK || !strings.HasSuffix(got.stdout, "\n9") {
 		t.Errorf("from a file: %+v", got)
 	}
 }
@@ -84,11 +84,11 @@ func TestShellHoldsOneSession(t *testing.T) {
 	t.Parallel()
 	profile := servertest.StartCluster(t, 3)
 	var first *clients.Client
-	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
+	lines := scriptedInput{nextLine: func(r *repl, n int) (string, error) {
 		if n == 0 {
 			return "put k 1", nil
 		}
-		client, err := r.env.Shared.Connect(t.Context(), clientprofile.Profile{}) // fails unless it is connected
+		client, err := r.env.SharedClient.Connect(t.Context(), clientprofile.Profile{}) // fails unless it is connected
 		if first = cmp.Or(first, client); err != nil || client != first {
 			t.Errorf("the connection was not kept: %v", err)
 		}
@@ -105,16 +105,16 @@ func TestShellHoldsOneSession(t *testing.T) {
 
 // scriptedInput returns the lines that a user enters, depending on the output so far.
 type scriptedInput struct {
-	do      func(r *repl, n int) (string, error)
-	r       *repl
-	n       int
-	prompts []string
+	nextLine  func(r *repl, n int) (string, error)
+	repl      *repl
+	linesRead int
+	prompts   []string
 }
 
 func (s *scriptedInput) ReadLine(prompt string) (string, error) {
 	s.prompts = append(s.prompts, prompt)
-	s.n++
-	return s.do(s.r, s.n-1)
+	s.linesRead++
+	return s.nextLine(s.repl, s.linesRead-1)
 }
 
 func (s *scriptedInput) ReadContinuation(prompt string) (string, error) { return s.ReadLine(prompt) }
@@ -124,25 +124,25 @@ func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string,
 	t.Helper()
 	var out bytes.Buffer
 	env := &cli.Env{
-		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, Shared: &cli.SharedClient{Profile: profile},
+		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, SharedClient: &cli.SharedClient{Profile: profile},
 	}
-	defer env.Shared.Close()
+	defer env.SharedClient.Close()
 	r := &repl{
-		env: env, lines: lines, screen: cursorWriter{out: &out}, interactive: true, history: &prompt.History{}, interrupts: make(chan os.Signal, 1),
+		env: env, lineReader: lines, screen: cursorWriter{out: &out}, interactive: true, history: &prompt.History{}, interrupts: make(chan os.Signal, 1),
 		settings: map[string]string{},
 	}
-	lines.r, env.Stdout = r, &r.screen
+	lines.repl, env.Stdout = r, &r.screen
 	if err := r.loop(t.Context()); err != nil {
 		t.Error(err)
 	}
-	return out.String(), r.lastCode
+	return out.String(), r.lastExitCode
 }
 
 // TestShellInterrupted checks that Ctrl-C clears the current line or stops the current command, but not the shell.
 func TestShellInterrupted(t *testing.T) {
 	t.Parallel()
 	profile := servertest.StartCluster(t, 1)
-	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
+	lines := scriptedInput{nextLine: func(r *repl, n int) (string, error) {
 		switch n {
 		case 0:
 			return "", prompt.ErrInterrupted

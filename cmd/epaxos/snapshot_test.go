@@ -29,14 +29,14 @@ func TestBackupAndRestore(t *testing.T) {
 	file := filepath.Join(dir, "a.snapshot")
 	do := func(code int, wantText string, args ...string) {
 		t.Helper()
-		got := invoke(ctx, "", vars, args...)
-		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+		got := runCommand(ctx, "", vars, args...)
+		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText) {
 			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 	}
 	large := strings.Repeat("v", 150_000)
 	for i := range 8 { // more than one part
-		if got := invoke(ctx, large, vars, "put", fmt.Sprintf("k%d", i)); got.code != 0 {
+		if got := runCommand(ctx, large, vars, "put", fmt.Sprintf("k%d", i)); got.exitCode != 0 {
 			t.Fatalf("%+v", got)
 		}
 	}
@@ -47,24 +47,24 @@ func TestBackupAndRestore(t *testing.T) {
 	go func() {
 		defer close(writer)
 		for writing.Err() == nil {
-			invoke(ctx, "", vars, "incr", "m")
+			runCommand(ctx, "", vars, "incr", "m")
 		}
 	}()
 	do(0, "is sound:", "snapshot", "save", file)
 	written()
 	<-writer
 	do(0, "ok", "put", "late", "1")
-	session := strings.TrimSpace(invoke(ctx, "", vars, "session", "open", "-o", "raw").out)
+	session := strings.TrimSpace(runCommand(ctx, "", vars, "session", "open", "-o", "raw").stdout)
 	do(0, "ok", "put", "named", "1", "--request", session+"/1")
-	_, token, found := strings.Cut(invoke(ctx, "", vars, "watch", "late", "--state", "--count", "1").err, "--token ")
-	snapshot := strings.TrimSpace(invoke(ctx, "", vars, "snapshot", "create", "-o", "raw").out)
+	_, token, found := strings.Cut(runCommand(ctx, "", vars, "watch", "late", "--state", "--count", "1").stderr, "--token ")
+	snapshot := strings.TrimSpace(runCommand(ctx, "", vars, "snapshot", "create", "-o", "raw").stdout)
 	if !found || session == "" || snapshot == "" {
 		t.Fatalf("token %q, session %q, snapshot %q", token, session, snapshot)
 	}
 	do(1, "never overwritten", "snapshot", "save", file)
 	piped := filepath.Join(dir, "piped.snapshot")
-	if got := invoke(ctx, "", vars, "snapshot", "save", "-"); got.code != 0 || os.WriteFile(piped, []byte(got.out), 0o600) != nil {
-		t.Fatalf("code %d, %s", got.code, got.err)
+	if got := runCommand(ctx, "", vars, "snapshot", "save", "-"); got.exitCode != 0 || os.WriteFile(piped, []byte(got.stdout), 0o600) != nil {
+		t.Fatalf("code %d, %s", got.exitCode, got.stderr)
 	}
 	do(0, "is sound:", "snapshot", "verify", piped)
 	do(0, " UTC from cluster ", "snapshot", "verify", file)
@@ -84,8 +84,8 @@ func TestBackupAndRestore(t *testing.T) {
 
 	interrupted, interrupt := context.WithCancel(ctx)
 	interrupt()
-	got := invoke(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", servertest.FreeAddr(t))
-	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.code != cli.ExitFailed || len(left) > 0 {
+	got := runCommand(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", servertest.FreeAddr(t))
+	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.exitCode != cli.ExitFailed || len(left) > 0 {
 		t.Errorf("an interrupted restore: %+v, and leaves %v", got, left)
 	}
 
@@ -105,7 +105,7 @@ func TestBackupAndRestore(t *testing.T) {
 		do(cli.ExitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
 	}
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
-	do(cli.ExitForgotten, "history", "put", "named", "2", "--request", session+"/1")
+	do(cli.ExitOutcomeForgotten, "history", "put", "named", "2", "--request", session+"/1")
 	do(1, "history", "session", "keep", session)
 	do(1, "history", "get", "n", "--snapshot", snapshot)
 	do(0, "41", "get", "n", "-o", "raw")
@@ -115,7 +115,7 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "ok - 1000000000001", "put", "never seen", "1")
 	poll.Until(t, "the restored replicas to agree", func() (string, bool) {
 		time.Sleep(200 * time.Millisecond) // each check connects to all replicas
-		out := invoke(ctx, "", vars, "check").out
+		out := runCommand(ctx, "", vars, "check").stdout
 		return out, strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]")
 	})
 	do(0, "epoch 1 of 3 voters", "member", "list")
@@ -137,18 +137,18 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 	vars := map[string]string{cli.ProfileEnv: c.Profile}
 	backups := t.TempDir()
 	save := func(flags ...string) commandResult {
-		return invoke(t.Context(), "", vars, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
+		return runCommand(t.Context(), "", vars, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
 	}
-	if got := invoke(t.Context(), "", vars, "put", "colour", "blue"); got.code != cli.ExitOK {
+	if got := runCommand(t.Context(), "", vars, "put", "colour", "blue"); got.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	c.Crash(2)
-	if got := save("--replica", "3"); got.code != cli.ExitUnavailable || !strings.Contains(got.err, "replica 3 does not respond") {
+	if got := save("--replica", "3"); got.exitCode != cli.ExitUnavailable || !strings.Contains(got.stderr, "replica 3 does not respond") {
 		t.Errorf("save from a replica that is down: %+v", got)
 	}
 	for _, args := range []string{"snapshot save b", "get colour", "range"} {
-		got := invoke(t.Context(), "", vars, append(strings.Fields(args), "--replica", "9")...)
-		if got.code != cli.ExitFailed || !strings.Contains(got.err, "replica 9 is not a member: the members are 1, 2, 3") {
+		got := runCommand(t.Context(), "", vars, append(strings.Fields(args), "--replica", "9")...)
+		if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, "replica 9 is not a member: the members are 1, 2, 3") {
 			t.Errorf("%s from a replica that does not exist: %+v", args, got)
 		}
 	}
@@ -161,7 +161,7 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 		return err, len(files) > 0
 	})
 	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
-	if got := <-done; got.code != cli.ExitFailed || !strings.Contains(got.err, "terminated") {
+	if got := <-done; got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, "terminated") {
 		t.Errorf("interrupted: %+v", got)
 	}
 	if left, err := os.ReadDir(backups); err != nil || len(left) > 0 {
@@ -176,11 +176,11 @@ func TestSnapshotRead(t *testing.T) {
 	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, wantText string, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), "", vars, args...)
-		if e.code != code || !strings.Contains(e.out+e.err, wantText) {
-			t.Fatalf("epaxos %v: code %d, want %d and %q\n%s%s", args, e.code, code, wantText, e.out, e.err)
+		e := runCommand(t.Context(), "", vars, args...)
+		if e.exitCode != code || !strings.Contains(e.stdout+e.stderr, wantText) {
+			t.Fatalf("epaxos %v: code %d, want %d and %q\n%s%s", args, e.exitCode, code, wantText, e.stdout, e.stderr)
 		}
-		return e.out
+		return e.stdout
 	}
 	epaxos(cli.ExitOK, "", "put", "k", "old")
 	snapshot := strings.TrimSpace(epaxos(cli.ExitOK, "", "snapshot", "create", "--ttl", "5m", "-o", "raw"))

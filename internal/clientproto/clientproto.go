@@ -15,21 +15,21 @@ const ALPN = "epaxos-client/1"
 // readable message. The numbers are part of the protocol and must never be changed. They start at 0x101 because the
 // replica transport, which shares the socket, uses small numbers.
 const (
-	CloseDone         quic.ApplicationErrorCode = 0     // the connection is no longer needed
-	CloseMalformed    quic.ApplicationErrorCode = 0x101 // malformed or unexpected message
-	CloseWrongCluster quic.ApplicationErrorCode = 0x102 // the other side belongs to another cluster
-	CloseNoFormat     quic.ApplicationErrorCode = 0x103 // the two sides share no format version
-	CloseTooSlow      quic.ApplicationErrorCode = 0x104 // the client does not read its responses
-	CloseStopping     quic.ApplicationErrorCode = 0x105 // the replica is stopping
-	CloseCrowded      quic.ApplicationErrorCode = 0x106 // the replica has too many client connections
-	CloseForbidden    quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
-	CloseUnconfirmed  quic.ApplicationErrorCode = 0x108 // the same, as far as this replica knows; it may be behind
+	CloseDone            quic.ApplicationErrorCode = 0     // the connection is no longer needed
+	CloseMalformed       quic.ApplicationErrorCode = 0x101 // malformed or unexpected message
+	CloseWrongCluster    quic.ApplicationErrorCode = 0x102 // the other side belongs to another cluster
+	CloseNoCommonFormat  quic.ApplicationErrorCode = 0x103 // the two sides share no format version
+	CloseTooSlow         quic.ApplicationErrorCode = 0x104 // the client does not read its responses
+	CloseStopping        quic.ApplicationErrorCode = 0x105 // the replica is stopping
+	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the replica has too many client connections
+	CloseForbidden       quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
+	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // the same, as far as this replica knows; it may be behind
 )
 
-// Permanent reports whether the same hello would be rejected again by the replica, which means that there is no point
+// IsPermanent reports whether the same hello would be rejected again by the replica, which means that there is no point
 // in redialing soon.
-func Permanent(code quic.ApplicationErrorCode) bool {
-	return code == CloseWrongCluster || code == CloseNoFormat || code == CloseMalformed || code == CloseForbidden
+func IsPermanent(code quic.ApplicationErrorCode) bool {
+	return code == CloseWrongCluster || code == CloseNoCommonFormat || code == CloseMalformed || code == CloseForbidden
 }
 
 const reasonBytesMax = 512

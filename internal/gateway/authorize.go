@@ -12,8 +12,8 @@ import (
 // ErrForbidden means that the cluster does not accept the certificate of a client, see Config.Authorize.
 var ErrForbidden = errors.New("the certificate gives no access")
 
-// issuedAt returns the value of Request.Issued for a connection.
-func issuedAt(qc *quic.Conn) uint64 {
+// certIssuedAt returns the value of Request.CertIssuedAt for a connection.
+func certIssuedAt(qc *quic.Conn) uint64 {
 	certificates := qc.ConnectionState().TLS.PeerCertificates
 	if len(certificates) == 0 {
 		return 0
@@ -27,13 +27,13 @@ func (c *conn) authorize(deadline time.Time) error {
 	if c.gateway.config.Authorize == nil {
 		return nil
 	}
-	switch err := c.gateway.config.Authorize(c.user.name, c.issued, deadline); {
+	switch err := c.gateway.config.Authorize(c.user.name, c.certIssuedAt, deadline); {
 	case err == nil:
 		return nil
 	case errors.Is(err, ErrForbidden):
 		return closeError{clientproto.CloseForbidden, err}
 	default:
-		return closeError{clientproto.CloseUnconfirmed, err}
+		return closeError{clientproto.CloseUserUnconfirmed, err}
 	}
 }
 
@@ -44,9 +44,9 @@ func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
 	conns := g.connList()
 	g.mu.Unlock()
 	for _, c := range conns {
-		if err := check(c.user.name, c.issued); err != nil {
+		if err := check(c.user.name, c.certIssuedAt); err != nil {
 			c.mu.Lock()
-			c.closeReason = closeError{clientproto.CloseUnconfirmed, err}
+			c.closeReason = closeError{clientproto.CloseUserUnconfirmed, err}
 			c.discardOutbox()
 			c.mu.Unlock()
 			g.wakeTimer()

@@ -21,28 +21,28 @@ import (
 const (
 	// lingerTimeout is how long a closing connection waits until the client has read all responses.
 	lingerTimeout = 500 * time.Millisecond
-	// writeBytes limits one write to the stream, unless a single response is larger.
-	writeBytes = 128 << 10
+	// writeBytesMax limits one write to the stream, unless a single response is larger.
+	writeBytesMax = 128 << 10
 	// reusedBufferMax is the capacity of the largest write buffer that is reused.
 	reusedBufferMax = 256 << 10
-	// frameOverhead is an upper bound for the size of a response's frame without result and detail.
-	frameOverhead = 128
+	// frameOverheadBytes is an upper bound for the size of a response's frame without result and detail.
+	frameOverheadBytes = 128
 )
 
 // conn is the connection to one client. The goroutine that called Serve reads it, and another one writes to it.
 //
-// Invariants, under mu: open contains the requests that have not been responded to, by ID. The proposer may have more,
-// because the gateway responds by itself when a deadline has passed.
+// Invariants, under mu: openRequests contains the requests that have not been responded to, by ID. The proposer may
+// have more, because the gateway responds by itself when a deadline has passed.
 type conn struct {
 	gateway      *Gateway
 	quic         *quic.Conn
 	stream       *quic.Stream
-	name         string // of the client
-	caller       string // name and host of the client
+	clientName   string // the name in the client's hello
+	clientLabel  string // name and host of the client
 	user         *user
-	issued       uint64 // see Request.Issued
-	format       uint32 // the highest that both sides support
-	windowGrowth int    // see windowBytes; under Gateway.mu
+	certIssuedAt uint64 // when the client's certificate became valid, see Request.CertIssuedAt
+	format       uint32 // the highest format that both sides support
+	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
@@ -50,15 +50,15 @@ type conn struct {
 
 	mu               sync.Mutex
 	state            connState
-	open             map[uint64]*request
+	openRequests     map[uint64]*request
 	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
-	outbox           []outgoingFrame // not yet taken by the writer
-	writeStart       time.Time       // start of the write in progress; zero if there is none
+	outbox           []outgoingFrame // frames not yet taken by the writer
+	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
 	closeReason      error           // checkTimeouts closes the connection for this reason
 	lingerTimer      *time.Timer
 
-	unsent     atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
-	discarding atomic.Bool  // we send nothing any more
+	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
+	discarding  atomic.Bool  // we send nothing any more
 }
 
 type connState uint8
@@ -72,20 +72,20 @@ const (
 
 // request is a request that the proposer is processing. It may outlive its connection, and must not keep it in memory.
 type request struct {
-	gateway  *Gateway
-	user     *user
-	conn     atomic.Pointer[conn] // set while the request is in conn.open
-	id       uint64
-	resource resource // requests or watches
-	began    time.Time
-	deadline time.Time
-	bytes    int // of requestBytes
-	ahead    int // requests of the same user that were open when it arrived
-	answered atomic.Bool
+	gateway    *Gateway
+	user       *user
+	conn       atomic.Pointer[conn] // set while the request is in conn.openRequests
+	id         uint64
+	resource   resource // requests or watches
+	arrivedAt  time.Time
+	deadline   time.Time
+	bytes      int // how much it holds of the resource requestBytes
+	aheadCount int // requests of the same user that were open when it arrived
+	answered   atomic.Bool
 }
 
 func newConn(g *Gateway, qc *quic.Conn) *conn {
-	return &conn{gateway: g, quic: qc, wake: make(chan struct{}, 1), open: make(map[uint64]*request)}
+	return &conn{gateway: g, quic: qc, wake: make(chan struct{}, 1), openRequests: make(map[uint64]*request)}
 }
 
 // userName returns the name in the certificate of the client.
@@ -148,8 +148,8 @@ func (c *conn) exchangeHellos() (*bufio.Reader, error) {
 	if err := stream.SetReadDeadline(deadline); err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", err)
 	}
-	input := bufio.NewReaderSize(stream, readBytes)
-	body, err := wire.NewFrameReader(input, readBytes).Next()
+	input := bufio.NewReaderSize(stream, readBufferBytes)
+	body, err := wire.NewFrameReader(input, readBufferBytes).Next()
 	if err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", malformedFrame(err))
 	}
@@ -163,9 +163,9 @@ func (c *conn) exchangeHellos() (*bufio.Reader, error) {
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for requests: %w", err)
 	}
-	c.stream, c.name = stream, hello.Name
+	c.stream, c.clientName = stream, hello.Name
 	host, _, _ := net.SplitHostPort(c.quic.RemoteAddr().String())
-	c.caller = strings.TrimSpace(hello.Name + " " + host)
+	c.clientLabel = strings.TrimSpace(hello.Name + " " + host)
 	c.sendFirstHello(min(hello.FormatMax, wire.Format))
 	return input, nil
 }
@@ -178,7 +178,7 @@ func (c *conn) checkHello(hello *wire.ClientHello) error {
 			"the client wants cluster %x, but this is %x: correct its configuration", hello.Cluster, ours)}
 	}
 	if hello.FormatMin > wire.Format || hello.FormatMax < wire.FormatMin {
-		return closeError{clientproto.CloseNoFormat, fmt.Errorf(
+		return closeError{clientproto.CloseNoCommonFormat, fmt.Errorf(
 			"the client supports formats %d to %d, and this replica %d to %d: upgrade the older one",
 			hello.FormatMin, hello.FormatMax, wire.FormatMin, wire.Format)}
 	}
@@ -213,13 +213,13 @@ func (c *conn) resendHello() {
 	c.flush()
 }
 
-func (c *conn) handle(r *wire.ClientRequest) error {
+func (c *conn) handleRequest(r *wire.ClientRequest) error {
 	switch r.Kind {
 	case wire.RequestCommand, wire.RequestControl, wire.RequestSnapshotPart, wire.RequestSession, wire.RequestRead,
 		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight:
 		return c.submit(r)
 	case wire.RequestStatus:
-		c.reply(r.ID, c.status())
+		c.reply(r.ID, c.statusAnswer())
 	case wire.RequestPing:
 		c.reply(r.ID, Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 	default:
@@ -231,7 +231,7 @@ func (c *conn) handle(r *wire.ClientRequest) error {
 	return nil
 }
 
-func (c *conn) status() Answer {
+func (c *conn) statusAnswer() Answer {
 	if c.gateway.config.Status == nil {
 		return Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: "this replica provides no status"}
 	}
@@ -248,24 +248,24 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 		timeout = time.Duration(r.Timeout) * time.Microsecond
 	}
 	opened := &request{
-		gateway: g, user: c.user, id: r.ID, resource: requests, began: now, deadline: now.Add(timeout),
-		bytes: requestOverhead + len(r.Payload) + len(r.Token),
+		gateway: g, user: c.user, id: r.ID, resource: requests, arrivedAt: now, deadline: now.Add(timeout),
+		bytes: requestOverheadBytes + len(r.Payload) + len(r.Token),
 	}
 	if r.Kind == wire.RequestWatch {
 		opened.resource = watches
 	}
 
 	c.mu.Lock()
-	if _, twice := c.open[r.ID]; twice {
+	if _, twice := c.openRequests[r.ID]; twice {
 		c.mu.Unlock()
 		return malformed(fmt.Errorf("request ID %d is already in use", r.ID))
 	}
-	if err := c.admit(opened); err != nil {
+	if err := c.admitRequest(opened); err != nil {
 		c.mu.Unlock()
 		c.refuse(r.ID, err)
 		return nil
 	}
-	c.open[r.ID] = opened
+	c.openRequests[r.ID] = opened
 	opened.conn.Store(c)
 	if c.earliestDeadline.IsZero() || opened.deadline.Before(c.earliestDeadline) {
 		c.earliestDeadline = opened.deadline
@@ -274,23 +274,23 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 
 	g.config.Proposer.Propose(Request{
 		Kind: r.Kind, Session: r.Session, Number: r.Number, Payload: r.Payload,
-		Consistency: r.Consistency, Token: r.Token, Client: c.caller, User: c.user.name, Deadline: opened.deadline,
-		Unread: opened.unread, Reserve: opened.reserve, Issued: c.issued,
+		Consistency: r.Consistency, Token: r.Token, Client: c.clientLabel, User: c.user.name, Deadline: opened.deadline,
+		ClientNotReading: opened.clientNotReading, Reserve: opened.reserve, CertIssuedAt: c.certIssuedAt,
 	}, opened.done)
 	return nil
 }
 
-// unread reports whether the client is not going to read a response soon. Any goroutine can call it.
-func (c *conn) unread() bool {
-	unsent, config := int(c.unsent.Load()), &c.gateway.config
-	return c.discarding.Load() || unsent > config.OutboxMax/4 ||
-		unsent > config.OutboxMax/64 && int(c.user.unsent.Load()) > config.UnsentMax/2
+// clientNotReading reports whether the client is not going to read a response soon. Any goroutine can call it.
+func (c *conn) clientNotReading() bool {
+	unsent, config := int(c.unsentBytes.Load()), &c.gateway.config
+	return c.discarding.Load() || unsent > config.OutboxBytesMax/4 ||
+		unsent > config.OutboxBytesMax/64 && int(c.user.unsentBytes.Load()) > config.UnsentBytesMax/2
 }
 
-// unread implements Request.Unread.
-func (r *request) unread() bool {
+// clientNotReading implements Request.ClientNotReading.
+func (r *request) clientNotReading() bool {
 	c := r.conn.Load()
-	return c == nil || c.unread()
+	return c == nil || c.clientNotReading()
 }
 
 // reserve implements Request.Reserve.
@@ -304,19 +304,19 @@ func (r *request) reserve(bytes int) error {
 
 var errDraining = errors.New("the replica is shutting down: use another one")
 
-// admit counts a request, or returns the reason to refuse it. mu must be held.
-func (c *conn) admit(r *request) error {
+// admitRequest counts a request, or returns the reason to refuse it. mu must be held.
+func (c *conn) admitRequest(r *request) error {
 	g, user := c.gateway, c.user.name
 	switch {
 	case c.state != connOpen || g.draining.Load():
 		return errDraining
-	case len(c.open) >= g.config.OpenPerConnMax:
-		return fmt.Errorf("this connection already has %d requests in flight", len(c.open))
-	case c.unread():
-		return fmt.Errorf("the client has not read %d bytes of responses", c.unsent.Load())
+	case len(c.openRequests) >= g.config.OpenPerConnMax:
+		return fmt.Errorf("this connection already has %d requests in flight", len(c.openRequests))
+	case c.clientNotReading():
+		return fmt.Errorf("the client has not read %d bytes of responses", c.unsentBytes.Load())
 	case r.resource == requests:
-		r.ahead = g.shares.held(user, requests)
-		if err := c.user.checkQueueDelay(r.ahead, r.deadline.Sub(r.began)); err != nil {
+		r.aheadCount = g.shares.held(user, requests)
+		if err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt)); err != nil {
 			return err
 		}
 	}
@@ -327,7 +327,7 @@ func (c *conn) admit(r *request) error {
 		g.shares.release(user, r.resource, 1)
 		return err
 	}
-	g.open.Add(1)
+	g.openRequestCount.Add(1)
 	g.wakeTimer()
 	return nil
 }
@@ -339,7 +339,7 @@ func (c *conn) refuse(id uint64, reason error) {
 		code = wire.CodeUnavailable
 	}
 	c.reply(id, Answer{Code: code, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: reason.Error()})
-	c.gateway.config.Refused(code)
+	c.gateway.config.OnRefused(code)
 }
 
 // done receives the proposer's response. Only the first call has an effect. If the deadline has passed, the client
@@ -352,26 +352,26 @@ func (r *request) done(answer Answer) {
 	g.shares.release(r.user.name, r.resource, 1)
 	g.shares.release(r.user.name, requestBytes, r.bytes)
 	if r.resource == requests && (answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout) {
-		r.user.updateServiceTime(r.ahead, time.Since(r.began), r.deadline.Sub(r.began), g.config.Congested())
+		r.user.updateServiceTime(r.aheadCount, time.Since(r.arrivedAt), r.deadline.Sub(r.arrivedAt), g.config.Congested())
 	}
 	c := r.conn.Load()
 	if c == nil {
-		g.open.Add(-1)
+		g.openRequestCount.Add(-1)
 		return
 	}
 	c.mu.Lock()
-	if c.open[r.id] == r {
-		c.detach(r)
+	if c.openRequests[r.id] == r {
+		c.detachRequest(r)
 		c.enqueueResponse(r.id, &answer)
 	}
-	g.open.Add(-1) // only now, so that the response is not lost after Drain
+	g.openRequestCount.Add(-1) // only now, so that the response is not lost after Drain
 	c.mu.Unlock()
 	c.flush()
 }
 
-// detach removes an open request. mu must be held.
-func (c *conn) detach(r *request) {
-	delete(c.open, r.id)
+// detachRequest removes an open request. mu must be held.
+func (c *conn) detachRequest(r *request) {
+	delete(c.openRequests, r.id)
 	r.conn.Store(nil)
 }
 
@@ -389,9 +389,9 @@ func (c *conn) checkTimeouts(now time.Time) {
 	if !c.earliestDeadline.IsZero() && !now.Before(c.earliestDeadline.Add(deadlineGrace)) {
 		timedOut = c.expireRequests(now)
 	}
-	if !c.writeStart.IsZero() && now.Sub(c.writeStart) > c.gateway.config.WriteTimeout && c.closeReason == nil {
+	if !c.writeStartedAt.IsZero() && now.Sub(c.writeStartedAt) > c.gateway.config.WriteTimeout && c.closeReason == nil {
 		c.closeReason = closeError{
-			clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStart)),
+			clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStartedAt)),
 		}
 	}
 	reason := c.closeReason
@@ -416,10 +416,10 @@ func (c *conn) expireRequests(now time.Time) bool {
 	}
 	some := false
 	c.earliestDeadline = time.Time{}
-	for id, r := range c.open {
+	for id, r := range c.openRequests {
 		switch {
 		case !now.Before(r.deadline.Add(deadlineGrace)):
-			c.detach(r)
+			c.detachRequest(r)
 			c.enqueueResponse(id, &answer)
 			some = true
 		case c.earliestDeadline.IsZero() || r.deadline.Before(c.earliestDeadline):

@@ -14,13 +14,13 @@ import (
 // deferredProposer is a proposer that responds to all requests at the end, in the order in which they were received.
 type deferredProposer struct{ callbacks []func(Answer) }
 
-func (h *deferredProposer) Propose(_ Request, done func(Answer)) {
-	h.callbacks = append(h.callbacks, done)
+func (p *deferredProposer) Propose(_ Request, done func(Answer)) {
+	p.callbacks = append(p.callbacks, done)
 }
 
-// FuzzRead passes the bytes from a client after its hello to a connection. Each request must get one response, unless
-// the connection is closed with a reason.
-func FuzzRead(f *testing.F) {
+// FuzzReadRequests passes the bytes from a client after its hello to a connection. Each request must get one response,
+// unless the connection is closed with a reason.
+func FuzzReadRequests(f *testing.F) {
 	frame := func(requests ...wire.ClientRequest) []byte {
 		var stream []byte
 		for i := range requests {
@@ -41,12 +41,12 @@ func FuzzRead(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		proposer := &deferredProposer{}
-		config := Config{Proposer: proposer, Replica: 3, OpenPerConnMax: 4, OpenMax: 6, OutboxMax: 4096}
+		config := Config{Proposer: proposer, Replica: 3, OpenPerConnMax: 4, OpenRequestsMax: 6, OutboxBytesMax: 4096}
 		g := &Gateway{config: config.withDefaults(), timerWake: make(chan struct{}, 1)}
 		g.shares = newShares(&g.config)
 		c := newConn(g, nil)
 		c.state, c.user = connOpen, newUser("")
-		err := c.readLoop(bufio.NewReaderSize(bytes.NewReader(stream), readBytes))
+		err := c.readLoop(bufio.NewReaderSize(bytes.NewReader(stream), readBufferBytes))
 		why, closes := errors.AsType[closeError](err)
 		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != clientproto.CloseMalformed) {
 			t.Fatalf("violation of integrity: the client does not receive the error %v", err)
@@ -55,8 +55,8 @@ func FuzzRead(f *testing.F) {
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}) // only the first answer counts
 		}
-		if held := g.shares.held("", requestBytes); held != 0 || len(c.open) != 0 || g.Open() != 0 {
-			t.Fatalf("violation of once: after all answers, %d bytes are held, and %d and %d open", held, len(c.open), g.Open())
+		if held := g.shares.held("", requestBytes); held != 0 || len(c.openRequests) != 0 || g.OpenRequestCount() != 0 {
+			t.Fatalf("violation of once: after all answers, %d bytes are held, and %d and %d open", held, len(c.openRequests), g.OpenRequestCount())
 		}
 		var sent []byte
 		for i := range c.outbox {

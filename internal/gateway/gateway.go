@@ -23,20 +23,20 @@ type Request struct {
 	Number  uint64
 	Payload []byte // owned by the proposer
 
-	Consistency wire.Consistency // for RequestRead
-	Token       []byte           // for RequestRead and RequestWatch; not validated
-	Client      string           // name and address of the client, for logs
-	User        string           // in the certificate of the client
-	Issued      uint64           // when this certificate became valid, in seconds since 1970
+	Consistency  wire.Consistency // set for RequestRead
+	Token        []byte           // the read token of a RequestRead or RequestWatch; not validated
+	Client       string           // name and address of the client, for logs
+	User         string           // the name in the certificate of the client
+	CertIssuedAt uint64           // when this certificate became valid, in seconds since 1970
 	// Deadline is the time when the client stops waiting. If the request has not been proposed by then, the proposer must
 	// drop it and return CodeTimeout with OutcomeNotApplied, because only the proposer knows that the request had no
 	// effect.
 	Deadline time.Time
-	// Unread reports whether the client is not going to read the response soon, because it has disconnected or has many
-	// other responses to read. In this case, the proposer may reject requests that only read.
-	Unread func() bool
+	// ClientNotReading reports whether the client is not going to read the response soon, because it has disconnected or
+	// has many other responses to read. In this case, the proposer may reject requests that only read.
+	ClientNotReading func() bool
 	// Reserve counts bytes of memory that the proposer needs for the request besides its payload, until it responds. The
-	// error wraps ErrShare. It must only be called within Propose, before done.
+	// error wraps ErrShareExhausted. It must only be called within Propose, before done.
 	Reserve func(bytes int) error
 }
 
@@ -47,10 +47,10 @@ type Answer struct {
 	Retry   bool             // the client can safely repeat the request, here or at another replica
 	Fast    bool             // committed on the fast path
 	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
-	Result  []byte           // from the state machine; must not be modified any more
+	Result  []byte           // the state machine's result; must not be modified any more
 	Detail  string           // an explanation for people; empty for CodeOK
 	Token   []byte           // covers everything that the result may show; must not be modified any more
-	Age     uint64           // for stale reads, see wire.ClientResponse
+	Age     uint64           // maximum age of a stale read, see wire.ClientResponse
 }
 
 // Proposer executes requests. It is implemented by package server.
@@ -65,64 +65,66 @@ type Proposer interface {
 type Config struct {
 	Proposer Proposer
 	Cluster  [16]byte
-	History  epaxos.History // of the cluster
+	History  epaxos.History // the cluster's history, which changes with each restore
 	Replica  epaxos.ReplicaID
 	Members  []wire.MemberInfo
-	Epoch    epaxos.Epoch // of Members; if 0, clients never forget a replica
-	// Authorize decides whether a client may connect, before anything is read from it. See Request for user and issued.
-	// It may block until the deadline. The client tries again soon, unless the error wraps ErrForbidden. Nil admits all.
+	Epoch    epaxos.Epoch // the epoch of Members; if 0, clients never forget a replica
+	// Authorize decides whether a client may connect, before anything is read from it. See Request.User and
+	// Request.CertIssuedAt for user and issued. It may block until the deadline. The client tries again soon, unless the
+	// error wraps ErrForbidden. Nil admits all.
 	Authorize func(user string, issued uint64, deadline time.Time) error
 	// Status returns the status of the replica as JSON. It must be fast, because the goroutine that reads a client's
 	// requests calls it. If it is nil, status requests are rejected.
 	Status func() []byte
-	// Admin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
-	Admin func(user string) bool
+	// IsAdmin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
+	IsAdmin func(user string) bool
 	// Congested reports whether requests wait for this replica, and not only for others. Nil means never.
 	Congested func() bool
-	// Refused is called for each request that the proposer does not get. It may be nil.
-	Refused func(wire.Code)
-	Log     *slog.Logger
+	// OnRefused is called for each request that the proposer does not get. It may be nil.
+	OnRefused func(wire.Code)
+	Log       *slog.Logger
 
 	// Users share these capacities (rule U7).
-	ConnsMax    int // client connections; default 4096
-	WindowsMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
-	OpenMax     int // requests that the proposer has, without watches; default 65536
-	WatchesMax  int // watches that the proposer has; default 16384
-	RequestsMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
+	ConnsMax        int // client connections; default 4096
+	WindowBytesMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
+	OpenRequestsMax int // requests that the proposer has, without watches; default 65536
+	WatchesMax      int // watches that the proposer has; default 16384
+	RequestBytesMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
 
 	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
-	// OutboxMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
+	// OutboxBytesMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
 	// this client are rejected. If all of it is exceeded, the client is disconnected. The default is 64 MiB.
-	OutboxMax int
-	// UnsentMax limits the unread bytes of all clients together. If one user has half of it, requests of this user's
+	OutboxBytesMax int
+	// UnsentBytesMax limits the unread bytes of all clients together. If one user has half of it, requests of this user's
 	// clients with unread responses are rejected earlier. If all of it is exceeded, clients of the user with the most
 	// unread bytes are disconnected. The default is 128 MiB.
-	UnsentMax      int
-	HelloTimeout   time.Duration // from the connection to the hello; default 5 s
+	UnsentBytesMax int
+	HelloTimeout   time.Duration // time from the connection to the hello; default 5 s
 	WriteTimeout   time.Duration // a client that reads nothing for this long is disconnected; default 30 s
-	RequestTimeout time.Duration // maximum, and for requests without a deadline; default 60 s
+	RequestTimeout time.Duration // the longest timeout, also used for requests without a deadline; default 60 s
 }
 
 func (c Config) withDefaults() Config {
 	setDefault(&c.ConnsMax, 4096)
-	setDefault(&c.OpenMax, 1<<16)
+	setDefault(&c.OpenRequestsMax, 1<<16)
 	setDefault(&c.OpenPerConnMax, 1<<13)
-	setDefault(&c.WindowsMax, 256<<20)
+	setDefault(&c.WindowBytesMax, 256<<20)
 	setDefault(&c.WatchesMax, 1<<14)
-	setDefault(&c.UnsentMax, 128<<20)
-	setDefault(&c.OutboxMax, min(64<<20, c.UnsentMax)) // we must slow a client down before we have to disconnect it
-	setDefault(&c.RequestsMax, 128<<20)
+	setDefault(&c.UnsentBytesMax, 128<<20)
+	// We must slow a client down before we have to disconnect it.
+	setDefault(&c.OutboxBytesMax, min(64<<20, c.UnsentBytesMax))
+	setDefault(&c.RequestBytesMax, 128<<20)
 	setDefault(&c.HelloTimeout, 5*time.Second)
 	setDefault(&c.WriteTimeout, 30*time.Second)
 	setDefault(&c.RequestTimeout, time.Minute)
-	if c.Admin == nil {
-		c.Admin = func(string) bool { return false }
+	if c.IsAdmin == nil {
+		c.IsAdmin = func(string) bool { return false }
 	}
 	if c.Congested == nil {
 		c.Congested = func() bool { return false }
 	}
-	if c.Refused == nil {
-		c.Refused = func(wire.Code) {}
+	if c.OnRefused == nil {
+		c.OnRefused = func(wire.Code) {}
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -143,20 +145,20 @@ type Gateway struct {
 	stop   chan struct{}
 	wg     sync.WaitGroup
 
-	draining  atomic.Bool
-	isolated  atomic.Bool
-	slowness  atomic.Int64 // as last announced
-	open      atomic.Int64 // requests that the proposer has
-	unsent    atomic.Int64 // bytes of responses that clients have not read
-	timerIdle atomic.Bool  // timerLoop sleeps until timerWake
-	timerWake chan struct{}
+	draining         atomic.Bool
+	isolated         atomic.Bool
+	slowness         atomic.Int64 // the duration that SetSlowness last announced
+	openRequestCount atomic.Int64 // requests that the proposer has
+	unsentBytes      atomic.Int64 // bytes of responses that clients have not read
+	timerIdle        atomic.Bool  // timerLoop sleeps until timerWake
+	timerWake        chan struct{}
 
 	mu      sync.Mutex
 	closed  bool
 	members []wire.MemberInfo
-	epoch   epaxos.Epoch // of members
+	epoch   epaxos.Epoch // the epoch of members
 	conns   map[*quic.Conn]*conn
-	users   map[string]*user // by name; only the certificate authority can create names
+	users   map[string]*user // users by name; only the certificate authority can create names
 }
 
 // New returns a gateway and starts its timer goroutine. Close must be called to stop it.
@@ -176,8 +178,8 @@ func New(config Config) *Gateway {
 // connection was closed normally by the client. The connection must be authenticated.
 func (g *Gateway) Serve(qc *quic.Conn) error {
 	c := newConn(g, qc)
-	c.issued = issuedAt(qc)
-	if code, err := g.admit(c); err != nil {
+	c.certIssuedAt = certIssuedAt(qc)
+	if code, err := g.admitConn(c); err != nil {
 		clientproto.Close(qc, code, err.Error())
 		return err
 	}
@@ -189,12 +191,12 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	g.shares.release(c.user.name, windowBytes, c.windowGrowth)
 	g.mu.Unlock()
 	if err != nil {
-		g.config.Log.Info("client connection ended", "client", c.name, "address", qc.RemoteAddr(), "reason", err)
+		g.config.Log.Info("client connection ended", "client", c.clientName, "address", qc.RemoteAddr(), "reason", err)
 	}
 	return err
 }
 
-func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
+func (g *Gateway) admitConn(c *conn) (quic.ApplicationErrorCode, error) {
 	name, err := c.userName()
 	if err != nil {
 		return clientproto.CloseMalformed, err
@@ -205,7 +207,7 @@ func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
 		return errStopping.code, errStopping
 	}
 	if err := g.shares.take(name, connections, 1); err != nil {
-		return clientproto.CloseCrowded, err
+		return clientproto.CloseTooManyConns, err
 	}
 	if g.users[name] == nil {
 		g.users[name] = newUser(name)
@@ -254,8 +256,8 @@ func (g *Gateway) SetSlowness(d time.Duration) {
 	}
 }
 
-// Open returns the number of requests that the proposer is processing.
-func (g *Gateway) Open() int { return int(g.open.Load()) }
+// OpenRequestCount returns the number of requests that the proposer is processing.
+func (g *Gateway) OpenRequestCount() int { return int(g.openRequestCount.Load()) }
 
 // Drain requests that clients use another replica, rejects new requests, and waits until the proposer has responded to
 // all existing requests. There may still be requests that were sent before a client was notified. Drain also waits
@@ -264,14 +266,14 @@ func (g *Gateway) Open() int { return int(g.open.Load()) }
 func (g *Gateway) Drain(ctx context.Context) error {
 	g.SetDraining(true)
 	notifiedBy := time.Now().Add(g.longestRoundTrip())
-	ticker := time.NewTicker(tick)
+	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
-	for g.open.Load() > 0 || time.Now().Before(notifiedBy) {
+	for g.openRequestCount.Load() > 0 || time.Now().Before(notifiedBy) {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
 			return fmt.Errorf("drain clients: %d requests are in flight, and more may arrive: %w",
-				g.open.Load(), ctx.Err())
+				g.openRequestCount.Load(), ctx.Err())
 		}
 	}
 	return nil
@@ -289,7 +291,7 @@ func (g *Gateway) longestRoundTrip() time.Duration {
 	longest := time.Duration(0)
 	for _, c := range conns {
 		stats := c.quic.ConnectionStats()
-		longest = max(longest, stats.SmoothedRTT+4*stats.MeanDeviation+tick)
+		longest = max(longest, stats.SmoothedRTT+4*stats.MeanDeviation+tickInterval)
 	}
 	return min(longest, roundTripMax)
 }
@@ -339,10 +341,11 @@ func (g *Gateway) broadcastHello() {
 }
 
 const (
-	// tick is the resolution of deadlines.
-	tick = 10 * time.Millisecond
-	// idleTick is the interval at which the gateway looks for clients that do not read while no request is in flight.
-	idleTick = 500 * time.Millisecond
+	// tickInterval is the resolution of deadlines.
+	tickInterval = 10 * time.Millisecond
+	// idleTickInterval is the interval at which the gateway looks for clients that do not read while no request is in
+	// flight.
+	idleTickInterval = 500 * time.Millisecond
 	// deadlineGrace is the time after a deadline at which the gateway responds with "timeout, outcome unknown". The
 	// proposer may know the outcome and respond just at the deadline.
 	deadlineGrace = 20 * time.Millisecond
@@ -352,7 +355,7 @@ const (
 // because a hundred ticks per second would cause most of the load of an idle replica.
 func (g *Gateway) timerLoop() {
 	defer g.wg.Done()
-	timer := time.NewTimer(tick)
+	timer := time.NewTimer(tickInterval)
 	defer timer.Stop()
 	for {
 		var now time.Time
@@ -360,7 +363,7 @@ func (g *Gateway) timerLoop() {
 		case <-g.stop:
 			return
 		case <-g.timerWake:
-			timer.Reset(tick)
+			timer.Reset(tickInterval)
 			continue // nothing can be overdue yet
 		case now = <-timer.C:
 		}
@@ -371,11 +374,11 @@ func (g *Gateway) timerLoop() {
 			c.checkTimeouts(now)
 		}
 		g.timerIdle.Store(true) // first, so that we either see a new request below or it wakes us
-		if g.open.Load() > 0 {
+		if g.openRequestCount.Load() > 0 {
 			g.timerIdle.Store(false)
-			timer.Reset(tick)
+			timer.Reset(tickInterval)
 		} else {
-			timer.Reset(idleTick)
+			timer.Reset(idleTickInterval)
 		}
 	}
 }

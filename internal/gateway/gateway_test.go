@@ -51,7 +51,7 @@ var certificate = func() tls.Certificate {
 // proposerFunc is a function that implements Proposer.
 type proposerFunc func(gateway.Request, func(gateway.Answer))
 
-func (a proposerFunc) Propose(request gateway.Request, done func(gateway.Answer)) { a(request, done) }
+func (f proposerFunc) Propose(request gateway.Request, done func(gateway.Answer)) { f(request, done) }
 
 func echo(request gateway.Request, done func(gateway.Answer)) {
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: request.Payload})
@@ -63,17 +63,17 @@ type manualProposer struct {
 	callbacks []func(gateway.Answer)
 }
 
-func (h *manualProposer) Propose(_ gateway.Request, done func(gateway.Answer)) {
-	h.mu.Lock()
-	h.callbacks = append(h.callbacks, done)
-	h.mu.Unlock()
+func (p *manualProposer) Propose(_ gateway.Request, done func(gateway.Answer)) {
+	p.mu.Lock()
+	p.callbacks = append(p.callbacks, done)
+	p.mu.Unlock()
 }
 
-func (h *manualProposer) answerAll(answer gateway.Answer) int {
-	h.mu.Lock()
-	dones := h.callbacks
-	h.callbacks = nil
-	h.mu.Unlock()
+func (p *manualProposer) answerAll(answer gateway.Answer) int {
+	p.mu.Lock()
+	dones := p.callbacks
+	p.callbacks = nil
+	p.mu.Unlock()
 	for _, done := range dones {
 		done(answer)
 	}
@@ -84,18 +84,18 @@ var okAnswer = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 
 // fixture is a gateway on a simulated network without delay. It must run inside a synctest bubble.
 type fixture struct {
-	t       *testing.T
-	gateway *gateway.Gateway
-	address *net.UDPAddr
-	sockets []net.PacketConn
-	user    func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // of the next connections
-	served  chan error                                                  // results of Serve
+	t               *testing.T
+	gateway         *gateway.Gateway
+	address         *net.UDPAddr
+	sockets         []net.PacketConn
+	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // of the next connections
+	serveErrs       chan error                                                  // results of Serve
 }
 
 func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
 	network := &simnet.Simnet{Router: &simnet.PerfectRouter{}}
-	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, served: make(chan error, 16)}
+	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, 16)}
 	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})
 	for i := range 5 {
 		r.sockets = append(r.sockets, network.NewEndpoint(
@@ -115,7 +115,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 			if err != nil {
 				return
 			}
-			wg.Go(func() { r.served <- r.gateway.Serve(conn) })
+			wg.Go(func() { r.serveErrs <- r.gateway.Serve(conn) })
 		}
 	})
 	t.Cleanup(func() {
@@ -130,112 +130,112 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 }
 
 // asUser makes the next connections belong to a user.
-func (r *fixture) asUser(user string) *fixture {
-	r.t.Helper()
+func (f *fixture) asUser(user string) *fixture {
+	f.t.Helper()
 	authority, err := identity.NewAuthority(clusterID, time.Now())
-	require.NoError(r.t, err)
+	require.NoError(f.t, err)
 	credential, err := authority.IssueClient(user, time.Now())
-	require.NoError(r.t, err)
-	r.user = credential.ClientConfig().GetClientCertificate
-	return r
+	require.NoError(f.t, err)
+	f.userCertificate = credential.ClientConfig().GetClientCertificate
+	return f
 }
 
 // rawClient is a client that sends raw bytes, which allows it to misbehave.
 type rawClient struct {
-	t      *testing.T
-	conn   *quic.Conn
-	stream *quic.Stream
-	frames *wire.FrameReader
+	t           *testing.T
+	conn        *quic.Conn
+	stream      *quic.Stream
+	frameReader *wire.FrameReader
 }
 
 // connect opens a connection and its stream, without sending anything.
-func (r *fixture) connect() *rawClient {
-	r.t.Helper()
-	socket := r.sockets[0]
-	r.sockets = r.sockets[1:]
+func (f *fixture) connect() *rawClient {
+	f.t.Helper()
+	socket := f.sockets[0]
+	f.sockets = f.sockets[1:]
 	transport := &quic.Transport{Conn: socket}
-	r.t.Cleanup(func() { transport.Close(); socket.Close() })
-	conn, err := transport.Dial(context.Background(), r.address, &tls.Config{
-		GetClientCertificate: r.user, InsecureSkipVerify: true, NextProtos: []string{clientproto.ALPN},
+	f.t.Cleanup(func() { transport.Close(); socket.Close() })
+	conn, err := transport.Dial(context.Background(), f.address, &tls.Config{
+		GetClientCertificate: f.userCertificate, InsecureSkipVerify: true, NextProtos: []string{clientproto.ALPN},
 	}, nil)
-	require.NoError(r.t, err)
+	require.NoError(f.t, err)
 	stream, err := conn.OpenStream()
-	require.NoError(r.t, err)
-	return &rawClient{t: r.t, conn: conn, stream: stream, frames: wire.NewFrameReader(stream, wire.ClientFrameMax)}
+	require.NoError(f.t, err)
+	return &rawClient{t: f.t, conn: conn, stream: stream, frameReader: wire.NewFrameReader(stream, wire.ClientFrameMax)}
 }
 
 // handshake connects and exchanges hellos.
-func (r *fixture) handshake() *rawClient {
-	r.t.Helper()
-	p := r.connect()
+func (f *fixture) handshake() *rawClient {
+	f.t.Helper()
+	p := f.connect()
 	p.sendHello(wire.ClientHello{Cluster: clusterID, FormatMin: wire.FormatMin, FormatMax: wire.Format, Name: "peer"})
 	if hello := p.readHello(); hello.Replica != 7 || hello.Cluster != clusterID || hello.Draining {
-		r.t.Fatalf("hello %+v", hello)
+		f.t.Fatalf("hello %+v", hello)
 	}
 	return p
 }
 
-func (p *rawClient) send(raw []byte) {
-	p.t.Helper()
-	_, err := p.stream.Write(raw)
-	require.NoError(p.t, err)
+func (c *rawClient) send(raw []byte) {
+	c.t.Helper()
+	_, err := c.stream.Write(raw)
+	require.NoError(c.t, err)
 }
 
-func (p *rawClient) sendHello(hello wire.ClientHello) {
-	p.send(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
+func (c *rawClient) sendHello(hello wire.ClientHello) {
+	c.send(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
 }
 
-func (p *rawClient) sendRequest(requests ...wire.ClientRequest) {
-	p.t.Helper()
+func (c *rawClient) sendRequest(requests ...wire.ClientRequest) {
+	c.t.Helper()
 	var raw []byte
 	for i := range requests {
 		raw = clientproto.AppendFrame(raw, func(b []byte) []byte { return wire.AppendClientRequest(b, &requests[i]) })
 	}
-	p.send(raw)
+	c.send(raw)
 }
 
-func (p *rawClient) readFrame() []byte {
-	p.t.Helper()
-	body, err := p.frames.Next()
-	require.NoError(p.t, err)
+func (c *rawClient) readFrame() []byte {
+	c.t.Helper()
+	body, err := c.frameReader.Next()
+	require.NoError(c.t, err)
 	return body
 }
 
-func (p *rawClient) readHello() wire.ServerHello {
-	p.t.Helper()
-	hello, err := wire.DecodeServerHello(p.readFrame())
-	require.NoError(p.t, err)
+func (c *rawClient) readHello() wire.ServerHello {
+	c.t.Helper()
+	hello, err := wire.DecodeServerHello(c.readFrame())
+	require.NoError(c.t, err)
 	return hello
 }
 
-func (p *rawClient) readResponse() wire.ClientResponse {
-	p.t.Helper()
-	response, err := wire.DecodeClientResponse(p.readFrame())
-	require.NoError(p.t, err)
+func (c *rawClient) readResponse() wire.ClientResponse {
+	c.t.Helper()
+	response, err := wire.DecodeClientResponse(c.readFrame())
+	require.NoError(c.t, err)
 	return response
 }
 
 // wantResponse reads a response and checks it.
-func (p *rawClient) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, retry bool) {
-	p.t.Helper()
-	r := p.readResponse()
+func (c *rawClient) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, retry bool) {
+	c.t.Helper()
+	r := c.readResponse()
 	if r.ID != id || r.Code != code || r.Outcome != outcome || r.Retry != retry || r.Replica != 7 {
 		r.Result = nil // it may be large
-		p.t.Errorf("response %+v, want id %d, code %d, outcome %d, retry %v", r, id, code, outcome, retry)
+		c.t.Errorf("response %+v, want id %d, code %d, outcome %d, retry %v", r, id, code, outcome, retry)
 	}
 }
 
 // wantClosed checks that the gateway closed the connection with the right code and reason.
-func (p *rawClient) wantClosed(code quic.ApplicationErrorCode, reason string) {
-	p.t.Helper()
+func (c *rawClient) wantClosed(code quic.ApplicationErrorCode, reason string) {
+	c.t.Helper()
 	for {
-		_, err := p.frames.Next()
+		_, err := c.frameReader.Next()
 		if err == nil {
 			continue
 		}
 		closed, ok := errors.AsType[*quic.ApplicationError](err)
 		if !ok || !closed.Remote || closed.ErrorCode != code || !strings.Contains(closed.ErrorMessage, reason) {
-			p.t.Errorf("closed with %v, want code %#x and %q", err, code, reason)
+			c.t.Errorf("closed with %v, want code %#x and %q", err, code, reason)
 		}
 		return
 	}
@@ -255,7 +255,7 @@ func TestHellos(t *testing.T) {
 		{"another cluster", wire.ClientHello{Cluster: [16]byte{9}, FormatMin: 1, FormatMax: 1},
 			clientproto.CloseWrongCluster, "correct its configuration"},
 		{"too new", wire.ClientHello{Cluster: clusterID, FormatMin: wire.Format + 1, FormatMax: wire.Format + 5},
-			clientproto.CloseNoFormat, "upgrade the older"},
+			clientproto.CloseNoCommonFormat, "upgrade the older"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -264,7 +264,7 @@ func TestHellos(t *testing.T) {
 				p := r.connect()
 				p.sendHello(test.hello)
 				p.wantClosed(test.code, test.reason)
-				if err := <-r.served; err == nil {
+				if err := <-r.serveErrs; err == nil {
 					t.Error("Serve reports success")
 				}
 			})
@@ -352,13 +352,13 @@ func TestRequests(t *testing.T) {
 func TestOpenRequestsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &manualProposer{}
-		r := newFixture(t, gateway.Config{Proposer: h, OpenPerConnMax: 2, OpenMax: 3})
+		r := newFixture(t, gateway.Config{Proposer: h, OpenPerConnMax: 2, OpenRequestsMax: 3})
 		p, q := r.handshake(), r.handshake()
 		p.sendRequest(command(1), command(2), command(3))
 		p.wantResponse(3, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
 		q.sendRequest(command(1), command(2))
 		q.wantResponse(2, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
-		if got := r.gateway.Open(); got != 3 {
+		if got := r.gateway.OpenRequestCount(); got != 3 {
 			t.Errorf("%d are open, want 3", got)
 		}
 
@@ -376,7 +376,7 @@ func TestOpenRequestsAreBounded(t *testing.T) {
 		h.answerAll(okAnswer)
 		q.wantResponse(4, wire.CodeOK, wire.OutcomeApplied, false)
 		q.wantResponse(5, wire.CodeOK, wire.OutcomeApplied, false)
-		if got := r.gateway.Open(); got != 0 {
+		if got := r.gateway.OpenRequestCount(); got != 0 {
 			t.Errorf("%d are open, want none", got)
 		}
 	})
@@ -386,7 +386,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 1})
 		r.handshake()
-		r.connect().wantClosed(clientproto.CloseCrowded, "use another")
+		r.connect().wantClosed(clientproto.CloseTooManyConns, "use another")
 	})
 }
 
@@ -415,7 +415,7 @@ func TestDeadlines(t *testing.T) {
 				t.Errorf("response %+v", response)
 			}
 		}
-		if got := r.gateway.Open(); got != 4 {
+		if got := r.gateway.OpenRequestCount(); got != 4 {
 			t.Errorf("%d are open, want the 4 that the proposer has", got)
 		}
 		h.answerAll(okAnswer) // too late, so these are ignored
@@ -436,7 +436,7 @@ func TestASecondAnswerHasNoEffect(t *testing.T) {
 		p.sendRequest(command(1), command(2))
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 		p.wantResponse(2, wire.CodeOK, wire.OutcomeApplied, false)
-		if got := r.gateway.Open(); got != 0 {
+		if got := r.gateway.OpenRequestCount(); got != 0 {
 			t.Errorf("%d are open", got)
 		}
 	})
@@ -467,14 +467,14 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	t.Run("too much", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := &manualProposer{}
-			r := newFixture(t, gateway.Config{Proposer: h, OutboxMax: 1 << 20})
+			r := newFixture(t, gateway.Config{Proposer: h, OutboxBytesMax: 1 << 20})
 			p := r.handshake()
 			for id := range uint64(200) {
 				p.sendRequest(command(id + 1))
 			}
 			synctest.Wait()
 			h.answerAll(reply) // 3.2 MB, of which 0.5 MB fit into the flow control window
-			err := <-r.served
+			err := <-r.serveErrs
 			if err == nil || !strings.Contains(err.Error(), "the client has not read") {
 				t.Errorf("Serve: %v", err)
 			}
@@ -483,7 +483,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	})
 	t.Run("requests are rejected long before", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			r := newFixture(t, gateway.Config{Proposer: proposer, OutboxMax: 1 << 20})
+			r := newFixture(t, gateway.Config{Proposer: proposer, OutboxBytesMax: 1 << 20})
 			p := r.handshake()
 			for id := range uint64(200) {
 				p.sendRequest(command(id + 1))
@@ -507,7 +507,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			for id := range uint64(100) {
 				p.sendRequest(command(id + 1))
 			}
-			err := <-r.served
+			err := <-r.serveErrs
 			if err == nil || !strings.Contains(err.Error(), "has not read anything") {
 				t.Errorf("Serve: %v", err)
 			}
@@ -542,7 +542,7 @@ func TestDrainAndClose(t *testing.T) {
 		closed := make(chan struct{})
 		go func() { r.gateway.Close(); close(closed) }()
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-		if _, err := p.frames.Next(); err == nil {
+		if _, err := p.frameReader.Next(); err == nil {
 			t.Error("the stream continues after Close")
 		}
 		p.conn.CloseWithError(0, "")
@@ -569,7 +569,7 @@ func TestCloseWithAClientThatDoesNotRead(t *testing.T) {
 		if waited := time.Since(start); waited > 2*time.Second {
 			t.Errorf("Close took %v", waited)
 		}
-		if err := <-r.served; err == nil {
+		if err := <-r.serveErrs; err == nil {
 			t.Error("Serve reports a good end")
 		}
 	})
@@ -580,7 +580,7 @@ func TestIdleConnectionClosesGracefully(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo)})
 		p := r.handshake()
 		p.conn.CloseWithError(0, "")
-		if err := <-r.served; err != nil {
+		if err := <-r.serveErrs; err != nil {
 			t.Errorf("Serve: %v", err)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &manualProposer{}
-		r := newFixture(t, gateway.Config{Proposer: h, OutboxMax: 8 << 20, UnsentMax: 4 << 20})
+		r := newFixture(t, gateway.Config{Proposer: h, OutboxBytesMax: 8 << 20, UnsentBytesMax: 4 << 20})
 		reader := r.handshake()
 		for range 4 {
 			p := r.handshake()
@@ -25,7 +25,7 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 		synctest.Wait()
 		h.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 20<<10)}) // 8 MB
 		for range 2 {
-			if err := <-r.served; err == nil || !strings.Contains(err.Error(), "more than any other client") {
+			if err := <-r.serveErrs; err == nil || !strings.Contains(err.Error(), "more than any other client") {
 				t.Errorf("violation of boundedness: Serve: %v", err)
 			}
 		}
@@ -41,7 +41,7 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
-		r := newFixture(t, gateway.Config{OutboxMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
+		r := newFixture(t, gateway.Config{OutboxBytesMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
 			if requests = append(requests, q); len(requests) == 1 {
 				return // it stays open
 			}
@@ -50,12 +50,12 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 		p := r.handshake()
 		p.sendRequest(command(1), command(2))
 		synctest.Wait()
-		if !requests[0].Unread() {
+		if !requests[0].ClientNotReading() {
 			t.Error("violation of boundedness: the client still counts as a reader")
 		}
 		p.readResponse()
 		synctest.Wait()
-		if requests[0].Unread() {
+		if requests[0].ClientNotReading() {
 			t.Error("the client has read everything, but does not count as a reader")
 		}
 	})
@@ -65,7 +65,7 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 func TestRequestsAreLimitedByTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &manualProposer{}
-		r := newFixture(t, gateway.Config{Proposer: h, RequestsMax: 1 << 20})
+		r := newFixture(t, gateway.Config{Proposer: h, RequestBytesMax: 1 << 20})
 		p := r.handshake()
 		long := wire.ClientRequest{Kind: wire.RequestCommand, Payload: make([]byte, 300<<10)}
 		for range 2 {

@@ -20,11 +20,11 @@ type outgoingFrame struct {
 	hello    *wire.ServerHello // if set, sent instead of response
 }
 
-// outgoingBytes is the approximate memory that is required for a frame in addition to its result and detail.
-const outgoingBytes = 256
+// outgoingOverheadBytes is the approximate memory that is required for a frame in addition to its result and detail.
+const outgoingOverheadBytes = 256
 
 func (o *outgoingFrame) size() int {
-	return outgoingBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token)
+	return outgoingOverheadBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token)
 }
 
 func (o *outgoingFrame) append(buf []byte) []byte {
@@ -47,7 +47,7 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 	if len(response.Detail) > wire.DetailMax {
 		response.Detail = strings.ToValidUTF8(response.Detail[:wire.DetailMax], "")
 	}
-	if len(response.Result) > wire.ClientFrameMax-wire.DetailMax-frameOverhead {
+	if len(response.Result) > wire.ClientFrameMax-wire.DetailMax-frameOverheadBytes {
 		// The request took effect, but its result cannot be returned.
 		response.Code, response.Retry, response.Result = wire.CodeInvalid, false, nil
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
@@ -62,16 +62,16 @@ func (c *conn) enqueueFrame(o outgoingFrame) {
 	}
 	c.outbox = append(c.outbox, o)
 	c.addUnsent(o.size())
-	if unsent := c.unsent.Load(); unsent > int64(c.gateway.config.OutboxMax) {
+	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
 		c.scheduleClose(fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
 }
 
 // addUnsent counts bytes that the client has not read. mu must be held.
 func (c *conn) addUnsent(bytes int) {
-	c.unsent.Add(int64(bytes))
-	c.user.unsent.Add(int64(bytes))
-	c.gateway.unsent.Add(int64(bytes))
+	c.unsentBytes.Add(int64(bytes))
+	c.user.unsentBytes.Add(int64(bytes))
+	c.gateway.unsentBytes.Add(int64(bytes))
 }
 
 // scheduleClose makes the next checkTimeouts close the connection. Closing can block, and the caller may be the
@@ -88,7 +88,7 @@ func (c *conn) scheduleClose(why error) {
 func (c *conn) discardOutbox() {
 	c.discarding.Store(true)
 	c.outbox = nil
-	c.addUnsent(-int(c.unsent.Load()))
+	c.addUnsent(-int(c.unsentBytes.Load()))
 }
 
 // flush wakes the writer and enforces the limit for all clients.
@@ -100,7 +100,7 @@ func (c *conn) flush() {
 // enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose
 // size we only learn afterwards, so we choose the user with the most, and the worst client of this user.
 func (g *Gateway) enforceUnsentLimit() {
-	for g.unsent.Load() > int64(g.config.UnsentMax) {
+	for g.unsentBytes.Load() > int64(g.config.UnsentBytesMax) {
 		g.mu.Lock()
 		conns := g.connList()
 		g.mu.Unlock()
@@ -108,13 +108,16 @@ func (g *Gateway) enforceUnsentLimit() {
 			return
 		}
 		worst := slices.MaxFunc(conns, func(a, b *conn) int {
-			return cmp.Or(cmp.Compare(a.user.unsent.Load(), b.user.unsent.Load()), cmp.Compare(a.unsent.Load(), b.unsent.Load()))
+			return cmp.Or(
+				cmp.Compare(a.user.unsentBytes.Load(), b.user.unsentBytes.Load()),
+				cmp.Compare(a.unsentBytes.Load(), b.unsentBytes.Load()),
+			)
 		})
 		worst.mu.Lock()
-		unsent := worst.unsent.Load()
+		unsent := worst.unsentBytes.Load()
 		worst.scheduleClose(fmt.Errorf(
 			"the client has not read %d bytes of responses, more than any other client of its user, "+
-				"and all clients together have not read %d", unsent, g.unsent.Load()))
+				"and all clients together have not read %d", unsent, g.unsentBytes.Load()))
 		worst.mu.Unlock()
 		if unsent == 0 {
 			return // the rest is already being sent
@@ -188,24 +191,24 @@ func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next, bytes := 0, 0
-	for ; next < len(c.outbox) && bytes < writeBytes; next++ {
+	for ; next < len(c.outbox) && bytes < writeBytesMax; next++ {
 		bytes += c.outbox[next].size()
 	}
 	batch = append(batch[:0], c.outbox[:next]...)
 	left := copy(c.outbox, c.outbox[next:])
 	clear(c.outbox[left:])
-	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytes/outgoingBytes {
+	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytesMax/outgoingOverheadBytes {
 		c.outbox = append([]outgoingFrame(nil), c.outbox...) // the memory of a past burst no longer counts as unsent
 	}
 	if next > 0 {
-		c.writeStart = time.Now()
+		c.writeStartedAt = time.Now()
 	}
 	return batch, c.state
 }
 
 func (c *conn) finishWrite(bytes int) {
 	c.mu.Lock()
-	c.writeStart = time.Time{}
+	c.writeStartedAt = time.Time{}
 	if !c.discarding.Load() {
 		c.addUnsent(-bytes)
 	}
@@ -253,8 +256,8 @@ func (c *conn) close(reason error) {
 	c.mu.Lock()
 	c.state = connClosed
 	c.discardOutbox()
-	for _, r := range c.open {
-		c.detach(r)
+	for _, r := range c.openRequests {
+		c.detachRequest(r)
 	}
 	c.mu.Unlock()
 	code, detail := clientproto.CloseDone, ""

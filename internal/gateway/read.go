@@ -9,10 +9,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// readBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
-const readBytes = 32 << 10
+// readBufferBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
+const readBufferBytes = 32 << 10
 
-// readLoop handles requests until the stream ends, and returns the reason. input must have a size of readBytes.
+// readLoop handles requests until the stream ends, and returns the reason. input must have a size of readBufferBytes.
 func (c *conn) readLoop(input *bufio.Reader) error {
 	for {
 		if err := c.readFrame(input); err != nil {
@@ -33,17 +33,17 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 			wire.ClientFrameMax)
 	}
 	size := wire.FrameLengthBytes + int(announced)
-	frame, err := input.Peek(min(size, readBytes))
+	frame, err := input.Peek(min(size, readBufferBytes))
 	if err != nil {
 		return err
 	}
 	// If there is no room for the frame, we skip it. Waiting would also delay the keep-alives behind it.
-	if size <= readBytes {
-		err = c.decode(frame[wire.FrameLengthBytes:], 0)
+	if size <= readBufferBytes {
+		err = c.handleFrame(frame[wire.FrameLengthBytes:], 0)
 	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {
 		err = c.refuseFrame(frame[wire.FrameLengthBytes:], full)
 	} else {
-		return c.readLarge(input, size)
+		return c.readLargeFrame(input, size)
 	}
 	if err == nil {
 		_, err = input.Discard(size)
@@ -51,14 +51,14 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	return err
 }
 
-// readLarge handles a frame for which the user has taken size of requestBytes.
-func (c *conn) readLarge(input io.Reader, size int) error {
+// readLargeFrame handles a frame for which the user has taken size of requestBytes.
+func (c *conn) readLargeFrame(input io.Reader, size int) error {
 	frame := make([]byte, size)
 	if _, err := io.ReadFull(input, frame); err != nil {
 		c.gateway.shares.release(c.user.name, requestBytes, size)
 		return err
 	}
-	return c.decode(frame[wire.FrameLengthBytes:], size)
+	return c.handleFrame(frame[wire.FrameLengthBytes:], size)
 }
 
 // refuseFrame rejects a request of which we only have the beginning.
@@ -70,10 +70,10 @@ func (c *conn) refuseFrame(start []byte, reason error) error {
 	return err
 }
 
-// decode handles the request in the body of a frame, and releases the requestBytes that were taken for the frame.
-func (c *conn) decode(body []byte, taken int) error {
-	c.user.decoding <- struct{}{}
-	defer func() { <-c.user.decoding }()
+// handleFrame handles the request in the body of a frame, and releases the requestBytes that were taken for the frame.
+func (c *conn) handleFrame(body []byte, taken int) error {
+	c.user.decodeSlots <- struct{}{}
+	defer func() { <-c.user.decodeSlots }()
 	r, err := wire.DecodeClientRequest(body)
 	if taken > 0 {
 		c.gateway.shares.release(c.user.name, requestBytes, taken)
@@ -81,5 +81,5 @@ func (c *conn) decode(body []byte, taken int) error {
 	if err != nil {
 		return err
 	}
-	return c.handle(&r)
+	return c.handleRequest(&r)
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// ErrShare means that a user holds as much of a resource as the other users leave room for (rule U7).
-var ErrShare = errors.New("the share of the user is used up")
+// ErrShareExhausted means that a user holds as much of a resource as the other users leave room for (rule U7).
+var ErrShareExhausted = errors.New("the share of the user is used up")
 
 // resource is something that users hold at a gateway.
 type resource int
 
 const (
 	connections resource = iota
-	windowBytes          // by which QUIC has enlarged receive windows
-	requests             // that the proposer has, without watches
+	windowBytes          // bytes by which QUIC has enlarged receive windows
+	requests             // requests that the proposer has, without watches
 	watches
 	requestBytes // memory for requests and watches, from their first byte until the proposer responds
 	resourceCount
@@ -32,38 +32,38 @@ var resourceNames = [resourceCount]string{
 const (
 	// ConnBytes is the approximate memory for a connection with a full receive window that has not grown.
 	ConnBytes = 192 << 10
-	// requestOverhead is the approximate memory for an open request without its payload.
-	requestOverhead = 1 << 10
+	// requestOverheadBytes is the approximate memory for an open request without its payload.
+	requestOverheadBytes = 1 << 10
 	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by
-	// at most one of windowParts parts of the room that its user has left.
-	windowGrowthMax = 4 << 20
-	windowParts     = 8
+	// at most one of windowGrowthDivisor parts of the room that its user has left.
+	windowGrowthMax     = 4 << 20
+	windowGrowthDivisor = 8
 )
 
 // shares counts what users hold. It is safe for concurrent use.
 type shares struct {
-	admin func(user string) bool
+	isAdmin func(user string) bool
 
 	mu    sync.Mutex
 	pools [resourceCount]*share.Pool
 }
 
 func newShares(c *Config) *shares {
-	return &shares{admin: c.Admin, pools: [...]*share.Pool{
+	return &shares{isAdmin: c.IsAdmin, pools: [...]*share.Pool{
 		connections:  share.NewPool(c.ConnsMax),
-		windowBytes:  share.NewPool(c.WindowsMax),
-		requests:     share.NewPool(c.OpenMax),
+		windowBytes:  share.NewPool(c.WindowBytesMax),
+		requests:     share.NewPool(c.OpenRequestsMax),
 		watches:      share.NewPool(c.WatchesMax),
-		requestBytes: share.NewPool(c.RequestsMax),
+		requestBytes: share.NewPool(c.RequestBytesMax),
 	}}
 }
 
-// take adds n to what a user holds of a resource, or returns an error that wraps ErrShare.
+// take adds n to what a user holds of a resource, or returns an error that wraps ErrShareExhausted.
 func (s *shares) take(user string, r resource, n int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pools[r]
-	if p.Take(user, false, n) || s.admin(user) && p.Take(user, true, n) {
+	if p.Take(user, false, n) || s.isAdmin(user) && p.Take(user, true, n) {
 		return nil
 	}
 	return &shareError{user, r, p.Held(user), p.Total()}
@@ -78,10 +78,10 @@ type shareError struct {
 
 func (e *shareError) Error() string {
 	return fmt.Sprintf("%v: user %q has %d %s at this replica, and all users have %d: use another replica, or try "+
-		"again later", ErrShare, e.user, e.held, resourceNames[e.resource], e.total)
+		"again later", ErrShareExhausted, e.user, e.held, resourceNames[e.resource], e.total)
 }
 
-func (e *shareError) Unwrap() error { return ErrShare }
+func (e *shareError) Unwrap() error { return ErrShareExhausted }
 
 func (s *shares) release(user string, r resource, n int) {
 	s.mu.Lock()
@@ -98,7 +98,7 @@ func (s *shares) held(user string, r resource) int {
 func (s *shares) room(user string, r resource) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.pools[r].Room(user, s.admin(user))
+	return s.pools[r].Room(user, s.isAdmin(user))
 }
 
 // AllowWindowIncrease implements quic.Config.AllowConnectionWindowIncrease. A client can fill its receive window with
@@ -111,7 +111,7 @@ func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
 	if c == nil {
 		return true
 	}
-	limit := min(windowGrowthMax, g.shares.room(c.user.name, windowBytes)/windowParts)
+	limit := min(windowGrowthMax, g.shares.room(c.user.name, windowBytes)/windowGrowthDivisor)
 	if c.windowGrowth+int(bytes) > limit || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
 		return false
 	}

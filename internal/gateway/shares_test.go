@@ -14,25 +14,25 @@ func TestSharesSurviveReconnects(t *testing.T) {
 		config  gateway.Config
 		request wire.ClientRequest
 	}{
-		"requests": {gateway.Config{OpenMax: 16}, wire.ClientRequest{Kind: wire.RequestRead}},
+		"requests": {gateway.Config{OpenRequestsMax: 16}, wire.ClientRequest{Kind: wire.RequestRead}},
 		"watches":  {gateway.Config{WatchesMax: 16}, wire.ClientRequest{Kind: wire.RequestWatch}},
-		"bytes":    {gateway.Config{RequestsMax: 40_000}, wire.ClientRequest{Kind: wire.RequestRead, Payload: make([]byte, 1400)}},
+		"bytes":    {gateway.Config{RequestBytesMax: 40_000}, wire.ClientRequest{Kind: wire.RequestRead, Payload: make([]byte, 1400)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := &manualProposer{}
-				test.config.Proposer, test.config.Admin = h, func(user string) bool { return user == "admin" }
+				test.config.Proposer, test.config.IsAdmin = h, func(user string) bool { return user == "admin" }
 				r := newFixture(t, test.config)
 				flood := func(user string, want int) {
 					t.Helper()
-					p, before := r.asUser(user).handshake(), r.gateway.Open()
+					p, before := r.asUser(user).handshake(), r.gateway.OpenRequestCount()
 					for test.request.ID = range uint64(20) {
 						p.sendRequest(test.request)
 					}
 					synctest.Wait()
 					p.conn.CloseWithError(0, "")
-					<-r.served
-					if got := r.gateway.Open() - before; got != want {
+					<-r.serveErrs
+					if got := r.gateway.OpenRequestCount() - before; got != want {
 						t.Errorf("%s got %d, want %d", user, got, want)
 					}
 				}
@@ -53,14 +53,14 @@ func TestConnectionsAreShared(t *testing.T) {
 		for range 3 {
 			r.handshake()
 		}
-		r.connect().wantClosed(clientproto.CloseCrowded, `user "greedy" has 3 connections`)
+		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 3 connections`)
 		r.asUser("modest").handshake()
 	})
 }
 
 func TestIncompleteRequestsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestsMax: 400 << 10}).asUser("greedy")
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestBytesMax: 400 << 10}).asUser("greedy")
 		stuck, same, other := r.handshake(), r.handshake(), r.asUser("modest").handshake()
 		stuck.send(append(wire.AppendFrameLength(nil, 280<<10), make([]byte, 40<<10)...))
 		synctest.Wait()
@@ -72,7 +72,7 @@ func TestIncompleteRequestsCount(t *testing.T) {
 		other.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 
 		stuck.conn.CloseWithError(0, "")
-		<-r.served
+		<-r.serveErrs
 		same.sendRequest(large)
 		same.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 	})
@@ -82,7 +82,7 @@ func TestIncompleteRequestsCount(t *testing.T) {
 func TestUnreadResponsesCountForTheirUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &manualProposer{}
-		r := newFixture(t, gateway.Config{Proposer: h, UnsentMax: 4 << 20}).asUser("greedy")
+		r := newFixture(t, gateway.Config{Proposer: h, UnsentBytesMax: 4 << 20}).asUser("greedy")
 		for range 4 {
 			r.handshake().sendRequest(command(1))
 		}
@@ -96,7 +96,7 @@ func TestUnreadResponsesCountForTheirUser(t *testing.T) {
 		answer.Result = make([]byte, 1<<20)
 		h.answerAll(answer)
 		modest.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-		if err := <-r.served; err == nil {
+		if err := <-r.serveErrs; err == nil {
 			t.Error("no client was disconnected")
 		}
 	})

@@ -24,17 +24,17 @@ const (
 // own.
 type user struct {
 	name string
-	// decoding is a semaphore for the goroutines that decode and check requests. Go divides the processors between
+	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
-	decoding chan struct{}
-	unsent   atomic.Int64 // see conn.unsent
+	decodeSlots chan struct{}
+	unsentBytes atomic.Int64 // bytes of responses that the user's clients have not read
 
 	mu          sync.Mutex
 	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
 func newUser(name string) *user {
-	return &user{name: name, decoding: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
+	return &user{name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
 }
 
 // checkQueueDelay returns an error if a request would probably be late because of the open requests ahead of it.

@@ -15,38 +15,38 @@ type simulatedReplica struct {
 	user           user
 	now            time.Duration
 	waiting        []queuedRequest
-	refused        int
+	refusedCount   int
 	answeredInTime int // responses before the deadline
 }
 
 type queuedRequest struct {
-	since time.Duration
-	ahead int
+	arrivedAt  time.Duration
+	aheadCount int
 }
 
 func newSimulatedReplica() *simulatedReplica {
 	return &simulatedReplica{}
 }
 
-func (q *simulatedReplica) request(allowed time.Duration) {
-	ahead := len(q.waiting)
-	if q.user.checkQueueDelay(ahead, allowed) != nil {
-		q.refused++
+func (r *simulatedReplica) submitRequest(allowed time.Duration) {
+	ahead := len(r.waiting)
+	if r.user.checkQueueDelay(ahead, allowed) != nil {
+		r.refusedCount++
 		return
 	}
-	q.waiting = append(q.waiting, queuedRequest{q.now, ahead})
+	r.waiting = append(r.waiting, queuedRequest{r.now, ahead})
 }
 
-func (q *simulatedReplica) serve(allowed time.Duration) {
-	if len(q.waiting) == 0 {
+func (r *simulatedReplica) serve(allowed time.Duration) {
+	if len(r.waiting) == 0 {
 		return
 	}
-	first := q.waiting[0]
-	q.waiting = q.waiting[1:]
-	took := q.now - first.since
-	q.user.updateServiceTime(first.ahead, took, allowed, len(q.waiting) > 0)
+	first := r.waiting[0]
+	r.waiting = r.waiting[1:]
+	took := r.now - first.arrivedAt
+	r.user.updateServiceTime(first.aheadCount, took, allowed, len(r.waiting) > 0)
 	if took <= allowed {
-		q.answeredInTime++
+		r.answeredInTime++
 	}
 }
 
@@ -57,7 +57,7 @@ func TestAnOverloadedReplicaAnswersInTime(t *testing.T) {
 		const seconds = 20
 		for ; q.now < seconds*time.Second; q.now += ms {
 			for range load {
-				q.request(time.Second)
+				q.submitRequest(time.Second)
 			}
 			if q.now%(5*time.Second) > 200*ms { // it pauses every five seconds
 				q.serve(time.Second)
@@ -73,7 +73,7 @@ func TestAUserCanRecoverFromAnOverload(t *testing.T) {
 	q := newSimulatedReplica()
 	for ; q.now < 5*time.Second; q.now += ms { // 100 per second, and then 1,000
 		for range 4 {
-			q.request(time.Second)
+			q.submitRequest(time.Second)
 		}
 		if q.now%(10*ms) == 0 {
 			q.serve(time.Second)
@@ -82,17 +82,17 @@ func TestAUserCanRecoverFromAnOverload(t *testing.T) {
 	for ; q.now < 10*time.Second; q.now += ms {
 		q.serve(time.Second)
 	}
-	q.refused = 0
+	q.refusedCount = 0
 	for ; q.now < 15*time.Second; q.now += ms {
 		if q.now%(100*ms) == 0 {
 			for range 100 {
-				q.request(time.Second)
+				q.submitRequest(time.Second)
 			}
 		}
 		q.serve(time.Second)
 	}
-	if q.refused > 300 {
-		t.Errorf("%d of 5,000 requests were refused after the overload", q.refused)
+	if q.refusedCount > 300 {
+		t.Errorf("%d of 5,000 requests were refused after the overload", q.refusedCount)
 	}
 }
 
@@ -101,20 +101,20 @@ func TestDistanceIsNotAnOverload(t *testing.T) {
 	q := newSimulatedReplica()
 	for range 10_000 {
 		for range 100 {
-			q.request(100 * ms)
+			q.submitRequest(100 * ms)
 		}
 		for range 100 {
 			q.waiting = q.waiting[1:]
 			q.user.updateServiceTime(99, 90*ms, 100*ms, false)
 		}
 	}
-	if q.refused > 0 {
-		t.Errorf("%d requests were refused", q.refused)
+	if q.refusedCount > 0 {
+		t.Errorf("%d requests were refused", q.refusedCount)
 	}
 }
 
 func TestReceiveWindowsAreShared(t *testing.T) {
-	g := New(Config{WindowsMax: 1200})
+	g := New(Config{WindowBytesMax: 1200})
 	g.Close()
 	for _, test := range []struct {
 		user string
@@ -134,7 +134,7 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 
 // A window never shrinks, so the first connections of a user must leave room for the later ones.
 func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
-	g := New(Config{WindowsMax: 32 << 20})
+	g := New(Config{WindowBytesMax: 32 << 20})
 	g.Close()
 	for i := range 24 {
 		qc, window := &quic.Conn{}, uint64(64<<10)
@@ -150,17 +150,17 @@ func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
 func TestDecodingIsLimitedForEachUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		greedy := newUser("greedy")
-		for range cap(greedy.decoding) {
-			greedy.decoding <- struct{}{}
+		for range cap(greedy.decodeSlots) {
+			greedy.decodeSlots <- struct{}{}
 		}
 		decoded := make(chan error, 3)
 		for _, u := range []*user{greedy, greedy, newUser("modest")} {
-			go func() { decoded <- (&conn{user: u}).decode(nil, 0) }()
+			go func() { decoded <- (&conn{user: u}).handleFrame(nil, 0) }()
 		}
 		if synctest.Wait(); len(decoded) != 1 {
 			t.Errorf("%d frames were decoded, want only that of the other user", len(decoded))
 		}
-		<-greedy.decoding
+		<-greedy.decodeSlots
 		if synctest.Wait(); len(decoded) != 3 {
 			t.Error("a malformed frame keeps its place")
 		}

@@ -53,8 +53,8 @@ func Handler(s *server.Server, o Options) http.Handler {
 	mux := http.NewServeMux()
 	metrics := promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}) // gzip needs 1 MB per client
 	mux.Handle("GET /metrics", httpguard.Throttle(metrics))
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, r *http.Request) { health(w, r, alive(s)) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { health(w, r, ready(s)) })
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, r *http.Request) { respondHealth(w, r, livenessChecks(s)) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { respondHealth(w, r, readinessChecks(s)) })
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, s.Status().Version) })
 	if o.PProf {
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
@@ -70,7 +70,7 @@ func Handler(s *server.Server, o Options) http.Handler {
 		})
 		return mux
 	}
-	mux.Handle("GET /", httpguard.Throttle(details(s)))
+	mux.Handle("GET /", httpguard.Throttle(detailsHandler(s)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if httpguard.ForeignHost(r) {
 			http.Error(w, "this Host is not allowed: use localhost or an IP address", http.StatusForbidden)
@@ -80,12 +80,12 @@ func Handler(s *server.Server, o Options) http.Handler {
 	})
 }
 
-// details returns a handler for the paths of Options.Details.
-func details(s *server.Server) http.Handler {
+// detailsHandler returns a handler for the paths of Options.Details.
+func detailsHandler(s *server.Server) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", Page("./"))
 	serve := func(path string, value func(*http.Request) any) {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, s, value) })
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respondJSON(w, r, s, value) })
 	}
 	serve("/status", func(*http.Request) any { return s.Status() })
 	serve("/slow", func(*http.Request) any { return s.SlowWrites() })
@@ -94,8 +94,8 @@ func details(s *server.Server) http.Handler {
 	return mux
 }
 
-// respond sends a value as JSON, unless the replica has stopped.
-func respond(w http.ResponseWriter, r *http.Request, s *server.Server, value func(*http.Request) any) {
+// respondJSON sends a value as JSON, unless the replica has stopped.
+func respondJSON(w http.ResponseWriter, r *http.Request, s *server.Server, value func(*http.Request) any) {
 	select {
 	case <-s.Done():
 		http.Error(w, "the replica has stopped", http.StatusServiceUnavailable)
@@ -106,8 +106,8 @@ func respond(w http.ResponseWriter, r *http.Request, s *server.Server, value fun
 	json.NewEncoder(w).Encode(value(r)) //nolint:errcheck // the client has left
 }
 
-// check is one condition of a health check.
-type check struct {
+// healthCheck is one condition of a health check.
+type healthCheck struct {
 	name    string
 	problem string // empty if the condition holds
 }
@@ -116,30 +116,30 @@ type check struct {
 // change.
 const stallTimeout = time.Minute
 
-func alive(s *server.Server) []check {
-	running := check{name: "running"}
+func livenessChecks(s *server.Server) []healthCheck {
+	running := healthCheck{name: "running"}
 	if s.Err() != nil { // the error may name a key
 		running.problem = "the replica has stopped; see its log"
 	}
-	loop := check{name: "event loop"}
+	loop := healthCheck{name: "event loop"}
 	if age := s.StatusAge(); age > stallTimeout {
 		loop.problem = fmt.Sprintf("no progress for %v", age.Round(time.Second))
 	}
-	return []check{running, loop}
+	return []healthCheck{running, loop}
 }
 
-func ready(s *server.Server) []check {
+func readinessChecks(s *server.Server) []healthCheck {
 	status := s.Status()
-	serving := check{name: "serving", problem: status.NotReady()}
-	draining := check{name: "not shutting down"}
+	serving := healthCheck{name: "serving", problem: status.NotReady()}
+	draining := healthCheck{name: "not shutting down"}
 	if s.Draining() {
 		draining.problem = "the replica is shutting down"
 	}
-	return append(alive(s), serving, draining)
+	return append(livenessChecks(s), serving, draining)
 }
 
-// health responds in the same way as the health checks of Kubernetes and etcd.
-func health(w http.ResponseWriter, r *http.Request, checks []check) {
+// respondHealth responds in the same way as the health checks of Kubernetes and etcd.
+func respondHealth(w http.ResponseWriter, r *http.Request, checks []healthCheck) {
 	failed := false
 	text := ""
 	for _, c := range checks {

@@ -19,7 +19,7 @@ import (
 
 var long = flag.Bool("long", false, "also run the slow tests, and fail if a program is missing")
 
-func onlyLong(t *testing.T) {
+func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	if !*long {
 		t.Skip("this test is slow: use -long")

@@ -86,7 +86,7 @@ func TestConsulSemaphore(t *testing.T) {
 			if n := holders.Add(1); n > 2 {
 				t.Errorf("%d holders, want at most 2", n)
 			}
-			time.Sleep(50 * time.Millisecond) // the work
+			time.Sleep(50 * time.Millisecond) // simulates work
 			holders.Add(-1)
 			check(t, semaphore.Release())
 		}
@@ -122,7 +122,7 @@ func TestConsulAgentIsKilled(t *testing.T) {
 }
 
 func TestConsulKVTools(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	program, err := buildProgram()
 	check(t, err)
 	const addr = "127.0.0.1:8500" // the suite has no setting for it
@@ -132,7 +132,7 @@ func TestConsulKVTools(t *testing.T) {
 
 // 10,000 connections wait for a different key each.
 func TestConsulManyBlockingQueries(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	const queries = 10_000
 	cluster := startCluster(t)
 	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
@@ -170,9 +170,9 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 	}
 }
 
-// This alternates between the Go client and the agent, and prints the medians.
+// TestConsulLatency alternates between the Go client and the agent, and prints the medians.
 func TestConsulLatency(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	cluster := startCluster(t)
 	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
 	value := make([]byte, 64)
@@ -208,7 +208,7 @@ func writeDocumentedConfig(t *testing.T, dir, heading string, replace ...string)
 }
 
 func TestConsulTraefik(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	requireCommand(t, "traefik", "version")
 	cluster, addr := startCluster(t), freeAddr(t)
 	config := writeDocumentedConfig(t, t.TempDir(), "Traefik", "127.0.0.1:8500", startAgent(t, cluster, "--http").addr, ":80", addr,

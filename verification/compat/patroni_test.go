@@ -19,10 +19,10 @@ import (
 
 // patroniHost is a host with an agent, Patroni and PostgreSQL.
 type patroniHost struct {
-	t                      *testing.T
-	dir, bin, config, addr string
-	agent                  process
-	patroni                *exec.Cmd
+	t                         *testing.T
+	dir, binDir, config, addr string
+	agent                     process
+	patroni                   *exec.Cmd
 }
 
 func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patroniHost {
@@ -33,10 +33,10 @@ func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patro
 	dir, err := os.MkdirTemp("", "patroni") // another user could not reach t.TempDir
 	check(t, err)
 	check(t, os.Chmod(dir, 0o777))
-	d := &patroniHost{t: t, dir: dir, bin: bins[0], addr: freeAddr(t), agent: startAgent(t, cluster, "--http")}
+	d := &patroniHost{t: t, dir: dir, binDir: bins[0], addr: freeAddr(t), agent: startAgent(t, cluster, "--http")}
 	d.config = writeDocumentedConfig(t, dir, "Patroni",
 		"127.0.0.1:8500", d.agent.addr, "db1.example:8008", freeAddr(t), "db1.example:5432", d.addr, "db1", name,
-		"/var/lib/postgresql", dir, "/usr/lib/postgresql/15/bin", d.bin,
+		"/var/lib/postgresql", dir, "/usr/lib/postgresql/15/bin", d.binDir,
 		"  pgpass:", "  parameters: {unix_socket_directories: "+dir+"}\n  pgpass:")
 	d.start()
 	t.Cleanup(func() {
@@ -50,9 +50,9 @@ func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patro
 }
 
 // command runs a program as the user postgres if we are root, because PostgreSQL refuses to run as root.
-func (d *patroniHost) command(program string, args ...string) *exec.Cmd {
+func (h *patroniHost) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.Env = d.dir, []string{"HOME=" + d.dir, "PATH=/usr/bin:/bin"}
+	cmd.Dir, cmd.Env = h.dir, []string{"HOME=" + h.dir, "PATH=/usr/bin:/bin"}
 	if postgres, err := user.Lookup("postgres"); err == nil && os.Geteuid() == 0 {
 		uid, _ := strconv.Atoi(postgres.Uid)
 		gid, _ := strconv.Atoi(postgres.Gid)
@@ -61,49 +61,49 @@ func (d *patroniHost) command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func (d *patroniHost) start() {
-	log, err := os.OpenFile(filepath.Join(d.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	check(d.t, err)
+func (h *patroniHost) start() {
+	log, err := os.OpenFile(filepath.Join(h.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	check(h.t, err)
 	defer log.Close()
-	d.patroni = d.command("patroni", d.config)
-	d.patroni.Stderr = log
-	check(d.t, d.patroni.Start())
+	h.patroni = h.command("patroni", h.config)
+	h.patroni.Stderr = log
+	check(h.t, h.patroni.Start())
 }
 
-func (d *patroniHost) crash() {
-	process{Cmd: d.patroni}.kill()
-	_ = d.command(d.bin+"/pg_ctl", "stop", "-m", "immediate", "-D", d.dir+"/shop").Run() // it may not be running
+func (h *patroniHost) crash() {
+	process{Cmd: h.patroni}.kill()
+	_ = h.command(h.binDir+"/pg_ctl", "stop", "-m", "immediate", "-D", h.dir+"/shop").Run() // it may not be running
 }
 
-func (d *patroniHost) sql(statement string) (output string, ok bool) {
-	out, err := exec.Command(d.bin+"/psql", "-Atc", statement,
-		"postgres://postgres:change-me@"+d.addr+"/postgres?connect_timeout=2").Output()
+func (h *patroniHost) sql(statement string) (output string, ok bool) {
+	out, err := exec.Command(h.binDir+"/psql", "-Atc", statement,
+		"postgres://postgres:change-me@"+h.addr+"/postgres?connect_timeout=2").Output()
 	return strings.TrimSpace(string(out)), err == nil
 }
 
-func (d *patroniHost) writable() bool {
-	_, ok := d.sql("create table if not exists notes (note text); insert into notes values ('')")
+func (h *patroniHost) writable() bool {
+	_, ok := h.sql("create table if not exists notes (note text); insert into notes values ('')")
 	return ok
 }
 
-func (d *patroniHost) awaitWritable(what string) {
-	d.t.Helper()
-	poll.Until(d.t, what, func() (string, bool) { return "not writable", d.writable() })
+func (h *patroniHost) awaitWritable(what string) {
+	h.t.Helper()
+	poll.Until(h.t, what, func() (string, bool) { return "not writable", h.writable() })
 }
 
-// awaitReplicationTo waits until d is the primary, and then until the standby has a new row.
-func (d *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
-	d.awaitWritable(note + ": a primary")
-	d.sql("insert into notes values ('" + note + "')")
-	poll.Until(d.t, note+": replication", func() (any, bool) {
+// awaitReplicationTo waits until this host is the primary, and then until the standby has a new row.
+func (h *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
+	h.awaitWritable(note + ": a primary")
+	h.sql("insert into notes values ('" + note + "')")
+	poll.Until(h.t, note+": replication", func() (any, bool) {
 		got, _ := standby.sql("select pg_is_in_recovery() from notes where note = '" + note + "'")
 		return got, got == "t"
 	})
 }
 
-// This uses the configuration in docs/agent.md.
+// TestConsulPatroni uses the configuration in docs/agent.md.
 func TestConsulPatroni(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	requireCommand(t, "patroni", "--version")
 	cluster := startCluster(t)
 	a := newPatroniHost(t, cluster, "a")

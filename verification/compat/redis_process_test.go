@@ -49,7 +49,7 @@ func TestRedisKill(t *testing.T) {
 
 // TestRedisConnections writes and reads on 10,000 connections at the same time.
 func TestRedisConnections(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	agent := startAgent(t, startCluster(t), "--redis")
 	conns := make([]net.Conn, 10000)
 	for i := range conns {
@@ -79,7 +79,7 @@ func TestRedisConnections(t *testing.T) {
 // TestRedisOverhead logs the latency of go-redis with an agent and that of the Go client. They take turns. There is one
 // replica, so that they cannot choose different ones.
 func TestRedisOverhead(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	ctx, cluster := t.Context(), startClusterWith(t, loopback.Options{Replicas: 1})
 	indirect := dialRedis(t, startAgent(t, cluster, "--redis").addr, 3)
 	direct, err := profile.Dial(ctx, cluster.Layout.Profile)

@@ -23,7 +23,7 @@ func percentile(durations []time.Duration, p int) time.Duration {
 
 // TestRedisRegions shares a counter between five emulated regions. It logs the latencies, which depend on the machine.
 func TestRedisRegions(t *testing.T) {
-	onlyLong(t)
+	skipUnlessLong(t)
 	ctx := t.Context()
 	world, err := wan.Named("wan5")
 	check(t, err)
@@ -40,7 +40,7 @@ func TestRedisRegions(t *testing.T) {
 		regions = append(regions, dialRedis(t, addr, 3))
 		check(t, regions[i].Del(ctx, "opens the session").Err())
 	}
-	const workers = 2 // in each region
+	const workers = 2 // workers in each region
 	// Each worker sends some requests. Half of all requests are within the limit.
 	limit := func(key string, requests int, count func(*goredis.Client) *goredis.Cmd) {
 		total := int64(len(regions) * workers * requests)

@@ -19,7 +19,7 @@ type Pool struct {
 	mu        sync.Mutex
 	shares    *share.Pool
 	entries   map[net.Conn]entry
-	anonymous list.List // of net.Conn, the oldest first
+	anonymous list.List // the net.Conns without a user, oldest first
 }
 
 // entry has either a user or an element of Pool.anonymous.

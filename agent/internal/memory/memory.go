@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// Capacity is what all users of one protocol can reserve together.
-	Capacity = 256 << 20
-	// Allowance is the part of each reservation that does not count, so small requests work when the pool is exhausted.
-	// The limit for connections bounds the sum of the allowances.
-	Allowance = 8 << 10
+	// CapacityBytes is the size of a Pool in bytes. The Consul and the Redis server each have one pool for all users.
+	CapacityBytes = 256 << 20
+	// AllowanceBytes is the part of each reservation that does not count, so small requests work when the pool is
+	// exhausted. The limit for connections bounds the sum of the allowances.
+	AllowanceBytes = 8 << 10
 )
 
 // Pool is the memory of one server. See share.Pool for the share of a user.
@@ -26,9 +26,9 @@ type Pool struct {
 }
 
 // NewPool returns a pool of which nothing is reserved.
-func NewPool() *Pool { return &Pool{shares: share.NewPool(Capacity)} }
+func NewPool() *Pool { return &Pool{shares: share.NewPool(CapacityBytes)} }
 
-// Total returns what is reserved beyond the allowances.
+// Total returns the bytes that are reserved beyond the allowances.
 func (p *Pool) Total() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -40,23 +40,23 @@ func (p *Pool) Reserve(user string) *Reservation { return &Reservation{pool: p, 
 
 // Reservation is the memory that one user holds for one purpose.
 type Reservation struct {
-	pool *Pool // its mu protects the other fields
-	user string
-	held int
+	pool      *Pool // its mu protects the other fields
+	user      string
+	heldBytes int
 }
 
-func aboveAllowance(held int) int { return max(held-Allowance, 0) }
+func aboveAllowance(held int) int { return max(held-AllowanceBytes, 0) }
 
 func (r *Reservation) fits(n int) bool {
-	more := aboveAllowance(r.held+n) - aboveAllowance(r.held)
+	more := aboveAllowance(r.heldBytes+n) - aboveAllowance(r.heldBytes)
 	return more <= 0 || more <= r.pool.shares.Room(r.user, false)
 }
 
 func (r *Reservation) set(held int) {
-	if more := aboveAllowance(held) - aboveAllowance(r.held); more != 0 {
+	if more := aboveAllowance(held) - aboveAllowance(r.heldBytes); more != 0 {
 		r.pool.shares.Add(r.user, more)
 	}
-	r.held = held
+	r.heldBytes = held
 }
 
 // Fits reports whether Take would succeed now.
@@ -72,12 +72,12 @@ func (r *Reservation) Take(n int) bool {
 	defer r.pool.mu.Unlock()
 	ok := r.fits(n)
 	if ok {
-		r.set(r.held + n)
+		r.set(r.heldBytes + n)
 	}
 	return ok
 }
 
-// Release gives back n of what was taken.
+// Release gives back n of the reserved bytes.
 func (r *Reservation) Release(n int) { r.Take(-n) }
 
 // Set changes the size of the reservation, even if the user has no room.
@@ -91,14 +91,14 @@ func (r *Reservation) Set(n int) {
 func (r *Reservation) Held() int {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	return r.held
+	return r.heldBytes
 }
 
 // Transfer moves the reservation to another user. It has no effect and returns false if this user has no room.
 func (r *Reservation) Transfer(user string) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	if n := aboveAllowance(r.held); n > 0 && user != r.user {
+	if n := aboveAllowance(r.heldBytes); n > 0 && user != r.user {
 		if !r.pool.shares.Take(user, false, n) {
 			return false
 		}

@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	replicaCount   = 3
-	accountCount   = 10
-	openingBalance = 100 // initial balance of each account
-	transfers      = 200 // per replica
+	replicaCount        = 3
+	accountCount        = 10
+	openingBalance      = 100 // initial balance of each account
+	transfersPerReplica = 200
 )
 
 func main() {
@@ -43,33 +43,34 @@ func run() error {
 	}
 	defer os.RemoveAll(dir)
 	b := &bank{dir: filepath.Join(dir, "cluster")}
-	if err := b.create(); err != nil {
+	if err := b.createCluster(); err != nil {
 		return err
 	}
 	defer b.close()
 
 	for i := range accountCount {
-		if _, err := b.execute(ctx, i, request{Deposit: &deposit{account(i), openingBalance}}); err != nil {
+		if _, err := b.execute(ctx, i, request{Deposit: &deposit{accountName(i), openingBalance}}); err != nil {
 			return err
 		}
 	}
 	fmt.Printf("%d accounts of %d each, on %d replicas\n", accountCount, openingBalance, replicaCount)
 	began := time.Now()
-	if err := b.transfer(ctx); err != nil {
+	if err := b.runTransfers(ctx); err != nil {
 		return err
 	}
 	fmt.Printf("%d concurrent transfers through all replicas in %v: %d succeeded, %d were refused\n",
-		replicaCount*transfers, time.Since(began).Round(time.Millisecond), b.succeeded.Load(), b.refused.Load())
+		replicaCount*transfersPerReplica, time.Since(began).Round(time.Millisecond),
+		b.succeededCount.Load(), b.refusedCount.Load())
 	fmt.Printf("%.0f %% of them were committed in one round trip\n",
-		100*float64(b.fast.Load())/float64(replicaCount*transfers))
+		100*float64(b.fastPathCount.Load())/float64(replicaCount*transfersPerReplica))
 
 	b.replicas[2].Abort()
 	fmt.Println("replica 3 crashed")
-	if _, err := b.execute(ctx, 0, request{Deposit: &deposit{account(0), 50}}); err != nil {
+	if _, err := b.execute(ctx, 0, request{Deposit: &deposit{accountName(0), 50}}); err != nil {
 		return err
 	}
 	fmt.Println("the other replicas accepted a deposit of 50")
-	if err := b.open(2); err != nil {
+	if err := b.openReplica(2); err != nil {
 		return err
 	}
 	sum, err := b.execute(ctx, 2, sumOfAllAccounts())
@@ -92,24 +93,24 @@ func run() error {
 func sumOfAllAccounts() request {
 	all := make([]string, accountCount)
 	for i := range all {
-		all[i] = account(i)
+		all[i] = accountName(i)
 	}
 	return request{Sum: all}
 }
 
-func account(i int) string { return fmt.Sprintf("account-%d", i%accountCount) }
+func accountName(i int) string { return fmt.Sprintf("account-%d", i%accountCount) }
 
 // bank is a cluster in one process.
 type bank struct {
-	dir                      string
-	configs                  []string
-	addrs                    []string
-	replicas                 []*server.Server
-	succeeded, refused, fast atomic.Int64
+	dir                                         string
+	configFiles                                 []string
+	addrs                                       []string
+	replicas                                    []*server.Server
+	succeededCount, refusedCount, fastPathCount atomic.Int64
 }
 
-// create initializes a new cluster and starts its replicas.
-func (b *bank) create() error {
+// createCluster initializes a new cluster and starts its replicas.
+func (b *bank) createCluster() error {
 	for range replicaCount {
 		addr, err := freeAddr()
 		if err != nil {
@@ -118,12 +119,12 @@ func (b *bank) create() error {
 		b.addrs = append(b.addrs, addr)
 	}
 	var err error
-	if b.configs, err = server.Init(b.dir, b.addrs...); err != nil {
+	if b.configFiles, err = server.Init(b.dir, b.addrs...); err != nil {
 		return err
 	}
 	b.replicas = make([]*server.Server, replicaCount)
 	for i := range b.replicas {
-		if err := b.open(i); err != nil {
+		if err := b.openReplica(i); err != nil {
 			return err
 		}
 	}
@@ -139,9 +140,9 @@ func freeAddr() (string, error) {
 	return conn.LocalAddr().String(), conn.Close()
 }
 
-// open starts or restarts a replica.
-func (b *bank) open(i int) error {
-	config, err := server.Load(b.configs[i])
+// openReplica starts or restarts a replica.
+func (b *bank) openReplica(i int) error {
+	config, err := server.Load(b.configFiles[i])
 	if err != nil {
 		return err
 	}
@@ -167,7 +168,7 @@ func (b *bank) execute(ctx context.Context, replica int, r request) (response, e
 		switch {
 		case err == nil:
 			if reply.Fast {
-				b.fast.Add(1)
+				b.fastPathCount.Add(1)
 			}
 			return decodeResponse(reply.Result)
 		// After a start, a replica rejects requests until it has connected to a quorum. We can safely retry, because
@@ -180,24 +181,24 @@ func (b *bank) execute(ctx context.Context, replica int, r request) (response, e
 	}
 }
 
-// transfer transfers money between the accounts, through all replicas concurrently.
-func (b *bank) transfer(ctx context.Context) error {
-	b.fast.Store(0)
+// runTransfers transfers money between the accounts, through all replicas concurrently.
+func (b *bank) runTransfers(ctx context.Context) error {
+	b.fastPathCount.Store(0)
 	var tasks sync.WaitGroup
 	errs := make(chan error, replicaCount)
 	for replica := range replicaCount {
 		tasks.Go(func() {
-			for i := range transfers {
-				t := transfer{From: account(i), To: account(i + 1 + replica), Amount: 10 + int64(i*7%90)}
+			for i := range transfersPerReplica {
+				t := transfer{From: accountName(i), To: accountName(i + 1 + replica), Amount: 10 + int64(i*7%90)}
 				a, err := b.execute(ctx, replica, request{Transfer: &t})
 				if err != nil {
 					errs <- err
 					return
 				}
 				if a.Refused {
-					b.refused.Add(1)
+					b.refusedCount.Add(1)
 				} else {
-					b.succeeded.Add(1)
+					b.succeededCount.Add(1)
 				}
 			}
 		})

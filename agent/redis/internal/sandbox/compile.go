@@ -52,39 +52,39 @@ func Compile(name, source string) (program *Program, err error) {
 		return nil, err
 	}
 	w := rewriter{constants: map[string]bool{}}
-	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functions > functionsMax {
+	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functionCount > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
 	}
-	if float64(w.nodes)*float64(len(w.constants)+w.longestList) > constantSearchesMax {
+	if float64(w.nodeCount)*float64(len(w.constants)+w.longestListLength) > constantSearchesMax {
 		return nil, errors.New("the script has too many constants: pass them as arguments")
 	}
 	proto, err := lua.Compile(chunk, name)
 	if err != nil {
 		return nil, err
 	}
-	if removeArg(proto) && w.constants["arg"] {
+	if removeArgTable(proto) && w.constants["arg"] {
 		return nil, errors.New("the implicit table arg is not supported: use {...}")
 	}
-	return &Program{Bytes: 16*len(source) + (w.functions+1)*(16<<10), proto: proto}, nil
+	return &Program{Bytes: 16*len(source) + (w.functionCount+1)*(16<<10), proto: proto}, nil
 }
 
-// removeArg removes the table "arg" of Lua 5.0, which each call would allocate without being charged.
-func removeArg(proto *lua.FunctionProto) (removed bool) {
+// removeArgTable removes the table "arg" of Lua 5.0, which each call would allocate without being charged.
+func removeArgTable(proto *lua.FunctionProto) (removed bool) {
 	removed = proto.IsVarArg&lua.VarArgNeedsArg != 0
 	proto.IsVarArg &^= lua.VarArgNeedsArg
 	for _, inner := range proto.FunctionPrototypes {
-		removed = removeArg(inner) || removed
+		removed = removeArgTable(inner) || removed
 	}
 	return removed
 }
 
 // rewriter replaces the syntax that can allocate a lot of memory, or that gopher-lua gets wrong, by calls of hooks.
 type rewriter struct {
-	functions   int
-	tooDeep     bool
-	nodes       int
-	constants   map[string]bool // string constants and identifiers
-	longestList int             // each index in a table becomes a constant
+	functionCount     int
+	tooDeep           bool
+	nodeCount         int
+	constants         map[string]bool // string constants and identifiers
+	longestListLength int             // each index in a table becomes a constant
 }
 
 // walk rewrites a tree from the leaves up. Package ast has no visitor, and reflection cannot miss a type of node.
@@ -98,22 +98,22 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 		if block, ok := v.Interface().([]ast.Stmt); ok {
 			v.Set(reflect.ValueOf(declareFunctions(block)))
 		}
-		w.longestList = max(w.longestList, v.Len())
+		w.longestListLength = max(w.longestListLength, v.Len())
 		for i := range v.Len() {
 			w.walk(v.Index(i), depth)
 		}
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[ast.FunctionExpr]() {
-			w.functions++
+			w.functionCount++
 		}
 		for i := range v.NumField() {
 			w.walk(v.Field(i), depth)
 		}
 	case reflect.Interface:
 		if w.tooDeep = w.tooDeep || depth > syntaxDepthMax; !w.tooDeep && !v.IsNil() {
-			w.nodes++
-			functions := w.functions
-			if w.walk(v.Elem(), depth+1); w.functions > functions {
+			w.nodeCount++
+			functions := w.functionCount
+			if w.walk(v.Elem(), depth+1); w.functionCount > functions {
 				w.closeOnBreak(v)
 			}
 			v.Set(reflect.ValueOf(rewrite(v.Interface())))
@@ -146,7 +146,7 @@ func (w *rewriter) closeOnBreak(node reflect.Value) {
 		}}}
 		body := node.Elem().Elem().FieldByName("Stmts")
 		body.Set(reflect.AppendSlice(reflect.ValueOf([]ast.Stmt{capturing}), body))
-		w.functions++
+		w.functionCount++
 	}
 }
 

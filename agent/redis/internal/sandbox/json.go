@@ -11,8 +11,8 @@ import (
 
 const jsonDepthMax = 1000
 
-// openJSON defines the functions of lua-cjson, with its default settings.
-func (vm *Interpreter) openJSON() {
+// openJSONLibrary defines the functions of lua-cjson, with its default settings.
+func (vm *Interpreter) openJSONLibrary() {
 	null := vm.state.NewUserData()
 	library := vm.DefineLibrary("cjson", map[string]Function{
 		"encode": func(l *lua.LState) lua.LValue {
@@ -23,8 +23,8 @@ func (vm *Interpreter) openJSON() {
 		"decode": func(l *lua.LState) lua.LValue {
 			vm.charge(l, elementBytes*len(l.CheckString(1)))
 			d := jsonDecoder{interp: vm, state: l, null: null, rest: l.CheckString(1)}
-			value := d.value(0)
-			d.require(d.skip("") && truncateAtNUL(d.rest) == "")
+			value := d.decodeValue(0)
+			d.require(d.skipToken("") && truncateAtNUL(d.rest) == "")
 			return value
 		},
 	})
@@ -50,25 +50,25 @@ func (d *jsonDecoder) require(valid bool) {
 	}
 }
 
-func (d *jsonDecoder) skip(token string) (found bool) {
+func (d *jsonDecoder) skipToken(token string) (found bool) {
 	d.rest, found = strings.CutPrefix(strings.TrimLeft(d.rest, " \t\r\n"), token)
 	return found
 }
 
-func (d *jsonDecoder) value(depth int) lua.LValue {
+func (d *jsonDecoder) decodeValue(depth int) lua.LValue {
 	switch {
-	case d.skip("null"):
+	case d.skipToken("null"):
 		return d.null
-	case d.skip("true"):
+	case d.skipToken("true"):
 		return lua.LTrue
-	case d.skip("false"):
+	case d.skipToken("false"):
 		return lua.LFalse
-	case d.skip(`"`):
-		return d.quoted()
-	case d.skip("["):
-		return d.table("]", depth+1)
-	case d.skip("{"):
-		return d.table("}", depth+1)
+	case d.skipToken(`"`):
+		return d.decodeString()
+	case d.skipToken("["):
+		return d.decodeTable("]", depth+1)
+	case d.skipToken("{"):
+		return d.decodeTable("}", depth+1)
 	}
 	end := strings.IndexAny(d.rest, ",]}")
 	if end < 0 {
@@ -80,29 +80,29 @@ func (d *jsonDecoder) value(depth int) lua.LValue {
 	return n
 }
 
-func (d *jsonDecoder) table(end string, depth int) lua.LValue {
+func (d *jsonDecoder) decodeTable(end string, depth int) lua.LValue {
 	d.require(depth <= jsonDepthMax)
 	d.interp.charge(d.state, TableBytes)
 	table := d.state.CreateTable(0, 1)
-	for i := 1; !d.skip(end); i++ {
-		d.require(i == 1 || d.skip(","))
+	for i := 1; !d.skipToken(end); i++ {
+		d.require(i == 1 || d.skipToken(","))
 		var key lua.LValue = lua.LNumber(i)
 		if end == "}" {
-			d.require(d.skip(`"`))
-			key = d.quoted()
-			d.require(d.skip(":"))
+			d.require(d.skipToken(`"`))
+			key = d.decodeString()
+			d.require(d.skipToken(":"))
 		}
-		table.RawSet(key, d.value(depth))
+		table.RawSet(key, d.decodeValue(depth))
 	}
 	return table
 }
 
-func (d *jsonDecoder) quoted() lua.LValue {
+func (d *jsonDecoder) decodeString() lua.LValue {
 	for out := d.interp.newBuilder(d.state); ; {
 		i := strings.IndexAny(d.rest, "\"\\\x00")
 		d.require(i >= 0)
 		out.add(d.rest[:i])
-		if d.rest = d.rest[i:]; d.skip(`"`) {
+		if d.rest = d.rest[i:]; d.skipToken(`"`) {
 			return out.value()
 		}
 		escape, character := jsonEscape.FindString(d.rest[:min(len(d.rest), 12)]), ""
@@ -112,46 +112,46 @@ func (d *jsonDecoder) quoted() lua.LValue {
 	}
 }
 
-func (s *meteredBuilder) addJSON(value lua.LValue, depth int) {
-	s.interp.charge(s.state, instructionBytes)
+func (b *meteredBuilder) addJSON(value lua.LValue, depth int) {
+	b.interp.charge(b.state, instructionBytes)
 	switch value := value.(type) {
 	case *lua.LNilType, *lua.LUserData:
-		s.add("null")
+		b.add("null")
 	case lua.LBool:
-		s.add(value.String())
+		b.add(value.String())
 	case lua.LNumber:
 		if !isFinite(value) {
-			s.state.RaiseError("Cannot serialise number: must not be NaN or Inf")
+			b.state.RaiseError("Cannot serialise number: must not be NaN or Inf")
 		}
-		s.add(Text(value))
+		b.add(Text(value))
 	case lua.LString:
-		s.addQuoted(string(value))
+		b.addQuoted(string(value))
 	case *lua.LTable:
 		if depth == jsonDepthMax {
-			s.state.RaiseError("Cannot serialise, excessive nesting")
+			b.state.RaiseError("Cannot serialise, excessive nesting")
 		}
-		s.addTable(value, depth+1)
+		b.addTable(value, depth+1)
 	default:
-		s.state.RaiseError("Cannot serialise %s: type not supported", value.Type())
+		b.state.RaiseError("Cannot serialise %s: type not supported", value.Type())
 	}
 }
 
 // addQuoted keeps bytes that are not valid UTF-8, unlike package json.
-func (s *meteredBuilder) addQuoted(value string) {
-	s.add(`"`)
+func (b *meteredBuilder) addQuoted(value string) {
+	b.add(`"`)
 	for i := range len(value) {
 		if short := strings.IndexByte("\"\\/\b\f\n\r\t", value[i]); short >= 0 {
-			s.add(`\` + `"\/bfnrt`[short:short+1])
+			b.add(`\` + `"\/bfnrt`[short:short+1])
 		} else if value[i] < ' ' || value[i] == 0x7f {
-			s.add(fmt.Sprintf(`\u%04x`, value[i]))
+			b.add(fmt.Sprintf(`\u%04x`, value[i]))
 		} else {
-			s.add(value[i : i+1])
+			b.add(value[i : i+1])
 		}
 	}
-	s.add(`"`)
+	b.add(`"`)
 }
 
-func (s *meteredBuilder) addTable(table *lua.LTable, depth int) {
+func (b *meteredBuilder) addTable(table *lua.LTable, depth int) {
 	length, count, array := 0, 0, true
 	table.ForEach(func(key, _ lua.LValue) {
 		n, _ := key.(lua.LNumber)
@@ -160,27 +160,27 @@ func (s *meteredBuilder) addTable(table *lua.LTable, depth int) {
 	separator := ""
 	if array && count > 0 {
 		if length > max(10, 2*count) {
-			s.state.RaiseError("Cannot serialise table: excessively sparse array")
+			b.state.RaiseError("Cannot serialise table: excessively sparse array")
 		}
-		s.add("[")
+		b.add("[")
 		for i := range length {
-			s.add(separator)
-			s.addJSON(table.RawGetInt(i+1), depth)
+			b.add(separator)
+			b.addJSON(table.RawGetInt(i+1), depth)
 			separator = ","
 		}
-		s.add("]")
+		b.add("]")
 		return
 	}
-	s.add("{")
+	b.add("{")
 	for key, value := table.Next(lua.LNil); key != lua.LNil; key, value = table.Next(key) {
 		if !lua.LVCanConvToString(key) {
-			s.state.RaiseError("Cannot serialise %s: table key must be a number or string", key.Type())
+			b.state.RaiseError("Cannot serialise %s: table key must be a number or string", key.Type())
 		}
-		s.add(separator)
-		s.addQuoted(Text(key))
-		s.add(":")
-		s.addJSON(value, depth)
+		b.add(separator)
+		b.addQuoted(Text(key))
+		b.add(":")
+		b.addJSON(value, depth)
 		separator = ","
 	}
-	s.add("}")
+	b.add("}")
 }

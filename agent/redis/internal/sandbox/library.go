@@ -54,7 +54,7 @@ func (vm *Interpreter) openLibraries() {
 	l.SetFuncs(vm.globals, map[string]lua.LGFunction{
 		"pcall": vm.pcall, "xpcall": vm.xpcall, "unpack": vm.unpack,
 	})
-	vm.define(vm.globals, map[string]Function{"rawset": vm.rawSet, "tonumber": toNumber, "tostring": toString})
+	vm.defineFunctions(vm.globals, map[string]Function{"rawset": vm.rawSet, "tonumber": toNumber, "tostring": toString})
 	addPrecheck(vm.globals, "setmetatable", func(l *lua.LState) { vm.checkWritable(l) })
 	addPrecheck(vm.globals, "select", func(l *lua.LState) {
 		if n, ok := coerceNumber(l.Get(1)); ok {
@@ -64,14 +64,14 @@ func (vm *Interpreter) openLibraries() {
 	adopt := func(name string) *lua.LTable {
 		table := l.GetGlobal(name).(*lua.LTable)
 		vm.globals.RawSetString(name, table)
-		vm.readOnly[table] = true
+		vm.readOnlyTables[table] = true
 		return table
 	}
 	vm.patchStrings(adopt("string"))
 	vm.patchTables(adopt("table"))
 	vm.patchMath(adopt("math"))
-	vm.openBit()
-	vm.openJSON()
+	vm.openBitLibrary()
+	vm.openJSONLibrary()
 	vm.DefineUnsupported(adopt("string"), "dump")
 	vm.DefineUnsupported(adopt("table"), "foreach foreachi")
 	libraries := []*lua.LTable{vm.globals}
@@ -109,7 +109,7 @@ func toString(l *lua.LState) lua.LValue {
 func (vm *Interpreter) patchMath(library *lua.LTable) {
 	const degree = math.Pi / 180
 	seed := rand.Uint64()
-	vm.define(library, map[string]Function{
+	vm.defineFunctions(library, map[string]Function{
 		"deg": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) / degree },
 		"rad": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) * degree },
 		"log10": func(l *lua.LState) lua.LValue {
@@ -148,8 +148,8 @@ func (vm *Interpreter) patchMath(library *lua.LTable) {
 	library.RawSetString("huge", lua.LNumber(math.Inf(1)))
 }
 
-// openBit defines the functions of LuaBitOp.
-func (vm *Interpreter) openBit() {
+// openBitLibrary defines the functions of LuaBitOp.
+func (vm *Interpreter) openBitLibrary() {
 	word := func(l *lua.LState, i int) uint32 {
 		return uint32(math.Float64bits(float64(checkNumber(l, i)) + (1<<52 + 1<<51))) // rounds as LuaBitOp does
 	}

@@ -28,8 +28,8 @@ type matcher struct {
 	state            *lua.LState
 	subject, pattern string
 	anchored         bool
-	start, end       int // of the last match
-	next             int // where the next search starts
+	start, end       int // bounds of the last match
+	nextStart        int // where the next search starts
 	captures         []capture
 }
 
@@ -46,11 +46,11 @@ func (vm *Interpreter) newMatcher(l *lua.LState) *matcher {
 
 // search finds the next match.
 func (m *matcher) search() bool {
-	for m.next <= len(m.subject) {
-		m.start, m.captures = m.next, m.captures[:0]
+	for m.nextStart <= len(m.subject) {
+		m.start, m.captures = m.nextStart, m.captures[:0]
 		m.end = m.match(m.start, m.pattern)
-		if m.next = max(m.end, m.start+1); m.anchored {
-			m.next = len(m.subject) + 1
+		if m.nextStart = max(m.end, m.start+1); m.anchored {
+			m.nextStart = len(m.subject) + 1
 		}
 		if m.end != noMatch {
 			return true
@@ -232,8 +232,8 @@ func (m *matcher) capture(n int) lua.LValue {
 
 func (m *matcher) wholeMatch() lua.LValue { return lua.LString(m.subject[m.start:m.end]) }
 
-// values returns the captures, or the whole match if there are none.
-func (m *matcher) values() (values []lua.LValue) {
+// captureValues returns the captures, or the whole match if there are none.
+func (m *matcher) captureValues() (values []lua.LValue) {
 	if m.interp.charge(m.state, elementBytes*(len(m.captures)+1)); len(m.captures) == 0 {
 		return []lua.LValue{m.wholeMatch()}
 	}

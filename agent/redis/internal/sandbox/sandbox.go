@@ -22,22 +22,22 @@ const TableBytes = 1024
 
 const (
 	instructionBytes = 16
-	elementBytes     = 32  // in the array of a table
-	fieldBytes       = 128 // in its map
+	elementBytes     = 32  // price of an entry in the array of a table
+	fieldBytes       = 128 // price of an entry in the map of a table
 	valuesMax        = 8000
 	pcallDepthMax    = 32 // nested calls of pcall
 )
 
 // Interpreter is an interpreter for one run of a program. It is not safe for concurrent use.
 type Interpreter struct {
-	state      *lua.LState
-	meter      *meteredContext
-	globals    *lua.LTable
-	readOnly   map[*lua.LTable]bool
-	threads    []*lua.LState // for each level of pcall
-	pcallDepth int
-	sparse     map[*lua.LTable]bool // their arrays may contain nil
-	err        error
+	state          *lua.LState
+	meter          *meteredContext
+	globals        *lua.LTable
+	readOnlyTables map[*lua.LTable]bool
+	pcallThreads   []*lua.LState // one stack for each level of pcall
+	pcallDepth     int
+	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
+	err            error
 }
 
 // meteredContext is the context of the interpreter, which calls Done before each instruction.
@@ -61,10 +61,10 @@ func New(ctx context.Context, charge func(bytes int) bool) *Interpreter {
 		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: 4 * valuesMax,
 	})
 	vm := &Interpreter{
-		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnly: map[*lua.LTable]bool{},
+		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnlyTables: map[*lua.LTable]bool{},
 	}
 	vm.meter.Context, vm.meter.cancel = context.WithCancel(ctx)
-	vm.sparse = map[*lua.LTable]bool{}
+	vm.sparseTables = map[*lua.LTable]bool{}
 	vm.openLibraries()
 	vm.defineHooks()
 	l.SetContext(vm.meter)
@@ -73,7 +73,7 @@ func New(ctx context.Context, charge func(bytes int) bool) *Interpreter {
 
 func (vm *Interpreter) defineHooks() {
 	vm.globals.RawSetString(hookModulo, vm.state.GetMetaField(lua.LString(""), "__mod"))
-	vm.define(vm.globals, map[string]Function{
+	vm.defineFunctions(vm.globals, map[string]Function{
 		hookConcat: vm.concat, hookStore: vm.store,
 		hookNumber: func(l *lua.LState) lua.LValue { return checkNumber(l, 1) },
 		hookTable: func(l *lua.LState) lua.LValue {
@@ -82,7 +82,7 @@ func (vm *Interpreter) defineHooks() {
 			for i := 3; i <= l.GetTop(); i++ {
 				table.RawSetInt(length+i-2, l.Get(i))
 			}
-			vm.sparse[table] = true
+			vm.sparseTables[table] = true
 			return table
 		},
 		hookKey: func(l *lua.LState) lua.LValue {
@@ -97,7 +97,7 @@ func (vm *Interpreter) defineHooks() {
 			if s, ok := l.Get(1).(lua.LString); ok {
 				return lua.LNumber(len(s))
 			}
-			return lua.LNumber(vm.length(l, l.CheckTable(1)))
+			return lua.LNumber(vm.arrayLength(l, l.CheckTable(1)))
 		},
 	})
 }
@@ -145,12 +145,12 @@ func (vm *Interpreter) DefineLibrary(name string, functions map[string]Function)
 
 func (vm *Interpreter) constantTable(functions map[string]Function) *lua.LTable {
 	table := vm.state.CreateTable(0, len(functions))
-	vm.define(table, functions)
-	vm.readOnly[table] = true
+	vm.defineFunctions(table, functions)
+	vm.readOnlyTables[table] = true
 	return table
 }
 
-func (vm *Interpreter) define(table *lua.LTable, functions map[string]Function) {
+func (vm *Interpreter) defineFunctions(table *lua.LTable, functions map[string]Function) {
 	for name, f := range functions {
 		table.RawSetString(name, vm.state.NewFunction(func(l *lua.LState) int {
 			l.Push(f(l))
@@ -226,25 +226,25 @@ func (vm *Interpreter) chargeForKey(l *lua.LState, length int, key lua.LValue) {
 // checkWritable returns the table in the first argument.
 func (vm *Interpreter) checkWritable(l *lua.LState) *lua.LTable {
 	table := l.CheckTable(1)
-	if vm.readOnly[table] {
+	if vm.readOnlyTables[table] {
 		l.RaiseError("Attempt to modify a readonly table")
 	}
 	return table
 }
 
 func (vm *Interpreter) rawSet(l *lua.LState) lua.LValue {
-	vm.set(l, vm.checkWritable(l), l.Get(2), l.Get(3))
+	vm.setField(l, vm.checkWritable(l), l.Get(2), l.Get(3))
 	return l.Get(1)
 }
 
-func (vm *Interpreter) set(l *lua.LState, table *lua.LTable, key, value lua.LValue) {
+func (vm *Interpreter) setField(l *lua.LState, table *lua.LTable, key, value lua.LValue) {
 	if table.RawGet(key) == lua.LNil {
 		vm.chargeForKey(l, table.Len(), key)
 	}
 	l.RawSet(table, key, value)
 	if n, ok := key.(lua.LNumber); ok && n >= 1 {
 		if n > 1 && table.RawGet(n-1) == lua.LNil || value == lua.LNil && table.RawGet(n+1) != lua.LNil {
-			vm.sparse[table] = true
+			vm.sparseTables[table] = true
 		}
 	}
 }
@@ -315,13 +315,13 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 	if l.CheckAny(1); vm.pcallDepth == pcallDepthMax {
 		l.RaiseError("stack overflow")
 	}
-	if vm.pcallDepth == len(vm.threads) {
+	if vm.pcallDepth == len(vm.pcallThreads) {
 		thread, cancel := l.NewThread()
 		cancel()
 		thread.SetContext(vm.meter)
-		vm.threads = append(vm.threads, thread)
+		vm.pcallThreads = append(vm.pcallThreads, thread)
 	}
-	thread := vm.threads[vm.pcallDepth]
+	thread := vm.pcallThreads[vm.pcallDepth]
 	thread.SetTop(0)
 	l.XMoveTo(thread, l.GetTop())
 	vm.pcallDepth++

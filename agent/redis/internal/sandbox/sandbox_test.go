@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-const budget = 4 << 20
+const budgetBytes = 4 << 20
 
-func run(ctx context.Context, source string) (result string, ok bool) {
+func runScript(ctx context.Context, source string) (result string, ok bool) {
 	program, err := Compile("test", source)
 	if err != nil {
 		return err.Error(), false
@@ -17,11 +17,11 @@ func run(ctx context.Context, source string) (result string, ok bool) {
 	spent := 0
 	interp := New(ctx, func(bytes int) bool {
 		spent += bytes
-		return spent <= budget
+		return spent <= budgetBytes
 	})
 	defer interp.Close()
 	value, ok := interp.Run(program)
-	return value.String(), ok && spent <= budget
+	return value.String(), ok && spent <= budgetBytes
 }
 
 // These programs use the parts of Lua that we rewrite or replace.
@@ -52,9 +52,9 @@ var programs = [][2]string{
 	{`return bit.tohex(bit.bor(bit.lshift(1, 31), 15))`, "8000000f"},
 }
 
-func TestPrograms(t *testing.T) {
+func TestRewrittenProgramsKeepTheirResults(t *testing.T) {
 	for _, p := range programs {
-		if got, ok := run(t.Context(), p[0]); !ok || got != p[1] {
+		if got, ok := runScript(t.Context(), p[0]); !ok || got != p[1] {
 			t.Errorf("%s\nreturned %q, want %q", p[0], got, p[1])
 		}
 	}
@@ -63,7 +63,7 @@ func TestPrograms(t *testing.T) {
 func TestNoAccessToTheMachine(t *testing.T) {
 	for name := range strings.FieldsSeq(`os io debug package require module dofile loadfile load loadstring print
 		_printregs getfenv setfenv collectgarbage coroutine channel newproxy`) {
-		if got, _ := run(t.Context(), "return "+name); !strings.Contains(got, "nonexistent global") {
+		if got, _ := runScript(t.Context(), "return "+name); !strings.Contains(got, "nonexistent global") {
 			t.Errorf("%s is %s", name, got)
 		}
 	}
@@ -101,9 +101,9 @@ func TestHostilePrograms(t *testing.T) {
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		_, ok := run(t.Context(), prelude+source)
+		_, ok := runScript(t.Context(), prelude+source)
 		runtime.ReadMemStats(&after)
-		if allocated := after.TotalAlloc - before.TotalAlloc; ok || allocated > 16*budget {
+		if allocated := after.TotalAlloc - before.TotalAlloc; ok || allocated > 16*budgetBytes {
 			t.Errorf("%.120s\nsucceeded: %t, allocated %d MiB", source, ok, allocated>>20)
 		}
 	}
@@ -112,7 +112,7 @@ func TestHostilePrograms(t *testing.T) {
 func TestContextStopsAProgram(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, ok := run(ctx, `return 1`); ok {
+	if _, ok := runScript(ctx, `return 1`); ok {
 		t.Error("the program ran")
 	}
 }

@@ -22,15 +22,15 @@ func (vm *Interpreter) newBuilder(l *lua.LState) *meteredBuilder {
 	return &meteredBuilder{interp: vm, state: l}
 }
 
-func (s *meteredBuilder) add(part string) {
-	s.interp.charge(s.state, 2*len(part)+1)
-	s.text.WriteString(part)
+func (b *meteredBuilder) add(part string) {
+	b.interp.charge(b.state, 2*len(part)+1)
+	b.text.WriteString(part)
 }
 
-func (s *meteredBuilder) value() lua.LValue { return lua.LString(s.text.String()) }
+func (b *meteredBuilder) value() lua.LValue { return lua.LString(b.text.String()) }
 
 func (vm *Interpreter) patchStrings(library *lua.LTable) {
-	vm.define(library, map[string]Function{
+	vm.defineFunctions(library, map[string]Function{
 		"format": vm.format, "lower": vm.flipCase('u'), "upper": vm.flipCase('l'), "gmatch": vm.gmatch, "gfind": vm.gmatch,
 		"sub": func(l *lua.LState) lua.LValue {
 			return lua.LString(substring(l.CheckString(1), l.CheckInt(2), l.OptInt(3, -1)))
@@ -76,11 +76,11 @@ func absolutePosition(s string, i int) int {
 	return i
 }
 
-func offset(s string, first int) int { return min(max(absolutePosition(s, first)-1, 0), len(s)) }
+func startOffset(s string, first int) int { return min(max(absolutePosition(s, first)-1, 0), len(s)) }
 
 func substring(s string, first, last int) string {
 	end := min(absolutePosition(s, last), len(s))
-	return s[min(offset(s, first), end):end]
+	return s[min(startOffset(s, first), end):end]
 }
 
 func (vm *Interpreter) flipCase(class byte) Function {
@@ -98,11 +98,11 @@ func (vm *Interpreter) flipCase(class byte) Function {
 
 func (vm *Interpreter) find(l *lua.LState) int {
 	subject, pattern := l.CheckString(1), l.CheckString(2)
-	start := offset(subject, l.OptInt(3, 1))
+	start := startOffset(subject, l.OptInt(3, 1))
 	if !l.ToBool(4) && strings.ContainsAny(truncateAtNUL(pattern), "^$*+?.([%-") {
 		m := vm.newMatcher(l)
-		if m.next = start; m.search() {
-			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.values()[:len(m.captures)]...)
+		if m.nextStart = start; m.search() {
+			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.captureValues()[:len(m.captures)]...)
 		}
 	} else if i := strings.Index(subject[start:], pattern); i >= 0 {
 		return push(l, lua.LNumber(start+i+1), lua.LNumber(start+i+len(pattern)))
@@ -112,8 +112,8 @@ func (vm *Interpreter) find(l *lua.LState) int {
 
 func (vm *Interpreter) match(l *lua.LState) int {
 	m := vm.newMatcher(l)
-	if m.next = offset(m.subject, l.OptInt(3, 1)); m.search() {
-		return push(l, m.values()...)
+	if m.nextStart = startOffset(m.subject, l.OptInt(3, 1)); m.search() {
+		return push(l, m.captureValues()...)
 	}
 	return push(l, lua.LNil)
 }
@@ -125,7 +125,7 @@ func (vm *Interpreter) gmatch(l *lua.LState) lua.LValue {
 	m.pattern, m.anchored = truncateAtNUL(l.CheckString(2)), false
 	return l.NewFunction(func(l *lua.LState) int {
 		if m.state = l; m.search() {
-			return push(l, m.values()...)
+			return push(l, m.captureValues()...)
 		}
 		return 0
 	})
@@ -137,7 +137,7 @@ func (vm *Interpreter) gsub(l *lua.LState) int {
 	m, out := vm.newMatcher(l), vm.newBuilder(l)
 	count, end := 0, 0
 	for limit := l.OptInt(4, len(m.subject)+1); count < limit && m.search(); count++ {
-		replacement := vm.replacement(l, m)
+		replacement := vm.gsubReplacement(l, m)
 		if lua.LVIsFalse(replacement) {
 			replacement = m.wholeMatch()
 		}
@@ -150,13 +150,13 @@ func (vm *Interpreter) gsub(l *lua.LState) int {
 	return push(l, out.value(), lua.LNumber(count))
 }
 
-func (vm *Interpreter) replacement(l *lua.LState, m *matcher) lua.LValue {
+func (vm *Interpreter) gsubReplacement(l *lua.LState, m *matcher) lua.LValue {
 	switch source := l.Get(3).(type) {
 	case *lua.LTable:
 		m.captures = m.captures[:min(len(m.captures), 1)] // the others may be unclosed
-		return l.GetTable(source, m.values()[0])
+		return l.GetTable(source, m.captureValues()[0])
 	case *lua.LFunction:
-		return invoke(l, source, m.values()...)
+		return invoke(l, source, m.captureValues()...)
 	}
 	out := vm.newBuilder(l)
 	for template := l.CheckString(3); ; {

@@ -2,18 +2,18 @@ package sandbox
 
 import lua "github.com/yuin/gopher-lua"
 
-// length returns the length of an array. It aborts the script if the array has holes. In Redis, the result would depend
-// on the layout of the table.
-func (vm *Interpreter) length(l *lua.LState, table *lua.LTable) int {
+// arrayLength returns the length of an array. It aborts the script if the array has holes. In Redis, the result would
+// depend on the layout of the table.
+func (vm *Interpreter) arrayLength(l *lua.LState, table *lua.LTable) int {
 	n := table.Len()
-	if vm.sparse[table] {
+	if vm.sparseTables[table] {
 		vm.charge(l, n)
 		for i := range n {
 			if table.RawGetInt(i+1) == lua.LNil {
 				vm.Abort(l, "the length of an array that contains nil is undefined")
 			}
 		}
-		delete(vm.sparse, table)
+		delete(vm.sparseTables, table)
 	}
 	return n
 }
@@ -21,7 +21,7 @@ func (vm *Interpreter) length(l *lua.LState, table *lua.LTable) int {
 // indexOrLength returns argument i. The default is the length of the first argument.
 func (vm *Interpreter) indexOrLength(l *lua.LState, i int) int {
 	if l.Get(i) == lua.LNil {
-		return vm.length(l, l.CheckTable(1))
+		return vm.arrayLength(l, l.CheckTable(1))
 	}
 	return l.CheckInt(i)
 }
@@ -39,8 +39,8 @@ func (vm *Interpreter) unpack(l *lua.LState) int {
 
 func (vm *Interpreter) patchTables(library *lua.LTable) {
 	vm.state.SetFuncs(library, map[string]lua.LGFunction{"insert": vm.insert, "remove": vm.remove, "sort": vm.sort})
-	vm.define(library, map[string]Function{
-		"getn": func(l *lua.LState) lua.LValue { return lua.LNumber(vm.length(l, l.CheckTable(1))) },
+	vm.defineFunctions(library, map[string]Function{
+		"getn": func(l *lua.LState) lua.LValue { return lua.LNumber(vm.arrayLength(l, l.CheckTable(1))) },
 		"maxn": func(l *lua.LState) lua.LValue {
 			var largest lua.LNumber
 			l.CheckTable(1).ForEach(func(key, _ lua.LValue) {
@@ -67,7 +67,7 @@ func (vm *Interpreter) patchTables(library *lua.LTable) {
 
 func (vm *Interpreter) insert(l *lua.LState) int {
 	table := vm.checkWritable(l)
-	end := vm.length(l, table) + 1
+	end := vm.arrayLength(l, table) + 1
 	i := end
 	if l.GetTop() == 3 {
 		i = int(checkNumber(l, 2))
@@ -75,15 +75,15 @@ func (vm *Interpreter) insert(l *lua.LState) int {
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
 	for ; end > i; end-- {
-		vm.set(l, table, lua.LNumber(end), table.RawGet(lua.LNumber(end-1)))
+		vm.setField(l, table, lua.LNumber(end), table.RawGet(lua.LNumber(end-1)))
 	}
-	vm.set(l, table, lua.LNumber(i), l.Get(-1))
+	vm.setField(l, table, lua.LNumber(i), l.Get(-1))
 	return 0
 }
 
 func (vm *Interpreter) remove(l *lua.LState) int {
 	table, i := vm.checkWritable(l), vm.indexOrLength(l, 2)
-	if i < 1 || i > vm.length(l, table) {
+	if i < 1 || i > vm.arrayLength(l, table) {
 		return 0
 	}
 	n := table.Len()
@@ -96,7 +96,7 @@ func (vm *Interpreter) remove(l *lua.LState) int {
 
 func (vm *Interpreter) sort(l *lua.LState) int {
 	table, less := vm.checkWritable(l), l.OptFunction(2, nil)
-	quicksort(l, table, 1, vm.length(l, table), func(x, y lua.LValue) bool {
+	quicksort(l, table, 1, vm.arrayLength(l, table), func(x, y lua.LValue) bool {
 		if vm.charge(l, instructionBytes); less == nil {
 			return l.LessThan(x, y)
 		}

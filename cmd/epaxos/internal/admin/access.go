@@ -76,7 +76,7 @@ The authority signs the certificate, so run this where "epaxos init" created the
 			if err := client.Admin().SetUser(ctx, user); err != nil {
 				return err
 			}
-			replaced, err := replaceRevoked(ctx, client, clusterDir, user.Name)
+			replaced, err := replaceRevokedCertificate(ctx, client, clusterDir, user.Name)
 			if err != nil {
 				return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
 			}
@@ -91,8 +91,10 @@ The authority signs the certificate, so run this where "epaxos init" created the
 	return cmd
 }
 
-// replaceRevoked gives a user a new key and certificate if a removal has revoked those in clusterDir.
-func replaceRevoked(ctx context.Context, client *clients.Client, clusterDir, name string) (replaced bool, err error) {
+// replaceRevokedCertificate gives a user a new key and certificate if a removal has revoked those in clusterDir.
+func replaceRevokedCertificate(
+	ctx context.Context, client *clients.Client, clusterDir, name string,
+) (replaced bool, err error) {
 	users, err := client.Admin().Users(ctx)
 	if errors.Is(err, clients.ErrForbidden) { // the caller has changed its own rights, so its certificate is valid
 		return false, nil

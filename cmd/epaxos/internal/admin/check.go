@@ -19,7 +19,7 @@ import (
 
 // finding is the result of one check.
 type finding struct {
-	subject string // such as "disk"
+	subject string // the checked component, such as "disk"
 	detail  string
 	advice  string // what to do; empty if nothing is wrong
 }
@@ -133,11 +133,12 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 		version.advice = fmt.Sprintf("all replicas support a higher format level than %d: run \"epaxos member "+
 			"raise-format\" to use new features", newest.Members.Format)
 	}
-	return append(all, checkData(replicas), version)
+	return append(all, checkDataComparison(replicas), version)
 }
 
-// checkData reports a difference that any replica has found in its last comparison, or else the newest result.
-func checkData(replicas []cli.ReplicaStatus) finding {
+// checkDataComparison reports a difference that any replica has found in its last comparison, or else the newest
+// result.
+func checkDataComparison(replicas []cli.ReplicaStatus) finding {
 	f := finding{subject: "data", detail: "not compared yet (storage.compare_period)"}
 	var newest *clients.ComparisonStatus
 	for _, one := range replicas {

@@ -23,7 +23,7 @@ import (
 // checkMachine examines the machine of a replica, which may be running.
 func checkMachine(ctx context.Context, settings config.Config) []finding {
 	credential, certificate := checkCertificate(settings)
-	all := []finding{certificate, checkDisk(settings), checkBuffers(), checkAddress(settings.Listen)}
+	all := []finding{certificate, checkDisk(settings), checkSocketBuffers(), checkAddress(settings.Listen)}
 	if credential == nil {
 		return all
 	}
@@ -54,7 +54,7 @@ func checkCertificate(settings config.Config) (*identity.Credential, finding) {
 }
 
 const (
-	syncSamples = 50
+	syncSampleCount = 50
 	// slowSyncThreshold is the duration of a sync from which we report a problem, because each write waits for several of
 	// them.
 	slowSyncThreshold = 10 * time.Millisecond
@@ -74,7 +74,7 @@ func checkDisk(settings config.Config) finding {
 	}
 	defer file.Close()           // it contains nothing
 	err = os.Remove(file.Name()) // now it disappears with this process, however that ends
-	took := make([]time.Duration, syncSamples)
+	took := make([]time.Duration, syncSampleCount)
 	for i := range took {
 		start := time.Now()
 		_, writeErr := file.Write(make([]byte, 4096))
@@ -86,7 +86,7 @@ func checkDisk(settings config.Config) finding {
 		return f
 	}
 	slices.Sort(took)
-	median, slow := took[syncSamples/2], took[syncSamples*95/100]
+	median, slow := took[syncSampleCount/2], took[syncSampleCount*95/100]
 	f.detail = fmt.Sprintf("a sync takes %s, 5 %% of them more than %s", cli.FormatMillis(median), cli.FormatMillis(slow))
 	if slow > slowSyncThreshold {
 		f.advice = "each write waits for several syncs: use a faster disk, if possible with power-loss protection, or " +
@@ -95,11 +95,11 @@ func checkDisk(settings config.Config) finding {
 	return f
 }
 
-// socketBufferMin is the size of the socket buffers that quic-go requests.
-const socketBufferMin = 7 << 20
+// socketBufferBytesMin is the size of the socket buffers that quic-go requests.
+const socketBufferBytesMin = 7 << 20
 
-// checkBuffers checks the limits for socket buffers on Linux. There are no such files on other systems.
-func checkBuffers() finding {
+// checkSocketBuffers checks the limits for socket buffers on Linux. There are no such files on other systems.
+func checkSocketBuffers() finding {
 	f := finding{subject: "socket buffers", detail: "large enough"}
 	for _, name := range []string{"rmem_max", "wmem_max"} {
 		text, err := os.ReadFile("/proc/sys/net/core/" + name)
@@ -107,7 +107,7 @@ func checkBuffers() finding {
 			f.detail = "unknown"
 			continue
 		}
-		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit < socketBufferMin {
+		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit < socketBufferBytesMin {
 			f.detail = fmt.Sprintf("%s is %s", name, formatBytes(uint64(limit)))
 			f.advice = "the kernel drops packets under load: run \"sysctl -w net.core.rmem_max=7500000 " +
 				"net.core.wmem_max=7500000\", and make it permanent in /etc/sysctl.d"

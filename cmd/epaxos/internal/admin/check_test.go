@@ -35,7 +35,7 @@ func TestCheckCluster(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(all []cli.ReplicaStatus)
-		advice string // of the first problem; empty if there must be none
+		advice string // advice for the first problem; empty if there must be none
 	}{
 		{"healthy", func([]cli.ReplicaStatus) {}, ""},
 		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "the next failure will block writes: start or replace"},

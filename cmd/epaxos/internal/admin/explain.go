@@ -54,12 +54,12 @@ type explanation struct {
 	commands     []clients.CommandInfo // oldest first
 	unresponsive []epaxos.ReplicaID    // replicas that do not respond to us or to others
 	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
-	replicas     int
-	quorum       int
+	replicaCount int
+	quorumSize   int
 }
 
 func newExplanation(all []commandList, status *server.Status) *explanation {
-	e := &explanation{replicas: len(all), quorum: status.SlowQuorum}
+	e := &explanation{replicaCount: len(all), quorumSize: status.SlowQuorum}
 	for _, one := range all {
 		if !one.Reachable || suspects(status, one.Replica) {
 			e.unresponsive = append(e.unresponsive, one.Replica)
@@ -100,7 +100,7 @@ func (e *explanation) print(env *cli.Env, key string) error {
 		t := cli.NewTable(env.Stdout, "WRITE", "REPLICA", "KEY", "AGE", "STATE")
 		for i := range e.commands {
 			c := &e.commands[i]
-			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatKeys(c.Keys, c.MoreKeys), formatMicros(c.Micros), e.state(c))
+			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatKeys(c.Keys, c.MoreKeys), formatMicros(c.Micros), e.describeState(c))
 		}
 		if err := t.Flush(); err != nil {
 			return err
@@ -111,8 +111,8 @@ func (e *explanation) print(env *cli.Env, key string) error {
 	return nil
 }
 
-// state says what a command waits for.
-func (e *explanation) state(c *clients.CommandInfo) string {
+// describeState says what a command waits for.
+func (e *explanation) describeState(c *clients.CommandInfo) string {
 	leaderDown := slices.Contains(e.unresponsive, c.Leader)
 	switch {
 	case c.Phase == clients.PhaseQueue:
@@ -147,12 +147,12 @@ func (e *explanation) blockerName(c *clients.CommandInfo) string {
 
 // advice says what to do.
 func (e *explanation) advice(key string) string {
-	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == limitPerKey }
+	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == perKeyLimitName }
 	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.unresponsive, c.Leader) }
 	switch {
-	case e.replicas-len(e.unresponsive) < e.quorum:
+	case e.replicaCount-len(e.unresponsive) < e.quorumSize:
 		return fmt.Sprintf("Only %d of %d replicas respond, but a write needs %d: start %s, or repair the network.",
-			e.replicas-len(e.unresponsive), e.replicas, e.quorum, formatReplicas(e.unresponsive))
+			e.replicaCount-len(e.unresponsive), e.replicaCount, e.quorumSize, formatReplicas(e.unresponsive))
 	case len(e.commands) == 0 && len(e.lagging) > 0:
 		return fmt.Sprintf("All writes to %s are finished, but %s has not executed some of them yet.",
 			cli.Printable([]byte(key)), formatReplicas(e.lagging))

@@ -33,7 +33,7 @@ func TestExplanation(t *testing.T) {
 		name   string
 		lists  [3][]clients.CommandInfo
 		silent []epaxos.ReplicaID
-		want   string // with single spaces
+		want   string // the output, with single spaces
 	}{
 		{name: "nothing", want: `No write to k is in flight. "epaxos slow" lists earlier ones.`},
 		{

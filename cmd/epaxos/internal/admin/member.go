@@ -52,38 +52,38 @@ const (
 // memberChange is a membership change.
 type memberChange struct {
 	cli.ClientFlags
-	f, e     string // "auto" or a number
-	force    bool
-	client   *clients.Client
-	members  clients.Members // newest members that any replica reported
-	statuses []cli.ReplicaStatus
+	fFlag, eFlag string // "auto" or a number
+	force        bool
+	client       *clients.Client
+	members      clients.Members // newest members that any replica reported
+	statuses     []cli.ReplicaStatus
 }
 
 func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
-	c.f, c.e = "auto", "auto"
+	c.fFlag, c.eFlag = "auto", "auto"
 	c.ClientFlags.AddFlags(cmd, timeout)
 	c.DialTimeout = changeTimeout
 	if quorums {
-		cmd.Flags().StringVar(&c.f, "f", "auto", fFlagHelp)
-		cmd.Flags().StringVar(&c.e, "e", "auto",
+		cmd.Flags().StringVar(&c.fFlag, "f", "auto", fFlagHelp)
+		cmd.Flags().StringVar(&c.eFlag, "e", "auto",
 			eFlagHelp)
 	}
 	cmd.Flags().BoolVar(&c.force, "force", false, "allow it even if too few voters are running, or only one remains")
 }
 
-// run connects, fetches the members, and calls f.
-func (c *memberChange) run(ctx context.Context, f func(context.Context) error) error {
+// withMembers connects, fetches the members, and calls f.
+func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) error) error {
 	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		c.client = client
-		if err := c.refresh(ctx); err != nil {
+		if err := c.refreshStatuses(ctx); err != nil {
 			return err
 		}
 		return f(ctx)
 	})
 }
 
-// refresh fetches the status of all replicas.
-func (c *memberChange) refresh(ctx context.Context) error {
+// refreshStatuses fetches the status of all replicas.
+func (c *memberChange) refreshStatuses(ctx context.Context) error {
 	all, newest, err := cli.FetchMembers(ctx, c.client)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for {
-		err := c.refresh(ctx)
+		err := c.refreshStatuses(ctx)
 		if err == nil && c.members.Epoch >= epoch {
 			return nil
 		}
@@ -111,11 +111,11 @@ func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
 
 // applyQuorumFlags applies --f and --e.
 func (c *memberChange) applyQuorumFlags(next *clients.Members) error {
-	f, err := parseQuorumFlag("f", c.f)
+	f, err := parseQuorumFlag("f", c.fFlag)
 	if err != nil {
 		return err
 	}
-	e, err := parseQuorumFlag("e", c.e)
+	e, err := parseQuorumFlag("e", c.eFlag)
 	if err != nil {
 		return err
 	}
@@ -143,8 +143,8 @@ func (c *memberChange) propose(ctx context.Context, next clients.Members) error 
 	return nil
 }
 
-// status returns the status of a replica, or nil if it did not respond.
-func (c *memberChange) status(id epaxos.ReplicaID) *cli.ReplicaStatus {
+// statusOf returns the status of a replica, or nil if it did not respond.
+func (c *memberChange) statusOf(id epaxos.ReplicaID) *cli.ReplicaStatus {
 	for i := range c.statuses {
 		if c.statuses[i].Replica == id && c.statuses[i].Reachable {
 			return &c.statuses[i]

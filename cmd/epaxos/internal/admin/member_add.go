@@ -25,10 +25,10 @@ type memberAddition struct {
 	clusterDir string
 	outDir     string
 	addr, name string
-	learner    bool // do not promote it
-	voter      bool // add it as a voter
+	asLearner  bool // do not promote it
+	asVoter    bool // add it as a voter
 	noWait     bool
-	joined     bootstrap.JoinResult
+	joinResult bootstrap.JoinResult
 }
 
 func (a *memberAddition) addFlags(cmd *cobra.Command) {
@@ -59,14 +59,14 @@ If you interrupt it, run "epaxos member promote" later. NAME is the site or regi
 		Args: cobra.MaximumNArgs(1),
 	}
 	a.addFlags(cmd)
-	cmd.Flags().BoolVar(&a.learner, "learner", false, "do not make it a voter")
-	cmd.Flags().BoolVar(&a.voter, "voter", false, "make it a voter at once, before it has caught up")
+	cmd.Flags().BoolVar(&a.asLearner, "learner", false, "do not make it a voter")
+	cmd.Flags().BoolVar(&a.asVoter, "voter", false, "make it a voter at once, before it has caught up")
 	cmd.MarkFlagsMutuallyExclusive("learner", "voter")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		if len(args) > 0 {
 			a.name = args[0]
 		}
-		return a.run(ctx, func(ctx context.Context) error { return a.add(ctx, 0) })
+		return a.withMembers(ctx, func(ctx context.Context) error { return a.add(ctx, 0) })
 	})
 	return cmd
 }
@@ -85,13 +85,13 @@ one has caught up. If it is down, the new one can use its address.` + cli.ExitHe
 	a.addFlags(cmd)
 	cmd.Flags().StringVar(&a.name, "name", "", "`site` or region of the new replica (default that of the old one)")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return a.run(ctx, func(ctx context.Context) error {
+		return a.withMembers(ctx, func(ctx context.Context) error {
 			old, votes, err := a.findMember(args[0])
 			if err != nil {
 				return err
 			}
-			a.name, a.learner = cmp.Or(a.name, old.Name), !votes
-			a.voter = votes && a.status(old.Replica) == nil
+			a.name, a.asLearner = cmp.Or(a.name, old.Name), !votes
+			a.asVoter = votes && a.statusOf(old.Replica) == nil
 			return a.add(ctx, old.Replica)
 		})
 	})
@@ -105,13 +105,13 @@ func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 	if err := a.makeDirectory(id); err != nil {
 		return err
 	}
-	next, final := a.members.Clone(), a.learner || a.voter
+	next, final := a.members.Clone(), a.asLearner || a.asVoter
 	next.NextReplica = id + 1
 	if final {
 		next.Remove(old)
 	}
-	own := a.joined.Member
-	if a.voter {
+	own := a.joinResult.Member
+	if a.asVoter {
 		next.Voters = append(next.Voters, own)
 		if err := a.applyQuorumFlags(&next); err != nil {
 			return a.removeUnusedDir(err)
@@ -123,11 +123,11 @@ func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 		return a.removeUnusedDir(err)
 	}
 	role := clients.RoleLearner
-	if a.voter {
+	if a.asVoter {
 		role = clients.RoleVoter
 	}
 	a.progressf("replica %d is a %s in epoch %d; start it:\n  epaxos serve --config %s", id, role, a.members.Epoch,
-		a.joined.Config)
+		a.joinResult.Config)
 	if a.noWait {
 		if !final {
 			a.progressf("when it has caught up, make it a voter:\n  epaxos member promote %d", id)
@@ -188,7 +188,7 @@ func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 	if err != nil {
 		return err
 	}
-	a.joined = joined
+	a.joinResult = joined
 	if joined.Created {
 		a.progressf("created the directory of replica %d: %s", id, joined.Dir)
 		if a.outDir == "" {
@@ -201,10 +201,10 @@ func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 // removeUnusedDir deletes the directory of a replica, provided that the replica has certainly not been added to the
 // cluster. In this case, its ID can be used again.
 func (a *memberAddition) removeUnusedDir(err error) error {
-	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joined.Created {
+	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joinResult.Created {
 		return err
 	}
-	return errors.Join(err, os.RemoveAll(a.joined.Dir))
+	return errors.Join(err, os.RemoveAll(a.joinResult.Dir))
 }
 
 // awaitRole waits until a replica has its new role and has caught up.

@@ -23,7 +23,7 @@ again.` + cli.ExitHelpSuffix,
 	}
 	c.addFlags(cmd, changeTimeout, true)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return c.run(ctx, func(ctx context.Context) error {
+		return c.withMembers(ctx, func(ctx context.Context) error {
 			old, votes, err := c.findMember(args[0])
 			if err != nil {
 				return err
@@ -58,7 +58,7 @@ func memberPromoteCommand(env *cli.Env) *cobra.Command {
 	}
 	c.addFlags(cmd, catchUpTimeout, true)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return c.run(ctx, func(ctx context.Context) error {
+		return c.withMembers(ctx, func(ctx context.Context) error {
 			m, votes, err := c.findMember(args[0])
 			if err != nil {
 				return err
@@ -87,7 +87,7 @@ slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` +
 	c.addFlags(cmd, changeTimeout, true)
 	cmd.MarkFlagsOneRequired("f", "e")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		return c.run(ctx, func(ctx context.Context) error {
+		return c.withMembers(ctx, func(ctx context.Context) error {
 			next := c.members.Clone()
 			if err := c.applyQuorumFlags(&next); err != nil {
 				return err
@@ -114,7 +114,7 @@ it.` + cli.ExitHelpSuffix,
 	}
 	c.addFlags(cmd, changeTimeout, false)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		return c.run(ctx, func(ctx context.Context) error {
+		return c.withMembers(ctx, func(ctx context.Context) error {
 			level, err := c.highestCommonFormat()
 			if err != nil {
 				return err
@@ -156,7 +156,7 @@ with --endpoint.` + cli.ExitHelpSuffix,
 	cmd.Flags().StringVar(&name, "name", "", "its `site` or region")
 	cmd.MarkFlagsOneRequired("addr", "name")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return c.run(ctx, func(ctx context.Context) error {
+		return c.withMembers(ctx, func(ctx context.Context) error {
 			m, _, err := c.findMember(args[0])
 			if err != nil {
 				return err
@@ -180,7 +180,7 @@ with --endpoint.` + cli.ExitHelpSuffix,
 func (c *memberChange) highestCommonFormat() (uint32, error) {
 	level := uint32(0)
 	for _, m := range slices.Concat(c.members.Voters, c.members.Learners) {
-		s := c.status(m.Replica)
+		s := c.statusOf(m.Replica)
 		switch {
 		case s == nil && c.force:
 			continue

@@ -58,12 +58,12 @@ type memberJSON struct {
 	Role             clients.Role     `json:"role"`
 	State            string           `json:"state"`
 	Reachable        bool             `json:"reachable"`
-	Epoch            uint64           `json:"epoch,omitempty"` // that the replica is in
+	Epoch            uint64           `json:"epoch,omitempty"` // the epoch that the replica is in
 	Formats          []uint32         `json:"formats,omitempty"`
 	Lag              uint64           `json:"lag_instances"`
-	LagMS            int64            `json:"lag_progress_ms"` // since its last progress, if it is behind
+	LagMS            int64            `json:"lag_progress_ms"` // time since its last progress, if it is behind
 	BlocksTruncation bool             `json:"holds_back"`      // the others keep their logs for it
-	AgeMS            int64            `json:"age_ms"`          // of a learner's state, at most
+	AgeMS            int64            `json:"age_ms"`          // maximum age of a learner's state
 }
 
 // printMembers prints the members of the newest epoch that any replica has reported.

@@ -16,8 +16,8 @@ func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: &cli.Env{Stdout: new(strings.Builder)}, Profile: servertest.StartCluster(t, 1)}}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	c.Formats, c.Output, c.Timeout, c.f, c.e = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"
-	err := c.run(ctx, func(ctx context.Context) error {
+	c.Formats, c.Output, c.Timeout, c.fFlag, c.eFlag = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"
+	err := c.withMembers(ctx, func(ctx context.Context) error {
 		next := c.members.Clone()
 		if err := c.propose(ctx, next); err != nil {
 			return err

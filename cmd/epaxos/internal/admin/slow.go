@@ -196,8 +196,8 @@ func formatKeys(keys []string, more int) string {
 	return strings.Join(names, ", ")
 }
 
-// limitPerKey is the setting that delays writes to a busy key.
-const limitPerKey = "limits.in_flight_per_key"
+// perKeyLimitName is the setting that delays writes to a busy key.
+const perKeyLimitName = "limits.in_flight_per_key"
 
 // slowReason says what has delayed a write most.
 func slowReason(c *clients.CommandInfo) string {
@@ -210,7 +210,7 @@ func slowReason(c *clients.CommandInfo) string {
 	switch {
 	case 2*c.StalledMicros > c.Micros:
 		return "the replica was stopped, or its disk did not respond"
-	case longest == clients.PhaseQueue && c.Limit == limitPerKey:
+	case longest == clients.PhaseQueue && c.Limit == perKeyLimitName:
 		return "too many writes to this key at once (" + c.Limit + ")"
 	case longest == clients.PhaseQueue && c.Limit != "":
 		return "too many writes at this replica at once (" + c.Limit + ")"

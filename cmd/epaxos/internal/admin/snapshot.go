@@ -99,7 +99,7 @@ func saveSnapshot(
 	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
 	if err == nil {
 		err = snapshot.Save(ctx, out, clients.AtReplica(replica))
-		_ = snapshot.Release(context.WithoutCancel(ctx)) // otherwise it expires
+		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // it names the signal

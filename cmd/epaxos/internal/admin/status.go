@@ -122,8 +122,8 @@ func printBlockedTruncation(env *cli.Env, all []cli.ReplicaStatus) {
 		held.Truncate(time.Second), longest.Replica, formatBytes(longest.LogBytes))
 }
 
-// retainedEpochThreshold is how much disk space the initial state of an epoch can use before we report it.
-const retainedEpochThreshold = 64 << 20
+// retainedEpochThresholdBytes is how much disk space the initial state of an epoch can use before we report it.
+const retainedEpochThresholdBytes = 64 << 20
 
 // printRetainedEpoch prints the voters for which the initial state of the epoch is still kept.
 func printRetainedEpoch(env *cli.Env, all []cli.ReplicaStatus) {
@@ -137,7 +137,7 @@ func printRetainedEpoch(env *cli.Env, all []cli.ReplicaStatus) {
 			most = one.Status
 		}
 	}
-	if most == nil || most.EpochBytes < retainedEpochThreshold {
+	if most == nil || most.EpochBytes < retainedEpochThresholdBytes {
 		return
 	}
 	var absent []string

@@ -29,7 +29,7 @@ type ClientFlags struct {
 	requestID string   // ID of the write; may be empty
 
 	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
-	Cluster     [16]byte      // of the profile, once connected
+	Cluster     [16]byte      // the cluster ID of the profile, once connected
 	deadline    time.Time     // when the timeout ends
 }
 
@@ -102,8 +102,8 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*clients.Client, func(), error) {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cmp.Or(c.DialTimeout, c.Timeout)))
 	defer cancel()
-	if c.Env.Shared != nil && len(c.Endpoints) == 0 && c.Profile == c.Env.Shared.Profile {
-		client, err := c.Env.Shared.Connect(ctx, access)
+	if c.Env.SharedClient != nil && len(c.Endpoints) == 0 && c.Profile == c.Env.SharedClient.Profile {
+		client, err := c.Env.SharedClient.Connect(ctx, access)
 		return client, func() {}, err
 	}
 	// A session requires one more round trip for writes. However, it gives them request IDs, which allow the user to
@@ -145,8 +145,8 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 			return profile.Profile{}, UsageErrorf("--endpoint %q: must be host:port", endpoint)
 		}
 	}
-	if c.Profile == "" && c.Env.Shared != nil {
-		c.Profile = c.Env.Shared.Profile
+	if c.Profile == "" && c.Env.SharedClient != nil {
+		c.Profile = c.Env.SharedClient.Profile
 	}
 	if c.Profile == "" {
 		c.Profile, _ = c.Env.LookupEnv(ProfileEnv)
@@ -171,7 +171,7 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 // SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.
 type SharedClient struct {
 	Profile   string
-	Endpoints []string // instead of those of the profile
+	Endpoints []string // if set, they replace the endpoints of the profile
 	mu        sync.Mutex
 	client    *clients.Client
 }

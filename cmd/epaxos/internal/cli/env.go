@@ -16,14 +16,14 @@ type Env struct {
 	LookupEnv         func(name string) (value string, found bool)
 	Environ           []string      // all variables, as "NAME=value"
 	ShellStdin        io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
-	Shared            *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
+	SharedClient      *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
 	CompletionTimeout time.Duration // timeout of completions
 }
 
 // ChildStdin returns the input for a program that a command starts. In "epaxos shell", this must not include the lines
 // that follow, because they are commands.
 func (env *Env) ChildStdin() io.Reader {
-	if env.Shared == nil {
+	if env.SharedClient == nil {
 		return env.Stdin
 	}
 	return env.ShellStdin

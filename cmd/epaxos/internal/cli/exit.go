@@ -16,16 +16,16 @@ import (
 
 // The exit codes of every command.
 const (
-	ExitOK          = 0
-	ExitFailed      = 1
-	ExitUsage       = 2
-	ExitUnknown     = 3
-	ExitUnavailable = 4
-	ExitSuperseded  = 5
-	ExitRetired     = 6
-	ExitLockLost    = 7
-	ExitForgotten   = 8
-	ExitOutputLost  = 9
+	ExitOK               = 0
+	ExitFailed           = 1
+	ExitUsage            = 2
+	ExitOutcomeUnknown   = 3
+	ExitUnavailable      = 4
+	ExitSuperseded       = 5
+	ExitRetired          = 6
+	ExitLockLost         = 7
+	ExitOutcomeForgotten = 8
+	ExitOutputLost       = 9
 )
 
 // ExitHelp describes the exit codes.
@@ -50,14 +50,14 @@ type ExitError struct {
 	Err  error // nil if the output of the command already explains it
 }
 
-func (f *ExitError) Error() string {
-	if f.Err == nil {
-		return fmt.Sprintf("exit code %d", f.Code)
+func (e *ExitError) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("exit code %d", e.Code)
 	}
-	return f.Err.Error()
+	return e.Err.Error()
 }
 
-func (f *ExitError) Unwrap() error { return f.Err }
+func (e *ExitError) Unwrap() error { return e.Err }
 
 // Run runs a command line with the commands of newRoot, prints its error, and returns the exit code of the process.
 func Run(ctx context.Context, env *Env, newRoot func(*Env) *cobra.Command, args []string) int {
@@ -176,9 +176,9 @@ func exitCodeFor(err error) int {
 	}
 	switch {
 	case IsOutcomeForgotten(e):
-		return ExitForgotten
+		return ExitOutcomeForgotten
 	case e.Outcome == clients.Unknown:
-		return ExitUnknown
+		return ExitOutcomeUnknown
 	case e.Outcome == clients.Applied:
 		return ExitFailed // it took effect, but we cannot decode its result
 	}

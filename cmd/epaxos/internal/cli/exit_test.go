@@ -24,9 +24,9 @@ func TestExitCodesOfClientErrors(t *testing.T) {
 		{&clients.Error{Code: clients.CodeCanceled, Outcome: clients.NotApplied}, ExitFailed},
 		{&clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied}, ExitFailed},
 		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Applied}, ExitFailed},
-		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown}, ExitUnknown},
-		{&clients.Error{Code: clients.CodeCanceled, Outcome: clients.Unknown}, ExitUnknown},
-		{fmt.Errorf("at last: %w", &clients.Error{Code: clients.CodeInternal, Outcome: clients.Unknown}), ExitUnknown},
+		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown}, ExitOutcomeUnknown},
+		{&clients.Error{Code: clients.CodeCanceled, Outcome: clients.Unknown}, ExitOutcomeUnknown},
+		{fmt.Errorf("at last: %w", &clients.Error{Code: clients.CodeInternal, Outcome: clients.Unknown}), ExitOutcomeUnknown},
 		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.NotApplied}, ExitUnavailable},
 		{&clients.Error{Code: clients.CodeOverloaded, Outcome: clients.NotApplied}, ExitUnavailable},
 		{&clients.Error{Code: clients.CodeUnavailable, Outcome: clients.NotApplied}, ExitUnavailable},
@@ -48,14 +48,14 @@ func TestErrorsSuggestACommand(t *testing.T) {
 		exit    int
 		advice  []string
 	}{
-		{clients.CodeTimeout, clients.Unknown, ExitUnknown, []string{status, settle}},
+		{clients.CodeTimeout, clients.Unknown, ExitOutcomeUnknown, []string{status, settle}},
 		{clients.CodeTimeout, clients.NotApplied, ExitUnavailable, []string{status}},
 		{clients.CodeUnavailable, clients.NotApplied, ExitUnavailable, []string{status}},
-		{clients.CodeInternal, clients.Unknown, ExitUnknown, []string{settle}},
+		{clients.CodeInternal, clients.Unknown, ExitOutcomeUnknown, []string{settle}},
 		{clients.CodeInvalid, clients.NotApplied, ExitFailed, nil},
-		{clients.CodeSessionGone, clients.Unknown, ExitForgotten, []string{session}},
-		{clients.CodeSessionCovered, clients.Unknown, ExitForgotten, []string{session}},
-		{clients.CodeHistory, clients.Unknown, ExitForgotten, []string{session}},
+		{clients.CodeSessionGone, clients.Unknown, ExitOutcomeForgotten, []string{session}},
+		{clients.CodeSessionCovered, clients.Unknown, ExitOutcomeForgotten, []string{session}},
+		{clients.CodeHistory, clients.Unknown, ExitOutcomeForgotten, []string{session}},
 		{clients.CodeSessionGone, clients.NotApplied, ExitFailed, nil},
 	} {
 		root := &cobra.Command{RunE: RunFunc(func(context.Context, []string) error {

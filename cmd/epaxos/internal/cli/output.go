@@ -21,23 +21,23 @@ type checkedWriter struct {
 	err error
 }
 
-func (o *checkedWriter) Write(p []byte) (int, error) {
+func (w *checkedWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil // a full device would return an error
 	}
-	n, err := o.w.Write(p)
+	n, err := w.w.Write(p)
 	if err != nil {
-		o.mu.Lock()
-		o.err = cmp.Or(o.err, err)
-		o.mu.Unlock()
+		w.mu.Lock()
+		w.err = cmp.Or(w.err, err)
+		w.mu.Unlock()
 	}
 	return n, err
 }
 
-func (o *checkedWriter) firstError() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.err
+func (w *checkedWriter) firstError() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err
 }
 
 // Printable returns bytes as text that is safe to print on a terminal. Plain text isn't changed, and other text is

@@ -28,8 +28,8 @@ const httpConnectionsMax = 16 << 10
 type agentFlags struct {
 	profile     string
 	users       []string
-	http        string
-	redis       string
+	httpAddr    string
+	redisAddr   string
 	redisPrefix string
 	allowRemote bool
 	timeout     time.Duration
@@ -57,8 +57,8 @@ Consul token or Redis password.`,
 		cli.ProfileEnv+")")
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
-	flags.StringVar(&f.http, "http", "", "serve Consul's HTTP API at this `host:port`")
-	flags.StringVar(&f.redis, "redis", "", "serve the Redis protocol at this `host:port`")
+	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
+	flags.StringVar(&f.redisAddr, "redis", "", "serve the Redis protocol at this `host:port`")
 	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
 		"store the keys of Redis clients under this `prefix` and the database number")
 	flags.BoolVar(&f.allowRemote, "allow-remote", false, "allow addresses other than loopback, although there is no TLS")
@@ -66,7 +66,7 @@ Consul token or Redis password.`,
 	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
 	cmd.MarkFlagsOneRequired("http", "redis")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
-		return logErrorAsJSON(env, cmd, f.logFormat, f.run(ctx, env))
+		return logErrorAsJSON(env, cmd, f.logFormat, f.runAgent(ctx, env))
 	})
 	return cmd
 }
@@ -78,10 +78,10 @@ type agentProtocol struct {
 	start func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context))
 }
 
-func (f *agentFlags) run(ctx context.Context, env *cli.Env) error {
+func (f *agentFlags) runAgent(ctx context.Context, env *cli.Env) error {
 	ctx, restore := cli.CancelOnSignal(ctx)
 	defer restore()
-	if f.logFormat != "text" && f.logFormat != logJSON {
+	if f.logFormat != "text" && f.logFormat != logFormatJSON {
 		return cli.UsageErrorf("--log-format %q: must be text or json", f.logFormat)
 	}
 	if f.redisPrefix == "" {
@@ -95,8 +95,8 @@ func (f *agentFlags) run(ctx context.Context, env *cli.Env) error {
 	}
 	defer users.Close()
 	protocols := []agentProtocol{
-		{"Consul's HTTP API", f.http, startConsul},
-		{"the Redis protocol", f.redis, f.startRedis(log)},
+		{"Consul's HTTP API", f.httpAddr, startConsul},
+		{"the Redis protocol", f.redisAddr, f.startRedis(log)},
 	}
 	ended := make(chan error, len(protocols))
 	for _, p := range protocols {

@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// mappedBytes is the part of the limit that we leave for what Go does not count: the program and the files that Badger
-// is writing.
-const mappedBytes = 64 << 20
+// mappedReserveBytes is the part of the limit that we leave for what Go does not count: the program and the files that
+// Badger is writing.
+const mappedReserveBytes = 64 << 20
 
 // LimitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
 // quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
@@ -19,7 +19,7 @@ func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) conf
 		limit = config.Bytes(smallestLimit(memlimit.FromSystem, memlimit.FromCgroup) / 4 * 3)
 	}
 	if value, _ := lookupEnv("GOMEMLIMIT"); value == "" && limit > 0 {
-		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedBytes)))
+		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedReserveBytes)))
 	}
 	return limit
 }

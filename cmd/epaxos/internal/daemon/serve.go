@@ -82,10 +82,10 @@ func logErrorAsJSON(env *cli.Env, cmd *cobra.Command, format string, err error) 
 			format = flag.Value.String()
 		}
 	}
-	if err == nil || format != logJSON {
+	if err == nil || format != logFormatJSON {
 		return err
 	}
-	newLogger(env, config.Log{Format: logJSON}).Error(err.Error())
+	newLogger(env, config.Log{Format: logFormatJSON}).Error(err.Error())
 	if failed, ok := errors.AsType[*cli.ExitError](err); ok {
 		return &cli.ExitError{Code: failed.Code}
 	}
@@ -169,11 +169,11 @@ func warnIgnoredSettings(log *slog.Logger, settings config.Config, members clien
 	}
 }
 
-const logJSON = "json"
+const logFormatJSON = "json"
 
 func newLogger(env *cli.Env, settings config.Log) *slog.Logger {
 	options := &slog.HandlerOptions{Level: settings.Level}
-	if settings.Format == logJSON {
+	if settings.Format == logFormatJSON {
 		return slog.New(slog.NewJSONHandler(env.Stderr, options))
 	}
 	return slog.New(slog.NewTextHandler(env.Stderr, options))

@@ -9,8 +9,8 @@ import (
 
 // Linux may delay the timers of a thread by its timer slack, in nanoseconds.
 const (
-	timerSlackDefault = 50_000
-	timerSlack        = 500_000
+	timerSlackDefaultNanos = 50_000
+	timerSlackNanos        = 500_000
 )
 
 // init lets Linux delay the timers of a replica by half a millisecond. While a process is busy, a thread of Go's
@@ -23,12 +23,12 @@ func init() {
 	}
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	program, unknown := os.Executable()
-	if err != nil || unknown != nil || slack != timerSlackDefault { // otherwise somebody has set it, perhaps we
+	if err != nil || unknown != nil || slack != timerSlackDefaultNanos { // otherwise somebody has set it, perhaps we
 		return
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if unix.Prctl(unix.PR_SET_TIMERSLACK, timerSlack, 0, 0, 0) == nil {
+	if unix.Prctl(unix.PR_SET_TIMERSLACK, timerSlackNanos, 0, 0, 0) == nil {
 		_ = unix.Exec(program, os.Args, os.Environ()) // if this fails, we only use more CPU time
 	}
 }

@@ -54,9 +54,9 @@ func electCommand(env *cli.Env) *cobra.Command {
 
 func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, value []byte) error {
 	campaignCtx := ctx
-	if r.wait > 0 {
+	if r.waitTimeout > 0 {
 		var cancel context.CancelFunc
-		campaignCtx, cancel = context.WithTimeout(ctx, r.wait)
+		campaignCtx, cancel = context.WithTimeout(ctx, r.waitTimeout)
 		defer cancel()
 	}
 	leadership, err := recipes.NewElection(s, name).Campaign(campaignCtx, value)

@@ -43,7 +43,7 @@ epaxos lock NAME -- sh -c './nightly.sh || exit 100'`
 const (
 	exitNotExecutable = 126
 	exitNotFound      = 127
-	exitSignal        = 128 // plus the number of the signal
+	exitSignalBase    = 128 // plus the number of the signal
 )
 
 // Environment variables of the command.
@@ -55,10 +55,10 @@ const (
 // lockRunner contains what lock and elect share: both of them hold something until the process is interrupted.
 type lockRunner struct {
 	cli.ClientFlags
-	ttl       time.Duration
-	wait      time.Duration
-	readLock  bool // --read
-	writeLock bool // --write
+	ttl         time.Duration
+	waitTimeout time.Duration
+	readLock    bool // --read
+	writeLock   bool // --write
 }
 
 func (r *lockRunner) addLockFlags(cmd *cobra.Command) {
@@ -66,7 +66,7 @@ func (r *lockRunner) addLockFlags(cmd *cobra.Command) {
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting and for each request"
 	cmd.Flags().DurationVar(&r.ttl, "ttl", recipes.TTLDefault,
 		"others can take over if the cluster does not hear from this process for this time")
-	cmd.Flags().DurationVar(&r.wait, "wait", 0, "stop waiting after this time; 0 waits forever")
+	cmd.Flags().DurationVar(&r.waitTimeout, "wait", 0, "stop waiting after this time; 0 waits forever")
 }
 
 func lockCommand(env *cli.Env) *cobra.Command {
@@ -93,9 +93,9 @@ func lockCommand(env *cli.Env) *cobra.Command {
 // withSession opens a session for f and closes it afterwards, which releases all locks that are still being held.
 // Signals cancel the context of f.
 func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
-	if r.ttl < time.Second || r.wait < 0 {
+	if r.ttl < time.Second || r.waitTimeout < 0 {
 		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", r.ttl,
-			r.wait)
+			r.waitTimeout)
 	}
 	access, err := r.LoadProfile()
 	if err != nil {
@@ -156,9 +156,9 @@ func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 }
 
 func (r *lockRunner) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
-	if r.wait > 0 {
+	if r.waitTimeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.wait)
+		ctx, cancel = context.WithTimeout(ctx, r.waitTimeout)
 		defer cancel()
 	}
 	switch {
@@ -174,11 +174,11 @@ func (r *lockRunner) acquire(ctx context.Context, s *recipes.Session, name strin
 func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil: // interrupted
-		return &cli.ExitError{Code: exitSignal + int(syscall.SIGINT)}
+		return &cli.ExitError{Code: exitSignalBase + int(syscall.SIGINT)}
 	case errors.Is(err, recipes.ErrLost):
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: err}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("still held by others after %v: %w", r.wait, err)}
+		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("still held by others after %v: %w", r.waitTimeout, err)}
 	}
 	return err
 }

@@ -59,7 +59,7 @@ func (g *processGroup) close(grace time.Duration) {
 }
 
 // runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a
-// signal. When run returns, there are no processes left in the group. It returns the exit code of the command.
+// signal. When it returns, there are no processes left in the group. It returns the exit code of the command.
 func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
 	// The loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes,
 	// there is at least half of the TTL left.
@@ -109,7 +109,7 @@ func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, c
 // childExitCode returns the exit code that a shell would report.
 func childExitCode(state *os.ProcessState) int {
 	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return exitSignal + int(status.Signal())
+		return exitSignalBase + int(status.Signal())
 	}
 	return state.ExitCode()
 }

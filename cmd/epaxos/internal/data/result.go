@@ -26,26 +26,26 @@ func newValueJSON(b []byte) valueJSON {
 	return valueJSON{Bytes: b}
 }
 
-func (t *valueJSON) printable() string {
+func (v *valueJSON) printable() string {
 	switch {
-	case t.Text != nil:
-		return cli.Printable([]byte(*t.Text))
-	case t.Bytes != nil:
-		return cli.Printable(t.Bytes)
+	case v.Text != nil:
+		return cli.Printable([]byte(*v.Text))
+	case v.Bytes != nil:
+		return cli.Printable(v.Bytes)
 	}
 	return "-"
 }
 
 // bytes returns the value, which is empty if it is not set.
-func (t *valueJSON) bytes() []byte {
-	if t.Text != nil {
-		return []byte(*t.Text)
+func (v *valueJSON) bytes() []byte {
+	if v.Text != nil {
+		return []byte(*v.Text)
 	}
-	return t.Bytes
+	return v.Bytes
 }
 
 // fieldsSet counts how many of the two fields are set.
-func (t *valueJSON) fieldsSet() int { return countTrue(t.Text != nil, t.Bytes != nil) }
+func (v *valueJSON) fieldsSet() int { return countTrue(v.Text != nil, v.Bytes != nil) }
 
 // keyJSON is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
 // look the same.
@@ -68,9 +68,9 @@ type resultJSON struct {
 	valueJSON
 	Omitted bool             `json:"omitted,omitempty"` // the value did not fit into the response
 	Version uint64           `json:"version"`
-	Lease   string           `json:"lease,omitempty"` // to which the key is attached
+	Lease   string           `json:"lease,omitempty"` // the lease to which the key is attached
 	Expires time.Time        `json:"expires,omitzero"`
-	Pairs   []pairJSON       `json:"pairs,omitempty"` // of a range
+	Pairs   []pairJSON       `json:"pairs,omitempty"` // the keys of a range
 	Count   *int             `json:"count,omitempty"`
 	Next    keyJSON          `json:"next,omitempty"` // first key of the next page
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
@@ -79,7 +79,7 @@ type resultJSON struct {
 	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
 	Token   string           `json:"token,omitempty"`  // read token, for later session reads
 
-	path      string // instead of fast or slow
+	pathLabel string // if set, printed instead of "fast" or "slow"
 	leaseGone bool
 }
 
@@ -166,11 +166,11 @@ func (c *keyCommand) printResult(s resultJSON) error {
 		return c.printRaw(s.bytes())
 	}
 	if s.Home != 0 {
-		s.path = fmt.Sprintf("home %d", s.Home)
+		s.pathLabel = fmt.Sprintf("home %d", s.Home)
 	}
 	t := cli.NewTable(c.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
 	t.AddRow(cli.Printable([]byte(s.Key)), s.resultCell(), s.valueCell(), s.Version, s.Replica,
-		cmp.Or(s.path, pathName(s.Fast)))
+		cmp.Or(s.pathLabel, pathName(s.Fast)))
 	return t.Flush()
 }
 

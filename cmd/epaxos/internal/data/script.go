@@ -32,7 +32,7 @@ type condition struct {
 	Exists  *bool   `json:"exists"`
 	keyRange
 	Count *uint64 `json:"count"`
-	Lease string  `json:"lease"` // - for none
+	Lease string  `json:"lease"` // a lease ID, or "-" for none
 
 	lease clients.LeaseID
 }
@@ -64,8 +64,8 @@ func (r *keyRange) span() clients.Span {
 	return clients.Span{From: r.From, End: r.To}
 }
 
-// check validates the range. It must be empty if it isn't used by the operation.
-func (r *keyRange) check(needed bool) error {
+// validate validates the range. It must be empty if it isn't used by the operation.
+func (r *keyRange) validate(needed bool) error {
 	bounds := r.From != "" || r.To != ""
 	switch {
 	case r.Prefix != nil && bounds:
@@ -124,7 +124,7 @@ func countTrue(all ...bool) (n int) {
 	return n
 }
 
-func (c *condition) compare() clients.Compare {
+func (c *condition) toCompare() clients.Compare {
 	switch relation := relations[c.Relation]; {
 	case c.Number != nil:
 		return clients.CompareNumber(c.Key, relation, *c.Number)
@@ -177,7 +177,7 @@ func parseScript(name string, content []byte) (script, error) {
 			return script{}, cli.UsageErrorf("%s:%d:%d: %v", name, number, column, err)
 		}
 	}
-	return s, s.check(name)
+	return s, s.validate(name)
 }
 
 func parseJSON(name string, content []byte) (script, error) {
@@ -190,7 +190,7 @@ func parseJSON(name string, content []byte) (script, error) {
 			return script{}, cli.UsageErrorf("%s:%s: unexpected data after the closing brace", name,
 				positionOf(content, decoder.InputOffset()))
 		}
-		return s, s.check(name)
+		return s, s.validate(name)
 	}
 	offset := decoder.InputOffset()
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
@@ -208,13 +208,13 @@ func positionOf(content []byte, offset int64) string {
 	return fmt.Sprintf("%d:%d", bytes.Count(before, []byte("\n"))+1, max(utf8.RuneCount(before[begin:]), 1))
 }
 
-// check applies defaults and validates the transaction.
-func (s *script) check(name string) error {
+// validate applies defaults and validates the transaction.
+func (s *script) validate(name string) error {
 	if len(s.If)+len(s.Then)+len(s.Else) == 0 {
 		return cli.UsageErrorf("%s: the transaction is empty: see \"epaxos txn --help\"", name)
 	}
 	for i := range s.If {
-		if err := s.If[i].check(); err != nil {
+		if err := s.If[i].validate(); err != nil {
 			return cli.UsageErrorf("%s: condition %d: %v", name, i+1, err)
 		}
 	}
@@ -223,7 +223,7 @@ func (s *script) check(name string) error {
 		steps []step
 	}{{"then", s.Then}, {"else", s.Else}} {
 		for i := range branch.steps {
-			if err := branch.steps[i].check(); err != nil {
+			if err := branch.steps[i].validate(); err != nil {
 				return cli.UsageErrorf("%s: operation %d of %s: %v", name, i+1, branch.name, err)
 			}
 		}
@@ -231,7 +231,7 @@ func (s *script) check(name string) error {
 	return nil
 }
 
-func (c *condition) check() error {
+func (c *condition) validate() error {
 	if c.Relation == "" {
 		c.Relation = "="
 	}
@@ -247,7 +247,7 @@ func (c *condition) check() error {
 	if c.Exists != nil && c.Relation != "=" {
 		return errors.New("exists does not support a relation")
 	}
-	return c.keyRange.check(c.Count != nil)
+	return c.keyRange.validate(c.Count != nil)
 }
 
 func (c *condition) checkLease() (err error) {
@@ -261,7 +261,7 @@ func (c *condition) checkLease() (err error) {
 	return err
 }
 
-func (s *step) check() error {
+func (s *step) validate() error {
 	kind, known := stepKinds[s.Op]
 	switch {
 	case !known:
@@ -279,7 +279,7 @@ func (s *step) check() error {
 	case kind.usesRange && s.Key != "":
 		return fmt.Errorf("%s does not support a key: use prefix, or from and to", s.Op)
 	}
-	err := s.keyRange.check(kind.usesRange)
+	err := s.keyRange.validate(kind.usesRange)
 	if err == nil && s.Lease != "" {
 		s.lease, err = parseLease(s.Lease)
 	}

@@ -149,7 +149,7 @@ func FuzzParseScript(f *testing.F) {
 				c.fieldsSet()+countTrue(c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}
-			s.If[i].compare()
+			s.If[i].toCompare()
 		}
 		for _, one := range append(s.Then, s.Else...) {
 			one.operation()

@@ -13,11 +13,11 @@ import (
 
 // syntaxError is an error in one word of a line, or at the end of the line if there is no such word.
 type syntaxError struct {
-	word int // from 0
-	text string
+	wordIndex int // position in the line, counted from 0
+	text      string
 }
 
-func (m *syntaxError) Error() string { return m.text }
+func (e *syntaxError) Error() string { return e.text }
 
 func syntaxErrorf(word int, format string, args ...any) error {
 	return &syntaxError{word, fmt.Sprintf(format, args...)}
@@ -32,8 +32,8 @@ func (s *script) parseLine(line string) (column int, err error) {
 	if err == nil {
 		return 0, nil
 	}
-	if m, ok := errors.AsType[*syntaxError](err); ok && m.word < len(columns) {
-		return columns[m.word], err
+	if m, ok := errors.AsType[*syntaxError](err); ok && m.wordIndex < len(columns) {
+		return columns[m.wordIndex], err
 	}
 	return utf8.RuneCountInString(strings.TrimRightFunc(line, unicode.IsSpace)) + 1, err
 }

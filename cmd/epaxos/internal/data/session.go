@@ -179,7 +179,7 @@ func settleRequest(ctx context.Context, c *cli.ClientFlags, client *clients.Clie
 		return err
 	}
 	if unresolved {
-		return &cli.ExitError{Code: cli.ExitForgotten}
+		return &cli.ExitError{Code: cli.ExitOutcomeForgotten}
 	}
 	return failUnless(r.Outcome == clients.Applied)
 }

@@ -111,7 +111,7 @@ func readScript(env *cli.Env, args []string) (script, error) {
 }
 
 func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s script) error {
-	txn := s.build(client.Txn(ctx))
+	txn := s.buildTxn(client.Txn(ctx))
 	result, err := txn.Commit()
 	if err != nil {
 		return err
@@ -126,9 +126,9 @@ func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s s
 	return failUnless(result.Succeeded)
 }
 
-func (s *script) build(txn *clients.Txn) *clients.Txn {
+func (s *script) buildTxn(txn *clients.Txn) *clients.Txn {
 	for _, condition := range s.If {
-		txn.If(condition.compare())
+		txn.If(condition.toCompare())
 	}
 	for _, step := range s.Then {
 		txn.Then(step.operation())
@@ -154,7 +154,7 @@ func printFootprint(c *cli.ClientFlags, s script) error {
 	if !slices.Contains(c.Formats, c.Output) {
 		return cli.UsageErrorf("--output %q: must be %s", c.Output, cli.JoinChoices(c.Formats))
 	}
-	footprint, err := kv.Machine{}.Footprint(s.build(new(clients.Client).Txn(context.Background())).Payload())
+	footprint, err := kv.Machine{}.Footprint(s.buildTxn(new(clients.Client).Txn(context.Background())).Payload())
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ type watchRunner struct {
 	withState  bool
 	withValues bool
 	token      string
-	count      int
+	lineLimit  int
 }
 
 // eventJSON is one line of watch, as JSON.
@@ -66,7 +66,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
 	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
 	cmd.Flags().StringVar(&w.token, "token", "", "continue from the watch `token` of an earlier watch of the same keys")
-	cmd.Flags().IntVar(&w.count, "count", 0, "exit after this many lines; 0 is no limit")
+	cmd.Flags().IntVar(&w.lineLimit, "count", 0, "exit after this many lines; 0 is no limit")
 	cmd.MarkFlagsMutuallyExclusive("state", "token")
 	cmd.RunE = cli.RunFunc(w.run)
 	return cmd
@@ -77,8 +77,8 @@ func (w *watchRunner) run(ctx context.Context, args []string) error {
 	switch {
 	case err != nil:
 		return err
-	case w.count < 0:
-		return cli.UsageErrorf("--count %d: must not be negative", w.count)
+	case w.lineLimit < 0:
+		return cli.UsageErrorf("--count %d: must not be negative", w.lineLimit)
 	case len(args) == 1:
 		span = clients.SingleKey(args[0])
 	}
@@ -111,7 +111,7 @@ func (w *watchRunner) run(ctx context.Context, args []string) error {
 
 // printEvents prints events until --count is reached or the command is interrupted.
 func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) error {
-	for n := 0; w.count == 0 || n < w.count; n++ {
+	for n := 0; w.lineLimit == 0 || n < w.lineLimit; n++ {
 		e, err := watch.Next(ctx)
 		if ctx.Err() != nil {
 			break

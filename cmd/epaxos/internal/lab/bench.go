@@ -27,31 +27,31 @@ import (
 // benchmark is one run of `epaxos bench`.
 type benchmark struct {
 	cli.ClientFlags
-	extraEndpoints  []string // of --endpoints
-	load            string
-	at              string
+	extraEndpoints  []string // value of --endpoints
+	loadFlag        string
+	targetReplicas  string
 	spec            workload.Spec
 	consistency     string
 	noSession       bool
-	connections     int
+	connectionCount int
 	warmup          time.Duration
 	duration        time.Duration
 	seed            uint64
 	quiet           bool
 	hdrFile, outDir string
 
-	readLevel        clients.Consistency // parsed from consistency
+	readConsistency  clients.Consistency // parsed from consistency
 	initialEndpoints []string
-	status           *server.Status // of one replica, before the benchmark
+	status           *server.Status // status of one replica, before the benchmark
 	regions          []benchRegion
-	clients          []*clients.Client // to be closed
+	clients          []*clients.Client // all clients, for close
 }
 
 // benchRegion is a group of clients that use the same replica.
 type benchRegion struct {
 	name    string
 	replica clients.ReplicaID // 0 is the nearest
-	addr    string            // of that replica
+	addr    string            // address of that replica
 }
 
 func benchCommand(env *cli.Env) *cobra.Command {
@@ -88,7 +88,7 @@ stop at once.` + cli.ExitHelpSuffix,
 const (
 	benchWarmup     = 2 * time.Second
 	benchDuration   = 10 * time.Second
-	benchKeys       = 100_000
+	benchKeyCount   = 100_000
 	benchValueBytes = 16
 )
 
@@ -97,13 +97,13 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	b.AddFlags(cmd, cli.TimeoutDefault)
 	flags.Lookup("timeout").Usage = "time limit for each operation, and for connecting"
 	flags.StringSliceVar(&b.extraEndpoints, "endpoints", nil, "like --endpoint, separated by commas")
-	flags.StringVar(&b.load, "load", "closed:16",
+	flags.StringVar(&b.loadFlag, "load", "closed:16",
 		"load in each region: closed:CLIENTS or open:RATE (operations per second)")
-	flags.StringVar(&b.at, "at", "nearest", "replicas to use: nearest, each, or a list of IDs or names")
+	flags.StringVar(&b.targetReplicas, "at", "nearest", "replicas to use: nearest, each, or a list of IDs or names")
 	flags.Float64Var(&b.spec.Conflict, "conflict", 0, "percentage of operations on one key that all regions share")
 	flags.Float64Var(&b.spec.Zipf, "zipf", 0, "use shared keys with a Zipf distribution of this exponent")
 	flags.BoolVar(&b.spec.Shared, "uniform", false, "use shared keys with a uniform distribution")
-	flags.IntVar(&b.spec.Keys, "keys", benchKeys, "number of keys for --zipf and --uniform")
+	flags.IntVar(&b.spec.Keys, "keys", benchKeyCount, "number of keys for --zipf and --uniform")
 	flags.Float64Var(&b.spec.Writes, "writes", 100, "percentage of puts; the rest are gets")
 	flags.Float64Var(&b.spec.Adds, "adds", 0, "percentage of adds to counters")
 	flags.Float64Var(&b.spec.Txns, "txns", 0, "percentage of transactions with two puts")
@@ -111,7 +111,7 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
 	flags.BoolVar(&b.noSession, "no-session", false,
 		"do not use sessions: cheaper, but unknown outcomes cannot be resolved")
-	flags.IntVar(&b.connections, "connections", 1, "connections to each replica, per region")
+	flags.IntVar(&b.connectionCount, "connections", 1, "connections to each replica, per region")
 	flags.DurationVar(&b.warmup, "warmup", benchWarmup, "time before the measurement")
 	flags.DurationVar(&b.duration, "duration", benchDuration, "length of the measurement")
 	flags.Uint64Var(&b.seed, "seed", 1, "seed for the random choices of the clients")
@@ -124,7 +124,7 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 
 // validate validates the flags and applies defaults.
 func (b *benchmark) validate() (profile.Profile, error) {
-	load, err := workload.ParseLoad(b.load)
+	load, err := workload.ParseLoad(b.loadFlag)
 	if err != nil {
 		return profile.Profile{}, cli.UsageErrorf("--load: %v", err)
 	}
@@ -133,12 +133,12 @@ func (b *benchmark) validate() (profile.Profile, error) {
 	if err := b.spec.Validate(); err != nil {
 		return profile.Profile{}, cli.UsageErrorf("%v", err)
 	}
-	if b.readLevel, err = cli.ParseConsistency(b.consistency); err != nil {
+	if b.readConsistency, err = cli.ParseConsistency(b.consistency); err != nil {
 		return profile.Profile{}, err
 	}
 	switch {
-	case b.connections < 1 || b.connections > benchConnectionsMax:
-		return profile.Profile{}, cli.UsageErrorf("--connections %d: must be 1 to %d", b.connections, benchConnectionsMax)
+	case b.connectionCount < 1 || b.connectionCount > benchConnectionsMax:
+		return profile.Profile{}, cli.UsageErrorf("--connections %d: must be 1 to %d", b.connectionCount, benchConnectionsMax)
 	case b.warmup < 0 || b.duration <= 0:
 		return profile.Profile{}, cli.UsageErrorf(
 			"--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
@@ -149,9 +149,9 @@ func (b *benchmark) validate() (profile.Profile, error) {
 
 const (
 	benchConnectionsMax = 64
-	// benchOpenMax limits the open operations of a connection in an open loop. It is large, because a slow cluster must
-	// not slow down the load.
-	benchOpenMax = 1 << 16
+	// benchInFlightMax limits the open operations of a connection in an open loop. It is large, because a slow cluster
+	// must not slow down the load.
+	benchInFlightMax = 1 << 16
 )
 
 func (b *benchmark) run(ctx context.Context) error {
@@ -174,7 +174,7 @@ func (b *benchmark) run(ctx context.Context) error {
 	}
 	if !b.quiet {
 		config.OnSecond = b.printProgress
-		fmt.Fprintf(b.Env.Stderr, "%s\n", b.describe())
+		fmt.Fprintf(b.Env.Stderr, "%s\n", b.describeLoad())
 	}
 	ctx, operations, stop := interruptContexts(ctx)
 	defer stop()
@@ -249,7 +249,7 @@ func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) err
 		return err
 	}
 	voters := b.status.Members.Voters
-	switch b.at {
+	switch b.targetReplicas {
 	case "nearest":
 		b.regions = []benchRegion{{name: "nearest"}}
 		return nil
@@ -259,12 +259,12 @@ func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) err
 		}
 		return nil
 	}
-	for _, wanted := range strings.Split(b.at, ",") {
+	for _, wanted := range strings.Split(b.targetReplicas, ",") {
 		i := slices.IndexFunc(voters, func(m clients.Member) bool {
 			return m.Name == wanted || strconv.FormatUint(uint64(m.Replica), 10) == wanted
 		})
 		if i < 0 {
-			return cli.UsageErrorf("--at %s: there is no voter with the ID or name %q", b.at, wanted)
+			return cli.UsageErrorf("--at %s: there is no voter with the ID or name %q", b.targetReplicas, wanted)
 		}
 		b.regions = append(b.regions, regionOf(&voters[i]))
 	}
@@ -285,7 +285,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 	}
 	region := bench.Region{Name: r.name, Source: workload.NewSource(&b.spec, index,
 		workload.Streams{Arrivals: stream(1), Keys: stream(2)})}
-	inFlight := benchOpenMax
+	inFlight := benchInFlightMax
 	if !b.spec.Load.IsOpen() {
 		inFlight = b.spec.Load.Clients
 	}
@@ -296,8 +296,8 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 		access.Endpoints = []string{r.addr}
 		pinOptions = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
 	}
-	place := bench.Routing{Replica: r.replica, Consistency: b.readLevel}
-	for range min(b.connections, inFlight) {
+	place := bench.Routing{Replica: r.replica, Consistency: b.readConsistency}
+	for range min(b.connectionCount, inFlight) {
 		c, err := b.dial(ctx, access, append(pinOptions, clients.WithInFlight(inFlight))...)
 		if err != nil {
 			return region, err

@@ -17,8 +17,8 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 )
 
-// describe returns one line about the load.
-func (b *benchmark) describe() string {
+// describeLoad returns one line about the load.
+func (b *benchmark) describeLoad() string {
 	text := fmt.Sprintf("%s in each of %s; %s; %v of warm-up, %v measured", b.spec.Load,
 		formatCount(len(b.regions), "region"), b.describeWorkload(), b.warmup, b.duration)
 	if b.noSession {
@@ -216,34 +216,34 @@ type benchFailureJSON struct {
 }
 
 type benchSecondJSON struct {
-	At      float64 `json:"at_s"` // since the start of the measurement
-	Answers int     `json:"answers"`
-	Errors  int     `json:"errors"`
-	Open    int     `json:"open"`
-	P50     float64 `json:"p50_ms"`
-	P99     float64 `json:"p99_ms"`
-	Max     float64 `json:"max_ms"`
+	ElapsedSeconds float64 `json:"at_s"` // seconds since the start of the measurement
+	Answers        int     `json:"answers"`
+	Errors         int     `json:"errors"`
+	InFlight       int     `json:"open"`
+	P50            float64 `json:"p50_ms"`
+	P99            float64 `json:"p99_ms"`
+	Max            float64 `json:"max_ms"`
 }
 
 // benchJSON is the JSON output of "epaxos bench".
 type benchJSON struct {
-	Version     string                     `json:"version"`
-	Machine     string                     `json:"machine"`
-	Processors  int                        `json:"processors"`
-	Endpoints   []string                   `json:"endpoints"`
-	At          string                     `json:"at"`
-	Connections int                        `json:"connections"`
-	Sessions    bool                       `json:"sessions"`
-	TimeoutS    float64                    `json:"timeout_s"`
-	Shared      bool                       `json:"shared_keys"`
-	Interrupted bool                       `json:"interrupted"`
-	Result      *measure.Result            `json:"result"` // in the format of "epaxos experiment"
-	Operations  map[string]measure.Latency `json:"operations_ms"`
-	Counts      map[string]int             `json:"operations_answered"`
-	Late        measure.Latency            `json:"sent_late_ms"`
-	Failures    []benchFailureJSON         `json:"failures"`
-	Unknown     benchUnknownJSON           `json:"unknown"`
-	Seconds     []benchSecondJSON          `json:"seconds"`
+	Version             string                     `json:"version"`
+	Machine             string                     `json:"machine"`
+	Processors          int                        `json:"processors"`
+	Endpoints           []string                   `json:"endpoints"`
+	TargetReplicas      string                     `json:"at"`
+	Connections         int                        `json:"connections"`
+	UsesSessions        bool                       `json:"sessions"`
+	TimeoutSeconds      float64                    `json:"timeout_s"`
+	SharedKeys          bool                       `json:"shared_keys"`
+	Interrupted         bool                       `json:"interrupted"`
+	Result              *measure.Result            `json:"result"` // the results in the format of "epaxos experiment"
+	LatencyByOperation  map[string]measure.Latency `json:"operations_ms"`
+	AnsweredByOperation map[string]int             `json:"operations_answered"`
+	SendDelay           measure.Latency            `json:"sent_late_ms"`
+	Failures            []benchFailureJSON         `json:"failures"`
+	UnknownOutcomes     benchUnknownJSON           `json:"unknown"`
+	Seconds             []benchSecondJSON          `json:"seconds"`
 }
 
 // benchUnknownJSON counts the operations with an unknown outcome, and what turned out afterwards.
@@ -257,16 +257,17 @@ type benchUnknownJSON struct {
 func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolved bench.Resolved) benchJSON {
 	d := benchJSON{
 		Version: version.String(), Machine: runtime.GOOS + "/" + runtime.GOARCH, Processors: runtime.NumCPU(),
-		Endpoints: b.initialEndpoints, At: b.at, Connections: b.connections, Sessions: !b.noSession,
-		TimeoutS: b.Timeout.Seconds(),
-		Shared:   b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
-		Operations: map[string]measure.Latency{}, Counts: map[string]int{}, Late: o.SendDelay,
-		Failures: []benchFailureJSON{}, Seconds: []benchSecondJSON{}, Unknown: benchUnknownJSON{
+		Endpoints: b.initialEndpoints, TargetReplicas: b.targetReplicas,
+		Connections: b.connectionCount, UsesSessions: !b.noSession,
+		TimeoutSeconds: b.Timeout.Seconds(),
+		SharedKeys:     b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
+		LatencyByOperation: map[string]measure.Latency{}, AnsweredByOperation: map[string]int{}, SendDelay: o.SendDelay,
+		Failures: []benchFailureJSON{}, Seconds: []benchSecondJSON{}, UnknownOutcomes: benchUnknownJSON{
 			Operations: o.Total.Unknown, Applied: resolved.Applied, NotApplied: resolved.NotApplied, Unknown: resolved.Unknown,
 		},
 	}
 	for name, kind := range o.Kinds {
-		d.Operations[name], d.Counts[name] = kind.Summary(), kind.Answered
+		d.LatencyByOperation[name], d.AnsweredByOperation[name] = kind.Summary(), kind.Answered
 	}
 	for _, f := range o.FailureList() {
 		d.Failures = append(d.Failures, benchFailureJSON{f.Cause, f.Outcome.String(), o.Failures[f]})
@@ -274,7 +275,7 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 	for _, s := range o.Seconds {
 		d.Seconds = append(d.Seconds, benchSecondJSON{
-			At: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, Open: s.InFlight,
+			ElapsedSeconds: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, InFlight: s.InFlight,
 			P50: ms(s.P50), P99: ms(s.P99), Max: ms(s.Max),
 		})
 	}
@@ -283,7 +284,7 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 
 // htmlReport returns the HTML report.
 func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Report {
-	note := b.describe() + "; replicas " + r.Sites + "."
+	note := b.describeLoad() + "; replicas " + r.Sites + "."
 	page := report.Report{Title: "Benchmark of a running cluster", Intro: []string{
 		"Measured by the clients. With an open loop, latency includes the delay before sending.",
 	}}

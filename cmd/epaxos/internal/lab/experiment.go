@@ -44,7 +44,7 @@ type experimentFlags struct {
 func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 	o, err := experiments.Defaults(name)
 	if err != nil {
-		panic(err) // Names lists it
+		panic(err) // the name comes from the list of experiments
 	}
 	var f experimentFlags
 	cmd := &cobra.Command{

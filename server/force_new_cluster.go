@@ -17,7 +17,7 @@ import (
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
 type Survivor struct {
 	Role        clients.Role
-	Members     clients.Members // known to this replica
+	Members     clients.Members // the members known to this replica
 	NewestEpoch uint64          // newest epoch that it has heard of
 	Losses      []Loss          // commands that it knows of but cannot execute alone
 

@@ -16,13 +16,13 @@ import (
 
 // These tests use real QUIC in virtual time.
 
-const oneWay = 50 * time.Millisecond
+const oneWayDelay = 50 * time.Millisecond
 
 // startFake starts a replica on a fake network.
-func (b *testCluster) startFake(network *fakeNet, id epaxos.ReplicaID, change func(*Config)) *replica {
-	return b.start(id, func(c *Config) {
+func (tc *testCluster) startFake(network *fakeNet, id epaxos.ReplicaID, change func(*Config)) *replica {
+	return tc.startReplica(id, func(c *Config) {
 		c.Conn.Close()
-		c.Conn = network.listen(b.identities.Members[id-1].Addr)
+		c.Conn = network.listen(tc.identities.Members[id-1].Addr)
 		c.HeartbeatInterval = 100 * time.Millisecond
 		c.SuspectAfter = time.Second
 		if change != nil {
@@ -38,7 +38,7 @@ func newFakeCluster(t *testing.T, n int) (*testCluster, *fakeNet) {
 	}
 	cluster, err := identity.NewCluster(addrs, time.Now())
 	require.NoError(t, err)
-	return &testCluster{t: t, identities: cluster}, newFakeNet(oneWay)
+	return &testCluster{t: t, identities: cluster}, newFakeNet(oneWayDelay)
 }
 
 func (r *replica) status(t *testing.T, peer epaxos.ReplicaID) PeerStatus {
@@ -60,12 +60,12 @@ func TestHeartbeatsMeasureTheRoundTrip(t *testing.T) {
 			t.Error("a round trip to a peer that never was is known")
 		}
 		cluster.startFake(network, 2, nil)
-		<-one.ups
+		<-one.peerUps
 		time.Sleep(5 * time.Second)
 		smoothed, least, known := one.RTT(2)
-		if !known || least < 2*oneWay || least > 2*oneWay+time.Millisecond || smoothed < least ||
-			smoothed > 2*oneWay+5*time.Millisecond {
-			t.Errorf("round trip %v, least %v: want %v", smoothed, least, 2*oneWay)
+		if !known || least < 2*oneWayDelay || least > 2*oneWayDelay+time.Millisecond || smoothed < least ||
+			smoothed > 2*oneWayDelay+5*time.Millisecond {
+			t.Errorf("round trip %v, least %v: want %v", smoothed, least, 2*oneWayDelay)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestSilenceIsSuspected(t *testing.T) {
 		if !one.Suspected(2) || !one.LastHeard(2).IsZero() {
 			t.Error("a peer without any frame is not suspected")
 		}
-		<-one.ups
+		<-one.peerUps
 		time.Sleep(time.Minute)
 		if one.Suspected(2) || two.Suspected(1) {
 			t.Error("an idle peer is suspected")
@@ -115,7 +115,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 			c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 		})
 		two := cluster.startFake(network, 2, nil)
-		<-one.ups
+		<-one.peerUps
 		time.Sleep(time.Second)
 		if _, _, known := one.RTT(2); !known {
 			t.Error("no round trip measured")
@@ -131,7 +131,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 			t.Error("the round trip to a peer that is down is known")
 		}
 		network.setDown(cluster.identities.Members[1].Addr, false)
-		<-one.ups
+		<-one.peerUps
 		if got := <-two.received; got.body != "queued during the outage" {
 			t.Errorf("received %+v", got)
 		}
@@ -148,12 +148,12 @@ func TestRestartedPeerIsDialedAtOnce(t *testing.T) {
 			time.Sleep(3*time.Minute + 1234*time.Millisecond)
 			two := cluster.startFake(network, 2, nil)
 			appeared := time.Now()
-			<-one.ups
+			<-one.peerUps
 			if took := time.Since(appeared); took > time.Second {
 				t.Errorf("connected to a peer only %v after it had appeared", took)
 			}
 			two.crash()
-			<-one.downs
+			<-one.peerDowns
 		}
 	})
 }
@@ -167,8 +167,8 @@ func TestRedialingContinues(t *testing.T) {
 		cluster.identities.Members[0].Addr = "127.0.0.1:1"
 		cluster.startFake(network, 2, nil)
 		appeared := time.Now()
-		<-one.ups
-		if took := time.Since(appeared); took > dialTimeout+redialMax+time.Second {
+		<-one.peerUps
+		if took := time.Since(appeared); took > dialTimeout+redialDelayMax+time.Second {
 			t.Errorf("found a peer only %v after it had appeared", took)
 		}
 	})
@@ -202,15 +202,15 @@ func TestAnIdleConnectionLasts(t *testing.T) {
 		one := cluster.startFake(network, 1, func(c *Config) { c.Lanes = 4; c.HeartbeatInterval = time.Second })
 		cluster.startFake(network, 2, nil)
 		cluster.startFake(network, 3, nil)
-		<-one.ups
-		<-one.ups
+		<-one.peerUps
+		<-one.peerUps
 		time.Sleep(30 * time.Second)
 		for _, peer := range []epaxos.ReplicaID{2, 3} {
 			if s := one.status(t, peer); !s.Up || s.Connects != 4 || s.Suspected {
 				t.Errorf("after half an idle minute: %+v", s)
 			}
 		}
-		if len(one.downs) != 0 {
+		if len(one.peerDowns) != 0 {
 			t.Error("a lane fell while idle")
 		}
 	})

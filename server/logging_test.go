@@ -13,12 +13,12 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// TestTheLogIsLimited checks that the log cannot be filled with messages that other machines cause, and that no other
-// messages are omitted.
-func TestTheLogIsLimited(t *testing.T) {
+// TestLogMessagesAreRateLimited checks that the log cannot be filled with messages that other machines cause, and that
+// no other messages are omitted.
+func TestLogMessagesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		log := slog.New(server.LimitLog(slog.NewTextHandler(&out, nil)))
+		log := slog.New(server.NewRateLimitedHandler(slog.NewTextHandler(&out, nil)))
 		for i := range 10_000 {
 			log.With("peer", i%3).Warn("peer is down", "error", errors.New("reset"))
 		}
