@@ -213,8 +213,8 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 	if err != nil {
 		return Members{}, protocolError(reply.Replica, err)
 	}
-	if result.Refused != "" {
-		return Members{}, changeRefusedError(result.Refused, ErrSuperseded)
+	if result.RefusalReason != "" {
+		return Members{}, changeRefusedError(result.RefusalReason, ErrSuperseded)
 	}
 	a.client.changedEpoch.Store(next.Epoch)
 	return next, nil

@@ -61,8 +61,8 @@ func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	if err != nil {
 		return nil, protocolError(reply.Replica, err)
 	}
-	if result.Refused != "" {
-		return nil, changeRefusedError(result.Refused)
+	if result.RefusalReason != "" {
+		return nil, changeRefusedError(result.RefusalReason)
 	}
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {

@@ -211,7 +211,7 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.History)
 		if b.future != nil {
 			left := max(b.future.deadline.Sub(now), time.Microsecond)
 			request.Kind = b.future.kind
-			request.Timeout = uint64(left.Microseconds())
+			request.TimeoutMicros = uint64(left.Microseconds())
 			request.Payload = b.future.request.Payload
 			b.future.fillHeader(&request, history)
 		}

@@ -23,12 +23,12 @@ const (
 	// The following codes are used for requests that belong to a session:
 
 	CodeSessionGone     = Code(wire.CodeSessionGone)     // the session expired or was closed
-	CodeSessionCovered  = Code(wire.CodeSessionCovered)  // the session no longer has a record of the request
-	CodeSessionWindow   = Code(wire.CodeSessionWindow)   // the request number is too far ahead of the last checkpoint
+	CodeSessionCovered  = Code(wire.CodeBelowCheckpoint) // the session no longer has a record of the request
+	CodeSessionWindow   = Code(wire.CodeAboveWindow)     // the request number is too far ahead of the last checkpoint
 	CodeSettled         = Code(wire.CodeSettled)         // Client.Outcome has ruled out that the request takes effect
 	CodeRequestIDReused = Code(wire.CodeRequestIDReused) // the request ID already belongs to another request
 
-	CodeHistory = Code(wire.CodeHistory) // a token or snapshot belongs to another history of the cluster
+	CodeHistory = Code(wire.CodeOtherHistory) // a token or snapshot belongs to another history of the cluster
 
 	CodeSnapshotGone = Code(wire.CodeSnapshotGone) // no replica has the snapshot any more
 

@@ -63,9 +63,9 @@ func FuzzReadResponses(f *testing.F) {
 			answer(wire.ClientResponse{ID: 9, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Replica: 1}),
 		},
 		{
-			answer(wire.ClientResponse{ID: 1, Code: wire.CodeOverloaded, Outcome: wire.OutcomeNotApplied, Retry: true, Replica: 1}),
+			answer(wire.ClientResponse{ID: 1, Code: wire.CodeOverloaded, Outcome: wire.OutcomeNotApplied, Retryable: true, Replica: 1}),
 			answer(wire.ClientResponse{ID: 2, Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown, Replica: 2}),
-			answer(wire.ClientResponse{ID: 3, Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown, Retry: true, Replica: 1}),
+			answer(wire.ClientResponse{ID: 3, Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown, Retryable: true, Replica: 1}),
 		},
 		{
 			hello(wire.ServerHello{Replica: 1, Format: 1, Draining: true, Members: []wire.MemberInfo{{Replica: 2, Endpoint: "b:1"}}}),

@@ -41,7 +41,7 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 				t.Error(err)
 			}
 			if asked = append(asked, token); token.History == 1 {
-				done(gateway.Answer{Code: wire.CodeHistory, Outcome: wire.OutcomeNotApplied})
+				done(gateway.Answer{Code: wire.CodeOtherHistory, Outcome: wire.OutcomeNotApplied})
 				return
 			}
 			after.Propose(r, done)

@@ -208,7 +208,7 @@ func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge, Omitted: r.Status == wire.OpResultTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
-		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.Expires),
+		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.ExpiresAt),
 		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home, Age: reply.Age,
 	}
 }

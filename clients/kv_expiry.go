@@ -81,10 +81,10 @@ func expiryAfter(ttl time.Duration) wire.Expiry { return expiryOf(ttl, time.Now(
 
 func expiryOf(ttl time.Duration, at time.Time) wire.Expiry {
 	milliseconds := uint64((max(ttl, 1)-1)/time.Millisecond + 1)
-	return wire.Expiry{TTL: min(milliseconds, wire.TTLMax), At: uint64(max(at.UnixMilli(), 1))}
+	return wire.Expiry{TTLMillis: min(milliseconds, wire.TTLMillisMax), AtUnixMillis: uint64(max(at.UnixMilli(), 1))}
 }
 
-// expiresAt converts wire.Result.Expires.
+// expiresAt converts wire.Result.ExpiresAt.
 func expiresAt(milliseconds uint64) time.Time {
 	if milliseconds == 0 {
 		return time.Time{}

@@ -112,7 +112,7 @@ func (c *Client) DeleteRange(ctx context.Context, span Span) (Page, error) {
 
 func publicPage(r *wire.Result, reply Reply) Page {
 	page := Page{
-		Count: int(r.Count), Next: string(r.Next),
+		Count: int(r.Count), Next: string(r.NextKey),
 		Replica: reply.Replica, Fast: reply.Fast, Age: reply.Age,
 	}
 	if len(r.Pairs) > 0 {

@@ -259,8 +259,8 @@ func TestExpireAtSendsTheRemainingTime(t *testing.T) {
 		for left, wantMillis := range map[time.Duration]uint64{time.Minute: 60_000, -time.Minute: 1} {
 			must(c.ExpireAt(t.Context(), "k", time.Now().Add(left)))
 			last := r.proposer.requestCount() - 1
-			if op := must(wire.DecodeOp(r.proposer.requests[last].Payload)); op.Expiry.TTL != wantMillis {
-				t.Errorf("expiry in %v: sent a TTL of %d ms, want %d", left, op.Expiry.TTL, wantMillis)
+			if op := must(wire.DecodeOp(r.proposer.requests[last].Payload)); op.Expiry.TTLMillis != wantMillis {
+				t.Errorf("expiry in %v: sent a TTL of %d ms, want %d", left, op.Expiry.TTLMillis, wantMillis)
 			}
 		}
 	})

@@ -33,7 +33,7 @@ func ParseLeaseID(text string) (LeaseID, error) {
 
 const (
 	// LeaseTTLMax is the longest time to live of a lease.
-	LeaseTTLMax = wire.LeaseTTLMax * time.Millisecond
+	LeaseTTLMax = wire.LeaseTTLMillisMax * time.Millisecond
 	// LeaseKeysMax limits the keys of one lease, and LeaseBytesMax the total length of their names.
 	LeaseKeysMax  = wire.LeaseKeysMax
 	LeaseBytesMax = wire.LeaseBytesMax
@@ -95,7 +95,7 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 }
 
 func (c *Client) requestLease(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
-	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds())}
+	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())}
 	return c.createSession(ctx, &op)
 }
 
@@ -116,7 +116,7 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (ttl time.Durati
 	if err != nil {
 		return 0, err
 	}
-	return ttlOf(result.Session.TTL), nil
+	return ttlOf(result.Session.TTLMillis), nil
 }
 
 // RevokeLease ends a lease and atomically deletes its keys. It returns nil if the lease does not exist.
@@ -143,7 +143,7 @@ func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] {
 // listSessions lists leases or other sessions. On the replicas, a lease is a session that can have keys.
 func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
 	return func(yield func(LeaseInfo, error) bool) {
-		next := wire.SessionsRequest{Leases: leases}
+		next := wire.SessionsRequest{ListLeases: leases}
 		for {
 			page, err := c.sessionsPage(ctx, &next)
 			if err != nil {
@@ -154,8 +154,8 @@ func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseI
 				s := &page.Sessions[i]
 				next.After = s.ID
 				info := LeaseInfo{
-					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTL), Idle: ttlOf(s.Idle),
-					Count: int(min(s.Keys, wire.LeaseKeysMax)),
+					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTLMillis), Idle: ttlOf(s.IdleMillis),
+					Count: int(min(s.KeyCount, wire.LeaseKeysMax)),
 				}
 				if !yield(info, nil) {
 					return
@@ -187,10 +187,10 @@ func (c *Client) LeaseInfo(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	if err != nil {
 		return LeaseInfo{}, err
 	}
-	return LeaseInfo{ID: id, TTL: ttlOf(result.Session.TTL), Count: len(result.Keys), Keys: result.Keys}, nil
+	return LeaseInfo{ID: id, TTL: ttlOf(result.Session.TTLMillis), Count: len(result.Keys), Keys: result.Keys}, nil
 }
 
-func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionKind) (wire.SessionResult, error) {
+func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionOpKind) (wire.SessionResult, error) {
 	f, result, err := c.doSessionOp(ctx, SessionID(id), &wire.SessionOp{Kind: kind})
 	if err == nil && result.NotFound {
 		err = &Error{
@@ -204,12 +204,12 @@ func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionKind)
 
 // ttlOf converts milliseconds from a replica to a duration of at most one day.
 func ttlOf(milliseconds uint64) time.Duration {
-	return time.Duration(min(milliseconds, wire.LeaseTTLMax)) * time.Millisecond
+	return time.Duration(min(milliseconds, wire.LeaseTTLMillisMax)) * time.Millisecond
 }
 
 // startLease starts to keep a lease alive that existed at some time after sent.
 func (c *Client) startLease(id LeaseID, s *wire.Session, sent time.Time) (*Lease, error) {
-	l := &Lease{client: c, id: id, ttl: ttlOf(s.TTL), done: make(chan struct{})}
+	l := &Lease{client: c, id: id, ttl: ttlOf(s.TTLMillis), done: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(c.ctx)
 	c.mu.Lock()
 	if c.closed {

@@ -71,9 +71,9 @@ func (m *machine) execute(request *gateway.Request) gateway.Answer {
 	case state.SessionGone:
 		answer.Code, answer.Outcome = wire.CodeSessionGone, wire.OutcomeUnknown
 	case state.BelowFloor:
-		answer.Code, answer.Outcome = wire.CodeSessionCovered, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeBelowCheckpoint, wire.OutcomeUnknown
 	case state.BeyondWindow:
-		answer.Code, answer.Outcome = wire.CodeSessionWindow, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeAboveWindow, wire.OutcomeUnknown
 	case state.NeverApplied:
 		answer.Code, answer.Outcome = wire.CodeSettled, wire.OutcomeNotApplied
 	case state.RequestIDReused:

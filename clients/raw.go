@@ -40,7 +40,7 @@ func (r Raw) Start(ctx context.Context, request Request) *Future {
 
 // OpenSession opens a session that expires if KeepSession is not called for ttl. It is not kept alive by this client.
 func (r Raw) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, error) {
-	op := wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(max(ttl.Milliseconds(), 1))}
+	op := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(max(ttl.Milliseconds(), 1))}
 	result, err := r.client.createSession(ctx, &op)
 	return result.ID, err
 }

@@ -111,13 +111,13 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	}
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
-			Result: response.Result, Replica: response.Replica, Fast: response.Fast, Home: response.Home,
-			Age: ageOf(response.Age),
+			Result: response.Result, Replica: response.Replica, Fast: response.FastPath, Home: response.Home,
+			Age: ageOf(response.AgeMicros),
 		})
 		return
 	}
 	err := &Error{
-		Code: Code(response.Code), Outcome: Outcome(response.Outcome), Retryable: response.Retry,
+		Code: Code(response.Code), Outcome: Outcome(response.Outcome), Retryable: response.Retryable,
 		Replica: response.Replica, Request: f.RequestID(), Detail: response.Detail,
 	}
 	if err.Code == CodeSnapshotGone && f.request.ReadOnly {

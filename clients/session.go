@@ -235,7 +235,7 @@ func (s *session) nextOp(now time.Time) (op wire.SessionOp, id SessionID, due bo
 		return op, id, false
 	case s.id.IsZero():
 		ttl := max(s.ttl.Milliseconds(), 1)
-		return wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(ttl)}, id, s.openRequested
+		return wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(ttl)}, id, s.openRequested
 	case !now.Before(s.keepAliveAt):
 		return wire.SessionOp{Kind: wire.SessionKeepAlive}, s.id, true
 	case covered:
@@ -284,7 +284,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	case op.Kind == wire.SessionCheckpoint && id == s.id:
 		// If the checkpoint was sent twice, it may have been executed twice. The outcomes are only contained in the first
 		// result, which is lost.
-		s.applyCheckpoint(result.Session.Floor, result.Missing, !f.maybeApplied.Load() && !s.checkpointUnconfirmed)
+		s.applyCheckpoint(result.Session.Floor, result.NotApplied, !f.maybeApplied.Load() && !s.checkpointUnconfirmed)
 		s.checkpointUnconfirmed = false // this one covers at least as much, so a late copy of the other has no effect
 	}
 	s.mu.Unlock()

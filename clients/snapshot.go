@@ -39,7 +39,7 @@ func ParseSnapshotID(text string) (SnapshotID, error) {
 }
 
 // SnapshotTTLMax is the longest time for which a snapshot can be kept.
-const SnapshotTTLMax = wire.SnapshotTTLMax * time.Millisecond
+const SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
 
 // Snapshot is the state of the cluster at one moment. It contains every write that was acknowledged before the call to
 // Client.CreateSnapshot, and no write that started after the call returned. Reads of a snapshot return the same state
@@ -64,7 +64,7 @@ func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapsh
 	if err := checkSnapshotTTL(ttl); err != nil {
 		return nil, err
 	}
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: uint64(ttl.Milliseconds())}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: uint64(ttl.Milliseconds())}
 	// If a response is lost, the retry creates a second snapshot. This does not do any harm.
 	request := Request{Payload: wire.AppendControl(nil, &control), ReadOnly: true}
 	reply, err := c.startOperation(ctx, request, wire.RequestControl).Wait()
@@ -220,7 +220,7 @@ const extendTimeout = 2 * time.Second
 func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
-	x := wire.SnapshotExtension{Snapshot: s.id.id, TTL: uint64(ttl.Milliseconds())}
+	x := wire.SnapshotExtension{Snapshot: s.id.id, TTLMillis: uint64(ttl.Milliseconds())}
 	payload := wire.AppendSnapshotExtension(nil, x)
 	var futures []*Future
 	for _, replica := range s.client.voters() {

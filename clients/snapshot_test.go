@@ -113,7 +113,7 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 				continue
 			}
 			x, err := wire.DecodeSnapshotExtension(got[0].Payload)
-			if err != nil || x.Snapshot.String() != testSnapshotID.String() || x.TTL != 0 {
+			if err != nil || x.Snapshot.String() != testSnapshotID.String() || x.TTLMillis != 0 {
 				t.Errorf("replica %d released %+v, %v", id, x, err)
 			}
 		}

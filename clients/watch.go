@@ -240,7 +240,7 @@ func (w *Watch) sendPoll(
 	defer cancel()
 	poll := wire.WatchRequest{
 		From: []byte(w.span.From), End: []byte(w.span.End), WithState: w.withState,
-		Wait: uint64(wait.Milliseconds()),
+		WaitMillis: uint64(wait.Milliseconds()),
 	}
 	request := Request{ReadOnly: true, Replica: at}
 	if w.started {
@@ -299,7 +299,7 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	switch {
 	case result.Resync:
 		w.pendingMarker = EventResync
-	case result.Current:
+	case result.StateComplete:
 		w.pendingMarker = EventCurrent
 	}
 	switch {

@@ -116,7 +116,7 @@ func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer))
 		token, err = wire.DecodeWatchToken(r.Token)
 		poll.Token = &token
 	} else if after, wrong := wire.DecodeReadToken(request.Token); wrong == nil && len(after.Deps) > 0 {
-		poll.Ready = func() bool { return int(after.Deps[0]) <= wr.executedCount }
+		poll.CanBegin = func() bool { return int(after.Deps[0]) <= wr.executedCount }
 	}
 	wr.lastPollID++
 	wr.pollCount++
@@ -129,7 +129,7 @@ func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer))
 		return
 	}
 	wr.openPolls[poll.ID] = done
-	time.AfterFunc(time.Duration(r.Wait)*time.Millisecond, func() {
+	time.AfterFunc(time.Duration(r.WaitMillis)*time.Millisecond, func() {
 		wr.cluster.mu.Lock()
 		defer wr.cluster.mu.Unlock()
 		wr.finishPoll(poll.ID, wr.watches.Expire(poll.ID))

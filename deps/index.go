@@ -9,11 +9,11 @@ import (
 
 // Index is the conflict index of one replica in one epoch. It is not safe for concurrent use.
 type Index struct {
-	all        []slotRuns   // all instances, by column
-	everything keyInstances // instances that interfere with everything
-	spaces     []spaceIndex // one index for each epaxos.Space
-	floor      epaxos.Dependencies
-	sweep      sweepCursor
+	allSlots        []slotRuns   // all instances, by column
+	globalInstances keyInstances // instances that interfere with everything
+	spaces          []spaceIndex // one index for each epaxos.Space
+	floor           epaxos.Dependencies
+	sweep           sweepCursor
 }
 
 var _ epaxos.ConflictIndex = (*Index)(nil)
@@ -23,7 +23,7 @@ type sweepCursor struct{ space, entry int }
 
 // New returns an empty index for vectors with this number of columns, at most epaxos.VotersMax.
 func New(columns int) *Index {
-	return &Index{all: make([]slotRuns, columns), floor: make(epaxos.Dependencies, columns)}
+	return &Index{allSlots: make([]slotRuns, columns), floor: make(epaxos.Dependencies, columns)}
 }
 
 // Insert adds an instance with its initial footprint. It is a no-op if the instance already exists. The index retains
@@ -32,11 +32,11 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 	if len(footprint) == 0 || x.floor.Covers(column, slot) {
 		return
 	}
-	x.all[column].add(slot)
+	x.allSlots[column].add(slot)
 	for i := range footprint {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
-			x.everything.insert(column, slot, epaxos.Everything)
+			x.globalInstances.insert(column, slot, epaxos.Everything)
 			continue
 		}
 		x.space(access.Space).insert(column, slot, access)
@@ -50,12 +50,12 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 	if len(footprint) == 0 {
 		return
 	}
-	x.everything.raise(epaxos.Everything, into)
+	x.globalInstances.raise(epaxos.Everything, into)
 	for i := range footprint {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
-			for column := range x.all {
-				into[column] = max(into[column], x.all[column].highest())
+			for column := range x.allSlots {
+				into[column] = max(into[column], x.allSlots[column].highest())
 			}
 			return
 		}
@@ -71,7 +71,7 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 	if len(footprint) == 0 {
 		return nil
 	}
-	found := x.everything.above(epaxos.Everything, floor, nil)
+	found := x.globalInstances.above(epaxos.Everything, floor, nil)
 	for i := range footprint {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
@@ -89,8 +89,8 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 
 func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 	var found []epaxos.Position
-	for column := range x.all {
-		found = x.all[column].above(column, slotAt(floor, column), found)
+	for column := range x.allSlots {
+		found = x.allSlots[column].above(column, slotAt(floor, column), found)
 	}
 	return found
 }
@@ -100,10 +100,10 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 // continues there. It returns true when it has reached the end of a pass through the index.
 func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 	x.floor.Raise(floor)
-	for column := range x.all {
-		x.all[column].truncate(x.floor[column])
+	for column := range x.allSlots {
+		x.allSlots[column].truncate(x.floor[column])
 	}
-	x.everything.truncate(x.floor)
+	x.globalInstances.truncate(x.floor)
 	const freeEntries = 64 // checking this many unused entries costs as much as one that is in use
 	for budget := entries * freeEntries; budget > 0; {
 		if x.sweep.space >= len(x.spaces) {
@@ -111,7 +111,7 @@ func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 			return true
 		}
 		s := &x.spaces[x.sweep.space]
-		if x.sweep.entry >= s.used {
+		if x.sweep.entry >= s.allocatedCount {
 			s.shrink()
 			x.sweep = sweepCursor{space: x.sweep.space + 1}
 			budget--
@@ -139,7 +139,7 @@ func (x *Index) Len() int {
 
 func (x *Index) space(id epaxos.Space) *spaceIndex {
 	for len(x.spaces) <= int(id) {
-		x.spaces = append(x.spaces, newSpaceIndex(len(x.all)))
+		x.spaces = append(x.spaces, newSpaceIndex(len(x.allSlots)))
 	}
 	return &x.spaces[id]
 }

@@ -10,8 +10,8 @@ import (
 // keyInstances contains the instances that use a key, a range or everything. One replica usually uses it in one mode,
 // so the first list can be stored without an allocation.
 type keyInstances struct {
-	first slotList
-	more  []slotList
+	firstList  slotList
+	otherLists []slotList
 }
 
 // slotList contains the slots of one column and mode.
@@ -27,60 +27,60 @@ type slotList struct {
 
 // insert adds an instance. Slots can be added in any order and more than once.
 func (k *keyInstances) insert(column int, slot epaxos.Slot, mode epaxos.Mode) {
-	if k.first.last == 0 {
-		k.first = slotList{last: slot, column: uint8(column), mode: mode}
+	if k.firstList.last == 0 {
+		k.firstList = slotList{last: slot, column: uint8(column), mode: mode}
 		return
 	}
-	if k.first.matches(column, mode) {
-		k.first.insert(slot)
+	if k.firstList.matches(column, mode) {
+		k.firstList.insert(slot)
 		return
 	}
-	for i := range k.more {
-		if k.more[i].matches(column, mode) {
-			k.more[i].insert(slot)
+	for i := range k.otherLists {
+		if k.otherLists[i].matches(column, mode) {
+			k.otherLists[i].insert(slot)
 			return
 		}
 	}
-	k.more = append(k.more, slotList{last: slot, column: uint8(column), mode: mode})
+	k.otherLists = append(k.otherLists, slotList{last: slot, column: uint8(column), mode: mode})
 }
 
 // raise raises into to the highest instances that do not commute with mode.
 func (k *keyInstances) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	k.first.raise(mode, into)
-	for i := range k.more {
-		k.more[i].raise(mode, into)
+	k.firstList.raise(mode, into)
+	for i := range k.otherLists {
+		k.otherLists[i].raise(mode, into)
 	}
 }
 
 // above appends the instances above floor that do not commute with mode.
 func (k *keyInstances) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
-	found = k.first.above(mode, floor, found)
-	for i := range k.more {
-		found = k.more[i].above(mode, floor, found)
+	found = k.firstList.above(mode, floor, found)
+	for i := range k.otherLists {
+		found = k.otherLists[i].above(mode, floor, found)
 	}
 	return found
 }
 
 // truncate removes the instances up to floor and reports whether none are left.
 func (k *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
-	kept := k.more[:0]
-	for i := range k.more {
-		if k.more[i].truncate(floor) {
-			kept = append(kept, k.more[i])
+	kept := k.otherLists[:0]
+	for i := range k.otherLists {
+		if k.otherLists[i].truncate(floor) {
+			kept = append(kept, k.otherLists[i])
 		}
 	}
-	clear(k.more[len(kept):])
-	k.more = kept
-	if k.first.last == 0 || k.first.truncate(floor) {
-		return k.first.last == 0
+	clear(k.otherLists[len(kept):])
+	k.otherLists = kept
+	if k.firstList.last == 0 || k.firstList.truncate(floor) {
+		return k.firstList.last == 0
 	}
 	if len(kept) == 0 {
 		*k = keyInstances{}
 		return true
 	}
-	k.first = kept[len(kept)-1]
+	k.firstList = kept[len(kept)-1]
 	kept[len(kept)-1] = slotList{}
-	k.more = kept[:len(kept)-1]
+	k.otherLists = kept[:len(kept)-1]
 	return false
 }
 

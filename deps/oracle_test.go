@@ -48,37 +48,37 @@ func (o *oracle) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []
 
 const testColumns = 3
 
-// generator creates random footprints with few keys, so that many of them interfere.
-type generator struct {
-	keys   int
-	ranges bool
+// footprintGenerator creates random footprints with few keys, so that many of them interfere.
+type footprintGenerator struct {
+	keyCount   int
+	withRanges bool
 }
 
-func (g generator) access(t *rapid.T) epaxos.Access {
+func (g footprintGenerator) access(t *rapid.T) epaxos.Access {
 	a := epaxos.Access{
 		Mode:  rapid.SampledFrom([]epaxos.Mode{epaxos.Read, epaxos.Write, epaxos.Add}).Draw(t, "mode"),
 		Space: rapid.SampledFrom([]epaxos.Space{epaxos.SpaceState, epaxos.SpaceSession}).Draw(t, "space"),
 		Key:   g.key(t),
 	}
-	if g.ranges && rapid.IntRange(0, 3).Draw(t, "range") == 0 {
+	if g.withRanges && rapid.IntRange(0, 3).Draw(t, "range") == 0 {
 		a.Range, a.End = true, g.key(t)
 	}
-	if g.ranges && rapid.IntRange(0, 30).Draw(t, "everything") == 0 {
+	if g.withRanges && rapid.IntRange(0, 30).Draw(t, "everything") == 0 {
 		a = epaxos.Access{Mode: epaxos.Everything}
 	}
 	return a
 }
 
 // key draws a key. The empty string is the first key, or no upper bound as the end of a range.
-func (g generator) key(t *rapid.T) string {
-	n := rapid.IntRange(0, g.keys).Draw(t, "key")
+func (g footprintGenerator) key(t *rapid.T) string {
+	n := rapid.IntRange(0, g.keyCount).Draw(t, "key")
 	if n == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%04d", n)
 }
 
-func (g generator) footprint(t *rapid.T) epaxos.Footprint {
+func (g footprintGenerator) footprint(t *rapid.T) epaxos.Footprint {
 	return rapid.SliceOfN(rapid.Custom(g.access), 0, 4).Draw(t, "footprint")
 }
 
@@ -93,14 +93,14 @@ func drawVector(t *rapid.T, highest int) epaxos.Dependencies {
 // TestIndexAgreesWithTheOracle compares Raise and Above with the oracle, using random instances in random order and
 // with duplicates.
 func TestIndexAgreesWithTheOracle(t *testing.T) {
-	for _, g := range []generator{{keys: 4}, {keys: 4, ranges: true}, {keys: 40, ranges: true}} {
-		t.Run(fmt.Sprintf("keys=%d ranges=%t", g.keys, g.ranges), func(t *testing.T) {
+	for _, g := range []footprintGenerator{{keyCount: 4}, {keyCount: 4, withRanges: true}, {keyCount: 40, withRanges: true}} {
+		t.Run(fmt.Sprintf("keys=%d ranges=%t", g.keyCount, g.withRanges), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) { checkAgainstOracle(t, g) })
 		})
 	}
 }
 
-func checkAgainstOracle(t *rapid.T, g generator) {
+func checkAgainstOracle(t *rapid.T, g footprintGenerator) {
 	index, reference := New(testColumns), &oracle{}
 	footprints := make(map[epaxos.Position]epaxos.Footprint)
 	for range rapid.IntRange(1, 60).Draw(t, "steps") {
@@ -146,7 +146,7 @@ func compareAbove(t *rapid.T, index *Index, reference *oracle, footprint epaxos.
 // which nothing has been removed.
 func TestTruncateChangesNothingAboveTheFloor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		g := generator{keys: 12, ranges: true}
+		g := footprintGenerator{keyCount: 12, withRanges: true}
 		index, reference := New(testColumns), &oracle{}
 		floor := make(epaxos.Dependencies, testColumns)
 		next := make([]epaxos.Slot, testColumns)
@@ -191,7 +191,7 @@ func union(a, b epaxos.Dependencies) epaxos.Dependencies {
 
 // TestManyKeysUnderRanges uses so many keys that chunks are split, filled and emptied.
 func TestManyKeysUnderRanges(t *testing.T) {
-	const keys = 3 * chunkEntries
+	const keys = 3 * chunkEntriesMax
 	for _, early := range []bool{true, false} {
 		t.Run(fmt.Sprintf("ordered from the start=%t", early), func(t *testing.T) {
 			index, reference := New(testColumns), &oracle{}
@@ -210,7 +210,7 @@ func TestManyKeysUnderRanges(t *testing.T) {
 			floor := epaxos.Dependencies{keys / 5, keys / 6, 0}
 			index.Truncate(floor, 10*keys)
 			rapid.Check(t, func(t *rapid.T) {
-				g := generator{keys: keys, ranges: true}
+				g := footprintGenerator{keyCount: keys, withRanges: true}
 				compareWithOracle(t, index, reference, g.footprint(t), union(floor, drawVector(t, keys/testColumns)))
 			})
 		})

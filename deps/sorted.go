@@ -6,14 +6,14 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// chunkEntries is the size at which a chunk is split.
-const chunkEntries = 512
+// chunkEntriesMax is the size at which a chunk is split.
+const chunkEntriesMax = 512
 
 // sortedEntries contains sorted entries in sorted chunks.
 type sortedEntries struct {
-	chunks     []*chunk
-	columns    int
-	pointsOnly bool // there are no ranges, so each key belongs to exactly one chunk
+	chunks      []*chunk
+	columnCount int
+	pointsOnly  bool // there are no ranges, so each key belongs to exactly one chunk
 }
 
 // chunk contains neighbouring entries.
@@ -35,7 +35,7 @@ const modesMax = int(epaxos.Add) + 1
 func (s *sortedEntries) build(entries []*entry) {
 	slices.SortFunc(entries, (*entry).compare)
 	s.chunks = nil
-	for part := range slices.Chunk(entries, chunkEntries/2) {
+	for part := range slices.Chunk(entries, chunkEntriesMax/2) {
 		// Clone the entries, since the chunks grow and must not share memory.
 		s.chunks = append(s.chunks, s.newChunk(slices.Clone(part)))
 	}
@@ -50,8 +50,8 @@ func (s *sortedEntries) add(e *entry) {
 	c := s.chunks[at]
 	position, _ := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
 	c.entries = slices.Insert(c.entries, position, e)
-	c.extend(e)
-	if len(c.entries) < chunkEntries {
+	c.extendBounds(e)
+	if len(c.entries) < chunkEntriesMax {
 		return
 	}
 	half := len(c.entries) / 2
@@ -73,9 +73,9 @@ func (s *sortedEntries) remove(e *entry) {
 	}
 }
 
-// insert updates the maximums of the chunk that contains e.
-func (s *sortedEntries) insert(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
-	highest := &s.chunks[s.chunkOf(e)].highestSlots[modeIndex(mode)*s.columns+column]
+// noteInstance updates the maximums of the chunk that contains e.
+func (s *sortedEntries) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
+	highest := &s.chunks[s.chunkOf(e)].highestSlots[modeIndex(mode)*s.columnCount+column]
 	*highest = max(*highest, slot)
 }
 
@@ -85,7 +85,7 @@ func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
 		if endsBefore(access, c.entries[0].key) {
 			return
 		}
-		if !c.reaches(access.Key) || !c.mayHaveAbove(access.Mode, into) {
+		if !c.mayReachKey(access.Key) || !c.mayHaveAbove(access.Mode, into) {
 			continue
 		}
 		if c.within(access) {
@@ -108,7 +108,7 @@ func (s *sortedEntries) above(
 		if endsBefore(access, c.entries[0].key) {
 			break
 		}
-		if !c.reaches(access.Key) || !c.mayHaveAbove(access.Mode, floor) {
+		if !c.mayReachKey(access.Key) || !c.mayHaveAbove(access.Mode, floor) {
 			continue
 		}
 		for _, e := range c.entries {
@@ -147,15 +147,15 @@ func (s *sortedEntries) chunkOf(e *entry) int {
 }
 
 func (s *sortedEntries) newChunk(entries []*entry) *chunk {
-	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columns)}
+	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columnCount)}
 	for _, e := range entries {
-		c.extend(e)
+		c.extendBounds(e)
 	}
 	return c
 }
 
-// extend updates maxEnd and highestSlots for a new entry.
-func (c *chunk) extend(e *entry) {
+// extendBounds updates maxEnd and highestSlots for a new entry.
+func (c *chunk) extendBounds(e *entry) {
 	switch {
 	case e.end == nil:
 		c.maxEnd = max(c.maxEnd, e.key)
@@ -164,9 +164,9 @@ func (c *chunk) extend(e *entry) {
 	default:
 		c.maxEnd = max(c.maxEnd, *e.end)
 	}
-	c.raiseHighestSlots(&e.first)
-	for i := range e.more {
-		c.raiseHighestSlots(&e.more[i])
+	c.raiseHighestSlots(&e.firstList)
+	for i := range e.otherLists {
+		c.raiseHighestSlots(&e.otherLists[i])
 	}
 }
 
@@ -186,8 +186,8 @@ func modeIndex(mode epaxos.Mode) int {
 	return int(mode)
 }
 
-// reaches reports whether there may be an entry that contains key or ends after it.
-func (c *chunk) reaches(key string) bool { return c.unbounded || c.maxEnd >= key }
+// mayReachKey reports whether there may be an entry that contains key or ends after it.
+func (c *chunk) mayReachKey(key string) bool { return c.unbounded || c.maxEnd >= key }
 
 // within reports whether all entries begin within the access, and thus overlap it.
 func (c *chunk) within(access *epaxos.Access) bool {

@@ -13,22 +13,22 @@ type entry struct {
 	keyInstances
 }
 
-// blockEntries is the number of entries that are allocated at a time. Blocks are never moved, because having to copy a
-// table with a million keys would stop the replica for tens of milliseconds.
-const blockEntries = 256
+// entriesPerBlock is the number of entries that are allocated at a time. Blocks are never moved, because having to copy
+// a table with a million keys would stop the replica for tens of milliseconds.
+const entriesPerBlock = 256
 
 type keyRange struct{ from, to string }
 
 // spaceIndex is the index for one epaxos.Space.
 type spaceIndex struct {
-	columns int
-	keys    map[string]*entry
-	ranges  map[keyRange]*entry
-	recent  *entry // the last key used, because Raise and Insert of one command follow each other
+	columnCount int
+	keys        map[string]*entry
+	ranges      map[keyRange]*entry
+	lastUsed    *entry // the last key used, because Raise and Insert of one command follow each other
 
-	blocks []*[blockEntries]entry
-	used   int // number of entries used so far, including free ones
-	free   []*entry
+	blocks         []*[entriesPerBlock]entry
+	allocatedCount int // number of entries used so far, including free ones
+	free           []*entry
 
 	sortedKeys   sortedEntries // all keys, if sorted is true
 	sortedRanges sortedEntries // all ranges
@@ -36,7 +36,7 @@ type spaceIndex struct {
 }
 
 func newSpaceIndex(columns int) spaceIndex {
-	return spaceIndex{columns: columns, keys: make(map[string]*entry), ranges: make(map[keyRange]*entry)}
+	return spaceIndex{columnCount: columns, keys: make(map[string]*entry), ranges: make(map[keyRange]*entry)}
 }
 
 func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access) {
@@ -48,7 +48,7 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		}
 		e.insert(column, slot, access.Mode)
 		if s.sorted {
-			s.sortedKeys.insert(e, column, slot, access.Mode)
+			s.sortedKeys.noteInstance(e, column, slot, access.Mode)
 		}
 	case !isEmptyRange(access):
 		s.sortEntries()
@@ -57,7 +57,7 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 			e = s.addRange(access.Key, access.End)
 		}
 		e.insert(column, slot, access.Mode)
-		s.sortedRanges.insert(e, column, slot, access.Mode)
+		s.sortedRanges.noteInstance(e, column, slot, access.Mode)
 	}
 }
 
@@ -94,12 +94,12 @@ func (s *spaceIndex) above(
 
 // lookupKey returns the entry of a key, or nil.
 func (s *spaceIndex) lookupKey(key string) *entry {
-	if s.recent != nil && s.recent.key == key {
-		return s.recent
+	if s.lastUsed != nil && s.lastUsed.key == key {
+		return s.lastUsed
 	}
 	e := s.keys[key]
 	if e != nil {
-		s.recent = e
+		s.lastUsed = e
 	}
 	return e
 }
@@ -108,7 +108,7 @@ func (s *spaceIndex) addKey(key string) *entry {
 	e := s.allocate()
 	e.key = key
 	s.keys[key] = e
-	s.recent = e
+	s.lastUsed = e
 	if s.sorted {
 		s.sortedKeys.add(e)
 	}
@@ -129,10 +129,10 @@ func (s *spaceIndex) sortEntries() {
 		return
 	}
 	s.sorted = true
-	s.sortedKeys = sortedEntries{columns: s.columns, pointsOnly: true}
-	s.sortedRanges = sortedEntries{columns: s.columns}
+	s.sortedKeys = sortedEntries{columnCount: s.columnCount, pointsOnly: true}
+	s.sortedRanges = sortedEntries{columnCount: s.columnCount}
 	points, ranges := make([]*entry, 0, len(s.keys)), make([]*entry, 0, len(s.ranges))
-	for i := range s.used {
+	for i := range s.allocatedCount {
 		switch e := s.entry(i); {
 		case !e.inUse():
 		case e.end != nil:
@@ -159,8 +159,8 @@ func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
 		}
 		delete(s.keys, e.key)
 	}
-	if s.recent == e {
-		s.recent = nil
+	if s.lastUsed == e {
+		s.lastUsed = nil
 	}
 	*e = entry{}
 	s.free = append(s.free, e)
@@ -169,11 +169,11 @@ func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
 // shrink releases memory if only a few keys are left, since maps and blocks don't shrink on their own.
 func (s *spaceIndex) shrink() {
 	live := len(s.keys) + len(s.ranges)
-	if s.used < shrinkEntries || live > s.used/shrinkFactor {
+	if s.allocatedCount < shrinkEntriesMin || live > s.allocatedCount/shrinkFactor {
 		return
 	}
-	smaller := newSpaceIndex(s.columns)
-	for i := range s.used {
+	smaller := newSpaceIndex(s.columnCount)
+	for i := range s.allocatedCount {
 		e := s.entry(i)
 		if !e.inUse() {
 			continue
@@ -193,8 +193,8 @@ func (s *spaceIndex) shrink() {
 }
 
 const (
-	shrinkEntries = 1 << 14 // smaller tables are never shrunk
-	shrinkFactor  = 64      // few entries are left, so moving them is fast
+	shrinkEntriesMin = 1 << 14 // smaller tables are never shrunk
+	shrinkFactor     = 64      // few entries are left, so moving them is fast
 )
 
 func (s *spaceIndex) allocate() *entry {
@@ -203,17 +203,17 @@ func (s *spaceIndex) allocate() *entry {
 		s.free = s.free[:n-1]
 		return e
 	}
-	if s.used == len(s.blocks)*blockEntries {
-		s.blocks = append(s.blocks, new([blockEntries]entry))
+	if s.allocatedCount == len(s.blocks)*entriesPerBlock {
+		s.blocks = append(s.blocks, new([entriesPerBlock]entry))
 	}
-	s.used++
-	return s.entry(s.used - 1)
+	s.allocatedCount++
+	return s.entry(s.allocatedCount - 1)
 }
 
-func (s *spaceIndex) entry(i int) *entry { return &s.blocks[i/blockEntries][i%blockEntries] }
+func (s *spaceIndex) entry(i int) *entry { return &s.blocks[i/entriesPerBlock][i%entriesPerBlock] }
 
 // inUse reports whether the entry has instances.
-func (e *entry) inUse() bool { return e.first.last > 0 }
+func (e *entry) inUse() bool { return e.firstList.last > 0 }
 
 // compare orders entries by their beginning, then by their end.
 func (e *entry) compare(other *entry) int {

@@ -21,7 +21,7 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 	}
 	in.promised, in.accepted = ballot, ballot
 	in.noOp, in.deps, in.phase = value.Kind == NoOp, deps, Accepted
-	r.save(in, true)
+	r.queueRecord(in, true)
 }
 
 func (r *Replica) onAccept(from int, m Accept) bool {
@@ -79,13 +79,13 @@ func (r *Replica) ownsBallot(from int, ballot Ballot, column int) bool {
 	if ballot.IsZero() {
 		return from == column
 	}
-	return ballot.Replica == r.members.Voters[from] && ballot.Number <= numberMax
+	return ballot.Replica == r.members.Voters[from] && ballot.Number <= peerNumberMax
 }
 
 // abandonRoundBelow ends the round of this replica if another replica is using a higher ballot.
 func (r *Replica) abandonRoundBelow(in *instance, ballot Ballot) {
 	if in.round != nil && in.round.ballot.Less(ballot) {
 		in.round = nil
-		in.backOffUntil = r.now + r.backOff()
+		in.backOffUntil = r.now + r.recoveryBackOff()
 	}
 }

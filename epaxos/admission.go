@@ -36,16 +36,16 @@ func (f Footprint) isWide() bool {
 
 // keyAdmission contains the instances in flight on a key, and the commands that wait for it.
 type keyAdmission struct {
-	inFlight [Everything]int // instance counts by mode
-	queue    fairQueue
+	inFlightByMode [Everything]int // instance counts by mode
+	queue          fairQueue
 }
 
-// conflicting returns the number of instances in flight that do not commute with the mode.
-func (c *keyAdmission) conflicting(mode Mode) int {
+// conflictingCount returns the number of instances in flight that do not commute with the mode.
+func (c *keyAdmission) conflictingCount(mode Mode) int {
 	busy := 0
 	for other := Read; other < Everything; other++ {
 		if !mode.CommutesWith(other) {
-			busy += c.inFlight[other]
+			busy += c.inFlightByMode[other]
 		}
 	}
 	return busy
@@ -55,10 +55,10 @@ func (c *keyAdmission) conflicting(mode Mode) int {
 // Otherwise, the queue would grow without limit if the replica is unable to commit commands while clients time out
 // and retry.
 type userQueue struct {
-	limit     Limit // the limit that its entries wait for
-	user      string
-	entries   []*pendingCommand
-	cancelled int
+	awaitedLimit   Limit // the limit that its entries wait for
+	user           string
+	entries        []*pendingCommand
+	cancelledCount int
 }
 
 func (q *userQueue) push(p *pendingCommand) {
@@ -70,7 +70,7 @@ func (q *userQueue) push(p *pendingCommand) {
 func (q *userQueue) head() *pendingCommand {
 	for len(q.entries) > 0 && q.entries[0].cancelled {
 		q.pop()
-		q.cancelled--
+		q.cancelledCount--
 	}
 	if len(q.entries) == 0 {
 		return nil
@@ -87,9 +87,9 @@ func (q *userQueue) pop() {
 
 func (q *userQueue) cancel(p *pendingCommand) {
 	p.cancelled = true
-	if q.cancelled++; 2*q.cancelled > len(q.entries) {
+	if q.cancelledCount++; 2*q.cancelledCount > len(q.entries) {
 		q.entries = slices.DeleteFunc(q.entries, func(p *pendingCommand) bool { return p.cancelled })
-		q.cancelled = 0
+		q.cancelledCount = 0
 	}
 }
 
@@ -103,7 +103,7 @@ func (q *fairQueue) push(p *pendingCommand, limit Limit) {
 	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user })
 	if at < 0 {
 		at = len(q.users)
-		q.users = append(q.users, &userQueue{limit: limit, user: user})
+		q.users = append(q.users, &userQueue{awaitedLimit: limit, user: user})
 	}
 	q.users[at].push(p)
 }
@@ -131,8 +131,8 @@ func (q *fairQueue) pop() {
 type admission struct {
 	limits        Limits
 	paused        bool // there is a Reconfigure whose outcome is not known yet
-	queued        int
-	inFlight      int
+	queuedCount   int
+	inFlightCount int
 	inFlightBytes int
 	keys          map[pointKey]*keyAdmission
 	queue         fairQueue                      // commands that wait for any of the limits
@@ -155,7 +155,7 @@ func delayingLimit(p *pendingCommand) Limit {
 	if p.queue == nil {
 		return 0
 	}
-	return p.queue.limit
+	return p.queue.awaitedLimit
 }
 
 func newAdmission(limits Limits) admission {
@@ -174,32 +174,32 @@ func (a *admission) hasRoom() bool {
 	if a.paused {
 		return false
 	}
-	instances := a.inFlight + len(a.batch)
+	instances := a.inFlightCount + len(a.batch)
 	return instances == 0 || instances < a.limits.InFlight && a.inFlightBytes < a.limits.InFlightBytes
 }
 
-// window is one of the limited places for instances on a key.
-type window struct {
+// keyWindow is one of the limited places for instances on a key.
+type keyWindow struct {
 	key  pointKey
 	mode Mode
 }
 
 // windows returns the windows that are required for a command, one per key. They are always taken in the same order, so
 // that no two commands wait for each other (rule L5).
-func (f Footprint) windows() []window {
-	var all []window
+func (f Footprint) windows() []keyWindow {
+	var all []keyWindow
 	for i := range f {
 		if a := &f[i]; a.needsWindow() {
-			all = append(all, window{pointKey{a.Space, a.Key}, a.Mode})
+			all = append(all, keyWindow{pointKey{a.Space, a.Key}, a.Mode})
 		}
 	}
 	if f.isWide() {
-		all = append(all, window{wideKey, Write})
+		all = append(all, keyWindow{wideKey, Write})
 	}
 	if len(all) < 2 {
 		return all
 	}
-	slices.SortStableFunc(all, func(a, b window) int {
+	slices.SortStableFunc(all, func(a, b keyWindow) int {
 		return cmp.Or(cmp.Compare(a.key.space, b.key.space), cmp.Compare(a.key.key, b.key.key))
 	})
 	distinct := all[:1]
@@ -214,14 +214,14 @@ func (f Footprint) windows() []window {
 	return distinct
 }
 
-// acquire takes the windows that a command still needs. If a window is full or other commands are already waiting for
-// it, acquire returns its key. The windows that have already been taken are kept.
-func (a *admission) acquire(p *pendingCommand) *keyAdmission {
-	for ; p.acquired < len(p.windows); p.acquired++ {
-		w := p.windows[p.acquired]
+// acquireWindows takes the windows that a command still needs. If a window is full or other commands are already
+// waiting for it, acquire returns its key. The windows that have already been taken are kept.
+func (a *admission) acquireWindows(p *pendingCommand) *keyAdmission {
+	for ; p.windowsAcquired < len(p.windows); p.windowsAcquired++ {
+		w := p.windows[p.windowsAcquired]
 		if key := a.keys[w.key]; key != nil {
 			first := key.queue.head()
-			if first != nil && first != p || key.conflicting(w.mode) >= a.limits.InFlightPerKey {
+			if first != nil && first != p || key.conflictingCount(w.mode) >= a.limits.InFlightPerKey {
 				return key
 			}
 		}
@@ -240,7 +240,7 @@ func (a *Access) needsWindow() bool {
 // markAdmitted updates the limits when a command leaves the queue and is about to be proposed.
 func (a *admission) markAdmitted(p *pendingCommand) {
 	a.inFlightBytes += p.command.Size()
-	a.queued -= len(p.proposals)
+	a.queuedCount -= len(p.proposals)
 	if len(p.proposals) == 1 {
 		delete(a.cancellable, p.proposals[0])
 	}
@@ -254,17 +254,17 @@ func (a *admission) reserve(command *Command) {
 	}
 }
 
-func (a *admission) enterWindow(w window) {
+func (a *admission) enterWindow(w keyWindow) {
 	key := a.keys[w.key]
 	if key == nil {
 		key = &keyAdmission{}
 		a.keys[w.key] = key
 	}
-	key.inFlight[w.mode]++
+	key.inFlightByMode[w.mode]++
 }
 
 // release undoes reserve and returns the windows that are free now.
-func (a *admission) release(command *Command) []window {
+func (a *admission) release(command *Command) []keyWindow {
 	a.inFlightBytes -= command.Size()
 	windows := command.Footprint.windows()
 	for _, w := range windows {
@@ -273,14 +273,14 @@ func (a *admission) release(command *Command) []window {
 	return windows
 }
 
-func (a *admission) leaveWindow(w window) {
+func (a *admission) leaveWindow(w keyWindow) {
 	key := a.keys[w.key]
-	key.inFlight[w.mode]--
+	key.inFlightByMode[w.mode]--
 	a.deleteIfIdle(w.key, key)
 }
 
 func (a *admission) deleteIfIdle(name pointKey, key *keyAdmission) {
-	if key.conflicting(Write) == 0 && key.queue.head() == nil {
+	if key.conflictingCount(Write) == 0 && key.queue.head() == nil {
 		delete(a.keys, name)
 	}
 }

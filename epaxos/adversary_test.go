@@ -12,32 +12,32 @@ import (
 // certain stage, using a chosen quorum. Almost every run thus contains two recoveries of interfering commands with
 // different knowledge. If we just used random delays, this would happen only once in many thousand runs.
 type adversary struct {
-	c    *cluster
-	held []epaxos.Envelope
-	ids  []epaxos.InstanceID
+	cluster      *cluster
+	heldMessages []epaxos.Envelope
+	instances    []epaxos.InstanceID
 
-	proposed uint64
+	proposalCount uint64
 }
 
-// heldMax limits the messages in flight. If there are more, the oldest ones are lost.
-const heldMax = 400
+// heldMessagesMax limits the messages in flight. If there are more, the oldest ones are lost.
+const heldMessagesMax = 400
 
 func (a *adversary) hold(e epaxos.Envelope) {
 	switch e.Message.(type) {
 	case epaxos.Gossip, epaxos.Probe, epaxos.Fetch, epaxos.TryRecover:
 		return
 	}
-	if len(a.held) >= heldMax {
-		a.held = a.held[1:]
+	if len(a.heldMessages) >= heldMessagesMax {
+		a.heldMessages = a.heldMessages[1:]
 	}
-	a.held = append(a.held, e)
+	a.heldMessages = append(a.heldMessages, e)
 }
 
 // runAdversary performs a few steps. The remaining messages are then delivered or lost.
 func (c *cluster) runAdversary() {
 	c.faults = faultConfig{
-		shortTimeouts: true, crashAfterFast: c.rand.IntN(3) == 0, duplicate: float64(c.rand.IntN(2)) * 0.1,
-		crash: []float64{0, 0, 0, 0.05}[c.rand.IntN(4)], crashBeforeSave: []float64{0, 0, 0.3, 0.6}[c.rand.IntN(4)],
+		shortTimeouts: true, crashAfterFast: c.rand.IntN(3) == 0, duplicateRate: float64(c.rand.IntN(2)) * 0.1,
+		crashRate: []float64{0, 0, 0, 0.05}[c.rand.IntN(4)], crashBeforeSaveShare: []float64{0, 0, 0.3, 0.6}[c.rand.IntN(4)],
 	}
 	if c.rand.IntN(3) == 0 {
 		c.faults.distances = c.randomDistances()
@@ -46,14 +46,14 @@ func (c *cluster) runAdversary() {
 	if c.members.N() == 1 {
 		return // no quorum is left
 	}
-	a := &adversary{c: c}
+	a := &adversary{cluster: c}
 	c.adversary = a
 	a.proposeInitial()
 	for range 3 + c.rand.IntN(10) {
 		a.randomStep()
 	}
 	c.adversary = nil
-	for _, e := range a.held {
+	for _, e := range a.heldMessages {
 		if c.rand.IntN(3) == 0 {
 			c.scheduleDelivery(e)
 		}
@@ -76,13 +76,13 @@ func (c *cluster) randomDistances() []time.Duration {
 
 // proposeInitial lets two or three leaders propose commands, and delivers the proposals to some replicas.
 func (a *adversary) proposeInitial() {
-	leaders := a.c.rand.Perm(len(a.c.hosts))
-	for p := range min(len(leaders), 2+a.c.rand.IntN(4)/3) {
+	leaders := a.cluster.rand.Perm(len(a.cluster.hosts))
+	for p := range min(len(leaders), 2+a.cluster.rand.IntN(4)/3) {
 		if a.propose(leaders[p]) && a.chance(0.7) {
-			a.deliverProposal(a.ids[len(a.ids)-1])
+			a.deliverProposal(a.instances[len(a.instances)-1])
 		}
 	}
-	for _, id := range a.ids {
+	for _, id := range a.instances {
 		a.deliverProposal(id)
 		if a.chance(0.3) {
 			a.deliverReplies(id)
@@ -91,11 +91,11 @@ func (a *adversary) proposeInitial() {
 }
 
 func (a *adversary) randomStep() {
-	if len(a.ids) == 0 {
+	if len(a.instances) == 0 {
 		return
 	}
-	id := a.ids[a.c.rand.IntN(len(a.ids))]
-	switch a.c.rand.IntN(16) {
+	id := a.instances[a.cluster.rand.IntN(len(a.instances))]
+	switch a.cluster.rand.IntN(16) {
 	case 0, 1:
 		a.deliverProposal(id)
 	case 2, 3:
@@ -105,12 +105,12 @@ func (a *adversary) randomStep() {
 	case 5, 6:
 		a.kill(a.leader(id))
 	case 7:
-		a.kill(a.c.rand.IntN(len(a.c.hosts)))
+		a.kill(a.cluster.rand.IntN(len(a.cluster.hosts)))
 	case 8:
-		a.c.restart(a.c.rand.IntN(len(a.c.hosts)))
+		a.cluster.restart(a.cluster.rand.IntN(len(a.cluster.hosts)))
 	case 9:
-		if len(a.ids) < 4 {
-			a.propose(a.c.rand.IntN(len(a.c.hosts)))
+		if len(a.instances) < 4 {
+			a.propose(a.cluster.rand.IntN(len(a.cluster.hosts)))
 		}
 	case 10:
 		a.deliverAmongSome(id)
@@ -119,15 +119,15 @@ func (a *adversary) randomStep() {
 	}
 }
 
-func (a *adversary) chance(p float64) bool { return a.c.rand.Float64() < p }
+func (a *adversary) chance(p float64) bool { return a.cluster.rand.Float64() < p }
 
 func (a *adversary) leader(id epaxos.InstanceID) int {
-	column, _ := a.c.members.Column(id.Replica)
+	column, _ := a.cluster.members.Column(id.Replica)
 	return column
 }
 
 func (a *adversary) propose(at int) bool {
-	s := a.c.hosts[at]
+	s := a.cluster.hosts[at]
 	if s.replica == nil {
 		return false
 	}
@@ -136,17 +136,17 @@ func (a *adversary) propose(at int) bool {
 	if a.chance(0.1) {
 		keys = 2
 	}
-	footprint := write("a")
+	footprint := writeFootprint("a")
 	if a.chance(0.15) {
-		footprint = a.c.randomFootprint(keys)
+		footprint = a.cluster.randomFootprint(keys)
 	}
-	a.proposed++
-	_ = s.replica.Propose(a.c.now, epaxos.ProposalID(a.proposed), epaxos.Request{Number: a.proposed}, footprint)
-	a.c.turn(at)
-	id := epaxos.InstanceID{Epoch: 1, Replica: a.c.members.Voters[at], Slot: slot}
-	early := slices.ContainsFunc(a.held, func(e epaxos.Envelope) bool { return epaxos.InstanceOf(e.Message) == id })
+	a.proposalCount++
+	_ = s.replica.Propose(a.cluster.now, epaxos.ProposalID(a.proposalCount), epaxos.Request{Number: a.proposalCount}, footprint)
+	a.cluster.turn(at)
+	id := epaxos.InstanceID{Epoch: 1, Replica: a.cluster.members.Voters[at], Slot: slot}
+	early := slices.ContainsFunc(a.heldMessages, func(e epaxos.Envelope) bool { return epaxos.InstanceOf(e.Message) == id })
 	if s.replica == nil && early && a.chance(0.8) {
-		a.c.restart(at) // it has forgotten this instance
+		a.cluster.restart(at) // it has forgotten this instance
 		if a.chance(0.7) {
 			a.deliverProposal(id)
 			defer a.propose(at)
@@ -154,7 +154,7 @@ func (a *adversary) propose(at int) bool {
 	} else if s.replica == nil || s.replica.HighestSlots()[at] < slot {
 		return false // it has crashed, or too many commands are in flight
 	}
-	a.ids = append(a.ids, id)
+	a.instances = append(a.instances, id)
 	return true
 }
 
@@ -184,12 +184,12 @@ func (a *adversary) deliverReplies(id epaxos.InstanceID) {
 func (a *adversary) expireTimeouts(id epaxos.InstanceID) {
 	at := a.leader(id)
 	if a.chance(0.3) {
-		at = a.c.rand.IntN(len(a.c.hosts))
+		at = a.cluster.rand.IntN(len(a.cluster.hosts))
 	}
-	a.c.now += 300 * time.Millisecond
-	if s := a.c.hosts[at]; s.replica != nil {
-		s.replica.Tick(a.c.now)
-		a.c.turn(at)
+	a.cluster.now += 300 * time.Millisecond
+	if s := a.cluster.hosts[at]; s.replica != nil {
+		s.replica.Tick(a.cluster.now)
+		a.cluster.turn(at)
 	}
 }
 
@@ -204,30 +204,30 @@ func (a *adversary) deliverAmongSome(id epaxos.InstanceID) {
 
 // kill crashes a replica if a quorum remains. Most of its messages in flight are lost.
 func (a *adversary) kill(at int) {
-	if a.c.hosts[at].replica == nil || a.c.downCount() >= a.c.members.F {
+	if a.cluster.hosts[at].replica == nil || a.cluster.downCount() >= a.cluster.members.F {
 		return
 	}
-	a.c.crash(at)
+	a.cluster.crash(at)
 	if a.chance(0.7) {
-		a.held = slices.DeleteFunc(a.held, func(e epaxos.Envelope) bool { return e.From == a.c.members.Voters[at] })
+		a.heldMessages = slices.DeleteFunc(a.heldMessages, func(e epaxos.Envelope) bool { return e.From == a.cluster.members.Voters[at] })
 	}
 	if a.chance(0.1) {
-		a.c.restart(at)
+		a.cluster.restart(at)
 	}
 }
 
 // recover lets a replica recover an instance with a certain quorum up to a certain stage.
 func (a *adversary) recover(id epaxos.InstanceID) {
-	n := len(a.c.hosts)
-	at := a.c.rand.IntN(n)
-	if s := a.c.hosts[at]; s.replica == nil || !a.forceRecovery(id, at) {
+	n := len(a.cluster.hosts)
+	at := a.cluster.rand.IntN(n)
+	if s := a.cluster.hosts[at]; s.replica == nil || !a.forceRecovery(id, at) {
 		return
 	}
-	quorum := a.quorum(id, at)
+	quorum := a.randomQuorum(id, at)
 	if a.chance(0.15) {
 		quorum = a.randomReplicas(0.5)
 	}
-	for depth := 1 + a.c.rand.IntN(5); depth > 0; depth-- {
+	for depth := 1 + a.cluster.rand.IntN(5); depth > 0; depth-- {
 		for _, to := range quorum {
 			a.deliver(id, at, to)
 		}
@@ -235,7 +235,7 @@ func (a *adversary) recover(id epaxos.InstanceID) {
 			a.deliver(id, from, at)
 		}
 		if a.chance(0.1) {
-			quorum = a.quorum(id, at)
+			quorum = a.randomQuorum(id, at)
 		}
 	}
 	if a.chance(0.2) {
@@ -246,57 +246,57 @@ func (a *adversary) recover(id epaxos.InstanceID) {
 // forceRecovery forces a replica to start a recovery. It receives TryRecover from the other replicas, and only its time
 // advances.
 func (a *adversary) forceRecovery(id epaxos.InstanceID, at int) bool {
-	s := a.c.hosts[at]
+	s := a.cluster.hosts[at]
 	nominate := epaxos.Envelope{
-		From: a.c.members.Voters[(at+1)%len(a.c.hosts)], To: a.c.members.Voters[at],
+		From: a.cluster.members.Voters[(at+1)%len(a.cluster.hosts)], To: a.cluster.members.Voters[at],
 		Message: epaxos.TryRecover{IDs: []epaxos.InstanceID{id}},
 	}
 	for range 2 {
 		if s.replica == nil {
 			return false
 		}
-		s.replica.Step(a.c.now, nominate)
-		a.c.turn(at)
-		a.c.now += 6 * time.Second
+		s.replica.Step(a.cluster.now, nominate)
+		a.cluster.turn(at)
+		a.cluster.now += 6 * time.Second
 	}
 	if s.replica != nil && a.chance(0.2) {
-		s.replica.Tick(a.c.now) // sends its requests again, or starts a new attempt
-		a.c.turn(at)
+		s.replica.Tick(a.cluster.now) // sends its requests again, or starts a new attempt
+		a.cluster.turn(at)
 	}
 	return s.replica != nil
 }
 
-// quorum returns the smallest number of replicas required for a recovery. The leader of the instance is rarely
+// randomQuorum returns the smallest number of replicas required for a recovery. The leader of the instance is rarely
 // included.
-func (a *adversary) quorum(id epaxos.InstanceID, at int) []int {
+func (a *adversary) randomQuorum(id epaxos.InstanceID, at int) []int {
 	var others []int
-	for i, s := range a.c.hosts {
+	for i, s := range a.cluster.hosts {
 		if i != at && s.replica != nil && (i != a.leader(id) || a.chance(0.25)) {
 			others = append(others, i)
 		}
 	}
-	a.c.rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	return others[:min(len(others), max(0, a.c.members.SlowQuorum()-1))]
+	a.cluster.rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	return others[:min(len(others), max(0, a.cluster.members.SlowQuorum()-1))]
 }
 
 // randomReplicas returns a random set of replicas in random order.
 func (a *adversary) randomReplicas(p float64) []int {
-	set := a.c.rand.Perm(len(a.c.hosts))
+	set := a.cluster.rand.Perm(len(a.cluster.hosts))
 	return slices.DeleteFunc(set, func(int) bool { return !a.chance(p) })
 }
 
 // deliver delivers the messages about an instance between two replicas, sometimes with a duplicate later.
 func (a *adversary) deliver(id epaxos.InstanceID, from, to int) {
-	voters := a.c.members.Voters
+	voters := a.cluster.members.Voters
 	var now []epaxos.Envelope
-	a.held = slices.DeleteFunc(a.held, func(e epaxos.Envelope) bool {
+	a.heldMessages = slices.DeleteFunc(a.heldMessages, func(e epaxos.Envelope) bool {
 		if e.From != voters[from] || e.To != voters[to] || epaxos.InstanceOf(e.Message) != id {
 			return false
 		}
 		now = append(now, e)
-		return !a.chance(a.c.faults.duplicate)
+		return !a.chance(a.cluster.faults.duplicateRate)
 	})
 	for _, e := range now {
-		a.c.deliver(to, e)
+		a.cluster.deliver(to, e)
 	}
 }

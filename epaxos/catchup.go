@@ -12,7 +12,7 @@ import (
 const fetchBytesMax = 4 << 20
 
 func (r *Replica) onFetch(from int, m Fetch) bool {
-	if len(m.IDs) > fetchMax {
+	if len(m.IDs) > fetchInstancesMax {
 		return false
 	}
 	bytes := 0
@@ -40,7 +40,7 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 // in line. The request is ignored if this replica would not start a recovery on its own, so that a confused peer
 // cannot trigger recoveries.
 func (r *Replica) onTryRecover(from int, m TryRecover) bool {
-	if len(m.IDs) > tryRecoverMax {
+	if len(m.IDs) > tryRecoverInstancesMax {
 		return false
 	}
 	for _, id := range m.IDs {
@@ -82,7 +82,7 @@ func (r *Replica) gossip() {
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable:     r.stable.Clone(),
-		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), Stall: r.peers[r.column].stall,
+		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), Stall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
 }
@@ -90,7 +90,7 @@ func (r *Replica) gossip() {
 func (r *Replica) onGossip(from int, m Gossip) bool {
 	if m.Epoch != r.members.Epoch || !r.validVector(m.Executed) || !r.validVector(m.HighestSlots) ||
 		!r.validVector(m.Stable) || !m.Executed.CoversAll(m.Stable) || !m.HighestSlots.CoversAll(m.Executed) ||
-		slices.Max(m.HighestSlots) > numberMax || len(m.RoundTrips) > r.members.N() {
+		slices.Max(m.HighestSlots) > peerNumberMax || len(m.RoundTrips) > r.members.N() {
 		return false
 	}
 	p := &r.peers[from]
@@ -109,7 +109,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.stall = m.Stall
+	p.typicalStall = m.Stall
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()
@@ -125,7 +125,7 @@ const slotLookaheadMax = 1 << 16
 // it, and would stop the replica that owns the column (rule G5).
 func (r *Replica) learnSlots(slots Dependencies) {
 	for column, slot := range slots {
-		if slot <= r.decided[column]+slotLookaheadMax {
+		if slot <= r.decidedPrefix[column]+slotLookaheadMax {
 			r.highestSlots[column] = max(r.highestSlots[column], slot)
 		}
 	}
@@ -138,14 +138,14 @@ func (r *Replica) learnSlots(slots Dependencies) {
 // An error is returned if the records are inconsistent.
 func (r *Replica) Restored(now time.Duration) error {
 	r.advanceClock(now)
-	for _, in := range r.restored {
+	for _, in := range r.restoredInstances {
 		if in.phase == Committed && !in.noOp && in.command == nil {
 			return fmt.Errorf("saved record of %v is committed but its command is missing", in.id)
 		}
 		in.progressAt = now
 		r.scheduleTimeout(in)
 	}
-	r.restored = nil
+	r.restoredInstances = nil
 	if r.nextSlot > 1 && r.members.N() > 1 {
 		r.skipLostSlot()
 	}

@@ -20,56 +20,56 @@ import (
 // to run thousands of random schedules within seconds. Agreement is checked at each commit. Visibility, the execution
 // order and liveness are checked at the end.
 type cluster struct {
-	t          testing.TB
-	members    epaxos.Membership
-	seed       uint64
-	rand       *rand.Rand
-	now        time.Duration
-	events     eventHeap
-	seq        int
-	hosts      []*host
-	decisions  map[epaxos.InstanceID]epaxos.Decision
-	orders     [][]epaxos.InstanceID // execution orders of all replicas, including those before a restart
-	commands   map[epaxos.InstanceID]*epaxos.Command
-	healed     bool
-	settleTime time.Duration // time from the end of all faults until everything was executed
-	faults     faultConfig
-	tracing    bool // formatting takes most of the time, so we only trace a run that has failed
-	trace      []string
-	votes      *voteChecker
-	progress   executionHistory
-	total      epaxos.Stats
-	reader     *readChecker // nil in runs without reads
-	adversary  *adversary   // if set, it decides which messages arrive
+	t               testing.TB
+	members         epaxos.Membership
+	seed            uint64
+	rand            *rand.Rand
+	now             time.Duration
+	events          eventHeap
+	eventSeq        int
+	hosts           []*host
+	decisions       map[epaxos.InstanceID]epaxos.Decision
+	executionOrders [][]epaxos.InstanceID // execution orders of all replicas, including those before a restart
+	commands        map[epaxos.InstanceID]*epaxos.Command
+	healed          bool
+	settleTime      time.Duration // time from the end of all faults until everything was executed
+	faults          faultConfig
+	tracing         bool // formatting takes most of the time, so we only trace a run that has failed
+	trace           []string
+	votes           *voteChecker
+	timeline        executionTimeline
+	totalStats      epaxos.Stats
+	readChecker     *readChecker // nil in runs without reads
+	adversary       *adversary   // if set, it decides which messages arrive
 }
 
 // faultConfig contains the faults of one run.
 type faultConfig struct {
-	loss, duplicate, crash float64 // probabilities
+	lossRate, duplicateRate, crashRate float64 // probabilities
 
-	crashAfterFast  bool    // leaders may crash between a commit on the fast path and its broadcast
-	crashBeforeSave float64 // share of crashes between an early PreAccept and the save
-	shortTimeouts   bool    // recoveries start early
-	truncateOften   bool    // watermarks advance fast, and disks delete records
+	crashAfterFast       bool    // leaders may crash between a commit on the fast path and its broadcast
+	crashBeforeSaveShare float64 // share of crashes between an early PreAccept and the save
+	shortTimeouts        bool    // recoveries start early
+	truncateOften        bool    // watermarks advance fast, and disks delete records
 
 	typeDelays   map[string]time.Duration // additional delay by message type
 	delayedShare [10]float64              // by message type: share of (instance, sender, receiver) with a delay
-	salt         uint64                   // selects the delayed ones
+	delaySalt    uint64                   // selects the delayed ones
 	distances    []time.Duration          // the delay of each replica; if set, delays do not vary
 
 	extraDelay func(e epaxos.Envelope) time.Duration // an additional delay that the schedule chooses
 }
 
 type host struct {
-	replica *epaxos.Replica
-	graph   *graph.Graph
-	disk    *disk
-	waits   *waitChecker
-	order   []epaxos.InstanceID
-	applied map[uint64]bool // executed requests: since the last restart, and in the saved state
-	dead    bool            // the replica never restarts
-	started bool            // the replica has started at least once
-	durable savedState
+	replica        *epaxos.Replica
+	graph          *graph.Graph
+	disk           *disk
+	waitChecker    *waitChecker
+	executionOrder []epaxos.InstanceID
+	applied        map[uint64]bool // executed requests: since the last restart, and in the saved state
+	dead           bool            // the replica never restarts
+	started        bool            // the replica has started at least once
+	durable        savedState
 }
 
 type event struct {
@@ -97,7 +97,7 @@ func newCluster(t testing.TB, seed uint64, m epaxos.Membership) *cluster {
 	c := &cluster{
 		t: t, members: m, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)),
 		decisions: map[epaxos.InstanceID]epaxos.Decision{}, commands: map[epaxos.InstanceID]*epaxos.Command{},
-		votes: newVoteChecker(m), progress: newExecutionHistory(),
+		votes: newVoteChecker(m), timeline: newExecutionTimeline(),
 	}
 	for range m.Voters {
 		c.hosts = append(c.hosts, &host{disk: newDisk()})
@@ -130,7 +130,7 @@ func (c *cluster) start(i int) {
 	})
 	require.NoError(c.t, err)
 	s.replica, s.graph, s.applied = r, graph.New(c.members), map[uint64]bool{}
-	s.waits = newWaitChecker(c.members, timing.Resend)
+	s.waitChecker = newWaitChecker(c.members, timing.Resend)
 	c.restore(s)
 	r.AssumeEarlierProposals(s.started)
 	s.started = true
@@ -156,14 +156,14 @@ func (c *cluster) tick(i int, r *epaxos.Replica) {
 }
 
 func (c *cluster) after(d time.Duration, run func()) {
-	if c.seq++; c.seq > 400_000 {
-		c.failf("progress", "storm: %d events by %v", c.seq, c.now)
+	if c.eventSeq++; c.eventSeq > 400_000 {
+		c.failf("progress", "storm: %d events by %v", c.eventSeq, c.now)
 	}
-	heap.Push(&c.events, event{at: c.now + d, seq: c.seq, run: run})
+	heap.Push(&c.events, event{at: c.now + d, seq: c.eventSeq, run: run})
 }
 
-// run advances the time.
-func (c *cluster) run(until time.Duration) {
+// runUntil advances the time.
+func (c *cluster) runUntil(until time.Duration) {
 	for len(c.events) > 0 && c.events[0].at <= until {
 		f := heap.Pop(&c.events).(event)
 		c.now = max(c.now, f.at)
@@ -183,7 +183,7 @@ func (c *cluster) turn(i int) {
 		ready := s.replica.Ready()
 		c.traceReady(i, ready)
 		early := c.sendEarly(i, &ready)
-		if c.crashesNow(0.2) || early && !c.healed && c.rand.Float64() < c.faults.crashBeforeSave {
+		if c.crashesNow(0.2) || early && !c.healed && c.rand.Float64() < c.faults.crashBeforeSaveShare {
 			c.crash(i) // before the save
 			return
 		}
@@ -203,7 +203,7 @@ func (c *cluster) turn(i int) {
 			c.crash(i)
 			return
 		}
-		c.failOn(s.waits.checkTurn(c.now, s, ready.Messages))
+		c.failOn(s.waitChecker.checkTurn(c.now, s, ready.Messages))
 		for _, e := range ready.Messages {
 			if c.crashesNow(0.1) {
 				c.crash(i) // between two messages
@@ -212,8 +212,8 @@ func (c *cluster) turn(i int) {
 			c.send(e)
 		}
 		c.execute(i, ready)
-		if c.reader != nil {
-			c.reader.checkReadPoints(i, ready.Reads)
+		if c.readChecker != nil {
+			c.readChecker.checkReadPoints(i, ready.Reads)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func (c *cluster) sendEarly(i int, ready *epaxos.Ready) bool {
 }
 
 func (c *cluster) crashesNow(share float64) bool {
-	return !c.healed && c.rand.Float64() < c.faults.crash*share
+	return !c.healed && c.rand.Float64() < c.faults.crashRate*share
 }
 
 // crashesAfterFastCommit selects the worst moment for a command leader to crash: a commit on the fast path has been
@@ -308,12 +308,12 @@ func (c *cluster) execute(i int, ready epaxos.Ready) {
 	}
 	for _, d := range ready.Committed {
 		c.checkAgreement(i, d)
-		s.waits.decided[d.ID] = d
+		s.waitChecker.decided[d.ID] = d
 		s.graph.Commit(d.ID, d.Command, d.Deps)
 	}
 	for component := s.graph.PopComponent(); component != nil; component = s.graph.PopComponent() {
 		for _, v := range component {
-			s.order = append(s.order, v.ID)
+			s.executionOrder = append(s.executionOrder, v.ID)
 			for _, request := range v.Command.Requests {
 				if s.applied[request.Number] {
 					c.failf("once", "r%d executes request %d again, in %v", c.members.Voters[i], request.Number, v.ID)
@@ -323,7 +323,7 @@ func (c *cluster) execute(i int, ready epaxos.Ready) {
 		}
 	}
 	executed := s.graph.TakeExecuted()
-	s.durable.unwritten = append(s.durable.unwritten, executed...)
+	s.durable.unsavedMarks = append(s.durable.unsavedMarks, executed...)
 	s.replica.Executed(c.now, executed)
 	c.writeBack(i)
 	c.checkTruncated()
@@ -333,7 +333,7 @@ func (c *cluster) checkAgreement(i int, d epaxos.Decision) {
 	known, seen := c.decisions[d.ID]
 	if !seen {
 		c.decisions[d.ID] = d
-		c.progress.recordDecided(d.ID)
+		c.timeline.recordDecided(d.ID)
 		return
 	}
 	if (known.Command == nil) != (d.Command == nil) || !known.Deps.Equal(d.Deps) {
@@ -361,10 +361,10 @@ func (c *cluster) route(e epaxos.Envelope) {
 // scheduleDelivery delivers a message after a delay. It may also be duplicated or lost.
 func (c *cluster) scheduleDelivery(e epaxos.Envelope) {
 	copies := 1
-	if !c.healed && c.rand.Float64() < c.faults.loss {
+	if !c.healed && c.rand.Float64() < c.faults.lossRate {
 		copies = 0
 	}
-	if !c.healed && c.rand.Float64() < c.faults.duplicate {
+	if !c.healed && c.rand.Float64() < c.faults.duplicateRate {
 		copies++
 	}
 	from, _ := c.members.Column(e.From)
@@ -383,7 +383,7 @@ func (c *cluster) scheduleDelivery(e epaxos.Envelope) {
 
 func (c *cluster) deliver(to int, e epaxos.Envelope) {
 	if s := c.hosts[to]; s.replica != nil {
-		s.waits.recordMessage(e)
+		s.waitChecker.recordMessage(e)
 		s.replica.Step(c.now, e)
 		c.turn(to)
 	}
@@ -399,20 +399,20 @@ func (c *cluster) extraDelay(e epaxos.Envelope) time.Duration {
 	if c.faults.extraDelay != nil {
 		late += c.faults.extraDelay(e)
 	}
-	kind := kindOf(e.Message)
+	kind := messageTypeIndex(e.Message)
 	if c.faults.delayedShare[kind] == 0 {
 		return late
 	}
 	id := epaxos.InstanceOf(e.Message)
 	link := uint64(kind)<<48 | uint64(id.Replica)<<40 | uint64(id.Slot)<<16 | uint64(e.From)<<8 | uint64(e.To)
-	draw := rand.New(rand.NewPCG(link, c.faults.salt))
+	draw := rand.New(rand.NewPCG(link, c.faults.delaySalt))
 	if draw.Float64() < c.faults.delayedShare[kind] {
 		late += time.Duration(200+draw.IntN(5000)) * time.Millisecond
 	}
 	return late
 }
 
-func kindOf(m epaxos.Message) int {
+func messageTypeIndex(m epaxos.Message) int {
 	switch m.(type) {
 	case epaxos.PreAccept:
 		return 1
@@ -446,9 +446,9 @@ func (c *cluster) crash(i int) {
 	}
 	c.tracef("r%d crashes", c.members.Voters[i])
 	c.failOn(s.disk.crash(c.rand.IntN(len(s.disk.unsynced) + 1)))
-	c.orders = append(c.orders, s.order)
+	c.executionOrders = append(c.executionOrders, s.executionOrder)
 	c.addStats(s.replica.Stats())
-	s.replica, s.graph, s.order = nil, nil, nil
+	s.replica, s.graph, s.executionOrder = nil, nil, nil
 	if c.downCount() > c.members.F || c.rand.Float64() < 0.7 {
 		c.after(time.Duration(c.rand.IntN(3000))*time.Millisecond, func() { c.restart(i) })
 	} else {
@@ -475,15 +475,15 @@ func (c *cluster) downCount() int {
 }
 
 func (c *cluster) addStats(s epaxos.Stats) {
-	c.total.Fast += s.Fast
-	c.total.Slow += s.Slow
-	c.total.Recoveries += s.Recoveries
-	c.total.Validations += s.Validations
-	c.total.Waits += s.Waits
-	c.total.NoOps += s.NoOps
-	c.total.Reproposed += s.Reproposed
-	c.total.Malformed += s.Malformed
-	c.total.Truncated += s.Truncated
+	c.totalStats.FastCommits += s.FastCommits
+	c.totalStats.SlowCommits += s.SlowCommits
+	c.totalStats.Recoveries += s.Recoveries
+	c.totalStats.Validations += s.Validations
+	c.totalStats.RecoveryWaits += s.RecoveryWaits
+	c.totalStats.NoOps += s.NoOps
+	c.totalStats.Reproposed += s.Reproposed
+	c.totalStats.Malformed += s.Malformed
+	c.totalStats.Truncated += s.Truncated
 }
 
 // heal ends all faults and reports the crashed replicas to the remaining ones.
@@ -522,7 +522,7 @@ func (c *cluster) pendingWork() string {
 func (c *cluster) checkEnd() {
 	for _, s := range c.hosts {
 		if s.replica != nil {
-			c.orders = append(c.orders, s.order)
+			c.executionOrders = append(c.executionOrders, s.executionOrder)
 			c.addStats(s.replica.Stats())
 		}
 	}
@@ -558,7 +558,7 @@ func (c *cluster) checkVisibility() {
 func (c *cluster) checkOrder() {
 	type pair struct{ first, second epaxos.InstanceID }
 	seen := map[pair]bool{}
-	for _, order := range c.orders {
+	for _, order := range c.executionOrders {
 		for i, a := range order {
 			for _, b := range order[i+1:] {
 				if !c.decisions[a].Command.Footprint.Interferes(c.decisions[b].Command.Footprint) {

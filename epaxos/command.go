@@ -70,12 +70,12 @@ func (f Footprint) IsSingleKey() bool { return len(f) == 1 && !f[0].Range && f[0
 // Request is a request of a client. Session and Number identify it, so that it takes effect only once. Both are zero if
 // the client does not use a session.
 type Request struct {
-	Session SessionID
-	Number  uint64
-	Payload []byte
-	User    string // the name in the client's certificate; empty for the service itself, which may do everything
-	Issued  uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
-	Budget  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
+	Session      SessionID
+	Number       uint64
+	Payload      []byte
+	User         string // the name in the client's certificate; empty for the service itself, which may do everything
+	CertIssuedAt uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
+	BudgetBytes  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
 }
 
 // Command is the value of an instance. It contains requests that execute one after the other, and the union of their

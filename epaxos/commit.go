@@ -11,7 +11,8 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	// this, the commit must be saved before it is announced to clients or replicas (rule S2).
 	r.commit(in, ballot, value, deps, fast && !r.members.Baseline())
 	if in.led && value.Kind == Full {
-		r.homes.observe(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)), in.disputed)
+		r.homes.observeCommand(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)),
+			in.disputed)
 	}
 	sent := value
 	if ballot.IsZero() && in.column == r.column && value.Kind == Full {
@@ -23,7 +24,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	}
 	if value.Kind == Full {
 		r.ready.Led = append(r.ready.Led, Led{
-			ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, DecidedAt: r.now, LastVote: last,
+			ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, DecidedAt: r.now, LastVoter: last,
 		})
 	}
 }
@@ -40,8 +41,8 @@ func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependen
 		in.promised = ballot
 	}
 	in.noOp, in.deps, in.phase, in.round, in.progressAt = value.Kind == NoOp, deps, Committed, nil, r.now
-	r.save(in, sync)
-	r.publish(in)
+	r.queueRecord(in, sync)
+	r.publishDecision(in)
 	r.wakeWaiters(in)
 	if in.noOp {
 		r.updatePause()
@@ -49,26 +50,26 @@ func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependen
 	}
 }
 
-// publish passes a decision to the executor and advances the committed prefix.
-func (r *Replica) publish(in *instance) {
+// publishDecision passes a decision to the executor and advances the committed prefix.
+func (r *Replica) publishDecision(in *instance) {
 	decision := Decision{ID: in.id, Deps: in.deps}
 	if !in.noOp {
 		decision.Command = in.command
 	}
 	r.ready.Committed = append(r.ready.Committed, decision)
 	for {
-		next := r.instances.at(in.column, r.decided[in.column]+1)
+		next := r.instances.at(in.column, r.decidedPrefix[in.column]+1)
 		if next == nil || next.phase != Committed {
 			return
 		}
-		r.decided[in.column]++
+		r.decidedPrefix[in.column]++
 	}
 }
 
 // onCommit accepts a decision even if this replica has promised a higher ballot, because decisions are final.
 func (r *Replica) onCommit(from int, m Commit) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || !r.validVector(m.Deps) || m.Ballot.Number > numberMax {
+	if !possible || !r.validVector(m.Deps) || m.Ballot.Number > peerNumberMax {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)

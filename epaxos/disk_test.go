@@ -17,12 +17,12 @@ func violation(of, format string, args ...any) string {
 // records. It also checks that a message isn't sent before the records that it relies on are durable (rules S1 to S3).
 type disk struct {
 	synced, unsynced []epaxos.Record
-	state            map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
+	mergedRecords    map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
 	highestSlots     map[epaxos.ReplicaID]epaxos.Slot    // the highest synced slot of each column
 }
 
 func newDisk() *disk {
-	return &disk{state: map[epaxos.InstanceID]epaxos.Record{}, highestSlots: map[epaxos.ReplicaID]epaxos.Slot{}}
+	return &disk{mergedRecords: map[epaxos.InstanceID]epaxos.Record{}, highestSlots: map[epaxos.ReplicaID]epaxos.Slot{}}
 }
 
 // save saves the records of a turn. If an invariant is violated, a description is returned.
@@ -44,7 +44,7 @@ func (d *disk) crash(kept int) string {
 func (d *disk) sync(count int) string {
 	failure := ""
 	for _, r := range d.unsynced[:count] {
-		if reason := d.merge(r); reason != "" && failure == "" {
+		if reason := d.mergeRecord(r); reason != "" && failure == "" {
 			failure = reason
 		}
 	}
@@ -53,15 +53,15 @@ func (d *disk) sync(count int) string {
 	return failure
 }
 
-func (d *disk) merge(r epaxos.Record) string {
-	old, known := d.state[r.ID]
+func (d *disk) mergeRecord(r epaxos.Record) string {
+	old, known := d.mergedRecords[r.ID]
 	if r.Command == nil {
 		r.Command = old.Command
 	}
 	if r.Initial == nil {
 		r.Initial = old.Initial
 	}
-	d.state[r.ID] = r
+	d.mergedRecords[r.ID] = r
 	d.highestSlots[r.ID.Replica] = max(d.highestSlots[r.ID.Replica], r.ID.Slot)
 	switch {
 	case r.Promised.Less(r.Accepted):
@@ -83,7 +83,7 @@ func (d *disk) merge(r epaxos.Record) string {
 
 // checkSend returns the reason if a message must not be sent yet, or an empty string.
 func (d *disk) checkSend(m epaxos.Message) string {
-	r := d.state[epaxos.InstanceOf(m)]
+	r := d.mergedRecords[epaxos.InstanceOf(m)]
 	durable := true
 	switch m := m.(type) {
 	case epaxos.PreAccept:
@@ -122,7 +122,7 @@ func (d *disk) checkEarlySend(m epaxos.Message) string {
 // checkResponse checks rule S2. Under the optimised rules, a commit on the fast path must be durable before it is
 // announced.
 func (d *disk) checkResponse(m epaxos.Membership, l epaxos.Led) string {
-	if l.Fast && m.N() < 2*m.E+m.F+1 && d.state[l.ID].Phase != epaxos.Committed {
+	if l.Fast && m.N() < 2*m.E+m.F+1 && d.mergedRecords[l.ID].Phase != epaxos.Committed {
 		return violation("durability", "the commit of %v on the fast path was sent before it was synced", l.ID)
 	}
 	return ""
@@ -132,8 +132,8 @@ func (d *disk) checkResponse(m epaxos.Membership, l epaxos.Led) string {
 // votes for a proposal or decision.
 type voteChecker struct {
 	members        epaxos.Membership
-	proposed       map[attempt]string
-	votes          map[attempt]voterSet
+	proposed       map[attemptKey]string
+	votes          map[attemptKey]voterSet
 	lowestAccepted map[epaxos.InstanceID]epaxos.Ballot // the lowest ballot with an accepted value
 	accepts        map[epaxos.InstanceID][]proposal
 	initialDeps    map[epaxos.InstanceID]epaxos.Dependencies // the initial dependencies
@@ -146,11 +146,11 @@ type proposal struct {
 	value  string
 }
 
-func valueOf(noOp bool, d epaxos.Dependencies) string {
+func formatValue(noOp bool, d epaxos.Dependencies) string {
 	return fmt.Sprintf("no-op=%v deps=%v", noOp, d)
 }
 
-type attempt struct {
+type attemptKey struct {
 	id     epaxos.InstanceID
 	ballot epaxos.Ballot
 	kind   actionKind
@@ -171,7 +171,7 @@ func (v voterSet) count() int { return bits.OnesCount64(uint64(v)) }
 
 func newVoteChecker(m epaxos.Membership) *voteChecker {
 	return &voteChecker{
-		members: m, proposed: map[attempt]string{}, votes: map[attempt]voterSet{},
+		members: m, proposed: map[attemptKey]string{}, votes: map[attemptKey]voterSet{},
 		lowestAccepted: map[epaxos.InstanceID]epaxos.Ballot{}, accepts: map[epaxos.InstanceID][]proposal{},
 		chosen: map[epaxos.InstanceID]proposal{}, initialDeps: map[epaxos.InstanceID]epaxos.Dependencies{},
 	}
@@ -182,17 +182,17 @@ func newVoteChecker(m epaxos.Membership) *voteChecker {
 func (l *voteChecker) slowQuorum() int { return l.members.N() - l.members.F }
 func (l *voteChecker) fastQuorum() int { return l.members.N() - l.members.E }
 
-func (l *voteChecker) vote(by epaxos.ReplicaID, a attempt) { l.votes[a] |= 1 << by }
+func (l *voteChecker) vote(by epaxos.ReplicaID, a attemptKey) { l.votes[a] |= 1 << by }
 
 // recordVotes records the votes in these records.
 func (l *voteChecker) recordVotes(by epaxos.ReplicaID, records []epaxos.Record) {
 	for _, r := range records {
-		l.vote(by, attempt{r.ID, r.Promised, actionPromise})
+		l.vote(by, attemptKey{r.ID, r.Promised, actionPromise})
 		switch {
 		case r.Phase == epaxos.PreAccepted && r.Deps.Equal(r.Initial):
-			l.vote(by, attempt{id: r.ID, kind: actionInitial})
+			l.vote(by, attemptKey{id: r.ID, kind: actionInitial})
 		case r.Phase == epaxos.Accepted:
-			l.vote(by, attempt{r.ID, r.Accepted, actionAccept})
+			l.vote(by, attemptKey{r.ID, r.Accepted, actionAccept})
 			if low, known := l.lowestAccepted[r.ID]; !known || r.Accepted.Less(low) {
 				l.lowestAccepted[r.ID] = r.Accepted
 			}
@@ -205,15 +205,15 @@ func (l *voteChecker) checkMessage(e epaxos.Envelope) string {
 	switch m := e.Message.(type) {
 	case epaxos.PreAccept:
 		l.initialDeps[m.ID] = m.Initial
-		return l.checkSingleValue(attempt{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
+		return l.checkSingleValue(attemptKey{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
 	case epaxos.Validate:
-		return l.checkSingleValue(attempt{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
+		return l.checkSingleValue(attemptKey{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
 	case epaxos.ValidateReply:
-		l.vote(e.From, attempt{m.ID, m.Ballot, actionValidate})
-		l.vote(e.To, attempt{m.ID, m.Ballot, actionValidate})
+		l.vote(e.From, attemptKey{m.ID, m.Ballot, actionValidate})
+		l.vote(e.To, attemptKey{m.ID, m.Ballot, actionValidate})
 	case epaxos.Waiting:
-		if n := l.votes[attempt{id: m.ID, kind: actionInitial}].count(); m.Count > n {
-			return violation("commit-votes", "the recovery of %v waits with %d equal votes, there are %d", m.ID, m.Count, n)
+		if n := l.votes[attemptKey{id: m.ID, kind: actionInitial}].count(); m.InitialVotes > n {
+			return violation("commit-votes", "the recovery of %v waits with %d equal votes, there are %d", m.ID, m.InitialVotes, n)
 		}
 	case epaxos.Accept:
 		return l.checkAccept(m)
@@ -224,8 +224,8 @@ func (l *voteChecker) checkMessage(e epaxos.Envelope) string {
 // checkAccept checks the induction step in the proof of Agreement: above the ballot of a decision, only its value can
 // be proposed.
 func (l *voteChecker) checkAccept(m epaxos.Accept) string {
-	p := proposal{m.Ballot, valueOf(m.Value.Kind == epaxos.NoOp, m.Deps)}
-	if reason := l.checkSingleValue(attempt{m.ID, m.Ballot, actionAccept}, p.value); reason != "" {
+	p := proposal{m.Ballot, formatValue(m.Value.Kind == epaxos.NoOp, m.Deps)}
+	if reason := l.checkSingleValue(attemptKey{m.ID, m.Ballot, actionAccept}, p.value); reason != "" {
 		return reason
 	}
 	if first, known := l.initialDeps[m.ID]; known && m.Value.Kind == epaxos.Full {
@@ -247,7 +247,7 @@ func (l *voteChecker) checkAccept(m epaxos.Accept) string {
 }
 
 // checkSingleValue checks rules P1 and A3: a ballot has only one value.
-func (l *voteChecker) checkSingleValue(a attempt, value string) string {
+func (l *voteChecker) checkSingleValue(a attemptKey, value string) string {
 	if before, seen := l.proposed[a]; seen && before != value {
 		return violation("commit-votes", "%v proposes %s at %v after %s", a.id, value, a.ballot, before)
 	}
@@ -258,10 +258,10 @@ func (l *voteChecker) checkSingleValue(a attempt, value string) string {
 // checkRecoveryQuorum checks rules R3 and V1. A recovery requires n-f promises. To propose a command that has not been
 // accepted yet, n-f validations are required as well.
 func (l *voteChecker) checkRecoveryQuorum(m epaxos.Accept) string {
-	if n := l.votes[attempt{m.ID, m.Ballot, actionPromise}].count(); n < l.slowQuorum() {
+	if n := l.votes[attemptKey{m.ID, m.Ballot, actionPromise}].count(); n < l.slowQuorum() {
 		return violation("commit-votes", "%v is proposed at %v on %d promises", m.ID, m.Ballot, n)
 	}
-	n := l.votes[attempt{m.ID, m.Ballot, actionValidate}].count()
+	n := l.votes[attemptKey{m.ID, m.Ballot, actionValidate}].count()
 	low, known := l.lowestAccepted[m.ID]
 	inherited := known && low.Less(m.Ballot)
 	if m.Value.Kind == epaxos.Full && !inherited && n < l.slowQuorum() && l.slowQuorum() > 1 {
@@ -273,16 +273,16 @@ func (l *voteChecker) checkRecoveryQuorum(m epaxos.Accept) string {
 // checkDecision checks rules P4 and A2 when an instance is committed for the first time. There must be a quorum of
 // votes.
 func (l *voteChecker) checkDecision(r epaxos.Record) string {
-	accepts := l.votes[attempt{r.ID, r.Accepted, actionAccept}].count()
+	accepts := l.votes[attemptKey{r.ID, r.Accepted, actionAccept}].count()
 	equal := 0
 	if r.Accepted.IsZero() {
-		equal = l.votes[attempt{id: r.ID, kind: actionInitial}].count()
+		equal = l.votes[attemptKey{id: r.ID, kind: actionInitial}].count()
 	}
 	if accepts < l.slowQuorum() && equal < l.fastQuorum() && l.slowQuorum() > 1 {
 		return violation("commit-votes", "%v is decided at %v on %d accepts, %d equal pre-accepts", r.ID, r.Accepted,
 			accepts, equal)
 	}
-	c := proposal{r.Accepted, valueOf(r.NoOp, r.Deps)}
+	c := proposal{r.Accepted, formatValue(r.NoOp, r.Deps)}
 	l.chosen[r.ID] = c
 	for _, p := range l.accepts[r.ID] {
 		if c.ballot.Less(p.ballot) && c.value != p.value {

@@ -34,7 +34,7 @@ func (r *Replica) updatePause() {
 	released := r.admission.paused && !held
 	r.admission.paused = held
 	if released {
-		r.serveQueue()
+		r.admitFromQueue()
 	}
 }
 
@@ -43,7 +43,7 @@ func (r *Replica) updatePause() {
 // epoch (rule M3). They are ordered by slot, and those without an instance by proposal. After EndEpoch, only Step with
 // a Fetch may be called.
 func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinished {
-	r.ended = true
+	r.epochEnded = true
 	r.advanceClock(now)
 	for _, id := range executed {
 		if in := r.lookup(id); in != nil {
@@ -89,6 +89,6 @@ func (a *admission) drain() []Unfinished {
 // because the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
 	r.advanceClock(now)
-	r.admission.queued += len(u.Proposals)
+	r.admission.queuedCount += len(u.Proposals)
 	r.admit(newPendingCommand(u.Command, u.Proposals))
 }

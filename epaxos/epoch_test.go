@@ -51,8 +51,8 @@ func (l *singleReplica) deliver(from epaxos.ReplicaID, m epaxos.Message) {
 	l.turn()
 }
 
-// slots returns the slots of all PreAccepts that were sent.
-func (l *singleReplica) slots() (slots []epaxos.Slot) {
+// proposedSlots returns the slots of all PreAccepts that were sent.
+func (l *singleReplica) proposedSlots() (slots []epaxos.Slot) {
 	for _, e := range l.sent {
 		if m, is := e.Message.(epaxos.PreAccept); is && m.ID.Replica == 1 {
 			slots = append(slots, m.ID.Slot)
@@ -64,7 +64,7 @@ func (l *singleReplica) slots() (slots []epaxos.Slot) {
 
 func (l *singleReplica) wantSlots(when string, want ...epaxos.Slot) {
 	l.t.Helper()
-	if got := l.slots(); !slices.Equal(got, want) {
+	if got := l.proposedSlots(); !slices.Equal(got, want) {
 		l.t.Fatalf("%s it has asked for votes in slots %v, want %v", when, got, want)
 	}
 }
@@ -79,8 +79,8 @@ func (l *singleReplica) commit(id epaxos.InstanceID) {
 }
 
 var (
-	reconfigure   = epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceEpoch}}
-	reconfigureID = epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 1}
+	reconfigureFootprint = epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceEpoch}}
+	reconfigureID        = epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 1}
 )
 
 func ownInstance(s epaxos.Slot) epaxos.InstanceID {
@@ -92,9 +92,9 @@ func ownInstance(s epaxos.Slot) epaxos.InstanceID {
 func newWithPendingReconfigure(t *testing.T) *singleReplica {
 	t.Helper()
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
-	l.propose(1, write("x"))
+	l.propose(1, writeFootprint("x"))
 	l.deliver(2, epaxos.PreAccept{
-		ID: reconfigureID, Command: &epaxos.Command{Footprint: reconfigure}, Initial: make(epaxos.Dependencies, 3),
+		ID: reconfigureID, Command: &epaxos.Command{Footprint: reconfigureFootprint}, Initial: make(epaxos.Dependencies, 3),
 	})
 	return l
 }
@@ -124,8 +124,8 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newWithPendingReconfigure(t)
-			l.propose(2, write("y"))
-			l.propose(3, write("z"))
+			l.propose(2, writeFootprint("y"))
+			l.propose(3, writeFootprint("z"))
 			l.wantSlots("knowing of a Reconfigure", 1)
 			test.outcome(l)
 			l.wantSlots("then", test.want...)
@@ -137,9 +137,9 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 // continue.
 func TestM5OwnReconfigure(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
-	l.propose(1, write("x"))
-	l.propose(2, reconfigure)
-	l.propose(3, write("y"))
+	l.propose(1, writeFootprint("x"))
+	l.propose(2, reconfigureFootprint)
+	l.propose(3, writeFootprint("y"))
 	l.wantSlots("behind its own Reconfigure", 1, 2)
 	l.commit(ownInstance(1))
 	if len(l.led) != 1 || l.led[0].ID != ownInstance(1) {
@@ -151,7 +151,7 @@ func TestM5OwnReconfigure(t *testing.T) {
 	l.wantSlots("after a Reconfigure without effect", 1, 2, 3)
 }
 
-func proposals(left []epaxos.Unfinished) (all []epaxos.ProposalID) {
+func proposalsOf(left []epaxos.Unfinished) (all []epaxos.ProposalID) {
 	for _, u := range left {
 		all = append(all, u.Proposals...)
 	}
@@ -163,25 +163,25 @@ func proposals(left []epaxos.Unfinished) (all []epaxos.ProposalID) {
 func TestM6EndEpochReturnsUnfinished(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 	for id := range epaxos.ProposalID(4) {
-		l.propose(id+1, write(string(rune('a'+id))))
+		l.propose(id+1, writeFootprint(string(rune('a'+id))))
 	}
 	l.commit(ownInstance(1))
 	l.commit(ownInstance(2)) // committed, but it can no longer execute
 	l.deliver(2, epaxos.PreAccept{
-		ID: reconfigureID, Command: &epaxos.Command{Footprint: reconfigure}, Initial: make(epaxos.Dependencies, 3),
+		ID: reconfigureID, Command: &epaxos.Command{Footprint: reconfigureFootprint}, Initial: make(epaxos.Dependencies, 3),
 	})
 	for id := range epaxos.ProposalID(3) {
-		l.propose(id+5, write("a"))
+		l.propose(id+5, writeFootprint("a"))
 	}
 	if !l.Cancel(6) {
 		t.Fatal("what waits cannot be cancelled")
 	}
 	left := l.EndEpoch(0, []epaxos.InstanceID{ownInstance(1), reconfigureID})
-	if got, want := proposals(left), []epaxos.ProposalID{2, 3, 4, 5, 7}; !slices.Equal(got, want) {
+	if got, want := proposalsOf(left), []epaxos.ProposalID{2, 3, 4, 5, 7}; !slices.Equal(got, want) {
 		t.Fatalf("left are %v, want %v", got, want)
 	}
 	if again := l.EndEpoch(0, nil); len(again) > 0 {
-		t.Errorf("violation of once: given back twice: %v", proposals(again))
+		t.Errorf("violation of once: given back twice: %v", proposalsOf(again))
 	}
 }
 
@@ -192,18 +192,18 @@ func TestM6UnfinishedAreProposedOnce(t *testing.T) {
 	limits.InFlight, limits.Queue = 2, 3
 	l := newSingleReplica(t, 1, limits)
 	for id := range epaxos.ProposalID(5) {
-		l.propose(id+1, write(string(rune('a'+id))))
+		l.propose(id+1, writeFootprint(string(rune('a'+id))))
 	}
 	left := l.EndEpoch(0, nil)
 	if len(left) != 5 {
-		t.Fatalf("left are %v", proposals(left))
+		t.Fatalf("left are %v", proposalsOf(left))
 	}
 	next := newSingleReplica(t, 2, limits)
 	for _, u := range left {
 		next.ProposeUnfinished(0, u)
 	}
 	next.turn()
-	if err := next.Propose(0, 9, epaxos.Request{}, write("z")); err == nil {
+	if err := next.Propose(0, 9, epaxos.Request{}, writeFootprint("z")); err == nil {
 		t.Error("the queue accepts more new commands than its limit")
 	}
 	for s := epaxos.Slot(1); s <= 5; s++ {
@@ -216,7 +216,7 @@ func TestM6UnfinishedAreProposedOnce(t *testing.T) {
 	for _, led := range next.led {
 		reported = append(reported, led.Proposals...)
 	}
-	if want := proposals(left); !slices.Equal(reported, want) {
+	if want := proposalsOf(left); !slices.Equal(reported, want) {
 		t.Errorf("violation of once: decided in the next epoch are %v, want %v", reported, want)
 	}
 }
@@ -251,8 +251,8 @@ func TestStepRejectsTransferMessages(t *testing.T) {
 	l := newWithPendingReconfigure(t)
 	l.sent = nil
 	for _, m := range []epaxos.Message{
-		epaxos.Ended{Epoch: 2, ServesFetch: true}, epaxos.StateRequest{Epoch: 1, Since: 3},
-		epaxos.StateChunk{At: 3, Epoch: 2},
+		epaxos.Ended{Epoch: 2, ServesFetch: true}, epaxos.StateRequest{Epoch: 1, SinceGroup: 3},
+		epaxos.StateChunk{AtGroup: 3, Epoch: 2},
 	} {
 		l.deliver(2, m)
 		if epaxos.EpochOf(m) != 0 || len(l.sent) > 0 {

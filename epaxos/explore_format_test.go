@@ -27,11 +27,11 @@ type scriptLine struct {
 }
 
 func (l *scriptLine) String() string {
-	about := strings.TrimPrefix(l.text, deliverOne)
+	about := strings.TrimPrefix(l.text, deliverOnePrefix)
 	return strings.Repeat("dup "+about+"\n  ", l.copies) + l.text
 }
 
-const deliverOne = "deliver one "
+const deliverOnePrefix = "deliver one "
 
 func formatSchedule(x *exploration, schedule []input) string {
 	t := &scheduleFormatter{config: *x, members: x.quorums.membership()}
@@ -55,7 +55,7 @@ func (t *scheduleFormatter) addLine(format string, args ...any) {
 }
 
 func (t *scheduleFormatter) addInput(in *input) {
-	at := t.members.Voters[in.at]
+	at := t.members.Voters[in.column]
 	switch in.kind {
 	case inputMessage:
 		t.addDelivery(in)
@@ -71,16 +71,16 @@ func (t *scheduleFormatter) addInput(in *input) {
 	case inputCrash:
 		t.addLine("kill r%d", at)
 		t.addLine("start r%d", at)
-		t.trace = append(t.trace, fmt.Sprintf("r%d crashes, %d unsynced records survive, and restarts", at, in.kept))
+		t.trace = append(t.trace, fmt.Sprintf("r%d crashes, %d unsynced records survive, and restarts", at, in.keptRecordCount))
 	}
 	t.apply(in)
 }
 
 func (t *scheduleFormatter) apply(in *input) {
-	p := t.replayers[in.at]
+	p := t.replayers[in.column]
 	p.apply(in)
 	for _, r := range p.records {
-		t.trace = append(t.trace, t.members.FormatRecord(t.members.Voters[in.at], r))
+		t.trace = append(t.trace, t.members.FormatRecord(t.members.Voters[in.column], r))
 	}
 	for _, e := range p.sent {
 		t.trace = append(t.trace, t.members.FormatEnvelope(e))
@@ -93,11 +93,11 @@ func (t *scheduleFormatter) apply(in *input) {
 // the message.
 func (t *scheduleFormatter) addDelivery(in *input) {
 	for range 3 {
-		if e, found := t.find(in); found {
+		if e, found := t.findInFlight(in); found {
 			t.deliver(e)
 			return
 		}
-		detour := slices.IndexFunc(t.inFlight, func(e epaxos.Envelope) bool { return t.leadsTo(e, in) })
+		detour := slices.IndexFunc(t.inFlight, func(e epaxos.Envelope) bool { return t.triggersCommit(e, in) })
 		if detour < 0 {
 			break
 		}
@@ -106,7 +106,7 @@ func (t *scheduleFormatter) addDelivery(in *input) {
 	t.addLine("# not under way: %s", t.members.FormatEnvelope(in.envelope))
 }
 
-func (t *scheduleFormatter) find(in *input) (epaxos.Envelope, bool) {
+func (t *scheduleFormatter) findInFlight(in *input) (epaxos.Envelope, bool) {
 	want := t.members.FormatMessage(in.envelope.Message)
 	_, decision := in.envelope.Message.(epaxos.Commit)
 	for _, e := range t.inFlight {
@@ -114,8 +114,8 @@ func (t *scheduleFormatter) find(in *input) (epaxos.Envelope, bool) {
 			continue
 		}
 		m := e.Message
-		if c, commit := m.(epaxos.Commit); commit && c.Value.Kind == epaxos.Known && t.knows(in.at, c.ID) {
-			c.Value = epaxos.Value{Kind: epaxos.Full, Command: t.replayers[in.at].disk.state[c.ID].Command}
+		if c, commit := m.(epaxos.Commit); commit && c.Value.Kind == epaxos.Known && t.knowsDecision(in.column, c.ID) {
+			c.Value = epaxos.Value{Kind: epaxos.Full, Command: t.replayers[in.column].disk.mergedRecords[c.ID].Command}
 			m = c
 		}
 		if t.members.FormatMessage(m) == want {
@@ -125,12 +125,12 @@ func (t *scheduleFormatter) find(in *input) (epaxos.Envelope, bool) {
 	return epaxos.Envelope{}, false
 }
 
-func (t *scheduleFormatter) knows(column int, id epaxos.InstanceID) bool {
-	return t.replayers[column].disk.state[id].Command != nil
+func (t *scheduleFormatter) knowsDecision(column int, id epaxos.InstanceID) bool {
+	return t.replayers[column].disk.mergedRecords[id].Command != nil
 }
 
-// leadsTo reports whether a message causes a replica to send the Commit.
-func (t *scheduleFormatter) leadsTo(e epaxos.Envelope, in *input) bool {
+// triggersCommit reports whether a message causes a replica to send the Commit.
+func (t *scheduleFormatter) triggersCommit(e epaxos.Envelope, in *input) bool {
 	if _, decision := in.envelope.Message.(epaxos.Commit); !decision {
 		return false
 	}
@@ -156,7 +156,7 @@ func (t *scheduleFormatter) deliver(e epaxos.Envelope) {
 	if before := slices.IndexFunc(t.script, func(l scriptLine) bool { return l.message == whole }); before >= 0 {
 		t.script[before].copies++
 	}
-	t.script = append(t.script, scriptLine{text: deliverOne + about, message: whole})
+	t.script = append(t.script, scriptLine{text: deliverOnePrefix + about, message: whole})
 	to, _ := t.members.Column(e.To)
-	t.apply(&input{kind: inputMessage, at: to, envelope: e})
+	t.apply(&input{kind: inputMessage, column: to, envelope: e})
 }

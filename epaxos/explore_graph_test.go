@@ -9,31 +9,31 @@ import (
 
 // localGraph contains all local states, inputs and steps that have been found.
 type localGraph struct {
-	config         *exploration
-	members        epaxos.Membership
-	inputs         []input
-	own            localInputs
-	inputIDs       map[string]inputID
-	locals         []localState
-	localIDs       map[[16]byte]localID
-	steps          []step
-	narrowed       map[narrowKey]localID
-	stepIndex      map[uint64]int32 // local state and input -> index of steps; -1 if the input is impossible
-	violation      string           // the first violation
-	violatingInput []inputID        // the input that caused it, if it happened in a local step
+	config           *exploration
+	members          epaxos.Membership
+	inputs           []input
+	localInputs      localInputs
+	inputIDs         map[string]inputID
+	localStates      []localState
+	localIDs         map[[16]byte]localID
+	steps            []step
+	restrictedStates map[restrictionKey]localID
+	stepIndex        map[uint64]int32 // local state and input -> index of steps; -1 if the input is impossible
+	violation        string           // the first violation
+	violatingInput   []inputID        // the input that caused it, if it happened in a local step
 }
 
 func newLocalGraph(x *exploration) *localGraph {
 	c := &localGraph{
 		config: x, members: x.quorums.membership(), inputIDs: map[string]inputID{},
-		locals: make([]localState, 1), localIDs: map[[16]byte]localID{}, stepIndex: map[uint64]int32{},
-		narrowed: map[narrowKey]localID{},
+		localStates: make([]localState, 1), localIDs: map[[16]byte]localID{}, stepIndex: map[uint64]int32{},
+		restrictedStates: map[restrictionKey]localID{},
 	}
 	c.numberInputs()
 	return c
 }
 
-func (c *localGraph) intern(name string, in input) inputID {
+func (c *localGraph) internInput(name string, in input) inputID {
 	id, known := c.inputIDs[name]
 	if !known {
 		if len(c.inputs) == 1<<16-1 {
@@ -62,65 +62,65 @@ func (c *localGraph) numberInputs() {
 		id := c.config.instance(command)
 		at, _ := c.members.Column(leader)
 		name := fmt.Sprint(command)
-		c.own.propose = append(c.own.propose, c.intern("propose "+name, input{
-			kind: inputPropose, at: at, id: id, command: command,
+		c.localInputs.propose = append(c.localInputs.propose, c.internInput("propose "+name, input{
+			kind: inputPropose, column: at, id: id, commandIndex: command,
 		}))
-		c.own.crashBeforeSave = append(c.own.crashBeforeSave, c.intern("crash before save "+name, input{
-			kind: inputCrashBeforeSave, at: at, id: id, command: command,
+		c.localInputs.crashBeforeSave = append(c.localInputs.crashBeforeSave, c.internInput("crash before save "+name, input{
+			kind: inputCrashBeforeSave, column: at, id: id, commandIndex: command,
 		}))
-		c.own.fastTimeout = append(c.own.fastTimeout, c.intern("fast timeout "+name, input{
-			kind: inputFastTimeout, at: at, id: id,
+		c.localInputs.fastTimeout = append(c.localInputs.fastTimeout, c.internInput("fast timeout "+name, input{
+			kind: inputFastTimeout, column: at, id: id,
 		}))
 	}
 	for at := range c.members.Voters {
 		var begin, crash []inputID
 		for command := range c.config.leaders {
 			name := fmt.Sprint("recover ", at, " ", command)
-			begin = append(begin, c.intern(name, input{
-				kind: inputRecover, at: at, id: c.config.instance(command), command: command,
+			begin = append(begin, c.internInput(name, input{
+				kind: inputRecover, column: at, id: c.config.instance(command), commandIndex: command,
 			}))
 		}
 		for kept := range unsyncedMax + 1 {
-			crash = append(crash, c.intern(fmt.Sprint("crash ", at, " ", kept), input{kind: inputCrash, at: at, kept: kept}))
+			crash = append(crash, c.internInput(fmt.Sprint("crash ", at, " ", kept), input{kind: inputCrash, column: at, keptRecordCount: kept}))
 		}
-		c.own.recover, c.own.crash = append(c.own.recover, begin), append(c.own.crash, crash)
+		c.localInputs.recover, c.localInputs.crash = append(c.localInputs.recover, begin), append(c.localInputs.crash, crash)
 	}
 }
 
 func (c *localGraph) internMessage(e epaxos.Envelope) inputID {
 	at, _ := c.members.Column(e.To)
-	in := input{kind: inputMessage, at: at, envelope: e, subject: len(c.config.leaders)}
-	in.from, _ = c.members.Column(e.From)
+	in := input{kind: inputMessage, column: at, envelope: e, subjectCommand: len(c.config.leaders)}
+	in.fromColumn, _ = c.members.Column(e.From)
 	id := epaxos.InstanceOf(e.Message)
 	name := e
 	switch m := e.Message.(type) {
 	case epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.RecoverReply, epaxos.ValidateReply:
-		in.reply = true
+		in.isReply = true
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate:
-		in.request = true
+		in.isRequest = true
 	case epaxos.Fetch:
-		in.request, id = true, m.IDs[0]
+		in.isRequest, id = true, m.IDs[0]
 	case epaxos.Refusal:
-		in.refusal = true
+		in.isRefusal = true
 	case epaxos.Commit:
-		in.commit = true
+		in.isCommit = true
 		if !c.config.unreduced {
 			name.From = 0
 		}
 	}
 	for command := range c.config.leaders {
 		if c.config.instance(command) == id {
-			in.subject = command
+			in.subjectCommand = command
 		}
 	}
 	in.id = id
-	return c.intern(c.members.FormatEnvelope(name), in)
+	return c.internInput(c.members.FormatEnvelope(name), in)
 }
 
 func (c *localGraph) initialState(column int) localID {
 	p := newReplayer(c.config, column)
 	return c.internState(p, localState{
-		column: column, possibleEvents: c.config.possibleEvents(c.config.recoveryBudget(), uint8(c.config.crashes)),
+		column: column, possibleEvents: c.config.possibleEvents(c.config.recoveryBudget(), uint8(c.config.crashesMax)),
 	})
 }
 
@@ -129,13 +129,13 @@ func (c *localGraph) internState(p *replayer, l localState) localID {
 	durable := uint32(0)
 	for command := range c.config.leaders {
 		id := c.config.instance(command)
-		if p.replica.IsCommitted(id) && (!l.mayCrash || p.disk.state[id].Phase == epaxos.Committed) {
+		if p.replica.IsCommitted(id) && (!l.mayCrash || p.disk.mergedRecords[id].Phase == epaxos.Committed) {
 			durable |= 1 << command
 		}
 	}
 	l.actions = nil
 	for _, d := range p.actions {
-		if c.config.unreduced || durable>>d.command&1 == 0 {
+		if c.config.unreduced || durable>>d.commandIndex&1 == 0 {
 			l.actions = append(l.actions, d)
 		}
 	}
@@ -143,41 +143,41 @@ func (c *localGraph) internState(p *replayer, l localState) localID {
 	if id, known := c.localIDs[digest]; known {
 		return id
 	}
-	l.durable = durable
+	l.durableMask = durable
 	for command := range c.config.leaders {
 		id := c.config.instance(command)
 		if p.replica.IsCommitted(id) {
-			l.committed |= 1 << command
+			l.committedMask |= 1 << command
 		}
 		if at, _ := c.members.Column(id.Replica); at == l.column {
 			if p.replica.NextSlot() > id.Slot {
-				l.led |= 1 << command
+				l.ledMask |= 1 << command
 			}
 			if p.replica.AwaitsFastQuorum(id) {
-				l.awaitingFast |= 1 << command
+				l.awaitingFastMask |= 1 << command
 			}
 		}
 	}
-	l.unsynced = len(p.disk.unsynced)
-	id := localID(len(c.locals))
-	c.locals = append(c.locals, l)
+	l.unsyncedCount = len(p.disk.unsynced)
+	id := localID(len(c.localStates))
+	c.localStates = append(c.localStates, l)
 	c.localIDs[digest] = id
 	return id
 }
 
-// history returns the inputs that lead to a local state.
-func (c *localGraph) history(l localID) []inputID {
+// inputsLeadingTo returns the inputs that lead to a local state.
+func (c *localGraph) inputsLeadingTo(l localID) []inputID {
 	var all []inputID
-	for ; c.locals[l].parent != 0; l = c.locals[l].parent {
-		all = append(all, c.locals[l].lastInput)
+	for ; c.localStates[l].parent != 0; l = c.localStates[l].parent {
+		all = append(all, c.localStates[l].lastInput)
 	}
 	slices.Reverse(all)
 	return all
 }
 
 func (c *localGraph) replay(l localID) *replayer {
-	p := newReplayer(c.config, c.locals[l].column)
-	for _, in := range c.history(l) {
+	p := newReplayer(c.config, c.localStates[l].column)
+	for _, in := range c.inputsLeadingTo(l) {
 		p.apply(&c.inputs[in])
 	}
 	return p
@@ -205,15 +205,15 @@ func (c *localGraph) computeStep(l localID, in inputID) int32 {
 	if p.violation != "" && c.violation == "" {
 		c.violation, c.violatingInput = p.violation, []inputID{in}
 	}
-	from := c.locals[l]
+	from := c.localStates[l]
 	s := step{claims: p.claims}
-	s.to = c.internState(p, localState{parent: l, lastInput: in, column: from.column, possibleEvents: from.possibleEvents})
+	s.nextState = c.internState(p, localState{parent: l, lastInput: in, column: from.column, possibleEvents: from.possibleEvents})
 	for _, e := range p.sent {
 		s.sent = append(s.sent, c.internMessage(e))
 	}
 	slices.Sort(s.sent)
 	s.sent = slices.Compact(s.sent)
-	s.noEffect = s.to == l && len(s.sent) == 0
+	s.noEffect = s.nextState == l && len(s.sent) == 0
 	c.steps = append(c.steps, s)
 	return int32(len(c.steps) - 1)
 }
@@ -223,23 +223,23 @@ func (x *exploration) possibleEvents(recoveries, crashes uint8) possibleEvents {
 	return possibleEvents{mayCrash: crashes > 0, mayRecover: recoveries > 0}
 }
 
-// narrow returns the same local state, but with fewer events that are still possible.
-func (c *localGraph) narrow(l localID, f possibleEvents) localID {
-	from := c.locals[l]
+// restrictEvents returns the same local state, but with fewer events that are still possible.
+func (c *localGraph) restrictEvents(l localID, f possibleEvents) localID {
+	from := c.localStates[l]
 	if from.possibleEvents == f {
 		return l
 	}
-	key := narrowKey{l, f}
-	if id, known := c.narrowed[key]; known {
+	key := restrictionKey{l, f}
+	if id, known := c.restrictedStates[key]; known {
 		return id
 	}
-	from.possibleEvents, from.committed, from.led, from.awaitingFast = f, 0, 0, 0
+	from.possibleEvents, from.committedMask, from.ledMask, from.awaitingFastMask = f, 0, 0, 0
 	id := c.internState(c.replay(l), from)
-	c.narrowed[key] = id
+	c.restrictedStates[key] = id
 	return id
 }
 
-type narrowKey struct {
-	l localID
-	f possibleEvents
+type restrictionKey struct {
+	state  localID
+	events possibleEvents
 }

@@ -18,20 +18,20 @@ import (
 
 // exploration is the configuration of one exploration.
 type exploration struct {
-	name            string
-	quorums         quorumConfig
-	leaders         []epaxos.ReplicaID // the leader of each command, in proposal order; all commands interfere
-	recoveries      int                // the number of recoveries that may start
-	recoverEachOnce bool               // one recovery for each command, instead of recoveriesMax
-	crashes         int                // the number of crashes with a restart
-	noDuplicates    bool               // each message arrives at most once
-	unreduced       bool               // disables the reductions of the state space
-	prefix          []string           // the initial steps; see runPrefixStep
-	crashed         []epaxos.ReplicaID // these replicas crash after the initial steps
-	statesMax       int                // stop after this number of states
-	checkLiveness   bool               // check that everything is committed at the end
-	crashBeforeSave bool               // a leader can crash between an early PreAccept and the save (rule S9)
-	loseDisk        bool               // planted bug: a crash loses the whole disk
+	name               string
+	quorums            quorumConfig
+	leaders            []epaxos.ReplicaID // the leader of each command, in proposal order; all commands interfere
+	recoveriesMax      int                // the number of recoveries that may start
+	recoverEachOnce    bool               // one recovery for each command, instead of recoveriesMax
+	crashesMax         int                // the number of crashes with a restart
+	noDuplicates       bool               // each message arrives at most once
+	unreduced          bool               // disables the reductions of the state space
+	prefixSteps        []string           // the initial steps; see runPrefixStep
+	crashedAfterPrefix []epaxos.ReplicaID // these replicas crash after the initial steps
+	statesMax          int                // stop after this number of states
+	checkLiveness      bool               // check that everything is committed at the end
+	crashBeforeSave    bool               // a leader can crash between an early PreAccept and the save (rule S9)
+	loseDisk           bool               // planted bug: a crash loses the whole disk
 }
 
 // recoveryBudget returns the number of recoveries. If each command can be recovered only once, it returns a set of
@@ -40,7 +40,7 @@ func (x *exploration) recoveryBudget() uint8 {
 	if x.recoverEachOnce {
 		return 1<<len(x.leaders) - 1
 	}
-	return uint8(x.recoveries)
+	return uint8(x.recoveriesMax)
 }
 
 func (x *exploration) recoverable(budget uint8, command int) bool {
@@ -68,10 +68,10 @@ func (x *exploration) instance(command int) epaxos.InstanceID {
 	return epaxos.InstanceID{Epoch: 1, Replica: leader, Slot: slot}
 }
 
-// window returns the number of instances that a replica can have in flight, which is its number of commands. Since
-// nothing is executed here, a command that became a no-op stays in the queue. It must not be proposed again, because
-// this would add another command.
-func (x *exploration) window(leader epaxos.ReplicaID) int {
+// inFlightLimit returns the number of instances that a replica can have in flight, which is its number of commands.
+// Since nothing is executed here, a command that became a no-op stays in the queue. It must not be proposed again,
+// because this would add another command.
+func (x *exploration) inFlightLimit(leader epaxos.ReplicaID) int {
 	count := 0
 	for _, l := range x.leaders {
 		if l == leader {
@@ -94,18 +94,18 @@ const (
 
 // input is an event on one replica.
 type input struct {
-	kind     inputKind
-	at       int // the replica on which the event happens
-	id       epaxos.InstanceID
-	command  int
-	kept     int
-	envelope epaxos.Envelope
-	from     int // column of the sender of a message
-	refusal  bool
-	commit   bool
-	reply    bool // a message that stays irrelevant once it is irrelevant
-	request  bool // a message to which a replica that knows the decision responds with it
-	subject  int  // the command that a message is about
+	kind            inputKind
+	column          int // the replica on which the event happens
+	id              epaxos.InstanceID
+	commandIndex    int
+	keptRecordCount int
+	envelope        epaxos.Envelope
+	fromColumn      int // column of the sender of a message
+	isRefusal       bool
+	isCommit        bool
+	isReply         bool // a message that stays irrelevant once it is irrelevant
+	isRequest       bool // a message to which a replica that knows the decision responds with it
+	subjectCommand  int  // the command that a message is about
 }
 
 type (
@@ -119,12 +119,12 @@ type localState struct {
 	lastInput inputID
 	column    int
 	possibleEvents
-	committed    uint32
-	durable      uint32 // committed commands that the replica will never forget
-	led          uint32 // proposed commands
-	awaitingFast uint32 // own instances that wait for a fast quorum
-	unsynced     int    // number of records that a crash would lose
-	actions      []action
+	committedMask    uint32
+	durableMask      uint32 // committed commands that the replica will never forget
+	ledMask          uint32 // proposed commands
+	awaitingFastMask uint32 // own instances that wait for a fast quorum
+	unsyncedCount    int    // number of records that a crash would lose
+	actions          []action
 }
 
 // possibleEvents specifies which events besides messages are still possible. If there are fewer events, fewer parts of
@@ -139,15 +139,15 @@ type possibleEvents struct {
 // performed all actions for it, so its actions can be dropped. Unreduced explorations keep them. To check Agreement,
 // the decision itself is sufficient.
 type action struct {
-	kind    actionKind
-	command int
-	ballot  epaxos.Ballot
-	voters  voterSet
-	value   string // the value of a proposal
+	kind         actionKind
+	commandIndex int
+	ballot       epaxos.Ballot
+	voters       voterSet
+	value        string // the value of a proposal
 }
 
 func (d action) compare(other action) int {
-	return cmp.Or(cmp.Compare(d.kind, other.kind), cmp.Compare(d.command, other.command),
+	return cmp.Or(cmp.Compare(d.kind, other.kind), cmp.Compare(d.commandIndex, other.commandIndex),
 		d.ballot.Compare(other.ballot), cmp.Compare(d.voters, other.voters), cmp.Compare(d.value, other.value))
 }
 
@@ -156,21 +156,21 @@ const actionPropose actionKind = 100
 
 // quorumClaim is a message or decision that relies on the actions of several replicas.
 type quorumClaim struct {
-	decision bool
-	waiting  int // the count of a Waiting, or 0
-	command  int
-	ballot   epaxos.Ballot
-	noOp     bool
-	deps     epaxos.Dependencies
-	value    string // noOp and deps as text, for comparisons
+	isDecision   bool
+	waitingVotes int // the count of a Waiting, or 0
+	commandIndex int
+	ballot       epaxos.Ballot
+	noOp         bool
+	deps         epaxos.Dependencies
+	value        string // noOp and deps as text, for comparisons
 }
 
 // step is the effect of an input on a local state.
 type step struct {
-	to       localID
-	noEffect bool // changes nothing and sends nothing
-	sent     []inputID
-	claims   []quorumClaim
+	nextState localID
+	noEffect  bool // changes nothing and sends nothing
+	sent      []inputID
+	claims    []quorumClaim
 }
 
 // replayer is a replica that repeats a sequence of inputs.
@@ -198,7 +198,7 @@ func newReplayer(x *exploration, column int) *replayer {
 func (p *replayer) boot() {
 	members := p.config.quorums.membership()
 	limits := epaxos.DefaultLimits()
-	limits.InFlight = p.config.window(members.Voters[p.column])
+	limits.InFlight = p.config.inFlightLimit(members.Voters[p.column])
 	r, err := epaxos.New(epaxos.Config{
 		ID: members.Voters[p.column], Membership: members, Index: deps.New(members.N()), Limits: limits,
 		Rand: newRand(1), Timing: epaxos.DefaultTiming(),
@@ -238,9 +238,9 @@ func (p *replayer) apply(in *input) (possible bool) {
 	case inputMessage:
 		p.replica.Step(frozenTime, in.envelope)
 	case inputPropose:
-		return p.propose(in.command) && p.finishTurn(malformed)
+		return p.propose(in.commandIndex) && p.finishTurn(malformed)
 	case inputCrashBeforeSave:
-		return p.propose(in.command) && p.crashBeforeSave()
+		return p.propose(in.commandIndex) && p.crashBeforeSave()
 	case inputRecover:
 		if !p.replica.RecoverNow(in.id) {
 			return false
@@ -250,7 +250,7 @@ func (p *replayer) apply(in *input) (possible bool) {
 			return false
 		}
 	case inputCrash:
-		return p.crash(in.kept)
+		return p.crash(in.keptRecordCount)
 	}
 	return p.finishTurn(malformed)
 }
@@ -266,7 +266,7 @@ func (p *replayer) finishTurn(malformed uint64) bool {
 
 func (p *replayer) propose(command int) bool {
 	id := epaxos.ProposalID(command + 1)
-	return p.replica.Propose(frozenTime, id, epaxos.Request{Number: uint64(id)}, write("x")) == nil
+	return p.replica.Propose(frozenTime, id, epaxos.Request{Number: uint64(id)}, writeFootprint("x")) == nil
 }
 
 // crashBeforeSave sends what can be sent before the save, and crashes. It returns false if nothing was sent.
@@ -318,7 +318,7 @@ func (p *replayer) turn() {
 		p.recordMessage(e)
 		if p.config.unreduced {
 			p.sent = append(p.sent, e)
-		} else if e, kept := p.simplify(e); kept {
+		} else if e, kept := p.simplifyMessage(e); kept {
 			p.sent = append(p.sent, e)
 		}
 	}
@@ -326,18 +326,18 @@ func (p *replayer) turn() {
 	p.actions = slices.Compact(p.actions)
 }
 
-// simplify simplifies a message for the explorer.
+// simplifyMessage simplifies a message for the explorer.
 //
 // If a Commit only refers to the command, the command is added. Otherwise, a receiver without the command would have
 // to fetch it, just to receive the same Commit in the end. This also means that Fetch isn't needed. The ballot and
 // the sender are removed, because they don't matter for a decision.
-func (p *replayer) simplify(e epaxos.Envelope) (epaxos.Envelope, bool) {
+func (p *replayer) simplifyMessage(e epaxos.Envelope) (epaxos.Envelope, bool) {
 	switch m := e.Message.(type) {
 	case epaxos.Fetch:
 		return e, false
 	case epaxos.Commit:
 		if m.Value.Kind == epaxos.Known {
-			m.Value = epaxos.Value{Kind: epaxos.Full, Command: p.disk.state[m.ID].Command}
+			m.Value = epaxos.Value{Kind: epaxos.Full, Command: p.disk.mergedRecords[m.ID].Command}
 		}
 		e.Message = m
 	}
@@ -361,15 +361,15 @@ func (p *replayer) recordVotes(r epaxos.Record) {
 	if c == len(p.config.leaders) {
 		return
 	}
-	p.recordAction(action{kind: actionPromise, command: c, ballot: r.Promised, voters: self})
+	p.recordAction(action{kind: actionPromise, commandIndex: c, ballot: r.Promised, voters: self})
 	switch {
 	case r.Phase == epaxos.PreAccepted && r.Deps.Equal(r.Initial):
-		p.recordAction(action{kind: actionInitial, command: c, voters: self})
+		p.recordAction(action{kind: actionInitial, commandIndex: c, voters: self})
 	case r.Phase == epaxos.Accepted:
-		p.recordAction(action{kind: actionAccept, command: c, ballot: r.Accepted, voters: self})
+		p.recordAction(action{kind: actionAccept, commandIndex: c, ballot: r.Accepted, voters: self})
 	case r.Phase == epaxos.Committed:
 		p.claims = append(p.claims, quorumClaim{
-			decision: true, command: c, ballot: r.Accepted, noOp: r.NoOp, deps: r.Deps, value: valueOf(r.NoOp, r.Deps),
+			isDecision: true, commandIndex: c, ballot: r.Accepted, noOp: r.NoOp, deps: r.Deps, value: formatValue(r.NoOp, r.Deps),
 		})
 	}
 }
@@ -383,13 +383,13 @@ func (p *replayer) recordMessage(e epaxos.Envelope) {
 	case epaxos.ValidateReply:
 		to, _ := p.config.quorums.membership().Column(e.To)
 		both := voterSet(1)<<p.column | voterSet(1)<<to
-		p.recordAction(action{kind: actionValidate, command: p.commandIndex(m.ID), ballot: m.Ballot, voters: both})
+		p.recordAction(action{kind: actionValidate, commandIndex: p.commandIndex(m.ID), ballot: m.Ballot, voters: both})
 	case epaxos.Waiting:
-		p.claims = append(p.claims, quorumClaim{waiting: m.Count, command: p.commandIndex(m.ID)})
+		p.claims = append(p.claims, quorumClaim{waitingVotes: m.InitialVotes, commandIndex: p.commandIndex(m.ID)})
 	case epaxos.Accept:
 		noOp := m.Value.Kind == epaxos.NoOp
 		c := quorumClaim{
-			command: p.commandIndex(m.ID), ballot: m.Ballot, noOp: noOp, deps: m.Deps, value: valueOf(noOp, m.Deps),
+			commandIndex: p.commandIndex(m.ID), ballot: m.Ballot, noOp: noOp, deps: m.Deps, value: formatValue(noOp, m.Deps),
 		}
 		p.checkSingleValue(c)
 		p.claims = append(p.claims, c)
@@ -400,12 +400,12 @@ func (p *replayer) recordMessage(e epaxos.Envelope) {
 // actions of one replica.
 func (p *replayer) checkSingleValue(c quorumClaim) {
 	for _, d := range p.actions {
-		if d.kind == actionPropose && d.command == c.command && d.ballot == c.ballot && d.value != c.value {
+		if d.kind == actionPropose && d.commandIndex == c.commandIndex && d.ballot == c.ballot && d.value != c.value {
 			p.reportViolation(violation("agreement", "%v proposes %s at %v after %s",
-				p.config.instance(c.command), c.value, c.ballot, d.value))
+				p.config.instance(c.commandIndex), c.value, c.ballot, d.value))
 		}
 	}
-	p.recordAction(action{kind: actionPropose, command: c.command, ballot: c.ballot, value: c.value})
+	p.recordAction(action{kind: actionPropose, commandIndex: c.commandIndex, ballot: c.ballot, value: c.value})
 }
 
 // digest is equal for two replayers that respond to all further inputs in the same way.
@@ -413,7 +413,7 @@ func (p *replayer) digest(f possibleEvents, actions []action) [16]byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%d %v ", p.column, f)
 	for _, d := range actions {
-		fmt.Fprintf(&b, "%d.%d.%v.%d.%s,", d.kind, d.command, d.ballot, d.voters, d.value)
+		fmt.Fprintf(&b, "%d.%d.%v.%d.%s,", d.kind, d.commandIndex, d.ballot, d.voters, d.value)
 	}
 	b.Write(p.replica.AppendDigest(nil, epaxos.DigestOptions{
 		Unreduced: p.config.unreduced, NoMoreRecoveries: !f.mayRecover,
@@ -428,14 +428,14 @@ func (p *replayer) digest(f possibleEvents, actions []action) [16]byte {
 // digestDisk appends what would be found after a restart, including the unsynced records one by one.
 func (p *replayer) digestDisk(b *bytes.Buffer) {
 	members := p.config.quorums.membership()
-	ids := make([]epaxos.InstanceID, 0, len(p.disk.state))
-	for id := range p.disk.state { // sorted below
+	ids := make([]epaxos.InstanceID, 0, len(p.disk.mergedRecords))
+	for id := range p.disk.mergedRecords { // sorted below
 		ids = append(ids, id)
 	}
 	slices.SortFunc(ids, epaxos.InstanceID.Compare)
 	for _, id := range ids {
-		b.WriteString(members.FormatRecord(1, p.disk.state[id]))
-		fmt.Fprintf(b, " %v;", p.disk.state[id].Command != nil)
+		b.WriteString(members.FormatRecord(1, p.disk.mergedRecords[id]))
+		fmt.Fprintf(b, " %v;", p.disk.mergedRecords[id].Command != nil)
 	}
 	for _, r := range p.disk.unsynced {
 		b.WriteString(members.FormatRecord(1, r))

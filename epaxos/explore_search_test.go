@@ -16,19 +16,19 @@ import (
 // globalState is the state of a cluster: the local state of each replica, the messages in flight, the first decision of
 // each command, and how many recoveries and crashes are left.
 type globalState struct {
-	locals     []localID
-	decided    []uint8 // by command: index in search.decisions, or 0
-	recoveries uint8   // the remaining budget; see recoveryBudget
-	crashes    uint8   // crashes that may still happen
-	inFlight   []inputID
+	locals          []localID
+	decisionIndexes []uint8 // by command: index in search.decisions, or 0
+	recoveriesLeft  uint8   // the remaining budget; see recoveryBudget
+	crashesLeft     uint8   // crashes that may still happen
+	inFlight        []inputID
 }
 
 func (g *globalState) encode(b []byte) []byte {
 	for _, l := range g.locals {
 		b = binary.LittleEndian.AppendUint32(b, uint32(l))
 	}
-	b = append(b, g.decided...)
-	b = append(b, g.recoveries, g.crashes)
+	b = append(b, g.decisionIndexes...)
+	b = append(b, g.recoveriesLeft, g.crashesLeft)
 	for _, m := range g.inFlight {
 		b = binary.LittleEndian.AppendUint16(b, uint16(m))
 	}
@@ -40,8 +40,8 @@ func (g *globalState) decode(b []byte, commands int) {
 		g.locals[i] = localID(binary.LittleEndian.Uint32(b))
 		b = b[4:]
 	}
-	g.decided = append(g.decided[:0], b[:commands]...)
-	g.recoveries, g.crashes = b[commands], b[commands+1]
+	g.decisionIndexes = append(g.decisionIndexes[:0], b[:commands]...)
+	g.recoveriesLeft, g.crashesLeft = b[commands], b[commands+1]
 	b = b[commands+2:]
 	g.inFlight = g.inFlight[:0]
 	for ; len(b) > 0; b = b[2:] {
@@ -51,9 +51,9 @@ func (g *globalState) decode(b []byte, commands int) {
 
 func (g *globalState) copyTo(other *globalState) {
 	other.locals = append(other.locals[:0], g.locals...)
-	other.decided = append(other.decided[:0], g.decided...)
+	other.decisionIndexes = append(other.decisionIndexes[:0], g.decisionIndexes...)
 	other.inFlight = append(other.inFlight[:0], g.inFlight...)
-	other.recoveries, other.crashes = g.recoveries, g.crashes
+	other.recoveriesLeft, other.crashesLeft = g.recoveriesLeft, g.crashesLeft
 }
 
 // decision is a decision and the ballot at which it was first seen.
@@ -67,59 +67,59 @@ type decision struct {
 // search visits all states in breadth-first order.
 type search struct {
 	*localGraph
-	limits       searchLimits
-	decisions    []decision // [0] is unused
-	visited      *stateSet
-	parents      parentTable
-	level        *stateQueue
-	next         *stateQueue
-	depth        int
-	result       searchResult
-	state        globalState // the current state
-	successor    globalState // the next state
-	index        int         // index of state in parents
-	prefixDone   bool
-	prefixInputs []inputID // the inputs that lead to the first state
-	current      []byte    // encoding of state
-	buffer       []byte    // encoding of successor
-	key          []byte
-	replacements []inputID // messages that replace others
-	began        time.Time
-	beganCPU     float64
-	logf         func(string, ...any)
-	logged       time.Time
+	limits            searchLimits
+	decisions         []decision // [0] is unused
+	visited           *stateSet
+	parents           parentTable
+	currentLevel      *stateQueue
+	nextLevel         *stateQueue
+	depth             int
+	result            searchResult
+	state             globalState // the current state
+	successor         globalState // the next state
+	stateIndex        int         // index of state in parents
+	prefixDone        bool
+	prefixInputs      []inputID // the inputs that lead to the first state
+	encodedState      []byte    // encoding of state
+	encodedSuccessor  []byte    // encoding of successor
+	key               []byte
+	replacements      []inputID // messages that replace others
+	startedAt         time.Time
+	cpuSecondsAtStart float64
+	logf              func(string, ...any)
+	loggedAt          time.Time
 }
 
 type searchLimits struct {
-	memory int
-	wall   time.Duration
+	memoryBytes int
+	wallTime    time.Duration
 }
 
 // searchResult is the result of a search.
 type searchResult struct {
-	name        string
-	states      int
-	expanded    int
-	transitions int
-	locals      int
-	localSteps  int
-	messages    int
-	terminal    int
-	allDecided  int // terminal states in which every command is committed
-	depth       int // the greatest distance; we know all states up to here
-	complete    bool
-	seconds     float64
-	cpuSeconds  float64
-	bytes       int
-	outcomes    map[string]int // number of states by outcome; see countOutcome
-	violation   string
-	schedule    []input
+	name            string
+	stateCount      int
+	expandedCount   int
+	transitionCount int
+	localStateCount int
+	localStepCount  int
+	messageCount    int
+	terminalCount   int
+	allDecidedCount int // terminal states in which every command is committed
+	depth           int // the greatest distance; we know all states up to here
+	complete        bool
+	seconds         float64
+	cpuSeconds      float64
+	memoryBytes     int
+	outcomes        map[string]int // number of states by outcome; see countOutcome
+	violation       string
+	schedule        []input
 }
 
 func newSearch(x *exploration, limits searchLimits) *search {
 	s := &search{
 		localGraph: newLocalGraph(x), limits: limits, decisions: make([]decision, 1), visited: newStateSet(),
-		level: &stateQueue{}, next: &stateQueue{}, began: time.Now(), beganCPU: processorSeconds(),
+		currentLevel: &stateQueue{}, nextLevel: &stateQueue{}, startedAt: time.Now(), cpuSecondsAtStart: processorSeconds(),
 		logf: func(string, ...any) {},
 	}
 	s.result.name, s.result.outcomes = x.name, map[string]int{}
@@ -130,17 +130,17 @@ func newSearch(x *exploration, limits searchLimits) *search {
 func (s *search) run() *searchResult {
 	s.begin()
 	complete := true
-	for s.level.count > 0 && complete && s.violation == "" {
-		complete = s.level.drain(s.expand)
-		s.level, s.next = s.next, &stateQueue{}
-		if complete && s.level.count > 0 {
+	for s.currentLevel.count > 0 && complete && s.violation == "" {
+		complete = s.currentLevel.drain(s.expand)
+		s.currentLevel, s.nextLevel = s.nextLevel, &stateQueue{}
+		if complete && s.currentLevel.count > 0 {
 			s.depth++
 		}
 	}
 	r := &s.result
-	r.states, r.depth, r.complete = s.visited.count, s.depth, complete && s.violation == ""
-	r.seconds, r.cpuSeconds, r.bytes = time.Since(s.began).Seconds(), processorSeconds()-s.beganCPU, s.bytes()
-	r.locals, r.localSteps, r.messages = len(s.locals)-1, len(s.steps), len(s.inputs)
+	r.stateCount, r.depth, r.complete = s.visited.count, s.depth, complete && s.violation == ""
+	r.seconds, r.cpuSeconds, r.memoryBytes = time.Since(s.startedAt).Seconds(), processorSeconds()-s.cpuSecondsAtStart, s.memoryBytes()
+	r.localStateCount, r.localStepCount, r.messageCount = len(s.localStates)-1, len(s.steps), len(s.inputs)
 	r.violation = s.violation
 	return r
 }
@@ -162,14 +162,14 @@ func (s *search) begin() {
 	for column := range n {
 		g.locals[column] = s.initialState(column)
 	}
-	g.decided = make([]uint8, len(s.config.leaders))
-	g.recoveries, g.crashes = s.config.recoveryBudget(), uint8(s.config.crashes)
-	for _, line := range s.config.prefix {
+	g.decisionIndexes = make([]uint8, len(s.config.leaders))
+	g.recoveriesLeft, g.crashesLeft = s.config.recoveryBudget(), uint8(s.config.crashesMax)
+	for _, line := range s.config.prefixSteps {
 		s.runPrefixStep(line)
 	}
 	s.prefixDone = true
-	s.buffer = s.successor.encode(s.buffer[:0])
-	s.push(0, 0)
+	s.encodedSuccessor = s.successor.encode(s.encodedSuccessor[:0])
+	s.pushSuccessor(0, 0)
 }
 
 // runPrefixStep performs an initial step. It can be "propose 0" (the command), "recover r2 0", "lose" (all messages in
@@ -186,10 +186,10 @@ func (s *search) runPrefixStep(line string) {
 			return len(words) == 1 || kindName(s.inputs[m].envelope.Message) == words[1]
 		})
 	case "propose":
-		s.applyPrefixInput(line, s.own.propose[command])
+		s.applyPrefixInput(line, s.localInputs.propose[command])
 	case "recover":
 		at, _ := s.members.Column(epaxos.ReplicaID(words[1][1] - '0'))
-		s.applyPrefixInput(line, s.own.recover[at][command])
+		s.applyPrefixInput(line, s.localInputs.recover[at][command])
 	default:
 		from, to, _ := strings.Cut(words[1], "->")
 		for _, receiver := range strings.Split(to, ",") {
@@ -217,29 +217,29 @@ func (s *search) applyPrefixInput(line string, in inputID) {
 	s.prefixInputs = append(s.prefixInputs, in)
 }
 
-// push stores the state s.successor, which is encoded in s.buffer, if it is new.
-func (s *search) push(parent int, by inputID) {
-	if !s.visited.add(s.buffer) {
+// pushSuccessor stores the state s.successor, which is encoded in s.encodedSuccessor, if it is new.
+func (s *search) pushSuccessor(parent int, by inputID) {
+	if !s.visited.add(s.encodedSuccessor) {
 		return
 	}
-	s.next.push(s.buffer)
+	s.nextLevel.push(s.encodedSuccessor)
 	s.parents.add(parent, by)
 	s.countOutcome()
-	if s.level.count == 0 { // the first state
-		s.level, s.next = s.next, &stateQueue{}
+	if s.currentLevel.count == 0 { // the first state
+		s.currentLevel, s.nextLevel = s.nextLevel, &stateQueue{}
 	}
 }
 
-func (s *search) bytes() int {
-	return s.visited.bytes() + s.level.bytes() + s.next.bytes() + s.parents.bytes() +
-		len(s.locals)*256 + len(s.steps)*160 + len(s.stepIndex)*24
+func (s *search) memoryBytes() int {
+	return s.visited.bytes() + s.currentLevel.bytes() + s.nextLevel.bytes() + s.parents.bytes() +
+		len(s.localStates)*256 + len(s.steps)*160 + len(s.stepIndex)*24
 }
 
 // countOutcome counts the states by the decisions and by the replicas that know them.
 func (s *search) countOutcome() {
-	s.key = append(s.key[:0], s.successor.decided...)
+	s.key = append(s.key[:0], s.successor.decisionIndexes...)
 	for _, l := range s.successor.locals {
-		s.key = binary.LittleEndian.AppendUint32(s.key, s.locals[l].committed)
+		s.key = binary.LittleEndian.AppendUint32(s.key, s.localStates[l].committedMask)
 	}
 	s.result.outcomes[string(s.key)]++
 }
@@ -247,33 +247,33 @@ func (s *search) countOutcome() {
 // expand tries every possible input in a state. It returns false if the search must stop.
 func (s *search) expand(state []byte) bool {
 	s.state.decode(state, len(s.config.leaders))
-	s.current = state
-	before := s.result.transitions
+	s.encodedState = state
+	before := s.result.transitionCount
 	for _, m := range s.state.inFlight {
-		s.follow(m)
+		s.followInput(m)
 	}
 	s.followLocalInputs()
 	if s.violation != "" {
 		return false
 	}
-	if s.result.transitions == before {
+	if s.result.transitionCount == before {
 		s.checkTerminal()
 	}
 	if s.violation != "" {
 		return false
 	}
-	s.index++
-	s.result.expanded++
-	return s.result.expanded%4096 != 0 || s.withinLimits()
+	s.stateIndex++
+	s.result.expandedCount++
+	return s.result.expandedCount%4096 != 0 || s.withinLimits()
 }
 
 // checkTerminal checks a state in which all messages have arrived and no more recoveries are possible.
 func (s *search) checkTerminal() {
-	s.result.terminal++
-	open := slices.Index(s.state.decided, 0)
+	s.result.terminalCount++
+	open := slices.Index(s.state.decisionIndexes, 0)
 	switch {
 	case open < 0:
-		s.result.allDecided++
+		s.result.allDecidedCount++
 	case s.config.checkLiveness:
 		s.reportViolation("progress", "%v is never decided, though every message has arrived", s.config.instance(open))
 		s.recordCounterexample()
@@ -281,52 +281,52 @@ func (s *search) checkTerminal() {
 }
 
 func (s *search) withinLimits() bool {
-	if time.Since(s.logged) > 20*time.Second {
-		s.logged = time.Now()
+	if time.Since(s.loggedAt) > 20*time.Second {
+		s.loggedAt = time.Now()
 		s.logf("%s: %d states, %d expanded, depth %d, %d local states, %d messages, %d MiB, %.0f s", s.config.name,
-			s.visited.count, s.result.expanded, s.depth, len(s.locals), len(s.inputs), s.bytes()>>20,
-			time.Since(s.began).Seconds())
+			s.visited.count, s.result.expandedCount, s.depth, len(s.localStates), len(s.inputs), s.memoryBytes()>>20,
+			time.Since(s.startedAt).Seconds())
 	}
-	return time.Since(s.began) < s.limits.wall && s.bytes() < s.limits.memory &&
+	return time.Since(s.startedAt) < s.limits.wallTime && s.memoryBytes() < s.limits.memoryBytes &&
 		(s.config.statesMax == 0 || s.visited.count < s.config.statesMax)
 }
 
 // followLocalInputs tries all inputs except messages.
 func (s *search) followLocalInputs() {
-	proposed := s.proposed()
+	proposed := s.proposedMask()
 	for command := range s.config.leaders {
 		if proposed>>command&1 == 0 {
 			if s.mayPropose(command, proposed) {
-				s.follow(s.own.propose[command])
-				if s.config.crashBeforeSave && s.state.crashes > 0 {
-					s.follow(s.own.crashBeforeSave[command])
+				s.followInput(s.localInputs.propose[command])
+				if s.config.crashBeforeSave && s.state.crashesLeft > 0 {
+					s.followInput(s.localInputs.crashBeforeSave[command])
 				}
 			}
 			continue
 		}
 		leader, _ := s.members.Column(s.config.leaders[command])
-		if s.locals[s.state.locals[leader]].awaitingFast>>command&1 != 0 {
-			s.follow(s.own.fastTimeout[command])
+		if s.localStates[s.state.locals[leader]].awaitingFastMask>>command&1 != 0 {
+			s.followInput(s.localInputs.fastTimeout[command])
 		}
 		for at := range s.state.locals {
-			if s.config.recoverable(s.state.recoveries, command) && s.locals[s.state.locals[at]].committed>>command&1 == 0 {
-				s.follow(s.own.recover[at][command])
+			if s.config.recoverable(s.state.recoveriesLeft, command) && s.localStates[s.state.locals[at]].committedMask>>command&1 == 0 {
+				s.followInput(s.localInputs.recover[at][command])
 			}
 		}
 	}
-	if s.state.crashes > 0 && !s.config.crashBeforeSave {
+	if s.state.crashesLeft > 0 && !s.config.crashBeforeSave {
 		for at, l := range s.state.locals {
-			for kept := 0; kept <= s.locals[l].unsynced; kept++ {
-				s.follow(s.own.crash[at][kept])
+			for kept := 0; kept <= s.localStates[l].unsyncedCount; kept++ {
+				s.followInput(s.localInputs.crash[at][kept])
 			}
 		}
 	}
 }
 
-func (s *search) proposed() uint32 {
+func (s *search) proposedMask() uint32 {
 	var mask uint32
 	for _, l := range s.state.locals {
-		mask |= s.locals[l].led
+		mask |= s.localStates[l].ledMask
 	}
 	return mask
 }
@@ -341,22 +341,22 @@ func (s *search) mayPropose(command int, proposed uint32) bool {
 	return true
 }
 
-// follow computes the state after an input, and stores it if it is new.
-func (s *search) follow(in inputID) {
+// followInput computes the state after an input, and stores it if it is new.
+func (s *search) followInput(in inputID) {
 	if s.violation != "" || !s.apply(in) {
 		return
 	}
-	s.buffer = s.successor.encode(s.buffer[:0])
-	if !bytes.Equal(s.buffer, s.current) { // otherwise it only repeats messages that are not needed
-		s.result.transitions++
-		s.push(s.index, in)
+	s.encodedSuccessor = s.successor.encode(s.encodedSuccessor[:0])
+	if !bytes.Equal(s.encodedSuccessor, s.encodedState) { // otherwise it only repeats messages that are not needed
+		s.result.transitionCount++
+		s.pushSuccessor(s.stateIndex, in)
 	}
 }
 
 // apply computes s.successor from s.state. It returns false if the input has no effect.
 func (s *search) apply(in inputID) bool {
-	column, kind := s.inputs[in].at, s.inputs[in].kind
-	if s.prefixDone && slices.Contains(s.config.crashed, s.members.Voters[column]) {
+	column, kind := s.inputs[in].column, s.inputs[in].kind
+	if s.prefixDone && slices.Contains(s.config.crashedAfterPrefix, s.members.Voters[column]) {
 		return false
 	}
 	from := s.state.locals[column]
@@ -368,36 +368,36 @@ func (s *search) apply(in inputID) bool {
 	if done == nil || done.noEffect {
 		return false // the same as if the message did not arrive
 	}
-	if done.to == from && !s.config.noDuplicates && s.allInFlight(done.sent) {
+	if done.nextState == from && !s.config.noDuplicates && s.allInFlight(done.sent) {
 		return false
 	}
 	s.state.copyTo(&s.successor)
 	g := &s.successor
-	g.locals[column] = done.to
+	g.locals[column] = done.nextState
 	switch kind {
 	case inputRecover:
-		g.recoveries = s.config.spendRecovery(g.recoveries, s.inputs[in].command)
+		g.recoveriesLeft = s.config.spendRecovery(g.recoveriesLeft, s.inputs[in].commandIndex)
 	case inputCrashBeforeSave:
-		g.crashes--
+		g.crashesLeft--
 	case inputCrash:
-		g.crashes--
-		if f := s.config.possibleEvents(g.recoveries, g.crashes); s.narrow(done.to, f) == s.narrow(from, f) {
+		g.crashesLeft--
+		if f := s.config.possibleEvents(g.recoveriesLeft, g.crashesLeft); s.restrictEvents(done.nextState, f) == s.restrictEvents(from, f) {
 			return false // nothing was lost
 		}
 	case inputMessage:
 		if s.config.noDuplicates {
-			g.inFlight = remove(g.inFlight, in)
+			g.inFlight = removeInput(g.inFlight, in)
 		}
 	}
 	for _, m := range done.sent {
-		g.inFlight = insert(g.inFlight, m)
+		g.inFlight = insertInput(g.inFlight, m)
 	}
 	for i := range done.claims {
-		s.check(&done.claims[i])
+		s.checkClaim(&done.claims[i])
 	}
-	if f := s.config.possibleEvents(g.recoveries, g.crashes); f != s.locals[g.locals[column]].possibleEvents {
+	if f := s.config.possibleEvents(g.recoveriesLeft, g.crashesLeft); f != s.localStates[g.locals[column]].possibleEvents {
 		for i := range g.locals {
-			g.locals[i] = s.narrow(g.locals[i], f)
+			g.locals[i] = s.restrictEvents(g.locals[i], f)
 		}
 		column = allColumns
 	}
@@ -421,7 +421,7 @@ func (s *search) allInFlight(sent []inputID) bool {
 	return true
 }
 
-func insert(set []inputID, m inputID) []inputID {
+func insertInput(set []inputID, m inputID) []inputID {
 	at, present := slices.BinarySearch(set, m)
 	if present {
 		return set
@@ -429,7 +429,7 @@ func insert(set []inputID, m inputID) []inputID {
 	return slices.Insert(set, at, m)
 }
 
-func remove(set []inputID, m inputID) []inputID {
+func removeInput(set []inputID, m inputID) []inputID {
 	at, present := slices.BinarySearch(set, m)
 	if !present {
 		return set
@@ -458,7 +458,7 @@ func (s *search) dropObsolete(column int, sent []inputID) {
 	s.replacements = s.replacements[:0]
 	kept := g.inFlight[:0]
 	for _, m := range g.inFlight {
-		if column == allColumns || s.touches(m, column) || slices.Contains(sent, m) {
+		if column == allColumns || s.involvesColumn(m, column) || slices.Contains(sent, m) {
 			if s.isObsolete(m) {
 				continue
 			}
@@ -468,26 +468,26 @@ func (s *search) dropObsolete(column int, sent []inputID) {
 	g.inFlight = kept
 	for _, m := range s.replacements {
 		if !s.isObsolete(m) {
-			g.inFlight = insert(g.inFlight, m)
+			g.inFlight = insertInput(g.inFlight, m)
 		}
 	}
 }
 
-func (s *search) touches(m inputID, column int) bool {
+func (s *search) involvesColumn(m inputID, column int) bool {
 	in := &s.inputs[m]
-	return in.at == column || in.from == column
+	return in.column == column || in.fromColumn == column
 }
 
 // isObsolete reports whether a message can no longer have an effect. If it must be replaced, the replacement is added
 // to s.replacements.
 func (s *search) isObsolete(m inputID) bool {
 	g, in := &s.successor, &s.inputs[m]
-	at, reply, request, refusal, commit := in.at, in.reply, in.request, in.refusal, in.commit
-	to, from := &s.locals[g.locals[at]], &s.locals[g.locals[in.from]]
-	reported := in.subject < len(g.decided) && to.durable>>in.subject&1 != 0
+	at, reply, request, refusal, commit := in.column, in.isReply, in.isRequest, in.isRefusal, in.isCommit
+	to, from := &s.localStates[g.locals[at]], &s.localStates[g.locals[in.fromColumn]]
+	reported := in.subjectCommand < len(g.decisionIndexes) && to.durableMask>>in.subjectCommand&1 != 0
 	switch {
 	case request && reported:
-		if from.durable>>in.subject&1 == 0 {
+		if from.durableMask>>in.subjectCommand&1 == 0 {
 			if done := s.step(g.locals[at], m); done != nil {
 				s.replacements = append(s.replacements, done.sent...)
 			}
@@ -495,24 +495,24 @@ func (s *search) isObsolete(m inputID) bool {
 		return true
 	case request:
 		return false
-	case reported, refusal && g.recoveries == 0:
+	case reported, refusal && g.recoveriesLeft == 0:
 		return true
-	case reply, !commit && g.crashes == 0:
+	case reply, !commit && g.crashesLeft == 0:
 		done := s.step(g.locals[at], m)
 		return done == nil || done.noEffect
 	}
 	return false
 }
 
-// votes returns the number of replicas that have performed an action.
-func (s *search) votes(a actionKind, command int, ballot epaxos.Ballot) int {
+// countVotes returns the number of replicas that have performed an action.
+func (s *search) countVotes(a actionKind, command int, ballot epaxos.Ballot) int {
 	var voters voterSet
 	for column, l := range s.successor.locals {
-		if !s.config.unreduced && s.locals[l].durable>>command&1 != 0 {
+		if !s.config.unreduced && s.localStates[l].durableMask>>command&1 != 0 {
 			voters |= 1 << column
 		}
-		for _, d := range s.locals[l].actions {
-			if d.kind == a && d.command == command && d.ballot == ballot {
+		for _, d := range s.localStates[l].actions {
+			if d.kind == a && d.commandIndex == command && d.ballot == ballot {
 				voters |= d.voters
 			}
 		}
@@ -526,15 +526,15 @@ func (s *search) reportViolation(invariant, format string, args ...any) {
 	}
 }
 
-// check checks that there are enough votes for a claim; see voteChecker.
-func (s *search) check(c *quorumClaim) {
+// checkClaim checks that there are enough votes for a claim; see voteChecker.
+func (s *search) checkClaim(c *quorumClaim) {
 	switch {
-	case c.decision:
+	case c.isDecision:
 		s.checkDecision(c)
-	case c.waiting > 0:
-		if n := s.votes(actionInitial, c.command, epaxos.Ballot{}); c.waiting > n {
+	case c.waitingVotes > 0:
+		if n := s.countVotes(actionInitial, c.commandIndex, epaxos.Ballot{}); c.waitingVotes > n {
 			s.reportViolation("commit-votes", "the recovery of %v waits with %d equal votes, there are %d",
-				s.config.instance(c.command), c.waiting, n)
+				s.config.instance(c.commandIndex), c.waitingVotes, n)
 		}
 	default:
 		s.checkProposal(c)
@@ -542,18 +542,18 @@ func (s *search) check(c *quorumClaim) {
 }
 
 func (s *search) checkProposal(c *quorumClaim) {
-	id, slow := s.config.instance(c.command), s.members.SlowQuorum()
-	v := &s.decisions[s.successor.decided[c.command]]
+	id, slow := s.config.instance(c.commandIndex), s.members.SlowQuorum()
+	v := &s.decisions[s.successor.decisionIndexes[c.commandIndex]]
 	if v.value != "" && v.ballot.Less(c.ballot) && v.value != c.value {
 		s.reportViolation("agreement", "%v proposes %s at %v, decided was %s at %v", id, c.value, c.ballot, v.value, v.ballot)
 	}
 	if c.ballot.IsZero() {
 		return
 	}
-	if n := s.votes(actionPromise, c.command, c.ballot); n < slow {
+	if n := s.countVotes(actionPromise, c.commandIndex, c.ballot); n < slow {
 		s.reportViolation("commit-votes", "%v is proposed at %v on %d promises", id, c.ballot, n)
 	}
-	if n := s.votes(actionValidate, c.command, c.ballot); !c.noOp && n < slow && !s.acceptedBelow(c) {
+	if n := s.countVotes(actionValidate, c.commandIndex, c.ballot); !c.noOp && n < slow && !s.acceptedBelow(c) {
 		s.reportViolation("commit-votes", "%v is proposed at %v on %d validations", id, c.ballot, n)
 	}
 }
@@ -561,11 +561,11 @@ func (s *search) checkProposal(c *quorumClaim) {
 // acceptedBelow reports whether a replica has accepted a value at a lower ballot.
 func (s *search) acceptedBelow(c *quorumClaim) bool {
 	for _, l := range s.successor.locals {
-		if !s.config.unreduced && s.locals[l].durable>>c.command&1 != 0 {
+		if !s.config.unreduced && s.localStates[l].durableMask>>c.commandIndex&1 != 0 {
 			return true
 		}
-		for _, d := range s.locals[l].actions {
-			if d.kind == actionAccept && d.command == c.command && d.ballot.Less(c.ballot) {
+		for _, d := range s.localStates[l].actions {
+			if d.kind == actionAccept && d.commandIndex == c.commandIndex && d.ballot.Less(c.ballot) {
 				return true
 			}
 		}
@@ -574,8 +574,8 @@ func (s *search) acceptedBelow(c *quorumClaim) bool {
 }
 
 func (s *search) checkDecision(c *quorumClaim) {
-	id := s.config.instance(c.command)
-	known := &s.decisions[s.successor.decided[c.command]]
+	id := s.config.instance(c.commandIndex)
+	known := &s.decisions[s.successor.decisionIndexes[c.commandIndex]]
 	switch {
 	case known.value == "":
 	case known.value != c.value:
@@ -584,23 +584,23 @@ func (s *search) checkDecision(c *quorumClaim) {
 	default:
 		return
 	}
-	slow, fast := s.votes(actionAccept, c.command, c.ballot), 0
+	slow, fast := s.countVotes(actionAccept, c.commandIndex, c.ballot), 0
 	if c.ballot.IsZero() {
-		fast = s.votes(actionInitial, c.command, epaxos.Ballot{})
+		fast = s.countVotes(actionInitial, c.commandIndex, epaxos.Ballot{})
 	}
 	if slow < s.members.SlowQuorum() && fast < s.members.FastQuorum() {
 		s.reportViolation("commit-votes", "%v is decided at %v on %d accepts, %d equal pre-accepts", id, c.ballot, slow, fast)
 	}
 	for _, l := range s.successor.locals {
-		for _, d := range s.locals[l].actions {
-			if d.kind == actionPropose && d.command == c.command && c.ballot.Less(d.ballot) && d.value != c.value {
+		for _, d := range s.localStates[l].actions {
+			if d.kind == actionPropose && d.commandIndex == c.commandIndex && c.ballot.Less(d.ballot) && d.value != c.value {
 				s.reportViolation("agreement", "%v is decided as %s at %v, proposed was %s at %v", id, c.value, c.ballot,
 					d.value, d.ballot)
 			}
 		}
 	}
-	s.successor.decided[c.command] = s.internDecision(c)
-	s.checkVisibility(c.command)
+	s.successor.decisionIndexes[c.commandIndex] = s.internDecision(c)
+	s.checkVisibility(c.commandIndex)
 }
 
 func (s *search) internDecision(c *quorumClaim) uint8 {
@@ -618,9 +618,9 @@ func (s *search) internDecision(c *quorumClaim) uint8 {
 
 // checkVisibility compares a decision with all other ones. All commands interfere.
 func (s *search) checkVisibility(command int) {
-	one, id := &s.decisions[s.successor.decided[command]], s.config.instance(command)
+	one, id := &s.decisions[s.successor.decisionIndexes[command]], s.config.instance(command)
 	column, _ := s.members.Column(id.Replica)
-	for c, index := range s.successor.decided {
+	for c, index := range s.successor.decisionIndexes {
 		other, otherID := &s.decisions[index], s.config.instance(c)
 		if c == command || index == 0 || one.noOp || other.noOp {
 			continue
@@ -635,7 +635,7 @@ func (s *search) checkVisibility(command int) {
 // recordCounterexample stores the schedule that leads to the violation.
 func (s *search) recordCounterexample(last ...inputID) {
 	path := append(slices.Clone(s.violatingInput), last...)
-	for at := s.index; at > 0; {
+	for at := s.stateIndex; at > 0; {
 		parent, by := s.parents.lookup(at)
 		path = append(path, by)
 		at = parent
@@ -647,8 +647,8 @@ func (s *search) recordCounterexample(last ...inputID) {
 	}
 }
 
-// outcome formats a key of countOutcome: "1.1=[2.1] 2.1=no-op", and optionally the replicas that know it.
-func (s *search) outcome(key string, withReplicas bool) string {
+// formatOutcome formats a key of countOutcome: "1.1=[2.1] 2.1=no-op", and optionally the replicas that know it.
+func (s *search) formatOutcome(key string, withReplicas bool) string {
 	var words []string
 	for command := range s.config.leaders {
 		v := s.decisions[key[command]]
@@ -672,7 +672,7 @@ func (s *search) outcome(key string, withReplicas bool) string {
 func (s *search) outcomes(withReplicas bool) []string {
 	var all []string
 	for key := range s.result.outcomes { // sorted below
-		all = append(all, s.outcome(key, withReplicas))
+		all = append(all, s.formatOutcome(key, withReplicas))
 	}
 	slices.Sort(all)
 	return slices.Compact(all)

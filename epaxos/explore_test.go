@@ -38,23 +38,23 @@ var (
 var explorations = map[string][]exploration{
 	"": {
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, checkLiveness: true},
-		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
 		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, checkLiveness: true},
 		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, checkLiveness: true},
 	},
 	"quick": {
-		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
-		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
 		{
-			name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1,
+			name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1,
 			statesMax: 120_000,
 		},
 		{
-			name: "n=3,f=1,e=1,twice", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true,
+			name: "n=3,f=1,e=1,twice", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true,
 			statesMax: 150_000,
 		},
 		{
-			name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true,
+			name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true,
 			statesMax: 60_000,
 		},
 		fiveVoterExplorations[8].withStatesMax(30_000), fiveVoterExplorations[7].withStatesMax(30_000),
@@ -64,47 +64,47 @@ var explorations = map[string][]exploration{
 		fiveVoterExplorations[0].withStatesMax(40_000),
 	},
 	"r1": {
-		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
 		{
-			name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true,
+			name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true,
 			noDuplicates: true,
 		},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
-		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
-		{name: "n=3,f=1,e=0,crash", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
-		{name: "n=4,f=1,e=1", quorums: fourVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
+		{name: "n=3,f=1,e=0,crash", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 1, crashesMax: 1},
+		{name: "n=4,f=1,e=1", quorums: fourVoters, leaders: replicas{1, 2}, recoveriesMax: 1, checkLiveness: true},
 	},
 	"r2": {
-		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true},
-		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, crashes: 1},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, crashesMax: 1},
 	},
 	"early": {
 		{
-			name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveries: 1, crashes: 1,
+			name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 		{
-			name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveries: 1, crashes: 1,
+			name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 		{
-			name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveries: 1, crashes: 1,
+			name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 		{
-			name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveries: 1, crashes: 1,
+			name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveriesMax: 1, crashesMax: 1,
 			crashBeforeSave: true,
 		},
 	},
 	"three": {
-		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, recoveries: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, recoveriesMax: 2, checkLiveness: true},
 		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2, 3}, checkLiveness: true},
 		{name: "n=3,f=1,e=1,two-of-one,calm", quorums: threeVoters, leaders: replicas{1, 1, 2}, checkLiveness: true},
 		{
-			name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveries: 1, checkLiveness: true,
+			name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveriesMax: 1, checkLiveness: true,
 		},
-		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveriesMax: 1, checkLiveness: true},
 	},
 	"five": fiveVoterExplorations,
 }
@@ -119,43 +119,43 @@ func (x exploration) withStatesMax(states int) exploration {
 // and B is command 1.
 var fiveVoterExplorations = []exploration{
 	{ // both leaders have crashed, and one replica knows each command
-		name: "n=5,f=2,e=2,both-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1, 5},
-		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
+		name: "n=5,f=2,e=2,both-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveriesMax: 2, crashedAfterPrefix: replicas{1, 5},
+		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
 	{ // the same, but each command is recovered only once
-		name: "n=5,f=2,e=2,both-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1, 5},
+		name: "n=5,f=2,e=2,both-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{1, 5},
 		recoverEachOnce: true, checkLiveness: true,
-		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
+		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
 	{ // one more vote for A, so that line 66 does not end its recovery
-		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2,
-		crashed: replicas{1, 5},
-		prefix:  []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
+		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveriesMax: 2,
+		crashedAfterPrefix: replicas{1, 5},
+		prefixSteps:        []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
 	{
-		name: "n=5,f=2,e=2,one-more-vote,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1, 5},
+		name: "n=5,f=2,e=2,one-more-vote,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{1, 5},
 		recoverEachOnce: true, checkLiveness: true,
-		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
+		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
 	{ // A is committed on the fast path and its leader has crashed without sending Commit; one replica knows B
-		name: "n=5,f=2,e=2,fast-and-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1},
-		prefix: []string{
+		name: "n=5,f=2,e=2,fast-and-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveriesMax: 2, crashedAfterPrefix: replicas{1},
+		prefixSteps: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2,r3 0", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose",
 		},
 	},
 	{ // the same, but each command is recovered only once; without its leader, the recovery of B would wait forever
-		name: "n=5,f=2,e=2,fast-and-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1},
+		name: "n=5,f=2,e=2,fast-and-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{1},
 		recoverEachOnce: true, checkLiveness: true,
-		prefix: []string{
+		prefixSteps: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2,r3 0", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose",
 		},
 	},
 	{ // the recovery of B already waits when A is committed on the fast path; the leader of B is available again
-		name: "n=5,f=2,e=2,waits", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1}, recoverEachOnce: true,
+		name: "n=5,f=2,e=2,waits", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{1}, recoverEachOnce: true,
 		checkLiveness: true,
-		prefix: []string{
+		prefixSteps: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2 0", "recover r4 1", "Recover r4->r1,r2 1",
 			"RecoverReply r1->r4 1", "RecoverReply r2->r4 1", "Validate r4->r1,r2 1", "ValidateReply r1->r4 1",
 			"ValidateReply r2->r4 1", "PreAccept r1->r3 0", "PreAcceptReply r2->r1 0", "PreAcceptReply r3->r1 0",
@@ -163,14 +163,14 @@ var fiveVoterExplorations = []exploration{
 		},
 	},
 	{ // A has one more vote, and its leader has only lost all replies: one of two waiting recoveries ends by line 74
-		name: "n=5,f=2,e=2,outnumbered", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{5},
+		name: "n=5,f=2,e=2,outnumbered", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{5},
 		recoverEachOnce: true, checkLiveness: true,
-		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},
+		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},
 	},
 	{ // the leader of B is in its recovery quorum; then A is committed on the fast path and its leader crashes
-		name: "n=5,f=2,e=2,leader-in-quorum", quorums: fiveVoters, leaders: replicas{1, 4}, crashed: replicas{1},
+		name: "n=5,f=2,e=2,leader-in-quorum", quorums: fiveVoters, leaders: replicas{1, 4}, crashedAfterPrefix: replicas{1},
 		recoverEachOnce: true,
-		checkLiveness:   true, prefix: []string{
+		checkLiveness:   true, prefixSteps: []string{
 			"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r4->r5 1", "recover r5 1",
 			"Recover r5->r4,r3 1", "RecoverReply r4->r5 1", "RecoverReply r3->r5 1", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose Commit", "lose PreAccept",
@@ -196,7 +196,7 @@ func TestExplore(t *testing.T) {
 
 // exploreOne runs one exploration. If it finds a violation, the test prints the shortest schedule that leads to it.
 func exploreOne(t *testing.T, x *exploration) {
-	s := newSearch(x, searchLimits{memory: int(*exploreMemory * (1 << 30)), wall: *exploreTime})
+	s := newSearch(x, searchLimits{memoryBytes: int(*exploreMemory * (1 << 30)), wallTime: *exploreTime})
 	s.logf = t.Logf
 	if *explore == "" {
 		s.logf = func(string, ...any) {}
@@ -205,7 +205,7 @@ func exploreOne(t *testing.T, x *exploration) {
 	t.Log(r)
 	t.Logf("outcomes: %s", strings.Join(s.outcomes(false), "; "))
 	if r.violation != "" {
-		t.Errorf("%s\nfound after %d states, %s", r.violation, r.states, formatSchedule(x, r.schedule))
+		t.Errorf("%s\nfound after %d states, %s", r.violation, r.stateCount, formatSchedule(x, r.schedule))
 	}
 	if *explore == "" && !r.complete {
 		t.Error("this exploration is small and must be complete")
@@ -218,9 +218,9 @@ func (r *searchResult) String() string {
 		extent = fmt.Sprintf("BOUNDED, everything within %d inputs", r.depth)
 	}
 	return fmt.Sprintf("%s: %s: %d states, %d transitions, depth %d, %d terminal, %d of them all decided; "+
-		"%d local states, %d local steps, %d messages; %.0f s, %.0f s of processor, %d MiB", r.name, extent, r.states,
-		r.transitions, r.depth, r.terminal, r.allDecided, r.locals, r.localSteps, r.messages, r.seconds, r.cpuSeconds,
-		r.bytes>>20)
+		"%d local states, %d local steps, %d messages; %.0f s, %.0f s of processor, %d MiB", r.name, extent, r.stateCount,
+		r.transitionCount, r.depth, r.terminalCount, r.allDecidedCount, r.localStateCount, r.localStepCount, r.messageCount, r.seconds, r.cpuSeconds,
+		r.memoryBytes>>20)
 }
 
 // TestExploreReductions checks that the reductions change neither the outcomes nor the replicas that have learned of
@@ -233,14 +233,14 @@ func TestExploreReductions(t *testing.T) {
 		compared = append(compared,
 			exploration{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}},
 			exploration{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, noDuplicates: true},
-			exploration{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
+			exploration{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1},
 			exploration{
-				name: "n=3,f=1,e=1,recovery", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, noDuplicates: true,
+				name: "n=3,f=1,e=1,recovery", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 1, noDuplicates: true,
 			})
 	}
 	for _, x := range compared {
 		t.Run(x.name, func(t *testing.T) {
-			limits := searchLimits{memory: int(*exploreMemory * (1 << 30)), wall: *exploreTime}
+			limits := searchLimits{memoryBytes: int(*exploreMemory * (1 << 30)), wallTime: *exploreTime}
 			reduced := newSearch(&x, limits)
 			plainX := x
 			plainX.unreduced = true
@@ -261,9 +261,9 @@ func TestExploreReductions(t *testing.T) {
 // TestExploreFindsLostDisk checks that the explorer finds a planted bug: a crash that loses the disk.
 func TestExploreFindsLostDisk(t *testing.T) {
 	x := exploration{
-		name: "lost-disk", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1, recoveries: 1, loseDisk: true,
+		name: "lost-disk", quorums: threeVoters, leaders: replicas{1, 2}, crashesMax: 1, recoveriesMax: 1, loseDisk: true,
 	}
-	r := newSearch(&x, searchLimits{memory: 1 << 30, wall: time.Minute}).run()
+	r := newSearch(&x, searchLimits{memoryBytes: 1 << 30, wallTime: time.Minute}).run()
 	if r.violation == "" {
 		t.Fatalf("nothing found in %v", r)
 	}

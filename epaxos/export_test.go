@@ -19,7 +19,7 @@ func (r *Replica) RecoverNow(id InstanceID) bool {
 		return false
 	}
 	r.scheduleTimeout(in)
-	r.recover(in)
+	r.startRecovery(in)
 	return true
 }
 
@@ -77,8 +77,8 @@ func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
 	e.number(uint64(r.nextSlot))
 	e.number(uint64(r.earlySlot))
 	e.number(uint64(r.lostSlot))
-	e.number(uint64(r.admission.queued))
-	e.number(uint64(r.admission.inFlight))
+	e.number(uint64(r.admission.queuedCount))
+	e.number(uint64(r.admission.inFlightCount))
 	waitingMatters := e.Unreduced || !e.NoMoreRecoveries || r.leadsRecovery()
 	for column := range r.members.Voters {
 		for slot := Slot(1); slot <= r.highestSlots[column]; slot++ {
@@ -93,7 +93,7 @@ func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
 			}
 			e.instance(in)
 			if waitingMatters {
-				e.number(uint64(in.waitingCount))
+				e.number(uint64(in.maxWaitingVotes))
 			}
 			if e.Unreduced {
 				e.waiters(r.waiters[in.id])
@@ -169,7 +169,7 @@ func (e *digest) instance(in *instance) {
 	e.ballot(in.promised)
 	e.ballot(in.accepted)
 	e.flag(in.command != nil)
-	e.deps(in.initial)
+	e.deps(in.initialDeps)
 	e.deps(in.deps)
 	e.flag(in.proposals != nil)
 	e.flag(in.round != nil)
@@ -189,12 +189,12 @@ func (e *digest) round(o *round) {
 	e.number(uint64(o.stage))
 	e.ballot(o.ballot)
 	e.number(uint64(o.refusals))
-	e.deps(o.union)
-	e.number(uint64(o.matching))
+	e.deps(o.depsUnion)
+	e.number(uint64(o.matchingVotes))
 	e.flag(o.fastDeadline != 0)
 	e.value(o.value)
 	e.deps(o.deps)
-	if e.Unreduced || o.stage != awaiting {
+	if e.Unreduced || o.stage != awaitingConflicts {
 		e.number(uint64(o.votes))
 	}
 	for column, reply := range o.replies {
@@ -242,12 +242,12 @@ var DigestedTypes = []reflect.Type{
 // DigestedFields lists the fields that AppendDigest encodes.
 var DigestedFields = []string{
 	"Replica.instances", "Replica.nextSlot", "Replica.earlySlot", "Replica.lostSlot", "Replica.waiters",
-	"admission.queued", "admission.inFlight",
+	"admission.queuedCount", "admission.inFlightCount",
 	"instance.id", "instance.phase", "instance.noOp", "instance.promised", "instance.accepted", "instance.command",
-	"instance.initial", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal",
-	"instance.waitingCount",
+	"instance.initialDeps", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal",
+	"instance.maxWaitingVotes",
 	"instance.round", "instance.proposals",
-	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.union", "round.matching", "round.fastDeadline",
+	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.depsUnion", "round.matchingVotes", "round.fastDeadline",
 	"round.value", "round.deps", "round.replies", "round.quorum", "round.initialVotes", "round.conflicts",
 	"RecoverReply.Phase", "RecoverReply.Accepted", "RecoverReply.Value", "RecoverReply.Deps", "RecoverReply.Initial",
 	"Conflict.ID", "Conflict.Committed",
@@ -275,7 +275,7 @@ var IgnoredFields = map[string]string{
 	"Replica.members":            reasonConstant,
 	"Replica.timing":             reasonConstant,
 	"Replica.index":              reasonDerived,
-	"Replica.decided":            reasonDerived,
+	"Replica.decidedPrefix":      reasonDerived,
 	"Replica.awaitingFastQuorum": reasonDerived,
 	"Replica.rand":               "only jitter of delays reads it",
 	"Replica.stats":              reasonDiagnostic,
@@ -285,21 +285,21 @@ var IgnoredFields = map[string]string{
 	"Replica.now":                reasonTime,
 	"Replica.timeouts":           reasonTime,
 	"Replica.gossipedAt":         reasonTime,
-	"Replica.ended":              reasonTime,
-	"Replica.turn":               reasonTurn,
+	"Replica.epochEnded":         reasonTime,
+	"Replica.turnNumber":         reasonTurn,
 	"Replica.ready":              reasonTurn,
-	"Replica.spare":              reasonTurn,
-	"Replica.scratch":            reasonTurn,
+	"Replica.spareReady":         reasonTurn,
+	"Replica.scratchDeps":        reasonTurn,
 	"Replica.toFetch":            reasonTurn,
 	"Replica.toTryRecover":       reasonTurn,
-	"Replica.restored":           reasonTurn,
+	"Replica.restoredInstances":  reasonTurn,
 	"Replica.highestSlots":       reasonGossip,
 	"Replica.peers":              reasonGossip,
 	"Replica.lastGossip":         reasonGossip,
 	"Replica.lostInstance":       reasonGossip,
 	"Replica.truncatedBy":        reasonGossip,
 	"Replica.executedDurably":    reasonExecution,
-	"Replica.applied":            reasonExecution,
+	"Replica.appliedPrefix":      reasonExecution,
 	"Replica.watermarks":         reasonExecution,
 	"Replica.admission":          "has digested fields of its own",
 	"Replica.homes":              reasonHomes,

@@ -13,11 +13,11 @@ import (
 
 // admissionFixture is a single replica. The test executes its commands. Only one command can be in flight per key.
 type admissionFixture struct {
-	t        *testing.T
-	replica  *epaxos.Replica
-	last     epaxos.ProposalID
-	inFlight []epaxos.InstanceID
-	led      map[epaxos.ProposalID]bool
+	t            *testing.T
+	replica      *epaxos.Replica
+	lastProposal epaxos.ProposalID
+	inFlight     []epaxos.InstanceID
+	led          map[epaxos.ProposalID]bool
 }
 
 func newAdmissionFixture(t *testing.T) *admissionFixture {
@@ -40,10 +40,10 @@ func (b *admissionFixture) propose(footprint ...epaxos.Access) epaxos.ProposalID
 }
 
 func (b *admissionFixture) proposeAs(user string, footprint ...epaxos.Access) epaxos.ProposalID {
-	b.last++
-	require.NoError(b.t, b.replica.Propose(0, b.last, epaxos.Request{Payload: []byte("x"), User: user}, footprint))
+	b.lastProposal++
+	require.NoError(b.t, b.replica.Propose(0, b.lastProposal, epaxos.Request{Payload: []byte("x"), User: user}, footprint))
 	b.processReady()
-	return b.last
+	return b.lastProposal
 }
 
 func (b *admissionFixture) processReady() {
@@ -133,7 +133,7 @@ func TestL5UsersTakeTurns(t *testing.T) {
 	b.propose(epaxos.Access{Mode: epaxos.Write, Key: "first"})
 	flood := func(n int) {
 		for range n {
-			b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(b.last)})
+			b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(b.lastProposal)})
 		}
 	}
 	flood(100)
@@ -146,14 +146,14 @@ func TestL5UsersTakeTurns(t *testing.T) {
 	if !b.led[one] || !b.led[two] {
 		t.Errorf("violation of progress: %d commands of another user were led first", len(b.led)-1)
 	}
-	if !b.replica.Cancel(b.last) {
+	if !b.replica.Cancel(b.lastProposal) {
 		t.Error("the last command cannot be taken back")
 	}
 	for len(b.inFlight) > 0 {
 		b.execute()
 	}
-	if len(b.led) != int(b.last)-1 {
-		t.Errorf("%d commands were led, want %d", len(b.led), b.last-1)
+	if len(b.led) != int(b.lastProposal)-1 {
+		t.Errorf("%d commands were led, want %d", len(b.led), b.lastProposal-1)
 	}
 }
 

@@ -15,9 +15,9 @@ const InternalProposal ProposalID = 1 << 63
 // A command that was forwarded has a proposal of its own at the home, which contains the ID of the sender. A copy that
 // the sender leads later has one, too.
 const (
-	forwardedFlag        = InternalProposal | 1<<62
-	senderShift          = 30
-	sequenceMax   uint64 = 1<<senderShift - 1
+	forwardedFlag             = InternalProposal | 1<<62
+	senderShift               = 30
+	forwardSequenceMax uint64 = 1<<senderShift - 1
 )
 
 func isForwarded(p ProposalID) bool { return p&forwardedFlag == forwardedFlag }
@@ -45,17 +45,17 @@ type forwardTracker struct {
 
 // openForward is a forwarded request of which this replica has not executed a copy yet.
 type openForward struct {
-	command  *Command
-	proposal ProposalID
-	home     int
-	sentAt   time.Duration
+	command    *Command
+	proposal   ProposalID
+	homeColumn int
+	sentAt     time.Duration
 }
 
-// matches reports whether another request is a copy of this one. A client may reuse a request ID, but only the first of
-// the two takes effect (rule O2).
-func (f *openForward) matches(other *Request) bool {
+// isSameRequest reports whether another request is a copy of this one. A client may reuse a request ID, but only the
+// first of the two takes effect (rule O2).
+func (f *openForward) isSameRequest(other *Request) bool {
 	own := &f.command.Requests[0]
-	return own.User == other.User && own.Issued == other.Issued && bytes.Equal(own.Payload, other.Payload)
+	return own.User == other.User && own.CertIssuedAt == other.CertIssuedAt && bytes.Equal(own.Payload, other.Payload)
 }
 
 func newForwardTracker(n int) forwardTracker {
@@ -65,7 +65,7 @@ func newForwardTracker(n int) forwardTracker {
 // homeOf returns the column that is to lead a command with this request. It is another replica only if the request has
 // an ID, and if all contended keys that it writes have the same home (rule N2).
 func (r *Replica) homeOf(request *Request, f Footprint) int {
-	if len(r.homes.keys) == 0 || !request.hasID() || request.Budget > 0 {
+	if len(r.homes.keys) == 0 || !request.hasID() || request.BudgetBytes > 0 {
 		return r.column
 	}
 	home := -1
@@ -107,7 +107,7 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	if r.forwards.open[name] != nil {
 		return false
 	}
-	f := &openForward{command: command, proposal: id, home: home, sentAt: r.now}
+	f := &openForward{command: command, proposal: id, homeColumn: home, sentAt: r.now}
 	r.forwards.open[name] = f
 	r.forwards.awaitingHome = append(r.forwards.awaitingHome, f)
 	r.stats.Forwarded++
@@ -122,7 +122,7 @@ func (r *Replica) onForward(from int, m Forward) bool {
 		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
 		return false
 	}
-	if 2*r.admission.queued < r.admission.limits.Queue {
+	if 2*r.admission.queuedCount < r.admission.limits.Queue {
 		r.leadForwarded(from, m.Command)
 	}
 	return true
@@ -132,8 +132,9 @@ func (r *Replica) onForward(from int, m Forward) bool {
 // forwarded.
 func (r *Replica) leadForwarded(column int, command *Command) {
 	r.forwards.sequence++
-	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift | ProposalID(r.forwards.sequence&sequenceMax)
-	r.admission.queued++
+	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift |
+		ProposalID(r.forwards.sequence&forwardSequenceMax)
+	r.admission.queuedCount++
 	r.admit(newPendingCommand(command, []ProposalID{id}))
 }
 
@@ -146,9 +147,9 @@ func (r *Replica) leadOverdueForwards() {
 		if w.open[requestIDOf(&f.command.Requests[0])] != f {
 			return true
 		}
-		waits := r.now-max(f.sentAt, w.progressAt[f.home]) < r.timing.Resend &&
+		waits := r.now-max(f.sentAt, w.progressAt[f.homeColumn]) < r.timing.Resend &&
 			r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
-		if waits && r.isAlive(f.home) {
+		if waits && r.isAlive(f.homeColumn) {
 			return false
 		}
 		late = append(late, f)
@@ -179,13 +180,13 @@ func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i
 	for i := range command.Requests {
 		name := requestIDOf(&command.Requests[i])
 		f := w.open[name]
-		if f == nil || !f.matches(&command.Requests[i]) || deferred(i) {
+		if f == nil || !f.isSameRequest(&command.Requests[i]) || deferred(i) {
 			continue
 		}
 		delete(w.open, name)
-		w.progressAt[f.home] = r.now
+		w.progressAt[f.homeColumn] = r.now
 		in := r.lookup(id)
-		fast := in != nil && in.accepted.IsZero() && in.deps.Equal(in.initial)
+		fast := in != nil && in.accepted.IsZero() && in.deps.Equal(in.initialDeps)
 		taken = append(taken, ForwardedRequest{Index: i, Proposal: f.proposal, Fast: fast})
 	}
 	return taken
@@ -195,7 +196,7 @@ func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i
 // is unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
 func (r *Replica) AbandonForwarded(request *Request) (id ProposalID, ok bool) {
 	f := r.forwards.open[requestIDOf(request)]
-	if f == nil || !f.matches(request) {
+	if f == nil || !f.isSameRequest(request) {
 		return 0, false
 	}
 	delete(r.forwards.open, requestIDOf(request))

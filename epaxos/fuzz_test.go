@@ -20,15 +20,15 @@ import (
 // cause a panic, to decrease promises or phases, to change decisions or initial dependencies, or to have a message
 // sent before its records are durable.
 type fuzzedReplica struct {
-	t          *testing.T
-	members    epaxos.Membership
-	replica    *epaxos.Replica
-	disk       *disk
-	now        time.Duration
-	next       epaxos.ProposalID
-	decided    map[epaxos.InstanceID]epaxos.Decision
-	sent       []epaxos.Envelope // the last messages, for replies
-	invalidLog bool              // the disk contains records that no replica writes, so we only check for panics
+	t            *testing.T
+	members      epaxos.Membership
+	replica      *epaxos.Replica
+	disk         *disk
+	now          time.Duration
+	lastProposal epaxos.ProposalID
+	decided      map[epaxos.InstanceID]epaxos.Decision
+	sent         []epaxos.Envelope // the last messages, for replies
+	invalidLog   bool              // the disk contains records that no replica writes, so we only check for panics
 }
 
 func newFuzzedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
@@ -64,8 +64,8 @@ func (g *fuzzedReplica) boot() error {
 	return nil
 }
 
-// sentMax is the number of recent messages that a script can respond to.
-const sentMax = 16
+// recentMessagesMax is the number of recent messages that a script can respond to.
+const recentMessagesMax = 16
 
 func (g *fuzzedReplica) processReady() {
 	g.t.Helper()
@@ -84,7 +84,7 @@ func (g *fuzzedReplica) processReady() {
 		g.failOn(g.disk.checkSend(e.Message))
 		g.sent = append(g.sent, e)
 	}
-	g.sent = g.sent[max(0, len(g.sent)-sentMax):]
+	g.sent = g.sent[max(0, len(g.sent)-recentMessagesMax):]
 	var executed []epaxos.InstanceID
 	for _, d := range ready.Committed {
 		before, seen := g.decided[d.ID]
@@ -111,7 +111,7 @@ func (g *fuzzedReplica) failOn(failure string) {
 func (g *fuzzedReplica) crash() {
 	g.failOn(g.disk.crash(0))
 	for id := range g.decided {
-		if g.disk.state[id].Phase != epaxos.Committed {
+		if g.disk.mergedRecords[id].Phase != epaxos.Committed {
 			delete(g.decided, id)
 		}
 	}
@@ -134,8 +134,8 @@ func (g *fuzzedReplica) deliver(from epaxos.ReplicaID, body []byte) {
 func (g *fuzzedReplica) applyInput(h *hostile.FuzzInput) {
 	switch h.IntN(14) {
 	case 0:
-		g.next++
-		_ = g.replica.Propose(g.now, g.next, epaxos.Request{Number: uint64(g.next)}, h.Command().Footprint)
+		g.lastProposal++
+		_ = g.replica.Propose(g.now, g.lastProposal, epaxos.Request{Number: uint64(g.lastProposal)}, h.Command().Footprint)
 	case 1:
 		g.now += time.Duration(h.Byte()) * 40 * time.Millisecond
 		g.replica.Tick(g.now)
@@ -167,8 +167,8 @@ func (g *fuzzedReplica) applyInput(h *hostile.FuzzInput) {
 // (rule S8). It starts with proposals, so that peers can be right about the first slots of the replica.
 func (g *fuzzedReplica) applyAllInputs(h *hostile.FuzzInput) {
 	for i := range 6 - h.IntN(3)*h.IntN(3) {
-		g.next++
-		_ = g.replica.Propose(g.now, g.next, epaxos.Request{Number: uint64(g.next)}, write(string(rune('a'+i))))
+		g.lastProposal++
+		_ = g.replica.Propose(g.now, g.lastProposal, epaxos.Request{Number: uint64(g.lastProposal)}, writeFootprint(string(rune('a'+i))))
 		g.processReady()
 	}
 	for !h.Empty() {
@@ -204,10 +204,10 @@ func FuzzRestore(f *testing.F) {
 		g.invalidLog = h.IntN(4) == 0
 		for range h.IntN(12) {
 			record := h.Record()
-			if old := g.disk.state[record.ID]; old.Command != nil {
+			if old := g.disk.mergedRecords[record.ID]; old.Command != nil {
 				record.Command = old.Command
 			}
-			if g.invalidLog || isValidRecord(record, g.members) && cloneDisk(g.disk).merge(record) == "" {
+			if g.invalidLog || isValidRecord(record, g.members) && cloneDisk(g.disk).mergeRecord(record) == "" {
 				g.disk.save([]epaxos.Record{record}, true)
 			}
 		}
@@ -243,7 +243,7 @@ func isValidRecord(r epaxos.Record, m epaxos.Membership) bool {
 
 // cloneDisk returns a copy of a disk on which to try a record.
 func cloneDisk(d *disk) *disk {
-	return &disk{state: maps.Clone(d.state), highestSlots: maps.Clone(d.highestSlots)}
+	return &disk{mergedRecords: maps.Clone(d.mergedRecords), highestSlots: maps.Clone(d.highestSlots)}
 }
 
 // unknownInstanceMessages returns a function for each message type. It creates a message about the i-th unknown
@@ -260,7 +260,7 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 		}
 		return list
 	}
-	command := func(i int) *epaxos.Command { return &epaxos.Command{Footprint: write(fmt.Sprint(i))} }
+	command := func(i int) *epaxos.Command { return &epaxos.Command{Footprint: writeFootprint(fmt.Sprint(i))} }
 	noOp := epaxos.Value{Kind: epaxos.NoOp}
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
 	return map[string]func(i int) epaxos.Message{
@@ -291,7 +291,7 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 			}
 			return reply
 		},
-		"Waiting":    func(i int) epaxos.Message { return epaxos.Waiting{ID: id(i), Count: 1} },
+		"Waiting":    func(i int) epaxos.Message { return epaxos.Waiting{ID: id(i), InitialVotes: 1} },
 		"Refusal":    func(i int) epaxos.Message { return epaxos.Refusal{ID: id(i), Promised: ballot} },
 		"TryRecover": func(i int) epaxos.Message { return epaxos.TryRecover{IDs: ids(i)} },
 		"Fetch":      func(i int) epaxos.Message { return epaxos.Fetch{IDs: ids(i)} },

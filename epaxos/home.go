@@ -26,10 +26,10 @@ const (
 	localityFactor = 4
 	// initialRequests is the number of requests of each replica that we assume when contention begins.
 	initialRequests = 100
-	// leaderMargin and commonMargin keep the home in place unless another replica is clearly better. They favor the
-	// replica that leads most commands on the key, and the one that is best for all contended keys together.
-	leaderMargin = 0.96
-	commonMargin = 0.93
+	// currentLeaderMargin and commonHomeMargin keep the home in place unless another replica is clearly better. They favor
+	// the replica that leads most commands on the key, and the one that is best for all contended keys together.
+	currentLeaderMargin = 0.96
+	commonHomeMargin    = 0.93
 	// roundTripNoise is added to all response times, so that the margins exceed the noise of round trips within a site.
 	roundTripNoise = 20 * time.Millisecond
 	// homeChoiceTTL is how long a choice is valid.
@@ -41,32 +41,33 @@ const (
 // homeSelector chooses the homes of contended keys. All replicas come to nearly the same result, because they see the
 // same commands and share their round-trip times.
 type homeSelector struct {
-	keys       map[string]*keyUsage
-	total      *keyUsage         // the total usage of all these keys
-	keysMax    int               // limit for the number of keys
-	roundTrips [][]time.Duration // round-trip times, by column; 0 if unknown
-	fastQuorum int               // size of a fast quorum
-	sweptAt    time.Duration
+	keys           map[string]*keyUsage
+	totalUsage     *keyUsage         // the total usage of all these keys
+	keysMax        int               // limit for the number of keys
+	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
+	fastQuorumSize int               // size of a fast quorum
+	sweptAt        time.Duration
 }
 
 // keyUsage describes how a key was used recently.
 type keyUsage struct {
-	updatedAt time.Duration
-	requests  []float64 // by column: requests received from clients
-	led       []float64 // by column: commands that it has led
-	conflicts float64   // commands whose leader did not know a concurrent one
-	contended bool
-	home      int // the column of the home, or -1
-	chosenAt  time.Duration
+	updatedAt        time.Duration
+	requestsByColumn []float64 // by column: requests received from clients
+	ledByColumn      []float64 // by column: commands that it has led
+	conflicts        float64   // commands whose leader did not know a concurrent one
+	contended        bool
+	homeColumn       int // the column of the home, or -1
+	chosenAt         time.Duration
 }
 
 func newKeyUsage(n int) *keyUsage {
-	return &keyUsage{requests: make([]float64, n), led: make([]float64, n), home: -1}
+	return &keyUsage{requestsByColumn: make([]float64, n), ledByColumn: make([]float64, n), homeColumn: -1}
 }
 
 func newHomeSelector(m Membership, limit int) homeSelector {
 	h := homeSelector{
-		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()), fastQuorum: m.FastQuorum(),
+		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()),
+		fastQuorumSize: m.FastQuorum(),
 	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
@@ -77,9 +78,9 @@ func newHomeSelector(m Membership, limit int) homeSelector {
 // affectsHome reports whether an access matters for the choice of a home. Adds don't, because they commute.
 func (a *Access) affectsHome() bool { return !a.Range && a.Mode == Write && a.Space == SpaceState }
 
-// observe counts a command. If some of its requests were forwarded, senders contains the columns that received them.
-// conflict is set if a voter knew a concurrent command that the leader did not know.
-func (h *homeSelector) observe(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
+// observeCommand counts a command. If some of its requests were forwarded, senders contains the columns that received
+// them. conflict is set if a voter knew a concurrent command that the leader did not know.
+func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
 	if len(h.keys) == 0 && !conflict {
 		return
 	}
@@ -99,8 +100,8 @@ func (h *homeSelector) observe(now time.Duration, f Footprint, leader int, sende
 			k = newKeyUsage(len(h.roundTrips))
 			h.keys[a.Key] = k
 		}
-		k.count(now, leader, senders)
-		h.total.count(now, leader, senders)
+		k.addCommand(now, leader, senders)
+		h.totalUsage.addCommand(now, leader, senders)
 		if conflict {
 			k.conflicts++
 		}
@@ -112,21 +113,21 @@ func (h *homeSelector) observe(now time.Duration, f Footprint, leader int, sende
 // determined the home, it would soon have to move, and each move causes conflicts. The assumption fades like real
 // requests.
 func (h *homeSelector) assumeEqualDemand(now time.Duration) {
-	h.total = newKeyUsage(len(h.roundTrips))
-	h.total.updatedAt = now
-	for column := range h.total.requests {
-		h.total.requests[column] = initialRequests
+	h.totalUsage = newKeyUsage(len(h.roundTrips))
+	h.totalUsage.updatedAt = now
+	for column := range h.totalUsage.requestsByColumn {
+		h.totalUsage.requestsByColumn[column] = initialRequests
 	}
 }
 
-func (k *keyUsage) count(now time.Duration, leader int, senders []int) {
+func (k *keyUsage) addCommand(now time.Duration, leader int, senders []int) {
 	k.decay(now)
-	k.led[leader]++
+	k.ledByColumn[leader]++
 	if senders == nil {
-		k.requests[leader]++
+		k.requestsByColumn[leader]++
 	}
 	for _, column := range senders {
-		k.requests[column]++
+		k.requestsByColumn[column]++
 	}
 }
 
@@ -134,14 +135,16 @@ func (k *keyUsage) decay(now time.Duration) {
 	factor := math.Exp(-float64(max(now-k.updatedAt, 0)) / float64(homeDecayTime))
 	k.updatedAt = max(k.updatedAt, now)
 	k.conflicts *= factor
-	for i := range k.requests {
-		k.requests[i] *= factor
-		k.led[i] *= factor
+	for i := range k.requestsByColumn {
+		k.requestsByColumn[i] *= factor
+		k.ledByColumn[i] *= factor
 	}
 }
 
 // competingRequests returns the number of requests, except for those of the busiest replica.
-func (k *keyUsage) competingRequests() float64 { return sum(k.requests) - slices.Max(k.requests) }
+func (k *keyUsage) competingRequests() float64 {
+	return sum(k.requestsByColumn) - slices.Max(k.requestsByColumn)
+}
 
 func sum(values []float64) float64 {
 	total := 0.0
@@ -157,30 +160,30 @@ func (h *homeSelector) lookup(now time.Duration, key string, healthy func(column
 	if k == nil {
 		return -1
 	}
-	if k.chosenAt > 0 && now-k.chosenAt < homeChoiceTTL && (k.home < 0 || healthy(k.home)) {
-		return k.home
+	if k.chosenAt > 0 && now-k.chosenAt < homeChoiceTTL && (k.homeColumn < 0 || healthy(k.homeColumn)) {
+		return k.homeColumn
 	}
 	k.decay(now)
-	k.chosenAt, k.home = now, -1
+	k.chosenAt, k.homeColumn = now, -1
 	k.contended = k.contended && k.competingRequests() >= contentionEndThreshold
 	if k.contended {
-		k.home = h.choose(k, h.choose(h.total, -1, healthy), healthy)
+		k.homeColumn = h.choose(k, h.choose(h.totalUsage, -1, healthy), healthy)
 	}
-	return k.home
+	return k.homeColumn
 }
 
 // choose returns the column with the lowest mean response time for the recent requests. So that all replicas agree, it
 // prefers the common home, and a replica that already leads most commands.
 func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) bool) int {
-	total := sum(k.led)
+	total := sum(k.ledByColumn)
 	best, least := -1, math.Inf(1)
 	for column := range h.roundTrips {
 		time := h.responseTime(k, column, healthy) + float64(roundTripNoise)
-		if 2*k.led[column] > total {
-			time *= leaderMargin
+		if 2*k.ledByColumn[column] > total {
+			time *= currentLeaderMargin
 		}
 		if column == common {
-			time *= commonMargin
+			time *= commonHomeMargin
 		}
 		if healthy(column) && time < least {
 			best, least = column, time
@@ -192,12 +195,12 @@ func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) 
 // responseTime returns the mean response time of the recent requests if this column led all of them: the round trip to
 // the home, and one from there to its nearest fast quorum. It is infinite if they are not known.
 func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
-	mean, total, prior := 0.0, sum(k.requests), 0.0
-	if slices.Max(k.requests) < localityFactor*(k.competingRequests()+1) {
-		total, prior = total+priorRequests, priorRequests/sum(h.total.requests)
+	mean, total, prior := 0.0, sum(k.requestsByColumn), 0.0
+	if slices.Max(k.requestsByColumn) < localityFactor*(k.competingRequests()+1) {
+		total, prior = total+priorRequests, priorRequests/sum(h.totalUsage.requestsByColumn)
 	}
 	trips := make([]time.Duration, 0, len(h.roundTrips))
-	for column, requests := range k.requests {
+	for column, requests := range k.requestsByColumn {
 		if column == home || !healthy(column) {
 			continue
 		}
@@ -207,14 +210,14 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 		} else if requests > 0 {
 			return math.Inf(1)
 		}
-		mean += (requests + prior*h.total.requests[column]) / total * float64(trip)
+		mean += (requests + prior*h.totalUsage.requestsByColumn[column]) / total * float64(trip)
 	}
 	if len(trips) == 0 {
 		return math.Inf(1)
 	}
 	// Without a fast quorum, commands take the slow path. A home still keeps them from waiting for each other.
 	slices.Sort(trips)
-	return mean + float64(trips[max(min(h.fastQuorum-1, len(trips))-1, 0)])
+	return mean + float64(trips[max(min(h.fastQuorumSize-1, len(trips))-1, 0)])
 }
 
 // roundTrip returns the round-trip time between two columns, or 0 if neither of them has measured it.
@@ -225,8 +228,8 @@ func (h *homeSelector) roundTrip(a, b int) time.Duration {
 	return h.roundTrips[b][a]
 }
 
-// sweep deletes the keys that are no longer contended.
-func (h *homeSelector) sweep(now time.Duration) {
+// dropUncontended deletes the keys that are no longer contended.
+func (h *homeSelector) dropUncontended(now time.Duration) {
 	if now-h.sweptAt < homeDecayTime {
 		return
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/epaxos/epaxos/internal/events"
 )
 
-// wan is a cluster with a delay between its replicas. It executes commands as soon as they are committed.
-type wan struct {
-	t          *testing.T
-	now        time.Duration
-	events     events.Queue
-	replicas   []*epaxos.Replica
-	roundTrips [][]int // round-trip times by pair of columns
-	drops      func(epaxos.Envelope) bool
-	queueDelay func(epaxos.Envelope) time.Duration // an additional delay
-	next       uint64
-	answers    map[epaxos.ProposalID]int
-	led        []int // commands since the last reset, by column
+// wanCluster is a cluster with a delay between its replicas. It executes commands as soon as they are committed.
+type wanCluster struct {
+	t               *testing.T
+	now             time.Duration
+	events          events.Queue
+	replicas        []*epaxos.Replica
+	roundTripMillis [][]int // round-trip times by pair of columns
+	shouldDrop      func(epaxos.Envelope) bool
+	queueDelay      func(epaxos.Envelope) time.Duration // an additional delay
+	lastRequest     uint64
+	answerCounts    map[epaxos.ProposalID]int
+	ledByColumn     []int // commands since the last reset, by column
 }
 
-func newWAN(t *testing.T, trip [][]int) *wan {
-	w := &wan{
-		t: t, roundTrips: trip, drops: func(epaxos.Envelope) bool { return false },
-		queueDelay: func(epaxos.Envelope) time.Duration { return 0 },
-		answers:    map[epaxos.ProposalID]int{}, led: make([]int, len(trip)),
+func newWAN(t *testing.T, trip [][]int) *wanCluster {
+	w := &wanCluster{
+		t: t, roundTripMillis: trip, shouldDrop: func(epaxos.Envelope) bool { return false },
+		queueDelay:   func(epaxos.Envelope) time.Duration { return 0 },
+		answerCounts: map[epaxos.ProposalID]int{}, ledByColumn: make([]int, len(trip)),
 	}
 	var ids []epaxos.ReplicaID
 	for i := range trip {
@@ -48,38 +48,38 @@ func newWAN(t *testing.T, trip [][]int) *wan {
 	return w
 }
 
-func (w *wan) tick(i int) {
+func (w *wanCluster) tick(i int) {
 	w.replicas[i].Tick(w.now)
 	w.turn(i)
 	w.events.Add(w.now+20*time.Millisecond, func() { w.tick(i) })
 }
 
-func (w *wan) turn(i int) {
+func (w *wanCluster) turn(i int) {
 	r := w.replicas[i]
 	for r.HasReady() {
 		ready := r.Ready()
 		for _, e := range ready.Messages {
-			if w.drops(e) {
+			if w.shouldDrop(e) {
 				continue
 			}
 			to := int(e.To) - 1
-			w.events.Add(w.now+w.queueDelay(e)+time.Duration(w.roundTrips[i][to])*time.Millisecond/2, func() {
+			w.events.Add(w.now+w.queueDelay(e)+time.Duration(w.roundTripMillis[i][to])*time.Millisecond/2, func() {
 				w.replicas[to].Step(w.now, e)
 				w.turn(to)
 			})
 		}
 		for _, l := range ready.Led {
-			w.led[i]++
+			w.ledByColumn[i]++
 			for _, p := range l.Proposals {
 				if p&epaxos.InternalProposal == 0 {
-					w.answers[p]++
+					w.answerCounts[p]++
 				}
 			}
 		}
 		for _, d := range ready.Committed {
 			if d.Command != nil {
 				for _, a := range r.TakeForwarded(d.ID, d.Command, func(int) bool { return false }) {
-					w.answers[a.Proposal]++
+					w.answerCounts[a.Proposal]++
 				}
 			}
 			r.Executed(w.now, []epaxos.InstanceID{d.ID})
@@ -88,16 +88,16 @@ func (w *wan) turn(i int) {
 }
 
 // write proposes a write of key x.
-func (w *wan) write(i int) epaxos.ProposalID {
-	w.next++
-	id := epaxos.ProposalID(w.next)
-	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.next}
-	require.NoError(w.t, w.replicas[i].Propose(w.now, id, request, write("x")))
+func (w *wanCluster) write(i int) epaxos.ProposalID {
+	w.lastRequest++
+	id := epaxos.ProposalID(w.lastRequest)
+	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.lastRequest}
+	require.NoError(w.t, w.replicas[i].Propose(w.now, id, request, writeFootprint("x")))
 	w.turn(i)
 	return id
 }
 
-func (w *wan) run(d time.Duration) {
+func (w *wanCluster) runFor(d time.Duration) {
 	until := w.now + d
 	for {
 		at, run := w.events.Next(until)
@@ -110,11 +110,11 @@ func (w *wan) run(d time.Duration) {
 	}
 }
 
-// load writes the key every 20 ms, from each of the replicas in turn.
-func (w *wan) load(d time.Duration, from ...int) {
+// runWriteLoad writes the key every 20 ms, from each of the replicas in turn.
+func (w *wanCluster) runWriteLoad(d time.Duration, from ...int) {
 	for i := 0; d > 0; i, d = i+1, d-20*time.Millisecond {
 		w.write(from[i%len(from)])
-		w.run(20 * time.Millisecond)
+		w.runFor(20 * time.Millisecond)
 	}
 }
 
@@ -124,33 +124,33 @@ var lineTopology = [][]int{
 }
 
 // newContendedWAN returns a cluster in which replica 3 is the home of x.
-func newContendedWAN(t *testing.T) *wan {
+func newContendedWAN(t *testing.T) *wanCluster {
 	w := newWAN(t, lineTopology)
-	w.load(2*time.Second, 0, 1, 2, 3, 4)
-	clear(w.led)
-	w.load(time.Second, 0, 1, 2, 3, 4)
-	if w.led[0]+w.led[1]+w.led[3]+w.led[4] > 0 || w.led[2] < 40 {
-		t.Fatalf("the replicas have led %v commands, but replica 3 should be the home", w.led)
+	w.runWriteLoad(2*time.Second, 0, 1, 2, 3, 4)
+	clear(w.ledByColumn)
+	w.runWriteLoad(time.Second, 0, 1, 2, 3, 4)
+	if w.ledByColumn[0]+w.ledByColumn[1]+w.ledByColumn[3]+w.ledByColumn[4] > 0 || w.ledByColumn[2] < 40 {
+		t.Fatalf("the replicas have led %v commands, but replica 3 should be the home", w.ledByColumn)
 	}
-	w.run(time.Second)
+	w.runFor(time.Second)
 	return w
 }
 
 func TestHomeFollowsTheRequests(t *testing.T) {
 	w := newContendedWAN(t)
-	w.load(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
-	clear(w.led)
-	w.load(time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
-	if w.led[3] < 40 { // it is next to replica 5, and closer to the others
-		t.Errorf("the replicas have led %v commands, but replica 4 should be the home", w.led)
+	w.runWriteLoad(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
+	clear(w.ledByColumn)
+	w.runWriteLoad(time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
+	if w.ledByColumn[3] < 40 { // it is next to replica 5, and closer to the others
+		t.Errorf("the replicas have led %v commands, but replica 4 should be the home", w.ledByColumn)
 	}
-	w.run(time.Second)
+	w.runFor(time.Second)
 	w.checkAnswers()
 }
 
-func (w *wan) checkAnswers() {
-	for id := range epaxos.ProposalID(w.next) {
-		if n := w.answers[id+1]; n != 1 {
+func (w *wanCluster) checkAnswers() {
+	for id := range epaxos.ProposalID(w.lastRequest) {
+		if n := w.answerCounts[id+1]; n != 1 {
 			w.t.Errorf("request %d has %d responses", id+1, n)
 		}
 	}
@@ -159,29 +159,29 @@ func (w *wan) checkAnswers() {
 // A forwarded request may take effect at any time, so it must not be possible to cancel it.
 func TestForwardedRequestsCannotBeCancelled(t *testing.T) {
 	w := newContendedWAN(t)
-	w.drops = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
+	w.shouldDrop = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
 	id := w.write(0)
 	for range 10 {
 		if w.replicas[0].Cancel(id) {
 			t.Fatal("a forwarded request was cancelled")
 		}
-		w.run(100 * time.Millisecond)
+		w.runFor(100 * time.Millisecond)
 	}
 }
 
 func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 	for _, silent := range []string{"suspected", "lost"} {
 		w := newContendedWAN(t)
-		w.drops = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
+		w.shouldDrop = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
 		id := w.write(0)
 		if silent == "suspected" {
 			w.replicas[0].Suspect(w.now, 3, true)
-			w.run(300 * time.Millisecond)
+			w.runFor(300 * time.Millisecond)
 		} else {
-			w.run(epaxos.DefaultTiming().Resend + 300*time.Millisecond)
+			w.runFor(epaxos.DefaultTiming().Resend + 300*time.Millisecond)
 		}
-		if w.answers[id] != 1 || w.replicas[0].Stats().ForwardTimeouts != 1 {
-			t.Errorf("violation of progress: %s: %d responses, %+v", silent, w.answers[id], w.replicas[0].Stats())
+		if w.answerCounts[id] != 1 || w.replicas[0].Stats().ForwardTimeouts != 1 {
+			t.Errorf("violation of progress: %s: %d responses, %+v", silent, w.answerCounts[id], w.replicas[0].Stats())
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
 	w := newContendedWAN(t)
 	id := w.write(0)
-	w.run(61 * time.Millisecond)
+	w.runFor(61 * time.Millisecond)
 	left := w.replicas[0].EndEpoch(w.now, nil)
 	if len(left) != 1 || len(left[0].Proposals) != 1 || left[0].Proposals[0] != id {
 		t.Errorf("violation of once: the sender still has %+v, want request %d", left, id)
@@ -205,7 +205,7 @@ func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
 func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 	w := newContendedWAN(t)
 	id := w.write(0)
-	name := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.next}
+	name := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.lastRequest}
 	for _, other := range []epaxos.Request{
 		{Session: name.Session, Number: name.Number, Payload: []byte("other")},
 		{Session: name.Session, Number: name.Number, User: "other"},
@@ -215,16 +215,16 @@ func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 			t.Errorf("violation of once: %+v counts as the request of proposal %d", other, a[0].Proposal)
 		}
 	}
-	w.run(time.Second)
-	if w.answers[id] != 1 {
-		t.Errorf("the request has %d responses", w.answers[id])
+	w.runFor(time.Second)
+	if w.answerCounts[id] != 1 {
+		t.Errorf("the request has %d responses", w.answerCounts[id])
 	}
 }
 
 func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 	w := newContendedWAN(t)
-	clear(w.led)
-	require.NoError(t, w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, write("x")))
+	clear(w.ledByColumn)
+	require.NoError(t, w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, writeFootprint("x")))
 	w.turn(0)
 	add := epaxos.Footprint{{Mode: epaxos.Add, Key: "x"}}
 	if err := w.replicas[0].Propose(w.now, 1<<41, epaxos.Request{Session: epaxos.SessionID{1}, Number: 1 << 20},
@@ -232,16 +232,16 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.turn(0)
-	w.run(time.Second)
-	if w.led[0] != 2 {
-		t.Errorf("replica 1 has led %d commands, want 2", w.led[0])
+	w.runFor(time.Second)
+	if w.ledByColumn[0] != 2 {
+		t.Errorf("replica 1 has led %d commands, want 2", w.ledByColumn[0])
 	}
 }
 
 func TestRequestsAreForwardedOnce(t *testing.T) {
 	w := newContendedWAN(t)
 	command := &epaxos.Command{
-		Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: write("x"),
+		Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: writeFootprint("x"),
 	}
 	w.replicas[1].Step(w.now, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 	if len(w.replicas[1].Ready().Proposed) != 1 {
@@ -253,7 +253,7 @@ func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
 	r, limit := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue
 	for n := range uint64(limit) {
 		command := &epaxos.Command{
-			Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: write("x"),
+			Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: writeFootprint("x"),
 		}
 		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 	}
@@ -272,10 +272,10 @@ func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 	})
 	require.NoError(t, err)
 	id := epaxos.ProposalID(1)
-	for r.Propose(0, id, epaxos.Request{}, write("x")) == nil {
+	for r.Propose(0, id, epaxos.Request{}, writeFootprint("x")) == nil {
 		id++
 	}
-	if err := r.Propose(0, id, epaxos.Request{Budget: 1}, write("x")); err != nil {
+	if err := r.Propose(0, id, epaxos.Request{BudgetBytes: 1}, writeFootprint("x")); err != nil {
 		t.Errorf("violation of progress: %v", err)
 	}
 }

@@ -14,32 +14,32 @@ import (
 //  3. From PreAccepted on, deps is known. initial and command never change once they are known.
 //  4. If the command is known, it is in the conflict index, whatever the outcome of the instance.
 type instance struct {
-	id       InstanceID
-	column   int
-	phase    Phase
-	noOp     bool
-	promised Ballot
-	accepted Ballot
-	command  *Command
-	initial  Dependencies
-	deps     Dependencies
+	id          InstanceID
+	column      int
+	phase       Phase
+	noOp        bool
+	promised    Ballot
+	accepted    Ballot
+	command     *Command
+	initialDeps Dependencies
+	deps        Dependencies
 
-	commandSaved   bool          // a record already contains the command
-	recordIndex    int           // index in Ready.Records, valid if recordTurn is the current turn
-	recordTurn     uint64        // the turn that recordIndex refers to
-	hasTimeout     bool          // is in Replica.timeouts
-	executed       bool          // this replica has executed it
-	led            bool          // proposed by this replica since it started: in flight until executed
-	disputed       bool          // took the slow path because a voter knew other dependencies
-	knownAt        time.Duration // when it became known
-	progressAt     time.Duration // when it became known or last made progress
-	fetchedAt      time.Duration // when this replica last requested its decision
-	tryRecoverAt   time.Duration // when this replica last sent TryRecover for it
-	backOffUntil   time.Duration // no recovery before this time (back-off)
-	highestRefusal Ballot        // the highest ballot in a Refusal
-	waitingCount   int           // the largest count in a Waiting
-	round          *round        // the current attempt of this replica, or nil
-	proposals      []ProposalID  // one for each request, if proposed by this replica since it started
+	commandSaved    bool          // a record already contains the command
+	recordIndex     int           // index in Ready.Records, valid if recordTurn is the current turn
+	recordTurn      uint64        // the turn that recordIndex refers to
+	hasTimeout      bool          // is in Replica.timeouts
+	executed        bool          // this replica has executed it
+	led             bool          // proposed by this replica since it started: in flight until executed
+	disputed        bool          // took the slow path because a voter knew other dependencies
+	knownAt         time.Duration // when it became known
+	progressAt      time.Duration // when it became known or last made progress
+	fetchedAt       time.Duration // when this replica last requested its decision
+	tryRecoverAt    time.Duration // when this replica last sent TryRecover for it
+	backOffUntil    time.Duration // no recovery before this time (back-off)
+	highestRefusal  Ballot        // the highest ballot in a Refusal
+	maxWaitingVotes int           // the largest count in a Waiting
+	round           *round        // the current attempt of this replica, or nil
+	proposals       []ProposalID  // one for each request, if proposed by this replica since it started
 }
 
 // value returns the current value, including the command.
@@ -61,21 +61,21 @@ func (in *instance) contradicts(ballot Ballot, value Value, deps Dependencies) b
 		(in.noOp != (value.Kind == NoOp) || !in.deps.Equal(deps))
 }
 
-// stage is a step of an attempt to commit an instance.
-type stage uint8
+// roundStage is a step of an attempt to commit an instance.
+type roundStage uint8
 
 const (
-	preAccepting stage = iota + 1
+	preAccepting roundStage = iota + 1
 	accepting
 	recovering
 	validating
-	awaiting
+	awaitingConflicts
 )
 
 // round is an attempt of this replica to commit an instance, using a single ballot. A reply only counts if it belongs
 // to the current stage and ballot (rule G1).
 type round struct {
-	stage     stage
+	stage     roundStage
 	ballot    Ballot
 	sentAt    time.Duration // when we last sent the requests
 	startedAt time.Duration
@@ -83,9 +83,9 @@ type round struct {
 	lastVoter ReplicaID // preAccepting, accepting: the voter that responded last
 	refusals  columnSet // voters that have refused ballot 0
 
-	union        Dependencies  // preAccepting: the union of all replies
-	matching     int           // preAccepting: replies with exactly the initial dependencies
-	fastDeadline time.Duration // preAccepting: when to stop waiting for a fast quorum; 0 before there is a slow quorum
+	depsUnion     Dependencies  // preAccepting: the union of all replies
+	matchingVotes int           // preAccepting: replies with exactly the initial dependencies
+	fastDeadline  time.Duration // preAccepting: when to stop waiting for a fast quorum; 0 before there is a slow quorum
 
 	value Value        // accepting, validating, awaiting: the proposal
 	deps  Dependencies // the dependencies of value

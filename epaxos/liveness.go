@@ -9,12 +9,12 @@ import (
 // they stay undecided or unknown. This must include instances that no command depends on, because they would block the
 // executed prefix of their column forever.
 
-// fetchMax is the number of instances that are fetched from a column at a time.
-const fetchMax = 512
+// fetchInstancesMax is the number of instances that are fetched from a column at a time.
+const fetchInstancesMax = 512
 
-// tryRecoverMax is the number of instances in one TryRecover. It limits the memory that a message can use up, since the
-// receiver remembers all of the instances.
-const tryRecoverMax = 64
+// tryRecoverInstancesMax is the number of instances in one TryRecover. It limits the memory that a message can use up,
+// since the receiver remembers all of the instances.
+const tryRecoverInstancesMax = 64
 
 // timeoutQueue is a queue of instances, ordered by the time of their next check.
 type timeoutQueue struct {
@@ -95,7 +95,7 @@ func (r *Replica) resend(in *instance) {
 	switch round.stage {
 	case preAccepting:
 		r.broadcast(round.votes, PreAccept{
-			ID: in.id, Command: in.command, Initial: in.initial, Senders: r.senders(in.proposals),
+			ID: in.id, Command: in.command, Initial: in.initialDeps, Senders: r.senders(in.proposals),
 		})
 	case accepting:
 		r.broadcast(round.votes, Accept{ID: in.id, Ballot: round.ballot, Value: round.value, Deps: round.deps})
@@ -104,15 +104,15 @@ func (r *Replica) resend(in *instance) {
 	case validating:
 		// All members of the quorum must respond. If one of them has crashed, we start again with a different quorum.
 		if r.now-round.startedAt >= 4*r.timing.Resend+transferTime(round.value.Command) {
-			r.recover(in)
+			r.startRecovery(in)
 			return
 		}
 		r.sendTo(round.quorum&^round.votes, Validate{
 			ID: in.id, Ballot: round.ballot, Command: round.value.Command, Initial: round.deps,
 		})
 		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
-	case awaiting:
-		r.broadcast(0, Waiting{ID: in.id, Count: round.initialVotes})
+	case awaitingConflicts:
+		r.broadcast(0, Waiting{ID: in.id, InitialVotes: round.initialVotes})
 		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
 	}
 }
@@ -151,7 +151,7 @@ func (r *Replica) considerRecovery(in *instance) {
 		delay += r.timing.Recover
 	}
 	if r.now-since >= delay {
-		r.recover(in)
+		r.startRecovery(in)
 		return
 	}
 	if leader.suspected && rank > 0 && r.now-in.tryRecoverAt >= r.timing.Stagger {
@@ -181,8 +181,9 @@ func (r *Replica) recoveryRank(leader int) (rank, first int) {
 	return rank, first
 }
 
-// backOff returns how long this replica waits before it tries to recover an instance again after it was refused.
-func (r *Replica) backOff() time.Duration {
+// recoveryBackOff returns how long this replica waits before it tries to recover an instance again after it was
+// refused.
+func (r *Replica) recoveryBackOff() time.Duration {
 	return r.timing.Stagger + time.Duration(r.rand.Int64N(int64(r.timing.Stagger)+1))
 }
 
@@ -209,11 +210,11 @@ func (r *Replica) updateSuspicion(column int) {
 	if !suspected {
 		return
 	}
-	for slot := r.decided[column] + 1; slot <= r.highestSlots[column]; slot++ {
+	for slot := r.decidedPrefix[column] + 1; slot <= r.highestSlots[column]; slot++ {
 		if in := r.instances.at(column, slot); in != nil {
 			r.considerRecovery(in)
 		}
-		if slot-r.decided[column] >= 4*fetchMax {
+		if slot-r.decidedPrefix[column] >= 4*fetchInstancesMax {
 			break
 		}
 	}
@@ -241,7 +242,7 @@ func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 // restart.
 func (r *Replica) ExecutedDurably(prefix Dependencies) {
 	r.executedDurably.Raise(prefix)
-	r.applied.Raise(prefix)
+	r.appliedPrefix.Raise(prefix)
 	r.raiseWatermarks()
 }
 
@@ -260,21 +261,21 @@ func (r *Replica) highestReportedSlot(column int) Slot {
 func (r *Replica) fillGaps() {
 	for column := range r.peers {
 		p := &r.peers[column]
-		first, highest := r.decided[column]+1, r.highestReportedSlot(column)
+		first, highest := r.decidedPrefix[column]+1, r.highestReportedSlot(column)
 		if first > highest {
 			continue
 		}
 		if p.stuckSlot != first {
 			p.stuckSlot, p.stuckSince = first, r.now
 		}
-		behind := highest - r.decided[column]
+		behind := highest - r.decidedPrefix[column]
 		fetching := p.fetchedUpTo >= first && r.now-p.fetchedAt < r.timing.Resend
 		stuck := r.now-p.stuckSince >= r.timing.Fetch
-		catchingUp := p.fetchedUpTo != 0 && first > p.fetchedUpTo && behind > fetchMax
+		catchingUp := p.fetchedUpTo != 0 && first > p.fetchedUpTo && behind > fetchInstancesMax
 		if fetching || !stuck && !catchingUp {
 			continue
 		}
-		r.fetchColumn(column, first, min(highest, first+fetchMax-1))
+		r.fetchColumn(column, first, min(highest, first+fetchInstancesMax-1))
 	}
 }
 
@@ -334,11 +335,11 @@ func (r *Replica) queueFetch(from int, id InstanceID) {
 
 func (r *Replica) flushRequests() {
 	for column := range r.peers {
-		for ids := r.toFetch[column]; len(ids) > 0; ids = ids[min(fetchMax, len(ids)):] {
-			r.send(column, Fetch{IDs: ids[:min(fetchMax, len(ids))]})
+		for ids := r.toFetch[column]; len(ids) > 0; ids = ids[min(fetchInstancesMax, len(ids)):] {
+			r.send(column, Fetch{IDs: ids[:min(fetchInstancesMax, len(ids))]})
 		}
-		for ids := r.toTryRecover[column]; len(ids) > 0; ids = ids[min(tryRecoverMax, len(ids)):] {
-			r.send(column, TryRecover{IDs: ids[:min(tryRecoverMax, len(ids))]})
+		for ids := r.toTryRecover[column]; len(ids) > 0; ids = ids[min(tryRecoverInstancesMax, len(ids)):] {
+			r.send(column, TryRecover{IDs: ids[:min(tryRecoverInstancesMax, len(ids))]})
 		}
 		r.toFetch[column], r.toTryRecover[column] = nil, nil
 	}

@@ -28,14 +28,14 @@ func withCluster(t *testing.T, s quorumConfig, run func(*scriptedCluster)) {
 
 func (p *scriptedCluster) wantMalformed(t *testing.T, at epaxos.ReplicaID, count uint64) {
 	t.Helper()
-	if got := p.at(at).Stats().Malformed; got != count {
+	if got := p.host(at).Stats().Malformed; got != count {
 		t.Fatalf("r%d called %d messages malformed, not %d", at, got, count)
 	}
 }
 
 // Rules G2 and G3: a message must be dropped and counted if its sender is not allowed to send it.
 func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
-	command := &epaxos.Command{Footprint: write("x")}
+	command := &epaxos.Command{Footprint: writeFootprint("x")}
 	ballot := epaxos.Ballot{Number: 5, Replica: 3}
 	a := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}
 	zero := make(epaxos.Dependencies, 3)
@@ -61,9 +61,9 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"no vector":                    epaxos.Commit{ID: a, Value: full},
 		"another epoch":                epaxos.Recover{ID: at(2, 1, 1), Ballot: ballotOfReplica2(5)},
 		"slot 0":                       epaxos.Recover{ID: at(1, 1, 0), Ballot: ballotOfReplica2(5)},
-		"the last slot":                epaxos.Waiting{ID: at(1, 1, 1<<64-1), Count: 1},
+		"the last slot":                epaxos.Waiting{ID: at(1, 1, 1<<64-1), InitialVotes: 1},
 		"a leader that does not vote":  epaxos.Recover{ID: at(1, 9, 1), Ballot: ballotOfReplica2(5)},
-		"more votes than replicas":     epaxos.Waiting{ID: a, Count: 4},
+		"more votes than replicas":     epaxos.Waiting{ID: a, InitialVotes: 4},
 		"gossip of the wrong length": epaxos.Gossip{
 			Epoch: 1, Executed: zero, HighestSlots: make(epaxos.Dependencies, 2), Stable: zero,
 		},
@@ -80,10 +80,10 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 			withCluster(t, quorumConfig{3, 1, 1}, func(p *scriptedCluster) {
 				p.step(epaxos.Envelope{From: 2, To: 3, Message: m})
 				p.wantMalformed(t, 3, 1)
-				if len(p.at(3).disk.state) > 0 || len(p.inFlight) > 0 {
+				if len(p.host(3).disk.mergedRecords) > 0 || len(p.inFlight) > 0 {
 					t.Fatal("something came of it")
 				}
-				if highest := p.at(3).HighestSlots(); !highest.Equal(zero) {
+				if highest := p.host(3).HighestSlots(); !highest.Equal(zero) {
 					t.Fatalf("it made %v known", highest)
 				}
 			})
@@ -96,8 +96,8 @@ func ballotOfReplica2(number uint64) epaxos.Ballot { return epaxos.Ballot{Number
 // Rule G3: a reply without the initial dependencies does not count as a vote.
 func TestG3VoteWithoutInitialDependencies(t *testing.T) {
 	withCluster(t, quorumConfig{3, 1, 1}, func(p *scriptedCluster) {
-		p.propose(1, write("x"))
-		p.propose(1, write("x"))
+		p.propose(1, writeFootprint("x"))
+		p.propose(1, writeFootprint("x"))
 		second := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 2}
 		p.step(epaxos.Envelope{
 			From: 2, To: 1, Message: epaxos.PreAcceptReply{ID: second, Deps: make(epaxos.Dependencies, 3)},
@@ -112,8 +112,8 @@ func TestG3VoteWithoutInitialDependencies(t *testing.T) {
 // Rule G4: messages can arrive twice and in any order. Here they arrive twice, the newest one first.
 func TestG4AnyOrder(t *testing.T) {
 	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
-		p.propose(1, write("x"))
-		p.propose(5, write("x"))
+		p.propose(1, writeFootprint("x"))
+		p.propose(5, writeFootprint("x"))
 		for range 400 {
 			if len(p.inFlight) == 0 {
 				break
@@ -124,7 +124,7 @@ func TestG4AnyOrder(t *testing.T) {
 			p.step(newest)
 		}
 		for _, id := range p.members.Voters {
-			if got := len(p.at(id).order); got != 2 {
+			if got := len(p.host(id).order); got != 2 {
 				t.Errorf("r%d has executed %d of 2", id, got)
 			}
 		}
@@ -150,7 +150,7 @@ func TestW5LateReportOfACommit(t *testing.T) {
 			Value: epaxos.Value{Kind: epaxos.Full, Command: p.decided[a].Command},
 			Deps:  make(epaxos.Dependencies, 5), Initial: make(epaxos.Dependencies, 5),
 		}})
-		if got := p.at(2).Decided(); got[0] != 1 {
+		if got := p.host(2).Decided(); got[0] != 1 {
 			t.Fatalf("r2 decided %v", got)
 		}
 	})
@@ -161,7 +161,7 @@ func TestW5LateReportOfACommit(t *testing.T) {
 // of that turn must not be sent.
 func TestS8LostInstanceIsDetected(t *testing.T) {
 	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
-	r := p.at(1)
+	r := p.host(1)
 	if id, lost := r.LostInstance(); lost {
 		t.Fatalf("a fresh replica has forgotten %v", id)
 	}
@@ -169,7 +169,7 @@ func TestS8LostInstanceIsDetected(t *testing.T) {
 		Epoch: 1, Executed: make(epaxos.Dependencies, 3), HighestSlots: epaxos.Dependencies{1, 0, 0},
 		Stable: make(epaxos.Dependencies, 3),
 	}})
-	require.NoError(t, r.Propose(p.now, 1, epaxos.Request{}, write("x")))
+	require.NoError(t, r.Propose(p.now, 1, epaxos.Request{}, writeFootprint("x")))
 	if id, lost := r.LostInstance(); !lost || id.Slot != 1 {
 		t.Fatalf("slot %d is used twice", id.Slot)
 	}
@@ -178,7 +178,7 @@ func TestS8LostInstanceIsDetected(t *testing.T) {
 // Rule G5: a slot number far above all committed ones must neither stop a replica nor start recoveries.
 func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
 	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
-	r, none := p.at(1), make(epaxos.Dependencies, 3)
+	r, none := p.host(1), make(epaxos.Dependencies, 3)
 	r.Suspect(p.now, 3, true)
 	for range 20 {
 		p.now += time.Second

@@ -35,9 +35,9 @@ func (m Membership) Validate() error {
 		return fmt.Errorf("membership: %d voters: need 1 to %d", n, VotersMax)
 	case m.F < 0 || m.E < 0 || m.E > m.F:
 		return fmt.Errorf("membership: f=%d e=%d: need 0 <= e <= f", m.F, m.E)
-	case n < quorumBound(m.F, m.E):
+	case n < votersRequired(m.F, m.E):
 		return fmt.Errorf("membership: n=%d is too small for f=%d e=%d: need n >= max(2f+1, 2e+f-1) = %d",
-			n, m.F, m.E, quorumBound(m.F, m.E))
+			n, m.F, m.E, votersRequired(m.F, m.E))
 	}
 	for i, id := range m.Voters {
 		if id == 0 || i > 0 && m.Voters[i-1] >= id {

@@ -123,8 +123,8 @@ type ValidateReply struct {
 // Waiting announces that the recovery of ID waits for conflicting instances. Count is the number of replicas that have
 // pre-accepted ID with its initial dependencies. It stays valid at later ballots.
 type Waiting struct {
-	ID    InstanceID
-	Count int
+	ID           InstanceID
+	InitialVotes int
 }
 
 // Refusal reports that the sender has promised a higher ballot.
@@ -153,11 +153,11 @@ type Gossip struct {
 	Stall        time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 }
 
-// Probe checks that a voter processes messages. The receiver returns it with Reply set.
+// Probe checks that a voter processes messages. The receiver returns it with IsReply set.
 type Probe struct {
-	Epoch Epoch
-	Sent  time.Duration // the time on the clock of the replica that asks
-	Reply bool
+	Epoch   Epoch
+	SentAt  time.Duration // the time on the clock of the replica that asks
+	IsReply bool
 }
 
 // Truncated reports that the sender has deleted the instance, because it was executed and saved by every voter.

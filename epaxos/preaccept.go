@@ -2,36 +2,36 @@ package epaxos
 
 // The fast path at ballot 0: Figure 1, lines 8-20 of "Making Democracy Work" (docs/protocol.md, P).
 
-// lead starts a new instance for the command. The initial dependencies must be computed for all keys in the same step
-// in which the command is inserted into the index. Otherwise, two commands of this replica could both be committed
+// leadCommand starts a new instance for the command. The initial dependencies must be computed for all keys in the same
+// step in which the command is inserted into the index. Otherwise, two commands of this replica could both be committed
 // without depending on each other.
-func (r *Replica) lead(command *Command, proposals []ProposalID, limit Limit) {
+func (r *Replica) leadCommand(command *Command, proposals []ProposalID, limit Limit) {
 	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
 		r.lostInstance = r.members.ID(r.column, highest) // keep this fact, which the new instance would hide
 	}
 	id := InstanceID{Epoch: r.members.Epoch, Replica: r.id, Slot: r.nextSlot}
 	r.nextSlot++
 	in := r.getOrCreate(id, r.column)
-	in.initial = make(Dependencies, r.members.N())
-	r.addDependencies(in.initial, command.Footprint)
+	in.initialDeps = make(Dependencies, r.members.N())
+	r.addDependencies(in.initialDeps, command.Footprint)
 	// Voters that have deleted instances report all of them up to G, which S covers (rule K2). If they were not included
 	// in the initial dependencies, the replies would differ and the instance could not be committed on the fast path.
-	in.initial.Raise(r.stable)
-	r.addPeerLostSlots(in.initial)
-	in.deps = in.initial
+	in.initialDeps.Raise(r.stable)
+	r.addPeerLostSlots(in.initialDeps)
+	in.deps = in.initialDeps
 	in.phase = PreAccepted
 	in.proposals, in.led = proposals, true
-	r.admission.inFlight++
+	r.admission.inFlightCount++
 	r.learnCommand(in, command)
-	r.save(in, true)
+	r.queueRecord(in, true)
 	r.stats.Led++
 	r.ready.Proposed = append(r.ready.Proposed, Proposed{ID: id, Proposals: proposals, Limit: limit})
 
 	in.round = &round{
 		stage: preAccepting, sentAt: r.now, startedAt: r.now,
-		votes: columnSet(0).with(r.column), lastVoter: r.id, union: in.initial.Clone(), matching: 1,
+		votes: columnSet(0).with(r.column), lastVoter: r.id, depsUnion: in.initialDeps.Clone(), matchingVotes: 1,
 	}
-	r.broadcast(0, PreAccept{ID: id, Command: command, Initial: in.initial, Senders: r.senders(proposals)})
+	r.broadcast(0, PreAccept{ID: id, Command: command, Initial: in.initialDeps, Senders: r.senders(proposals)})
 	if id.Slot == r.earlySlot {
 		r.ready.EarlySlot = id.Slot
 	}
@@ -54,7 +54,7 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 	case in.phase == PreAccepted:
 		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps})
 	case in.phase == Initial:
-		in.initial = m.Initial
+		in.initialDeps = m.Initial
 		in.deps = m.Initial.Clone()
 		r.addDependencies(in.deps, m.Command.Footprint)
 		in.deps.Raise(r.truncated) // the index may no longer contain these instances (rule K2)
@@ -64,9 +64,9 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 		in.deps[in.column] = m.Initial[in.column]
 		in.phase = PreAccepted
 		conflict := !in.deps.Equal(m.Initial)
-		r.homes.observe(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
+		r.homes.observeCommand(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
 		r.learnCommand(in, m.Command)
-		r.save(in, true)
+		r.queueRecord(in, true)
 		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps})
 		r.scheduleTimeout(in)
 	}
@@ -78,19 +78,19 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 	if in == nil || !r.validVector(m.Deps) {
 		return r.validVector(m.Deps) && r.mayBeLost(m.ID)
 	}
-	r.recordPeerLostSlot(in, from, m.Deps)
+	r.notePeerLostSlot(in, from, m.Deps)
 	round := in.round
 	if round == nil || round.stage != preAccepting || round.votes.has(from) {
 		return true
 	}
-	if !m.Deps.CoversAll(in.initial) || m.Deps[in.column] != in.initial[in.column] {
+	if !m.Deps.CoversAll(in.initialDeps) || m.Deps[in.column] != in.initialDeps[in.column] {
 		return false
 	}
 	round.votes = round.votes.with(from)
 	round.lastVoter = r.members.Voters[from]
-	round.union.Raise(m.Deps)
-	if m.Deps.Equal(in.initial) {
-		round.matching++
+	round.depsUnion.Raise(m.Deps)
+	if m.Deps.Equal(in.initialDeps) {
+		round.matchingVotes++
 	}
 	r.concludePreAccept(in)
 	return true
@@ -101,11 +101,11 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 func (r *Replica) concludePreAccept(in *instance) {
 	round := in.round
 	switch {
-	case round.matching >= r.members.FastQuorum():
-		r.stats.Fast++
-		r.decide(in, Ballot{}, in.value(), in.initial)
+	case round.matchingVotes >= r.members.FastQuorum():
+		r.stats.FastCommits++
+		r.decide(in, Ballot{}, in.value(), in.initialDeps)
 	case round.votes.count() < r.members.SlowQuorum():
-	case round.matching+r.outstandingVoters(round.votes|round.refusals) < r.members.FastQuorum():
+	case round.matchingVotes+r.outstandingVoters(round.votes|round.refusals) < r.members.FastQuorum():
 		r.takeSlowPath(in)
 	default:
 		r.awaitFastQuorum(in)
@@ -119,7 +119,7 @@ func (r *Replica) concludePreAccept(in *instance) {
 // Waiting would put only 1 to 2 % more commands on the fast path, and double the tail latency under contention.
 func (r *Replica) awaitFastQuorum(in *instance) {
 	round := in.round
-	if round.matching < round.votes.count() {
+	if round.matchingVotes < round.votes.count() {
 		r.takeSlowPath(in)
 		return
 	}
@@ -141,9 +141,9 @@ func (r *Replica) outstandingVoters(votes columnSet) int {
 }
 
 func (r *Replica) takeSlowPath(in *instance) {
-	r.stats.Slow++
-	in.disputed = in.round.matching < in.round.votes.count()
-	r.startAccept(in, Ballot{}, in.value(), in.round.union)
+	r.stats.SlowCommits++
+	in.disputed = in.round.matchingVotes < in.round.votes.count()
+	r.startAccept(in, Ballot{}, in.value(), in.round.depsUnion)
 }
 
 // expireFastQuorumWaits takes the slow path for instances that have been waiting for a fast quorum for too long.
@@ -154,7 +154,7 @@ func (r *Replica) expireFastQuorumWaits() {
 		if round == nil || round.stage != preAccepting {
 			continue
 		}
-		if r.outstandingVoters(round.votes|round.refusals)+round.matching < r.members.FastQuorum() ||
+		if r.outstandingVoters(round.votes|round.refusals)+round.matchingVotes < r.members.FastQuorum() ||
 			r.now >= round.fastDeadline {
 			r.takeSlowPath(in)
 			continue

@@ -10,26 +10,26 @@ import (
 
 // durationSamples contains the last few measurements of a duration.
 type durationSamples struct {
-	last  [4]time.Duration
-	count int
+	recent [4]time.Duration
+	count  int
 }
 
 func (s *durationSamples) add(d time.Duration) {
-	s.last[s.count%len(s.last)] = d
+	s.recent[s.count%len(s.recent)] = d
 	s.count++
 }
 
 // shortest and longest return 0 if there is no measurement.
 func (s *durationSamples) shortest() time.Duration {
-	return slices.Min(s.last[:min(max(s.count, 1), len(s.last))])
+	return slices.Min(s.recent[:min(max(s.count, 1), len(s.recent))])
 }
-func (s *durationSamples) longest() time.Duration { return slices.Max(s.last[:]) }
+func (s *durationSamples) longest() time.Duration { return slices.Max(s.recent[:]) }
 
 // probeState is the state of the probes to one peer.
 type probeState struct {
 	roundTrips  durationSamples
 	nextProbeAt time.Duration // when to measure the round trip again
-	waited      time.Duration // how long we have needed the peer since its last message
+	waitTime    time.Duration // how long we have needed the peer since its last message
 	silent      bool
 }
 
@@ -44,19 +44,19 @@ func (r *Replica) probePeers() {
 	for column := range r.peers {
 		p := &r.peers[column].probes
 		if column == r.column || idle {
-			p.waited = 0
+			p.waitTime = 0
 			continue
 		}
-		before := p.waited
-		if p.waited += elapsed; !needed.has(column) {
-			p.waited = 0
+		before := p.waitTime
+		if p.waitTime += elapsed; !needed.has(column) {
+			p.waitTime = 0
 		}
-		if r.now >= p.nextProbeAt || before < probeAfter && p.waited >= probeAfter {
+		if r.now >= p.nextProbeAt || before < probeAfter && p.waitTime >= probeAfter {
 			p.nextProbeAt = r.now + r.timing.Resend
-			r.send(column, Probe{Epoch: r.members.Epoch, Sent: r.now})
+			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now})
 		}
 		// A late reply increases the longest round trip, so we do not keep interrupting a peer that is only slow.
-		if p.roundTrips.count > 0 && p.waited >= r.timing.Silence+p.roundTrips.longest() {
+		if p.roundTrips.count > 0 && p.waitTime >= r.timing.Silence+p.roundTrips.longest() {
 			p.silent = true
 			r.updateSuspicion(column)
 		}
@@ -66,15 +66,15 @@ func (r *Replica) probePeers() {
 // neededPeers returns the columns that this replica is waiting for: the leaders of undecided instances, the homes of
 // forwarded requests, and all columns if it needs a quorum itself.
 func (r *Replica) neededPeers() columnSet {
-	quorum := r.highestSlots[r.column] > r.decided[r.column] || len(r.reads.open) > 0
+	quorum := r.highestSlots[r.column] > r.decidedPrefix[r.column] || len(r.reads.open) > 0
 	var needed columnSet
 	for column := range r.peers {
-		if quorum || r.highestSlots[column] > r.decided[column] {
+		if quorum || r.highestSlots[column] > r.decidedPrefix[column] {
 			needed = needed.with(column)
 		}
 	}
 	for _, f := range r.forwards.awaitingHome {
-		needed = needed.with(f.home)
+		needed = needed.with(f.homeColumn)
 	}
 	return needed
 }
@@ -82,7 +82,7 @@ func (r *Replica) neededPeers() columnSet {
 // resetSilence ends the silence of a peer.
 func (r *Replica) resetSilence(column int) {
 	p := &r.peers[column].probes
-	p.waited, p.silent = 0, false
+	p.waitTime, p.silent = 0, false
 	r.updateSuspicion(column)
 }
 
@@ -91,12 +91,12 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 	switch {
 	case m.Epoch != r.members.Epoch:
 		return false
-	case !m.Reply:
-		m.Reply = true
+	case !m.IsReply:
+		m.IsReply = true
 		r.send(from, m)
-	case m.Sent <= r.now: // otherwise we sent it before a restart
-		r.peers[from].dropLargeSentBefore(m.Sent)
-		p.roundTrips.add(min(max(r.now-m.Sent, time.Microsecond), r.timing.Recover))
+	case m.SentAt <= r.now: // otherwise we sent it before a restart
+		r.peers[from].dropLargeSentBefore(m.SentAt)
+		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))
 		r.homes.roundTrips[r.column][from] = p.roundTrips.shortest()
 	}
 	return true

@@ -10,12 +10,12 @@ import (
 // Rule L11: nobody calls Suspect here, as if the process of the home still sent heartbeats.
 func TestSilentHomeIsSuspected(t *testing.T) {
 	w := newContendedWAN(t)
-	w.load(time.Second, 0, 1, 2, 3, 4)
-	w.drops = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	w.runWriteLoad(time.Second, 0, 1, 2, 3, 4)
+	w.shouldDrop = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
 	id := w.write(1)
-	w.run(900 * time.Millisecond)
-	if w.answers[id] != 1 {
-		t.Errorf("violation of progress: the request has %d responses", w.answers[id])
+	w.runFor(900 * time.Millisecond)
+	if w.answerCounts[id] != 1 {
+		t.Errorf("violation of progress: the request has %d responses", w.answerCounts[id])
 	}
 	for i, r := range w.replicas {
 		if r.Isolated() != (i == 2) {
@@ -25,8 +25,8 @@ func TestSilentHomeIsSuspected(t *testing.T) {
 			t.Errorf("violation of progress: replica %d has decided %v of %v", i+1, r.Decided(), r.HighestSlots())
 		}
 	}
-	w.drops = func(epaxos.Envelope) bool { return false }
-	w.run(5 * time.Second)
+	w.shouldDrop = func(epaxos.Envelope) bool { return false }
+	w.runFor(5 * time.Second)
 	if w.replicas[2].Isolated() {
 		t.Error("replica 3 is still isolated")
 	}
@@ -39,7 +39,7 @@ func TestDistantPeersAreNotSilent(t *testing.T) {
 		if w.now%time.Second == 0 {
 			w.write(0)
 		}
-		w.run(20 * time.Millisecond)
+		w.runFor(20 * time.Millisecond)
 		if w.replicas[0].Isolated() || w.replicas[1].Stats().Recoveries > 0 {
 			t.Fatalf("a running replica is suspected at %v", w.now)
 		}
@@ -57,13 +57,13 @@ func TestPausedReplicaSuspectsNobody(t *testing.T) {
 
 func TestIdleReplicasSendNoProbes(t *testing.T) {
 	w := newContendedWAN(t)
-	w.drops = func(e epaxos.Envelope) bool {
+	w.shouldDrop = func(e epaxos.Envelope) bool {
 		if _, probe := e.Message.(epaxos.Probe); probe {
 			t.Fatalf("replica %d sends a probe", e.From)
 		}
 		return false
 	}
-	w.run(10 * time.Second)
+	w.runFor(10 * time.Second)
 }
 
 // Rule L12: a replica that stalls much longer than the others must not be a home.
@@ -87,16 +87,16 @@ func TestSlowReplicaIsNotAHome(t *testing.T) {
 			for i, r := range w.replicas {
 				r.ReportStall(w.now, step.stalls[i]*time.Millisecond)
 			}
-			clear(w.led)
-			w.load(100*time.Millisecond, 0, 1, 2, 3, 4)
+			clear(w.ledByColumn)
+			w.runWriteLoad(100*time.Millisecond, 0, 1, 2, 3, 4)
 		}
 		for i, r := range w.replicas {
 			if slowness := r.Slowness(3); (slowness > 0) != step.slow {
 				t.Errorf("%s: replica %d reports a slowness of %v", step.name, i+1, slowness)
 			}
 		}
-		if (w.led[2] == 0) != step.slow {
-			t.Errorf("%s: the replicas have led %v commands", step.name, w.led)
+		if (w.ledByColumn[2] == 0) != step.slow {
+			t.Errorf("%s: the replicas have led %v commands", step.name, w.ledByColumn)
 		}
 	}
 }

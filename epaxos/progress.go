@@ -39,7 +39,7 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 // Unexecuted returns the known instances that interfere with a footprint and that this replica has not executed.
 func (r *Replica) Unexecuted(f Footprint) []InstanceID {
 	var all []InstanceID
-	for _, p := range r.index.Above(f, r.applied) {
+	for _, p := range r.index.Above(f, r.appliedPrefix) {
 		if in := r.instances.at(p.Column, p.Slot); in != nil && !in.executed {
 			all = append(all, in.id)
 		}

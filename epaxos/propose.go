@@ -23,12 +23,12 @@ const combinedBytesMax = 64 << 10
 
 // pendingCommand is a command that has not been proposed yet.
 type pendingCommand struct {
-	command   *Command
-	proposals []ProposalID
-	cancelled bool
-	queue     *userQueue // the queue that contains it
-	windows   []window
-	acquired  int // number of windows that it has taken, from the first one on
+	command         *Command
+	proposals       []ProposalID
+	cancelled       bool
+	queue           *userQueue // the queue that contains it
+	windows         []keyWindow
+	windowsAcquired int // number of windows that it has taken, from the first one on
 }
 
 func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand {
@@ -39,14 +39,14 @@ func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand
 // queue is full, unless the request was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
 	r.advanceClock(now)
-	if r.admission.queued+len(r.forwards.open) >= r.admission.limits.Queue && request.Budget == 0 {
+	if r.admission.queuedCount+len(r.forwards.open) >= r.admission.limits.Queue && request.BudgetBytes == 0 {
 		return ErrOverloaded
 	}
 	command := &Command{Requests: []Request{request}, Footprint: footprint}
 	if home := r.homeOf(&request, footprint); home != r.column && r.forward(home, id, command) {
 		return nil
 	}
-	r.admission.queued++
+	r.admission.queuedCount++
 	r.admit(newPendingCommand(command, []ProposalID{id}))
 	return nil
 }
@@ -57,7 +57,7 @@ func (r *Replica) Contended(request *Request, footprint Footprint) bool {
 	if r.homeOf(request, footprint) != r.column {
 		return true
 	}
-	return len(r.admission.cancellable) > 0 && slices.ContainsFunc(footprint.windows(), func(w window) bool {
+	return len(r.admission.cancellable) > 0 && slices.ContainsFunc(footprint.windows(), func(w keyWindow) bool {
 		key := r.admission.keys[w.key]
 		return key != nil && key.queue.head() != nil
 	})
@@ -73,12 +73,12 @@ func (r *Replica) Cancel(id ProposalID) bool {
 	delete(r.admission.cancellable, id)
 	p.command = nil
 	p.queue.cancel(p)
-	r.admission.queued--
-	for _, w := range p.windows[:p.acquired] {
+	r.admission.queuedCount--
+	for _, w := range p.windows[:p.windowsAcquired] {
 		r.admission.leaveWindow(w)
 	}
 	for _, w := range p.windows {
-		r.serveKey(w.key)
+		r.admitKeyWaiters(w.key)
 	}
 	return true
 }
@@ -92,7 +92,7 @@ func (r *Replica) admit(p *pendingCommand) {
 		a.queue.push(p, LimitInFlight)
 		return
 	}
-	if key := a.acquire(p); key != nil {
+	if key := a.acquireWindows(p); key != nil {
 		a.markCancellable(p)
 		key.queue.push(p, LimitPerKey)
 		return
@@ -112,7 +112,7 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 		}
 		// Commands with different modes are combined into a write, which commutes with fewer modes. So we check the limit
 		// again.
-		others := key.conflicting(Write) - len(g.members)
+		others := key.conflictingCount(Write) - len(g.commands)
 		if mixed := next.command.Footprint[0].Mode != first.command.Footprint[0].Mode; mixed &&
 			others >= r.admission.limits.InFlightPerKey || !g.add(next, r.admission.limits.Gather) {
 			break
@@ -164,47 +164,47 @@ func (r *Replica) leadBatch() {
 }
 
 func (r *Replica) leadGroup(g *commandGroup) {
-	command, proposals := g.members[0].command, g.members[0].proposals
-	if len(g.members) > 1 {
-		command, proposals = g.union()
+	command, proposals := g.commands[0].command, g.commands[0].proposals
+	if len(g.commands) > 1 {
+		command, proposals = g.combine()
 		r.admission.reserve(command) // before release, which would remove the keys
-		for _, p := range g.members {
+		for _, p := range g.commands {
 			r.admission.release(p.command)
 		}
 	}
-	r.lead(command, proposals, delayingLimit(g.members[0]))
+	r.leadCommand(command, proposals, delayingLimit(g.commands[0]))
 }
 
 // commandGroup contains commands that are combined into one.
 type commandGroup struct {
-	members  []*pendingCommand
-	requests int
-	bytes    int
+	commands     []*pendingCommand
+	requestCount int
+	bytes        int
 }
 
 func newCommandGroup(first *pendingCommand) *commandGroup {
 	return &commandGroup{
-		members: []*pendingCommand{first}, requests: len(first.command.Requests), bytes: first.command.Size(),
+		commands: []*pendingCommand{first}, requestCount: len(first.command.Requests), bytes: first.command.Size(),
 	}
 }
 
 // add adds a command and returns true. It returns false if g is nil or a limit would be exceeded.
 func (g *commandGroup) add(p *pendingCommand, limit int) bool {
-	if g == nil || g.requests+len(p.command.Requests) > limit || g.bytes+p.command.Size() > combinedBytesMax {
+	if g == nil || g.requestCount+len(p.command.Requests) > limit || g.bytes+p.command.Size() > combinedBytesMax {
 		return false
 	}
-	g.members = append(g.members, p)
-	g.requests += len(p.command.Requests)
+	g.commands = append(g.commands, p)
+	g.requestCount += len(p.command.Requests)
 	g.bytes += p.command.Size()
 	return true
 }
 
-// union returns a command with all requests in order, and with each key only once.
-func (g *commandGroup) union() (*Command, []ProposalID) {
-	command := &Command{Requests: make([]Request, 0, g.requests)}
-	proposals := make([]ProposalID, 0, g.requests)
-	indexOf := make(map[pointKey]int, len(g.members))
-	for _, p := range g.members {
+// combine returns a command with all requests in order, and with each key only once.
+func (g *commandGroup) combine() (*Command, []ProposalID) {
+	command := &Command{Requests: make([]Request, 0, g.requestCount)}
+	proposals := make([]ProposalID, 0, g.requestCount)
+	indexOf := make(map[pointKey]int, len(g.commands))
+	for _, p := range g.commands {
 		command.Requests = append(command.Requests, p.command.Requests...)
 		proposals = append(proposals, p.proposals...)
 		for _, access := range p.command.Footprint {
@@ -231,7 +231,7 @@ func (c *Command) isCombinable() bool {
 			return false
 		}
 	}
-	return len(c.Footprint) > 0 && c.Requests[0].Budget == 0
+	return len(c.Footprint) > 0 && c.Requests[0].BudgetBytes == 0
 }
 
 // key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
@@ -240,10 +240,10 @@ func (c *Command) key() pointKey { return pointKey{c.Footprint[0].Space, c.Footp
 
 // isCold reports whether this replica has executed all known commands that interfere on the key of the command.
 func (r *Replica) isCold(command *Command) bool {
-	clear(r.scratch)
+	clear(r.scratchDeps)
 	// Ignore the key of the session, since it doesn't delay other commands.
-	r.index.Raise(command.Footprint[:1], r.scratch)
-	return r.applied.CoversAll(r.scratch)
+	r.index.Raise(command.Footprint[:1], r.scratchDeps)
+	return r.appliedPrefix.CoversAll(r.scratchDeps)
 }
 
 // Executed records that instances were executed or turned out to be no-ops. They are no longer in flight.
@@ -261,17 +261,17 @@ func (r *Replica) Executed(now time.Duration, ids []InstanceID) {
 		}
 	}
 	r.updatePause()
-	r.serveQueue()
+	r.admitFromQueue()
 }
 
 // advanceApplied advances the executed prefix of a column.
 func (r *Replica) advanceApplied(column int) {
 	for {
-		next := r.instances.at(column, r.applied[column]+1)
+		next := r.instances.at(column, r.appliedPrefix[column]+1)
 		if next == nil || !next.executed {
 			return
 		}
-		r.applied[column]++
+		r.appliedPrefix[column]++
 	}
 }
 
@@ -279,24 +279,24 @@ func (r *Replica) advanceApplied(column int) {
 // keys.
 func (r *Replica) releaseCommand(command *Command) {
 	a := &r.admission
-	a.inFlight--
+	a.inFlightCount--
 	for _, w := range a.release(command) {
-		r.serveKey(w.key)
+		r.admitKeyWaiters(w.key)
 	}
 }
 
-func (r *Replica) serveKey(name pointKey) {
+func (r *Replica) admitKeyWaiters(name pointKey) {
 	if key := r.admission.keys[name]; key != nil {
-		r.serveKeyQueue(key)
+		r.admitFromKeyQueue(key)
 		r.admission.deleteIfIdle(name, key)
 	}
 }
 
-// serveKeyQueue proposes the commands that are waiting for a key until its limit is reached.
-func (r *Replica) serveKeyQueue(key *keyAdmission) {
+// admitFromKeyQueue proposes the commands that are waiting for a key until its limit is reached.
+func (r *Replica) admitFromKeyQueue(key *keyAdmission) {
 	a := &r.admission
 	for next := key.queue.head(); next != nil; next = key.queue.head() {
-		blocking := a.acquire(next)
+		blocking := a.acquireWindows(next)
 		if blocking == key {
 			return
 		}
@@ -309,8 +309,8 @@ func (r *Replica) serveKeyQueue(key *keyAdmission) {
 	}
 }
 
-// serveQueue proposes waiting commands until a limit is reached.
-func (r *Replica) serveQueue() {
+// admitFromQueue proposes waiting commands until a limit is reached.
+func (r *Replica) admitFromQueue() {
 	a := &r.admission
 	for a.hasRoom() {
 		next := a.queue.head()
@@ -335,6 +335,6 @@ func (r *Replica) proposeAgain(in *instance) {
 	p := newPendingCommand(in.command, in.proposals)
 	in.proposals = nil
 	r.stats.Reproposed += uint64(len(p.proposals))
-	r.admission.queued += len(p.proposals)
+	r.admission.queuedCount += len(p.proposals)
 	r.admit(p)
 }

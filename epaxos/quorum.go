@@ -17,5 +17,5 @@ func (m Membership) Baseline() bool { return m.N() >= 2*m.E+m.F+1 }
 // LargestE returns the largest possible e for n voters and f crashes: min(f, ⌊(n-f+1)/2⌋).
 func LargestE(n, f int) int { return min(f, (n-f+1)/2) }
 
-// quorumBound returns the smallest n that is safe and live with f and e.
-func quorumBound(f, e int) int { return max(2*f+1, 2*e+f-1) }
+// votersRequired returns the smallest n that is safe and live with f and e.
+func votersRequired(f, e int) int { return max(2*f+1, 2*e+f-1) }

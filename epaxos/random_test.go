@@ -57,11 +57,11 @@ func TestRandomSchedules(t *testing.T) {
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
 				c.addStats(total)
-				total = c.total
+				total = c.totalStats
 				slowest = max(slowest, c.settleTime)
 			}
 			t.Logf("fast %d slow %d recoveries %d validations %d waits %d no-ops %d again %d truncated %d, slowest end %v",
-				total.Fast, total.Slow, total.Recoveries, total.Validations, total.Waits, total.NoOps, total.Reproposed,
+				total.FastCommits, total.SlowCommits, total.Recoveries, total.Validations, total.RecoveryWaits, total.NoOps, total.Reproposed,
 				total.Truncated, slowest)
 			if total.Malformed > 0 {
 				t.Error(violation("integrity", "%d messages of correct replicas were called malformed", total.Malformed))
@@ -81,15 +81,15 @@ func (c *cluster) runRandomSchedule() {
 	switch c.rand.IntN(6) {
 	case 0:
 		c.scheduleCommonFaults()
-		c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
+		c.runUntil(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 	case 1:
 		c.runTruncation()
 	case 2:
 		c.scheduleCompetingRecoveries()
-		c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
+		c.runUntil(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 	default:
 		c.runAdversary()
-		c.run(c.now + time.Duration(c.rand.IntN(2000))*time.Millisecond)
+		c.runUntil(c.now + time.Duration(c.rand.IntN(2000))*time.Millisecond)
 	}
 }
 
@@ -117,7 +117,7 @@ func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Member
 		if c.now > deadline {
 			c.failf("progress", "%s", c.pendingWork())
 		}
-		c.run(c.now + time.Second)
+		c.runUntil(c.now + time.Second)
 	}
 	c.settleTime = c.now - healed
 	c.checkEnd()
@@ -128,12 +128,12 @@ func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Member
 func (c *cluster) scheduleCommonFaults() {
 	c.faults = faultConfig{typeDelays: map[string]time.Duration{}, truncateOften: c.rand.IntN(2) == 0}
 	if c.rand.IntN(2) == 0 {
-		c.faults.loss = c.rand.Float64() * 0.3
+		c.faults.lossRate = c.rand.Float64() * 0.3
 	}
-	c.faults.duplicate = float64(c.rand.IntN(2)) * 0.1
-	c.faults.crash = []float64{0, 0, 0.05, 0.3}[c.rand.IntN(4)]
+	c.faults.duplicateRate = float64(c.rand.IntN(2)) * 0.1
+	c.faults.crashRate = []float64{0, 0, 0.05, 0.3}[c.rand.IntN(4)]
 	c.faults.crashAfterFast = c.rand.IntN(3) == 0
-	c.faults.crashBeforeSave = []float64{0, 0, 0.3}[c.rand.IntN(3)]
+	c.faults.crashBeforeSaveShare = []float64{0, 0, 0.3}[c.rand.IntN(3)]
 	for range c.rand.IntN(6) {
 		kind := messageTypes[c.rand.IntN(len(messageTypes))]
 		if c.rand.IntN(2) == 0 {
@@ -151,15 +151,15 @@ func (c *cluster) scheduleCommonFaults() {
 func (c *cluster) scheduleCompetingRecoveries() {
 	n := c.members.N()
 	c.faults = faultConfig{
-		shortTimeouts: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.15,
-		loss: []float64{0, 0, 0.1}[c.rand.IntN(3)], crash: []float64{0, 0, 0, 0.1}[c.rand.IntN(4)],
-		crashAfterFast: c.rand.IntN(2) == 0, crashBeforeSave: []float64{0, 0, 0.3}[c.rand.IntN(3)],
+		shortTimeouts: true, delaySalt: c.rand.Uint64(), duplicateRate: float64(c.rand.IntN(3)) * 0.15,
+		lossRate: []float64{0, 0, 0.1}[c.rand.IntN(3)], crashRate: []float64{0, 0, 0, 0.1}[c.rand.IntN(4)],
+		crashAfterFast: c.rand.IntN(2) == 0, crashBeforeSaveShare: []float64{0, 0, 0.3}[c.rand.IntN(3)],
 	}
 	for kind := range c.faults.delayedShare {
 		c.faults.delayedShare[kind] = []float64{0, 0, 0.1, 0.3}[c.rand.IntN(4)]
 	}
-	c.faults.delayedShare[kindOf(epaxos.PreAccept{})] = []float64{0.2, 0.4, 0.6}[c.rand.IntN(3)]
-	c.faults.delayedShare[kindOf(epaxos.Commit{})] = []float64{0, 0.5, 1}[c.rand.IntN(3)]
+	c.faults.delayedShare[messageTypeIndex(epaxos.PreAccept{})] = []float64{0.2, 0.4, 0.6}[c.rand.IntN(3)]
+	c.faults.delayedShare[messageTypeIndex(epaxos.Commit{})] = []float64{0, 0.5, 1}[c.rand.IntN(3)]
 	c.boot()
 	leaders := c.rand.Perm(n)
 	crashRate := c.rand.Float64()
@@ -214,7 +214,7 @@ func (c *cluster) scheduleWorkload(commands int) {
 	for range c.rand.IntN(3) {
 		at := c.rand.IntN(len(c.hosts))
 		c.after(time.Duration(c.rand.IntN(3000))*time.Millisecond, func() {
-			if c.faults.crash > 0 {
+			if c.faults.crashRate > 0 {
 				c.crash(at)
 			}
 		})

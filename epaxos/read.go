@@ -22,19 +22,19 @@ type ReadPoint struct {
 
 // readBatch contains the reads of one turn.
 type readBatch struct {
-	number    uint64
-	reads     []ReadPoint // Deps are still unset
-	footprint Footprint   // the union of their footprints
-	votes     columnSet
-	union     Dependencies
-	sentAt    time.Duration
+	queryNumber uint64
+	reads       []ReadPoint // Deps are still unset
+	footprint   Footprint   // the union of their footprints
+	votes       columnSet
+	depsUnion   Dependencies
+	sentAt      time.Duration
 }
 
 // readTracker contains the open queries, the oldest one first.
 type readTracker struct {
-	number uint64    // number of the last query; starts at random, to differ after a restart (rule Q1)
-	batch  readBatch // the reads of this turn
-	open   []*readBatch
+	lastQueryNumber uint64    // number of the last query; starts at random, to differ after a restart (rule Q1)
+	batch           readBatch // the reads of this turn
+	open            []*readBatch
 }
 
 // Read determines when this replica can serve a linearizable read with this footprint. The result is returned in
@@ -72,14 +72,14 @@ func (r *Replica) sendReadQuery() {
 	}
 	q := r.reads.batch
 	r.reads.batch = readBatch{}
-	if r.reads.number == 0 {
-		r.reads.number = r.rand.Uint64() >> 1
+	if r.reads.lastQueryNumber == 0 {
+		r.reads.lastQueryNumber = r.rand.Uint64() >> 1
 	}
-	r.reads.number++
-	q.number, q.sentAt, q.votes = r.reads.number, r.now, columnSet(0).with(r.column)
-	q.union = r.readDependencies(q.footprint)
+	r.reads.lastQueryNumber++
+	q.queryNumber, q.sentAt, q.votes = r.reads.lastQueryNumber, r.now, columnSet(0).with(r.column)
+	q.depsUnion = r.readDependencies(q.footprint)
 	r.reads.open = append(r.reads.open, &q)
-	r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.footprint})
+	r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
 	r.concludeReads()
 }
 
@@ -100,14 +100,14 @@ func (r *Replica) onReadQuery(from int, m ReadQuery) bool {
 }
 
 func (r *Replica) onReadReply(from int, m ReadReply) bool {
-	if m.Epoch != r.members.Epoch || !r.validVector(m.Deps) || slices.Max(m.Deps) > numberMax {
+	if m.Epoch != r.members.Epoch || !r.validVector(m.Deps) || slices.Max(m.Deps) > peerNumberMax {
 		return false
 	}
 	r.learnSlots(m.Deps) // so that we fetch or recover instances that the read waits for
 	for _, q := range r.reads.open {
-		if q.number == m.Number && !q.votes.has(from) {
+		if q.queryNumber == m.Number && !q.votes.has(from) {
 			q.votes = q.votes.with(from)
-			q.union.Raise(m.Deps)
+			q.depsUnion.Raise(m.Deps)
 			r.concludeReads()
 			break
 		}
@@ -124,7 +124,7 @@ func (r *Replica) concludeReads() {
 			continue
 		}
 		for _, point := range q.reads {
-			point.Deps = q.union
+			point.Deps = q.depsUnion
 			r.ready.Reads = append(r.ready.Reads, point)
 		}
 	}
@@ -137,7 +137,7 @@ func (r *Replica) resendReadQueries() {
 	for _, q := range r.reads.open {
 		if r.now-q.sentAt >= r.timing.Resend {
 			q.sentAt = r.now
-			r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.footprint})
+			r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
 		}
 	}
 }

@@ -12,87 +12,87 @@ import (
 
 // readChecker sends reads during a run of any kind and checks the results (rules Q1 and Q2).
 type readChecker struct {
-	c       *cluster
-	rand    *rand.Rand // its own source, so that reads do not change the rest of the run
-	open    map[epaxos.ProposalID]*readAttempt
-	last    epaxos.ProposalID
-	served  int
-	waiting int // reads that had to wait for executions
+	cluster      *cluster
+	rand         *rand.Rand // its own source, so that reads do not change the rest of the run
+	open         map[epaxos.ProposalID]*readAttempt
+	lastProposal epaxos.ProposalID
+	servedCount  int
+	delayedCount int // reads that had to wait for executions
 }
 
 // readAttempt is one read. Its result must include all commands that any replica had executed before the read began.
 type readAttempt struct {
-	at        int
-	replica   *epaxos.Replica // a restart cancels the read
-	footprint epaxos.Footprint
-	before    []epaxos.InstanceID
-	point     epaxos.Dependencies
+	column         int
+	replica        *epaxos.Replica // a restart cancels the read
+	footprint      epaxos.Footprint
+	executedBefore []epaxos.InstanceID
+	readPoint      epaxos.Dependencies
 }
 
 func (c *cluster) scheduleReads() {
-	r := &readChecker{c: c, rand: rand.New(rand.NewPCG(c.seed, 11)), open: map[epaxos.ProposalID]*readAttempt{}}
-	c.reader = r
+	r := &readChecker{cluster: c, rand: rand.New(rand.NewPCG(c.seed, 11)), open: map[epaxos.ProposalID]*readAttempt{}}
+	c.readChecker = r
 	for range 3 + r.rand.IntN(12) {
-		c.after(time.Duration(r.rand.IntN(6000))*time.Millisecond, r.begin)
+		c.after(time.Duration(r.rand.IntN(6000))*time.Millisecond, r.startRead)
 	}
 }
 
-func (r *readChecker) begin() {
-	at := r.rand.IntN(len(r.c.hosts))
-	s := r.c.hosts[at]
+func (r *readChecker) startRead() {
+	at := r.rand.IntN(len(r.cluster.hosts))
+	s := r.cluster.hosts[at]
 	if s.replica == nil {
 		return
 	}
 	attempt := &readAttempt{
-		at: at, replica: s.replica,
+		column: at, replica: s.replica,
 		footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: string(rune('a' + r.rand.IntN(2)))}},
 	}
 	seen := map[epaxos.InstanceID]bool{}
-	orders := r.c.orders
-	for _, other := range r.c.hosts {
-		orders = append(orders[:len(orders):len(orders)], other.order)
+	orders := r.cluster.executionOrders
+	for _, other := range r.cluster.hosts {
+		orders = append(orders[:len(orders):len(orders)], other.executionOrder)
 	}
 	for _, order := range orders {
 		for _, id := range order {
-			if !seen[id] && r.c.commands[id].Footprint.Interferes(attempt.footprint) {
+			if !seen[id] && r.cluster.commands[id].Footprint.Interferes(attempt.footprint) {
 				seen[id] = true
-				attempt.before = append(attempt.before, id)
+				attempt.executedBefore = append(attempt.executedBefore, id)
 			}
 		}
 	}
-	r.last++
-	r.open[r.last] = attempt
-	s.replica.Read(r.c.now, r.last, attempt.footprint)
-	r.c.turn(at)
+	r.lastProposal++
+	r.open[r.lastProposal] = attempt
+	s.replica.Read(r.cluster.now, r.lastProposal, attempt.footprint)
+	r.cluster.turn(at)
 }
 
 // checkReadPoints checks the read points of a turn, and serves the reads that don't have to wait any more.
 func (r *readChecker) checkReadPoints(i int, points []epaxos.ReadPoint) {
 	for _, p := range points {
 		attempt := r.open[p.Proposal]
-		attempt.point = p.Deps
-		for _, id := range attempt.before {
-			if column, _ := r.c.members.Column(id.Replica); !p.Deps.Covers(column, id.Slot) {
-				r.c.failf("linearizability", "r%d reads up to %v, and %v was executed before it began",
-					r.c.members.Voters[i], p.Deps, id)
+		attempt.readPoint = p.Deps
+		for _, id := range attempt.executedBefore {
+			if column, _ := r.cluster.members.Column(id.Replica); !p.Deps.Covers(column, id.Slot) {
+				r.cluster.failf("linearizability", "r%d reads up to %v, and %v was executed before it began",
+					r.cluster.members.Voters[i], p.Deps, id)
 			}
 		}
-		if !r.c.hosts[i].graph.ConflictsExecuted(attempt.footprint, p.Deps) {
-			r.waiting++
+		if !r.cluster.hosts[i].graph.ConflictsExecuted(attempt.footprint, p.Deps) {
+			r.delayedCount++
 		}
 	}
-	s := r.c.hosts[i]
-	for id := epaxos.ProposalID(1); id <= r.last; id++ {
+	s := r.cluster.hosts[i]
+	for id := epaxos.ProposalID(1); id <= r.lastProposal; id++ {
 		attempt := r.open[id]
-		if attempt == nil || attempt.at != i || attempt.replica != s.replica || attempt.point == nil ||
-			!s.graph.ConflictsExecuted(attempt.footprint, attempt.point) {
+		if attempt == nil || attempt.column != i || attempt.replica != s.replica || attempt.readPoint == nil ||
+			!s.graph.ConflictsExecuted(attempt.footprint, attempt.readPoint) {
 			continue
 		}
 		delete(r.open, id)
-		r.served++
-		for _, id := range attempt.before {
+		r.servedCount++
+		for _, id := range attempt.executedBefore {
 			if !s.graph.IsExecuted(id) {
-				r.c.failf("linearizability", "r%d serves a read of %v without %v", r.c.members.Voters[i], attempt.footprint, id)
+				r.cluster.failf("linearizability", "r%d serves a read of %v without %v", r.cluster.members.Voters[i], attempt.footprint, id)
 			}
 		}
 	}
@@ -100,15 +100,15 @@ func (r *readChecker) checkReadPoints(i int, points []epaxos.ReadPoint) {
 
 // unservedReads returns the number of reads that have still not been served some time after the end of all faults.
 func (r *readChecker) unservedReads() int {
-	r.c.run(r.c.now + 10*time.Second) // the last read begins within six seconds
+	r.cluster.runUntil(r.cluster.now + 10*time.Second) // the last read begins within six seconds
 	left := 0
-	for i, s := range r.c.hosts {
+	for i, s := range r.cluster.hosts {
 		if s.replica != nil {
 			r.checkReadPoints(i, nil)
 		}
 	}
-	for id := epaxos.ProposalID(1); id <= r.last; id++ {
-		if attempt := r.open[id]; attempt != nil && attempt.replica == r.c.hosts[attempt.at].replica {
+	for id := epaxos.ProposalID(1); id <= r.lastProposal; id++ {
+		if attempt := r.open[id]; attempt != nil && attempt.replica == r.cluster.hosts[attempt.column].replica {
 			left++
 		}
 	}
@@ -136,10 +136,10 @@ func TestRandomReads(t *testing.T) {
 					runSchedule(kind, t, *seed+uint64(i), s.membership(), true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
-				if left := c.reader.unservedReads(); left > 0 {
+				if left := c.readChecker.unservedReads(); left > 0 {
 					t.Fatal(violation("progress", "seed %d: %d reads are never served", *seed+uint64(i), left))
 				}
-				served, waiting = served+c.reader.served, waiting+c.reader.waiting
+				served, waiting = served+c.readChecker.servedCount, waiting+c.readChecker.delayedCount
 			}
 			t.Logf("%d reads were served, %d of them had to wait", served, waiting)
 			if served == 0 || s.n > 2 && waiting == 0 {

@@ -74,5 +74,5 @@ type Led struct {
 	Fast      bool
 	Disputed  bool          // it took the slow path because a voter knew other dependencies
 	DecidedAt time.Duration // when this replica committed it
-	LastVote  ReplicaID     // the voter whose answer completed the quorum; 0 if another replica has committed it
+	LastVoter ReplicaID     // the voter whose answer completed the quorum; 0 if another replica has committed it
 }

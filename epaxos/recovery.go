@@ -2,16 +2,16 @@ package epaxos
 
 // Recovery: Figure 3, lines 43-57 and 80 (docs/protocol.md, R). The steps after line 57 are in validate.go.
 
-// recover starts an attempt to commit an instance of another leader. It uses a new ballot above the promise of this
-// replica, which must be saved before Recover is sent.
-func (r *Replica) recover(in *instance) {
+// startRecovery starts an attempt to commit an instance of another leader. It uses a new ballot above the promise of
+// this replica, which must be saved before Recover is sent.
+func (r *Replica) startRecovery(in *instance) {
 	highest := in.promised
 	if highest.Less(in.highestRefusal) {
 		highest = in.highestRefusal
 	}
 	ballot := highest.next(r.id)
 	in.promised = ballot
-	r.save(in, true)
+	r.queueRecord(in, true)
 	r.stats.Recoveries++
 	in.round = &round{
 		stage: recovering, ballot: ballot, sentAt: r.now, startedAt: r.now,
@@ -38,7 +38,7 @@ func (r *Replica) onRecover(from int, m Recover) bool {
 			r.abandonRoundBelow(in, m.Ballot)
 			in.promised = m.Ballot
 			in.progressAt = r.now
-			r.save(in, true)
+			r.queueRecord(in, true)
 			r.scheduleTimeout(in)
 		}
 		r.send(from, r.recoverReply(in))
@@ -52,7 +52,7 @@ func (r *Replica) onRecover(from int, m Recover) bool {
 func (r *Replica) recoverReply(in *instance) RecoverReply {
 	reply := RecoverReply{
 		ID: in.id, Ballot: in.promised, Phase: in.phase, Accepted: in.accepted,
-		Deps: in.deps, Initial: in.initial,
+		Deps: in.deps, Initial: in.initialDeps,
 	}
 	if in.phase > Initial {
 		reply.Value = in.value()
@@ -109,7 +109,7 @@ func (r *Replica) selectValue(in *instance) {
 	case acceptReported:
 		r.startAccept(in, round.ballot, choice.reply.Value, choice.reply.Deps)
 	case validateInitial:
-		r.validate(in, choice)
+		r.startValidation(in, choice)
 	case acceptNoOp:
 		r.proposeNoOp(in)
 	}
@@ -171,8 +171,8 @@ func chooseValue(members Membership, leader int, replies []*RecoverReply) recove
 // onRefusal ends an attempt because of a higher ballot. The next attempt uses a ballot above it.
 func (r *Replica) onRefusal(from int, m Refusal) bool {
 	in := r.lookup(m.ID)
-	if in == nil || m.Promised.Number > numberMax {
-		return m.Promised.Number <= numberMax && r.mayBeLost(m.ID)
+	if in == nil || m.Promised.Number > peerNumberMax {
+		return m.Promised.Number <= peerNumberMax && r.mayBeLost(m.ID)
 	}
 	if in.highestRefusal.Less(m.Promised) {
 		in.highestRefusal = m.Promised
@@ -194,6 +194,6 @@ func (r *Replica) onRefusal(from int, m Refusal) bool {
 		}
 	}
 	in.round = nil
-	in.backOffUntil = r.now + r.backOff()
+	in.backOffUntil = r.now + r.recoveryBackOff()
 	return true
 }

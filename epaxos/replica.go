@@ -63,17 +63,17 @@ func DefaultTiming() Timing {
 // state, and Ready returns what the caller must do. It is not safe for concurrent use. Instead of reading a clock, it
 // expects a time with every input: the duration since any fixed point in time, which must not decrease.
 type Replica struct {
-	id      ReplicaID
-	column  int
-	members Membership
-	index   ConflictIndex
-	rand    *rand.Rand
-	timing  Timing
-	now     time.Duration
-	ended   bool // EndEpoch was called
-	turn    uint64
-	ready   Ready
-	spare   Ready // buffers of the previous turn
+	id         ReplicaID
+	column     int
+	members    Membership
+	index      ConflictIndex
+	rand       *rand.Rand
+	timing     Timing
+	now        time.Duration
+	epochEnded bool // EndEpoch was called
+	turnNumber uint64
+	ready      Ready
+	spareReady Ready // buffers of the previous turn
 
 	instances instanceTable
 	nextSlot  Slot // slot of the next instance that this replica leads
@@ -83,25 +83,25 @@ type Replica struct {
 	// The following vectors track the life of instances: each one becomes known, is committed, executed, saved, and
 	// finally truncated. No vector ever decreases. Once the log is restored, in every column:
 	//
-	//	dropped <= truncated <= stable <= executedDurably <= applied <= decided <= highestSlots
+	//	dropped <= truncated <= stable <= executedDurably <= appliedPrefix <= decidedPrefix <= highestSlots
 	//
 	// The first three are in watermarks. All but highestSlots are prefixes: they describe every slot up to theirs,
 	// and single instances above them may be further along.
 
 	// highestSlots is the highest slot that is known to exist, from an instance or from a peer's report (rule G5).
-	// Lower slots may be unknown here. The gaps between decided and this slot are fetched or recovered.
+	// Lower slots may be unknown here. The gaps between decidedPrefix and this slot are fetched or recovered.
 	highestSlots Dependencies
-	// decided is the prefix of instances that are committed here and were passed to Ready.Committed.
-	decided Dependencies
-	// applied is the prefix that the caller has executed. Its effects may only be in memory, so a crash can undo
+	// decidedPrefix is the prefix of instances that are committed here and were passed to Ready.Committed.
+	decidedPrefix Dependencies
+	// appliedPrefix is the prefix that the caller has executed. Its effects may only be in memory, so a crash can undo
 	// them. It is never reported to peers.
-	applied Dependencies
+	appliedPrefix Dependencies
 	// executedDurably is the prefix whose effects the caller has synced: E in rule K5. Gossip reports it, and peers
 	// truncate their logs because of it.
 	executedDurably Dependencies
 	watermarks
 
-	scratch Dependencies // reused by isCold
+	scratchDeps Dependencies // reused by isCold
 
 	admission admission
 	homes     homeSelector
@@ -112,7 +112,7 @@ type Replica struct {
 	truncatedBy        columnSet  // peers that have deleted an instance which this replica has not executed
 	reads              readTracker
 	reconfigures       []*instance                // Reconfigures whose outcome may be unknown
-	restored           []*instance                // instances found by Restore, in the order of their records
+	restoredInstances  []*instance                // instances found by Restore, in the order of their records
 	timeouts           timeoutQueue               // undecided instances, by the time of the next check
 	awaitingFastQuorum []*instance                // have a slow quorum and wait for a fast one
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
@@ -130,7 +130,7 @@ type Replica struct {
 type peer struct {
 	probes         probeState
 	largeInFlight  []sentLargeMessage
-	stall          time.Duration // how long it usually stalls; 0 if unknown
+	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // the caller has reported it with Suspect
 	suspected      bool          // it is down or silent
 	suspectedSince time.Duration
@@ -148,13 +148,13 @@ type peer struct {
 
 // Stats contains counters since the start of the replica.
 type Stats struct {
-	Led, Fast, Slow                 uint64 // instances proposed here, and committed on the fast and slow path
-	Recoveries, Validations, Waits  uint64 // recovery attempts, and how many reached line 57 and line 68
-	NoOps, Reproposed               uint64 // own instances that became no-ops, and requests proposed again
-	Refusals, Malformed, Fetched    uint64 // refused ballots, invalid messages, and fetched instances
-	Forwarded, ForwardTimeouts      uint64 // requests sent to a home, and how many of them were led here after all
-	Truncated                       uint64 // instances deleted because all voters have executed them
-	Queued, InFlight, InFlightBytes int    // current values
+	Led, FastCommits, SlowCommits          uint64 // instances proposed here, and committed on the fast and slow path
+	Recoveries, Validations, RecoveryWaits uint64 // recovery attempts, and how many reached line 57 and line 68
+	NoOps, Reproposed                      uint64 // own instances that became no-ops, and requests proposed again
+	Refusals, Malformed, Fetched           uint64 // refused ballots, invalid messages, and fetched instances
+	Forwarded, ForwardTimeouts             uint64 // requests sent to a home, and how many of them were led here after all
+	Truncated                              uint64 // instances deleted because all voters have executed them
+	Queued, InFlight, InFlightBytes        int    // current values
 }
 
 // New returns a replica without any state.
@@ -183,10 +183,10 @@ func New(config Config) (*Replica, error) {
 	n := config.Membership.N()
 	r := &Replica{
 		id: config.ID, column: column, members: config.Membership, index: config.Index, rand: config.Rand,
-		timing: config.Timing, turn: 1, nextSlot: 1,
+		timing: config.Timing, turnNumber: 1, nextSlot: 1,
 		instances: newInstanceTable(n), waiters: map[InstanceID][]*instance{},
-		highestSlots: make(Dependencies, n), decided: make(Dependencies, n), executedDurably: make(Dependencies, n),
-		applied: make(Dependencies, n), scratch: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
+		highestSlots: make(Dependencies, n), decidedPrefix: make(Dependencies, n), executedDurably: make(Dependencies, n),
+		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
 		peers: make([]peer, n), toFetch: make([][]InstanceID, n), toTryRecover: make([][]InstanceID, n),
 		admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
@@ -205,7 +205,7 @@ var ErrOtherMembers = errors.New("the log was written with other members")
 // other input.
 func (r *Replica) Restore(record Record) error {
 	column, votes := r.members.Column(record.ID.Replica)
-	if !votes || record.ID.Epoch != r.members.Epoch || record.ID.Slot == 0 || record.ID.Slot > numberMax {
+	if !votes || record.ID.Epoch != r.members.Epoch || record.ID.Slot == 0 || record.ID.Slot > peerNumberMax {
 		return fmt.Errorf("saved record of %v does not belong to a voter of epoch %d, %v: %w",
 			record.ID, r.members.Epoch, r.members.Voters, ErrOtherMembers)
 	}
@@ -215,12 +215,12 @@ func (r *Replica) Restore(record Record) error {
 	known := r.lookup(record.ID) != nil
 	in := r.getOrCreate(record.ID, column)
 	if !known {
-		r.restored = append(r.restored, in)
+		r.restoredInstances = append(r.restoredInstances, in)
 	}
 	in.phase, in.promised, in.accepted, in.noOp = record.Phase, record.Promised, record.Accepted, record.NoOp
 	in.deps = record.Deps
 	if record.Initial != nil {
-		in.initial = record.Initial
+		in.initialDeps = record.Initial
 	}
 	if record.Command != nil {
 		in.commandSaved = true
@@ -232,7 +232,7 @@ func (r *Replica) Restore(record Record) error {
 	// If the record with the command has been deleted, there is a later record that contains the whole instance (rule
 	// K7).
 	if in.phase == Committed && (in.noOp || in.command != nil) {
-		r.publish(in)
+		r.publishDecision(in)
 	}
 	return r.validateRestored(in)
 }
@@ -241,10 +241,10 @@ func (r *Replica) validateRestored(in *instance) error {
 	n := r.members.N()
 	otherLength := func(d Dependencies) bool { return d != nil && len(d) != n }
 	switch {
-	case otherLength(in.deps) || otherLength(in.initial):
+	case otherLength(in.deps) || otherLength(in.initialDeps):
 		return fmt.Errorf("saved record of %v has dependencies for %d voters instead of %d: %w",
-			in.id, max(len(in.deps), len(in.initial)), n, ErrOtherMembers)
-	case in.phase > Initial && in.deps == nil, in.promised.Less(in.accepted), in.promised.Number > ownNumberMax:
+			in.id, max(len(in.deps), len(in.initialDeps)), n, ErrOtherMembers)
+	case in.phase > Initial && in.deps == nil, in.promised.Less(in.accepted), in.promised.Number > ownBallotMax:
 		return fmt.Errorf("saved record of %v breaks an invariant of instances", in.id)
 	}
 	return nil
@@ -327,7 +327,7 @@ func (r *Replica) Tick(now time.Duration) {
 	r.truncate()
 	r.gossip()
 	r.leadOverdueForwards()
-	r.homes.sweep(r.now)
+	r.homes.dropUncontended(r.now)
 	r.resendReadQueries()
 	r.flushRequests()
 }
@@ -340,14 +340,14 @@ func (r *Replica) Ready() Ready {
 	if r.stats.Led > 0 {
 		r.earlySlot = r.nextSlot
 	}
-	ready, spare := r.ready, r.spare
+	ready, spare := r.ready, r.spareReady
 	r.ready = Ready{
 		Records: spare.Records[:0], Messages: spare.Messages[:0],
 		Learned: spare.Learned[:0], Committed: spare.Committed[:0], Proposed: spare.Proposed[:0], Led: spare.Led[:0],
 		Reads: spare.Reads[:0],
 	}
-	r.spare = ready
-	r.turn++
+	r.spareReady = ready
+	r.turnNumber++
 	return ready
 }
 
@@ -360,13 +360,13 @@ func (r *Replica) HasReady() bool {
 
 // Quiet reports whether every known instance is committed and nothing is in progress.
 func (r *Replica) Quiet() bool {
-	for column, slot := range r.decided {
+	for column, slot := range r.decidedPrefix {
 		if r.highestReportedSlot(column) > slot {
 			return false
 		}
 	}
 	a := &r.admission
-	return a.inFlight == 0 && len(a.batch) == 0 && a.queued == 0 && len(r.reads.open) == 0 &&
+	return a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 && len(r.reads.open) == 0 &&
 		len(r.forwards.open) == 0 &&
 		r.truncationDone()
 }
@@ -374,7 +374,7 @@ func (r *Replica) Quiet() bool {
 // Stats returns the counters.
 func (r *Replica) Stats() Stats {
 	s, a := r.stats, &r.admission
-	s.Queued, s.InFlight, s.InFlightBytes = a.queued, a.inFlight+len(a.batch), a.inFlightBytes
+	s.Queued, s.InFlight, s.InFlightBytes = a.queuedCount, a.inFlightCount+len(a.batch), a.inFlightBytes
 	return s
 }
 
@@ -385,7 +385,7 @@ func (r *Replica) Membership() Membership { return r.members }
 func (r *Replica) HighestSlots() Dependencies { return r.highestSlots.Clone() }
 
 // Decided returns the prefix of committed instances of each column.
-func (r *Replica) Decided() Dependencies { return r.decided.Clone() }
+func (r *Replica) Decided() Dependencies { return r.decidedPrefix.Clone() }
 
 func (r *Replica) advanceClock(now time.Duration) { r.now = max(r.now, now) }
 
@@ -400,12 +400,12 @@ func (r *Replica) getOrCreate(id InstanceID, column int) *instance {
 	return in
 }
 
-// numberMax limits the slots and ballot numbers that are accepted from a peer. Real numbers never get that large.
+// peerNumberMax limits the slots and ballot numbers that are accepted from a peer. Real numbers never get that large.
 // Without this limit, a ballot could overflow to 0 when it is incremented, and the promise would decrease.
-const numberMax = 1 << 62
+const peerNumberMax = 1 << 62
 
-// ownNumberMax limits the ballots in our own log, since they may be above those of a peer.
-const ownNumberMax = 2 * numberMax
+// ownBallotMax limits the ballots in our own log, since they may be above those of a peer.
+const ownBallotMax = 2 * peerNumberMax
 
 // getOrCreateIfValid returns the instance with this ID, which is created if it doesn't exist yet. It returns nil if
 // the ID is invalid in this epoch or the instance has been deleted.
@@ -422,7 +422,7 @@ func (r *Replica) getOrCreateIfValid(id InstanceID) *instance {
 // must not create a slot in our own column.
 func (r *Replica) columnOf(id InstanceID) (column int, possible bool) {
 	column, votes := r.members.Column(id.Replica)
-	return column, votes && id.Epoch == r.members.Epoch && id.Slot > 0 && id.Slot <= numberMax
+	return column, votes && id.Epoch == r.members.Epoch && id.Slot > 0 && id.Slot <= peerNumberMax
 }
 
 // lookup returns an instance, or nil if it doesn't exist.
@@ -448,26 +448,26 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	r.ready.Learned = append(r.ready.Learned, Learned{ID: in.id, Command: command})
 }
 
-// save adds the state of an instance to the records of this turn. sync must be set if messages or decisions of this
-// turn rely on the record (rule S1).
-func (r *Replica) save(in *instance, sync bool) {
+// queueRecord adds the state of an instance to the records of this turn. sync must be set if messages or decisions of
+// this turn rely on the record (rule S1).
+func (r *Replica) queueRecord(in *instance, sync bool) {
 	in.assertInvariants()
 	r.ready.MustSync = r.ready.MustSync || sync
 	record := Record{
 		ID: in.id, Phase: in.phase, Promised: in.promised, Accepted: in.accepted,
-		NoOp: in.noOp, Initial: in.initial, Deps: in.deps,
+		NoOp: in.noOp, Initial: in.initialDeps, Deps: in.deps,
 	}
-	if in.recordTurn == r.turn {
+	if in.recordTurn == r.turnNumber {
 		record.Command = r.ready.Records[in.recordIndex].Command
 	}
 	if !in.commandSaved {
 		record.Command, in.commandSaved = in.command, in.command != nil
 	}
-	if in.recordTurn == r.turn {
+	if in.recordTurn == r.turnNumber {
 		r.ready.Records[in.recordIndex] = record
 		return
 	}
-	in.recordTurn, in.recordIndex = r.turn, len(r.ready.Records)
+	in.recordTurn, in.recordIndex = r.turnNumber, len(r.ready.Records)
 	r.ready.Records = append(r.ready.Records, record)
 }
 
@@ -482,7 +482,7 @@ func (in *instance) assertInvariants() {
 
 func (r *Replica) send(to int, m Message) {
 	if r.suppressLargeResend(to, m) {
-		m = Probe{Epoch: r.members.Epoch, Sent: r.now} // the reply allows another copy
+		m = Probe{Epoch: r.members.Epoch, SentAt: r.now} // the reply allows another copy
 	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }

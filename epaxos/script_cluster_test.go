@@ -18,22 +18,22 @@ import (
 // addition, no command can be executed twice, or before a command whose result was known when it was proposed. heal
 // checks Visibility, the execution order and progress.
 type scriptedCluster struct {
-	members   epaxos.Membership
-	limits    epaxos.Limits
-	hosts     []*scriptedHost // the replicas, by column
-	inFlight  []epaxos.Envelope
-	now       time.Duration
-	proposed  epaxos.ProposalID
-	requests  map[uint64]*clientRequest
-	decided   map[epaxos.InstanceID]epaxos.Decision
-	orders    [][]epaxos.InstanceID // execution orders of replicas before their restarts
-	votes     *voteChecker
-	gossip    bool // print Gossip, too
-	restarted bool
-	healed    bool
-	quiet     bool
-	out       []string // output of the current command
-	trace     []string // all output
+	members       epaxos.Membership
+	limits        epaxos.Limits
+	hosts         []*scriptedHost // the replicas, by column
+	inFlight      []epaxos.Envelope
+	now           time.Duration
+	lastProposal  epaxos.ProposalID
+	requests      map[uint64]*clientRequest
+	decided       map[epaxos.InstanceID]epaxos.Decision
+	earlierOrders [][]epaxos.InstanceID // execution orders of replicas before their restarts
+	votes         *voteChecker
+	printGossip   bool // print Gossip, too
+	restarted     bool
+	healed        bool
+	muted         bool
+	out           []string // output of the current command
+	trace         []string // all output
 }
 
 // scriptedHost is a replica, including its state before restarts.
@@ -48,7 +48,7 @@ type scriptedHost struct {
 // clientRequest is a request that a client sent.
 type clientRequest struct {
 	predecessors []*clientRequest // requests whose result was known when this one was proposed
-	executed     epaxos.InstanceID
+	executedIn   epaxos.InstanceID
 	done         bool // the client has received the result
 }
 
@@ -67,24 +67,24 @@ func newScriptedCluster(m epaxos.Membership, limits epaxos.Limits) *scriptedClus
 	return p
 }
 
-func (p *scriptedCluster) at(id epaxos.ReplicaID) *scriptedHost { return p.hosts[id-1] }
+func (p *scriptedCluster) host(id epaxos.ReplicaID) *scriptedHost { return p.hosts[id-1] }
 
-func (p *scriptedCluster) alive(id epaxos.ReplicaID) bool { return p.at(id).Replica != nil }
+func (p *scriptedCluster) alive(id epaxos.ReplicaID) bool { return p.host(id).Replica != nil }
 
 func (p *scriptedCluster) printf(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	p.trace = append(p.trace, line)
-	if !p.quiet {
+	if !p.muted {
 		p.out = append(p.out, line)
 	}
 }
 
 // quietly runs a function without printing its output. If the test fails, the output is still part of the trace.
 func (p *scriptedCluster) quietly(do func()) {
-	before := p.quiet
-	p.quiet = true
+	before := p.muted
+	p.muted = true
 	do()
-	p.quiet = before
+	p.muted = before
 }
 
 func (p *scriptedCluster) failf(invariant, format string, args ...any) {
@@ -99,7 +99,7 @@ func (p *scriptedCluster) failOn(reason string) {
 
 // boot starts a replica with the data on its disk. It executes all commands again.
 func (p *scriptedCluster) boot(id epaxos.ReplicaID) {
-	a := p.at(id)
+	a := p.host(id)
 	r, err := epaxos.New(epaxos.Config{
 		ID: id, Membership: p.members, Index: deps.New(p.members.N()), Limits: p.limits,
 		Rand: newRand(uint64(id)), Timing: epaxos.DefaultTiming(),
@@ -120,12 +120,14 @@ func (p *scriptedCluster) boot(id epaxos.ReplicaID) {
 
 func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
 
-func write(key string) epaxos.Footprint { return epaxos.Footprint{{Mode: epaxos.Write, Key: key}} }
+func writeFootprint(key string) epaxos.Footprint {
+	return epaxos.Footprint{{Mode: epaxos.Write, Key: key}}
+}
 
 // processReady processes the output of a replica: its records are saved, its messages are sent, and its commands are
 // executed.
 func (p *scriptedCluster) processReady(id epaxos.ReplicaID) {
-	a := p.at(id)
+	a := p.host(id)
 	for turns := 0; a.Replica != nil && a.HasReady(); turns++ {
 		if turns > 100 {
 			p.failf("progress", "a turn of r%d does not end", id)
@@ -141,7 +143,7 @@ func (p *scriptedCluster) processReady(id epaxos.ReplicaID) {
 }
 
 func (p *scriptedCluster) save(id epaxos.ReplicaID, ready epaxos.Ready) {
-	a := p.at(id)
+	a := p.host(id)
 	for _, r := range ready.Records {
 		line := p.members.FormatRecord(id, r)
 		if r.Command != nil && len(r.Command.Requests) > 1 {
@@ -183,19 +185,19 @@ func (p *scriptedCluster) send(messages []epaxos.Envelope) {
 		}
 		text, to := p.members.FormatMessage(e.Message), ""
 		for ; i < len(messages) && p.members.FormatMessage(messages[i].Message) == text; i++ {
-			p.failOn(p.at(e.From).disk.checkSend(messages[i].Message))
+			p.failOn(p.host(e.From).disk.checkSend(messages[i].Message))
 			p.failOn(p.votes.checkMessage(messages[i]))
 			p.inFlight = append(p.inFlight, messages[i])
 			to += fmt.Sprintf(",r%d", messages[i].To)
 		}
-		if _, gossip := e.Message.(epaxos.Gossip); !gossip || p.gossip {
+		if _, gossip := e.Message.(epaxos.Gossip); !gossip || p.printGossip {
 			p.printf("r%d -> %s %s", e.From, to[1:], text)
 		}
 	}
 }
 
 func (p *scriptedCluster) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
-	a := p.at(id)
+	a := p.host(id)
 	for _, l := range ready.Learned {
 		a.graph.Learn(l.ID, l.Command)
 	}
@@ -234,14 +236,14 @@ func formatComponent(component []graph.Vertex) string {
 func (p *scriptedCluster) executeCommand(a *scriptedHost, v graph.Vertex) {
 	for _, request := range v.Command.Requests {
 		q := p.requests[request.Number]
-		if !q.executed.IsZero() && q.executed != v.ID {
-			p.failf("once", "request %d executes in %v and in %v", request.Number, q.executed, v.ID)
+		if !q.executedIn.IsZero() && q.executedIn != v.ID {
+			p.failf("once", "request %d executes in %v and in %v", request.Number, q.executedIn, v.ID)
 		}
-		q.executed = v.ID
+		q.executedIn = v.ID
 		for _, before := range q.predecessors {
-			if !slices.Contains(a.order, before.executed) && before.executed != v.ID && p.interfere(before.executed, v.ID) {
+			if !slices.Contains(a.order, before.executedIn) && before.executedIn != v.ID && p.interfere(before.executedIn, v.ID) {
 				p.failf("linearizability", "%v executes before %v, which was answered before %v was proposed",
-					v.ID, before.executed, v.ID)
+					v.ID, before.executedIn, v.ID)
 			}
 		}
 	}
@@ -269,21 +271,21 @@ func (p *scriptedCluster) interfere(a, b epaxos.InstanceID) bool {
 // propose proposes requests in one turn, one for each footprint.
 func (p *scriptedCluster) propose(at epaxos.ReplicaID, footprints ...epaxos.Footprint) {
 	for _, f := range footprints {
-		p.proposed++
+		p.lastProposal++
 		q := &clientRequest{}
-		for number := uint64(1); number < uint64(p.proposed); number++ {
+		for number := uint64(1); number < uint64(p.lastProposal); number++ {
 			if before := p.requests[number]; before.done {
 				q.predecessors = append(q.predecessors, before)
 			}
 		}
-		p.requests[uint64(p.proposed)] = q
-		queued := p.at(at).Stats().Queued
-		err := p.at(at).Propose(p.now, p.proposed, epaxos.Request{Number: uint64(p.proposed)}, f)
+		p.requests[uint64(p.lastProposal)] = q
+		queued := p.host(at).Stats().Queued
+		err := p.host(at).Propose(p.now, p.lastProposal, epaxos.Request{Number: uint64(p.lastProposal)}, f)
 		switch {
 		case err != nil:
-			p.printf("r%d refuses request %d: %v", at, p.proposed, err)
-		case p.at(at).Stats().Queued > queued:
-			p.printf("r%d queues request %d", at, p.proposed)
+			p.printf("r%d refuses request %d: %v", at, p.lastProposal, err)
+		case p.host(at).Stats().Queued > queued:
+			p.printf("r%d queues request %d", at, p.lastProposal)
 		}
 	}
 	p.processReady(at)
@@ -292,13 +294,13 @@ func (p *scriptedCluster) propose(at epaxos.ReplicaID, footprints ...epaxos.Foot
 // step delivers a message.
 func (p *scriptedCluster) step(e epaxos.Envelope) {
 	if p.alive(e.To) {
-		p.at(e.To).Step(p.now, e)
+		p.host(e.To).Step(p.now, e)
 		p.processReady(e.To)
 	}
 }
 
 func (p *scriptedCluster) tick(id epaxos.ReplicaID) {
-	if a := p.at(id); a.Replica != nil {
+	if a := p.host(id); a.Replica != nil {
 		a.ReportBlockers(p.now, a.graph.Blockers())
 		a.Tick(p.now)
 		p.processReady(id)
@@ -319,11 +321,11 @@ func (p *scriptedCluster) wait(d time.Duration, at ...epaxos.ReplicaID) {
 
 // kill crashes a replica. Records that were not synced are lost. Use start to restart it.
 func (p *scriptedCluster) kill(id epaxos.ReplicaID) {
-	a := p.at(id)
+	a := p.host(id)
 	p.printf("r%d crashes", id)
 	p.failOn(a.disk.crash(0))
 	p.checkMalformed(id)
-	p.orders = append(p.orders, a.order)
+	p.earlierOrders = append(p.earlierOrders, a.order)
 	a.Replica, a.order = nil, nil
 }
 
@@ -334,7 +336,7 @@ func (p *scriptedCluster) start(id epaxos.ReplicaID) {
 }
 
 func (p *scriptedCluster) suspect(at, suspect epaxos.ReplicaID, suspected bool) {
-	p.at(at).Suspect(p.now, suspect, suspected)
+	p.host(at).Suspect(p.now, suspect, suspected)
 	p.processReady(at)
 }
 
@@ -356,7 +358,7 @@ func (p *scriptedCluster) deliverAmong(among ...epaxos.ReplicaID) {
 
 // recover starts a recovery, as the replica would do after some time. It returns false if this is impossible.
 func (p *scriptedCluster) recover(at epaxos.ReplicaID, id epaxos.InstanceID) bool {
-	began := p.at(at).RecoverNow(id)
+	began := p.host(at).RecoverNow(id)
 	p.processReady(at)
 	return began
 }

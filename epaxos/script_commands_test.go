@@ -36,13 +36,13 @@ import (
 //	heal [without R,R]                      ends all faults, except that these replicas stay down; waits until
 //	                                        everything is committed, and prints it
 var scriptCommands = map[string]func(*script, []string) error{
-	"cluster": (*script).cluster, "propose": (*script).proposeAt, "cancel": (*script).cancel,
+	"cluster": (*script).createCluster, "propose": (*script).proposeAt, "cancel": (*script).cancel,
 	"deliver": (*script).deliver, "ask": (*script).roundTrip, "drop": (*script).drop, "dup": (*script).dup,
-	"sees": (*script).exchange, "silence": (*script).dropAll, "wire": (*script).showWire,
-	"kill": (*script).killAll, "start": (*script).startAll,
-	"suspect": (*script).suspectAll, "trust": (*script).trustAll, "wait": (*script).waitFor,
-	"recover": (*script).recoverAt, "state": (*script).state, "status": (*script).statusOf,
-	"show": (*script).show, "heal": (*script).healWithout,
+	"sees": (*script).exchangeMessages, "silence": (*script).dropAll, "wire": (*script).printInFlight,
+	"kill": (*script).killReplicas, "start": (*script).startReplicas,
+	"suspect": (*script).suspectReplicas, "trust": (*script).trustReplicas, "wait": (*script).waitFor,
+	"recover": (*script).recoverAt, "state": (*script).printState, "status": (*script).printStatus,
+	"show": (*script).showGossip, "heal": (*script).healWithout,
 }
 
 // runCommand runs one command. It returns an error if the command is impossible.
@@ -67,7 +67,7 @@ func (s *script) runCommand(line string) error {
 	return command(s, words[1:])
 }
 
-func (s *script) cluster(args []string) error {
+func (s *script) createCluster(args []string) error {
 	if s.scriptedCluster != nil && !s.healed {
 		return errors.New("heal the cluster before there is another")
 	}
@@ -128,7 +128,7 @@ func (s *script) cancel(args []string) error {
 	if err != nil {
 		return err
 	}
-	if s.at(at).Cancel(epaxos.ProposalID(number)) {
+	if s.host(at).Cancel(epaxos.ProposalID(number)) {
 		s.printf("r%d takes request %d back", at, number)
 	} else {
 		s.printf("r%d cannot take request %d back", at, number)
@@ -152,7 +152,7 @@ func (s *script) roundTrip(args []string) error {
 	return s.takeEach(args, func(e epaxos.Envelope) error {
 		s.step(e)
 		f := messageFilter{kind: kindName(e.Message) + "Reply", from: e.To, to: e.From, id: epaxos.InstanceOf(e.Message)}
-		replies := s.take(f)
+		replies := s.takeMessages(f)
 		if len(replies) == 0 {
 			return fmt.Errorf("r%d does not answer with %s", e.To, f.kind)
 		}
@@ -171,7 +171,7 @@ func (s *script) takeEach(args []string, do func(epaxos.Envelope) error) error {
 	}
 	var failed error
 	for _, f.to = range receivers {
-		chosen := s.take(f)
+		chosen := s.takeMessages(f)
 		if len(chosen) == 0 {
 			failed = errors.Join(failed, fmt.Errorf("no %s from r%d to r%d is under way", f.kind, f.from, f.to))
 		}
@@ -182,7 +182,7 @@ func (s *script) takeEach(args []string, do func(epaxos.Envelope) error) error {
 	return failed
 }
 
-func (s *script) exchange(args []string) error {
+func (s *script) exchangeMessages(args []string) error {
 	among, err := s.parseReplicas(args)
 	if err == nil {
 		s.deliverAmong(among...)
@@ -195,16 +195,16 @@ func (s *script) dropAll([]string) error {
 	return nil
 }
 
-func (s *script) showWire([]string) error {
+func (s *script) printInFlight([]string) error {
 	for _, e := range s.inFlight {
-		if _, gossip := e.Message.(epaxos.Gossip); !gossip || s.gossip {
+		if _, gossip := e.Message.(epaxos.Gossip); !gossip || s.printGossip {
 			s.printf("%s", s.members.FormatEnvelope(e))
 		}
 	}
 	return nil
 }
 
-func (s *script) killAll(args []string) error {
+func (s *script) killReplicas(args []string) error {
 	return s.forEachReplica(args, func(id epaxos.ReplicaID) error {
 		if !s.alive(id) {
 			return fmt.Errorf("r%d is down already", id)
@@ -214,7 +214,7 @@ func (s *script) killAll(args []string) error {
 	})
 }
 
-func (s *script) startAll(args []string) error {
+func (s *script) startReplicas(args []string) error {
 	return s.forEachReplica(args, func(id epaxos.ReplicaID) error {
 		if s.alive(id) {
 			return fmt.Errorf("r%d is up already", id)
@@ -232,8 +232,8 @@ func (s *script) forEachReplica(args []string, do func(epaxos.ReplicaID) error) 
 	return err
 }
 
-func (s *script) suspectAll(args []string) error { return s.setSuspected(args, true) }
-func (s *script) trustAll(args []string) error   { return s.setSuspected(args, false) }
+func (s *script) suspectReplicas(args []string) error { return s.setSuspected(args, true) }
+func (s *script) trustReplicas(args []string) error   { return s.setSuspected(args, false) }
 
 func (s *script) setSuspected(args []string, dead bool) error {
 	if len(args) != 1 {
@@ -275,12 +275,12 @@ func (s *script) recoverAt(args []string) error {
 	return nil
 }
 
-func (s *script) state(args []string) error {
+func (s *script) printState(args []string) error {
 	at, id, err := s.parseReplicaAndInstance(args)
 	if err != nil {
 		return err
 	}
-	record, known := s.at(at).disk.state[id]
+	record, known := s.host(at).disk.mergedRecords[id]
 	if !known {
 		s.printf("r%d holds nothing of %v", at, id)
 		return nil
@@ -289,7 +289,7 @@ func (s *script) state(args []string) error {
 	return nil
 }
 
-func (s *script) statusOf(args []string) error {
+func (s *script) printStatus(args []string) error {
 	if len(args) == 0 {
 		args = []string{"all"}
 	}
@@ -299,11 +299,11 @@ func (s *script) statusOf(args []string) error {
 	})
 }
 
-func (s *script) show(args []string) error {
+func (s *script) showGossip(args []string) error {
 	if len(args) != 1 || args[0] != "gossip" {
 		return errors.New("only gossip can be shown")
 	}
-	s.gossip = true
+	s.printGossip = true
 	return nil
 }
 
@@ -381,8 +381,8 @@ func ballotOf(m epaxos.Message) string {
 	}
 }
 
-// take removes the selected messages from the network.
-func (p *scriptedCluster) take(f messageFilter) []epaxos.Envelope {
+// takeMessages removes the selected messages from the network.
+func (p *scriptedCluster) takeMessages(f messageFilter) []epaxos.Envelope {
 	var taken []epaxos.Envelope
 	p.inFlight = slices.DeleteFunc(p.inFlight, func(e epaxos.Envelope) bool {
 		match := f.matches(e) && !(f.oldestOnly && len(taken) > 0)

@@ -23,7 +23,7 @@ func (p *scriptedCluster) heal(dead ...epaxos.ReplicaID) {
 				p.start(id)
 			}
 		}
-		for _, at := range p.live() {
+		for _, at := range p.liveReplicas() {
 			for _, suspect := range p.members.Voters {
 				p.suspect(at, suspect, slices.Contains(dead, suspect))
 			}
@@ -32,14 +32,14 @@ func (p *scriptedCluster) heal(dead ...epaxos.ReplicaID) {
 	})
 	p.checkVisibility()
 	p.checkOrder()
-	for _, id := range p.live() {
+	for _, id := range p.liveReplicas() {
 		p.checkMalformed(id)
 	}
 	p.healed = true
 	p.printOutcome()
 }
 
-func (p *scriptedCluster) live() []epaxos.ReplicaID {
+func (p *scriptedCluster) liveReplicas() []epaxos.ReplicaID {
 	return slices.DeleteFunc(slices.Clone(p.members.Voters), func(id epaxos.ReplicaID) bool { return !p.alive(id) })
 }
 
@@ -62,7 +62,7 @@ func (p *scriptedCluster) runUntilIdle() {
 		if len(p.inFlight) > 0 || p.now > began+timeout {
 			p.failf("progress", "%v after all faults: %s", p.now-began, reason)
 		}
-		for _, id := range p.live() {
+		for _, id := range p.liveReplicas() {
 			p.tick(id)
 		}
 	}
@@ -70,11 +70,11 @@ func (p *scriptedCluster) runUntilIdle() {
 
 // pendingWork returns what is still in progress, or an empty string if the cluster is idle.
 func (p *scriptedCluster) pendingWork() string {
-	live := p.live()
+	live := p.liveReplicas()
 	for _, id := range live {
-		a := p.at(id)
+		a := p.host(id)
 		if !a.Quiet() || a.Stats().InFlightBytes > 0 || a.graph.Pending() > 0 ||
-			!a.HighestSlots().Equal(p.at(live[0]).HighestSlots()) {
+			!a.HighestSlots().Equal(p.host(live[0]).HighestSlots()) {
 			return p.status(id)
 		}
 	}
@@ -83,7 +83,7 @@ func (p *scriptedCluster) pendingWork() string {
 
 // status returns the progress of a replica.
 func (p *scriptedCluster) status(id epaxos.ReplicaID) string {
-	a := p.at(id)
+	a := p.host(id)
 	if a.Replica == nil {
 		return fmt.Sprintf("r%d is down", id)
 	}
@@ -104,19 +104,19 @@ func (p *scriptedCluster) printOutcome() {
 	for _, id := range p.decidedIDs() {
 		p.printf("%v is decided: %s", id, p.formatDecision(p.decided[id]))
 	}
-	live := p.live()
+	live := p.liveReplicas()
 	for len(live) > 0 {
 		var same []string
 		var rest []epaxos.ReplicaID
-		order := fmt.Sprint(p.at(live[0]).order)
+		order := fmt.Sprint(p.host(live[0]).order)
 		for _, id := range live {
-			if fmt.Sprint(p.at(id).order) == order {
+			if fmt.Sprint(p.host(id).order) == order {
 				same = append(same, fmt.Sprintf("r%d", id))
 			} else {
 				rest = append(rest, id)
 			}
 		}
-		if len(same) == len(p.live()) {
+		if len(same) == len(p.liveReplicas()) {
 			same = []string{"all"}
 		}
 		if order = strings.Trim(order, "[]"); order == "" {
@@ -154,7 +154,7 @@ func (p *scriptedCluster) checkVisibility() {
 // checkOrder checks that all replicas have executed any two interfering instances in the same order, including before
 // restarts.
 func (p *scriptedCluster) checkOrder() {
-	orders := slices.Clone(p.orders)
+	orders := slices.Clone(p.earlierOrders)
 	for _, a := range p.hosts {
 		orders = append(orders, a.order)
 	}
@@ -176,7 +176,7 @@ func (p *scriptedCluster) checkOrder() {
 
 // checkMalformed checks that correct replicas never reject each other's messages.
 func (p *scriptedCluster) checkMalformed(id epaxos.ReplicaID) {
-	if n := p.at(id).Stats().Malformed; n > 0 {
+	if n := p.host(id).Stats().Malformed; n > 0 {
 		p.failf("integrity", "r%d called %d messages of correct replicas malformed", id, n)
 	}
 }

@@ -7,9 +7,9 @@ import "time"
 const (
 	// stallPeriod is the time from which we take the longest stall as one sample.
 	stallPeriod = 250 * time.Millisecond
-	// A voter is slow if it stalls for at least slowStall, and slowFactor times as long as a quorum of other voters.
-	slowStall  = 20 * time.Millisecond
-	slowFactor = 5
+	// A voter is slow if it stalls for at least slowStallMin, and slowFactor times as long as a quorum of other voters.
+	slowStallMin = 20 * time.Millisecond
+	slowFactor   = 5
 	// stallsPerWrite is how many stalls a write meets at its leader. It needs two turns, and each of them first waits for
 	// half of the previous one.
 	stallsPerWrite = 3
@@ -17,9 +17,9 @@ const (
 
 // stallTracker contains the recent stalls of this replica.
 type stallTracker struct {
-	periods     durationSamples
-	periodStart time.Duration // start of the current period
-	longest     time.Duration // longest stall in the current period
+	longestPerPeriod durationSamples
+	periodStart      time.Duration // start of the current period
+	longest          time.Duration // longest stall in the current period
 }
 
 // ReportStall records a stall. The caller must call it after each sync. d is the longest time since the previous call
@@ -31,12 +31,12 @@ func (r *Replica) ReportStall(now, d time.Duration) {
 	if r.now-s.periodStart < stallPeriod {
 		return
 	}
-	s.periods.add(s.longest)
+	s.longestPerPeriod.add(s.longest)
 	s.periodStart, s.longest = r.now, 0
-	if s.periods.count >= len(s.periods.last) {
+	if s.longestPerPeriod.count >= len(s.longestPerPeriod.recent) {
 		// The result only changes if all samples agree, so a single long or short stall has no effect.
-		usual := &r.peers[r.column].stall
-		*usual = min(max(*usual, s.periods.shortest()), s.periods.longest())
+		usual := &r.peers[r.column].typicalStall
+		*usual = min(max(*usual, s.longestPerPeriod.shortest()), s.longestPerPeriod.longest())
 	}
 }
 
@@ -44,12 +44,12 @@ func (r *Replica) ReportStall(now, d time.Duration) {
 // other voters is much faster. In particular, it is 0 if all of them are equally busy.
 func (r *Replica) Slowness(id ReplicaID) time.Duration {
 	column, votes := r.members.Column(id)
-	if !votes || r.peers[column].stall < slowStall {
+	if !votes || r.peers[column].typicalStall < slowStallMin {
 		return 0
 	}
-	stall, faster := r.peers[column].stall, 0
+	stall, faster := r.peers[column].typicalStall, 0
 	for i := range r.peers {
-		if p := &r.peers[i]; !p.suspected && p.stall > 0 && p.stall <= stall/slowFactor {
+		if p := &r.peers[i]; !p.suspected && p.typicalStall > 0 && p.typicalStall <= stall/slowFactor {
 			faster++
 		}
 	}

@@ -50,7 +50,7 @@ func (m Membership) FormatMessage(message Message) string {
 	case ValidateReply:
 		return fmt.Sprintf("ValidateReply %v @%v against=%v", v.ID, v.Ballot, v.Conflicts)
 	case Waiting:
-		return fmt.Sprintf("Waiting %v count=%d", v.ID, v.Count)
+		return fmt.Sprintf("Waiting %v count=%d", v.ID, v.InitialVotes)
 	case Refusal:
 		return fmt.Sprintf("Refusal %v promised=%v", v.ID, v.Promised)
 	case TryRecover:
@@ -63,7 +63,7 @@ func (m Membership) FormatMessage(message Message) string {
 	case Truncated:
 		return fmt.Sprintf("Truncated %v", v.ID)
 	case Probe:
-		return fmt.Sprintf("Probe %v reply=%t", v.Sent, v.Reply)
+		return fmt.Sprintf("Probe %v reply=%t", v.SentAt, v.IsReply)
 	case Forward:
 		return fmt.Sprintf("Forward %v", v.Command)
 	case ReadQuery:

@@ -12,20 +12,20 @@ type Ended struct {
 
 // StateRequest requests the next part of the receiver's applied state.
 type StateRequest struct {
-	Epoch    Epoch  // the current epoch of the sender; 0 if it has no state yet
-	Since    uint64 // the sender has the state as of this group of the receiver's log; 0 if it has none
-	At       uint64 // requests the state as of this group; 0 leaves the choice to the receiver
-	After    []byte // requests the part after this key
-	Checksum uint64 // checksum of all previous parts
+	Epoch      Epoch  // the current epoch of the sender; 0 if it has no state yet
+	SinceGroup uint64 // the sender has the state as of this group of the receiver's log; 0 if it has none
+	AtGroup    uint64 // requests the state as of this group; 0 leaves the choice to the receiver
+	AfterKey   []byte // requests the part after this key
+	Checksum   uint64 // checksum of all previous parts
 }
 
 // StateChunk is a part of the applied state: the changes between two groups of the sender's log.
 type StateChunk struct {
-	Since       uint64
-	At          uint64
+	SinceGroup  uint64
+	AtGroup     uint64
 	Epoch       Epoch  // the epoch of the state
 	EpochStart  bool   // the state with which this epoch began on the sender
-	After       []byte // a copy of StateRequest.AfterKey
+	AfterKey    []byte // a copy of StateRequest.AfterKey
 	Writes      []StateWrite
 	Checksum    uint64       // checksum of all parts including this one; the last one also covers the metadata
 	Last        bool         // no parts follow

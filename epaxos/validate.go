@@ -5,8 +5,8 @@ import "slices"
 // Validation checks whether an initial proposal may have been committed on the fast path: Figure 3, lines 58-87
 // (docs/protocol.md, V and W).
 
-// validate requests from the recovery quorum the instances that conflict with the initial proposal.
-func (r *Replica) validate(in *instance, c recoveryChoice) {
+// startValidation requests from the recovery quorum the instances that conflict with the initial proposal.
+func (r *Replica) startValidation(in *instance, c recoveryChoice) {
 	r.stats.Validations++
 	round := in.round
 	round.stage, round.sentAt, round.votes = validating, r.now, columnSet(0).with(r.column)
@@ -49,10 +49,10 @@ func (r *Replica) onValidate(from int, m Validate) bool {
 // instance must never count as pre-accepted (rule V2).
 func (r *Replica) installInitial(in *instance, command *Command, initial Dependencies) []Conflict {
 	r.learnCommand(in, command)
-	if in.initial == nil {
-		in.initial = initial
+	if in.initialDeps == nil {
+		in.initialDeps = initial
 	}
-	r.save(in, true)
+	r.queueRecord(in, true)
 
 	var conflicts []Conflict
 	floor := initial.Clone()
@@ -73,7 +73,7 @@ func rulesOut(other, in *instance) bool {
 		return !other.noOp && !other.deps.Covers(in.column, in.id.Slot)
 	}
 	// If other has never been pre-accepted or validated here, this replica is not part of any of its witness quorums.
-	return other.initial != nil && !other.initial.Covers(in.column, in.id.Slot)
+	return other.initialDeps != nil && !other.initialDeps.Covers(in.column, in.id.Slot)
 }
 
 func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
@@ -83,7 +83,7 @@ func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
 	}
 	for _, c := range m.Conflicts {
 		_, votes := r.members.Column(c.ID.Replica)
-		if !votes || c.ID.Epoch != r.members.Epoch || c.ID.Slot == 0 || c.ID.Slot > numberMax {
+		if !votes || c.ID.Epoch != r.members.Epoch || c.ID.Slot == 0 || c.ID.Slot > peerNumberMax {
 			return false
 		}
 	}
@@ -115,18 +115,18 @@ func (r *Replica) concludeValidation(in *instance) {
 		r.proposeNoOp(in)
 		return
 	}
-	r.stats.Waits++ // line 68
-	round.stage, round.sentAt = awaiting, r.now
+	r.stats.RecoveryWaits++ // line 68
+	round.stage, round.sentAt = awaitingConflicts, r.now
 	for _, c := range round.conflicts {
 		r.trackInstance(c.ID)
 		if waiting := r.waiters[c.ID]; r.lookup(c.ID).phase != Committed && !slices.Contains(waiting, in) {
 			r.waiters[c.ID] = append(waiting, in)
 		}
 	}
-	r.broadcast(0, Waiting{ID: in.id, Count: round.initialVotes})
+	r.broadcast(0, Waiting{ID: in.id, InitialVotes: round.initialVotes})
 	// Our own Waiting counts as well. Otherwise, if this replica is recovering both instances, neither recovery would be
 	// aware of the other one.
-	in.waitingCount = max(in.waitingCount, round.initialVotes)
+	in.maxWaitingVotes = max(in.maxWaitingVotes, round.initialVotes)
 	r.concludeAwaiting(in)
 	r.wakeWaiters(in)
 }
@@ -163,12 +163,12 @@ func mergeConflicts(all []Conflict) []Conflict {
 
 func (r *Replica) onWaiting(m Waiting) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || m.Count < 0 || m.Count > r.members.N() {
+	if !possible || m.InitialVotes < 0 || m.InitialVotes > r.members.N() {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
 	// Keep the largest count. It stays valid at later ballots, and even if the instance becomes a no-op (rule W6).
-	in.waitingCount = max(in.waitingCount, m.Count)
+	in.maxWaitingVotes = max(in.maxWaitingVotes, m.InitialVotes)
 	r.scheduleTimeout(in)
 	r.wakeWaiters(in)
 	return true
@@ -184,7 +184,7 @@ func (r *Replica) wakeWaiters(in *instance) {
 		delete(r.waiters, in.id)
 	}
 	for _, w := range waiting {
-		if w.round != nil && w.round.stage == awaiting {
+		if w.round != nil && w.round.stage == awaitingConflicts {
 			r.concludeAwaiting(w)
 		}
 	}
@@ -193,7 +193,7 @@ func (r *Replica) wakeWaiters(in *instance) {
 // concludeAwaiting implements lines 69-79. It ends the wait if one of the conditions is true.
 func (r *Replica) concludeAwaiting(in *instance) {
 	round := in.round
-	if round.stage != awaiting || r.concludeFromLateReply(in) {
+	if round.stage != awaitingConflicts || r.concludeFromLateReply(in) {
 		return
 	}
 	harmless := 0
@@ -221,7 +221,8 @@ func (r *Replica) concludeAwaiting(in *instance) {
 // excludesFastQuorum implements line 74. It reports whether the other instance is being recovered, too, and has been
 // pre-accepted without this one by so many replicas that this one cannot have had a fast quorum.
 func (r *Replica) excludesFastQuorum(other *instance) bool {
-	return other.waitingCount > 0 && (r.members.Baseline() || other.waitingCount > r.members.SlowQuorum()-r.members.E)
+	return other.maxWaitingVotes > 0 &&
+		(r.members.Baseline() || other.maxWaitingVotes > r.members.SlowQuorum()-r.members.E)
 }
 
 // concludeFromLateReply implements lines 76-79, which allow a reply from outside the quorum to end the wait. Otherwise,

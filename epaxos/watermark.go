@@ -46,7 +46,7 @@ func (r *Replica) RestoreTruncated(floor Dependencies) error {
 	}
 	w := &r.watermarks
 	for _, vector := range []Dependencies{
-		w.stable, w.truncated, w.dropped, w.sweepFloor, r.highestSlots, r.decided, r.executedDurably, r.applied,
+		w.stable, w.truncated, w.dropped, w.sweepFloor, r.highestSlots, r.decidedPrefix, r.executedDurably, r.appliedPrefix,
 	} {
 		vector.Raise(floor)
 	}
@@ -144,7 +144,7 @@ func (r *Replica) replyTruncated(from int, message Message) {
 // this requires the same report from all unsuspected voters.
 func (r *Replica) onTruncated(from int, m Truncated) bool {
 	column, votes := r.members.Column(m.ID.Replica)
-	if !votes || m.ID.Epoch != r.members.Epoch || m.ID.Slot == 0 || m.ID.Slot > numberMax {
+	if !votes || m.ID.Epoch != r.members.Epoch || m.ID.Slot == 0 || m.ID.Slot > peerNumberMax {
 		return false
 	}
 	if !r.highestSlots.Covers(column, m.ID.Slot) {
@@ -213,6 +213,6 @@ func (r *Replica) RewriteRecord(id InstanceID) bool {
 		return false
 	}
 	in.commandSaved = false
-	r.save(in, true)
+	r.queueRecord(in, true)
 	return true
 }

@@ -16,26 +16,26 @@ import (
 
 // savedState is the saved state of a replica: the commands that it has executed, in order.
 type savedState struct {
-	order     []epaxos.InstanceID
-	marks     []epaxos.InstanceID // instances that are saved as executed, including no-ops
-	floor     epaxos.Dependencies // records up to here are deleted; nil if none are
-	unwritten []epaxos.InstanceID // marks that are only in memory
+	order           []epaxos.InstanceID
+	executedMarks   []epaxos.InstanceID // instances that are saved as executed, including no-ops
+	truncatedPrefix epaxos.Dependencies // records up to here are deleted; nil if none are
+	unsavedMarks    []epaxos.InstanceID // marks that are only in memory
 }
 
 // restore starts a replica with the data on its disk. The state and the marks must be loaded first, so that nothing is
 // executed twice (rule K8).
 func (c *cluster) restore(s *host) {
-	for _, id := range s.durable.marks {
+	for _, id := range s.durable.executedMarks {
 		s.graph.Restore(id)
 	}
-	s.order, s.durable.unwritten = slices.Clone(s.durable.order), nil
-	for _, id := range s.order {
+	s.executionOrder, s.durable.unsavedMarks = slices.Clone(s.durable.order), nil
+	for _, id := range s.executionOrder {
 		for _, request := range c.commands[id].Requests {
 			s.applied[request.Number] = true
 		}
 	}
-	if s.durable.floor != nil {
-		if err := s.replica.RestoreTruncated(s.durable.floor); err != nil {
+	if s.durable.truncatedPrefix != nil {
+		if err := s.replica.RestoreTruncated(s.durable.truncatedPrefix); err != nil {
 			c.failf("integrity", "restore: %v", err)
 		}
 	}
@@ -58,54 +58,54 @@ func (c *cluster) writeBack(i int) {
 		return
 	}
 	c.failOn(s.disk.sync(len(s.disk.unsynced)))
-	s.durable.marks = append(s.durable.marks, s.durable.unwritten...)
-	s.durable.order, s.durable.unwritten = slices.Clone(s.order), nil
+	s.durable.executedMarks = append(s.durable.executedMarks, s.durable.unsavedMarks...)
+	s.durable.order, s.durable.unsavedMarks = slices.Clone(s.executionOrder), nil
 	s.replica.ExecutedDurably(s.graph.Executed())
-	c.progress.recordExecuted(s.graph.Executed(), i, c.members)
+	c.timeline.recordExecuted(s.graph.Executed(), i, c.members)
 	if c.rand.IntN(3) == 0 {
-		s.durable.floor = s.replica.Watermarks().Truncated
+		s.durable.truncatedPrefix = s.replica.Watermarks().Truncated
 		s.disk.synced = slices.DeleteFunc(s.disk.synced, func(r epaxos.Record) bool {
 			column, _ := c.members.Column(r.ID.Replica)
-			return s.durable.floor.Covers(column, r.ID.Slot)
+			return s.durable.truncatedPrefix.Covers(column, r.ID.Slot)
 		})
 	}
 }
 
-// executionHistory contains two points in the sequence of events: when an instance was committed, and when it had been
+// executionTimeline contains two points in the sequence of events: when an instance was committed, and when it had been
 // executed and saved by all replicas.
-type executionHistory struct {
-	clock     int
-	decidedAt map[epaxos.InstanceID]int
-	doneAt    map[epaxos.InstanceID]int
-	prefixes  []epaxos.Dependencies
-	stable    epaxos.Dependencies
+type executionTimeline struct {
+	clock            int
+	decidedAt        map[epaxos.InstanceID]int
+	stableAt         map[epaxos.InstanceID]int
+	executedPrefixes []epaxos.Dependencies
+	stable           epaxos.Dependencies
 }
 
-func newExecutionHistory() executionHistory {
-	return executionHistory{decidedAt: map[epaxos.InstanceID]int{}, doneAt: map[epaxos.InstanceID]int{}}
+func newExecutionTimeline() executionTimeline {
+	return executionTimeline{decidedAt: map[epaxos.InstanceID]int{}, stableAt: map[epaxos.InstanceID]int{}}
 }
 
-func (p *executionHistory) recordDecided(id epaxos.InstanceID) {
+func (p *executionTimeline) recordDecided(id epaxos.InstanceID) {
 	p.clock++
 	p.decidedAt[id] = p.clock
 }
 
-func (p *executionHistory) recordExecuted(prefix epaxos.Dependencies, by int, m epaxos.Membership) {
+func (p *executionTimeline) recordExecuted(prefix epaxos.Dependencies, by int, m epaxos.Membership) {
 	if p.stable == nil {
 		p.stable = make(epaxos.Dependencies, m.N())
 		for range m.N() {
-			p.prefixes = append(p.prefixes, make(epaxos.Dependencies, m.N()))
+			p.executedPrefixes = append(p.executedPrefixes, make(epaxos.Dependencies, m.N()))
 		}
 	}
-	p.prefixes[by].Raise(prefix)
+	p.executedPrefixes[by].Raise(prefix)
 	p.clock++
 	for column := range p.stable {
-		lowest := p.prefixes[0][column]
-		for _, other := range p.prefixes {
+		lowest := p.executedPrefixes[0][column]
+		for _, other := range p.executedPrefixes {
 			lowest = min(lowest, other[column])
 		}
 		for ; p.stable[column] < lowest; p.stable[column]++ {
-			p.doneAt[m.ID(column, p.stable[column]+1)] = p.clock
+			p.stableAt[m.ID(column, p.stable[column]+1)] = p.clock
 		}
 	}
 }
@@ -114,8 +114,8 @@ func (p *executionHistory) recordExecuted(prefix epaxos.Dependencies, by int, m 
 // replicas had executed one of them before the other was committed anywhere. We still check their order.
 func (c *cluster) exemptByK4(a, b epaxos.InstanceID) bool {
 	before := func(first, second epaxos.InstanceID) bool {
-		done, all := c.progress.doneAt[first]
-		return all && done < c.progress.decidedAt[second]
+		done, all := c.timeline.stableAt[first]
+		return all && done < c.timeline.decidedAt[second]
 	}
 	return before(a, b) || before(b, a)
 }
@@ -123,13 +123,13 @@ func (c *cluster) exemptByK4(a, b epaxos.InstanceID) bool {
 // checkTruncated compares the watermarks of each replica with what has been executed and saved by all replicas.
 func (c *cluster) checkTruncated() {
 	for i, s := range c.hosts {
-		if s.replica == nil || c.progress.stable == nil {
+		if s.replica == nil || c.timeline.stable == nil {
 			continue
 		}
 		w := s.replica.Watermarks()
-		if !w.Stable.CoversAll(w.Truncated) || !c.progress.stable.CoversAll(w.Stable) {
+		if !w.Stable.CoversAll(w.Truncated) || !c.timeline.stable.CoversAll(w.Stable) {
 			c.failf("agreement", "r%d truncates up to %v, has stable %v, executed by all is %v",
-				c.members.Voters[i], w.Truncated, w.Stable, c.progress.stable)
+				c.members.Voters[i], w.Truncated, w.Stable, c.timeline.stable)
 		}
 	}
 }
@@ -143,14 +143,14 @@ func (c *cluster) runTruncation() {
 		return
 	}
 	c.faults = faultConfig{
-		shortTimeouts: true, truncateOften: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.1,
-		loss: []float64{0, 0, 0.05}[c.rand.IntN(3)], crash: []float64{0, 0, 0, 0.05}[c.rand.IntN(4)],
+		shortTimeouts: true, truncateOften: true, delaySalt: c.rand.Uint64(), duplicateRate: float64(c.rand.IntN(3)) * 0.1,
+		lossRate: []float64{0, 0, 0.05}[c.rand.IntN(3)], crashRate: []float64{0, 0, 0, 0.05}[c.rand.IntN(4)],
 		crashAfterFast: c.rand.IntN(4) == 0, typeDelays: map[string]time.Duration{},
 	}
-	c.faults.delayedShare[kindOf(epaxos.PreAccept{})] = []float64{0.1, 0.3, 0.5}[c.rand.IntN(3)]
-	c.faults.delayedShare[kindOf(epaxos.Commit{})] = []float64{0, 0, 0.3}[c.rand.IntN(3)]
+	c.faults.delayedShare[messageTypeIndex(epaxos.PreAccept{})] = []float64{0.1, 0.3, 0.5}[c.rand.IntN(3)]
+	c.faults.delayedShare[messageTypeIndex(epaxos.Commit{})] = []float64{0, 0, 0.3}[c.rand.IntN(3)]
 	for _, kind := range []epaxos.Message{epaxos.PreAcceptReply{}, epaxos.Recover{}, epaxos.ValidateReply{}} {
-		c.faults.delayedShare[kindOf(kind)] = []float64{0, 0, 0.1}[c.rand.IntN(3)]
+		c.faults.delayedShare[messageTypeIndex(kind)] = []float64{0, 0, 0.1}[c.rand.IntN(3)]
 	}
 	for i := range n { // some learn of the progress late
 		if c.rand.IntN(3) == 0 {
@@ -170,7 +170,7 @@ func (c *cluster) runTruncation() {
 		at := c.rand.IntN(n)
 		c.after(time.Duration(c.rand.IntN(5000))*time.Millisecond, func() { c.crash(at) })
 	}
-	c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
+	c.runUntil(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 }
 
 // runLatePreAccept is a run with one late command. Its PreAccepts arrive after the watermarks have passed an
@@ -206,7 +206,7 @@ func (c *cluster) runLatePreAccept() {
 	for range 3 {
 		c.suspectAt(restartAt+time.Duration(300+c.rand.IntN(1500))*time.Millisecond, second, first, true)
 	}
-	c.run(c.now + time.Duration(4+c.rand.IntN(4))*time.Second)
+	c.runUntil(c.now + time.Duration(4+c.rand.IntN(4))*time.Second)
 }
 
 // TestRandomTruncation runs only schedules for watermarks.
@@ -225,9 +225,9 @@ func TestRandomTruncation(t *testing.T) {
 					runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s.membership(), true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
-				total.Truncated += c.total.Truncated
-				total.Validations += c.total.Validations
-				total.Malformed += c.total.Malformed
+				total.Truncated += c.totalStats.Truncated
+				total.Validations += c.totalStats.Validations
+				total.Malformed += c.totalStats.Malformed
 			}
 			t.Logf("truncated %d, validations %d", total.Truncated, total.Validations)
 			if total.Truncated == 0 || total.Malformed > 0 {

@@ -16,26 +16,26 @@ import (
 // instantCluster consists of three replicas. Messages arrive at once unless they are held back by the test. All
 // committed commands are also executed and saved. The disks are not checked.
 type instantCluster struct {
-	t        *testing.T
-	members  epaxos.Membership
-	replicas []*epaxos.Replica
-	graphs   []*graph.Graph
-	indexes  [3]*deps.Index
-	records  [][]epaxos.Record
-	now      time.Duration
-	hold     func(epaxos.Envelope) bool
-	held     []epaxos.Envelope
-	sent     []epaxos.Envelope
-	fast     map[epaxos.InstanceID]bool
-	next     epaxos.ProposalID
-	reads    []epaxos.ReadPoint
+	t            *testing.T
+	members      epaxos.Membership
+	replicas     []*epaxos.Replica
+	graphs       []*graph.Graph
+	indexes      [3]*deps.Index
+	records      [][]epaxos.Record
+	now          time.Duration
+	shouldHold   func(epaxos.Envelope) bool
+	held         []epaxos.Envelope
+	sent         []epaxos.Envelope
+	tookFastPath map[epaxos.InstanceID]bool
+	lastProposal epaxos.ProposalID
+	reads        []epaxos.ReadPoint
 }
 
 func newInstantCluster(t *testing.T) *instantCluster {
 	c := &instantCluster{
 		t: t, members: quorumConfig{3, 1, 1}.membership(), replicas: make([]*epaxos.Replica, 3),
 		graphs: make([]*graph.Graph, 3), records: make([][]epaxos.Record, 3),
-		hold: func(epaxos.Envelope) bool { return false }, fast: map[epaxos.InstanceID]bool{},
+		shouldHold: func(epaxos.Envelope) bool { return false }, tookFastPath: map[epaxos.InstanceID]bool{},
 	}
 	for i := range c.replicas {
 		c.boot(i, nil)
@@ -84,7 +84,7 @@ func (c *instantCluster) processReady(i int) {
 			g.Commit(d.ID, d.Command, d.Deps)
 		}
 		for _, l := range ready.Led {
-			c.fast[l.ID] = l.Fast
+			c.tookFastPath[l.ID] = l.Fast
 		}
 		c.reads = append(c.reads, ready.Reads...)
 		for g.PopComponent() != nil { //nolint:revive // nothing is applied
@@ -93,7 +93,7 @@ func (c *instantCluster) processReady(i int) {
 		r.ExecutedDurably(g.Executed())
 		for _, e := range messages {
 			c.sent = append(c.sent, e)
-			if c.hold(e) {
+			if c.shouldHold(e) {
 				c.held = append(c.held, e)
 				continue
 			}
@@ -111,9 +111,9 @@ func (c *instantCluster) deliver(e epaxos.Envelope) {
 // put proposes a write and returns its instance.
 func (c *instantCluster) put(i int, key string) epaxos.InstanceID {
 	c.t.Helper()
-	c.next++
+	c.lastProposal++
 	slot := c.replicas[i].NextSlot()
-	require.NoError(c.t, c.replicas[i].Propose(c.now, c.next, epaxos.Request{}, write(key)))
+	require.NoError(c.t, c.replicas[i].Propose(c.now, c.lastProposal, epaxos.Request{}, writeFootprint(key)))
 	c.processReady(i)
 	return c.members.ID(i, slot)
 }
@@ -139,7 +139,7 @@ func (c *instantCluster) wantTruncated(i int, want ...epaxos.Slot) {
 
 func (c *instantCluster) wantFast(id epaxos.InstanceID, want bool) {
 	c.t.Helper()
-	if got, led := c.fast[id]; !led || got != want {
+	if got, led := c.tookFastPath[id]; !led || got != want {
 		c.t.Fatalf("%v is decided fast: %v, want %v", id, got, want)
 	}
 }
@@ -155,7 +155,7 @@ func gossipFrom(from int) func(epaxos.Envelope) bool {
 // before.
 func TestK3TruncatesWhatAllHaveExecuted(t *testing.T) {
 	c := newInstantCluster(t)
-	c.hold = gossipFrom(3)
+	c.shouldHold = gossipFrom(3)
 	for i := range 200 {
 		c.put(i%2, fmt.Sprint("k", i%7))
 	}
@@ -166,7 +166,7 @@ func TestK3TruncatesWhatAllHaveExecuted(t *testing.T) {
 	if lags := c.replicas[0].Watermarks().Lags; lags[1].Replica != 3 || lags[1].Instances != 200 || lags[1].Duration == 0 {
 		t.Fatalf("no replica reports that r3 is behind: %+v", lags)
 	}
-	c.hold = func(epaxos.Envelope) bool { return false }
+	c.shouldHold = func(epaxos.Envelope) bool { return false }
 	c.gossipRounds(12) // r3 seldom repeats gossip that contains nothing new
 	for i, r := range c.replicas {
 		c.wantTruncated(i, 100, 100, 0)
@@ -190,7 +190,7 @@ func TestK3IndexTruncationKeepsUp(t *testing.T) {
 	for round := range 20 {
 		var f epaxos.Footprint
 		for i := range keys {
-			f = append(f, write(fmt.Sprint(round, "/", i))...)
+			f = append(f, writeFootprint(fmt.Sprint(round, "/", i))...)
 		}
 		require.NoError(t, c.replicas[0].Propose(c.now, epaxos.ProposalID(round+1), epaxos.Request{}, f))
 		c.processReady(0)
@@ -208,7 +208,7 @@ func TestK1FastPathSurvivesTruncation(t *testing.T) {
 	for i := range 30 {
 		c.put(i%3, "x")
 	}
-	c.hold = func(e epaxos.Envelope) bool { // r2 receives nothing, so its S is lower than that of the others
+	c.shouldHold = func(e epaxos.Envelope) bool { // r2 receives nothing, so its S is lower than that of the others
 		_, gossip := e.Message.(epaxos.Gossip)
 		return gossip && e.To == 2
 	}
@@ -220,7 +220,7 @@ func TestK1FastPathSurvivesTruncation(t *testing.T) {
 		c.wantFast(c.put(i, "x"), true)
 		c.wantFast(c.put(i, fmt.Sprint("never used before ", i)), true)
 	}
-	c.hold = func(epaxos.Envelope) bool { return false }
+	c.shouldHold = func(epaxos.Envelope) bool { return false }
 	c.gossipRounds(12)
 	c.wantTruncated(0, 12, 12, 12)
 	for i := range 3 {
@@ -243,7 +243,7 @@ func TestK2VotesIncludeTruncatedInstances(t *testing.T) {
 
 	// If a replica has deleted instances, all of them must be reported in its vote.
 	late := epaxos.PreAccept{
-		ID: c.members.ID(0, 9), Command: &epaxos.Command{Footprint: write("x")}, Initial: epaxos.Dependencies{2, 0, 0},
+		ID: c.members.ID(0, 9), Command: &epaxos.Command{Footprint: writeFootprint("x")}, Initial: epaxos.Dependencies{2, 0, 0},
 	}
 	c.sent = nil
 	c.deliver(epaxos.Envelope{From: 1, To: 2, Message: late})
@@ -263,7 +263,7 @@ func TestK4ValidateOmitsStableInstances(t *testing.T) {
 		t.Fatalf("stable %v, truncated %v", w.Stable, w.Truncated)
 	}
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
-	id, command := c.members.ID(0, 1), &epaxos.Command{Footprint: write("x")}
+	id, command := c.members.ID(0, 1), &epaxos.Command{Footprint: writeFootprint("x")}
 	c.sent = nil
 	c.deliver(epaxos.Envelope{From: 2, To: 3, Message: epaxos.Recover{ID: id, Ballot: ballot}})
 	c.deliver(epaxos.Envelope{From: 2, To: 3, Message: epaxos.Validate{
@@ -280,7 +280,7 @@ func TestK4RecoveryIgnoresStableConflicts(t *testing.T) {
 	c := newInstantCluster(t)
 	x := c.put(1, "x")
 	c.gossipRounds(3)
-	c.hold = func(e epaxos.Envelope) bool {
+	c.shouldHold = func(e epaxos.Envelope) bool {
 		_, reply := e.Message.(epaxos.ValidateReply)
 		return e.From == 1 || e.To == 1 || reply
 	}
@@ -320,7 +320,7 @@ func TestK6TruncatedInstanceIsNotRecreated(t *testing.T) {
 	c.gossipRounds(3)
 	c.wantTruncated(2, 1, 0, 0)
 	ballot := epaxos.Ballot{Number: 5, Replica: 2}
-	full := epaxos.Value{Kind: epaxos.Full, Command: &epaxos.Command{Footprint: write("x")}}
+	full := epaxos.Value{Kind: epaxos.Full, Command: &epaxos.Command{Footprint: writeFootprint("x")}}
 	zero := make(epaxos.Dependencies, 3)
 	ids := []epaxos.InstanceID{a}
 	for _, test := range []struct {
@@ -337,7 +337,7 @@ func TestK6TruncatedInstanceIsNotRecreated(t *testing.T) {
 		{epaxos.RecoverReply{ID: a, Ballot: ballot}, 2, false},
 		{epaxos.Validate{ID: a, Ballot: ballot, Command: full.Command, Initial: zero}, 2, true},
 		{epaxos.ValidateReply{ID: a, Ballot: ballot}, 2, false},
-		{epaxos.Waiting{ID: a, Count: 1}, 2, false},
+		{epaxos.Waiting{ID: a, InitialVotes: 1}, 2, false},
 		{epaxos.Refusal{ID: a, Promised: ballot}, 2, false},
 		{epaxos.TryRecover{IDs: ids}, 2, true},
 		{epaxos.Fetch{IDs: ids}, 2, true},
@@ -416,7 +416,7 @@ func TestK7RestartFromTruncatedLog(t *testing.T) {
 // Rule K7: a rewritten record must be complete, because it replaces all earlier ones.
 func TestK7RewrittenRecordIsComplete(t *testing.T) {
 	c := newInstantCluster(t)
-	c.hold = func(e epaxos.Envelope) bool { return e.To == 3 }
+	c.shouldHold = func(e epaxos.Envelope) bool { return e.To == 3 }
 	a := c.put(0, "x")
 	r := c.replicas[0]
 	if !r.RewriteRecord(a) {
@@ -460,7 +460,7 @@ func TestK5RestartWhileAnotherIsDown(t *testing.T) {
 		c.put(i%3, fmt.Sprint("later", i))
 	}
 	c.gossipRounds(6)
-	c.hold = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.shouldHold = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	c.replicas[0].Suspect(c.now, 3, true)
 	c.replicas[1].Suspect(c.now, 3, true)
 	c.boot(0, floor)
@@ -468,7 +468,7 @@ func TestK5RestartWhileAnotherIsDown(t *testing.T) {
 	c.gossipRounds(20)
 	id := c.put(0, "x")
 	c.gossipRounds(20)
-	if !c.fast[id] {
+	if !c.tookFastPath[id] {
 		t.Fatalf("%v took the slow path: r1 has %+v, r2 %+v", id,
 			c.replicas[0].Watermarks(), c.replicas[1].Watermarks())
 	}

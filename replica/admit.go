@@ -6,14 +6,15 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// admit returns an error if the user of a request has no room for what the request would add to the state (rule U7).
-func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
+// admitRequest returns an error if the user of a request has no room for what the request would add to the state (rule
+// U7).
+func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 	u, err := n.state.User(request.User)
 	switch {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.IsControl()):
+	case !u.Admin && (n.diskSpace == spaceCritical || n.diskSpace == spaceLow && f.IsControl()):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.Admit(u, request)

@@ -42,7 +42,7 @@ func (c *testCluster) executeAs(user string, op wire.Op) error {
 }
 
 func TestTimersAreShared(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{Bytes: 2000})
+	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 2000})
 	for _, user := range []string{"greedy", "modest"} {
 		c.setUser(wire.User{Name: user, Write: []string{user}})
 		var err error
@@ -58,7 +58,7 @@ func TestTimersAreShared(t *testing.T) {
 
 func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
 	c := newTestCluster(t, 1)
-	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 1000})
+	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
 	const many = 600
 	c.setUser(wire.User{Name: "greedy", Read: []string{""}})
 	other := sessionOf(many + 1)
@@ -82,10 +82,10 @@ func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
 
 func TestUsersCannotPinUnlimitedData(t *testing.T) {
 	c := newTestCluster(t, 1)
-	c.configs[0].Snapshots.Bytes = 100 << 10
+	c.configs[0].Snapshots.SavedBytesMax = 100 << 10
 	c.crash(0)
 	c.setUser(wire.User{Name: "reader", Read: []string{"r"}})
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
 	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "reader"}, control.Footprint())
 	for range 20 {
 		c.put(0, "k", string(make([]byte, 10<<10)))

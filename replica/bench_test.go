@@ -18,21 +18,21 @@ import (
 type nullStore struct {
 	storage.Store // not used
 
-	last  uint64
-	state map[string][]byte
+	lastGroup uint64
+	state     map[string][]byte
 }
 
 func (s *nullStore) BatchBytesMax() int { return 4 << 20 }
-func (s *nullStore) LastGroup() uint64  { return s.last }
+func (s *nullStore) LastGroup() uint64  { return s.lastGroup }
 func (s *nullStore) Held() uint64       { return 0 }
 
 func (s *nullStore) Staged() ([]byte, error) { return nil, nil }
 
 // benchCluster is a cluster whose messages are delivered immediately.
 type benchCluster struct {
-	nodes    []*replica.Node
-	proposal epaxos.ProposalID
-	answers  int
+	nodes        []*replica.Node
+	lastProposal epaxos.ProposalID
+	answerCount  int
 }
 
 func newBenchCluster(tb testing.TB, replicas int) *benchCluster {
@@ -43,7 +43,7 @@ func newBenchCluster(tb testing.TB, replicas int) *benchCluster {
 	p := &benchCluster{}
 	for _, id := range ids {
 		config := configOf(id, &nullStore{state: map[string][]byte{}}, replicas)
-		config.WriteBack = 100 * time.Millisecond
+		config.WriteBackDelay = 100 * time.Millisecond
 		n, err := replica.New(config)
 		require.NoError(tb, err)
 		p.nodes = append(p.nodes, n)
@@ -58,19 +58,19 @@ func newBenchCluster(tb testing.TB, replicas int) *benchCluster {
 	return p
 }
 
-// round proposes a batch of puts at each node and runs turns until all of them have a result.
-func (p *benchCluster) round(tb testing.TB, now time.Duration, batch int, value []byte) {
-	want := p.answers + batch*len(p.nodes)
+// runPutRound proposes a batch of puts at each node and runs turns until all of them have a result.
+func (p *benchCluster) runPutRound(tb testing.TB, now time.Duration, batch int, value []byte) {
+	want := p.answerCount + batch*len(p.nodes)
 	for i, n := range p.nodes {
 		for j := range batch {
 			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "c%d-%d", i, j), Value: value})
 			footprint, err := kv.Machine{}.Footprint(payload)
 			require.NoError(tb, err)
-			p.proposal++
-			require.NoError(tb, n.Propose(now, p.proposal, epaxos.Request{Payload: payload}, footprint))
+			p.lastProposal++
+			require.NoError(tb, n.Propose(now, p.lastProposal, epaxos.Request{Payload: payload}, footprint))
 		}
 	}
-	for p.answers < want {
+	for p.answerCount < want {
 		p.turn(tb, now)
 	}
 }
@@ -86,7 +86,7 @@ func (p *benchCluster) turn(tb testing.TB, now time.Duration) {
 		}
 		answers, err := n.Execute(now)
 		require.NoError(tb, err)
-		p.answers += len(answers)
+		p.answerCount += len(answers)
 		for to, frame := range frames {
 			if frame == nil {
 				continue
@@ -107,17 +107,17 @@ func BenchmarkPut(b *testing.B) {
 			value := make([]byte, 64)
 			now := time.Second
 			b.ReportAllocs()
-			for p.answers < b.N {
-				p.round(b, now, 128, value)
+			for p.answerCount < b.N {
+				p.runPutRound(b, now, 128, value)
 				now += 5 * time.Millisecond
 			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(p.answers), "ns/put")
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(p.answerCount), "ns/put")
 		})
 	}
 }
 
 func (s *nullStore) Save(batch storage.Batch) error {
-	s.last++
+	s.lastGroup++
 	for _, w := range batch.Writes {
 		s.state[string(w.Key)] = w.Value
 	}

@@ -15,7 +15,7 @@ func TestBacklogGetsHalfOfTheTime(t *testing.T) {
 		turns   uint64
 	}{{true, time.Millisecond, 1}, {true, 50 * time.Millisecond, 5}, {true, time.Hour, 10}, {false, time.Hour, 1}} {
 		n.workLeft = test.backlog
-		n.NotePause(test.pause)
+		n.NoteTimeSinceExecute(test.pause)
 		if work := n.newBudget().workLimit; work != test.turns*TurnWork {
 			t.Errorf("%+v: the budget is %d", test, work)
 		}

@@ -109,7 +109,7 @@ func TestUnawaitedReadsAreSkipped(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.put(0, "k", "v")
 	c.runFor(time.Second)
-	c.configs[0].Awaited = func(epaxos.ProposalID) bool { return false }
+	c.configs[0].IsAwaited = func(epaxos.ProposalID) bool { return false }
 	c.crash(0)
 	c.exchangeHellos()
 	for _, stale := range []bool{false, true} {

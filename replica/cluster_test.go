@@ -33,7 +33,7 @@ func newTestCluster(t *testing.T, replicas int) *testCluster {
 	for i := range replicas {
 		store := memstore.New(memstore.Options{})
 		config := configOf(epaxos.ReplicaID(i+1), store, replicas)
-		config.WriteBack = 100 * time.Millisecond
+		config.WriteBackDelay = 100 * time.Millisecond
 		c.stores, c.configs, c.nodes = append(c.stores, store), append(c.configs, config), append(c.nodes, nil)
 		c.start(i)
 	}

@@ -13,25 +13,25 @@ import (
 
 // CompactionConfig configures when old log groups are deleted (rule K7 in docs/protocol.md).
 type CompactionConfig struct {
-	Groups int // delete once this many of the oldest groups are obsolete
-	Bytes  int // or once they have this many bytes
-	// Segment is the number of consecutive groups to be tracked and deleted together.
-	Segment int
+	GroupsMin int // delete once this many of the oldest groups are obsolete
+	BytesMin  int // or once they have this many bytes
+	// SegmentGroups is the number of consecutive groups to be tracked and deleted together.
+	SegmentGroups int
 }
 
 // NoCompaction keeps the whole log.
-var NoCompaction = CompactionConfig{Groups: math.MaxInt, Bytes: math.MaxInt}
+var NoCompaction = CompactionConfig{GroupsMin: math.MaxInt, BytesMin: math.MaxInt}
 
 // With these defaults, the log covers a few seconds, and one turn in several hundred deletes groups.
 const (
-	compactionGroups  = 256
-	compactionBytes   = 4 << 20
-	compactionSegment = 64
+	compactionGroupsDefault = 256
+	compactionBytesDefault  = 4 << 20
+	segmentGroupsDefault    = 64
 )
 
 const (
 	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
-	rewriteMax          = 512     // records rewritten in one turn; a single group may exceed it
+	rewriteRecordsMax   = 512     // records rewritten in one turn; a single group may exceed it
 	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above a gap
 	rewriteLookahead    = 1024    // segments that worthRewriting examines
 )
@@ -39,39 +39,39 @@ const (
 // logSegment is a number of consecutive log groups.
 type logSegment struct {
 	lastGroup    uint64
-	groups       int
+	groupCount   int
 	bytes        int
 	highestSlots epaxos.Dependencies // no record in the segment has a higher slot
 }
 
 // truncationPlan describes the beginning of the log that the next group with applied state deletes.
 type truncationPlan struct {
-	groups int
-	floor  epaxos.Dependencies // we do not need the records up to here
+	groupCount int
+	floor      epaxos.Dependencies // we do not need the records up to here
 }
 
 // compactor decides which of the oldest log groups to delete (rule K7). To do this, it only needs the highest slots of
 // a segment.
 type compactor struct {
-	config   CompactionConfig
-	store    storage.Store
-	members  epaxos.Membership
-	segments []logSegment        // the last one can still grow
-	pending  epaxos.Dependencies // highest slots of the records that are not in a group yet
-	bytes    int
-	plan     *truncationPlan
+	config       CompactionConfig
+	store        storage.Store
+	members      epaxos.Membership
+	segments     []logSegment        // the last one can still grow
+	pendingSlots epaxos.Dependencies // highest slots of the records that are not in a group yet
+	logBytes     int
+	plan         *truncationPlan
 }
 
 func newCompactor(store storage.Store, c CompactionConfig) compactor {
 	return compactor{store: store, config: CompactionConfig{
-		Groups: cmp.Or(c.Groups, compactionGroups), Bytes: cmp.Or(c.Bytes, compactionBytes),
-		Segment: cmp.Or(c.Segment, compactionSegment),
+		GroupsMin: cmp.Or(c.GroupsMin, compactionGroupsDefault), BytesMin: cmp.Or(c.BytesMin, compactionBytesDefault),
+		SegmentGroups: cmp.Or(c.SegmentGroups, segmentGroupsDefault),
 	}}
 }
 
 // beginEpoch resets the highest slots for a new epoch. The records in earlier groups are no longer needed.
 func (c *compactor) beginEpoch(m epaxos.Membership) {
-	c.members, c.pending, c.plan = m, make(epaxos.Dependencies, m.N()), nil
+	c.members, c.pendingSlots, c.plan = m, make(epaxos.Dependencies, m.N()), nil
 	for i := range c.segments {
 		c.segments[i].highestSlots = make(epaxos.Dependencies, m.N())
 	}
@@ -80,43 +80,43 @@ func (c *compactor) beginEpoch(m epaxos.Membership) {
 // addRecord adds a record to the next group.
 func (c *compactor) addRecord(id epaxos.InstanceID) {
 	if column, votes := c.members.Column(id.Replica); votes {
-		c.pending[column] = max(c.pending[column], id.Slot)
+		c.pendingSlots[column] = max(c.pendingSlots[column], id.Slot)
 	}
 }
 
 // addGroup adds a saved group. All groups of one flush get the same highest slots.
 func (c *compactor) addGroup(number uint64, bytes, dropped int) {
 	last := len(c.segments) - 1
-	if last < 0 || c.segments[last].groups >= c.config.Segment || c.segments[last].bytes >= segmentBytes {
+	if last < 0 || c.segments[last].groupCount >= c.config.SegmentGroups || c.segments[last].bytes >= segmentBytes {
 		c.segments = append(c.segments, logSegment{highestSlots: make(epaxos.Dependencies, c.members.N())})
 		last++
 	}
 	s := &c.segments[last]
 	s.lastGroup = number
-	s.groups++
+	s.groupCount++
 	s.bytes += bytes
-	s.highestSlots.Raise(c.pending)
-	c.bytes += bytes
+	s.highestSlots.Raise(c.pendingSlots)
+	c.logBytes += bytes
 	if dropped > 0 {
-		c.drop(dropped)
+		c.dropGroups(dropped)
 		c.plan = nil
 	}
 }
 
 // endFlush ends a flush, after which no record is pending.
-func (c *compactor) endFlush() { clear(c.pending) }
+func (c *compactor) endFlush() { clear(c.pendingSlots) }
 
-// drop removes deleted groups. If only a part of a segment was deleted, the size of the rest is estimated.
-func (c *compactor) drop(groups int) {
+// dropGroups removes deleted groups. If only a part of a segment was deleted, the size of the rest is estimated.
+func (c *compactor) dropGroups(groups int) {
 	for groups > 0 {
 		s := &c.segments[0]
-		part := min(groups, s.groups)
-		bytes := s.bytes * part / s.groups
+		part := min(groups, s.groupCount)
+		bytes := s.bytes * part / s.groupCount
 		groups -= part
-		s.groups -= part
+		s.groupCount -= part
 		s.bytes -= bytes
-		c.bytes -= bytes
-		if s.groups == 0 {
+		c.logBytes -= bytes
+		if s.groupCount == 0 {
 			c.segments = c.segments[1:]
 		}
 	}
@@ -129,7 +129,7 @@ func (c *compactor) obsoletePrefix(floor epaxos.Dependencies) (groups, bytes int
 		if !floor.CoversAll(s.highestSlots) {
 			break
 		}
-		groups += s.groups
+		groups += s.groupCount
 		bytes += s.bytes
 	}
 	return groups, bytes
@@ -137,7 +137,7 @@ func (c *compactor) obsoletePrefix(floor epaxos.Dependencies) (groups, bytes int
 
 // worthTruncating reports whether it is worth deleting this much.
 func (c *compactor) worthTruncating(groups, bytes int) bool {
-	return groups >= c.config.Groups || groups > 0 && bytes >= c.config.Bytes
+	return groups >= c.config.GroupsMin || groups > 0 && bytes >= c.config.BytesMin
 }
 
 // worthRewriting reports whether there are only a few records in the oldest segment that prevent us from deleting
@@ -146,7 +146,7 @@ func (c *compactor) worthRewriting(floor epaxos.Dependencies) bool {
 	groups, bytes := 0, 0
 	for i := 1; i < min(len(c.segments)-1, rewriteLookahead); i++ {
 		if s := &c.segments[i]; floor.CoversAll(s.highestSlots) {
-			groups += s.groups
+			groups += s.groupCount
 			bytes += s.bytes
 		}
 	}
@@ -164,7 +164,7 @@ func (c *compactor) planTruncation(e *epoch) error {
 	if !strays && !c.worthTruncating(groups, bytes) {
 		return nil
 	}
-	if len(e.executedAbove()) > executedAboveGapMax {
+	if len(e.executedAbovePrefix()) > executedAboveGapMax {
 		// Such a gap closes soon. This check comes first, because records would otherwise be rewritten again in each tick.
 		return nil
 	}
@@ -175,7 +175,7 @@ func (c *compactor) planTruncation(e *epoch) error {
 		}
 	}
 	if groups > 0 {
-		c.plan = &truncationPlan{groups: groups, floor: floor.Clone()}
+		c.plan = &truncationPlan{groupCount: groups, floor: floor.Clone()}
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 		if err != nil {
 			return fmt.Errorf("log group %d: %w", number, err)
 		}
-		if groups > 0 && len(strays)+len(group.Records) > rewriteMax {
+		if groups > 0 && len(strays)+len(group.Records) > rewriteRecordsMax {
 			return errStopIteration
 		}
 		groups++
@@ -220,12 +220,12 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	for _, p := range n.peers.all {
 		// If a group that contained the position of a peer is deleted, the position must be saved again.
-		p.positionUnsaved = p.positionUnsaved || p.position.Group > 0
+		p.positionUnsaved = p.positionUnsaved || p.logPosition.Group > 0
 	}
 	plan := n.compactor.plan
 	n.compactor.plan = nil
 	return wire.Group{
-		Executed: n.executedAbove(), Prefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
-		Origin: n.receiver.origin, PeerPositions: n.peers.takePositions(),
-	}, plan.groups
+		Executed: n.executedAbovePrefix(), ExecutedPrefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
+		Origin: n.stateReceiver.origin, PeerPositions: n.peers.takePositions(),
+	}, plan.groupCount
 }

@@ -25,7 +25,7 @@ func (c *compactor) saveGroup(number uint64, bytes int, slots ...epaxos.Slot) {
 }
 
 func TestCompactorCoversAPrefix(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Groups: 4, Bytes: 100, Segment: 2})
+	c := newTestCompactor(CompactionConfig{GroupsMin: 4, BytesMin: 100, SegmentGroups: 2})
 	for i := range 10 {
 		c.saveGroup(uint64(i+1), 10, epaxos.Slot(i+1), epaxos.Slot((i+1)%2))
 	}
@@ -51,25 +51,25 @@ func TestCompactorCoversAPrefix(t *testing.T) {
 }
 
 func TestCompactorDrop(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Segment: 4})
+	c := newTestCompactor(CompactionConfig{SegmentGroups: 4})
 	for i := range 10 {
 		c.saveGroup(uint64(i+1), 10, 1)
 	}
-	c.plan = &truncationPlan{groups: 6}
+	c.plan = &truncationPlan{groupCount: 6}
 	c.addGroup(11, 10, 6)
 	kept, bytes := 0, 0
 	for _, s := range c.segments {
-		kept += s.groups
+		kept += s.groupCount
 		bytes += s.bytes
 	}
-	if kept != 5 || bytes != 50 || c.bytes != 50 || c.plan != nil {
-		t.Errorf("%d groups of %d bytes are kept, %d in all; plan %v", kept, bytes, c.bytes, c.plan)
+	if kept != 5 || bytes != 50 || c.logBytes != 50 || c.plan != nil {
+		t.Errorf("%d groups of %d bytes are kept, %d in all; plan %v", kept, bytes, c.logBytes, c.plan)
 	}
 }
 
 // If a record is not in a group yet, it belongs to the next one.
 func TestCompactorKeepsPendingRecords(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Segment: 1})
+	c := newTestCompactor(CompactionConfig{SegmentGroups: 1})
 	c.addRecord(c.members.ID(0, 7))
 	c.addGroup(1, 1, 0)
 	c.addGroup(2, 1, 0) // of the same flush, so it may contain the record, too
@@ -88,7 +88,7 @@ func TestCompactorKeepsPendingRecords(t *testing.T) {
 func TestCompactorRewritesOnlyIfWorthwhile(t *testing.T) {
 	for covered, want := range map[int]bool{3: false, 4: true} {
 		t.Run(fmt.Sprint(covered), func(t *testing.T) {
-			c := newTestCompactor(CompactionConfig{Groups: 4, Segment: 1})
+			c := newTestCompactor(CompactionConfig{GroupsMin: 4, SegmentGroups: 1})
 			c.saveGroup(1, 1, 100)
 			for i := range covered + 1 {
 				c.saveGroup(uint64(i+2), 1, 1)

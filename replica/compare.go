@@ -17,19 +17,19 @@ var ErrDiverged = errors.New("the state of this replica differs from that of the
 // Comparison is the result of comparing the state of this replica with those of the other voters.
 type Comparison struct {
 	epaxos.Checksum                    // checksum of this replica; zero if there is no result yet
-	At              time.Duration      // when this replica reported it
-	Equal           []epaxos.ReplicaID // voters with the same checksum, including this one
-	Different       []epaxos.ReplicaID // voters with another checksum
-	Majority        bool               // Equal is a majority of the voters
+	ReportedAt      time.Duration      // when this replica reported it
+	EqualVoters     []epaxos.ReplicaID // voters with the same checksum, including this one
+	DifferentVoters []epaxos.ReplicaID // voters with another checksum
+	InMajority      bool               // Equal is a majority of the voters
 }
 
 // stateComparer is the progress of the comparisons.
 type stateComparer struct {
-	reported   epaxos.Checksum
-	reportedAt time.Duration
-	proposed   epaxos.ProposalID
-	proposedAt time.Duration
-	result     Comparison // the newest one with a majority or a difference
+	reportedChecksum epaxos.Checksum
+	reportedAt       time.Duration
+	snapshotProposal epaxos.ProposalID
+	proposedAt       time.Duration
+	result           Comparison // the newest one with a majority or a difference
 }
 
 // compareStates reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it
@@ -39,8 +39,8 @@ func (n *Node) compareStates() error {
 	if period == 0 {
 		return nil
 	}
-	if own := n.snapshots.Checksum(); own != c.reported {
-		c.reported, c.reportedAt = own, n.now
+	if own := n.snapshots.Checksum(); own != c.reportedChecksum {
+		c.reportedChecksum, c.reportedAt = own, n.now
 		n.peers.find(n.config.ID).checksum = own
 		for _, id := range n.membership.Voters {
 			n.send(id, own)
@@ -48,32 +48,32 @@ func (n *Node) compareStates() error {
 		return nil // the reports must leave before this replica can stop
 	}
 	// Each snapshot postpones the next one everywhere, so only the first live voter proposes as a rule.
-	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.rank())*period/4
+	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.ownRank())*period/4
 	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil {
-		n.core.Cancel(c.proposed)
-		c.proposed, c.proposedAt = n.nextInternalID(), n.now
-		control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1}
+		n.core.Cancel(c.snapshotProposal)
+		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
+		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}
 		request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
 		// Node.Propose would refuse this while clients keep many snapshots. After an error, we wait for the next period.
-		_ = n.core.Propose(n.now, c.proposed, request, control.Footprint())
+		_ = n.core.Propose(n.now, c.snapshotProposal, request, control.Footprint())
 	}
 	return c.evaluate(n.peers.all, n.membership.N())
 }
 
 // evaluate updates the result if there are new reports about the snapshot that this replica has reported.
 func (c *stateComparer) evaluate(peers []*peer, voters int) error {
-	counts := func(p *peer) bool { return p.votes && p.checksum.Snapshot == c.reported.Snapshot }
+	counts := func(p *peer) bool { return p.isVoter && p.checksum.Snapshot == c.reportedChecksum.Snapshot }
 	reports := 0
 	for _, p := range peers {
 		if counts(p) {
 			reports++
 		}
 	}
-	known := c.result.Checksum == c.reported && reports <= len(c.result.Equal)+len(c.result.Different)
-	if known || c.reported.Snapshot.IsZero() {
+	known := c.result.Checksum == c.reportedChecksum && reports <= len(c.result.EqualVoters)+len(c.result.DifferentVoters)
+	if known || c.reportedChecksum.Snapshot.IsZero() {
 		return nil
 	}
-	result, bySum := Comparison{Checksum: c.reported, At: c.reportedAt}, map[uint64][]epaxos.ReplicaID{}
+	result, bySum := Comparison{Checksum: c.reportedChecksum, ReportedAt: c.reportedAt}, map[uint64][]epaxos.ReplicaID{}
 	for _, p := range peers {
 		if !counts(p) {
 			continue
@@ -86,10 +86,10 @@ func (c *stateComparer) evaluate(peers []*peer, voters int) error {
 			return fmt.Errorf("the checksum at snapshot %v is %016x here, and %016x at replicas %d: %w",
 				result.Snapshot, result.Sum, sum, bySum[sum], ErrDiverged)
 		}
-		result.Different = append(result.Different, p.Replica)
+		result.DifferentVoters = append(result.DifferentVoters, p.Replica)
 	}
-	result.Equal = bySum[result.Sum]
-	if result.Majority = len(result.Equal) > voters/2; result.Majority || len(result.Different) > 0 {
+	result.EqualVoters = bySum[result.Sum]
+	if result.InMajority = len(result.EqualVoters) > voters/2; result.InMajority || len(result.DifferentVoters) > 0 {
 		c.result = result
 	}
 	return nil

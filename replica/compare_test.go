@@ -37,9 +37,9 @@ func (c *testCluster) runComparison(d time.Duration) string {
 			switch r := n.Status().Comparison; {
 			case errors.Is(n.Flush(), replica.ErrDiverged):
 				outcomes[i], c.nodes[i] = "retired", nil
-			case r.Majority:
-				outcomes[i] = fmt.Sprintf("%d:%d", len(r.Equal), len(r.Different))
-			case len(r.Different) > 0:
+			case r.InMajority:
+				outcomes[i] = fmt.Sprintf("%d:%d", len(r.EqualVoters), len(r.DifferentVoters))
+			case len(r.DifferentVoters) > 0:
 				outcomes[i] = "alarm"
 			default:
 				outcomes[i] = "none"

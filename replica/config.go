@@ -17,28 +17,28 @@ import (
 type Config struct {
 	ID          epaxos.ReplicaID
 	Incarnation uint64 // random ID of the data directory
-	// Key signs the log positions that are sent to peers. It must not be stored in the data directory, because its purpose
-	// is to detect that the directory was lost.
-	Key     [32]byte
-	Cluster [16]byte
+	// SigningKey signs the log positions that are sent to peers. It must not be stored in the data directory, because its
+	// purpose is to detect that the directory was lost.
+	SigningKey [32]byte
+	Cluster    [16]byte
 	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead. If
 	// the replica is not a member and has no state yet, it is joining, and requests the state from these members.
-	Members       wire.Members
-	NewCore       func(epaxos.Membership) (*epaxos.Replica, error) // creates the core for each epoch in which this replica votes
-	Store         storage.Store                                    // the log and state that the last run has left
-	Machine       execution.StateMachine
-	WriteBack     time.Duration    // the longest time that a record waits if no message or decision relies on it
-	Compaction    CompactionConfig // zero values are defaults
-	Transfer      TransferConfig   // zero values are defaults
-	Snapshots     snapshots.Config // zero values are defaults
-	Watches       WatchConfig      // zero values are defaults
-	Expiry        ttl.Config       // zero values are defaults
-	CacheBytes    int              // size of the cache for saved keys; 0 is state.CacheBytesDefault
-	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
-	TombstonesMax int              // tombstones at which a collection begins; 0 is TombstonesMax
-	TurnWork      uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
-	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
-	RecordBytes   int              // recorded results of one user; 0 is sessions.RecordBytes
+	Members             wire.Members
+	NewCore             func(epaxos.Membership) (*epaxos.Replica, error) // called in each epoch as a voter
+	Store               storage.Store                                    // the log and state that the last run has left
+	Machine             execution.StateMachine
+	WriteBackDelay      time.Duration    // the longest time that a record waits if no message or decision relies on it
+	Compaction          CompactionConfig // zero values are defaults
+	Transfer            TransferConfig   // zero values are defaults
+	Snapshots           snapshots.Config // zero values are defaults
+	Watches             WatchConfig      // zero values are defaults
+	Expiry              ttl.Config       // zero values are defaults
+	CacheBytes          int              // size of the cache for saved keys; 0 is state.CacheBytesDefault
+	FormatMax           uint32           // the highest format level that this replica supports; 0 is wire.Format
+	TombstonesMax       int              // tombstones at which a collection begins; 0 is TombstonesMax
+	TurnWork            uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
+	SaveBytes           int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
+	RecordedResultBytes int              // recorded results of one user; 0 is sessions.RecordBytes
 	// Budgets must be the same on all replicas. The zero value is state.DefaultBudgets.
 	Budgets state.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
@@ -46,10 +46,10 @@ type Config struct {
 	// ReserveBytes is the free disk space below which Store saves nothing. The node refuses new data at twice as much
 	// (rule U10). Zero disables this.
 	ReserveBytes uint64
-	// Awaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
-	// skipped. If Awaited is nil, no read is skipped.
-	Awaited func(epaxos.ProposalID) bool
-	Trace   func(line string) // receives one line for each message and record; may be nil
+	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
+	// skipped. If IsAwaited is nil, no read is skipped.
+	IsAwaited func(epaxos.ProposalID) bool
+	Trace     func(line string) // receives one line for each message and record; may be nil
 	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes
 	// and log compaction. For other protocols, Compaction must be NoCompaction.

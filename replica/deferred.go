@@ -9,33 +9,33 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// DeferredBudgets limits the sum of the budgets that a leader has in flight for deferred requests, as a multiple of the
-// largest budget. Users share it, but each of them may always have one request in flight.
-const DeferredBudgets = 4
+// DeferredBudgetFactor limits the sum of the budgets that a leader has in flight for deferred requests, as a multiple
+// of the largest budget. Users share it, but each of them may always have one request in flight.
+const DeferredBudgetFactor = 4
 
 // deferredRequests holds the requests that need a larger budget, from their deferral until they are executed again
 // (rule X12). Their budgets bound the work that is committed and not executed, and thus how long other commands wait.
 type deferredRequests struct {
-	machine    execution.StateMachine
-	budgetMax  int // largest budget of one request
-	byProposal map[epaxos.ProposalID]*deferredRequest
-	waiting    []*deferredRequest // oldest first; some may have been removed from byProposal
-	inFlight   *share.Pool        // budgets in bytes
-	due        bool               // something has changed since we last looked at waiting
+	machine         execution.StateMachine
+	budgetMax       int // largest budget of one request
+	byProposal      map[epaxos.ProposalID]*deferredRequest
+	waiting         []*deferredRequest // oldest first; some may have been removed from byProposal
+	budgetsInFlight *share.Pool        // budgets in bytes
+	needsCheck      bool               // something has changed since we last looked at waiting
 }
 
 type deferredRequest struct {
 	proposal  epaxos.ProposalID
 	request   epaxos.Request
 	footprint epaxos.Footprint
-	weight    int  // the bytes that it takes from inFlight
+	weight    int  // the bytes that it takes from budgetsInFlight
 	proposed  bool // the core has it
 }
 
 func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferredRequests {
 	return deferredRequests{
 		machine: machine, budgetMax: b.Max,
-		byProposal: map[epaxos.ProposalID]*deferredRequest{}, inFlight: share.NewPool(DeferredBudgets * b.Max),
+		byProposal: map[epaxos.ProposalID]*deferredRequest{}, budgetsInFlight: share.NewPool(DeferredBudgetFactor * b.Max),
 	}
 }
 
@@ -52,8 +52,8 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 		return
 	}
 	delete(d.byProposal, id)
-	if d.due = true; r.proposed {
-		d.inFlight.Add(r.request.User, -r.weight)
+	if d.needsCheck = true; r.proposed {
+		d.budgetsInFlight.Add(r.request.User, -r.weight)
 	}
 }
 
@@ -79,7 +79,7 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 // add queues the i-th request of an executed command for another attempt.
 func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
 	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
-	r.request.Budget = uint64(budget)
+	r.request.BudgetBytes = uint64(budget)
 	if len(c.Requests) > 1 { // it must not interfere with the keys of the other requests
 		r.footprint = d.footprintOf(&r.request)
 	}
@@ -88,7 +88,7 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
 		r.weight = d.budgetMax
 	}
-	d.byProposal[id], d.waiting, d.due = r, append(d.waiting, r), true
+	d.byProposal[id], d.waiting, d.needsCheck = r, append(d.waiting, r), true
 }
 
 // footprintOf returns the footprint of a deferred request.
@@ -106,17 +106,17 @@ func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 // results must not be recorded.
 func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d := &n.deferred
-	if !d.due || len(d.waiting) == 0 || n.checkAvailable() != nil {
+	if !d.needsCheck || len(d.waiting) == 0 || n.checkAvailable() != nil {
 		return answers
 	}
-	d.due = false
+	d.needsCheck = false
 	full := map[string]bool{} // smaller budgets must not overtake a larger one forever
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
 		user, budget := r.request.User, r.weight
 		if d.byProposal[r.proposal] != r {
 			return true
 		}
-		if full[user] || d.inFlight.Held(user) > 0 && d.inFlight.Room(user, false) < budget {
+		if full[user] || d.budgetsInFlight.Held(user) > 0 && d.budgetsInFlight.Room(user, false) < budget {
 			full[user] = true
 			return false
 		}
@@ -125,7 +125,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			return true
 		}
 		if r.proposed = n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil; r.proposed {
-			d.inFlight.Add(user, budget)
+			d.budgetsInFlight.Add(user, budget)
 		}
 		return r.proposed
 	})

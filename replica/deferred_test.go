@@ -20,12 +20,12 @@ import (
 
 const documentBytes = 8 << 10
 
-// newSmallCluster returns a cluster with the key "document", whose store accepts 16 of these in one batch.
-func newSmallCluster(t *testing.T, budgets state.Budgets, recordBytes int) *testCluster {
+// newSmallBatchCluster returns a cluster with the key "document", whose store accepts 16 of these in one batch.
+func newSmallBatchCluster(t *testing.T, budgets state.Budgets, recordBytes int) *testCluster {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
 		c.stores[i] = memstore.New(memstore.Options{SaveBytesMax: 16 * documentBytes})
-		c.configs[i].Budgets, c.configs[i].RecordBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
+		c.configs[i].Budgets, c.configs[i].RecordedResultBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
 		c.crash(i)
 	}
 	c.exchangeHellos()
@@ -36,7 +36,8 @@ func newSmallCluster(t *testing.T, budgets state.Budgets, recordBytes int) *test
 
 var smallBudgets = state.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
 
-// proposeLargeTxn proposes a transaction that returns the document, adds to the counter of replica i, and reads that of another one.
+// proposeLargeTxn proposes a transaction that returns the document, adds to the counter of replica i, and reads that of
+// another one.
 func (c *testCluster) proposeLargeTxn(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &wire.Op{
 		Kind: wire.OpTxn, Then: []wire.Op{
@@ -53,7 +54,7 @@ func (c *testCluster) proposeLargeTxn(i int, session epaxos.SessionID, number ui
 func TestCycleLargerThanABatch(t *testing.T) {
 	const each = 40
 	for _, budgets := range []state.Budgets{state.DefaultBudgets(), smallBudgets} {
-		c := newSmallCluster(t, budgets, 0)
+		c := newSmallBatchCluster(t, budgets, 0)
 		session := c.openSession(0, time.Hour)
 		first := c.lastProposal
 		c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
@@ -76,24 +77,24 @@ func TestCycleLargerThanABatch(t *testing.T) {
 
 // Rule X12: a scan may take much longer than its budget shows.
 func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
-	c := newSmallCluster(t, state.Budgets{Command: 1 << 10, Max: execution.RequestBytesMax}, 0)
+	c := newSmallBatchCluster(t, state.Budgets{Command: 1 << 10, Max: execution.RequestBytesMax}, 0)
 	inFlight := map[epaxos.InstanceID]bool{}
 	c.drop = func(e epaxos.Envelope) bool {
 		m, ok := e.Message.(epaxos.PreAccept)
-		if !ok || m.Command.Requests[0].Budget == 0 {
+		if !ok || m.Command.Requests[0].BudgetBytes == 0 {
 			return false
 		}
 		inFlight[m.ID] = true
 		return true
 	}
-	for i := range 3 * replica.DeferredBudgets {
+	for i := range 3 * replica.DeferredBudgetFactor {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
 		f, _ := kv.Machine{}.Footprint(payload)
 		c.lastProposal++
 		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
 	}
 	c.runFor(100 * time.Millisecond)
-	if len(inFlight) != replica.DeferredBudgets {
+	if len(inFlight) != replica.DeferredBudgetFactor {
 		t.Fatalf("violation of boundedness: %d deferred scans are in flight", len(inFlight))
 	}
 }
@@ -101,7 +102,7 @@ func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 // Rule O10: the results that the sessions of a user record must be limited.
 func TestRecordedResultsAreLimited(t *testing.T) {
 	const limit, burst = 5, 30 // documents
-	c := newSmallCluster(t, smallBudgets, limit*documentBytes)
+	c := newSmallBatchCluster(t, smallBudgets, limit*documentBytes)
 	session := c.openSession(0, time.Hour)
 	for n := range uint64(burst) {
 		_, err := c.proposeLargeTxn(0, session, n+2)
@@ -114,7 +115,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 			answered++
 		}
 	}
-	if answered < limit || answered > limit+replica.DeferredBudgets {
+	if answered < limit || answered > limit+replica.DeferredBudgetFactor {
 		t.Fatalf("violation of boundedness: %d results are recorded", answered)
 	}
 	c.crash(1)
@@ -142,7 +143,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 
 // Rule X12 also covers what a replica proposes itself.
 func TestDeferredExpiryOfASession(t *testing.T) {
-	c := newSmallCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
+	c := newSmallBatchCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
 	session := c.openSession(0, time.Second)
 	_, err := c.proposeLargeTxn(0, session, 1)
 	require.NoError(t, err)
@@ -155,7 +156,7 @@ func TestDeferredExpiryOfASession(t *testing.T) {
 
 // Rule X12: a forwarded request cannot be cancelled, so it must get an answer when its home refuses it.
 func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
-	c := newSmallCluster(t, smallBudgets, 2*documentBytes)
+	c := newSmallBatchCluster(t, smallBudgets, 2*documentBytes)
 	session := c.openSession(0, time.Hour)
 	c.drop = func(epaxos.Envelope) bool { return false }
 	for range 20 {
@@ -186,11 +187,11 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 
 // A deferred request that waits can be cancelled, and is aborted if its leader stops voting.
 func TestDeferredRequestsEnd(t *testing.T) {
-	c := newSmallCluster(t, smallBudgets, 0)
+	c := newSmallBatchCluster(t, smallBudgets, 0)
 	session := c.openSession(0, time.Hour)
 	c.drop = func(e epaxos.Envelope) bool {
 		m, ok := e.Message.(epaxos.PreAccept)
-		return ok && m.Command.Requests[0].Budget > 0
+		return ok && m.Command.Requests[0].BudgetBytes > 0
 	}
 	for n := range uint64(10) {
 		_, err := c.proposeLargeTxn(0, session, n+1)

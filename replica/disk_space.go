@@ -42,12 +42,12 @@ func (n *Node) measureStorage() {
 	}
 	switch free := n.config.Store.Usage().FreeBytes; {
 	case free >= 2*reserve:
-		n.space = spaceAmple
+		n.diskSpace = spaceAmple
 		return
 	case free >= reserve+reserve/2:
-		n.space = spaceLow
+		n.diskSpace = spaceLow
 	default:
-		n.space = spaceCritical
+		n.diskSpace = spaceCritical
 	}
 	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
@@ -56,7 +56,7 @@ func (n *Node) measureStorage() {
 // checkStorage returns an error if a request could add data for which there is no space.
 func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
-	if !above && n.space == spaceAmple || f.IsControl() || f.ReadsOnly() {
+	if !above && n.diskSpace == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil
 	}
 	switch m, knows := n.config.Machine.(execution.Grower); {

@@ -40,11 +40,11 @@ func TestQuota(t *testing.T) {
 // smallDisk is a store whose free space the test sets.
 type smallDisk struct {
 	storage.Store
-	free      uint64
+	freeBytes uint64
 	collected bool
 }
 
-func (d *smallDisk) Usage() storage.Usage { return storage.Usage{FreeBytes: d.free} }
+func (d *smallDisk) Usage() storage.Usage { return storage.Usage{FreeBytes: d.freeBytes} }
 
 func (d *smallDisk) Save(b storage.Batch) error {
 	d.collected = d.collected || b.Collect
@@ -53,7 +53,7 @@ func (d *smallDisk) Save(b storage.Batch) error {
 
 func TestNearlyFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
-	disk := &smallDisk{Store: c.stores[0], free: 200}
+	disk := &smallDisk{Store: c.stores[0], freeBytes: 200}
 	c.configs[0].Store, c.configs[0].ReserveBytes = disk, 100
 	c.start(0)
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
@@ -63,7 +63,7 @@ func TestNearlyFullDisk(t *testing.T) {
 		put, delete error // of a user who is not an administrator
 	}{{199, low, nil}, {149, low, low}, {200, nil, nil}} {
 		c.runFor(time.Second)
-		disk.free, disk.collected = test.free, false
+		disk.freeBytes, disk.collected = test.free, false
 		if c.runFor(time.Second); disk.collected != (test.put != nil) {
 			t.Errorf("%d bytes are free, and the idle store collects garbage: %v", test.free, disk.collected)
 		}
@@ -82,7 +82,7 @@ func TestNearlyFullDisk(t *testing.T) {
 func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})
-	open := wire.SessionOp{Kind: wire.SessionOpen, TTL: 60_000}
+	open := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 60_000}
 	request := epaxos.Request{User: "shop", Session: sessionOf(1), Payload: wire.AppendSessionOp(nil, &open)}
 	c.propose(0, request, nil)
 	c.runFor(time.Second)

@@ -87,7 +87,7 @@ func (e *epoch) restOfComponent() (rest []epaxos.InstanceID) {
 	return rest
 }
 
-func (e *epoch) executedAbove() []epaxos.InstanceID {
+func (e *epoch) executedAbovePrefix() []epaxos.InstanceID {
 	if e.graph == nil {
 		return nil
 	}
@@ -165,7 +165,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	n.timers.AbortProposals()
 	n.sessions.BeginEpoch(members.History, e.membership.N())
 	n.peers.beginEpoch(&n.members, &n.membership)
-	if n.admitted {
+	if n.probationOver {
 		n.forwardSuspicions()
 	}
 	return nil
@@ -185,11 +185,11 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 	c, err := wire.DecodeControl(request.Payload)
 	switch {
 	case err != nil:
-		result.Refused = "a malformed request"
+		result.RefusalReason = "a malformed request"
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.HasNoRights()):
 		return state.Result{Status: state.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
-		n.snapshots.AddPending(v.ID, user, c.TTL)
+		n.snapshots.AddPending(v.ID, user, c.TTLMillis)
 		return state.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{History: n.members.History, Instance: v.ID}),
 		}
@@ -201,14 +201,14 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 		}
 		n.fatalErr = cmp.Or(n.fatalErr, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
 	case c.Kind == wire.ControlRaiseFloor:
-		n.fatalErr = cmp.Or(n.fatalErr, n.state.RaiseTombstoneFloor(c.Floor))
+		n.fatalErr = cmp.Or(n.fatalErr, n.state.RaiseTombstoneFloor(c.VersionFloor))
 	case c.Kind == wire.ControlCollectTombstones:
-		n.fatalErr = cmp.Or(n.fatalErr, n.state.CollectTombstones(string(c.From), string(c.End), c.Floor))
+		n.fatalErr = cmp.Or(n.fatalErr, n.state.CollectTombstones(string(c.From), string(c.End), c.VersionFloor))
 	case n.nextMembers != nil || !v.Command.Footprint.EndsEpoch():
-		result.Refused = "a Reconfigure must be a command of its own"
+		result.RefusalReason = "a Reconfigure must be a command of its own"
 	default:
 		if err := n.members.ValidateNext(c.Members); err != nil {
-			result.Refused = err.Error()
+			result.RefusalReason = err.Error()
 			break
 		}
 		n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, c.Members))
@@ -223,7 +223,7 @@ func (n *Node) markEpochEnd() {
 	n.lastExecuted = n.graph.TakeExecuted()
 	n.addToJournal(n.lastExecuted)
 	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
-	n.unsaved.hold = storage.HoldThis // keep the state that we save with this (rule M9)
+	n.unsaved.holdAction = storage.HoldThis // keep the state that we save with this (rule M9)
 	n.unsaved.markDirty(n.now)
 	n.compactor.plan = nil // the next epoch does not need any of these records
 }
@@ -236,17 +236,17 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	if err := n.flush(true); err != nil {
 		return answers, n.handleSaveError(err)
 	}
-	n.sender.pinBoundary(n.nextMembers.Epoch)
-	n.receiver.origin = nil
+	n.stateSender.pinEpochStart(n.nextMembers.Epoch)
+	n.stateReceiver.origin = nil
 	old, marks := n.epaxos, n.epaxos.Watermarks()
 	left := old.EndEpoch(n.now, n.lastExecuted)
-	n.previous = previousEpoch{
+	n.previousEpoch = previousEpoch{
 		core: old,
 		gossip: epaxos.Gossip{
 			Epoch: n.members.Epoch, Executed: marks.Executed, HighestSlots: old.HighestSlots(), Stable: marks.Stable,
 		},
 	}
-	n.pending, n.hasState, n.holdsInitialState = epaxos.Ready{}, true, true
+	n.pendingReady, n.hasState, n.holdsInitialState = epaxos.Ready{}, true, true
 	if err := n.beginEpoch(*n.nextMembers); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", n.nextMembers.Epoch, err)
 		return answers, n.fatalErr

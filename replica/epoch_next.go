@@ -36,13 +36,13 @@ func (b *nextEpochBuffer) add(current epaxos.Epoch, envelope epaxos.Envelope) {
 
 // deliverBuffered processes the messages that were received before this replica began the epoch.
 func (n *Node) deliverBuffered() {
-	waiting := n.nextEpoch
-	n.nextEpoch = nextEpochBuffer{}
+	waiting := n.nextEpochBuffer
+	n.nextEpochBuffer = nextEpochBuffer{}
 	if waiting.epoch != n.members.Epoch {
 		return
 	}
 	for _, e := range waiting.messages {
-		if p := n.peers.find(e.From); p != nil && p.member {
+		if p := n.peers.find(e.From); p != nil && p.isMember {
 			n.step(p, e.Message)
 		}
 	}

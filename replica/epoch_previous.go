@@ -21,8 +21,8 @@ const previousEpochRetention = time.Minute
 // voterQueryInterval is the time between two queries of a removed replica (see queryVoters).
 const voterQueryInterval = time.Second
 
-// endedInterval is the shortest time between two Ended messages to the same peer.
-const endedInterval = 200 * time.Millisecond
+// endedMessageInterval is the shortest time between two Ended messages to the same peer.
+const endedMessageInterval = 200 * time.Millisecond
 
 // sendEnded informs a peer that all epochs before this one have ended. If decided is set, the progress of the
 // previous epoch is sent as well, so that the peer can fetch its decisions.
@@ -30,7 +30,7 @@ func (n *Node) sendEnded(p *peer, decided bool) {
 	p.endedSentAt = n.now
 	n.send(p.Replica, epaxos.Ended{Epoch: n.members.Epoch, ServesFetch: decided})
 	if decided {
-		n.send(p.Replica, n.previous.gossip)
+		n.send(p.Replica, n.previousEpoch.gossip)
 	}
 }
 
@@ -40,7 +40,7 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	if p.epoch >= n.members.Epoch {
 		return // an old message; if we responded, two replicas could respond to each other forever
 	}
-	f := &n.previous
+	f := &n.previousEpoch
 	decided := f.core != nil && epaxos.EpochOf(m)+1 == n.members.Epoch
 	if ids := instancesIn(m); decided && len(ids) > 0 {
 		f.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: epaxos.Fetch{IDs: ids}})
@@ -48,7 +48,7 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 			n.send(e.To, e.Message)
 		}
 	}
-	if p.endedSentAt == 0 || n.now-p.endedSentAt >= endedInterval {
+	if p.endedSentAt == 0 || n.now-p.endedSentAt >= endedMessageInterval {
 		n.sendEnded(p, decided)
 	}
 }
@@ -76,18 +76,18 @@ func (n *Node) releasePreviousEpoch() {
 			continue
 		}
 		behind = behind || p.wasMember
-		absent = absent || p.votes
+		absent = absent || p.isVoter
 	}
 	n.queryVoters()
 	late := n.now-n.startedAt >= previousEpochRetention
-	if n.previous.core != nil && (!behind || late) {
-		n.previous = previousEpoch{}
+	if n.previousEpoch.core != nil && (!behind || late) {
+		n.previousEpoch = previousEpoch{}
 	}
 	if late {
 		n.peers.dropRemoved()
 	}
-	if n.holdsInitialState && !absent && n.admitted && n.nextMembers == nil {
-		n.holdsInitialState, n.unsaved.hold = false, storage.HoldNone
+	if n.holdsInitialState && !absent && n.probationOver && n.nextMembers == nil {
+		n.holdsInitialState, n.unsaved.holdAction = false, storage.HoldNone
 		n.unsaved.markDirty(n.now)
 	}
 }
@@ -95,12 +95,12 @@ func (n *Node) releasePreviousEpoch() {
 // queryVoters lets a removed replica find out whether the current voters have begun their epoch. An earlier report may
 // have been lost, and there are no other messages from this replica that they would respond to.
 func (n *Node) queryVoters() {
-	if n.role != Removed || !n.admitted {
+	if n.role != Removed || !n.probationOver {
 		return
 	}
 	for _, p := range n.peers.all {
-		if p.votes && p.epoch < n.members.Epoch && n.now-p.endedSentAt >= voterQueryInterval {
-			n.sendEnded(p, n.previous.core != nil)
+		if p.isVoter && p.epoch < n.members.Epoch && n.now-p.endedSentAt >= voterQueryInterval {
+			n.sendEnded(p, n.previousEpoch.core != nil)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
 func (n *Node) MayRetire() bool {
 	begun, left, rejected := 0, 0, false
 	for _, p := range n.peers.all {
-		if !p.votes {
+		if !p.isVoter {
 			continue
 		}
 		rejected = rejected || p.rejectedUs

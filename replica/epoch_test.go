@@ -335,7 +335,7 @@ func TestEpochEnds(t *testing.T) {
 	id := c.reconfigure(1, func(m *wire.Members) { m.F, m.E = 0, 0 })
 	c.runFor(2 * time.Second)
 	result, err := wire.DecodeControlResult(c.mustAnswer(id).Result)
-	if err != nil || result.Refused != "" || result.Members.Epoch != 2 {
+	if err != nil || result.RefusalReason != "" || result.Members.Epoch != 2 {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
@@ -402,7 +402,7 @@ func TestRacingReconfigures(t *testing.T) {
 		}
 		result, err := wire.DecodeControlResult(answer.Result)
 		require.NoError(t, err)
-		if result.Refused == "" {
+		if result.RefusalReason == "" {
 			won++
 		}
 	}
@@ -420,7 +420,7 @@ func TestRefusedReconfigureDoesNotBlockProposals(t *testing.T) {
 	c := newTestCluster(t, 3)
 	refused := c.reconfigure(0, func(m *wire.Members) { m.Epoch++ })
 	c.runFor(time.Second)
-	if result, err := wire.DecodeControlResult(c.mustAnswer(refused).Result); err != nil || result.Refused == "" {
+	if result, err := wire.DecodeControlResult(c.mustAnswer(refused).Result); err != nil || result.RefusalReason == "" {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	for _, restarted := range []bool{false, true} {

@@ -67,7 +67,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		return answers, nil
 	}
 	if n.nextMembers != nil {
-		if !n.admitted { // on probation we only write a complete state that we received (rules S8 and M10)
+		if !n.probationOver { // on probation we only write a complete state that we received (rules S8 and M10)
 			return n.finishTurn(answers)
 		}
 		return n.endEpoch(answers)
@@ -95,7 +95,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
 		if n.state.PendingBytes() >= n.config.SaveBytes {
-			if !n.admitted { // nothing may be saved on probation (rule S8)
+			if !n.probationOver { // nothing may be saved on probation (rule S8)
 				break
 			}
 			n.markExecuted() // the no-ops of this turn
@@ -162,7 +162,7 @@ func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 
 // submitDecisions passes the decisions of this turn to the graph.
 func (n *Node) submitDecisions() {
-	p := &n.pending
+	p := &n.pendingReady
 	for _, l := range p.Learned {
 		n.graph.Learn(l.ID, l.Command)
 	}
@@ -191,7 +191,7 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 	}
 	delete(n.led, v.ID)
 	for i, proposal := range led.Proposals {
-		if v.Command.Requests[i].Budget > 0 {
+		if v.Command.Requests[i].BudgetBytes > 0 {
 			n.deferred.remove(proposal)
 		}
 		if results != nil && results[i].Status == state.Deferred {
@@ -206,7 +206,7 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 		if results == nil {
 			request := &v.Command.Requests[i]
 			read := Read{Payload: request.Payload, User: request.User, Footprint: v.Command.Footprint}
-			read.budget = n.config.Budgets.Of(v.Command, i)
+			read.budgetBytes = n.config.Budgets.Of(v.Command, i)
 			if err := n.executeRead(&read, &answer); err != nil {
 				return answers, err
 			}

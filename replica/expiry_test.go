@@ -15,7 +15,7 @@ import (
 
 func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
 	return wire.Op{
-		Kind: kind, Key: []byte(key), Value: []byte("1"), Delta: 1, Expiry: wire.Expiry{TTL: uint64(ttl.Milliseconds())},
+		Kind: kind, Key: []byte(key), Value: []byte("1"), Delta: 1, Expiry: wire.Expiry{TTLMillis: uint64(ttl.Milliseconds())},
 	}
 }
 
@@ -85,7 +85,7 @@ func TestExpiry(t *testing.T) {
 
 // A key must expire even if no replica runs for as long as its TTL (rule E5).
 func TestExpirySurvivesRestarts(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{Checkpoint: 4 * time.Second})
+	c := newExpiryCluster(t, ttl.Config{CheckpointInterval: 4 * time.Second})
 	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
 	for range 2 {
 		c.runFor(5 * time.Second)
@@ -117,7 +117,7 @@ func TestExpiryIsBatched(t *testing.T) {
 }
 
 func TestExpiryLimitsItsMemory(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{Bytes: 1})
+	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 1})
 	c.execute(0, withTTL(wire.OpPut, "first", time.Second))
 	c.execute(0, withTTL(wire.OpPut, "first", time.Second))
 	c.execute(0, withTTL(wire.OpPut, "forever", 0))
@@ -137,7 +137,7 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 	session := c.openSession(0, time.Hour)
 	for at := range uint64(2) {
 		op := withTTL(wire.OpAdd, "k", time.Minute)
-		op.Expiry.At = at
+		op.Expiry.AtUnixMillis = at
 		request := epaxos.Request{Session: session, Number: 1, Payload: wire.AppendOp(nil, &op)}
 		footprint, _ := kv.Machine{}.Footprint(request.Payload)
 		id := c.propose(0, request, state.SessionFootprint(&request, footprint))

@@ -18,11 +18,11 @@ type Survivor struct {
 	// later than the epoch of Members, the state does not include the changes since.
 	Members     wire.Members
 	NewestEpoch epaxos.Epoch
-	Losses      []Loss // one for each column
+	Losses      []ColumnLoss // one for each column
 }
 
-// Loss describes the commands of one column that the replica has seen but cannot execute alone.
-type Loss struct {
+// ColumnLoss describes the commands of one column that the replica has seen but cannot execute alone.
+type ColumnLoss struct {
 	Replica epaxos.ReplicaID // the column
 	From    epaxos.Slot      // the first slot that is not executed
 	To      epaxos.Slot      // the last known slot; below From if nothing is missing
@@ -50,9 +50,9 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.core == nil {
 		return s, nil
 	}
-	executed, above, tops := n.executedPrefix(), n.executedAbove(), n.core.HighestSlots()
+	executed, above, tops := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()
 	for column, replica := range n.membership.Voters {
-		l := Loss{Replica: replica, From: executed[column] + 1, To: tops[column]}
+		l := ColumnLoss{Replica: replica, From: executed[column] + 1, To: tops[column]}
 		if l.To >= l.From {
 			l.Missing = int(l.To - executed[column])
 		}
@@ -66,10 +66,10 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	return s, nil
 }
 
-// Force ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that have not
-// been executed are lost. The new epoch has a new history, because clients may have seen results that no longer exist.
-// Force is atomic: if the replica crashes, either all of the changes are saved or none.
-func (s *Survivor) Force(history epaxos.History) (wire.Members, error) {
+// ForceNewEpoch ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that
+// have not been executed are lost. The new epoch has a new history, because clients may have seen results that no
+// longer exist. Force is atomic: if the replica crashes, either all of the changes are saved or none.
+func (s *Survivor) ForceNewEpoch(history epaxos.History) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)
 	if !found {
@@ -84,7 +84,7 @@ func (s *Survivor) Force(history epaxos.History) (wire.Members, error) {
 		return next, err
 	}
 	n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, &next))
-	n.unsaved.hold = storage.HoldThis
+	n.unsaved.holdAction = storage.HoldThis
 	n.unsaved.markDirty(n.now)
 	if err := n.flush(true); err != nil {
 		return next, fmt.Errorf("begin epoch %d alone: %w", next.Epoch, err)

@@ -43,7 +43,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	if again, err := replica.OpenSurvivor(config); err != nil || c.stores[1].LastGroup() != before {
 		t.Errorf("to look has changed something: %+v, %v", again, err)
 	}
-	members, err := s.Force(7)
+	members, err := s.ForceNewEpoch(7)
 	if err != nil || members.Epoch != 2 || len(members.Voters) != 1 || members.F != 0 || members.NextReplica != 4 ||
 		members.History != 7 {
 		t.Fatalf("%+v, %v", members, err)
@@ -52,7 +52,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	c.stores[1] = c.stores[1].Crash(false) // nothing of it was only in memory
 	c.configs[1].Store = c.stores[1]
 	c.start(1)
-	if m, role := c.nodes[1].Members(); m.Epoch != 2 || role != replica.Voter || !c.nodes[1].Admitted() {
+	if m, role := c.nodes[1].Members(); m.Epoch != 2 || role != replica.Voter || !c.nodes[1].ProbationOver() {
 		t.Fatalf("alone: %+v, %v", m, role)
 	}
 	if got := c.encodedValue(1, "a"); got != c.encodedFirstVersion("kept") {
@@ -80,7 +80,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	if s.Losses[0].Missing != 0 {
 		t.Errorf("violation of durability: %d writes are said to be lost", s.Losses[0].Missing)
 	}
-	_, err = s.Force(7)
+	_, err = s.ForceNewEpoch(7)
 	require.NoError(t, err)
 	c.start(0)
 	if got := c.resultValue(c.readAndRun(0, "a", wire.Stale, wire.ReadToken{})); got != "third" {
@@ -104,7 +104,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 	c.configs[1].Store = c.stores[1]
 	s, err := replica.OpenSurvivor(c.configs[1])
 	require.NoError(t, err)
-	_, err = s.Force(7)
+	_, err = s.ForceNewEpoch(7)
 	require.NoError(t, err)
 	left := c.nodes[0]
 	c.nodes = []*replica.Node{nil, nil, nil}
@@ -127,7 +127,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 		t.Errorf("violation of linearizability: a watch by a token of the history before: %+v", r)
 	}
 	c.put(1, "a", "2")
-	if again := c.poll(1, c.poll(1, watched.Token).Token); len(again.Events) != 2 || !again.Current {
+	if again := c.poll(1, c.poll(1, watched.Token).Token); len(again.Events) != 2 || !again.StateComplete {
 		t.Errorf("after resync comes the state, not %+v", again)
 	}
 	late := c.increment(1, session, 1)

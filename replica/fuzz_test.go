@@ -48,20 +48,20 @@ func (s *checkedStore) Save(batch storage.Batch) error {
 
 // fuzzNode is replica 2 of 3. It receives arbitrary messages.
 type fuzzNode struct {
-	t     *testing.T
-	store *checkedStore
-	node  *replica.Node
-	m     epaxos.Membership
-	now   time.Duration
-	next  epaxos.ProposalID
-	sent  []epaxos.Envelope // the last messages, which the script can answer
+	t            *testing.T
+	store        *checkedStore
+	node         *replica.Node
+	members      epaxos.Membership
+	now          time.Duration
+	lastProposal epaxos.ProposalID
+	sent         []epaxos.Envelope // the last messages, which the script can answer
 }
 
-// sentMax is the number of messages of the node that a script can answer.
-const sentMax = 16
+// recentMessagesMax is the number of messages of the node that a script can answer.
+const recentMessagesMax = 16
 
 func newFuzzNode(t *testing.T) *fuzzNode {
-	v := &fuzzNode{t: t, m: epaxos.NewMembership(1, 1, 2, 3)}
+	v := &fuzzNode{t: t, members: epaxos.NewMembership(1, 1, 2, 3)}
 	v.store = &checkedStore{
 		Store: memstore.New(memstore.Options{}), t: t, saved: map[epaxos.InstanceID]epaxos.Record{},
 	}
@@ -72,7 +72,7 @@ func newFuzzNode(t *testing.T) *fuzzNode {
 // boot starts a node with the content of the store.
 func (v *fuzzNode) boot() {
 	config := configOf(2, v.store, 3)
-	config.Machine, config.WriteBack = echoMachine{}, 100*time.Millisecond
+	config.Machine, config.WriteBackDelay = echoMachine{}, 100*time.Millisecond
 	var err error
 	if v.node, err = replica.New(config); err != nil {
 		v.t.Fatalf("violation of integrity: the node refuses its own log: %v", err)
@@ -105,7 +105,7 @@ func (v *fuzzNode) sendHello(h *hostile.FuzzInput) {
 	case 3:
 		hello.Group = h.Slot()
 	case 4:
-		hello.PeerIncarnation, hello.PeerPosition = uint64(h.IntN(3)), wire.Position{Group: h.Slot(), Seal: h.Slot()}
+		hello.PeerIncarnation, hello.PeerPosition = uint64(h.IntN(3)), wire.Position{Group: h.Slot(), Signature: h.Slot()}
 	case 5:
 		body := h.Take(40)
 		var err error
@@ -119,9 +119,9 @@ func (v *fuzzNode) sendHello(h *hostile.FuzzInput) {
 // propose proposes commands at the node itself, so that its peers can be right about these slots.
 func (v *fuzzNode) propose(count int) {
 	for i := range count {
-		v.next++
+		v.lastProposal++
 		footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: string(rune('a' + i))}}
-		_ = v.node.Propose(v.now, v.next, epaxos.Request{Number: uint64(v.next)}, footprint)
+		_ = v.node.Propose(v.now, v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, footprint)
 		v.turn()
 	}
 }
@@ -136,8 +136,8 @@ func (v *fuzzNode) applyInput(h *hostile.FuzzInput) {
 	case 2:
 		v.node.Suspect(v.now, h.Replica(), h.IntN(3) > 0)
 	case 3:
-		v.next++
-		_ = v.node.Propose(v.now, v.next, epaxos.Request{Number: uint64(v.next)}, h.Command().Footprint)
+		v.lastProposal++
+		_ = v.node.Propose(v.now, v.lastProposal, epaxos.Request{Number: uint64(v.lastProposal)}, h.Command().Footprint)
 	case 4:
 		v.deliver(v.pickPeer(h), h.Take(h.IntN(80)))
 	case 5:
@@ -170,12 +170,12 @@ func crossEpochMessage(h *hostile.FuzzInput) epaxos.Message {
 		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.IntN(3)), ServesFetch: h.IntN(2) == 0}
 	case 1:
 		return epaxos.StateRequest{
-			Epoch: epaxos.Epoch(h.IntN(3)), Since: uint64(h.IntN(4)), At: uint64(h.IntN(4)),
-			After: h.Take(h.IntN(3)), Checksum: h.Slot(),
+			Epoch: epaxos.Epoch(h.IntN(3)), SinceGroup: uint64(h.IntN(4)), AtGroup: uint64(h.IntN(4)),
+			AfterKey: h.Take(h.IntN(3)), Checksum: h.Slot(),
 		}
 	default:
 		return epaxos.StateChunk{
-			Since: uint64(h.IntN(2)), At: uint64(h.IntN(3)), Epoch: epaxos.Epoch(h.IntN(4)),
+			SinceGroup: uint64(h.IntN(2)), AtGroup: uint64(h.IntN(3)), Epoch: epaxos.Epoch(h.IntN(4)),
 			EpochStart: h.IntN(2) == 0, Writes: []epaxos.StateWrite{{Key: h.Take(2), Value: h.Take(3)}},
 			Checksum: h.Slot(), Last: h.IntN(2) == 0, Unavailable: h.IntN(4) == 0,
 		}
@@ -188,7 +188,7 @@ func (v *fuzzNode) turn() bool {
 	v.t.Helper()
 	messages, err := v.node.Save(v.now)
 	v.sent = append(v.sent, messages...)
-	v.sent = v.sent[max(0, len(v.sent)-sentMax):]
+	v.sent = v.sent[max(0, len(v.sent)-recentMessagesMax):]
 	if err == nil {
 		_, err = v.node.Execute(v.now)
 	}
@@ -209,7 +209,7 @@ func FuzzDeliver(f *testing.F) {
 		if len(script) > 0 && script[0]%4 > 0 { // in most scripts, probation is over
 			endProbation(t, v.node)
 		}
-		h := &hostile.FuzzInput{Bytes: script, Members: v.m}
+		h := &hostile.FuzzInput{Bytes: script, Members: v.members}
 		v.propose(6 - h.IntN(3)*h.IntN(3))
 		for !h.Empty() {
 			v.applyInput(h)

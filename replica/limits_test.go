@@ -23,7 +23,7 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 		batch := storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{})}
 		for range 4096 {
 			id := sessionOf(epaxos.ProposalID(len(ids) + 1<<40))
-			if session.Lease {
+			if session.IsLease {
 				id[len(id)-1]++
 			}
 			ids = append(ids, id)
@@ -40,10 +40,10 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c := newTestCluster(t, 1)
 	leaked := storeSessions(t, c.stores[0], sessions.LeasesMax,
-		wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
+		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, Holder: "leaky"})
 	c.crash(0)
-	propose := func(kind wire.SessionKind) error {
-		op := wire.SessionOp{Kind: kind, TTL: 1000}
+	propose := func(kind wire.SessionOpKind) error {
+		op := wire.SessionOp{Kind: kind, TTLMillis: 1000}
 		request := epaxos.Request{Session: sessionOf(c.lastProposal + 1), Payload: wire.AppendSessionOp(nil, &op)}
 		c.lastProposal++
 		return c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
@@ -57,7 +57,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c.runFor(0)
 	for _, leases := range []bool{true, false} {
 		var listed []epaxos.SessionID
-		request := wire.SessionsRequest{Leases: leases}
+		request := wire.SessionsRequest{ListLeases: leases}
 		for more := true; more; {
 			page, err := c.nodes[0].Sessions(&request)
 			if err != nil || len(page.Sessions) == 0 {
@@ -65,7 +65,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 			}
 			for _, s := range page.Sessions {
 				listed = append(listed, s.ID)
-				if leases && (s.Holder != "leaky" || s.TTL != 3_600_000) {
+				if leases && (s.Holder != "leaky" || s.TTLMillis != 3_600_000) {
 					t.Fatalf("listed: %+v", s)
 				}
 			}
@@ -86,16 +86,16 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
 	storeSessions(t, c.stores[0], sessions.LeasesMax*3/4,
-		wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
+		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {
 		user    string
-		kind    wire.SessionKind
+		kind    wire.SessionOpKind
 		refused bool
 	}{
 		{"leaky", wire.SessionGrantLease, true}, {"leaky", wire.SessionOpen, false}, {"other", wire.SessionGrantLease, false},
 	} {
-		op := wire.SessionOp{Kind: test.kind, TTL: 1000}
+		op := wire.SessionOp{Kind: test.kind, TTLMillis: 1000}
 		c.lastProposal++
 		request := epaxos.Request{
 			User: test.user, Session: sessionOf(c.lastProposal), Payload: wire.AppendSessionOp(nil, &op),
@@ -109,7 +109,7 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 
 func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 	c := newTestCluster(t, 1)
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
 	create := func(user string) error {
 		c.lastProposal++
 		request := epaxos.Request{User: user, Payload: wire.AppendControl(nil, &control)}

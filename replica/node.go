@@ -38,44 +38,44 @@ type Node struct {
 
 	// The current epoch and its neighbours.
 	epoch
-	previous          previousEpoch   // the previous epoch, while peers may still ask for its decisions
-	nextEpoch         nextEpochBuffer // requests of the next epoch
+	previousEpoch     previousEpoch   // the previous epoch, while peers may still ask for its decisions
+	nextEpochBuffer   nextEpochBuffer // requests of the next epoch
 	hasState          bool            // the applied state belongs to a later epoch than the first
 	holdsInitialState bool            // the store keeps the state at the beginning of this epoch
 
 	// What the current turn has produced, or has left for the next one.
-	pending          epaxos.Ready // messages and decisions of the current turn
+	pendingReady     epaxos.Ready // messages and decisions of the current turn
 	unsaved          unsavedChanges
 	proposed         []epaxos.Proposed // instances that the last turn has proposed
 	workLeft         bool              // the last turn reached its limit, so decisions or reads are left
-	workFactor       uint64            // multiple of TurnWork for executing commands, see NotePause
+	workFactor       uint64            // multiple of TurnWork for executing commands, see NoteTimeSinceExecute
 	mustAbortWatches bool              // the rights of a user have changed
 	usersChanged     bool              // TakeUsers has a new result
 	measuringUsage   bool              // state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
-	admitted    bool  // probation is over
-	fatalErr    error // why this replica must stop
-	diskFullErr error // why it accepts no work at the moment
-	space       diskSpace
+	probationOver bool  // probation is over
+	fatalErr      error // why this replica must stop
+	diskFullErr   error // why it accepts no work at the moment
+	diskSpace     diskSpace
 
 	// The parts that the node coordinates.
-	peers     peerSet
-	reads     readQueue
-	deferred  deferredRequests
-	sessions  *sessions.Tracker
-	snapshots *snapshots.Registry
-	timers    *ttl.Timers
-	watches   *watch.Watches
-	compactor compactor
-	collector tombstoneCollector
-	comparer  stateComparer
-	sender    stateSender
-	receiver  stateReceiver
+	peers              peerSet
+	reads              readQueue
+	deferred           deferredRequests
+	sessions           *sessions.Tracker
+	snapshots          *snapshots.Registry
+	timers             *ttl.Timers
+	watches            *watch.Watches
+	compactor          compactor
+	tombstoneCollector tombstoneCollector
+	comparer           stateComparer
+	stateSender        stateSender
+	stateReceiver      stateReceiver
 
-	internalProposals epaxos.ProposalID   // number of requests that this replica has proposed itself
-	watchedMachine    execution.Watchable // the state machine, or nil if it does not report changes
-	position          wire.Position       // our last signed position
+	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
+	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
+	logPosition           wire.Position       // our last signed position
 }
 
 // Propose submits a request with its footprint. For an operation on a session, the node itself determines the
@@ -85,7 +85,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.checkAvailable(); err != nil {
 		return err
 	}
-	if err := n.admit(&request, f); err != nil {
+	if err := n.admitRequest(&request, f); err != nil {
 		return err
 	}
 	if request.Number == 0 && !request.Session.IsZero() {
@@ -107,8 +107,8 @@ const internalProposal = epaxos.InternalProposal
 
 // nextInternalID returns an ID for a proposal of the node itself.
 func (n *Node) nextInternalID() epaxos.ProposalID {
-	n.internalProposals++
-	return internalProposal | n.internalProposals
+	n.internalProposalCount++
+	return internalProposal | n.internalProposalCount
 }
 
 // proposeSessionOp proposes an operation on a session without waiting for its result.
@@ -128,7 +128,7 @@ func (n *Node) checkAvailable() error {
 	switch {
 	case n.core == nil:
 		return ErrNotVoter
-	case !n.admitted:
+	case !n.probationOver:
 		return ErrProbation
 	case n.diskFullErr != nil:
 		return ErrDiskFull
@@ -161,7 +161,7 @@ func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.Fra
 	if peer == nil || from == n.config.ID {
 		return
 	}
-	n.peers.recordPosition(from, peer.Incarnation, wire.Position(header))
+	n.peers.notePosition(from, peer.Incarnation, wire.Position(header))
 	if n.diskFullErr != nil {
 		return
 	}
@@ -180,7 +180,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	case epaxos.Ended:
 		n.peers.noteEpoch(p, m.Epoch)
 		p.hasDecisions = m.ServesFetch
-		if p.wasMember && !p.member && n.admitted && n.now-p.endedSentAt >= endedInterval {
+		if p.wasMember && !p.isMember && n.probationOver && n.now-p.endedSentAt >= endedMessageInterval {
 			n.sendEnded(p, false) // the peer was removed and waits for this message (rule M12)
 		}
 		return
@@ -190,10 +190,10 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		return
 	}
 	switch {
-	case !n.admitted:
+	case !n.probationOver:
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
-		n.nextEpoch.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+		n.nextEpochBuffer.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
 	case n.nextMembers != nil:
 	case e > 0 && e < n.members.Epoch:
 		n.answerEndedEpoch(p, m)
@@ -209,7 +209,8 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 // send adds a message to the current turn.
 func (n *Node) send(to epaxos.ReplicaID, m epaxos.Message) {
 	if to != n.config.ID {
-		n.pending.Messages = append(slices.Clip(n.pending.Messages), epaxos.Envelope{From: n.config.ID, To: to, Message: m})
+		n.pendingReady.Messages = append(slices.Clip(n.pendingReady.Messages),
+			epaxos.Envelope{From: n.config.ID, To: to, Message: m})
 	}
 }
 
@@ -222,9 +223,9 @@ func (n *Node) Tick(now time.Duration) {
 	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
-	n.sender.releaseRecipients(n.now, false)
-	n.receiver.tick(n.now)
-	if !n.admitted || n.nextMembers != nil {
+	n.stateSender.releaseRecipients(n.now, false)
+	n.stateReceiver.tick(n.now)
+	if !n.probationOver || n.nextMembers != nil {
 		return
 	}
 	n.measureStorage()
@@ -233,15 +234,15 @@ func (n *Node) Tick(now time.Duration) {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
 		n.core.Tick(n.now)
-		n.deferred.due = true // the queue of the core may have room again
-		n.sessions.ProposeExpiry(n.now, n.peers.rank(), n.proposeSessionOp)
+		n.deferred.needsCheck = true // the queue of the core may have room again
+		n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.proposeSessionOp)
 		if err := n.compareStates(); err != nil {
 			n.fatalErr = err
 		}
 		if err := n.collectTombstones(); err != nil {
 			n.fatalErr = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
-		if err := n.timers.ProposeExpiry(n.now, n.state, n.peers.rank(), n.proposeControl); err != nil {
+		if err := n.timers.ProposeExpiry(n.now, n.state, n.peers.ownRank(), n.proposeControl); err != nil {
 			n.fatalErr = fmt.Errorf("read the timers of keys: %w", err)
 		}
 	}
@@ -259,7 +260,7 @@ func (n *Node) Sessions(r *wire.SessionsRequest) (wire.SessionsPage, error) {
 func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	session, _, err := n.state.Session(id)
 	n.fatalErr = cmp.Or(n.fatalErr, err)
-	return int(session.Keys), int(session.KeyBytes)
+	return int(session.KeyCount), int(session.KeyBytes)
 }
 
 // Peers returns the replicas that this one communicates with.
@@ -282,15 +283,16 @@ func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	if p := n.peers.find(id); p != nil {
 		p.suspected = suspected
 	}
-	if n.admitted && n.core != nil && n.nextMembers == nil {
+	if n.probationOver && n.core != nil && n.nextMembers == nil {
 		n.core.Suspect(n.now, id, suspected)
 	}
 }
 
 // Busy reports whether Save and Execute still have work to do without further input.
 func (n *Node) Busy() bool {
-	return n.core != nil && n.core.HasReady() || len(n.pending.Messages) > 0 || n.nextMembers != nil && n.admitted ||
-		n.workLeft || n.receiver.note.Complete && n.receiver.verified.lastKey == nil
+	return n.core != nil && n.core.HasReady() || len(n.pendingReady.Messages) > 0 ||
+		n.nextMembers != nil && n.probationOver ||
+		n.workLeft || n.stateReceiver.staging.Complete && n.stateReceiver.verified.lastKey == nil
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.
@@ -304,8 +306,9 @@ func (n *Node) Queued() int {
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
-		!n.unsaved.dirty && n.unsaved.batch == nil && n.diskFullErr == nil &&
-		n.compactor.plan == nil && !n.transferring() && !n.watches.HasWork() && n.collector.cursor == "" && !n.measuringUsage
+		!n.unsaved.dirty && n.unsaved.pendingBatch == nil && n.diskFullErr == nil &&
+		n.compactor.plan == nil && !n.transferring() && !n.watches.HasWork() && n.tombstoneCollector.cursor == "" &&
+		!n.measuringUsage
 }
 
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }

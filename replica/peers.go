@@ -13,8 +13,8 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	member          bool          // is a member of this epoch
-	votes           bool          // is a voter in this epoch
+	isMember        bool          // is a member of this epoch
+	isVoter         bool          // is a voter in this epoch
 	wasMember       bool          // was a member of the previous epoch
 	newcomer        bool          // claims to be a member of a later epoch, and is unknown in this one
 	rejectedUs      bool          // claims that this replica was removed
@@ -22,7 +22,7 @@ type peer struct {
 	lacksState      bool          // has left our epoch, and could not send us the state of its own
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
-	position        wire.Position // its newest log position that we know; we send it back in case the peer loses its log
+	logPosition     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
 	positionUnsaved bool          // position is newer than the one in our log
 	helloAccepted   bool          // we have accepted its hello since this replica started
 
@@ -36,10 +36,10 @@ type peerSet struct {
 	all     []*peer
 	version int // how often all has changed
 
-	self   epaxos.ReplicaID
-	epoch  epaxos.Epoch       // the epoch of this replica
-	voters []epaxos.ReplicaID // the voters of this epoch
-	quorum int                // size of a slow quorum in this epoch
+	self       epaxos.ReplicaID
+	epoch      epaxos.Epoch       // the epoch of this replica
+	voters     []epaxos.ReplicaID // the voters of this epoch
+	quorumSize int                // size of a slow quorum in this epoch
 
 	quorumSeenAt time.Duration // when we could last reach a quorum of the epoch
 }
@@ -57,23 +57,23 @@ func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 // may not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
 func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
-	ps.all, ps.epoch, ps.voters, ps.quorum = nil, m.Epoch, m.Voters, m.SlowQuorum()
+	ps.all, ps.epoch, ps.voters, ps.quorumSize = nil, m.Epoch, m.Voters, m.SlowQuorum()
 	for _, member := range members.All() {
 		p := &peer{}
 		if i := slices.IndexFunc(before, func(p *peer) bool {
 			return p.Replica == member.Replica && p.Incarnation == member.Incarnation
 		}); i >= 0 {
 			p = before[i]
-			p.wasMember, p.lacksState = p.member, false
+			p.wasMember, p.lacksState = p.isMember, false
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
-		p.Member, p.votes, p.member, p.newcomer = member, votes, true, false
+		p.Member, p.isVoter, p.isMember, p.newcomer = member, votes, true, false
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
-		if p.member {
-			p.wasMember, p.member, p.votes = true, false, false
+		if p.isMember {
+			p.wasMember, p.isMember, p.isVoter = true, false, false
 			ps.all = append(ps.all, p)
 		} else if p.newcomer && p.epoch > ps.epoch {
 			ps.all = append(ps.all, p)
@@ -94,7 +94,7 @@ func (ps *peerSet) sort() {
 
 // dropRemoved drops the replicas that the last membership change removed.
 func (ps *peerSet) dropRemoved() {
-	removed := func(p *peer) bool { return !p.member && !p.newcomer }
+	removed := func(p *peer) bool { return !p.isMember && !p.newcomer }
 	if slices.ContainsFunc(ps.all, removed) {
 		ps.all = slices.DeleteFunc(ps.all, removed)
 		ps.version++
@@ -104,7 +104,7 @@ func (ps *peerSet) dropRemoved() {
 // noteEpoch records that a peer has reached an epoch. If a replica was removed, it cannot have seen later epochs than
 // ours.
 func (ps *peerSet) noteEpoch(p *peer, e epaxos.Epoch) {
-	if !p.member && !p.newcomer {
+	if !p.isMember && !p.newcomer {
 		e = min(e, ps.epoch)
 	}
 	p.epoch = max(p.epoch, e)
@@ -127,18 +127,18 @@ func (ps *peerSet) epochSuperseded() bool {
 	}
 	left := 0
 	for _, p := range ps.all {
-		if p.votes && (p.Replica == ps.self || p.epoch <= ps.epoch && !p.suspected) {
+		if p.isVoter && (p.Replica == ps.self || p.epoch <= ps.epoch && !p.suspected) {
 			left++
 		}
 	}
-	return left < ps.quorum
+	return left < ps.quorumSize
 }
 
-// recordPosition keeps the newest log position of a peer's current incarnation. Newcomers are ignored until we have
+// notePosition keeps the newest log position of a peer's current incarnation. Newcomers are ignored until we have
 // reached an epoch in which they are members.
-func (ps *peerSet) recordPosition(id epaxos.ReplicaID, incarnation uint64, position wire.Position) {
-	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.position.Group {
-		p.position, p.positionUnsaved = position, true
+func (ps *peerSet) notePosition(id epaxos.ReplicaID, incarnation uint64, position wire.Position) {
+	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.logPosition.Group {
+		p.logPosition, p.positionUnsaved = position, true
 	}
 }
 
@@ -148,15 +148,15 @@ func (ps *peerSet) takePositions() []wire.PeerPosition {
 	for _, p := range ps.all {
 		if p.positionUnsaved {
 			p.positionUnsaved = false
-			heard = append(heard, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
+			heard = append(heard, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition})
 		}
 	}
 	return heard
 }
 
-// rank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
+// ownRank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
 // has to do.
-func (ps *peerSet) rank() (rank int) {
+func (ps *peerSet) ownRank() (rank int) {
 	for _, id := range ps.voters {
 		if id == ps.self {
 			break
@@ -173,12 +173,12 @@ func (ps *peerSet) rank() (rank int) {
 func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.all {
-		helps := p.member && p.helloAccepted && !p.suspected && !p.lacksState
-		if p.Replica == ps.self && p.votes || helps && (p.votes || joining) {
+		helps := p.isMember && p.helloAccepted && !p.suspected && !p.lacksState
+		if p.Replica == ps.self && p.isVoter || helps && (p.isVoter || joining) {
 			up++
 		}
 	}
-	if up >= ps.quorum || up > 0 && joining {
+	if up >= ps.quorumSize || up > 0 && joining {
 		ps.quorumSeenAt = now
 	}
 }

@@ -101,9 +101,9 @@ func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 		c.exchangeHellos()
 		c.runFor(4 * time.Second)
 	}
-	if got := c.epochs(); got[2] != 3 || !c.nodes[2].Admitted() {
+	if got := c.epochs(); got[2] != 3 || !c.nodes[2].ProbationOver() {
 		t.Fatalf("violation of progress: epochs %v; admitted: %v; %+v",
-			got, c.nodes[2].Admitted(), c.nodes[2].Status().Transfer)
+			got, c.nodes[2].ProbationOver(), c.nodes[2].Status().Transfer)
 	}
 	c.nodes[3] = nil // node 4 has to replace it
 	id := c.put(2, "a", "again")

@@ -14,16 +14,16 @@ import (
 
 // Position returns the end of this replica's log. All peers remember it.
 func (n *Node) Position() wire.Position {
-	if last := n.config.Store.LastGroup(); n.position.Group != last {
-		n.position = wire.Position{Group: last, Seal: n.config.signPosition(last)}
+	if last := n.config.Store.LastGroup(); n.logPosition.Group != last {
+		n.logPosition = wire.Position{Group: last, Signature: n.config.signPosition(last)}
 	}
-	return n.position
+	return n.logPosition
 }
 
 // signPosition signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
 // cannot make us stop.
 func (c *Config) signPosition(group uint64) uint64 {
-	mac := hmac.New(sha256.New, c.Key[:])
+	mac := hmac.New(sha256.New, c.SigningKey[:])
 	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.Incarnation), group))
 	return binary.BigEndian.Uint64(mac.Sum(nil))
 }
@@ -39,7 +39,7 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 		hello.Members = &members
 	}
 	if p := n.peers.find(to); p != nil {
-		hello.PeerIncarnation, hello.PeerPosition = p.Incarnation, p.position
+		hello.PeerIncarnation, hello.PeerPosition = p.Incarnation, p.logPosition
 	}
 	return hello
 }
@@ -54,14 +54,14 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.PeerPosition.Group > last && h.PeerPosition.Seal == n.config.signPosition(h.PeerPosition.Group) {
+	if h.PeerPosition.Group > last && h.PeerPosition.Signature == n.config.signPosition(h.PeerPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.PeerPosition.Group, last, ErrDataLost)
 	}
 	if n.fatalErr != nil {
 		return n.fatalErr
 	}
-	n.peers.recordPosition(h.Replica, h.Incarnation, h.Position)
+	n.peers.notePosition(h.Replica, h.Incarnation, h.Position)
 	p := n.peers.find(h.Replica)
 	p.helloAccepted, p.rejectedUs = true, false
 	n.peers.noteEpoch(p, h.Epoch())
@@ -141,17 +141,17 @@ func (e *epoch) checkSameMembers(h *wire.Hello) error {
 func (n *Node) maybeEndProbation() {
 	hellos := 0
 	for _, p := range n.peers.all {
-		if p.votes && (p.helloAccepted || p.Replica == n.config.ID) {
+		if p.isVoter && (p.helloAccepted || p.Replica == n.config.ID) {
 			hellos++
 		}
 	}
 	switch {
-	case n.admitted || n.role == Joining:
+	case n.probationOver || n.role == Joining:
 		return
 	case n.role != Removed && hellos < n.membership.SlowQuorum():
 		return // a removed replica never votes, and may need to contact members that it does not know yet
 	}
-	n.admitted = true
+	n.probationOver = true
 	n.forwardSuspicions()
 }
 
@@ -161,11 +161,11 @@ func (n *Node) forwardSuspicions() {
 		return
 	}
 	for _, p := range n.peers.all {
-		if p.suspected && p.votes {
+		if p.suspected && p.isVoter {
 			n.core.Suspect(n.now, p.Replica, true)
 		}
 	}
 }
 
-// Admitted reports whether probation is over.
-func (n *Node) Admitted() bool { return n.admitted }
+// ProbationOver reports whether probation is over.
+func (n *Node) ProbationOver() bool { return n.probationOver }

@@ -27,49 +27,49 @@ func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
 
 // Read is a read request. It does not change the state.
 type Read struct {
-	Proposal    epaxos.ProposalID
-	Payload     []byte
-	User        string           // the name in the client's certificate
-	Footprint   epaxos.Footprint // may only contain reads
-	Consistency wire.Consistency
-	Token       wire.ReadToken    // the writes that a session read must include
-	Snapshot    epaxos.InstanceID // the snapshot to read with SnapshotConsistency
-	Admin       bool              // only check that the user is an administrator
+	Proposal       epaxos.ProposalID
+	Payload        []byte
+	User           string           // the name in the client's certificate
+	Footprint      epaxos.Footprint // may only contain reads
+	Consistency    wire.Consistency
+	Token          wire.ReadToken    // the writes that a session read must include
+	Snapshot       epaxos.InstanceID // the snapshot to read with SnapshotConsistency
+	CheckAdminOnly bool              // only check that the user is an administrator
 
-	budget int // bytes above which a read that is a command leaves the turn; 0 for other reads
+	budgetBytes int // bytes above which a read that is a command leaves the turn; 0 for other reads
 }
 
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.
 const (
-	inlineKeys  = 64
-	inlineBytes = 2 * wire.ReadMax // bytes read and returned
+	inlineReadKeysMax  = 64
+	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
 )
 
 // turnReadBytes limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
 const turnReadBytes = 2 << 20
 
-// readAttempts is the number of times that a linearizable read requests a read point before it is turned into a
+// readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a
 // command.
-const readAttempts = 3
+const readAttemptsMax = 3
 
 // ErrTooManyReads means that too many reads are waiting.
 var ErrTooManyReads = errors.New("too many reads are under way; try again later")
 
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
-	waiting   []pendingRead                  // reads in order of arrival
-	cancelled map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
-	added     []epaxos.Access                // additions executed since we last served reads
-	asOf      time.Duration                  // our state includes every write acknowledged before; 0 if unknown
-	probing   bool                           // we are determining asOf
+	waiting          []pendingRead                  // reads in order of arrival
+	cancelled        map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
+	executedAdds     []epaxos.Access                // additions executed since we last served reads
+	freshAsOf        time.Duration                  // our state includes every write acknowledged before; 0 if unknown
+	probingStaleness bool                           // we are determining freshAsOf
 }
 
 // pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
 type pendingRead struct {
 	Read
-	hasReadPoint bool          // Token contains what we have to execute first
-	startedAt    time.Duration // when a read of a snapshot arrived, or a probe began
-	probe        bool          // reads nothing, see probeStaleness
+	hasReadPoint     bool          // Token contains what we have to execute first
+	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
+	isStalenessProbe bool          // reads nothing, see probeStaleness
 
 	attempts    int  // how often we have requested another read point
 	invalidated bool // an addition to its key was executed since its last request
@@ -110,7 +110,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
-	case !n.admitted:
+	case !n.probationOver:
 		return ErrProbation
 	case n.peers.epochSuperseded():
 		return ErrBehind
@@ -130,13 +130,14 @@ const stalenessProbeInterval = 100 * time.Millisecond
 // commands up to this point have been executed, our state includes every write that was acknowledged before the
 // request.
 func (n *Node) probeStaleness() {
-	if n.reads.probing || n.reads.asOf > 0 && n.now-n.reads.asOf < stalenessProbeInterval || n.checkAvailable() != nil {
+	if n.reads.probingStaleness || n.reads.freshAsOf > 0 && n.now-n.reads.freshAsOf < stalenessProbeInterval ||
+		n.checkAvailable() != nil {
 		return
 	}
-	n.reads.probing = true
+	n.reads.probingStaleness = true
 	r := Read{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
 	n.core.Read(n.now, r.Proposal, r.Footprint)
-	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, probe: true})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, isStalenessProbe: true})
 }
 
 // fromEarlierEpoch reports whether a token belongs to an earlier epoch. If so, this replica has executed all instances
@@ -193,8 +194,8 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			waiting = append(waiting, r)
 			continue
 		}
-		if r.probe {
-			n.reads.probing, n.reads.asOf = false, max(r.startedAt, 1)
+		if r.isStalenessProbe {
+			n.reads.probingStaleness, n.reads.freshAsOf = false, max(r.startedAt, 1)
 			continue
 		}
 		if r.invalidated {
@@ -204,7 +205,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			continue
 		}
 		if r.Consistency == wire.Stale {
-			answer.AsOf = n.reads.asOf
+			answer.AsOf = n.reads.freshAsOf
 		}
 		before := n.state.Work()
 		if err := n.executeRead(&r.Read, &answer); err != nil {
@@ -223,7 +224,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 func (rs *readQueue) noteExecuted(f epaxos.Footprint) {
 	for i := range f {
 		if f[i].Mode == epaxos.Add && len(rs.waiting) > 0 {
-			rs.added = append(rs.added, f[i])
+			rs.executedAdds = append(rs.executedAdds, f[i])
 		}
 	}
 }
@@ -232,28 +233,28 @@ func (rs *readQueue) noteExecuted(f epaxos.Footprint) {
 // Since additions are executed in different orders, our state may include one of them but not an earlier one that has
 // already been confirmed (rule Q2).
 func (rs *readQueue) markInvalidated() {
-	if len(rs.added) == 0 {
+	if len(rs.executedAdds) == 0 {
 		return
 	}
-	keys, wide := make(map[string]struct{}, len(rs.added)), false
-	for i := range rs.added {
-		keys[rs.added[i].Key], wide = struct{}{}, wide || rs.added[i].Range
+	keys, wide := make(map[string]struct{}, len(rs.executedAdds)), false
+	for i := range rs.executedAdds {
+		keys[rs.executedAdds[i].Key], wide = struct{}{}, wide || rs.executedAdds[i].Range
 	}
 	for i := range rs.waiting {
-		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && !r.probe && !r.Admin {
+		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.CheckAdminOnly {
 			_, added := keys[r.Footprint[0].Key]
 			r.invalidated = r.invalidated || added || wide
 		}
 	}
-	clear(rs.added)
-	rs.added = rs.added[:0]
+	clear(rs.executedAdds)
+	rs.executedAdds = rs.executedAdds[:0]
 }
 
 // retryRead requests a new read point. After several attempts, the read is proposed as a command instead, and
 // retryRead returns true.
 func (n *Node) retryRead(r *pendingRead) bool {
 	r.attempts++
-	if r.attempts >= readAttempts && n.checkAvailable() == nil &&
+	if r.attempts >= readAttemptsMax && n.checkAvailable() == nil &&
 		n.core.Propose(n.now, r.Proposal, epaxos.Request{Payload: r.Payload, User: r.User}, r.Footprint) == nil {
 		return true
 	}
@@ -289,11 +290,12 @@ func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 			answer.Snapshot.Close()
 		}
 		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, state.Forbidden
-	case r.Consistency == wire.SnapshotConsistency || r.Admin:
-	case n.config.Awaited != nil && !n.config.Awaited(answer.Proposal):
+	case r.Consistency == wire.SnapshotConsistency || r.CheckAdminOnly:
+	case n.config.IsAwaited != nil && !n.config.IsAwaited(answer.Proposal):
 		answer.Aborted = true
-	case len(r.Footprint) <= inlineKeys && !slices.ContainsFunc(r.Footprint, wide):
-		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budget, inlineBytes))
+	case len(r.Footprint) <= inlineReadKeysMax && !slices.ContainsFunc(r.Footprint, wide):
+		answer.Result,
+			err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budgetBytes, inlineReadBytesMax))
 		if !errors.Is(err, state.OverBudget) {
 			break
 		}
@@ -337,8 +339,8 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.requestReadPoint(&r)
 			waiting = append(waiting, r)
-		case r.probe:
-			n.reads.probing = false
+		case r.isStalenessProbe:
+			n.reads.probingStaleness = false
 		default:
 			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		}

@@ -18,15 +18,15 @@ const SaveBytes = 4 << 20
 
 // unsavedChanges contains the records and changes that have not been saved yet.
 type unsavedChanges struct {
-	records     []byte // encoded, in order
-	recordCount int
-	executed    []epaxos.InstanceID // marks of the commands whose writes are pending
-	dirtySince  time.Duration       // when the oldest unsaved data was added; valid if dirty
-	dirty       bool
-	batch       *storage.Batch      // could not be saved because the disk was full; comes before everything else
-	buffer      []byte              // the buffer of the previous group, for reuse
-	prefix      epaxos.Dependencies // the executed prefix that is durable once batch is saved; nil if unchanged
-	hold        storage.HoldAction  // what the next group with applied state does with the held state
+	encodedRecords []byte // encoded, in order
+	recordCount    int
+	executed       []epaxos.InstanceID // marks of the commands whose writes are pending
+	dirtySince     time.Duration       // when the oldest unsaved data was added; valid if dirty
+	dirty          bool
+	pendingBatch   *storage.Batch      // could not be saved because the disk was full; comes before everything else
+	buffer         []byte              // the buffer of the previous group, for reuse
+	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
+	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
 }
 
 func (u *unsavedChanges) markDirty(now time.Duration) {
@@ -39,7 +39,7 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 // Save does not return them again. They are valid until Save returns.
 func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 	n.advanceClock(now)
-	p := &n.pending
+	p := &n.pendingReady
 	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // an earlier turn has unsynced records
 		return nil
 	}
@@ -72,8 +72,9 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 	}
 	// Nothing must be written on probation. If the log has lost its end, it would otherwise grow again up to the
 	// position that a peer remembers, and the loss could no longer be detected (rule S8).
-	overdue := n.admitted && n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBack || n.compactor.plan != nil
-	if n.pending.MustSync || overdue || n.unsaved.batch != nil {
+	overdue := n.probationOver && n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay ||
+		n.compactor.plan != nil
+	if n.pendingReady.MustSync || overdue || n.unsaved.pendingBatch != nil {
 		if err := n.flush(overdue); err != nil {
 			return nil, n.handleSaveError(err)
 		}
@@ -82,14 +83,14 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 		return nil, n.handleSaveError(err)
 	}
 	n.diskFullErr = nil
-	messages := n.pending.Messages
+	messages := n.pendingReady.Messages
 	if n.nextMembers != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
 			return epaxos.EpochOf(e.Message) == n.members.Epoch
 		})
 	}
-	n.pending.Messages, n.pending.MustSync = nil, false
-	n.proposed, n.pending.Proposed = n.pending.Proposed, nil
+	n.pendingReady.Messages, n.pendingReady.MustSync = nil, false
+	n.proposed, n.pendingReady.Proposed = n.pendingReady.Proposed, nil
 	n.trace(messages)
 	return messages, nil
 }
@@ -105,7 +106,7 @@ func (n *Node) trace(messages []epaxos.Envelope) {
 // Flush saves the changes that are still in memory. The node can be used afterwards.
 func (n *Node) Flush() error {
 	n.takeReady()
-	if n.fatalErr != nil || !n.admitted {
+	if n.fatalErr != nil || !n.probationOver {
 		return n.fatalErr // on probation a replay restores everything
 	}
 	return n.flush(true)
@@ -119,7 +120,7 @@ func (n *Node) handleSaveError(err error) error {
 	if errors.Is(err, storage.ErrNoSpace) {
 		n.diskFullErr = err
 		n.snapshots.DropAll(snapshots.ErrDiskFull) // the snapshots may be what fills the disk
-		p := &n.pending
+		p := &n.pendingReady
 		p.Messages, p.Led = slices.Clone(p.Messages), slices.Clone(p.Led)
 		p.Learned, p.Committed = slices.Clone(p.Learned), slices.Clone(p.Committed)
 		p.Proposed = slices.Clone(p.Proposed)
@@ -145,12 +146,12 @@ func (n *Node) takeReady() {
 		if n.config.Trace != nil {
 			n.config.Trace(n.membership.FormatRecord(n.config.ID, ready.Records[i]))
 		}
-		n.unsaved.records = wire.AppendRecord(n.unsaved.records, &ready.Records[i])
+		n.unsaved.encodedRecords = wire.AppendRecord(n.unsaved.encodedRecords, &ready.Records[i])
 		n.unsaved.recordCount++
 		n.compactor.addRecord(ready.Records[i].ID)
 		n.unsaved.markDirty(n.now)
 	}
-	p := &n.pending
+	p := &n.pendingReady
 	p.MustSync = p.MustSync || ready.MustSync
 	p.Messages, p.EarlySlot = concat(p.Messages, ready.Messages), ready.EarlySlot
 	p.Learned = concat(p.Learned, ready.Learned)
@@ -176,14 +177,14 @@ func concat[T any](a, b []T) []T {
 // flush saves all records. The applied state is saved as well if withState is set, or if too much of it is pending.
 func (n *Node) flush(withState bool) error {
 	u := &n.unsaved
-	if u.batch != nil { // the disk was full
+	if u.pendingBatch != nil { // the disk was full
 		if err := n.saveBatch(); err != nil {
 			return err
 		}
 	}
 	withState = withState || n.state.PendingBytes() >= n.config.SaveBytes/2
-	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep ||
-		n.space != spaceAmple)
+	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
+		n.diskSpace != spaceAmple)
 	if u.recordCount > 0 || withState {
 		n.buildBatch(withState)
 		if err := n.saveBatch(); err != nil {
@@ -199,22 +200,22 @@ func (n *Node) flush(withState bool) error {
 // as well, so that the writes of a command are always in the same batch as its mark (rule S6).
 func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
-	u.batch = &storage.Batch{}
+	u.pendingBatch = &storage.Batch{}
 	rest := wire.Group{PeerPositions: n.peers.takePositions()}
 	if withState {
 		for _, w := range n.state.TakeWrites() {
-			u.batch.Writes = append(u.batch.Writes, storage.Write(w))
+			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
 		}
-		u.batch.Hold, u.hold = u.hold, storage.HoldKeep
-		u.batch.Collect = n.space != spaceAmple
+		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep
+		u.pendingBatch.Collect = n.diskSpace != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
-			rest, u.batch.DropGroups = n.takeTruncation()
+			rest, u.pendingBatch.DropGroups = n.takeTruncation()
 		}
-		u.prefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
+		u.executedPrefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
 	}
-	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.recordCount, &rest)
-	u.records, u.recordCount = u.records[:0], 0
+	u.pendingBatch.Group = wire.AppendGroupRecords(u.buffer[:0], u.encodedRecords, u.recordCount, &rest)
+	u.encodedRecords, u.recordCount = u.encodedRecords[:0], 0
 	if withState {
 		u.executed = u.executed[:0]
 	}
@@ -222,18 +223,18 @@ func (n *Node) buildBatch(withState bool) {
 
 func (n *Node) saveBatch() error {
 	u := &n.unsaved
-	if err := n.config.Store.Save(*u.batch); err != nil {
+	if err := n.config.Store.Save(*u.pendingBatch); err != nil {
 		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
 	}
-	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.batch.Group), u.batch.DropGroups)
-	n.snapshots.NoteSaved(u.batch.Bytes())
-	u.buffer, u.batch = u.batch.Group, nil
-	if u.prefix != nil {
+	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.pendingBatch.Group), u.pendingBatch.DropGroups)
+	n.snapshots.NoteSaved(u.pendingBatch.Bytes())
+	u.buffer, u.pendingBatch = u.pendingBatch.Group, nil
+	if u.executedPrefix != nil {
 		n.state.MarkSaved()
 		if n.core != nil {
-			n.epaxos.ExecutedDurably(u.prefix)
+			n.epaxos.ExecutedDurably(u.executedPrefix)
 		}
-		u.prefix = nil
+		u.executedPrefix = nil
 	}
 	return nil
 }

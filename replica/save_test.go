@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// All executed commands must be saved after WriteBack, even if records of other commands are saved in every turn.
+// All executed commands must be saved after WriteBackDelay, even if records of other commands are saved in every turn.
 // Otherwise, more and more commands would be executed again after a restart, and nothing could be deleted under load.
 func TestExecutedIsSavedUnderLoad(t *testing.T) {
 	const step, steps = 10 * time.Millisecond, 200
@@ -32,9 +32,9 @@ func TestExecutedIsSavedUnderLoad(t *testing.T) {
 		for i, n := range c.nodes {
 			n.Tick(c.now)
 			saved := executed(n.Status().Watermarks.Executed)
-			if waiting := epaxos.Slot(k+1) - saved; waiting > epaxos.Slot(c.configs[i].WriteBack/step)+2 {
+			if waiting := epaxos.Slot(k+1) - saved; waiting > epaxos.Slot(c.configs[i].WriteBackDelay/step)+2 {
 				t.Fatalf("violation of boundedness: replica %d has not saved the effects of %d commands after %v",
-					i+1, waiting, c.configs[i].WriteBack)
+					i+1, waiting, c.configs[i].WriteBackDelay)
 			}
 		}
 	}

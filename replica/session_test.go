@@ -30,9 +30,9 @@ func (c *testCluster) grantLease(i int, ttl time.Duration) epaxos.SessionID {
 	return c.createSession(i, wire.SessionGrantLease, ttl)
 }
 
-func (c *testCluster) createSession(i int, kind wire.SessionKind, ttl time.Duration) epaxos.SessionID {
+func (c *testCluster) createSession(i int, kind wire.SessionOpKind, ttl time.Duration) epaxos.SessionID {
 	c.t.Helper()
-	op := wire.SessionOp{Kind: kind, TTL: uint64(ttl.Milliseconds())}
+	op := wire.SessionOp{Kind: kind, TTLMillis: uint64(ttl.Milliseconds())}
 	id := c.proposeSessionOp(i, sessionOf(c.lastProposal+1), op)
 	c.runFor(time.Second)
 	return c.sessionResult(id).ID
@@ -107,7 +107,7 @@ func TestSilentSessionExpires(t *testing.T) {
 func TestSessionsOpenedAcrossAnEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	op := wire.SessionOp{Kind: wire.SessionOpen, TTL: 60_000}
+	op := wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 60_000}
 	var asked []epaxos.ProposalID
 	for range 3 {
 		asked = append(asked, c.proposeSessionOp(1, sessionOf(c.lastProposal+1), op))

@@ -74,7 +74,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 func (n *Node) pinSnapshot() error {
 	switch {
 	case !n.snapshots.HasPending():
-	case !n.admitted:
+	case !n.probationOver:
 		n.snapshots.DropPending(snapshots.ErrProbation) // we cannot save on probation
 	default:
 		if err := n.flush(true); err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 func (c *testCluster) snapshot(i int, ttl time.Duration) epaxos.ProposalID {
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: uint64(ttl.Milliseconds())}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: uint64(ttl.Milliseconds())}
 	return c.propose(i, epaxos.Request{Payload: wire.AppendControl(nil, &control)}, control.Footprint())
 }
 
@@ -93,7 +93,7 @@ func TestSnapshot(t *testing.T) {
 		if content, err := c.stateAtSnapshot(i, snapshot); err != nil || content != first {
 			t.Errorf("violation of agreement: replica %d shows %s, %v", i+1, content, err)
 		}
-		if s := c.nodes[i].Status().Snapshots; len(s) != 1 || s[0].ID != snapshot || s[0].Left <= 0 || s[0].Bytes == 0 {
+		if s := c.nodes[i].Status().Snapshots; len(s) != 1 || s[0].ID != snapshot || s[0].TimeLeft <= 0 || s[0].BytesSavedSince == 0 {
 			t.Errorf("replica %d reports %+v", i+1, s)
 		}
 	}
@@ -244,7 +244,7 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 func TestExtendSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].Snapshots = snapshots.Config{Bytes: 200 << 10}
+		c.configs[i].Snapshots = snapshots.Config{SavedBytesMax: 200 << 10}
 		c.crash(i)
 	}
 	c.exchangeHellos()
@@ -272,10 +272,10 @@ func TestExtendSnapshot(t *testing.T) {
 func TestSnapshotsAreBounded(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].Snapshots = snapshots.Config{Max: 2, Bytes: 200 << 10}
+		c.configs[i].Snapshots = snapshots.Config{CountMax: 2, SavedBytesMax: 200 << 10}
 		c.crash(i)
 	}
-	c.configs[1].Snapshots.Max = 1
+	c.configs[1].Snapshots.CountMax = 1
 	c.crash(1)
 	c.exchangeHellos()
 	c.runFor(time.Second)
@@ -292,7 +292,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 			t.Errorf("replica %d: %v", i+1, err)
 		}
 	}
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1000}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1000}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
 	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a third snapshot: %v", err)
@@ -338,7 +338,7 @@ func TestStateTransferDropsSnapshots(t *testing.T) {
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(time.Minute)
-	if got := c.epochs(); got[2] != 2 || c.nodes[2].Status().Transfer.Rounds == 0 {
+	if got := c.epochs(); got[2] != 2 || c.nodes[2].Status().Transfer.CompletedRounds == 0 {
 		t.Fatalf("epochs %v, %+v: the test shows nothing", got, c.nodes[2].Status().Transfer)
 	}
 	c.checkSnapshotGone(2, snapshot, "received a new state")

@@ -22,17 +22,17 @@ func New(config Config) (*Node, error) {
 	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
 	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
-	n.sessions = sessions.NewTracker(config.Machine, config.RecordBytes)
+	n.sessions = sessions.NewTracker(config.Machine, config.RecordedResultBytes)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
-	n.collector.due = true
+	n.tombstoneCollector.due = true
 	n.initWatches()
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)
 	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
-	n.sender = newStateSender(config.Store, &n.epoch, config.Transfer)
-	n.receiver.receiverConfig = receiverConfig{
-		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.sender.config.ChunkBytes, store: config.Store,
-		epoch: &n.epoch, peers: &n.peers, admitted: n.Admitted, send: n.send,
+	n.stateSender = newStateSender(config.Store, &n.epoch, config.Transfer)
+	n.stateReceiver.receiverConfig = receiverConfig{
+		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.stateSender.config.ChunkBytes, store: config.Store,
+		epoch: &n.epoch, peers: &n.peers, probationOver: n.ProbationOver, send: n.send,
 	}
 	n.holdsInitialState = config.Store.Held() != 0
 	members, err := n.savedMembers()
@@ -48,7 +48,7 @@ func New(config Config) (*Node, error) {
 	if err := n.replay(); err != nil {
 		return nil, err
 	}
-	if err := n.receiver.restoreTransfer(); err != nil {
+	if err := n.stateReceiver.restoreTransfer(); err != nil {
 		return nil, err
 	}
 	n.maybeEndProbation()
@@ -72,10 +72,10 @@ func (n *Node) replay() error {
 		if g.Truncated == nil || g.Epoch != n.members.Epoch {
 			return nil
 		}
-		if len(g.Truncated) != len(floor) || len(g.Prefix) != len(floor) {
+		if len(g.Truncated) != len(floor) || len(g.ExecutedPrefix) != len(floor) {
 			return fmt.Errorf("it was saved with %d voters, but there are %d now", len(g.Truncated), len(floor))
 		}
-		n.graph.RestorePrefix(g.Prefix)
+		n.graph.RestorePrefix(g.ExecutedPrefix)
 		floor.Raise(g.Truncated)
 		return nil
 	})
@@ -123,12 +123,12 @@ func (n *Node) replayRecords() error {
 			}
 		}
 		for _, h := range g.PeerPositions {
-			n.peers.recordPosition(h.Replica, h.Incarnation, h.Position)
+			n.peers.notePosition(h.Replica, h.Incarnation, h.Position)
 		}
 		if g.Origin != nil {
-			n.receiver.origin = g.Origin
+			n.stateReceiver.origin = g.Origin
 		}
-		n.receiver.installedOnProbation = g.Origin != nil && g.Origin.Probation
+		n.stateReceiver.installedOnProbation = g.Origin != nil && g.Origin.OnProbation
 		n.compactor.addGroup(number, bytes, 0)
 		n.compactor.endFlush()
 		return nil

@@ -12,25 +12,25 @@ import (
 
 // Status is the state of a replica for operators.
 type Status struct {
-	Role         Role
-	Members      wire.Members
-	Admitted     bool
-	DiskFull     string // why the replica accepts no work, or empty
-	DiskLow      bool   // the replica refuses new data with ErrDiskLow
-	Executed     epaxos.Dependencies
-	HighestSlots epaxos.Dependencies
-	Pending      int // committed instances that wait for others
-	Stats        epaxos.Stats
-	Group        uint64
+	Role             Role
+	Members          wire.Members
+	ProbationOver    bool
+	DiskFullReason   string // why the replica accepts no work, or empty
+	DiskLow          bool   // the replica refuses new data with ErrDiskLow
+	Executed         epaxos.Dependencies
+	HighestSlots     epaxos.Dependencies
+	PendingInstances int // committed instances that wait for others
+	Stats            epaxos.Stats
+	LastGroup        uint64
 
 	Watermarks     epaxos.Watermarks
-	GroupFirst     uint64 // the oldest group in the log
+	FirstGroup     uint64 // the oldest group in the log
 	LogBytes       int    // size of the log
 	ObsoleteGroups int    // groups that we can delete now
 	Comparison     Comparison
 	Transfer       TransferStatus
 	Snapshots      []snapshots.Status
-	Watches        int // polls that wait for a change
+	OpenPolls      int // polls that wait for a change
 	JournalBytes   int // bytes of recent changes kept for watches
 	Sessions       int // open sessions, not including leases
 	Leases         int
@@ -41,22 +41,22 @@ type Status struct {
 // Status returns the current status.
 func (n *Node) Status() Status {
 	s := Status{
-		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
-		Executed: n.executedPrefix(), Transfer: n.receiver.status(n.now), DiskLow: n.space != spaceAmple,
+		Role: n.role, Members: n.members, ProbationOver: n.probationOver, LastGroup: n.config.Store.LastGroup(),
+		Executed: n.executedPrefix(), Transfer: n.stateReceiver.status(n.now), DiskLow: n.diskSpace != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
-		Watches: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
+		OpenPolls: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(),
 	}
-	s.Transfer.SentBytes = n.sender.sentBytes
+	s.Transfer.SentBytes = n.stateSender.sentBytes
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
-		s.Pending = n.graph.Pending()
+		s.PendingInstances = n.graph.Pending()
 	}
 	c := &n.compactor
-	s.GroupFirst, s.LogBytes = s.Group+1, c.bytes
+	s.FirstGroup, s.LogBytes = s.LastGroup+1, c.logBytes
 	for i := range c.segments {
-		s.GroupFirst -= uint64(c.segments[i].groups)
+		s.FirstGroup -= uint64(c.segments[i].groupCount)
 	}
 	s.ObsoleteGroups, _ = c.obsoletePrefix(n.truncatedPrefix())
 	for _, lag := range s.Watermarks.Lags {
@@ -65,7 +65,7 @@ func (n *Node) Status() Status {
 		}
 	}
 	if n.diskFullErr != nil {
-		s.DiskFull = n.diskFullErr.Error()
+		s.DiskFullReason = n.diskFullErr.Error()
 	}
 	return s
 }

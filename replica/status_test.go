@@ -43,7 +43,7 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 
 	c.runFor(20 * time.Second)
 	a := c.mustAnswer(second)
-	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVote != 2 || a.Delay == nil || a.Delay.Longest[0].Instance != lost ||
+	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVoter != 2 || a.Delay == nil || a.Delay.Longest[0].Instance != lost ||
 		a.Delay.Longest[0].Duration < time.Second {
 		t.Errorf("the second write reports %+v, delay %+v", a.Led, a.Delay)
 	}

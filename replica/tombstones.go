@@ -17,9 +17,9 @@ import (
 const TombstonesMax = 1 << 16
 
 const (
-	collectKeys  = 1 << 10 // keys examined in one step
-	collectBytes = 256 << 10
-	collectPause = time.Second // pause between two rounds
+	collectKeysPerStep  = 1 << 10 // keys examined in one step
+	collectBytesPerStep = 256 << 10
+	collectPause        = time.Second // pause between two rounds
 )
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
@@ -28,25 +28,25 @@ type tombstoneCollector struct {
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
-	aboveFloor        int           // versions above the floor seen in this round
+	aboveFloorCount   int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
 
-	proposed []epaxos.ProposalID // proposals of the last round
+	proposals []epaxos.ProposalID // proposals of the last round
 }
 
 // collectTombstones executes the next step of a round.
 func (n *Node) collectTombstones() error {
-	c := &n.collector
+	c := &n.tombstoneCollector
 	if c.cursor == "" {
 		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
-		if !c.due || n.now < c.nextRoundAt || n.peers.rank() > 0 {
+		if !c.due || n.now < c.nextRoundAt || n.peers.ownRank() > 0 {
 			return nil
 		}
-		c.due, c.tombstonesAtStart, c.aboveFloor, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
-		for _, id := range c.proposed { // still waiting without a quorum; this round proposes them again
+		c.due, c.tombstonesAtStart, c.aboveFloorCount, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
+		for _, id := range c.proposals { // still waiting without a quorum; this round proposes them again
 			n.core.Cancel(id)
 		}
-		c.proposed = c.proposed[:0]
+		c.proposals = c.proposals[:0]
 	}
 	floor, err := n.state.TombstoneFloor()
 	if err != nil {
@@ -56,13 +56,13 @@ func (n *Node) collectTombstones() error {
 	c.cursor = ""
 	err = n.state.ScanTombstones(from, "", func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
-		if seen++; seen > collectKeys || size > collectBytes {
+		if seen++; seen > collectKeysPerStep || size > collectBytesPerStep {
 			c.cursor = key
 			return false
 		}
 		if bytes.Compare(tombstone, floor) <= 0 {
 			covered = true
-		} else if c.aboveFloor++; bytes.Compare(tombstone, c.highestVersion) > 0 {
+		} else if c.aboveFloorCount++; bytes.Compare(tombstone, c.highestVersion) > 0 {
 			c.highestVersion = bytes.Clone(tombstone)
 		}
 		return true
@@ -73,14 +73,14 @@ func (n *Node) collectTombstones() error {
 	if covered {
 		c.due = true // until a round finds nothing to collect
 		n.proposeCleanup(&wire.Control{
-			Kind: wire.ControlCollectTombstones, Floor: floor, From: []byte(from), End: []byte(c.cursor),
+			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: []byte(from), End: []byte(c.cursor),
 		})
 	}
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
-		if c.aboveFloor >= n.config.TombstonesMax {
+		if c.aboveFloorCount >= n.config.TombstonesMax {
 			c.due = true
-			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, Floor: c.highestVersion})
+			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.highestVersion})
 		}
 	}
 	return nil
@@ -89,6 +89,6 @@ func (n *Node) collectTombstones() error {
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
 func (n *Node) proposeCleanup(c *wire.Control) {
 	if id, ok := n.proposeControl(c); ok {
-		n.collector.proposed = append(n.collector.proposed, id)
+		n.tombstoneCollector.proposals = append(n.tombstoneCollector.proposals, id)
 	}
 }

@@ -26,13 +26,13 @@ const (
 
 // TransferStatus describes the incoming and outgoing state transfers.
 type TransferStatus struct {
-	Source    epaxos.ReplicaID // the sender of the current transfer, or 0
-	Full      bool             // a full transfer, not only the changes
-	Bytes     uint64           // size of keys and values in the current or last transfer
-	Keys      uint64
-	Rate      uint64 // bytes per second of the current or last transfer
-	Rounds    uint64 // transfers completed since the start
-	LastError string // why the last transfer failed; empty if it succeeded
+	Source          epaxos.ReplicaID // the sender of the current transfer, or 0
+	Full            bool             // a full transfer, not only the changes
+	Bytes           uint64           // size of keys and values in the current or last transfer
+	Keys            uint64
+	BytesPerSecond  uint64 // bytes per second of the current or last transfer
+	CompletedRounds uint64 // transfers completed since the start
+	LastError       string // why the last transfer failed; empty if it succeeded
 
 	LagGroups uint64        // how many groups a learner's state is behind its source
 	Lag       time.Duration // the maximum age of a learner's state
@@ -41,18 +41,18 @@ type TransferStatus struct {
 
 func (r *stateReceiver) status(now time.Duration) TransferStatus {
 	s := TransferStatus{
-		Source: r.source, Full: r.source != 0 && r.baseGroup == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
-		LastError: r.lastError,
+		Source: r.source, Full: r.source != 0 && r.baseGroup == 0, Bytes: r.receivedBytes, Keys: r.keyCount,
+		CompletedRounds: r.completedRounds, LastError: r.lastError,
 	}
 	if took := r.endedAt - r.startedAt; took > 0 && r.source == 0 {
-		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
+		s.BytesPerSecond = r.receivedBytes * uint64(time.Second) / uint64(took)
 	} else if took := now - r.startedAt; took > 0 && r.source != 0 {
-		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
+		s.BytesPerSecond = r.receivedBytes * uint64(time.Second) / uint64(took)
 	}
 	if o := r.origin; r.epoch.role == Learner && o != nil {
-		s.Lag = now - r.asOf
-		if p := r.peers.find(o.Replica); p != nil && p.position.Group > o.Group {
-			s.LagGroups = p.position.Group - o.Group
+		s.Lag = now - r.freshAsOf
+		if p := r.peers.find(o.Replica); p != nil && p.logPosition.Group > o.Group {
+			s.LagGroups = p.logPosition.Group - o.Group
 		}
 	}
 	return s
@@ -92,11 +92,11 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.StateRequest:
 		n.peers.noteEpoch(p, m.Epoch)
-		if n.admitted && n.role != Joining && p.member {
-			n.sender.enqueue(n.now, p.Replica, m)
+		if n.probationOver && n.role != Joining && p.isMember {
+			n.stateSender.enqueue(n.now, p.Replica, m)
 		}
 	case epaxos.StateChunk:
-		n.receiver.onStateChunk(n.now, p, m)
+		n.stateReceiver.onStateChunk(n.now, p, m)
 	default:
 		return false
 	}
@@ -105,22 +105,22 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
-	r := &n.receiver
+	r := &n.stateReceiver
 	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.newestEpoch() > n.members.Epoch ||
-		n.sender.hasRequests()
+		n.stateSender.hasRequests()
 }
 
 // advanceTransfers executes the part of Save that concerns state transfers.
 func (n *Node) advanceTransfers() error {
-	if err := n.receiver.saveChunk(n.now); err != nil {
+	if err := n.stateReceiver.saveChunk(n.now); err != nil {
 		return err
 	}
-	return n.sender.serve(n.now, n.send)
+	return n.stateSender.serve(n.now, n.send)
 }
 
 // finishTurn installs a state that has been received completely. It is the last part of a turn.
 func (n *Node) finishTurn(answers []Answer) ([]Answer, error) {
-	if !n.receiver.note.Complete || n.diskFullErr != nil {
+	if !n.stateReceiver.staging.Complete || n.diskFullErr != nil {
 		return answers, nil
 	}
 	return n.installState(answers)

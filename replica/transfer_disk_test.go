@@ -20,14 +20,14 @@ var diskMegabytes = flag.Int("transfer-megabytes", 1, "of state that goes to a r
 // diskReplica moves a replica to a directory on disk.
 type diskReplica struct {
 	*testCluster
-	disk    *diskstore.Store
-	options diskstore.Options
-	replica int
+	disk         *diskstore.Store
+	options      diskstore.Options
+	replicaIndex int
 }
 
 func newDiskReplica(c *testCluster, replica int) *diskReplica {
 	c.t.Helper()
-	d := &diskReplica{testCluster: c, replica: replica, options: diskstore.Options{
+	d := &diskReplica{testCluster: c, replicaIndex: replica, options: diskstore.Options{
 		Dir: filepath.Join(c.t.TempDir(), "data"), MemTableBytes: 8 << 20,
 		Identity: diskstore.Identity{Replica: uint32(replica + 1), Incarnation: 1},
 	}}
@@ -46,14 +46,14 @@ func (d *diskReplica) restart() {
 	var err error
 	d.disk, err = diskstore.Open(d.options)
 	require.NoError(d.t, err)
-	d.configs[d.replica].Store = d.disk
-	d.start(d.replica)
+	d.configs[d.replicaIndex].Store = d.disk
+	d.start(d.replicaIndex)
 }
 
 // checkSameStateAs checks that the state on disk is the same as that of another replica.
 func (d *diskReplica) checkSameStateAs(other int) {
 	d.t.Helper()
-	for _, i := range []int{other, d.replica} {
+	for _, i := range []int{other, d.replicaIndex} {
 		require.NoError(d.t, d.nodes[i].Flush())
 	}
 	want := dumpStore(d.t, d.stores[other])
@@ -127,7 +127,7 @@ func TestTransferToDisk(t *testing.T) {
 	d.restart()
 	c.exchangeHellos()
 	c.runFor(2 * time.Second)
-	if c.role(3) != replica.Voter || !c.nodes[3].Admitted() {
+	if c.role(3) != replica.Voter || !c.nodes[3].ProbationOver() {
 		t.Errorf("after a restart it is a %v", c.role(3))
 	}
 }

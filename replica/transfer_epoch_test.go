@@ -43,7 +43,7 @@ func TestLaggingReplicaInstallsState(t *testing.T) {
 		c.runFor(2 * time.Second)
 		c.mustAnswer(id)
 		c.checkSameState(0, 1, 2)
-		if rounds := c.nodes[2].Status().Transfer.Rounds; rounds != 1 {
+		if rounds := c.nodes[2].Status().Transfer.CompletedRounds; rounds != 1 {
 			t.Errorf("%d states were taken over", rounds)
 		}
 	}
@@ -118,7 +118,7 @@ func TestExecutingEpochEndCancelsTransfer(t *testing.T) {
 		c.mustAnswer(id)
 	}
 	c.checkSameState(0, 1, 2)
-	if s := c.nodes[2].Status().Transfer; s.Source != 0 || s.Rounds != 0 {
+	if s := c.nodes[2].Status().Transfer; s.Source != 0 || s.CompletedRounds != 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -166,7 +166,7 @@ func TestPromotedLearnerGetsInitialState(t *testing.T) {
 	c.runFor(5 * time.Second)
 	c.exchangeHellos()
 	c.runFor(time.Second)
-	if c.role(3) != replica.Learner || !c.nodes[3].Admitted() {
+	if c.role(3) != replica.Learner || !c.nodes[3].ProbationOver() {
 		t.Fatalf("it is a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
 	c.isolate(4)
@@ -273,8 +273,8 @@ func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	c.start(3)
 	require.NoError(t, c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)))
 	c.runFor(5 * time.Second)
-	if c.role(3) != replica.Voter || c.nodes[3].Admitted() || fresh.LastGroup() != 1 {
-		t.Fatalf("it is a %v, admitted: %v, of %d groups", c.role(3), c.nodes[3].Admitted(), fresh.LastGroup())
+	if c.role(3) != replica.Voter || c.nodes[3].ProbationOver() || fresh.LastGroup() != 1 {
+		t.Fatalf("it is a %v, admitted: %v, of %d groups", c.role(3), c.nodes[3].ProbationOver(), fresh.LastGroup())
 	}
 	for k := range 3 {
 		if k == 1 {
@@ -293,7 +293,7 @@ func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	c.runFor(20 * time.Second)
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)
-	if got := c.epochs(); got[3] != got[0] || !c.nodes[3].Admitted() {
+	if got := c.epochs(); got[3] != got[0] || !c.nodes[3].ProbationOver() {
 		t.Fatalf("violation of progress: epochs %v; %+v", got, c.nodes[3].Status().Transfer)
 	}
 }
@@ -351,7 +351,7 @@ func TestSlowVerificationKeepsSource(t *testing.T) {
 	for _, n := range c.nodes {
 		served += n.Status().Transfer.SentBytes
 	}
-	if s := c.nodes[3].Status().Transfer; s.Rounds < 2 || served > 12_000 {
+	if s := c.nodes[3].Status().Transfer; s.CompletedRounds < 2 || served > 12_000 {
 		t.Errorf("it began again: %d bytes were handed over; %+v", served, s)
 	}
 	c.checkSameState(0, 3)
@@ -375,13 +375,13 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 		gone bool
 	}{
 		"a voter the beginning":        {2, epaxos.StateRequest{}, true},
-		"a voter what has changed":     {2, epaxos.StateRequest{Epoch: 1, Since: 2}, true},
-		"a voter the newest":           {2, epaxos.StateRequest{At: last}, true},
+		"a voter what has changed":     {2, epaxos.StateRequest{Epoch: 1, SinceGroup: 2}, true},
+		"a voter the newest":           {2, epaxos.StateRequest{AtGroup: last}, true},
 		"one that is ahead":            {2, epaxos.StateRequest{Epoch: 9}, true},
 		"a learner the newest":         {4, epaxos.StateRequest{Epoch: 2}, false},
-		"a learner a group long past":  {4, epaxos.StateRequest{Epoch: 2, Since: 1}, true},
-		"a learner a group to come":    {4, epaxos.StateRequest{Epoch: 2, Since: last + 100}, true},
-		"a learner as of another time": {4, epaxos.StateRequest{Epoch: 2, At: last - 1}, true},
+		"a learner a group long past":  {4, epaxos.StateRequest{Epoch: 2, SinceGroup: 1}, true},
+		"a learner a group to come":    {4, epaxos.StateRequest{Epoch: 2, SinceGroup: last + 100}, true},
+		"a learner as of another time": {4, epaxos.StateRequest{Epoch: 2, AtGroup: last - 1}, true},
 	} {
 		c.nodes[0].Deliver(c.now, test.from, wire.FrameHeader{}, []epaxos.Message{test.ask})
 		messages, err := c.nodes[0].Save(c.now)

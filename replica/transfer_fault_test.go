@@ -46,8 +46,8 @@ func (c *testCluster) checkJoined() {
 		c.exchangeHellos()
 		c.runFor(4 * time.Second)
 	}
-	if c.role(3) != replica.Voter || !c.nodes[3].Admitted() {
-		c.t.Fatalf("violation of progress: it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(),
+	if c.role(3) != replica.Voter || !c.nodes[3].ProbationOver() {
+		c.t.Fatalf("violation of progress: it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].ProbationOver(),
 			c.nodes[3].Status().Transfer)
 	}
 	id := c.put(3, "own", "value")
@@ -61,21 +61,21 @@ var errCrash = errors.New("simulated crash")
 // crashingStore crashes a replica before or after one of the steps that change the store.
 type crashingStore struct {
 	*memstore.Store
-	left  int // steps until the crash
-	after bool
-	steps *int
+	stepsUntilCrash int // steps until the crash
+	crashAfterStep  bool
+	stepCount       *int
 }
 
 func (m *crashingStore) step(change func() error) error {
-	*m.steps++
-	m.left--
-	if m.left == 0 && !m.after {
+	*m.stepCount++
+	m.stepsUntilCrash--
+	if m.stepsUntilCrash == 0 && !m.crashAfterStep {
 		return errCrash
 	}
 	if err := change(); err != nil {
 		return err
 	}
-	if m.left == 0 {
+	if m.stepsUntilCrash == 0 {
 		return errCrash
 	}
 	return nil
@@ -98,7 +98,7 @@ func TestCrashDuringInstall(t *testing.T) {
 		crashStep, steps := 1, 0
 		for ; ; crashStep++ {
 			c := newJoiningCluster(t)
-			c.configs[3].Store = &crashingStore{Store: c.stores[3], left: crashStep, after: after, steps: &steps}
+			c.configs[3].Store = &crashingStore{Store: c.stores[3], stepsUntilCrash: crashStep, crashAfterStep: after, stepCount: &steps}
 			c.start(3)
 			if !c.runUntilCrash(3) {
 				break
@@ -187,10 +187,10 @@ func TestCorruptChunksAreIgnored(t *testing.T) {
 		"it is not the last":  func(c *epaxos.StateChunk) { c.Last = !c.Last },
 		"the epoch is later":  func(c *epaxos.StateChunk) { c.Epoch++ },
 		"no beginning":        func(c *epaxos.StateChunk) { c.EpochStart = false },
-		"of another group":    func(c *epaxos.StateChunk) { c.At++ },
+		"of another group":    func(c *epaxos.StateChunk) { c.AtGroup++ },
 		"deletes":             func(c *epaxos.StateChunk) { c.Writes[0].Delete = true },
 		"another sum":         func(c *epaxos.StateChunk) { c.Checksum++ },
-		"behind another key":  func(c *epaxos.StateChunk) { c.After = append(slices.Clone(c.After), 7) },
+		"behind another key":  func(c *epaxos.StateChunk) { c.AfterKey = append(slices.Clone(c.AfterKey), 7) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newJoiningCluster(t)
@@ -222,7 +222,7 @@ func TestCorruptChunksAreIgnored(t *testing.T) {
 func TestStagedStateIsReadBack(t *testing.T) {
 	c := newJoiningCluster(t)
 	flips := 1
-	c.configs[3].Store = &corruptingStore{Store: c.stores[3], flips: &flips}
+	c.configs[3].Store = &corruptingStore{Store: c.stores[3], flipsLeft: &flips}
 	c.start(3)
 	c.checkJoined()
 	if flips != 0 {
@@ -233,12 +233,12 @@ func TestStagedStateIsReadBack(t *testing.T) {
 // corruptingStore is a store that sometimes stages different data.
 type corruptingStore struct {
 	*memstore.Store
-	flips *int
+	flipsLeft *int
 }
 
 func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
-	if decoded, err := wire.DecodeStagingProgress(note); err == nil && !decoded.Complete && *f.flips > 0 && len(writes) > 0 {
-		*f.flips--
+	if decoded, err := wire.DecodeStagingProgress(note); err == nil && !decoded.Complete && *f.flipsLeft > 0 && len(writes) > 0 {
+		*f.flipsLeft--
 		writes = slices.Clone(writes)
 		writes[0].Value = append(slices.Clone(writes[0].Value), 'x')
 	}

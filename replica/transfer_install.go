@@ -19,16 +19,16 @@ var errNotInstallable = errors.New("the received state cannot be installed")
 // checks the state, and whether this replica still needs it. It returns the answers to proposals that end because of
 // this.
 func (n *Node) installState(answers []Answer) ([]Answer, error) {
-	r := &n.receiver
-	members, err := n.receiver.verifyReceived()
+	r := &n.stateReceiver
+	members, err := n.stateReceiver.verifyReceived()
 	if err == nil {
-		err = n.receiver.checkInstallable(&members)
+		err = n.stateReceiver.checkInstallable(&members)
 	}
 	switch {
 	case errors.Is(err, errStopIteration):
 		return answers, nil
 	case errors.Is(err, errNotInstallable):
-		n.receiver.abortTransfer(n.now, err.Error())
+		n.stateReceiver.abortTransfer(n.now, err.Error())
 		return answers, nil
 	}
 	if err != nil {
@@ -42,7 +42,7 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 			return answers, n.handleSaveError(err)
 		}
 	}
-	n.receiver.finishTransfer(n.now)
+	n.stateReceiver.finishTransfer(n.now)
 	if changed {
 		return n.beginInstalledEpoch(members, votes, answers)
 	}
@@ -53,9 +53,9 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 // verifyProgress is the part of a staged state that has been verified. Since the state may be large, each turn verifies
 // only a part of it.
 type verifyProgress struct {
-	lastKey []byte
-	sum     uint64
-	members []byte
+	lastKey        []byte
+	checksum       uint64
+	encodedMembers []byte
 }
 
 // verifyChunksPerTurn is the part of a staged state to be verified in one turn, in chunks. By default, this is 8 MiB.
@@ -67,7 +67,7 @@ func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 	for _, w := range r.writes {
 		r.verified.captureMembers(w)
 	}
-	if r.baseGroup > 0 && r.verified.members == nil {
+	if r.baseGroup > 0 && r.verified.encodedMembers == nil {
 		return r.epoch.members, nil
 	}
 	if r.baseGroup == 0 {
@@ -75,7 +75,7 @@ func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 			return wire.Members{}, err
 		}
 	}
-	members, err := wire.DecodeMembers(r.verified.members)
+	members, err := wire.DecodeMembers(r.verified.encodedMembers)
 	if err == nil {
 		err = members.Validate()
 	}
@@ -87,22 +87,22 @@ func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 
 func (c *verifyProgress) captureMembers(w storage.Write) {
 	if len(w.Key) == 1+len(membersKey) && w.Key[0] == byte(epaxos.SpaceControl) && string(w.Key[1:]) == membersKey {
-		c.members = bytes.Clone(w.Value)
+		c.encodedMembers = bytes.Clone(w.Value)
 	}
 }
 
 // verifyStaged reads the next part of the staged state. At the end, the checksum is compared with that of the source.
 func (r *stateReceiver) verifyStaged() error {
-	note, c, size := &r.note, &r.verified, 0
+	note, c, size := &r.staging, &r.verified, 0
 	if c.lastKey == nil {
-		c.sum = initialChecksum(0, note.Origin.Group, note.Epoch, note.EpochStart)
+		c.checksum = initialChecksum(0, note.Origin.Group, note.Epoch, note.EpochStart)
 	}
 	err := r.store.ScanStaged(c.lastKey, func(key, value []byte) error {
 		if size >= verifyChunksPerTurn*r.chunkBytes {
 			return errStopIteration
 		}
 		w := storage.Write{Key: key, Value: value}
-		c.sum, c.lastKey = extendChecksum(c.sum, epaxos.StateWrite(w)), append(c.lastKey[:0], key...)
+		c.checksum, c.lastKey = extendChecksum(c.checksum, epaxos.StateWrite(w)), append(c.lastKey[:0], key...)
 		c.captureMembers(w)
 		size += len(key) + len(value)
 		return nil
@@ -112,7 +112,7 @@ func (r *stateReceiver) verifyStaged() error {
 		return errStopIteration
 	case err != nil:
 		return fmt.Errorf("read the staged state: %w", err)
-	case finalChecksum(c.sum) != note.Checksum:
+	case finalChecksum(c.checksum) != note.Checksum:
 		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent",
 			errNotInstallable, note.Origin.Replica)
 	default:
@@ -124,22 +124,22 @@ func (r *stateReceiver) verifyStaged() error {
 // member that the state describes.
 func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
-	learns := r.epoch.role == Learner && r.admitted() && !votes
+	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
-	case members.Epoch != r.note.Epoch:
+	case members.Epoch != r.staging.Epoch:
 		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d",
-			errNotInstallable, r.note.Epoch, members.Epoch)
+			errNotInstallable, r.staging.Epoch, members.Epoch)
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
 		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",
 			errNotInstallable, members.Epoch, r.epoch.stateEpoch())
-	case !r.admitted() && r.installedOnProbation:
+	case !r.probationOver() && r.installedOnProbation:
 		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errNotInstallable)
 	case !found && r.epoch.role == Joining:
 		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errNotInstallable, r.self, members.Epoch)
 	case found && self.Incarnation != r.incarnation:
 		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errNotInstallable,
 			members.Epoch, self.Incarnation, r.self, r.incarnation)
-	case votes && !r.note.EpochStart:
+	case votes && !r.staging.EpochStart:
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
 			errNotInstallable, members.Epoch)
 	default:
@@ -149,14 +149,14 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 
 // saveReceived saves the received state together with its origin.
 func (n *Node) saveReceived(votes bool) error {
-	r := &n.receiver
-	origin := r.note.Origin
-	origin.Probation = !n.admitted
+	r := &n.stateReceiver
+	origin := r.staging.Origin
+	origin.OnProbation = !n.probationOver
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
-		if p.position.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
+		if p.logPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
 			group.PeerPositions = append(group.PeerPositions, wire.PeerPosition{
-				Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position,
+				Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition,
 			})
 		}
 	}
@@ -168,7 +168,7 @@ func (n *Node) saveReceived(votes bool) error {
 		batch.Hold = storage.HoldNone // this replica no longer votes
 	}
 	if batch.Adopt {
-		n.sender.releaseRecipients(n.now, true)
+		n.stateSender.releaseRecipients(n.now, true)
 		n.snapshots.DropAll(snapshots.ErrStateReplaced)
 	}
 	if err := n.config.Store.Save(batch); err != nil {
@@ -179,23 +179,23 @@ func (n *Node) saveReceived(votes bool) error {
 		p.positionUnsaved = false
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(batch.Group), 0)
-	r.installedOnProbation = origin.Probation
-	origin.Probation = false
+	r.installedOnProbation = origin.OnProbation
+	origin.OnProbation = false
 	r.origin = &origin
 	return nil
 }
 
 // finishTransfer resets the receiver after a successful transfer.
 func (r *stateReceiver) finishTransfer(now time.Duration) {
-	r.asOf, r.endedAt = r.startedAt, now
-	r.nextTransferAt = now + min(max(roundInterval, roundPauseFactor*(now-r.startedAt)), roundIntervalMax)
-	if r.baseGroup == 0 || r.note.EpochStart || r.peers.newestEpoch() > r.note.Epoch { // there are more changes already
+	r.freshAsOf, r.endedAt = r.startedAt, now
+	r.nextTransferAt = now + min(max(learnerRoundInterval, roundPauseFactor*(now-r.startedAt)), learnerRoundIntervalMax)
+	if r.baseGroup == 0 || r.staging.EpochStart || r.peers.newestEpoch() > r.staging.Epoch { // more changes are waiting
 		r.nextTransferAt = now
 	}
-	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.StagingProgress{}, false, false
-	r.writes, r.writeBytes, r.staged, r.verified = nil, 0, false, verifyProgress{}
+	r.source, r.baseGroup, r.staging, r.stateChosen, r.awaitingChunk = 0, 0, wire.StagingProgress{}, false, false
+	r.writes, r.writeBytes, r.hasStaged, r.verified = nil, 0, false, verifyProgress{}
 	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
-	r.rounds++
+	r.completedRounds++
 }
 
 // beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch may have been executed
@@ -212,16 +212,16 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		}
 	}
 	n.openState()
-	n.pending, n.previous = epaxos.Ready{}, previousEpoch{}
+	n.pendingReady, n.previousEpoch = epaxos.Ready{}, previousEpoch{}
 	n.unsaved = unsavedChanges{}
-	n.hasState, n.holdsInitialState, n.receiver.progressAt = true, votes, n.now
+	n.hasState, n.holdsInitialState, n.stateReceiver.progressAt = true, votes, n.now
 	if err := n.beginEpoch(members); err != nil {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
 		return answers, n.fatalErr
 	}
 	answers = n.deferred.beginEpoch(n.core != nil, answers)
 	if n.role != Learner {
-		n.receiver.origin = nil
+		n.stateReceiver.origin = nil
 	}
 	if err := n.sessions.Load(n.config.Store); err != nil {
 		n.fatalErr = fmt.Errorf("read the sessions: %w", err)
@@ -230,7 +230,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 	answers = append(answers, n.carryOverReads()...)
 	answers = n.restartWatches(answers)
 	n.maybeEndProbation()
-	if n.admitted {
+	if n.probationOver {
 		for _, p := range n.peers.all {
 			n.sendEnded(p, false)
 		}

@@ -13,14 +13,14 @@ import (
 
 // receiverConfig connects a receiver to its replica. The receiver does not change the epoch.
 type receiverConfig struct {
-	self        epaxos.ReplicaID
-	incarnation uint64
-	chunkBytes  int
-	store       storage.Store
-	epoch       *epoch
-	peers       *peerSet
-	admitted    func() bool // reports whether probation is over
-	send        func(epaxos.ReplicaID, epaxos.Message)
+	self          epaxos.ReplicaID
+	incarnation   uint64
+	chunkBytes    int
+	store         storage.Store
+	epoch         *epoch
+	peers         *peerSet
+	probationOver func() bool // reports whether probation is over
+	send          func(epaxos.ReplicaID, epaxos.Message)
 }
 
 // stateReceiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete.
@@ -30,16 +30,16 @@ type stateReceiver struct {
 
 	source         epaxos.ReplicaID     // 0 if there is no transfer
 	baseGroup      uint64               // we have the state up to this group of the source; 0 requests the full state
-	note           wire.StagingProgress // origin and progress
+	staging        wire.StagingProgress // origin and progress
 	stateChosen    bool                 // the source has chosen a state
-	waiting        bool                 // a request has no response yet
+	awaitingChunk  bool                 // a request has no response yet
 	requestedAt    time.Duration
 	answeredAt     time.Duration      // when the source last responded
 	timeout        time.Duration      // how long we wait for a response
 	chunk          *epaxos.StateChunk // received, and not saved yet
 	writes         []storage.Write    // changes of a learner's round
 	writeBytes     int                // size of writes
-	staged         bool               // the store contains a part of the state
+	hasStaged      bool               // the store contains a part of the state
 	mustDropStaged bool               // delete the staged state
 	verified       verifyProgress     // how much of the complete state we have verified
 
@@ -48,30 +48,30 @@ type stateReceiver struct {
 	needsFullState bool             // a learner needs the full state
 
 	origin               *wire.Origin  // the origin of a learner's state
-	asOf                 time.Duration // when it requested that state
+	freshAsOf            time.Duration // when it requested that state
 	installedOnProbation bool          // the newest group was installed on probation
 
 	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
 	progressAt    time.Duration // when executedSlots last increased
 
-	startedAt, endedAt time.Duration
-	bytes, keys        uint64
-	rounds             uint64
-	lastError          string
+	startedAt, endedAt      time.Duration
+	receivedBytes, keyCount uint64
+	completedRounds         uint64
+	lastError               string
 }
 
 const (
-	requestTimeout      = time.Second // minimum; we wait twice as long as for the last response
-	requestTimeoutMax   = 16 * time.Second
-	sourceTimeout       = 3 * time.Second  // time before we replace a source that does not respond
-	activeSourceTimeout = 15 * time.Second // replaces sourceTimeout once a part of the state has arrived
-	transferRetryDelay  = time.Second
-	roundInterval       = 250 * time.Millisecond
-	roundIntervalMax    = 10 * time.Second
-	roundPauseFactor    = 10              // a learner pauses for this many times the duration of its last round
-	roundBytesMax       = 64 << 20        // larger rounds are replaced by a full transfer
-	catchUpTimeout      = time.Second     // time without progress, before a lagging voter requests a state
-	catchUpTimeoutMax   = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
+	requestTimeout          = time.Second // minimum; we wait twice as long as for the last response
+	requestTimeoutMax       = 16 * time.Second
+	sourceTimeout           = 3 * time.Second  // time before we replace a source that does not respond
+	activeSourceTimeout     = 15 * time.Second // replaces sourceTimeout once a part of the state has arrived
+	transferRetryDelay      = time.Second
+	learnerRoundInterval    = 250 * time.Millisecond
+	learnerRoundIntervalMax = 10 * time.Second
+	roundPauseFactor        = 10              // a learner pauses for this many times the duration of its last round
+	roundBytesMax           = 64 << 20        // larger rounds are replaced by a full transfer
+	catchUpTimeout          = time.Second     // time without progress, before a lagging voter requests a state
+	catchUpTimeoutMax       = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.
@@ -84,7 +84,7 @@ func (r *stateReceiver) restoreTransfer() error {
 	if err != nil { // the checksum is correct, so it was written like this
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
-	r.staged, r.stateChosen, r.source, r.note = true, true, note.Origin.Replica, note
+	r.hasStaged, r.stateChosen, r.source, r.staging = true, true, note.Origin.Replica, note
 	return nil
 }
 
@@ -99,13 +99,13 @@ func (r *stateReceiver) tick(now time.Duration) {
 		if now >= r.nextTransferAt && r.needsState(now) {
 			r.beginTransfer(now)
 		}
-	case r.isObsolete(r.note.Epoch):
+	case r.isObsolete(r.staging.Epoch):
 		r.abortTransfer(now, "")
-	case !r.note.Complete && r.chunk == nil && (!r.waiting || now-r.requestedAt >= r.timeout):
+	case !r.staging.Complete && r.chunk == nil && (!r.awaitingChunk || now-r.requestedAt >= r.timeout):
 		r.retryChunk(now)
-	case r.note.Complete && now-r.requestedAt >= recipientTimeout/4:
+	case r.staging.Complete && now-r.requestedAt >= recipientTimeout/4:
 		r.requestChunk(now) // keeps the state pinned at the source; we do not need the response
-		r.waiting = false
+		r.awaitingChunk = false
 	}
 }
 
@@ -129,12 +129,12 @@ func (r *stateReceiver) trackProgress(now time.Duration) {
 
 // needsState reports whether the state of another replica is required to make progress.
 func (r *stateReceiver) needsState(now time.Duration) bool {
-	behind := r.peers.newestEpoch() > r.epoch.members.Epoch && (r.admitted() || !r.installedOnProbation)
+	behind := r.peers.newestEpoch() > r.epoch.members.Epoch && (r.probationOver() || !r.installedOnProbation)
 	switch r.epoch.role {
 	case Joining:
 		return true
 	case Learner:
-		return r.admitted() || behind
+		return r.probationOver() || behind
 	case Voter:
 		timeout := catchUpTimeout
 		for _, p := range r.peers.all {
@@ -174,20 +174,20 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 	*r = stateReceiver{
 		receiverConfig: r.receiverConfig,
 		source:         p.Replica,
-		note:           wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
+		staging:        wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
 		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
-		origin: r.origin, asOf: r.asOf, installedOnProbation: r.installedOnProbation,
-		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds,
-		lastError: r.lastError,
+		origin: r.origin, freshAsOf: r.freshAsOf, installedOnProbation: r.installedOnProbation,
+		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now,
+		completedRounds: r.completedRounds, lastError: r.lastError,
 	}
-	if r.follows(p) {
+	if r.followsAsLearner(p) {
 		r.baseGroup = r.origin.Group
 	}
 	r.requestChunk(now)
 }
 
-// follows reports whether this replica is a learner that just needs the changes of this peer.
-func (r *stateReceiver) follows(p *peer) bool {
+// followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
+func (r *stateReceiver) followsAsLearner(p *peer) bool {
 	o := r.origin
 	return r.epoch.role == Learner && !r.needsFullState && o != nil && o.Replica == p.Replica &&
 		o.Incarnation == p.Incarnation
@@ -207,7 +207,7 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 	}
 	for i := range r.peers.all {
 		p := r.peers.all[(first+i)%len(r.peers.all)]
-		if !r.isCandidate(p) {
+		if !r.isPossibleSource(p) {
 			continue
 		}
 		w := 1
@@ -216,7 +216,7 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 		}
 		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch &&
 			now-r.progressAt >= catchUpTimeoutMax
-		if !late && r.follows(p) || late && p.epoch > r.epoch.members.Epoch { // the followed source may never see the end
+		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch { // our source may never see the end
 			w += 2
 		}
 		if p.Replica == r.failedSource {
@@ -229,16 +229,16 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 	return best
 }
 
-// isCandidate reports whether a peer may have a state that we need. A learner must never copy from another learner,
-// since the two may then copy from each other.
-func (r *stateReceiver) isCandidate(p *peer) bool {
+// isPossibleSource reports whether a peer may have a state that we need. A learner must never copy from another
+// learner, since the two may then copy from each other.
+func (r *stateReceiver) isPossibleSource(p *peer) bool {
 	switch {
 	case p.Replica == r.self:
 		return false
 	case r.epoch.role == Joining:
 		return p.epoch > 0
 	case r.epoch.role == Learner:
-		return p.epoch > r.epoch.members.Epoch || p.votes && p.epoch == r.epoch.members.Epoch && r.admitted()
+		return p.epoch > r.epoch.members.Epoch || p.isVoter && p.epoch == r.epoch.members.Epoch && r.probationOver()
 	default:
 		return p.epoch > r.epoch.members.Epoch
 	}
@@ -246,10 +246,10 @@ func (r *stateReceiver) isCandidate(p *peer) bool {
 
 // requestChunk requests the next chunk.
 func (r *stateReceiver) requestChunk(now time.Duration) {
-	r.waiting, r.requestedAt = true, now
-	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), Since: r.baseGroup}
+	r.awaitingChunk, r.requestedAt = true, now
+	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), SinceGroup: r.baseGroup}
 	if r.stateChosen {
-		request.At, request.After, request.Checksum = r.note.Origin.Group, r.note.After, r.note.Checksum
+		request.AtGroup, request.AfterKey, request.Checksum = r.staging.Origin.Group, r.staging.LastKey, r.staging.Checksum
 	}
 	r.send(r.source, request)
 }
@@ -257,7 +257,7 @@ func (r *stateReceiver) requestChunk(now time.Duration) {
 // retryChunk repeats a request. If the source has been silent for too long, it is replaced with another one.
 func (r *stateReceiver) retryChunk(now time.Duration) {
 	p := r.peers.find(r.source)
-	if p == nil || p.Incarnation != r.note.Origin.Incarnation {
+	if p == nil || p.Incarnation != r.staging.Origin.Incarnation {
 		r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
 		return
 	}
@@ -288,16 +288,16 @@ func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 		r.lastError = reason
 	}
 	r.failedSource, r.nextTransferAt, r.endedAt = r.source, now+transferRetryDelay, now
-	r.mustDropStaged = r.mustDropStaged || r.staged
-	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.StagingProgress{}, false, false
-	r.chunk, r.writes, r.writeBytes, r.staged, r.verified = nil, nil, 0, false, verifyProgress{}
+	r.mustDropStaged = r.mustDropStaged || r.hasStaged
+	r.source, r.baseGroup, r.staging, r.stateChosen, r.awaitingChunk = 0, 0, wire.StagingProgress{}, false, false
+	r.chunk, r.writes, r.writeBytes, r.hasStaged, r.verified = nil, nil, 0, false, verifyProgress{}
 }
 
 // onStateChunk checks a received chunk. If it does not match the request, it is a duplicate or belongs to an earlier
 // transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and requested again later.
 func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
-	if r.source != p.Replica || !r.waiting || m.Since != r.baseGroup || !bytes.Equal(m.After, r.note.After) ||
-		r.stateChosen && m.At != r.note.Origin.Group {
+	if r.source != p.Replica || !r.awaitingChunk || m.SinceGroup != r.baseGroup ||
+		!bytes.Equal(m.AfterKey, r.staging.LastKey) || r.stateChosen && m.AtGroup != r.staging.Origin.Group {
 		return
 	}
 	p.lacksState = m.Unavailable && p.epoch > r.epoch.members.Epoch
@@ -305,14 +305,15 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 		r.onStateGone(now, p)
 		return
 	}
-	if m.At == 0 || m.Epoch == 0 || r.stateChosen && (m.Epoch != r.note.Epoch || m.EpochStart != r.note.EpochStart) {
+	if m.AtGroup == 0 || m.Epoch == 0 ||
+		r.stateChosen && (m.Epoch != r.staging.Epoch || m.EpochStart != r.staging.EpochStart) {
 		return
 	}
-	sum := r.note.Checksum
+	sum := r.staging.Checksum
 	if !r.stateChosen {
-		sum = initialChecksum(m.Since, m.At, m.Epoch, m.EpochStart)
+		sum = initialChecksum(m.SinceGroup, m.AtGroup, m.Epoch, m.EpochStart)
 	}
-	after := r.note.After
+	after := r.staging.LastKey
 	for _, w := range m.Writes {
 		if after != nil && bytes.Compare(w.Key, after) <= 0 || w.Delete && r.baseGroup == 0 {
 			return
@@ -327,7 +328,7 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 	}
 	r.peers.noteEpoch(p, m.Epoch)
 	r.timeout = min(max(requestTimeout, 2*(now-r.requestedAt)), requestTimeoutMax)
-	r.waiting, r.answeredAt, r.chunk = false, now, &m
+	r.awaitingChunk, r.answeredAt, r.chunk = false, now, &m
 }
 
 // onStateGone aborts a transfer whose source does not have the requested state. A learner then requests the full state
@@ -353,15 +354,15 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 		return nil
 	}
 	c := r.chunk
-	note := r.note
-	note.Origin.Group, note.Epoch, note.EpochStart = c.At, c.Epoch, c.EpochStart
+	note := r.staging
+	note.Origin.Group, note.Epoch, note.EpochStart = c.AtGroup, c.Epoch, c.EpochStart
 	note.Checksum, note.Complete = c.Checksum, c.Last
 	size := 0
 	writes := make([]storage.Write, len(c.Writes))
 	for i, w := range c.Writes {
 		writes[i] = storage.Write(w)
 		size += len(w.Key) + len(w.Value)
-		note.After = w.Key
+		note.LastKey = w.Key
 	}
 	switch {
 	case r.baseGroup == 0:
@@ -373,7 +374,7 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 		if err != nil {
 			return fmt.Errorf("stage a part of the state: %w", err)
 		}
-		r.staged = true
+		r.hasStaged = true
 	case r.writeBytes+size > roundBytesMax:
 		r.needsFullState = true
 		r.abortTransfer(now, "there are too many changes for one round")
@@ -382,8 +383,8 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 	default:
 		r.writes, r.writeBytes = append(r.writes, writes...), r.writeBytes+size
 	}
-	r.note, r.stateChosen, r.chunk = note, true, nil
-	r.bytes, r.keys = r.bytes+uint64(size), r.keys+uint64(len(writes))
+	r.staging, r.stateChosen, r.chunk = note, true, nil
+	r.receivedBytes, r.keyCount = r.receivedBytes+uint64(size), r.keyCount+uint64(len(writes))
 	if !note.Complete {
 		r.requestChunk(now)
 	}

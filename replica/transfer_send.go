@@ -14,46 +14,46 @@ import (
 
 // stateSender sends chunks of the applied state to peers that request them, at a limited rate.
 type stateSender struct {
-	config     TransferConfig
-	store      storage.Versions
-	epoch      *epoch       // the current epoch of this replica
-	recipients []*recipient // ordered by replica
-	next       int          // index of the next recipient
-	credit     int          // bytes that we can send now; a single chunk may exceed it
-	refilledAt time.Duration
-	sentBytes  uint64
+	config        TransferConfig
+	store         storage.Versions
+	epoch         *epoch       // the current epoch of this replica
+	recipients    []*recipient // ordered by replica
+	nextRecipient int          // index of the next recipient
+	creditBytes   int          // bytes that we can send now; a single chunk may exceed it
+	refilledAt    time.Duration
+	sentBytes     uint64
 }
 
 // recipient is a peer that receives our state.
 type recipient struct {
-	replica     epaxos.ReplicaID
-	request     *epaxos.StateRequest // not answered yet
-	requestedAt time.Duration
-	base        stateView // the state that it has
-	target      stateView // the state that it is receiving
-	boundary    stateView // the state at the beginning of a later epoch
+	replica        epaxos.ReplicaID
+	request        *epaxos.StateRequest // not answered yet
+	requestedAt    time.Duration
+	baseView       stateView // the state that it has
+	targetView     stateView // the state that it is receiving
+	epochStartView stateView // the state at the beginning of a later epoch
 }
 
 // stateView identifies a state by the log group that completed it.
 type stateView struct {
-	group    uint64
-	epoch    epaxos.Epoch
-	boundary bool // the state at the beginning of the epoch
-	pinned   bool
-	executed epaxos.Dependencies
+	group        uint64
+	epoch        epaxos.Epoch
+	isEpochStart bool // the state at the beginning of the epoch
+	pinned       bool
+	executed     epaxos.Dependencies
 }
 
 const (
-	recipientTimeout = 30 * time.Second // how long we keep the views of a silent recipient
-	chunkWriteBytes  = 32               // overhead of a key in a chunk
-	transferBurst    = 8                // we can send 1/8 of a second's bytes at once
-	transferBytesMax = 1 << 30          // limits the rate, so that the computation does not overflow
+	recipientTimeout   = 30 * time.Second // how long we keep the views of a silent recipient
+	writeOverheadBytes = 32               // overhead of a key in a chunk
+	burstsPerSecond    = 8                // we can send 1/8 of a second's bytes at once
+	transferRateMax    = 1 << 30          // limits the rate, so that the computation does not overflow
 )
 
 func newStateSender(store storage.Versions, e *epoch, t TransferConfig) stateSender {
 	t.ChunkBytes = cmp.Or(t.ChunkBytes, transferChunkBytes)
 	t.BytesPerSecond = cmp.Or(t.BytesPerSecond, transferBytesPerSecond)
-	return stateSender{config: t, store: store, epoch: e, credit: t.ChunkBytes}
+	return stateSender{config: t, store: store, epoch: e, creditBytes: t.ChunkBytes}
 }
 
 func (s *stateSender) hasRequests() bool {
@@ -73,13 +73,13 @@ func (s *stateSender) enqueue(now time.Duration, from epaxos.ReplicaID, m epaxos
 
 // serve sends at most one chunk to each recipient, without exceeding the configured rate.
 func (s *stateSender) serve(now time.Duration, send func(epaxos.ReplicaID, epaxos.Message)) error {
-	s.refill(now)
+	s.refillCredit(now)
 	for range s.recipients {
-		if s.credit <= 0 {
+		if s.creditBytes <= 0 {
 			return nil
 		}
-		a := s.recipients[s.next%len(s.recipients)]
-		s.next++
+		a := s.recipients[s.nextRecipient%len(s.recipients)]
+		s.nextRecipient++
 		if a.request == nil {
 			continue
 		}
@@ -94,28 +94,30 @@ func (s *stateSender) serve(now time.Duration, send func(epaxos.ReplicaID, epaxo
 	return nil
 }
 
-func (s *stateSender) refill(now time.Duration) {
-	rate := min(s.config.BytesPerSecond, transferBytesMax)
+func (s *stateSender) refillCredit(now time.Duration) {
+	rate := min(s.config.BytesPerSecond, transferRateMax)
 	elapsed := min(now-s.refilledAt, time.Second)
-	s.credit = min(s.credit+int(elapsed)*rate/int(time.Second), max(rate/transferBurst, s.config.ChunkBytes))
+	s.creditBytes = min(s.creditBytes+int(elapsed)*rate/int(time.Second), max(rate/burstsPerSecond, s.config.ChunkBytes))
 	s.refilledAt = now
 }
 
 // nextChunk reads the next chunk for a recipient.
 func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.StateChunk, error) {
-	c := epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After}
-	if r.At == 0 && !s.chooseState(a, r) || r.At != 0 && !s.resume(a, r.At) {
+	c := epaxos.StateChunk{
+		SinceGroup: r.SinceGroup, AtGroup: r.AtGroup, Epoch: s.epoch.members.Epoch, AfterKey: r.AfterKey,
+	}
+	if r.AtGroup == 0 && !s.chooseState(a, r) || r.AtGroup != 0 && !s.resume(a, r.AtGroup) {
 		c.Unavailable = true
 		return c, nil
 	}
-	v := &a.target
-	c.At, c.Epoch, c.EpochStart, c.Executed, c.Checksum = v.group, v.epoch, v.boundary, v.executed, r.Checksum
-	if r.After == nil {
-		c.Checksum = initialChecksum(r.Since, v.group, v.epoch, v.boundary)
+	v := &a.targetView
+	c.AtGroup, c.Epoch, c.EpochStart, c.Executed, c.Checksum = v.group, v.epoch, v.isEpochStart, v.executed, r.Checksum
+	if r.AfterKey == nil {
+		c.Checksum = initialChecksum(r.SinceGroup, v.group, v.epoch, v.isEpochStart)
 	}
 	size := 0
-	err := s.store.Changes(r.Since, v.group, r.After, func(w storage.Write) error {
-		more := len(w.Key) + len(w.Value) + chunkWriteBytes
+	err := s.store.Changes(r.SinceGroup, v.group, r.AfterKey, func(w storage.Write) error {
+		more := len(w.Key) + len(w.Value) + writeOverheadBytes
 		if len(c.Writes) > 0 && size+more > s.config.ChunkBytes {
 			return errStopIteration
 		}
@@ -128,13 +130,15 @@ func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.St
 	switch {
 	case errors.Is(err, errStopIteration):
 	case errors.Is(err, storage.ErrGone):
-		c = epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After, Unavailable: true}
+		c = epaxos.StateChunk{
+			SinceGroup: r.SinceGroup, AtGroup: r.AtGroup, Epoch: s.epoch.members.Epoch, AfterKey: r.AfterKey, Unavailable: true,
+		}
 	case err != nil:
 		return c, fmt.Errorf("read the state of group %d for replica %d: %w", v.group, a.replica, err)
 	default:
 		c.Last, c.Checksum = true, finalChecksum(c.Checksum)
 	}
-	s.credit -= size
+	s.creditBytes -= size
 	return c, nil
 }
 
@@ -142,68 +146,69 @@ func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.St
 // epoch (rule M9). A learner gets the newest state, but must not skip the beginning of an epoch (rule M11).
 func (s *stateSender) chooseState(a *recipient, r *epaxos.StateRequest) bool {
 	switch {
-	case r.Since > 0 && r.Since == a.target.group:
-		s.release(&a.base)
-		a.base, a.target = a.target, stateView{}
-	case r.Since == 0 || r.Since != a.base.group:
-		s.release(&a.base)
+	case r.SinceGroup > 0 && r.SinceGroup == a.targetView.group:
+		s.releaseView(&a.baseView)
+		a.baseView, a.targetView = a.targetView, stateView{}
+	case r.SinceGroup == 0 || r.SinceGroup != a.baseView.group:
+		s.releaseView(&a.baseView)
 	}
-	s.release(&a.target)
+	s.releaseView(&a.targetView)
 	held := s.store.Held()
 	_, votes, _ := s.epoch.members.Find(a.replica)
 	switch {
 	case r.Epoch > s.epoch.members.Epoch, votes && r.Epoch == s.epoch.members.Epoch:
 		return false // it is ahead of us, or has already begun
-	case held > r.Since && (votes || r.Since > 0):
-		a.target = stateView{group: held, epoch: s.epoch.members.Epoch, boundary: true}
-		if a.boundary.group == held {
-			a.target, a.boundary = a.boundary, stateView{}
+	case held > r.SinceGroup && (votes || r.SinceGroup > 0):
+		a.targetView = stateView{group: held, epoch: s.epoch.members.Epoch, isEpochStart: true}
+		if a.epochStartView.group == held {
+			a.targetView, a.epochStartView = a.epochStartView, stateView{}
 		}
-		a.target.executed = make(epaxos.Dependencies, s.epoch.membership.N())
+		a.targetView.executed = make(epaxos.Dependencies, s.epoch.membership.N())
 	case votes:
 		return false
 	default:
-		a.target = stateView{
+		a.targetView = stateView{
 			group: s.store.Pin(), epoch: s.epoch.members.Epoch, pinned: true,
 		}
 		if s.epoch.core != nil {
-			a.target.executed = s.epoch.epaxos.Watermarks().Executed.Clone()
+			a.targetView.executed = s.epoch.epaxos.Watermarks().Executed.Clone()
 		}
 	}
-	if a.boundary.group <= a.target.group {
-		s.release(&a.boundary)
+	if a.epochStartView.group <= a.targetView.group {
+		s.releaseView(&a.epochStartView)
 	}
 	return true
 }
 
 // resume continues to send a state that was chosen before, possibly before this replica was restarted.
 func (s *stateSender) resume(a *recipient, at uint64) bool {
-	if a.target.group == at {
+	if a.targetView.group == at {
 		return true
 	}
 	if at != s.store.Held() {
 		return false
 	}
-	s.release(&a.target)
-	a.target = stateView{
-		group: at, epoch: s.epoch.members.Epoch, boundary: true, executed: make(epaxos.Dependencies, s.epoch.membership.N()),
+	s.releaseView(&a.targetView)
+	a.targetView = stateView{
+		group: at, epoch: s.epoch.members.Epoch, isEpochStart: true,
+		executed: make(epaxos.Dependencies, s.epoch.membership.N()),
 	}
 	return true
 }
 
-func (s *stateSender) release(v *stateView) {
+func (s *stateSender) releaseView(v *stateView) {
 	if v.pinned {
 		s.store.Unpin(v.group)
 	}
 	*v = stateView{}
 }
 
-// pinBoundary keeps the state at the beginning of an epoch for all recipients. They would be unable to continue without
-// it, and the store may no longer hold it when they request it.
-func (s *stateSender) pinBoundary(e epaxos.Epoch) {
+// pinEpochStart keeps the state at the beginning of an epoch for all recipients. They would be unable to continue
+// without it, and the store may no longer hold it when they request it.
+func (s *stateSender) pinEpochStart(e epaxos.Epoch) {
 	for _, a := range s.recipients {
-		s.release(&a.boundary)
-		a.boundary = stateView{group: s.store.Pin(), epoch: e, boundary: true, pinned: true}
+		s.releaseView(&a.epochStartView)
+		a.epochStartView = stateView{group: s.store.Pin(), epoch: e, isEpochStart: true, pinned: true}
 	}
 }
 
@@ -214,9 +219,9 @@ func (s *stateSender) releaseRecipients(now time.Duration, all bool) {
 		if !all && now-a.requestedAt < recipientTimeout {
 			return false
 		}
-		s.release(&a.base)
-		s.release(&a.target)
-		s.release(&a.boundary)
+		s.releaseView(&a.baseView)
+		s.releaseView(&a.targetView)
+		s.releaseView(&a.epochStartView)
 		return true
 	})
 }

@@ -21,7 +21,7 @@ func (c *testCluster) addReplica() wire.Member {
 	i := len(c.nodes)
 	store := memstore.New(memstore.Options{})
 	config := configOf(epaxos.ReplicaID(i+1), store, i)
-	config.WriteBack = 100 * time.Millisecond
+	config.WriteBackDelay = 100 * time.Millisecond
 	config.Members, _ = c.nodes[0].Members()
 	c.stores, c.configs, c.nodes = append(c.stores, store), append(c.configs, config), append(c.nodes, nil)
 	c.start(i)
@@ -94,8 +94,8 @@ func TestJoinAsVoter(t *testing.T) {
 	c.runFor(5 * time.Second)
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)
-	if c.role(3) != replica.Voter || !c.nodes[3].Admitted() {
-		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(), c.nodes[3].Status().Transfer)
+	if c.role(3) != replica.Voter || !c.nodes[3].ProbationOver() {
+		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].ProbationOver(), c.nodes[3].Status().Transfer)
 	}
 	id := c.put(3, "own", "value")
 	c.runFor(3 * time.Second)
@@ -117,8 +117,8 @@ func TestLearnerFollowsAndIsPromoted(t *testing.T) {
 	c.exchangeHellos()
 	c.runFor(3 * time.Second)
 	c.exchangeHellos()
-	if c.role(3) != replica.Learner || !c.nodes[3].Admitted() {
-		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(), c.nodes[3].Status().Transfer)
+	if c.role(3) != replica.Learner || !c.nodes[3].ProbationOver() {
+		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].ProbationOver(), c.nodes[3].Status().Transfer)
 	}
 	c.putKeys(60, "later")
 	c.runFor(3 * time.Second)
@@ -140,7 +140,7 @@ func (c *testCluster) awaitReconfigure(id epaxos.ProposalID) {
 	c.t.Helper()
 	c.runFor(time.Second)
 	result, err := wire.DecodeControlResult(c.mustAnswer(id).Result)
-	if err != nil || result.Refused != "" {
+	if err != nil || result.RefusalReason != "" {
 		c.t.Fatalf("%+v, %v", result, err)
 	}
 }

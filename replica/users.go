@@ -53,9 +53,9 @@ func (n *Node) MayRead(user string, a *epaxos.Access) bool {
 	return may
 }
 
-// CheckSnapshot returns state.Forbidden if a user is not allowed to extend or release a snapshot. Only administrators
-// and the user who created it can do this, because its ID is easy to guess.
-func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
+// CheckSnapshotOwner returns state.Forbidden if a user is not allowed to extend or release a snapshot. Only
+// administrators and the user who created it can do this, because its ID is easy to guess.
+func (n *Node) CheckSnapshotOwner(user string, id epaxos.InstanceID) error {
 	u, err := n.state.User(user)
 	if err != nil {
 		n.fatalErr = err
@@ -71,7 +71,7 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 // deniesRead reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a
 // part of a backup, which requires an administrator.
 func (n *Node) deniesRead(r *Read) (bool, error) {
-	if len(r.Footprint) == 0 || r.Admin {
+	if len(r.Footprint) == 0 || r.CheckAdminOnly {
 		u, err := n.state.User(r.User)
 		return err == nil && !u.Admin, err
 	}
@@ -85,7 +85,7 @@ func (n *Node) changeUser(u *wire.User) []byte {
 	var err error
 	if u != nil {
 		n.mustAbortWatches, n.usersChanged = true, true
-		result.Refused, err = n.setUser(u)
+		result.RefusalReason, err = n.setUser(u)
 	}
 	if err == nil {
 		result.Users, err = n.state.Users()
@@ -104,7 +104,7 @@ func (n *Node) setUser(u *wire.User) (refused string, err error) {
 		return "", err
 	}
 	after, err := n.state.User(u.Name)
-	if err == nil && after.Generation != before.Generation {
+	if err == nil && after.RevocationCount != before.RevocationCount {
 		n.sessions.Revoke(u.Name)
 		n.snapshots.Revoke(u.Name)
 	}

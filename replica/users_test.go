@@ -20,15 +20,15 @@ func (c *testCluster) setUser(u wire.User) {
 	control := wire.Control{Kind: wire.ControlUser, User: &u}
 	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control)}, control.Footprint())
 	c.runFor(0)
-	if r, err := wire.DecodeUsersResult(c.mustAnswer(id).Result); err != nil || r.Refused != "" {
-		c.t.Fatal(r.Refused, err)
+	if r, err := wire.DecodeUsersResult(c.mustAnswer(id).Result); err != nil || r.RefusalReason != "" {
+		c.t.Fatal(r.RefusalReason, err)
 	}
 }
 
 // sessionOpAs executes an operation on a session as a user.
-func (c *testCluster) sessionOpAs(user string, session epaxos.SessionID, kind wire.SessionKind) state.Status {
+func (c *testCluster) sessionOpAs(user string, session epaxos.SessionID, kind wire.SessionOpKind) state.Status {
 	c.t.Helper()
-	op := wire.SessionOp{Kind: kind, TTL: 5000}
+	op := wire.SessionOp{Kind: kind, TTLMillis: 5000}
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op), User: user}
 	id := c.propose(1, request, nil)
 	c.runFor(0)
@@ -64,7 +64,7 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != state.Executed {
 		t.Fatalf("put with a lease: status %d", v)
 	}
-	for _, kind := range []wire.SessionKind{wire.SessionKeepAlive, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
+	for _, kind := range []wire.SessionOpKind{wire.SessionKeepAlive, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
 		if v := c.sessionOpAs("eve", lease, kind); v != state.Forbidden {
 			t.Errorf("operation %d on the lease of another user: status %d", kind, v)
 		}
@@ -94,10 +94,10 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 // TestSnapshotsOfUsers checks that a user who creates as many snapshots as possible cannot prevent a backup.
 func TestSnapshotsOfUsers(t *testing.T) {
 	c := newTestCluster(t, 1)
-	c.configs[0].Snapshots.Max = 4
+	c.configs[0].Snapshots.CountMax = 4
 	c.crash(0)
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "shop"}
 	for range 4 { // all at once, so that none is kept yet when the last one is proposed
 		c.propose(0, request, control.Footprint())
@@ -132,9 +132,9 @@ func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 			c := newTestCluster(t, 3)
 			c.setUser(full)
 			lease := sessionOf(1)
-			grant := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: wire.LeaseTTLMax}
+			grant := wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: wire.LeaseTTLMillisMax}
 			c.propose(1, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &grant), User: "shop"}, nil)
-			snapshot := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+			snapshot := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
 			c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &snapshot), User: "shop"}, snapshot.Footprint())
 			c.runFor(0)
 			c.putAs("shop", "locks/a", lease, lease)
@@ -173,9 +173,9 @@ func TestRevokedCertificate(t *testing.T) {
 	}
 	list, put := wire.Control{Kind: wire.ControlUser}, wire.Op{Kind: wire.OpPut, Key: []byte("k")}
 	for issued, want := range map[uint64]state.Status{100: state.Forbidden, 101: state.Executed} {
-		control := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &list), User: "shop", Issued: issued},
+		control := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &list), User: "shop", CertIssuedAt: issued},
 			list.Footprint())
-		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},
+		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", CertIssuedAt: issued},
 			epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}})
 		c.runFor(0)
 		if a, b := c.mustAnswer(control).Status, c.mustAnswer(write).Status; a != want || b != want {

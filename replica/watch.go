@@ -35,10 +35,10 @@ var (
 
 // Poll is one request of a watch for the next changes.
 type Poll struct {
-	Proposal epaxos.ProposalID
-	Request  wire.WatchRequest
-	User     string         // the name in the client's certificate
-	After    wire.ReadToken // for a new watch: its first result must include everything that this token covers
+	Proposal  epaxos.ProposalID
+	Request   wire.WatchRequest
+	User      string         // the name in the client's certificate
+	ReadToken wire.ReadToken // for a new watch: its first result must include everything that this token covers
 }
 
 // initWatches creates the journal. It stays empty if the state machine does not report changes.
@@ -93,16 +93,18 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 		}
 		poll.Token = &token
 		return poll, nil
-	case n.fromOtherHistory(&p.After):
+	case n.fromOtherHistory(&p.ReadToken):
 		return poll, fmt.Errorf("%w: the token of the previous request: %w", ErrInvalidWatch, ErrOtherHistory)
-	case p.After.Epoch > n.members.Epoch,
-		p.After.Epoch == n.members.Epoch && len(p.After.Deps) != n.membership.N():
+	case p.ReadToken.Epoch > n.members.Epoch,
+		p.ReadToken.Epoch == n.members.Epoch && len(p.ReadToken.Deps) != n.membership.N():
 		return poll, ErrBehind
 	}
 	footprint := epaxos.Footprint{{
 		Mode: epaxos.Read, Space: epaxos.SpaceState, Range: true, Key: poll.From, End: poll.End,
 	}}
-	poll.Ready = func() bool { return n.fromEarlierEpoch(p.After) || n.graph.ConflictsExecuted(footprint, p.After.Deps) }
+	poll.CanBegin = func() bool {
+		return n.fromEarlierEpoch(p.ReadToken) || n.graph.ConflictsExecuted(footprint, p.ReadToken.Deps)
+	}
 	return poll, nil
 }
 

@@ -22,7 +22,7 @@ func TestKeysExpire(t *testing.T) {
 	began := time.Now()
 	end := began.Add(time.Second + time.Duration(*expiringKeysFlag)*100*time.Microsecond)
 	for key := 0; key < *expiringKeysFlag; {
-		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTL: uint64(max(time.Until(end).Milliseconds(), 1))}
+		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTLMillis: uint64(max(time.Until(end).Milliseconds(), 1))}
 		for ; len(txn.Then) < wire.OpsMax && key < *expiringKeysFlag; key++ {
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "session/%08d", key), Expiry: ttl})
 		}

@@ -69,7 +69,7 @@ func (s *Survivor) Force() (clients.Members, error) {
 	if err != nil {
 		return clients.Members{}, err
 	}
-	members, err := s.node.Force(history)
+	members, err := s.node.ForceNewEpoch(history)
 	return membersStatus(&members), err
 }
 

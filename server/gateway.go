@@ -25,12 +25,12 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
 	r := epaxos.Request{
 		Session: request.Session, Number: request.Number, Payload: request.Payload, User: request.User,
-		Issued: request.CertIssuedAt,
+		CertIssuedAt: request.CertIssuedAt,
 	}
 	switch request.Kind {
 	case wire.RequestControl:
 		p.server.submitControl(&call{
-			request:  epaxos.Request{Payload: r.Payload, User: r.User, Issued: r.Issued},
+			request:  epaxos.Request{Payload: r.Payload, User: r.User, CertIssuedAt: r.CertIssuedAt},
 			deadline: request.Deadline, done: answered,
 		})
 	case wire.RequestSnapshotPart:
@@ -103,13 +103,13 @@ var errorCodes = []struct {
 	retry bool
 }{
 	{state.SessionGone, wire.CodeSessionGone, false},
-	{state.BelowFloor, wire.CodeSessionCovered, false},
-	{state.BeyondWindow, wire.CodeSessionWindow, false},
+	{state.BelowFloor, wire.CodeBelowCheckpoint, false},
+	{state.BeyondWindow, wire.CodeAboveWindow, false},
 	{state.NeverApplied, wire.CodeSettled, false},
 	{state.RequestIDReused, wire.CodeRequestIDReused, false},
 	{state.Forbidden, wire.CodeForbidden, false},
 	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
-	{replica.ErrOtherHistory, wire.CodeHistory, false},
+	{replica.ErrOtherHistory, wire.CodeOtherHistory, false},
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
 	{snapshots.ErrGone, wire.CodeSnapshotGone, false},
@@ -187,7 +187,7 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 	read := make(chan error, 1)
 	s.enqueue(&call{
 		read: &replica.Read{
-			Admin: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
+			CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
 		},
 		deadline: deadline, done: func(_ Reply, err error) { read <- err },
 	})

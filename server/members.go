@@ -227,8 +227,8 @@ func memberStatuses(members []wire.Member) []clients.Member {
 
 func transferStatus(t *replica.TransferStatus) clients.TransferStatus {
 	return clients.TransferStatus{
-		Source: t.Source, Full: t.Full, Bytes: t.Bytes, Keys: t.Keys, Rate: t.Rate, Rounds: t.Rounds, Failed: t.LastError,
-		LagGroups: t.LagGroups, LagMS: t.Lag.Milliseconds(), ServedBytes: t.SentBytes,
+		Source: t.Source, Full: t.Full, Bytes: t.Bytes, Keys: t.Keys, Rate: t.BytesPerSecond, Rounds: t.CompletedRounds,
+		Failed: t.LastError, LagGroups: t.LagGroups, LagMS: t.Lag.Milliseconds(), ServedBytes: t.SentBytes,
 	}
 }
 
@@ -279,7 +279,7 @@ func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos
 	limits := &s.config.Eviction
 	over := limits.After > 0 && lag.Duration >= limits.After ||
 		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.LargestLag.Replica
-	if !over || n.Role != replica.Voter || !n.Admitted {
+	if !over || n.Role != replica.Voter || !n.ProbationOver {
 		l.evictionDueAt = 0
 		return
 	}
@@ -299,8 +299,8 @@ func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos
 		request: epaxos.Request{Payload: payload}, footprint: control.Footprint(),
 		done: func(reply Reply, err error) {
 			result, unread := wire.DecodeControlResult(reply.Result)
-			if err = cmp.Or(err, unread); err == nil && result.Refused != "" {
-				err = errors.New(result.Refused)
+			if err = cmp.Or(err, unread); err == nil && result.RefusalReason != "" {
+				err = errors.New(result.RefusalReason)
 			}
 			if err != nil {
 				s.log.Warn("the eviction failed", "laggard", lag.Replica, "reason", err)

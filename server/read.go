@@ -277,7 +277,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	request, err := wire.DecodeWatchRequest(r.Payload)
 	poll := &replica.Poll{Request: request, User: r.User}
 	if err == nil && len(r.Token) > 0 {
-		poll.After, err = wire.DecodeReadToken(r.Token)
+		poll.ReadToken, err = wire.DecodeReadToken(r.Token)
 	}
 	if err != nil {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
@@ -288,9 +288,9 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 		return
 	}
 	wait := watchWaitDefault
-	if request.Wait > 0 {
+	if request.WaitMillis > 0 {
 		highest := uint64(watchWaitMax.Milliseconds())
-		wait = time.Duration(min(request.Wait, highest)) * time.Millisecond
+		wait = time.Duration(min(request.WaitMillis, highest)) * time.Millisecond
 	}
 	deadline := time.Now().Add(wait)
 	if r.Deadline.Before(deadline) {
@@ -354,10 +354,10 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 		return
 	}
 	s.submitInspection(r, done, func() ([]byte, error) {
-		if err := s.node.CheckSnapshot(r.User, x.Snapshot.Instance); err != nil {
+		if err := s.node.CheckSnapshotOwner(r.User, x.Snapshot.Instance); err != nil {
 			return nil, err
 		}
-		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTL)*time.Millisecond)
+		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTLMillis)*time.Millisecond)
 	})
 }
 

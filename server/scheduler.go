@@ -280,7 +280,9 @@ func (s *Server) propose(now time.Duration, c *call) {
 func (s *Server) confirmRights(c *call) {
 	s.enqueue(&call{
 		request: epaxos.Request{User: c.request.User}, deadline: c.deadline, clientNotReading: c.clientNotReading,
-		read: &replica.Read{Admin: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}},
+		read: &replica.Read{
+			CheckAdminOnly: true, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
+		},
 		done: func(reply Reply, err error) {
 			if err != nil {
 				c.done(reply, err)

@@ -150,12 +150,12 @@ func (s *Server) openNode() error {
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	memory := s.config.memoryLimits()
 	c := replica.Config{
-		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logAuthKey, Cluster: s.config.Cluster,
+		ID: s.config.Replica, Incarnation: s.config.Incarnation, SigningKey: s.logAuthKey, Cluster: s.config.Cluster,
 		Members: s.config.initialMembers, NewCore: s.newCore,
-		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
+		Store: store, Machine: s.machine, WriteBackDelay: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
-		Awaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
-		Expiry: ttl.Config{Bytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
+		IsAwaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
+		Expiry: ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}

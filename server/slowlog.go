@@ -230,7 +230,7 @@ func (s *Server) noteFinished(c *call, a *replica.Answer, executed time.Duration
 		return
 	}
 	if p.proposedAt == 0 { // the home of its key has led it, and we only know when it was executed
-		p.proposedAt, p.syncedAt, a.Led.DecidedAt, a.Led.LastVote = p.arrivedAt, p.arrivedAt, executed, a.Led.ID.Replica
+		p.proposedAt, p.syncedAt, a.Led.DecidedAt, a.Led.LastVoter = p.arrivedAt, p.arrivedAt, executed, a.Led.ID.Replica
 	}
 	now := s.now()
 	ends := [...]time.Duration{p.arrivedAt, p.proposedAt, p.syncedAt, max(p.syncedAt, a.Led.DecidedAt), executed, now}
@@ -353,7 +353,9 @@ func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *vie
 // describeFinished describes a write of a client after its response.
 func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Duration) clients.CommandInfo {
 	everything := &viewer{node: s.node, isAdmin: true}
-	one := clients.CommandInfo{ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVote}
+	one := clients.CommandInfo{
+		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
+	}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
 		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
 	}

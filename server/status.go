@@ -68,7 +68,7 @@ func (s *Server) statusJSON() []byte {
 
 func (s *Server) refreshStatus(now time.Duration) {
 	last := s.status.Load()
-	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.Admitted() != last.Admitted {
+	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.ProbationOver() != last.Admitted {
 		s.publishStatus()
 	}
 }
@@ -82,15 +82,16 @@ func (s *Server) publishStatus() {
 		Replica: s.config.Replica, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
 		Formats: []uint32{wire.FormatMin, s.config.formatMax()},
 		Cluster: hex.EncodeToString(s.config.Cluster[:]), Version: programVersion, Time: time.Now(),
-		Admitted: n.Admitted, DiskFull: n.DiskFull, UptimeMS: s.now().Milliseconds(),
+		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: s.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
-		Pending: n.Pending, Led: n.Stats.Led, Fast: n.Stats.Fast, Slow: n.Stats.Slow, Forwarded: n.Stats.Forwarded,
+		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
+		Forwarded:  n.Stats.Forwarded,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
-		Watches: n.Watches, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
+		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
 		ExpiringKeys: n.ExpiringKeys,
-		Malformed:    n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
-	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
+	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Queued += s.scheduler.waitingCount
@@ -105,7 +106,7 @@ func (s *Server) publishStatus() {
 	for _, snapshot := range n.Snapshots {
 		status.Snapshots = append(status.Snapshots, clients.SnapshotStatus{
 			ID:     wire.SnapshotID{History: n.Members.History, Instance: snapshot.ID}.String(),
-			LeftMS: snapshot.Left.Milliseconds(), Bytes: snapshot.Bytes,
+			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}
 	status.EpochHeld, status.EpochBytes = usage.Held != 0, usage.HeldBytes
@@ -114,8 +115,8 @@ func (s *Server) publishStatus() {
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
-	if full := s.diskWarning(usage, n.DiskFull != ""); full != "" {
-		status.DiskFull = cmp.Or(n.DiskFull, full)
+	if full := s.diskWarning(usage, n.DiskFullReason != ""); full != "" {
+		status.DiskFull = cmp.Or(n.DiskFullReason, full)
 		status.Warnings = append(status.Warnings, full)
 	} else if n.DiskLow {
 		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())
@@ -192,7 +193,7 @@ func (s *Server) Digest() (Digest, error) {
 		}
 		status := s.node.Status()
 		d.Executed = status.Executed
-		d.Idle = status.Pending == 0 && status.Executed.Equal(status.HighestSlots)
+		d.Idle = status.PendingInstances == 0 && status.Executed.Equal(status.HighestSlots)
 		hash := sha256.New()
 		var length [8]byte
 		add := func(b []byte) {
@@ -216,15 +217,15 @@ func (s *Server) addComparison(status *Status, c *replica.Comparison) {
 		return
 	}
 	status.Comparison = &clients.ComparisonStatus{
-		AgeMS: (s.now() - c.At).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
-		Equal: c.Equal, Different: c.Different, Majority: c.Majority,
+		AgeMS: (s.now() - c.ReportedAt).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
+		Equal: c.EqualVoters, Different: c.DifferentVoters, Majority: c.InMajority,
 	}
 	switch {
-	case !c.Majority:
+	case !c.InMajority:
 		status.Warnings = append(status.Warnings, fmt.Sprintf("the data of replicas %d differs from the data here, and "+
-			"no majority agrees: see \"The replicas have different data\" in docs/operations.md", c.Different))
-	case len(c.Different) > 0:
+			"no majority agrees: see \"The replicas have different data\" in docs/operations.md", c.DifferentVoters))
+	case len(c.DifferentVoters) > 0:
 		status.Warnings = append(status.Warnings,
-			fmt.Sprintf("the data of replicas %d differs from that of the majority: replace them", c.Different))
+			fmt.Sprintf("the data of replicas %d differs from that of the majority: replace them", c.DifferentVoters))
 	}
 }

@@ -422,7 +422,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		err = errors.New("only replicas may expire a session: close it instead")
 	case op.Kind.Opens() != request.Session.IsZero():
 		err = errors.New("a session ID is required for all operations except open and grant, which must not have one")
-	case op.Kind.Opens() && op.TTL == 0:
+	case op.Kind.Opens() && op.TTLMillis == 0:
 		err = errors.New("a session needs a time to live")
 	case request.Number != 0:
 		err = fmt.Errorf("an operation on a session must not have a number, but this one has %d", request.Number)

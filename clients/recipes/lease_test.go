@@ -27,7 +27,7 @@ type simLease struct {
 func (p *process) grantLease(ctx context.Context, ttl time.Duration) (lease, error) {
 	began := time.Now()
 	r, err := p.doSessionOp(ctx, epaxos.SessionID{}, wire.SessionOp{
-		Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds()),
+		Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds()),
 	})
 	if err != nil {
 		return nil, err

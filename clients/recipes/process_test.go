@@ -310,7 +310,7 @@ func (p *process) assignRequestID(ctx context.Context, request *epaxos.Request) 
 	session, covered := p.session, p.nextNumber-p.sessionFloor > 200
 	p.sim.mu.Unlock()
 	if session.IsZero() {
-		r, err := p.doSessionOp(ctx, session, wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(clientSessionTTL.Milliseconds())})
+		r, err := p.doSessionOp(ctx, session, wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: uint64(clientSessionTTL.Milliseconds())})
 		if err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func newSimulation(t testing.TB, seed uint64) *simulation {
 	}
 	go w.runEvents()
 	w.config = replica.Config{
-		ID: 1, Incarnation: 1, Machine: kv.Machine{}, WriteBack: 100 * time.Millisecond,
+		ID: 1, Incarnation: 1, Machine: kv.Machine{}, WriteBackDelay: 100 * time.Millisecond,
 		Members: wire.Members{
 			Epoch: 1, Format: wire.Format, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 1}},
 		},

@@ -38,17 +38,17 @@ func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
 		b = b[n:]
 	}
 	e = expiry{stamp: fields[0], ttl: fields[1] >> 1, deadline: fields[2], fromAdd: fields[1]&1 == 1}
-	return e, b, e.ttl <= wire.TTLMax
+	return e, b, e.ttl <= wire.TTLMillisMax
 }
 
 // set changes the expiry for a write that creates the given version.
 func (e *expiry) set(to *wire.Expiry, version uint64) {
 	switch {
 	case to.Keep:
-	case to.TTL == 0:
+	case to.TTLMillis == 0:
 		*e = expiry{}
 	default:
-		*e = expiry{stamp: version, ttl: to.TTL, deadline: to.At}
+		*e = expiry{stamp: version, ttl: to.TTLMillis, deadline: to.AtUnixMillis}
 	}
 }
 
@@ -69,10 +69,12 @@ func (e *expiry) merge(other *expiry, version uint64) {
 // expire sets or removes the expiry of an existing key. The result contains the previous one.
 func (e *executor) expire(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
-	result := wire.Result{Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion(), Expires: rec.expiry.deadline}
+	result := wire.Result{
+		Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion(), ExpiresAt: rec.expiry.deadline,
+	}
 	switch {
-	case !rec.found || op.Expiry.TTL == 0 && rec.expiry.ttl == 0:
-	case e.grownBytes+rec.size > wire.GrowthMax: // the value is written again
+	case !rec.found || op.Expiry.TTLMillis == 0 && rec.expiry.ttl == 0:
+	case e.grownBytes+rec.size > wire.GrowthBytesMax: // the value is written again
 		result.Status = wire.OpLimitExceeded
 	default:
 		e.grownBytes += rec.size
@@ -110,8 +112,8 @@ func (Machine) RequestChecksum(payload []byte) uint32 {
 
 // maskTTLs replaces all TTLs of a request with a constant. It reports whether there are any.
 func maskTTLs(op *wire.Op) (found bool) {
-	if found = op.Expiry.TTL > 0; found {
-		op.Expiry = wire.Expiry{TTL: 1}
+	if found = op.Expiry.TTLMillis > 0; found {
+		op.Expiry = wire.Expiry{TTLMillis: 1}
 	}
 	for _, branch := range [][]wire.Op{op.Then, op.Else} {
 		for i := range branch {

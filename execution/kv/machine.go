@@ -31,9 +31,9 @@ func (Machine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("decode operation: %w", err)
 	}
-	run := executor{view: view, scanKeysLeft: wire.ScanWriteMax, resultBytesMax: wire.ResultMax}
+	run := executor{view: view, scanKeysLeft: wire.WriteScanKeysMax, resultBytesMax: wire.ResultMax}
 	if op.ReadsOnly() {
-		run.scanKeysLeft, run.resultBytesMax = wire.ScanMax, wire.ReadMax
+		run.scanKeysLeft, run.resultBytesMax = wire.ScanKeysMax, wire.ReadResultMax
 	}
 	result := run.apply(&op)
 	if run.err != nil {
@@ -54,7 +54,7 @@ type executor struct {
 	resultBytes    int // bytes of values and pairs
 	resultBytesMax int // limit of resultBytes
 	scanKeysLeft   int // keys of ranges that it can still read
-	grownBytes     int // bytes written that are not in the payload: at most wire.GrowthMax
+	grownBytes     int // bytes written that are not in the payload: at most wire.GrowthBytesMax
 }
 
 func (e *executor) fail(err error) {
@@ -168,7 +168,7 @@ func (e *executor) replace(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK, Found: before.found}
 	if op.Kind != wire.OpDelete {
 		old := e.resultWithValue(op.Key, before, wire.OpOK)
-		result.Status, result.Value, result.Expires = old.Status, old.Value, old.Expires
+		result.Status, result.Value, result.ExpiresAt = old.Status, old.Value, old.ExpiresAt
 	}
 	switch {
 	case op.Kind == wire.OpSwap:
@@ -187,7 +187,7 @@ func (e *executor) replace(op *wire.Op) wire.Result {
 func (e *executor) append(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	length := rec.size + len(op.Value)
-	if length > wire.ValueMax || e.grownBytes+length > wire.GrowthMax {
+	if length > wire.ValueMax || e.grownBytes+length > wire.GrowthBytesMax {
 		return wire.Result{Status: wire.OpLimitExceeded, Found: rec.found, Version: rec.visibleVersion()}
 	}
 	e.grownBytes += length

@@ -107,8 +107,8 @@ func formatResult(r wire.Result) string {
 	if r.Count > 0 {
 		text += fmt.Sprintf(" %d keys", r.Count)
 	}
-	if r.Next != nil {
-		text += fmt.Sprintf(" next %s", r.Next)
+	if r.NextKey != nil {
+		text += fmt.Sprintf(" next %s", r.NextKey)
 	}
 	return text
 }

@@ -42,7 +42,7 @@ func (m modelKV) do(op *wire.Op) (text string) {
 	}
 	set := func(value, answer, suffix string) string {
 		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.Expirable()
-		m[key] = modelValue{value: value, version: rec.version + 1, expires: op.Expiry.TTL > 0 || keeps && rec.expires}
+		m[key] = modelValue{value: value, version: rec.version + 1, expires: op.Expiry.TTLMillis > 0 || keeps && rec.expires}
 		return fmt.Sprintf("ok v%d %q%s", rec.version+1, answer, suffix)
 	}
 	number, err := strconv.ParseInt(rec.value, 10, 64)
@@ -53,7 +53,7 @@ func (m modelKV) do(op *wire.Op) (text string) {
 	case wire.OpPut:
 		return set(string(op.Value), "", "")
 	case wire.OpExpire:
-		if !found || op.Expiry.TTL == 0 && !rec.expires {
+		if !found || op.Expiry.TTLMillis == 0 && !rec.expires {
 			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
 		}
 		return set(rec.value, "", "")
@@ -147,7 +147,7 @@ func drawOp(t *rapid.T) wire.Op {
 func drawExpiry(t *rapid.T, op wire.Op) wire.Op {
 	if op.Kind.Expirable() {
 		op.Expiry = rapid.SampledFrom([]wire.Expiry{
-			{}, {TTL: 1, At: 5}, {TTL: 1, At: 6}, {TTL: 2, At: 5}, {Keep: op.Kind.Leasable()},
+			{}, {TTLMillis: 1, AtUnixMillis: 5}, {TTLMillis: 1, AtUnixMillis: 6}, {TTLMillis: 2, AtUnixMillis: 5}, {Keep: op.Kind.Leasable()},
 		}).Draw(t, "expiry")
 	}
 	return op

@@ -8,11 +8,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// deleteBytes counts towards wire.GrowthMax for each deleted key of a range, in addition to twice its length. It covers
-// the tombstone and the overhead of two writes.
+// deleteBytes counts towards wire.GrowthBytesMax for each deleted key of a range, in addition to twice its length. It
+// covers the tombstone and the overhead of two writes.
 const deleteBytes = versionBytes + 2*128
 
-// scanKeyBytes is the length for which a key counts once more towards wire.ScanMax. A page of long keys thus ends
+// scanKeyBytes is the length for which a key counts once more towards wire.ScanKeysMax. A page of long keys thus ends
 // before it exceeds the budget.
 const scanKeyBytes = 256
 
@@ -67,9 +67,9 @@ func (e *executor) readRange(op *wire.Op) wire.Result {
 		result.Count++
 		return true
 	})
-	result.Next = next
+	result.NextKey = next
 	if firstOmitted != nil {
-		result.Next = firstOmitted
+		result.NextKey = firstOmitted
 	}
 	return result
 }
@@ -114,7 +114,7 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 	var firstOmitted []byte
 	next := e.scan(op.Key, op.End, false, func(key string, rec record) bool {
 		size := 2*len(key) + deleteBytes
-		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthMax {
+		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthBytesMax {
 			firstOmitted = []byte(key)
 			return false
 		}
@@ -128,7 +128,7 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 	if firstOmitted != nil {
 		next = firstOmitted
 	}
-	return wire.Result{Status: wire.OpOK, Count: uint64(len(deletions)), Next: next}
+	return wire.Result{Status: wire.OpOK, Count: uint64(len(deletions)), NextKey: next}
 }
 
 // evaluateCount compares the number of keys in a range. It stops as soon as the result is certain.

@@ -114,13 +114,13 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 			keys = append(keys, string(p.Key))
 			size += len(p.Key) + len(p.Value)
 		}
-		if size > wire.ReadMax || len(r.Pairs) == 0 {
+		if size > wire.ReadResultMax || len(r.Pairs) == 0 {
 			t.Fatalf("page %d has %d keys and %d bytes", pages, len(r.Pairs), size)
 		}
-		if r.Next == nil {
+		if r.NextKey == nil {
 			break
 		}
-		op.Key = r.Next
+		op.Key = r.NextKey
 	}
 	if want := []string{"k0", "k1", "k2", "k3", "k4"}; !slices.Equal(keys, want) || pages < 1 {
 		t.Errorf("got %q in %d pages", keys, pages+1)
@@ -128,10 +128,10 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 	// There must be a single limit for all operations of a transaction.
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k0"), readRange("k", "l"), get("k1"), put("m", "")}})
 	first, pairs, last := got.Results[0], got.Results[1], got.Results[2]
-	if len(first.Value) != len(value) || len(pairs.Pairs) != 0 || string(pairs.Next) != "k0" ||
+	if len(first.Value) != len(value) || len(pairs.Pairs) != 0 || string(pairs.NextKey) != "k0" ||
 		len(last.Value) != len(value) {
 		t.Errorf("%d bytes, then %d pairs and next %s, then %d bytes",
-			len(first.Value), len(pairs.Pairs), pairs.Next, len(last.Value))
+			len(first.Value), len(pairs.Pairs), pairs.NextKey, len(last.Value))
 	}
 }
 
@@ -139,16 +139,16 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 // replicas have to execute them.
 func TestRangeWorkIsBounded(t *testing.T) {
 	b := newKVTest(t)
-	for i := range wire.ScanMax + 2 {
+	for i := range wire.ScanKeysMax + 2 {
 		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
 	}
 	counting := readRange("", "")
 	counting.Options = wire.RangeCount
-	if got, want := formatResult(b.do(counting)), fmt.Sprintf(`ok v0 "" none %d keys next k%05d`, wire.ScanMax, wire.ScanMax); got != want {
+	if got, want := formatResult(b.do(counting)), fmt.Sprintf(`ok v0 "" none %d keys next k%05d`, wire.ScanKeysMax, wire.ScanKeysMax); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	txn := wire.Op{
-		Kind: wire.OpTxn, Compares: []wire.Compare{countIs("", "", wire.Less, wire.ScanWriteMax+1)},
+		Kind: wire.OpTxn, Compares: []wire.Compare{countIs("", "", wire.Less, wire.WriteScanKeysMax+1)},
 		Then: []wire.Op{put("then", "")}, Else: []wire.Op{put("else", "")},
 	}
 	if got := b.do(txn); got.Status != wire.OpLimitExceeded || got.Results != nil {
@@ -165,7 +165,7 @@ func TestRangeWorkIsBounded(t *testing.T) {
 // ended.
 func TestRangesSkipTombstones(t *testing.T) {
 	b := newKVTest(t)
-	for i := range longtest.Scale(2*wire.ScanWriteMax, 2*wire.ScanMax) {
+	for i := range longtest.Scale(2*wire.WriteScanKeysMax, 2*wire.ScanKeysMax) {
 		key := fmt.Sprintf("k%05d", i)
 		b.do(put(key, ""))
 		b.do(remove(key))
@@ -185,7 +185,7 @@ func TestRangesSkipTombstones(t *testing.T) {
 // A short request must not be able to write more than fits into a batch of the store.
 func TestGrowthIsBounded(t *testing.T) {
 	b := newKVTest(t)
-	half := strings.Repeat("x", wire.GrowthMax/2)
+	half := strings.Repeat("x", wire.GrowthBytesMax/2)
 	b.do(put("a", half))
 	b.do(put("b", half))
 	if got, want := formatResult(b.do(appendTo("a", half+"x"))), `limited v1 ""`; got != want {
@@ -198,20 +198,20 @@ func TestGrowthIsBounded(t *testing.T) {
 			t.Errorf("append %d: got %s, want %s", i, text, want[i])
 		}
 	}
-	many := 2 * wire.GrowthMax / deleteBytes
+	many := 2 * wire.GrowthBytesMax / deleteBytes
 	for i := range many {
 		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
 	}
 	left := uint64(many)
 	for op := deleteRange("k", "l"); ; {
 		r := b.do(op)
-		if r.Count == 0 || r.Count*deleteBytes > wire.GrowthMax {
+		if r.Count == 0 || r.Count*deleteBytes > wire.GrowthBytesMax {
 			t.Fatalf("deleted %d keys at once", r.Count)
 		}
-		if left -= r.Count; r.Next == nil {
+		if left -= r.Count; r.NextKey == nil {
 			break
 		}
-		op.Key = r.Next
+		op.Key = r.NextKey
 	}
 	if left != 0 {
 		t.Errorf("%d keys are left", left)

@@ -130,7 +130,7 @@ func (rec *record) visibleVersion() uint64 {
 func (rec record) result(status wire.OpStatus) wire.Result {
 	return wire.Result{
 		Status: status, Found: rec.found, Value: rec.value, Version: rec.visibleVersion(), Lease: rec.lease,
-		Expires: rec.expiry.deadline,
+		ExpiresAt: rec.expiry.deadline,
 	}
 }
 
@@ -213,6 +213,6 @@ const deltaBytes = 8
 
 // encodeAddOperand encodes the delta and the expiry of an addition.
 func encodeAddOperand(op *wire.Op) []byte {
-	wanted := expiry{ttl: op.Expiry.TTL, deadline: op.Expiry.At}
+	wanted := expiry{ttl: op.Expiry.TTLMillis, deadline: op.Expiry.AtUnixMillis}
 	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
 }

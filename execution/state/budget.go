@@ -32,8 +32,8 @@ func DefaultBudgets() Budgets {
 // Of returns the budget of the i-th request of a command.
 func (b Budgets) Of(c *epaxos.Command, i int) int {
 	r := &c.Requests[i]
-	if r.Budget > 0 {
-		return int(min(r.Budget, uint64(b.Max)))
+	if r.BudgetBytes > 0 {
+		return int(min(r.BudgetBytes, uint64(b.Max)))
 	}
 	return min(b.Command/len(c.Requests)+b.Request+4*len(r.Payload), b.Max)
 }
@@ -43,7 +43,7 @@ func (b Budgets) exceededResult(r *epaxos.Request, needs int) Result {
 	switch {
 	case needs > b.Max:
 		return Result{Status: OverBudget}
-	case r.Budget > 0:
+	case r.BudgetBytes > 0:
 		return Result{Status: Deferred, NextBudget: b.Max}
 	default:
 		return Result{Status: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}

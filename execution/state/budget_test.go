@@ -48,12 +48,12 @@ var budgetSession, budgetLease = epaxos.NewSessionID(0, [12]byte{1}), epaxos.New
 func newBudgetTest(t *testing.T) *budgetTest {
 	b := &budgetTest{t: t, store: &countingStore{Store: memstore.New(memstore.Options{})}}
 	b.State = state.New(b.store)
-	b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
-	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 1})
+	b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 1})
+	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1})
 	for i := range 3 {
 		b.do(0, 0, wire.Op{
 			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueMax), Lease: budgetLease,
-			Expiry: wire.Expiry{TTL: 5},
+			Expiry: wire.Expiry{TTLMillis: 5},
 		})
 	}
 	b.restart()
@@ -83,7 +83,7 @@ func (b *budgetTest) sessionOp(id epaxos.SessionID, op wire.SessionOp) state.Res
 
 // do executes an operation, in the session unless the number is 0.
 func (b *budgetTest) do(number uint64, budget int, op wire.Op) state.Result {
-	r := epaxos.Request{Number: number, Payload: wire.AppendOp(nil, &op), Budget: uint64(budget)}
+	r := epaxos.Request{Number: number, Payload: wire.AppendOp(nil, &op), BudgetBytes: uint64(budget)}
 	if number > 0 {
 		r.Session = budgetSession
 	}
@@ -112,7 +112,7 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 		}
 	}
 	b := newBudgetTest(t)
-	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTL: 5}})
+	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTLMillis: 5}})
 	expired := b.TombstonesWritten()
 	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
 	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loads > 0 {
@@ -124,7 +124,7 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 // Rule X11: nothing is left of a request above its budget, whether the keys were saved, being saved, or pending.
 func TestRequestOverBudgetIsUndone(t *testing.T) {
 	put := func(key string) wire.Op {
-		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: budgetLease, Expiry: wire.Expiry{TTL: 7}}
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: budgetLease, Expiry: wire.Expiry{TTLMillis: 7}}
 	}
 	observe := func(txn ...wire.Op) (seen []any) {
 		b := newBudgetTest(t)
@@ -215,7 +215,7 @@ func TestBudgetLimitsAnyStateMachine(t *testing.T) {
 // Rule X11: a few bytes can end a session with a thousand records, and thousands of these can be committed at once.
 func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultMax)}
-	for _, kind := range []wire.SessionKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
+	for _, kind := range []wire.SessionOpKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
 		b := newBudgetTest(t)
 		for number := range uint64(state.SessionWindow) {
 			b.do(number, 0, swap)
@@ -230,7 +230,7 @@ func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.TakeWrites()))
 		}
 		r = b.execute(epaxos.Request{
-			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), Budget: uint64(r.NextBudget),
+			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), BudgetBytes: uint64(r.NextBudget),
 		})
 		if r.Status != state.Executed || len(b.TakeWrites()) < state.SessionWindow-9 {
 			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Status)

@@ -34,8 +34,8 @@ func (v *view) updateTimer(key string, value []byte) error {
 func timerOf(m execution.Expirer, key string, value []byte) wire.Timer {
 	if len(value) > 0 {
 		if ttl, stamp := m.Expiry(headOf(value)); ttl > 0 {
-			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMax)
-			return wire.Timer{Key: key, Stamp: stamp, TTL: ms, Remaining: ms}
+			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMillisMax)
+			return wire.Timer{Key: key, Stamp: stamp, TTLMillis: ms, RemainingMillis: ms}
 		}
 	}
 	return wire.Timer{Key: key}
@@ -50,12 +50,12 @@ func (s *State) putTimer(t wire.Timer) {
 	default:
 		s.onTimer(s.sender, t)
 	}
-	if t.TTL == 0 {
+	if t.TTLMillis == 0 {
 		s.Delete(epaxos.SpaceTimers, t.Key)
 		return
 	}
 	s.Put(epaxos.SpaceTimers, t.Key,
-		wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Remaining: t.Remaining}))
+		wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTLMillis: t.TTLMillis, RemainingMillis: t.RemainingMillis}))
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
@@ -89,7 +89,7 @@ func (v *view) expire(t *wire.Timer) error {
 	if v.expirer == nil || !v.checkAccess(t.Key, accessWrite) {
 		return nil
 	}
-	if t.Remaining > 0 {
+	if t.RemainingMillis > 0 {
 		return v.state.shortenTimer(t)
 	}
 	c, err := v.state.load(epaxos.SpaceState, t.Key)
@@ -109,7 +109,7 @@ func (s *State) shortenTimer(t *wire.Timer) error {
 		return err
 	}
 	stored, err := wire.DecodeTimer(body)
-	if err == nil && stored.SameExpiry(t) && t.Remaining < stored.Remaining {
+	if err == nil && stored.SameExpiry(t) && t.RemainingMillis < stored.RemainingMillis {
 		s.putTimer(*t)
 	}
 	return err

@@ -43,16 +43,16 @@ func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
 
 func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, error) {
 	lease, found, err := s.usableSession(id)
-	if err != nil || !found || !lease.Lease {
+	if err != nil || !found || !lease.IsLease {
 		return execution.LeaseGone, err
 	}
 	_, listed, err := s.Get(epaxos.SpaceSession, attachedKey(id, key))
 	if err != nil || listed {
 		return execution.Attached, err
 	}
-	lease.Keys++
+	lease.KeyCount++
 	lease.KeyBytes += uint64(len(key))
-	if lease.Keys > wire.LeaseKeysMax || lease.KeyBytes > wire.LeaseBytesMax {
+	if lease.KeyCount > wire.LeaseKeysMax || lease.KeyBytes > wire.LeaseBytesMax {
 		return execution.LeaseFull, nil
 	}
 	s.Put(epaxos.SpaceSession, attachedKey(id, key), nil)
@@ -105,7 +105,7 @@ func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, e
 	}
 	session, found, err := s.Session(request.Session)
 	var keys []string
-	if err == nil && found && session.Keys > 0 && endsOrInspects(op.Kind) { // no other operation uses the keys
+	if err == nil && found && session.KeyCount > 0 && endsOrInspects(op.Kind) { // no other operation uses the keys
 		keys, err = s.AttachedKeys(request.Session)
 	}
 	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err
@@ -113,7 +113,7 @@ func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, e
 
 // keysFootprint returns the additional footprint of an operation on a session with these keys. They are written when a
 // lease ends, and read by an inspection.
-func keysFootprint(kind wire.SessionKind, keys []string) epaxos.Footprint {
+func keysFootprint(kind wire.SessionOpKind, keys []string) epaxos.Footprint {
 	mode := epaxos.Read
 	switch kind {
 	case wire.SessionExpire, wire.SessionClose:
@@ -184,7 +184,7 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 				return nil, err
 			}
 			if !isAttached {
-				o.session.Keys--
+				o.session.KeyCount--
 				o.session.KeyBytes -= uint64(len(key))
 				o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
 				continue
@@ -201,7 +201,7 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 // keys returns the keys in the list of the session. The scan can be skipped if there are none, which is the case for
 // most sessions.
 func (o *sessionOperation) keys() ([]string, error) {
-	if o.session.Keys == 0 {
+	if o.session.KeyCount == 0 {
 		return nil, nil
 	}
 	return o.AttachedKeys(o.id)

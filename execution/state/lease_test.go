@@ -66,7 +66,7 @@ func (s *sessionTest) attached(lease epaxos.SessionID) []string {
 
 // When a lease ends, its keys must be deleted (rule T2). The cases show how each operation changes the lease of a key.
 func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
-	for _, kind := range []wire.SessionKind{wire.SessionExpire, wire.SessionClose} {
+	for _, kind := range []wire.SessionOpKind{wire.SessionExpire, wire.SessionClose} {
 		s := newSessionTest(t)
 		lease, other := s.grant(), s.grant()
 		number := wire.Op{Kind: wire.OpPut, Key: []byte("counter"), Value: []byte("1"), Lease: lease}

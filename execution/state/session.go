@@ -265,12 +265,12 @@ func (s *State) executeSessionOp(m execution.StateMachine, request attempt) (Res
 	case malformed != nil:
 	case op.Kind.Opens() && !found && request.Session.InHistory(s.history):
 		result = wire.SessionResult{ID: request.Session, Session: wire.Session{
-			Floor: 1, TTL: op.TTL, Holder: op.Holder, User: request.User, Lease: op.Kind == wire.SessionGrantLease,
-			Generation: u.Generation,
+			Floor: 1, TTLMillis: op.TTLMillis, Holder: op.Holder, User: request.User, IsLease: op.Kind == wire.SessionGrantLease,
+			UserRevocationCount: u.RevocationCount,
 		}}
 		s.putSession(request.Session, &result.Session)
 	case op.Kind.Opens() || !found || !endsOrInspects(op.Kind) && !usable:
-	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
+	case op.Kind == wire.SessionInspect && !u.Admin && session.UserRevocationCount != u.RevocationCount:
 	default:
 		if r, err := s.checkSessionOpBudget(request, &op); err != nil || r.Status == Deferred {
 			return r, err
@@ -291,7 +291,7 @@ func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, er
 		session.Version++
 		s.putSession(id, session)
 	case wire.SessionCheckpoint:
-		r.Missing, err = s.checkpoint(id, session, op.Number)
+		r.NotApplied, err = s.checkpoint(id, session, op.Number)
 		s.putSession(id, session)
 	case wire.SessionSettle:
 		r.Outcome, r.Result, err = s.settle(id, session, op.Number)
@@ -309,7 +309,7 @@ func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, er
 }
 
 // endsOrInspects reports whether an operation is allowed for a session that is not usable.
-func endsOrInspects(kind wire.SessionKind) bool {
+func endsOrInspects(kind wire.SessionOpKind) bool {
 	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
 }
 

@@ -82,10 +82,10 @@ func increment(key string) wire.Op {
 func (s *sessionTest) open() epaxos.SessionID  { return s.begin(wire.SessionOpen) }
 func (s *sessionTest) grant() epaxos.SessionID { return s.begin(wire.SessionGrantLease) }
 
-func (s *sessionTest) begin(kind wire.SessionKind) epaxos.SessionID {
+func (s *sessionTest) begin(kind wire.SessionOpKind) epaxos.SessionID {
 	s.t.Helper()
 	id := sessionOf(0, uint64(s.slot)+1)
-	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTL: 1000}); r.NotFound || r.ID != id {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTLMillis: 1000}); r.NotFound || r.ID != id {
 		s.t.Fatalf("open a session: %+v", r)
 	}
 	return id
@@ -123,7 +123,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 		t.Errorf("another number answers like the first: %+v", other)
 	}
 	twice := s.counterValue()
-	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 5}); r.Session.Floor != 5 || fmt.Sprint(r.Missing) != "[3 4]" {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 5}); r.Session.Floor != 5 || fmt.Sprint(r.NotApplied) != "[3 4]" {
 		t.Errorf("the checkpoint returned %+v", r)
 	}
 	for number, want := range map[uint64]state.Status{
@@ -233,7 +233,7 @@ func drawCopies(t *testing.T, r *rand.Rand) []graph.Vertex {
 	session := sessionOf(0, 1)
 	commands := []graph.Vertex{{
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 9, Slot: 1},
-		Command: sessionCommand(session, wire.SessionOp{Kind: wire.SessionOpen, TTL: 10}),
+		Command: sessionCommand(session, wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 10}),
 	}}
 	for i := range 4 + r.IntN(12) {
 		id := epaxos.InstanceID{Epoch: 1, Replica: epaxos.ReplicaID(1 + r.IntN(3)), Slot: epaxos.Slot(i + 2)}
@@ -284,14 +284,14 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 	if r := s.increment(id, 2); r.Status != state.SessionGone || s.counterValue() != before {
 		t.Errorf("violation of once: a new request: %+v", r)
 	}
-	for _, kind := range []wire.SessionKind{
+	for _, kind := range []wire.SessionOpKind{
 		wire.SessionKeepAlive, wire.SessionSettle, wire.SessionCheckpoint, wire.SessionOpen, wire.SessionGrantLease,
 	} {
-		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTL: 1}, s.attached(lease)); !r.NotFound || r.Outcome != 0 {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTLMillis: 1}, s.attached(lease)); !r.NotFound || r.Outcome != 0 {
 			t.Errorf("operation %d: %+v", kind, r)
 		}
 	}
-	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTL: 1}, nil); !r.NotFound {
+	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 1}, nil); !r.NotFound {
 		t.Errorf("a session of the history before can be opened: %+v", r)
 	}
 	if r := s.do(putWithLease("late", lease)); r.Status != wire.OpLeaseGone || s.get("late").Found {

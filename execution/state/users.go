@@ -108,9 +108,9 @@ func changedUser(old *wire.User, u wire.User) *wire.User {
 	default: // even if the clock has not advanced since the last removal
 		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
 	}
-	u.Generation = old.Generation
+	u.RevocationCount = old.RevocationCount
 	if !u.Admin && (old.Admin || !permitsAll(&u, epaxos.Read, old.Read) || !permitsAll(&u, epaxos.Write, old.Write)) {
-		u.Generation++
+		u.RevocationCount++
 	}
 	return &u
 }
@@ -126,7 +126,7 @@ func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
 // revoked (rule U11). They must not be modified.
 func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 	u, err := s.User(request.User)
-	if err == nil && u.Revoked(request.Issued) {
+	if err == nil && u.Revoked(request.CertIssuedAt) {
 		u = &wire.User{Name: u.Name}
 	}
 	return u, err
@@ -136,7 +136,8 @@ func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 // belongs to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
 func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
 	u, err := s.User(session.User)
-	return err == nil && id.InHistory(s.history) && session.Generation == u.Generation && !u.HasNoRights(), err
+	return err == nil && id.InHistory(s.history) &&
+		session.UserRevocationCount == u.RevocationCount && !u.HasNoRights(), err
 }
 
 // usableSession is like Session, but only finds a session that is usable.

@@ -132,7 +132,7 @@ func (m *modelTest) checkpoint(session *sessionModel) {
 		}
 		delete(session.records, session.floor)
 	}
-	if got.Session.Floor != session.floor || !slices.Equal(got.Missing, missing) {
+	if got.Session.Floor != session.floor || !slices.Equal(got.NotApplied, missing) {
 		m.t.Fatalf("violation of once: a checkpoint returned %+v, want floor %d, missing %d", got, session.floor, missing)
 	}
 }

@@ -202,9 +202,9 @@ func (a *Adapter) countCommit(proposals []epaxos.ProposalID) (fast bool) {
 	delete(a.fast, proposals[0])
 	a.stats.Led++
 	if fast {
-		a.stats.Fast++
+		a.stats.FastCommits++
 	} else {
-		a.stats.Slow++
+		a.stats.SlowCommits++
 	}
 	return fast
 }

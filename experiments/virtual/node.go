@@ -50,7 +50,7 @@ func newEPaxosReplica(p *measure.Point, column int, random *rand.Rand, meter *me
 	defaults := serverDefaults()
 	config := replica.Config{
 		ID: e.id, Incarnation: 1, Members: members, Store: e.store, Machine: kv.Machine{},
-		WriteBack: defaults.Timing.WriteBack, CacheBytes: unlimitedCache,
+		WriteBackDelay: defaults.Timing.WriteBack, CacheBytes: unlimitedCache,
 	}
 	core := epaxos.Config{Rand: random, Limits: defaults.Limits, Timing: defaults.Timing.Core}
 	p.Tuning.Apply(&core.Limits, &core.Timing)

@@ -244,8 +244,8 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 	g := c.gateway
 	now := time.Now()
 	timeout := g.config.RequestTimeout
-	if r.Timeout != 0 && r.Timeout < uint64(timeout.Microseconds()) {
-		timeout = time.Duration(r.Timeout) * time.Microsecond
+	if r.TimeoutMicros != 0 && r.TimeoutMicros < uint64(timeout.Microseconds()) {
+		timeout = time.Duration(r.TimeoutMicros) * time.Microsecond
 	}
 	opened := &request{
 		gateway: g, user: c.user, id: r.ID, resource: requests, arrivedAt: now, deadline: now.Add(timeout),

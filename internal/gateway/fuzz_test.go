@@ -31,7 +31,7 @@ func FuzzReadRequests(f *testing.F) {
 	command := wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: []byte("payload")}
 	f.Add(frame(command, wire.ClientRequest{ID: 2, Kind: wire.RequestStatus}, wire.ClientRequest{ID: 3, Kind: wire.RequestPing}))
 	f.Add(frame(command, command))
-	f.Add(frame(wire.ClientRequest{ID: 1, Kind: 200}, wire.ClientRequest{ID: 9, Kind: wire.RequestCommand, Timeout: 1}))
+	f.Add(frame(wire.ClientRequest{ID: 1, Kind: 200}, wire.ClientRequest{ID: 9, Kind: wire.RequestCommand, TimeoutMicros: 1}))
 	var many []wire.ClientRequest
 	for id := range uint64(8) {
 		many = append(many, wire.ClientRequest{ID: id, Kind: wire.RequestCommand})

@@ -219,7 +219,7 @@ func (c *rawClient) readResponse() wire.ClientResponse {
 func (c *rawClient) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, retry bool) {
 	c.t.Helper()
 	r := c.readResponse()
-	if r.ID != id || r.Code != code || r.Outcome != outcome || r.Retry != retry || r.Replica != 7 {
+	if r.ID != id || r.Code != code || r.Outcome != outcome || r.Retryable != retry || r.Replica != 7 {
 		r.Result = nil // it may be large
 		c.t.Errorf("response %+v, want id %d, code %d, outcome %d, retry %v", r, id, code, outcome, retry)
 	}
@@ -398,7 +398,7 @@ func TestDeadlines(t *testing.T) {
 		start := time.Now()
 		request := func(id uint64, timeout time.Duration) wire.ClientRequest {
 			c := command(id)
-			c.Timeout = uint64(timeout.Microseconds())
+			c.TimeoutMicros = uint64(timeout.Microseconds())
 			return c
 		}
 		p.sendRequest(request(1, 300*ms), request(2, 100*ms), request(3, 0), request(4, 100*time.Hour))
@@ -411,7 +411,7 @@ func TestDeadlines(t *testing.T) {
 			if want.id < 3 && response.ID != want.id || late < 0 || late > 50*ms {
 				t.Errorf("response %d came %v after the deadline of %d", response.ID, late, want.id)
 			}
-			if response.Code != wire.CodeTimeout || response.Outcome != wire.OutcomeUnknown || response.Retry {
+			if response.Code != wire.CodeTimeout || response.Outcome != wire.OutcomeUnknown || response.Retryable {
 				t.Errorf("response %+v", response)
 			}
 		}
@@ -491,7 +491,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			synctest.Wait()
 			refused := 0
 			for range 200 {
-				if response := p.readResponse(); response.Code == wire.CodeOverloaded && response.Retry {
+				if response := p.readResponse(); response.Code == wire.CodeOverloaded && response.Retryable {
 					refused++
 				}
 			}

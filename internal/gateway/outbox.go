@@ -39,17 +39,17 @@ func (o *outgoingFrame) append(buf []byte) []byte {
 // enqueueResponse adds a response to the outbox. mu must be held, and the caller must call flush after unlocking it.
 func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 	response := wire.ClientResponse{
-		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retry: answer.Retry,
+		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retryable: answer.Retry,
 		Outcome: cmp.Or(answer.Outcome, wire.OutcomeUnknown),
-		Replica: c.gateway.config.Replica, Fast: answer.Fast, Result: answer.Result, Detail: answer.Detail,
-		Home: answer.Home, Token: answer.Token, Age: answer.Age,
+		Replica: c.gateway.config.Replica, FastPath: answer.Fast, Result: answer.Result, Detail: answer.Detail,
+		Home: answer.Home, Token: answer.Token, AgeMicros: answer.Age,
 	}
 	if len(response.Detail) > wire.DetailMax {
 		response.Detail = strings.ToValidUTF8(response.Detail[:wire.DetailMax], "")
 	}
 	if len(response.Result) > wire.ClientFrameMax-wire.DetailMax-frameOverheadBytes {
 		// The request took effect, but its result cannot be returned.
-		response.Code, response.Retry, response.Result = wire.CodeInvalid, false, nil
+		response.Code, response.Retryable, response.Result = wire.CodeInvalid, false, nil
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
 			len(answer.Result))
 	}

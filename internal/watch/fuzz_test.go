@@ -14,10 +14,10 @@ func FuzzToken(f *testing.F) {
 	set.AddRange(1, 1, 3)
 	set.Add(2, 7)
 	for _, token := range []wire.WatchToken{
-		{}, {Delivered: set}, {Delivered: set, Partial: &wire.PartialInstance{Replica: 1, Slot: 4, Index: 1}},
+		{}, {Delivered: set}, {Delivered: set, Partial: &wire.PartialInstance{Replica: 1, Slot: 4, NextChange: 1}},
 		{Delivered: set, Cursor: []byte("k")},
 		{
-			Delivered: wire.InstanceSet{Epoch: 1}, Partial: &wire.PartialInstance{Replica: 9, Slot: 1 << 60, Index: 1<<32 - 1},
+			Delivered: wire.InstanceSet{Epoch: 1}, Partial: &wire.PartialInstance{Replica: 9, Slot: 1 << 60, NextChange: 1<<32 - 1},
 			Cursor: []byte{},
 		},
 		{Delivered: wire.InstanceSet{Epoch: 9}, Cursor: []byte{0xff}},

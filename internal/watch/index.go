@@ -9,8 +9,8 @@ import (
 // so a write does not look at the watches of unrelated keys and prefixes.
 type pollIndex struct {
 	byPrefix      map[string][]*poll
-	lengths       []int       // distinct lengths of the prefixes, ascending
-	countByLength map[int]int // number of prefixes of each length
+	prefixLengths []int       // distinct lengths of the prefixes, ascending
+	countByLength map[int]int // number of polls by prefix length
 }
 
 func newPollIndex() pollIndex {
@@ -33,8 +33,8 @@ func (x *pollIndex) add(p *poll) {
 	s := commonPrefix(p.From, p.End)
 	p.listIndex, x.byPrefix[s] = len(x.byPrefix[s]), append(x.byPrefix[s], p)
 	if x.countByLength[len(s)]++; x.countByLength[len(s)] == 1 {
-		x.lengths = append(x.lengths, len(s))
-		slices.Sort(x.lengths)
+		x.prefixLengths = append(x.prefixLengths, len(s))
+		slices.Sort(x.prefixLengths)
 	}
 }
 
@@ -49,7 +49,7 @@ func (x *pollIndex) remove(p *poll) {
 		delete(x.byPrefix, s)
 	}
 	if x.countByLength[len(s)]--; x.countByLength[len(s)] == 0 {
-		x.lengths = slices.DeleteFunc(x.lengths, func(n int) bool { return n == len(s) })
+		x.prefixLengths = slices.DeleteFunc(x.prefixLengths, func(n int) bool { return n == len(s) })
 	}
 }
 
@@ -57,8 +57,8 @@ func (x *pollIndex) remove(p *poll) {
 // we go backwards.
 func (x *pollIndex) candidates(key string) iter.Seq[*poll] {
 	return func(yield func(*poll) bool) {
-		fit, _ := slices.BinarySearch(x.lengths, len(key)+1)
-		for _, n := range slices.Backward(x.lengths[:fit]) {
+		fit, _ := slices.BinarySearch(x.prefixLengths, len(key)+1)
+		for _, n := range slices.Backward(x.prefixLengths[:fit]) {
 			for _, p := range slices.Backward(x.byPrefix[key[:n]]) {
 				if !yield(p) {
 					return

@@ -14,19 +14,19 @@ import (
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of
 // instances that were executed before it.
 type Journal struct {
-	bytesMax int
-	tokenMax int
-	executed wire.InstanceSet
-	segments []segment
-	bytes    int
-	next     uint64 // number of the next entry
+	bytesMax      int
+	tokenBytesMax int
+	executed      wire.InstanceSet
+	segments      []segment
+	bytes         int
+	nextPosition  uint64 // number of the next entry
 }
 
 // segment contains consecutive entries of one epoch. Segments are always dropped as a whole, and a search starts at the
 // beginning of a segment.
 type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
-	first          uint64           // number of the first entry
+	firstPosition  uint64           // number of the first entry
 	entries        []entry
 	changes        []execution.Change // the changes of all entries
 	bytes          int
@@ -34,30 +34,30 @@ type segment struct {
 
 // entry is an executed instance. It must be small, because there is one for each command.
 type entry struct {
-	slot    epaxos.Slot
-	replica epaxos.ReplicaID
-	end     uint32 // end of its changes in segment.changes; they start at the end of the previous entry
+	slot       epaxos.Slot
+	replica    epaxos.ReplicaID
+	changesEnd uint32 // end of its changes in segment.changes; they start at the end of the previous entry
 }
 
 // changesOf returns the changes of an entry.
 func (s *segment) changesOf(i int) []execution.Change {
 	begin := uint32(0)
 	if i > 0 {
-		begin = s.entries[i-1].end
+		begin = s.entries[i-1].changesEnd
 	}
-	return s.changes[begin:s.entries[i].end]
+	return s.changes[begin:s.entries[i].changesEnd]
 }
 
 const (
-	segmentEntries = 256
-	segmentShare   = 16 // a segment with several entries takes at most 1/16 of the size limit
-	entryBytes     = 24
-	changeBytes    = 96 // overhead of a change
-	runBytes       = 16
+	segmentEntriesMax   = 256
+	segmentsPerJournal  = 16 // a segment with several entries takes at most 1/16 of the size limit
+	entryBytes          = 24
+	changeOverheadBytes = 96 // overhead of a change
+	runBytes            = 16
 )
 
 func newJournal(bytesMax int) Journal {
-	j := Journal{bytesMax: bytesMax, tokenMax: tokenMax, next: 1}
+	j := Journal{bytesMax: bytesMax, tokenBytesMax: tokenBytesMax, nextPosition: 1}
 	j.startSegment()
 	return j
 }
@@ -78,7 +78,7 @@ func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 // startSegment starts a segment. It must be kept even if it stays empty, because it is the start position for clients
 // that have received all changes up to an epoch.
 func (j *Journal) startSegment() {
-	s := segment{executedBefore: j.executed.Clone(), first: j.next}
+	s := segment{executedBefore: j.executed.Clone(), firstPosition: j.nextPosition}
 	if last := len(j.segments) - 1; last >= 0 { // it is probably as large as the last one
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
 		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
@@ -93,7 +93,7 @@ func (j *Journal) startSegment() {
 // add appends an executed instance. It returns false if the instance is already in the journal.
 func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	s := &j.segments[len(j.segments)-1]
-	if len(s.entries) >= segmentEntries || s.bytes >= j.bytesMax/segmentShare && len(s.entries) > 0 {
+	if len(s.entries) >= segmentEntriesMax || s.bytes >= j.bytesMax/segmentsPerJournal && len(s.entries) > 0 {
 		j.startSegment()
 		s = &j.segments[len(j.segments)-1]
 	}
@@ -102,14 +102,14 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	}
 	bytes := entryBytes
 	for i := range changes {
-		bytes += changeBytes + changes[i].Size()
+		bytes += changeOverheadBytes + changes[i].Size()
 	}
 	s.changes = append(s.changes, changes...)
 
-	s.entries = append(s.entries, entry{slot: slot, replica: replica, end: uint32(len(s.changes))})
+	s.entries = append(s.entries, entry{slot: slot, replica: replica, changesEnd: uint32(len(s.changes))})
 	s.bytes += bytes
 	j.bytes += bytes
-	j.next++
+	j.nextPosition++
 	j.truncate()
 	return true
 }
@@ -137,45 +137,45 @@ func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool)
 	if beyond == 0 {
 		return 0, false
 	}
-	return j.segments[beyond-1].first, true
+	return j.segments[beyond-1].firstPosition, true
 }
 
 // contains reports whether a position is still in the journal, or at its end.
-func (j *Journal) contains(position uint64) bool { return position >= j.segments[0].first }
+func (j *Journal) contains(position uint64) bool { return position >= j.segments[0].firstPosition }
 
 // segmentOf returns the index of the segment that contains a position. For the end of the journal it is the last
 // segment.
 func (j *Journal) segmentOf(position uint64) int {
-	return sort.Search(len(j.segments), func(i int) bool { return j.segments[i].first > position }) - 1
+	return sort.Search(len(j.segments), func(i int) bool { return j.segments[i].firstPosition > position }) - 1
 }
 
 // executedBefore returns a new set of all instances that were executed before a position.
 func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
-	if position >= j.next {
+	if position >= j.nextPosition {
 		return j.executed.Clone()
 	}
 	s := &j.segments[j.segmentOf(position)]
 	set := s.executedBefore.Clone()
-	for i := range position - s.first {
+	for i := range position - s.firstPosition {
 		set.Add(s.entries[i].replica, s.entries[i].slot)
 	}
 	return set
 }
 
-// visitor is called for each entry. It returns false to stop.
-type visitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
+// entryVisitor is called for each entry. It returns false to stop.
+type entryVisitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
 
 // visit calls f for the entries in [from, to).
-func (j *Journal) visit(from, to uint64, f visitor) {
+func (j *Journal) visit(from, to uint64, f entryVisitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]
-		for k := max(from, s.first) - s.first; k < uint64(len(s.entries)); k++ {
-			if s.first+k >= to {
+		for k := max(from, s.firstPosition) - s.firstPosition; k < uint64(len(s.entries)); k++ {
+			if s.firstPosition+k >= to {
 				return
 			}
 			e := &s.entries[k]
 			id := epaxos.InstanceID{Epoch: s.executedBefore.Epoch, Replica: e.replica, Slot: e.slot}
-			if !f(s.first+k, id, s.changesOf(int(k))) {
+			if !f(s.firstPosition+k, id, s.changesOf(int(k))) {
 				return
 			}
 		}

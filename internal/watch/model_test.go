@@ -43,22 +43,22 @@ type expectedChange struct {
 // model is the state of a test run.
 type model struct {
 	*rand.Rand
-	t         *testing.T
-	seed      uint64
-	keys      []string
-	instances []instance // in a valid execution order
-	slots     [modelReplicas]epaxos.Slot
-	epoch     epaxos.Epoch
-	expected  map[string][]expectedChange
-	reference *state.State
-	replicas  []*modelReplica
-	watchers  []*watcher
-	trace     []string
-	proposals epaxos.ProposalID
-	stats     modelStats
+	t              *testing.T
+	seed           uint64
+	keys           []string
+	instances      []instance // in a valid execution order
+	lastSlots      [modelReplicas]epaxos.Slot
+	epoch          epaxos.Epoch
+	expected       map[string][]expectedChange
+	referenceState *state.State
+	replicas       []*modelReplica
+	watchers       []*watcher
+	trace          []string
+	lastProposal   epaxos.ProposalID
+	stats          modelStats
 }
 
-type modelStats struct{ events, resyncs, parts, states, stalls, polls, timeouts int }
+type modelStats struct{ events, resyncs, partialResponses, stateEvents, stalls, polls, timeouts int }
 
 const modelReplicas = 3
 
@@ -69,15 +69,15 @@ func (emptyStore) Scan(_, _ []byte, _ func(key, value []byte) error) error { ret
 
 // modelReplica executes the instances in its own order.
 type modelReplica struct {
-	model    *model
-	index    int
-	state    *state.State
-	watches  *Watches
-	executed []int // indexes in model.instances, in the order of this replica
-	saved    int   // how many of them are saved
-	done     map[int]bool
-	epoch    epaxos.Epoch
-	polls    map[epaxos.ProposalID]*watcher
+	model      *model
+	index      int
+	state      *state.State
+	watches    *Watches
+	executed   []int // indexes in model.instances, in the order of this replica
+	savedCount int   // how many of them are saved
+	isExecuted map[int]bool
+	epoch      epaxos.Epoch
+	polls      map[epaxos.ProposalID]*watcher
 }
 
 func (r *modelReplica) Event(c *execution.Change) (execution.Event, bool, error) {
@@ -93,19 +93,19 @@ func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte
 func newModel(t *testing.T, seed uint64) *model {
 	w := &model{
 		Rand: rand.New(rand.NewPCG(seed, 1)), t: t, seed: seed, epoch: 1, expected: map[string][]expectedChange{},
-		reference: newState(),
+		referenceState: newState(),
 	}
 	for i := range 2 + w.IntN(5) {
 		w.keys = append(w.keys, fmt.Sprintf("k%d", i))
 	}
 	bytesMax := []int{1, 600, 3000, 1 << 20}[w.IntN(4)]
-	tokens := []int{20, 40, tokenMax}[w.IntN(3)]
+	tokens := []int{20, 40, tokenBytesMax}[w.IntN(3)]
 	for i := range modelReplicas {
 		r := &modelReplica{
-			model: w, index: i, epoch: 1, done: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},
+			model: w, index: i, epoch: 1, isExecuted: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},
 		}
 		r.watches = New(bytesMax, 1000)
-		r.watches.journal.tokenMax = tokens
+		r.watches.journal.tokenBytesMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
 		w.replicas = append(w.replicas, r)
 	}
@@ -149,8 +149,8 @@ func (w *model) randomOp() wire.Op {
 // commitRandom adds an instance.
 func (w *model) commitRandom() {
 	column := w.IntN(modelReplicas)
-	w.slots[column]++
-	item := instance{id: epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}}
+	w.lastSlots[column]++
+	item := instance{id: epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.lastSlots[column]}}
 	switch kind := w.IntN(40); {
 	case kind == 0:
 		item.endsEpoch = true
@@ -173,14 +173,14 @@ func (w *model) commitRandom() {
 	if item.endsEpoch {
 		for range w.IntN(4) { // instances after the end are aborted
 			column := w.IntN(modelReplicas)
-			w.slots[column]++
-			id := epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}
+			w.lastSlots[column]++
+			id := epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.lastSlots[column]}
 			w.instances = append(w.instances, instance{id: id, aborted: true})
 		}
-		w.epoch, w.slots = w.epoch+1, [modelReplicas]epaxos.Slot{}
+		w.epoch, w.lastSlots = w.epoch+1, [modelReplicas]epaxos.Slot{}
 		return
 	}
-	for i, c := range w.execute(w.reference, &item) {
+	for i, c := range w.execute(w.referenceState, &item) {
 		e, ok, err := (kv.Machine{}).Event(&c)
 		if err != nil || !ok {
 			w.t.Fatal(err, ok)
@@ -201,7 +201,7 @@ func (w *model) execute(s *state.State, item *instance) []execution.Change {
 // canExecute reports whether everything that must come before an instance has been executed by a replica.
 func (r *modelReplica) canExecute(at int) bool {
 	item := &r.model.instances[at]
-	if r.done[at] || item.aborted || item.id.Epoch != r.epoch {
+	if r.isExecuted[at] || item.aborted || item.id.Epoch != r.epoch {
 		return false
 	}
 	if item.command == nil {
@@ -209,7 +209,7 @@ func (r *modelReplica) canExecute(at int) bool {
 	}
 	for i := range at {
 		other := &r.model.instances[i]
-		if other.id.Epoch != r.epoch || r.done[i] || other.aborted {
+		if other.id.Epoch != r.epoch || r.isExecuted[i] || other.aborted {
 			continue
 		}
 		if item.endsEpoch || other.command != nil && other.command.Footprint.Interferes(item.command.Footprint) {
@@ -237,20 +237,20 @@ func (r *modelReplica) executeRandom() bool {
 func (r *modelReplica) execute(at int) {
 	item := &r.model.instances[at]
 	r.watches.Executed(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
-	r.done[at] = true
+	r.isExecuted[at] = true
 	r.executed = append(r.executed, at)
 	r.model.tracef("replica %d executes %v", r.index, item.id)
 	if item.endsEpoch {
 		r.epoch++
 		r.watches.BeginEpoch(r.epoch)
-		r.saved = len(r.executed) // the end of an epoch is always saved
+		r.savedCount = len(r.executed) // the end of an epoch is always saved
 	}
 }
 
 // executedSet returns the executed instances of the current epoch.
 func (r *modelReplica) executedSet() wire.InstanceSet {
 	s := wire.InstanceSet{Epoch: r.epoch}
-	for at := range r.done {
+	for at := range r.isExecuted {
 		if id := r.model.instances[at].id; id.Epoch == r.epoch {
 			s.Add(id.Replica, id.Slot)
 		}
@@ -260,11 +260,11 @@ func (r *modelReplica) executedSet() wire.InstanceSet {
 
 // restart restarts a replica. The polls and all unsaved changes are lost.
 func (r *modelReplica) restart() {
-	kept := r.executed[:r.saved:r.saved]
-	r.state, r.executed, r.done = newState(), nil, map[int]bool{}
+	kept := r.executed[:r.savedCount:r.savedCount]
+	r.state, r.executed, r.isExecuted = newState(), nil, map[int]bool{}
 	for _, at := range kept {
 		r.model.execute(r.state, &r.model.instances[at])
-		r.executed, r.done[at] = append(r.executed, at), true
+		r.executed, r.isExecuted[at] = append(r.executed, at), true
 	}
 	r.model.tracef("replica %d restarts with %d", r.index, len(kept))
 	r.restartJournal()
@@ -287,14 +287,14 @@ func (r *modelReplica) install(from *modelReplica) {
 		return
 	}
 	r.epoch = from.epoch
-	r.state, r.executed, r.done = newState(), nil, map[int]bool{}
+	r.state, r.executed, r.isExecuted = newState(), nil, map[int]bool{}
 	for at := range r.model.instances {
 		if item := &r.model.instances[at]; item.id.Epoch < r.epoch && !item.aborted {
 			r.model.execute(r.state, item)
-			r.executed, r.done[at] = append(r.executed, at), true
+			r.executed, r.isExecuted[at] = append(r.executed, at), true
 		}
 	}
-	r.saved = len(r.executed)
+	r.savedCount = len(r.executed)
 	r.model.tracef("replica %d takes over the state of epoch %d", r.index, r.epoch)
 	r.restartJournal()
 }
@@ -354,9 +354,9 @@ func (c *watcher) watches(key string) bool { return inRange(key, c.from, c.end) 
 
 // openPoll opens a poll at a replica.
 func (c *watcher) openPoll(r *modelReplica) {
-	c.model.proposals++
+	c.model.lastProposal++
 	p := Poll{
-		ID: c.model.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.model.IntN(3)],
+		ID: c.model.lastProposal, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.model.IntN(3)],
 	}
 	if c.begun {
 		token, err := wire.DecodeWatchToken(wire.AppendWatchToken(nil, &c.token))
@@ -398,7 +398,7 @@ func (c *watcher) handleResponse(result *wire.WatchResult) {
 	after, err := wire.DecodeWatchToken(result.Token)
 	require.NoError(c.model.t, err)
 	if !c.begun {
-		c.begin(&after, len(result.Events) == 0 && !result.Current)
+		c.begin(&after, len(result.Events) == 0 && !result.StateComplete)
 	}
 	take, cursor := len(result.Events), c.token.Cursor
 	if take > 0 && c.model.IntN(3) == 0 {
@@ -425,7 +425,7 @@ func (c *watcher) handleResponse(result *wire.WatchResult) {
 	case result.Resync:
 		c.model.stats.resyncs++
 		c.synced = false
-	case result.Current:
+	case result.StateComplete:
 		c.handleCurrentValues(cursor, nil, &after, nil)
 		c.synced = true
 		c.checkView()
@@ -433,7 +433,7 @@ func (c *watcher) handleResponse(result *wire.WatchResult) {
 		c.handleCurrentValues(cursor, after.Cursor, &after, nil)
 	}
 	if after.Partial != nil {
-		c.model.stats.parts++
+		c.model.stats.partialResponses++
 	}
 	c.checkToken()
 }
@@ -448,7 +448,7 @@ func (c *watcher) checkToken() {
 			covered := c.token.Delivered.Has(item.id)
 			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica,
 				Slot: p.Slot}) == item.id {
-				covered = covered || item.index < p.Index
+				covered = covered || item.index < p.NextChange
 			}
 			if delivered := c.delivered[key][changeID{item.id, item.index}]; delivered != covered {
 				c.model.fail("watcher %d: %v/%d of %s delivered %v, covered %v by %+v",
@@ -503,12 +503,12 @@ func (c *watcher) expectedValue(key string) (state versionedValue, found bool) {
 			continue
 		}
 		version++
-		state, found = apply(state, found, &item.event, version)
+		state, found = applyEvent(state, found, &item.event, version)
 	}
 	return state, found
 }
 
-func apply(state versionedValue, found bool, e *execution.Event, version uint64) (versionedValue, bool) {
+func applyEvent(state versionedValue, found bool, e *execution.Event, version uint64) (versionedValue, bool) {
 	switch e.Kind {
 	case execution.EventPut:
 		return versionedValue{string(e.Value), e.Version}, true
@@ -525,7 +525,7 @@ func apply(state versionedValue, found bool, e *execution.Event, version uint64)
 
 // handleCurrentValues processes the current values of [from, to), which contain at most one key.
 func (c *watcher) handleCurrentValues(from, to []byte, after *wire.WatchToken, e *wire.WatchEvent) {
-	c.model.stats.states++
+	c.model.stats.stateEvents++
 	for _, key := range c.model.keys {
 		if !c.watches(key) || key < string(from) || to != nil && key >= string(to) {
 			continue
@@ -608,7 +608,7 @@ func (w *model) randomStep() {
 	case k < 114:
 		r.install(w.replicas[w.IntN(len(w.replicas))])
 	case k < 125:
-		r.saved = r.saved + w.IntN(len(r.executed)-r.saved+1)
+		r.savedCount = r.savedCount + w.IntN(len(r.executed)-r.savedCount+1)
 	case k < 160:
 		r.serve()
 	case k < 190:
@@ -695,14 +695,14 @@ func TestEveryChangeIsDeliveredOnce(t *testing.T) {
 		s := runModel(t, seed)
 		all.events += s.events
 		all.resyncs += s.resyncs
-		all.parts += s.parts
-		all.states += s.states
+		all.partialResponses += s.partialResponses
+		all.stateEvents += s.stateEvents
 		all.stalls += s.stalls
 		all.polls += s.polls
 		all.timeouts += s.timeouts
 	}
 	t.Logf("%d runs: %+v", runs, all)
-	for _, n := range []int{all.events, all.resyncs, all.parts, all.states, all.stalls, all.polls, all.timeouts} {
+	for _, n := range []int{all.events, all.resyncs, all.partialResponses, all.stateEvents, all.stalls, all.polls, all.timeouts} {
 		if n == 0 {
 			t.Errorf("something never happened: %+v", all)
 		}

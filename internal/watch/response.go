@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// tokenMax limits the size of the tokens that a replica creates. Clients may extend them while a response is being
-	// processed.
-	tokenMax = 4 << 10
-	// scanMax limits the number of keys read for a response with current values, because no commands can be executed in
-	// the meantime.
-	scanMax = 4 << 10
+	// tokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
+	// being processed.
+	tokenBytesMax = 4 << 10
+	// scanKeysMax limits the number of keys read for a response with current values, because no commands can be executed
+	// in the meantime.
+	scanKeysMax = 4 << 10
 )
 
 // fitsInToken reports whether a set is small enough for a token.
 func (j *Journal) fitsInToken(delivered *wire.InstanceSet) bool {
-	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *delivered})) <= j.tokenMax
+	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *delivered})) <= j.tokenBytesMax
 }
 
 // pollOutcome is the next state of a poll.
@@ -37,20 +37,20 @@ type responseBuilder struct {
 	result  wire.WatchResult
 	err     error
 
-	end       string // end of the range whose changes we return
-	bytes     int
-	scanned   int                 // number of keys read
-	visited   int                 // number of entries and changes of the journal that were visited
-	completed []epaxos.InstanceID // instances of which the response contains all changes
+	rangeEnd    string // end of the range whose changes we return
+	bytes       int
+	scannedKeys int                 // number of keys read
+	visitCount  int                 // number of entries and changes of the journal that were visited
+	completed   []epaxos.InstanceID // instances of which the response contains all changes
 }
 
 // build computes the result. The token in the result must cover exactly the changes that the client has received.
 func (b *responseBuilder) build() pollOutcome {
 	p, j := b.poll, b.journal
-	if p.Ready != nil && !p.Ready() {
+	if p.CanBegin != nil && !p.CanBegin() {
 		return outcomeStall
 	}
-	p.Ready = nil
+	p.CanBegin = nil
 	if p.Token == nil {
 		p.Token = &wire.WatchToken{History: p.History, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
@@ -62,27 +62,27 @@ func (b *responseBuilder) build() pollOutcome {
 		return b.resync()
 	}
 	token := p.Token
-	b.end = p.End
+	b.rangeEnd = p.End
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive them.
 		if !j.executed.Covers(&token.Delivered) {
 			return outcomeStall
 		}
-		if b.end = string(token.Cursor); b.end == p.From {
+		if b.rangeEnd = string(token.Cursor); b.rangeEnd == p.From {
 			return b.addCurrentValues(&token.Delivered)
 		}
 	}
-	if p.position == 0 {
+	if p.journalPosition == 0 {
 		position, ok := j.locate(&token.Delivered)
 		if !ok {
 			return b.resync()
 		}
-		p.position = position
+		p.journalPosition = position
 	}
-	if !j.contains(p.position) {
+	if !j.contains(p.journalPosition) {
 		return b.resync()
 	}
-	return b.addChanges(j.next)
+	return b.addChanges(j.nextPosition)
 }
 
 // startFromNow begins a watch with the next executed command.
@@ -130,8 +130,8 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	j.visit(p.position, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
-		b.visited += 1 + len(changes)
+	j.visit(p.journalPosition, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+		b.visitCount += 1 + len(changes)
 		if delivered.Has(id) {
 			return true
 		}
@@ -145,9 +145,9 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	switch {
 	case b.err != nil:
 		return outcomeStall
-	case stopped == j.next && p.Token.Cursor != nil:
+	case stopped == j.nextPosition && p.Token.Cursor != nil:
 		return b.addCurrentValues(&delivered)
-	case len(b.result.Events) == 0 && stopped == j.next:
+	case len(b.result.Events) == 0 && stopped == j.nextPosition:
 		if p.Token.Partial != nil { // another replica has returned all of it
 			p.Token.Delivered, p.Token.Partial = delivered, nil
 		}
@@ -166,11 +166,11 @@ func (b *responseBuilder) resumePartial(
 		return outcomeStall, false
 	}
 	next, full := 0, false
-	b.journal.visit(b.poll.position, b.journal.next,
+	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
 		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
-			b.visited++
+			b.visitCount++
 			if found = at == id; found {
-				next, full = b.addInstance(id, changes, int(part.Index))
+				next, full = b.addInstance(id, changes, int(part.NextChange))
 			}
 			return !found
 		})
@@ -181,7 +181,7 @@ func (b *responseBuilder) resumePartial(
 		return b.resync(), false
 	case full:
 		rest := *part
-		rest.Index = uint32(next)
+		rest.NextChange = uint32(next)
 		b.result.More = true
 		return b.finish(wire.WatchToken{Delivered: *delivered, Partial: &rest, Cursor: b.poll.Token.Cursor}), true
 	}
@@ -190,14 +190,14 @@ func (b *responseBuilder) resumePartial(
 
 // endBefore ends the response before a change. Its index and the position of its entry identify the change.
 func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64, index int) pollOutcome {
-	b.result.More = position < b.journal.next
+	b.result.More = position < b.journal.nextPosition
 	token := wire.WatchToken{Delivered: delivered.Clone(), Cursor: b.poll.Token.Cursor}
 	executed := b.journal.executedBefore(position)
 	token.Delivered.Merge(&executed)
 	if index > 0 {
 		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 
-			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, Index: uint32(index)}
+			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: uint32(index)}
 			return false
 		})
 	}
@@ -222,9 +222,9 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 			return b.finish(token)
 		}
 	}
-	for i := len(b.journal.segments) - 1; i > 0 && b.journal.segments[i].first > b.poll.position; i-- {
+	for i := len(b.journal.segments) - 1; i > 0 && b.journal.segments[i].firstPosition > b.poll.journalPosition; i-- {
 		s := &b.journal.segments[i]
-		if s.first >= position {
+		if s.firstPosition >= position {
 			continue
 		}
 		shorter := delivered.Clone()
@@ -232,8 +232,8 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		if !b.journal.fitsInToken(&shorter) {
 			continue
 		}
-		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, end: b.end}
-		v := retry.addChanges(s.first)
+		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
+		v := retry.addChanges(s.firstPosition)
 		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
 			return outcomeStall // the changes are after the gap
 		}
@@ -250,7 +250,7 @@ func (b *responseBuilder) addInstance(
 	added := false
 	for i := from; i < len(changes); i++ {
 		c := &changes[i]
-		if !inRange(c.Key, b.poll.From, b.end) {
+		if !inRange(c.Key, b.poll.From, b.rangeEnd) {
 			continue
 		}
 		e, ok, err := b.state.Event(c)
@@ -276,7 +276,7 @@ func (b *responseBuilder) addInstance(
 	return len(changes), false
 }
 
-var eventKinds = [...]wire.WatchKind{
+var eventKinds = [...]wire.WatchEventKind{
 	execution.EventPut: wire.WatchPut, execution.EventDelete: wire.WatchDelete, execution.EventAdd: wire.WatchAdd,
 }
 
@@ -299,11 +299,11 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 		if len(b.result.Events) == 0 {
 			return outcomeStall
 		}
-		return b.endBefore(delivered, b.journal.next, 0)
+		return b.endBefore(delivered, b.journal.nextPosition, 0)
 	}
 	var cursor []byte
 	err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
-		if b.scanned++; b.scanned > scanMax || !b.addCurrentValue(key, saved) {
+		if b.scannedKeys++; b.scannedKeys > scanKeysMax || !b.addCurrentValue(key, saved) {
 			cursor = []byte(key)
 			return false
 		}
@@ -312,7 +312,7 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 	if b.err == nil {
 		b.err = err
 	}
-	b.result.Current, b.result.More = cursor == nil, cursor != nil
+	b.result.StateComplete, b.result.More = cursor == nil, cursor != nil
 	return b.finish(wire.WatchToken{Delivered: *executed, Cursor: cursor})
 }
 

@@ -27,7 +27,7 @@ type Poll struct {
 	Token     *wire.WatchToken // nil for a new watch
 	WithState bool             // a new watch first returns the current values
 	BytesMax  int
-	Ready     func() bool // reports whether a new watch can begin here; may be nil
+	CanBegin  func() bool // reports whether a new watch can begin here; may be nil
 }
 
 // Response is the response to a poll.
@@ -59,12 +59,12 @@ type Watches struct {
 
 // poll is an open poll.
 //
-// Invariant: if position is not 0, the client does not need any changes from the entries before it.
+// Invariant: if journalPosition is not 0, the client does not need any changes from the entries before it.
 type poll struct {
 	Poll
-	position         uint64
+	journalPosition  uint64
 	wrongHistory     bool // the token belongs to another history
-	deliveredOmitted bool // Token.Delivered is omitted, because it is everything that was executed before position
+	deliveredOmitted bool // Token.Delivered is omitted: it is all that was executed before journalPosition
 	state            pollState
 	falseMatches     int // changes that it was a candidate for since it began to wait
 	listIndex        int // index in its list, unless it is runnable or stalled
@@ -120,7 +120,7 @@ func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 			continue
 		}
 		w.waiting.remove(p)
-		p.position, p.state = w.journal.next-1, pollRunnable
+		p.journalPosition, p.state = w.journal.nextPosition-1, pollRunnable
 		w.runnable = append(w.runnable, p)
 	}
 }
@@ -158,10 +158,10 @@ func (p *Poll) cursorInRange() bool {
 // These limit the work of a single call to Serve. Otherwise, the replica would be blocked if there is a change of a
 // key with thousands of watches, or if there are thousands of new watches.
 const (
-	serveMax       = 1024
+	servePollsMax  = 1024
 	serveBytesMax  = 2 << 20
-	serveScanMax   = scanMax // units of StateReader.Work, because a scan takes time even if it finds no key
-	serveVisitsMax = 1 << 18 // entries and changes of the journal
+	serveScanMax   = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
+	serveVisitsMax = 1 << 18     // entries and changes of the journal
 )
 
 // Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
@@ -187,7 +187,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 		b = responseBuilder{journal: &w.journal, state: state, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := state.Work()
 		outcome := b.build()
-		work := float64(state.Work()-before)/serveScanMax + float64(b.visited)/serveVisitsMax
+		work := float64(state.Work()-before)/serveScanMax + float64(b.visitCount)/serveVisitsMax
 		switch {
 		case b.err != nil:
 			return responses, b.err
@@ -201,7 +201,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 			result := make([]byte, 0, b.bytes+len(b.result.Token)+8*(1+len(b.result.Events)))
 			responses = append(responses, Response{ID: p.ID, Result: wire.AppendWatchResult(result, &b.result)})
 			events = b.result.Events
-			work = max(work, 1./serveMax, float64(len(responses[len(responses)-1].Result))/serveBytesMax)
+			work = max(work, 1./servePollsMax, float64(len(responses[len(responses)-1].Result))/serveBytesMax)
 		}
 		budget.Spend(p.User, work)
 	}
@@ -211,7 +211,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 // wait adds a poll to the index.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
-	p.position, p.falseMatches = j.next, 0
+	p.journalPosition, p.falseMatches = j.nextPosition, 0
 	if j.executed.Covers(&p.Token.Delivered) && j.fitsInToken(&j.executed) {
 		p.Token.Delivered, p.deliveredOmitted = wire.InstanceSet{}, true // saves memory while many polls wait
 	}

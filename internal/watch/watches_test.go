@@ -67,7 +67,7 @@ func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
 // If many clients watch the same key, only some of them must be served by each call to Serve. Each client must receive
 // the change once.
 func TestServeLimitsResponsesPerCall(t *testing.T) {
-	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 11}} {
+	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, servePollsMax}, {100, 200 << 10, 11}} {
 		w := newTestWatches(1 << 20)
 		for i := range c.polls {
 			require.NoError(t, w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")))
@@ -146,7 +146,7 @@ func TestTheJournalIsBounded(t *testing.T) {
 }
 
 func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
-	const last = 3 * serveMax
+	const last = 3 * servePollsMax
 	w := newTestWatches(last + 1)
 	w.Executed(1, 1, putOf("k", 1))
 	for id := range epaxos.ProposalID(last + 1) {
@@ -156,8 +156,8 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 		}
 		require.NoError(t, w.Open(p))
 	}
-	if responses := serve(t, w); len(responses) != serveMax+1 || responses[serveMax].ID != last {
-		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(responses), serveMax)
+	if responses := serve(t, w); len(responses) != servePollsMax+1 || responses[servePollsMax].ID != last {
+		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(responses), servePollsMax)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestStalledPollsRarelyAllocate(t *testing.T) {
 	const polls = 1000
 	w := newTestWatches(polls)
 	for id := range epaxos.ProposalID(polls) {
-		require.NoError(t, w.Open(Poll{ID: id, Ready: func() bool { return false }}))
+		require.NoError(t, w.Open(Poll{ID: id, CanBegin: func() bool { return false }}))
 	}
 	if allocs := testing.AllocsPerRun(10, func() { serve(t, w) }); allocs > polls/10 {
 		t.Errorf("%v allocations in a turn", allocs)

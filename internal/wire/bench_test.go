@@ -10,9 +10,9 @@ import (
 // 16 bytes.
 func typicalPreAccept() epaxos.PreAccept {
 	return epaxos.PreAccept{
-		ID: id(3, 1_000_000),
+		ID: instanceID(3, 1_000_000),
 		Command: &epaxos.Command{
-			Requests:  []epaxos.Request{{Session: session(1), Number: 300, Payload: make([]byte, 64)}},
+			Requests:  []epaxos.Request{{Session: sampleSessionID(1), Number: 300, Payload: make([]byte, 64)}},
 			Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "0123456789abcdef"}},
 		},
 		Initial: epaxos.Dependencies{999_999, 1_000_000, 999_999, 1_000_001, 999_998},
@@ -42,7 +42,7 @@ func BenchmarkAppendPreAccept(b *testing.B) {
 }
 
 func BenchmarkAppendPreAcceptReply(b *testing.B) {
-	var m epaxos.Message = epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: typicalPreAccept().Initial}
+	var m epaxos.Message = epaxos.PreAcceptReply{ID: instanceID(3, 1_000_000), Deps: typicalPreAccept().Initial}
 	benchmarkAppend(b, func(buf []byte) []byte { return AppendMessage(buf, m) })
 }
 
@@ -53,7 +53,7 @@ func BenchmarkAppendRecord(b *testing.B) {
 }
 
 func BenchmarkAppendClientRequest(b *testing.B) {
-	r := ClientRequest{ID: 300, Kind: RequestCommand, Timeout: 5_000_000, Payload: make([]byte, 64)}
+	r := ClientRequest{ID: 300, Kind: RequestCommand, TimeoutMicros: 5_000_000, Payload: make([]byte, 64)}
 	benchmarkAppend(b, func(buf []byte) []byte { return AppendClientRequest(buf, &r) })
 }
 
@@ -72,12 +72,12 @@ func benchmarkFrame(b *testing.B, m epaxos.Message) {
 func BenchmarkDecodeFrame64PreAccepts(b *testing.B) { benchmarkFrame(b, typicalPreAccept()) }
 
 func BenchmarkDecodeFrame64PreAcceptReplies(b *testing.B) {
-	benchmarkFrame(b, epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: typicalPreAccept().Initial})
+	benchmarkFrame(b, epaxos.PreAcceptReply{ID: instanceID(3, 1_000_000), Deps: typicalPreAccept().Initial})
 }
 
 func BenchmarkDecodeFrame64Commits(b *testing.B) {
 	benchmarkFrame(b, epaxos.Commit{
-		ID: id(3, 1_000_000), Value: epaxos.Value{Kind: epaxos.Known}, Deps: typicalPreAccept().Initial,
+		ID: instanceID(3, 1_000_000), Value: epaxos.Value{Kind: epaxos.Known}, Deps: typicalPreAccept().Initial,
 	})
 }
 

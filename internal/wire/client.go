@@ -32,12 +32,12 @@ type ServerHello struct {
 
 // ClientRequest is a request of a client. No other open request of the same connection may use the same ID.
 type ClientRequest struct {
-	ID      uint64
-	Kind    RequestKind
-	Timeout uint64 // microseconds that the client waits; 0 if unlimited
-	Session epaxos.SessionID
-	Number  uint64
-	Payload []byte
+	ID            uint64
+	Kind          RequestKind
+	TimeoutMicros uint64 // microseconds that the client waits; 0 if unlimited
+	Session       epaxos.SessionID
+	Number        uint64
+	Payload       []byte
 
 	Consistency Consistency // set only with RequestRead and RequestSnapshotPart
 	// Token is set for SessionConsistency and for the first RequestWatch of a watch (see AppendReadToken). Everything that
@@ -76,17 +76,17 @@ const (
 
 // ClientResponse is the response to the request with the same ID.
 type ClientResponse struct {
-	ID      uint64
-	Code    Code
-	Outcome Outcome
-	Retry   bool // the client can safely send the same request again, to any replica
-	Replica epaxos.ReplicaID
-	Fast    bool             // the instance was committed on the fast path
-	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
-	Result  []byte
-	Detail  string // an explanation for humans; empty with CodeOK
-	Token   []byte // covers everything that the result may include (see AppendReadToken); may be empty
-	Age     uint64 // age of a stale read, in microseconds; see AgeUnknown
+	ID        uint64
+	Code      Code
+	Outcome   Outcome
+	Retryable bool // the client can safely send the same request again, to any replica
+	Replica   epaxos.ReplicaID
+	FastPath  bool             // the instance was committed on the fast path
+	Home      epaxos.ReplicaID // the leader of a forwarded request, or 0
+	Result    []byte
+	Detail    string // an explanation for humans; empty with CodeOK
+	Token     []byte // covers everything that the result may include (see AppendReadToken); may be empty
+	AgeMicros uint64 // age of a stale read, in microseconds; see AgeUnknown
 }
 
 // AgeUnknown means that the replica cannot determine the age of the state. Otherwise, the state includes all writes
@@ -107,12 +107,12 @@ const (
 	// The following codes are only used for requests of sessions.
 
 	CodeSessionGone     // the session has expired or was closed
-	CodeSessionCovered  // the number is below the last checkpoint
-	CodeSessionWindow   // the number is too high
+	CodeBelowCheckpoint // the number is below the last checkpoint
+	CodeAboveWindow     // the number is too high
 	CodeSettled         // the request was settled before it was executed, so it never will be
 	CodeRequestIDReused // a different request with the same number was executed
 
-	CodeHistory // a token or snapshot belongs to another history of the cluster
+	CodeOtherHistory // a token or snapshot belongs to another history of the cluster
 
 	CodeSnapshotGone // with SnapshotConsistency: this replica does not have the state at the snapshot
 
@@ -136,7 +136,7 @@ const (
 // AppendClientHello appends the hello of a client. Its name has at most NameMax bytes.
 func AppendClientHello(dst []byte, h *ClientHello) []byte {
 	e := newEncoder(dst)
-	e.message(TypeClientHello, 4)
+	e.messageHeader(TypeClientHello, 4)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.FormatMin))
 	e.uint(uint64(h.FormatMax))
@@ -150,7 +150,7 @@ func DecodeClientHello(body []byte) (ClientHello, error) {
 }
 
 func (d *decoder) clientHello() ClientHello {
-	extra := d.message(TypeClientHello, 4)
+	extra := d.messageHeader(TypeClientHello, 4)
 	h := ClientHello{
 		Cluster:   d.cluster(),
 		FormatMin: uint32(d.uint("format min", 1, math.MaxUint32)),
@@ -165,7 +165,7 @@ func (d *decoder) clientHello() ClientHello {
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e := newEncoder(dst)
-	e.message(TypeServerHello, 9)
+	e.messageHeader(TypeServerHello, 9)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
 	e.uint(uint64(h.Replica))
@@ -184,7 +184,7 @@ func DecodeServerHello(body []byte) (ServerHello, error) {
 }
 
 func (d *decoder) serverHello() ServerHello {
-	extra := d.message(TypeServerHello, 9)
+	extra := d.messageHeader(TypeServerHello, 9)
 	h := ServerHello{
 		Cluster:  d.cluster(),
 		Format:   uint32(d.uint("format", 1, math.MaxUint32)),
@@ -286,7 +286,7 @@ func ClientMessageType(body []byte) (MessageType, error) {
 // ClientRequestID returns the ID of a request from the beginning of its encoding.
 func ClientRequestID(start []byte) (uint64, error) {
 	return decode("ClientRequest", start, func(d *decoder) uint64 {
-		d.message(TypeClientRequest, 1)
+		d.messageHeader(TypeClientRequest, 1)
 		id := d.uint64("id")
 		d.in.offset = len(d.in.body)
 		return id
@@ -296,10 +296,10 @@ func ClientRequestID(start []byte) (uint64, error) {
 // AppendClientRequest appends one request of a client.
 func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e := newEncoder(dst)
-	e.message(TypeClientRequest, 8)
+	e.messageHeader(TypeClientRequest, 8)
 	e.uint(r.ID)
 	e.uint(uint64(r.Kind))
-	e.uint(r.Timeout)
+	e.uint(r.TimeoutMicros)
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
@@ -315,14 +315,14 @@ func DecodeClientRequest(body []byte) (ClientRequest, error) {
 }
 
 func (d *decoder) clientRequest() ClientRequest {
-	extra := d.message(TypeClientRequest, 6)
+	extra := d.messageHeader(TypeClientRequest, 6)
 	r := ClientRequest{
-		ID:      d.uint64("id"),
-		Kind:    RequestKind(d.uint("kind", 1, math.MaxUint8)),
-		Timeout: d.uint64("timeout"),
-		Session: d.sessionIDOrNone("session"),
-		Number:  d.uint64("number"),
-		Payload: d.bytes("payload", ClientFrameMax),
+		ID:            d.uint64("id"),
+		Kind:          RequestKind(d.uint("kind", 1, math.MaxUint8)),
+		TimeoutMicros: d.uint64("timeout"),
+		Session:       d.sessionIDOrNone("session"),
+		Number:        d.uint64("number"),
+		Payload:       d.bytes("payload", ClientFrameMax),
 	}
 	if extra >= 2 { // early versions of format 1 have no reads
 		r.Consistency = Consistency(d.uint("consistency", 0, math.MaxUint8))
@@ -336,17 +336,17 @@ func (d *decoder) clientRequest() ClientRequest {
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e := newEncoder(dst)
-	e.message(TypeClientResponse, 11)
+	e.messageHeader(TypeClientResponse, 11)
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
 	e.uint(uint64(r.Outcome))
-	e.bool(r.Retry)
+	e.bool(r.Retryable)
 	e.uint(uint64(r.Replica))
-	e.bool(r.Fast)
+	e.bool(r.FastPath)
 	e.bytes(r.Result)
 	e.text(r.Detail)
 	e.bytes(r.Token)
-	e.uint(r.Age)
+	e.uint(r.AgeMicros)
 	e.uint(uint64(r.Home))
 	return e.finish()
 }
@@ -358,20 +358,20 @@ func DecodeClientResponse(body []byte) (ClientResponse, error) {
 }
 
 func (d *decoder) clientResponse() ClientResponse {
-	extra := d.message(TypeClientResponse, 8)
+	extra := d.messageHeader(TypeClientResponse, 8)
 	r := ClientResponse{
-		ID:      d.uint64("id"),
-		Code:    Code(d.uint("code", uint64(CodeOK), math.MaxUint8)),
-		Outcome: Outcome(d.uint("outcome", uint64(OutcomeApplied), uint64(OutcomeUnknown))),
-		Retry:   d.bool("retry"),
-		Replica: d.replica("replica"),
-		Fast:    d.bool("fast"),
-		Result:  d.bytes("result", ClientFrameMax),
-		Detail:  d.text("detail", DetailMax),
+		ID:        d.uint64("id"),
+		Code:      Code(d.uint("code", uint64(CodeOK), math.MaxUint8)),
+		Outcome:   Outcome(d.uint("outcome", uint64(OutcomeApplied), uint64(OutcomeUnknown))),
+		Retryable: d.bool("retry"),
+		Replica:   d.replica("replica"),
+		FastPath:  d.bool("fast"),
+		Result:    d.bytes("result", ClientFrameMax),
+		Detail:    d.text("detail", DetailMax),
 	}
 	if extra >= 2 { // early versions of format 1 have no tokens
 		r.Token = d.bytes("token", ReadTokenMax)
-		r.Age = d.uint64("age")
+		r.AgeMicros = d.uint64("age")
 		extra -= 2
 		if extra > 0 {
 			r.Home = epaxos.ReplicaID(d.uint("home", 0, math.MaxUint32))

@@ -70,7 +70,7 @@ func FuzzDecodeClientHello(f *testing.F) { clientHelloCodec.fuzz(f) }
 
 func FuzzDecodeServerHello(f *testing.F) { serverHelloCodec.fuzz(f) }
 
-func TestInfos(t *testing.T) {
+func TestMemberInfos(t *testing.T) {
 	members := Members{
 		Voters:   []Member{{Replica: 1, Addr: "a:1", Name: "oregon"}, {Replica: 5, Addr: "b:1"}},
 		Learners: []Member{{Replica: 3, Addr: "c:1"}},
@@ -89,19 +89,19 @@ var clientRequestCodec = codec[ClientRequest]{
 	samples: []sample[ClientRequest]{
 		{"ping", ClientRequest{ID: 1, Kind: RequestPing}},
 		{"command", ClientRequest{
-			ID: math.MaxUint64, Kind: RequestCommand, Timeout: 5_000_000, Session: session(3), Number: 300,
+			ID: math.MaxUint64, Kind: RequestCommand, TimeoutMicros: 5_000_000, Session: sampleSessionID(3), Number: 300,
 			Payload: []byte("payload"),
 		}},
 		{"read", ClientRequest{
-			ID: 2, Kind: RequestRead, Timeout: 1, Payload: []byte("payload"), Consistency: SessionConsistency,
-			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
+			ID: 2, Kind: RequestRead, TimeoutMicros: 1, Payload: []byte("payload"), Consistency: SessionConsistency,
+			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
 		{"of a later version", ClientRequest{ID: 1, Kind: 200, Payload: []byte{}}},
 	},
 	generate: func(t *rapid.T) ClientRequest {
 		return ClientRequest{
 			ID: drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
-			Timeout: drawNumber(t, 0, math.MaxUint64), Session: drawSession(t),
+			TimeoutMicros: drawNumber(t, 0, math.MaxUint64), Session: drawSession(t),
 			Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
 			Consistency: Consistency(drawNumber(t, 0, math.MaxUint8)), Token: drawBytes(t),
 		}
@@ -121,7 +121,7 @@ func FuzzDecodeClientRequest(f *testing.F) {
 const oldestClientRequest = "\x97\x42\x07\x01\x05\xc0\x00\xc4\x01x"
 
 func TestOldestClientRequestDecodes(t *testing.T) {
-	want := ClientRequest{ID: 7, Kind: RequestCommand, Timeout: 5, Payload: []byte("x")}
+	want := ClientRequest{ID: 7, Kind: RequestCommand, TimeoutMicros: 5, Payload: []byte("x")}
 	got, err := DecodeClientRequest([]byte(oldestClientRequest))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
@@ -153,15 +153,15 @@ var clientResponseCodec = codec[ClientResponse]{
 	name: "client_response",
 	samples: []sample[ClientResponse]{
 		{"applied", ClientResponse{
-			ID: 1, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Fast: true, Result: []byte("result"),
+			ID: 1, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, FastPath: true, Result: []byte("result"),
 		}},
 		{"refused", ClientResponse{
-			ID: math.MaxUint64, Code: CodeOverloaded, Outcome: OutcomeNotApplied, Retry: true, Replica: 300,
+			ID: math.MaxUint64, Code: CodeOverloaded, Outcome: OutcomeNotApplied, Retryable: true, Replica: 300,
 			Detail: "the queue is full",
 		}},
 		{"read", ClientResponse{
-			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Age: 70_000,
-			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
+			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, AgeMicros: 70_000,
+			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
 		{"of an expired session", ClientResponse{
 			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
@@ -170,10 +170,10 @@ var clientResponseCodec = codec[ClientResponse]{
 	generate: func(t *rapid.T) ClientResponse {
 		return ClientResponse{
 			ID: drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
-			Outcome: Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
-			Retry:   rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), Fast: rapid.Bool().Draw(t, "fast"),
+			Outcome:   Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
+			Retryable: rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), FastPath: rapid.Bool().Draw(t, "fast"),
 			Home:   drawReplica(t),
-			Result: drawBytes(t), Detail: drawString(t), Token: drawBytes(t), Age: drawNumber(t, 0, math.MaxUint64),
+			Result: drawBytes(t), Detail: drawString(t), Token: drawBytes(t), AgeMicros: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	encode: func(dst []byte, r ClientResponse) []byte { return AppendClientResponse(dst, &r) },
@@ -191,15 +191,15 @@ func FuzzDecodeClientResponse(f *testing.F) {
 const oldestClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
 
 func TestOldestClientResponseDecodes(t *testing.T) {
-	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Fast: true, Result: []byte("x")}
+	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, FastPath: true, Result: []byte("x")}
 	got, err := DecodeClientResponse([]byte(oldestClientResponse))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 }
 
-var tokenCodec = codec[ReadToken]{
-	name: "token", fixed: true,
+var readTokenCodec = codec[ReadToken]{
+	name: "token", rejectsUnknownFields: true,
 	samples: []sample[ReadToken]{
 		{"nothing", ReadToken{}},
 		{"some", ReadToken{History: 0x694427c1a1b2c3d4, Epoch: 3, Deps: epaxos.Dependencies{0, 300, 70000}}},
@@ -212,12 +212,12 @@ var tokenCodec = codec[ReadToken]{
 	encode: func(dst []byte, token ReadToken) []byte { return AppendReadToken(dst, &token) }, decode: DecodeReadToken,
 }
 
-func TestToken(t *testing.T)       { tokenCodec.test(t) }
-func FuzzDecodeToken(f *testing.F) { tokenCodec.fuzz(f) }
+func TestReadToken(t *testing.T)   { readTokenCodec.test(t) }
+func FuzzDecodeToken(f *testing.F) { readTokenCodec.fuzz(f) }
 
 var snapshotIDCodec = codec[SnapshotID]{
-	name: "snapshot_id", fixed: true,
-	samples: []sample[SnapshotID]{{"some", SnapshotID{History: 0x694427c1a1b2c3d4, Instance: id(2, 300)}}},
+	name: "snapshot_id", rejectsUnknownFields: true,
+	samples: []sample[SnapshotID]{{"some", SnapshotID{History: 0x694427c1a1b2c3d4, Instance: instanceID(2, 300)}}},
 	generate: func(t *rapid.T) SnapshotID {
 		return SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}
 	},

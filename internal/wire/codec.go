@@ -30,19 +30,19 @@ const (
 	RequestsMax  = 1024 // requests in one command
 	FootprintMax = 4096 // accesses of one command
 
-	KeyMax    = 4096       // bytes of a key
-	ValueMax  = 1 << 20    // bytes of a value
-	ResultMax = 1088 << 10 // bytes of all values in the result of a transaction
-	ReadMax   = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
-	BudgetMax = 8 << 20    // bytes that one request reads, writes and returns
-	OpsMax    = 128        // comparisons, and operations in each branch, of a transaction
+	KeyMax        = 4096       // bytes of a key
+	ValueMax      = 1 << 20    // bytes of a value
+	ResultMax     = 1088 << 10 // bytes of all values in the result of a transaction
+	ReadResultMax = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
+	BudgetMax     = 8 << 20    // bytes that one request reads, writes and returns
+	OpsMax        = 128        // comparisons, and operations in each branch, of a transaction
 
-	NameMax      = 64   // bytes of the name of a client or a member
-	HolderMax    = 128  // bytes of the description of a session's owner
-	EndpointMax  = 256  // bytes of host:port
-	DetailMax    = 1024 // bytes of the error text in a response
-	MembersMax   = 256  // members in a message to a client
-	ReadTokenMax = 1024 // bytes of a token
+	NameMax        = 64   // bytes of the name of a client or a member
+	HolderBytesMax = 128  // bytes of the description of a session's owner
+	EndpointMax    = 256  // bytes of host:port
+	DetailMax      = 1024 // bytes of the error text in a response
+	MembersMax     = 256  // members in a message to a client
+	ReadTokenMax   = 1024 // bytes of a token
 
 	WatchTokenMax  = 12 << 10  // bytes of a watch token
 	WatchEventsMax = 512       // events in a response to a watch
@@ -50,9 +50,9 @@ const (
 
 	SessionWindow = 1024 // request numbers that a session accepts, starting with its floor
 
-	LeaseKeysMax  = 512       // keys attached to one lease
-	LeaseBytesMax = 64 << 10  // bytes of their names
-	LeaseTTLMax   = 86400_000 // maximum effective TTL of a session in milliseconds: one day
+	LeaseKeysMax      = 512       // keys attached to one lease
+	LeaseBytesMax     = 64 << 10  // bytes of their names
+	LeaseTTLMillisMax = 86400_000 // maximum effective TTL of a session in milliseconds: one day
 )
 
 // ErrTooLarge is wrapped by errors about commands that do not fit into a frame.
@@ -134,20 +134,20 @@ func (e *encoder) blob(s string) {
 	e.out.buf = append(e.out.buf, s...)
 }
 
-// message begins a message with n fields after its type.
-func (e *encoder) message(t MessageType, n int) {
+// messageHeader begins a message with n fields after its type.
+func (e *encoder) messageHeader(t MessageType, n int) {
 	e.array(1 + n)
 	e.uint(uint64(t))
 }
 
-// trailing encodes the numbers at the end of an array, without trailing zeros.
-func (e *encoder) trailing(values ...uint64) {
+// trailingNumbers encodes the numbers at the end of an array, without trailing zeros.
+func (e *encoder) trailingNumbers(values ...uint64) {
 	for _, v := range values[:trailingCount(values...)] {
 		e.uint(v)
 	}
 }
 
-// trailingCount returns how many of the numbers trailing encodes.
+// trailingCount returns how many of the numbers trailingNumbers encodes.
 func trailingCount(values ...uint64) int {
 	n := len(values)
 	for n > 0 && values[n-1] == 0 {
@@ -171,7 +171,7 @@ type decoder struct {
 	messageName string // name of the message, for errors
 	err         error
 
-	chunk epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
+	vectorArena epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
 }
 
 // sliceReader implements io.Reader and io.ByteScanner, so that the msgpack library does not add another buffer.
@@ -251,8 +251,8 @@ func (d *decoder) peek(field string) (byte, bool) {
 	return 0, false
 }
 
-// nil skips the next value if it is nil, and reports whether it was.
-func (d *decoder) nil(field string) bool {
+// skipNil skips the next value if it is nil, and reports whether it was.
+func (d *decoder) skipNil(field string) bool {
 	code, ok := d.peek(field)
 	if !ok || code != msgpcode.Nil {
 		return false
@@ -299,8 +299,8 @@ func (d *decoder) minFields(field string, n int) (extra int) {
 	return got - n
 }
 
-// trailing reads the last n fields of an array, which encoder.trailing has written.
-func (d *decoder) trailing(field string, n int, values ...*uint64) {
+// trailingNumbers reads the last n fields of an array, which encoder.trailingNumbers has written.
+func (d *decoder) trailingNumbers(field string, n int, values ...*uint64) {
 	if n > len(values) {
 		d.fail(field, "%d unknown fields", n-len(values))
 		return
@@ -382,7 +382,7 @@ func (d *decoder) bool(field string) bool {
 // which the caller must copy.
 func (d *decoder) bytesNoCopy(field string, limit int) []byte {
 	code, ok := d.peek(field)
-	if !ok || d.nil(field) {
+	if !ok || d.skipNil(field) {
 		return nil
 	}
 	n, err := d.msgpack.DecodeBytesLen()
@@ -494,7 +494,7 @@ func (d *decoder) instance(field string) epaxos.InstanceID {
 }
 
 func (d *decoder) instanceOrNone(field string) epaxos.InstanceID {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return epaxos.InstanceID{}
 	}
 	return d.instance(field)
@@ -509,7 +509,7 @@ func (e *encoder) sessionID(id *epaxos.SessionID) {
 }
 
 func (d *decoder) sessionIDOrNone(field string) epaxos.SessionID {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return epaxos.SessionID{}
 	}
 	return d.sessionID(field)
@@ -570,7 +570,7 @@ func (e *encoder) ballot(b epaxos.Ballot) {
 }
 
 func (d *decoder) ballot(field string) epaxos.Ballot {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return epaxos.Ballot{}
 	}
 	d.exactFields(field, 2)
@@ -588,25 +588,25 @@ func (e *encoder) dependencies(deps epaxos.Dependencies) {
 	}
 }
 
-// vectorChunk is the number of slots that are allocated at once, because a frame contains many small vectors with
+// slotsPerChunk is the number of slots that are allocated at once, because a frame contains many small vectors with
 // similar lifetimes.
-const vectorChunk = 128
+const slotsPerChunk = 128
 
 // allocVector allocates a vector from the current chunk. The rest serves the next message.
 func (d *decoder) allocVector(n int) epaxos.Dependencies {
 	if n == 0 {
 		return epaxos.Dependencies{} // nil would mean unknown
 	}
-	if cap(d.chunk)-len(d.chunk) < n {
-		d.chunk = make(epaxos.Dependencies, 0, max(n, vectorChunk))
+	if cap(d.vectorArena)-len(d.vectorArena) < n {
+		d.vectorArena = make(epaxos.Dependencies, 0, max(n, slotsPerChunk))
 	}
-	from := len(d.chunk)
-	d.chunk = d.chunk[:from+n]
-	return d.chunk[from : from+n : from+n]
+	from := len(d.vectorArena)
+	d.vectorArena = d.vectorArena[:from+n]
+	return d.vectorArena[from : from+n : from+n]
 }
 
 func (d *decoder) dependencies(field string) epaxos.Dependencies {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return nil
 	}
 	n := d.array(field, slotMinBytes, epaxos.VotersMax)

@@ -103,7 +103,7 @@ func TestInvalidHellosAreRejected(t *testing.T) {
 func TestNonCanonicalEncodingsAreAccepted(t *testing.T) {
 	got, err := DecodeClientRequest([]byte("\x97\x42\xcf\x00\x00\x00\x00\x00\x00\x00\x07\xd0\x01\xd1\x00\x05\xc0\xd3" +
 		"\x00\x00\x00\x00\x00\x00\x00\x09\xa2hi"))
-	if err != nil || got.ID != 7 || got.Kind != RequestCommand || got.Timeout != 5 || got.Number != 9 ||
+	if err != nil || got.ID != 7 || got.Kind != RequestCommand || got.TimeoutMicros != 5 || got.Number != 9 ||
 		string(got.Payload) != "hi" {
 		t.Errorf("got %+v, %v", got, err)
 	}
@@ -167,7 +167,7 @@ func TestCheckCommand(t *testing.T) {
 		wide.Footprint = append(wide.Footprint, epaxos.Access{Mode: epaxos.Write, Range: true})
 	}
 	for range RequestsMax {
-		wide.Requests = append(wide.Requests, epaxos.Request{Session: session(1), Number: 1<<64 - 1})
+		wide.Requests = append(wide.Requests, epaxos.Request{Session: sampleSessionID(1), Number: 1<<64 - 1})
 	}
 	wide.Requests[0].Payload = make([]byte, CommandMax)
 	keys := &epaxos.Command{}
@@ -203,8 +203,8 @@ func TestCheckCommand(t *testing.T) {
 	}
 }
 
-// id returns an instance ID of the first epoch.
-func id(replica epaxos.ReplicaID, slot epaxos.Slot) epaxos.InstanceID {
+// instanceID returns an instance ID of the first epoch.
+func instanceID(replica epaxos.ReplicaID, slot epaxos.Slot) epaxos.InstanceID {
 	return epaxos.InstanceID{Epoch: 1, Replica: replica, Slot: slot}
 }
 

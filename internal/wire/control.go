@@ -30,23 +30,23 @@ const (
 	ControlExpire
 )
 
-// SnapshotTTLMax is the longest time to keep a snapshot, in milliseconds: one hour.
-const SnapshotTTLMax = 60 * 60 * 1000
+// SnapshotTTLMillisMax is the longest time to keep a snapshot, in milliseconds: one hour.
+const SnapshotTTLMillisMax = 60 * 60 * 1000
 
 // Control is a request to the cluster itself, not to the state machine.
 type Control struct {
-	Kind    ControlKind
-	Members *Members // for ControlReconfigure: the members of the next epoch
-	TTL     uint64   // for ControlSnapshot: how long to keep the state, in milliseconds, from 1 to SnapshotTTLMax
-	Floor   []byte   // the version floor, for ControlRaiseFloor and ControlCollectTombstones
-	From    []byte   // start of the range for ControlCollectTombstones
-	End     []byte   // end of the range for ControlCollectTombstones; no upper bound if empty
-	User    *User    // the new rights for ControlUser; nil changes nothing
-	Timers  []Timer  // the remaining times for ControlExpire
+	Kind         ControlKind
+	Members      *Members // for ControlReconfigure: the members of the next epoch
+	TTLMillis    uint64   // for ControlSnapshot: how long to keep the state, from 1 to SnapshotTTLMillisMax
+	VersionFloor []byte   // the version floor, for ControlRaiseFloor and ControlCollectTombstones
+	From         []byte   // start of the range for ControlCollectTombstones
+	End          []byte   // end of the range for ControlCollectTombstones; no upper bound if empty
+	User         *User    // the new rights for ControlUser; nil changes nothing
+	Timers       []Timer  // the remaining times for ControlExpire
 }
 
-// FloorMax is the maximum length of a floor.
-const FloorMax = 1 << 10
+// FloorBytesMax is the maximum length of a floor.
+const FloorBytesMax = 1 << 10
 
 // Footprint returns the footprint of the request. It interferes with all commands, so that the request has the same
 // place in the execution order everywhere. There are two exceptions. ControlCollectTombstones just interferes with
@@ -79,14 +79,14 @@ func AppendControl(dst []byte, c *Control) []byte {
 	e.uint(uint64(c.Kind))
 	switch {
 	case c.Kind == ControlRaiseFloor:
-		e.bytes(c.Floor)
+		e.bytes(c.VersionFloor)
 	case c.Kind == ControlCollectTombstones:
 		e.array(3)
-		e.bytes(c.Floor)
+		e.bytes(c.VersionFloor)
 		e.bytes(c.From)
 		e.bytes(c.End)
 	case c.Kind == ControlSnapshot:
-		e.uint(c.TTL)
+		e.uint(c.TTLMillis)
 	case c.Kind == ControlExpire:
 		e.array(len(c.Timers))
 		for i := range c.Timers {
@@ -110,27 +110,27 @@ func (d *decoder) control() Control {
 	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlExpire)))}
 	switch c.Kind {
 	case ControlSnapshot:
-		c.TTL = d.uint("ttl", 1, SnapshotTTLMax)
+		c.TTLMillis = d.uint("ttl", 1, SnapshotTTLMillisMax)
 		return c
 	case ControlRaiseFloor:
-		c.Floor = d.bytes("floor", FloorMax)
+		c.VersionFloor = d.bytes("floor", FloorBytesMax)
 		return c
 	case ControlCollectTombstones:
 		d.exactFields("collection", 3)
-		c.Floor, c.From, c.End = d.bytes("floor", FloorMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
+		c.VersionFloor, c.From, c.End = d.bytes("floor", FloorBytesMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
 		return c
 	case ControlExpire:
 		c.Timers = d.timers()
 		return c
 	case ControlUser:
-		if !d.nil("user") {
+		if !d.skipNil("user") {
 			u := d.user()
 			c.User = &u
 		}
 		return c
 	default:
 	}
-	if d.nil("members") {
+	if d.skipNil("members") {
 		if c.Kind == ControlReconfigure {
 			d.fail("members", "a Reconfigure without any")
 		}
@@ -147,15 +147,15 @@ func (d *decoder) control() Control {
 // ControlResult is the result of a control request. The result of ControlSnapshot is a SnapshotID, and that of
 // ControlUser a UsersResult.
 type ControlResult struct {
-	Refused string  // why the request had no effect; empty if it succeeded
-	Members Members // the members after the request
+	RefusalReason string  // why the request had no effect; empty if it succeeded
+	Members       Members // the members after the request
 }
 
 // AppendControlResult appends [refused, members].
 func AppendControlResult(dst []byte, r *ControlResult) []byte {
 	e := newEncoder(dst)
 	e.array(2)
-	e.text(r.Refused)
+	e.text(r.RefusalReason)
 	e.members(&r.Members)
 	return e.finish()
 }
@@ -164,7 +164,7 @@ func AppendControlResult(dst []byte, r *ControlResult) []byte {
 func DecodeControlResult(body []byte) (ControlResult, error) {
 	return decode("ControlResult", body, func(d *decoder) ControlResult {
 		d.exactFields("array", 2)
-		return ControlResult{Refused: d.text("refused", DetailMax), Members: d.members()}
+		return ControlResult{RefusalReason: d.text("refused", DetailMax), Members: d.members()}
 	})
 }
 
@@ -379,8 +379,8 @@ type User struct {
 	Quota uint64   // bytes under the prefixes of Write from which the user cannot add data (rule U9); 0 is no limit
 
 	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
-	NotBefore  uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
-	Generation uint64 // how often the user has lost a right (rule U13)
+	NotBefore       uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
+	RevocationCount uint64 // how often the user has lost a right (rule U13)
 }
 
 // HasNoRights reports whether the user has no right.
@@ -391,13 +391,13 @@ func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.No
 
 // user encodes [name, admin, [prefix...], [prefix...], not before, generation, quota], without trailing zeros.
 func (e *encoder) user(u *User) {
-	numbers := []uint64{u.NotBefore, u.Generation, u.Quota}
+	numbers := []uint64{u.NotBefore, u.RevocationCount, u.Quota}
 	e.array(4 + trailingCount(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
 	e.prefixes(u.Read)
 	e.prefixes(u.Write)
-	e.trailing(numbers...)
+	e.trailingNumbers(numbers...)
 }
 
 func (e *encoder) prefixes(all []string) {
@@ -412,7 +412,7 @@ func (d *decoder) user() User {
 	u := User{
 		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
 	}
-	d.trailing("user", extra, &u.NotBefore, &u.Generation, &u.Quota)
+	d.trailingNumbers("user", extra, &u.NotBefore, &u.RevocationCount, &u.Quota)
 	return u
 }
 
@@ -444,15 +444,15 @@ func DecodeUser(body []byte) (User, error) { return decode("User", body, (*decod
 
 // UsersResult is the result of ControlUser.
 type UsersResult struct {
-	Refused string // why the change had no effect; empty if it succeeded
-	Users   []User // all users after the request, sorted by name
+	RefusalReason string // why the change had no effect; empty if it succeeded
+	Users         []User // all users after the request, sorted by name
 }
 
 // AppendUsersResult appends [refused, [user...]].
 func AppendUsersResult(dst []byte, r *UsersResult) []byte {
 	e := newEncoder(dst)
 	e.array(2)
-	e.text(r.Refused)
+	e.text(r.RefusalReason)
 	e.array(len(r.Users))
 	for i := range r.Users {
 		e.user(&r.Users[i])
@@ -464,7 +464,7 @@ func AppendUsersResult(dst []byte, r *UsersResult) []byte {
 func DecodeUsersResult(body []byte) (UsersResult, error) {
 	return decode("UsersResult", body, func(d *decoder) UsersResult {
 		d.exactFields("array", 2)
-		r := UsersResult{Refused: d.text("refused", DetailMax)}
+		r := UsersResult{RefusalReason: d.text("refused", DetailMax)}
 		for range d.array("users", userMinBytes, UsersMax) {
 			r.Users = append(r.Users, d.user())
 		}

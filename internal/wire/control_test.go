@@ -36,20 +36,20 @@ func drawMembers(t *rapid.T) Members {
 }
 
 var membersCodec = codec[Members]{
-	name: "members", samples: []sample[Members]{{"some", sampleMembers}}, generate: drawMembers, fixed: true,
+	name: "members", samples: []sample[Members]{{"some", sampleMembers}}, generate: drawMembers, rejectsUnknownFields: true,
 	encode: func(dst []byte, m Members) []byte { return AppendMembers(dst, &m) }, decode: DecodeMembers,
 }
 
 var controlCodec = codec[Control]{
-	name: "control", fixed: true,
+	name: "control", rejectsUnknownFields: true,
 	samples: []sample[Control]{
 		{"reconfigure", Control{Kind: ControlReconfigure, Members: &sampleMembers}},
-		{"snapshot", Control{Kind: ControlSnapshot, TTL: SnapshotTTLMax}},
-		{"raise", Control{Kind: ControlRaiseFloor, Floor: []byte{1, 2, 3}}},
+		{"snapshot", Control{Kind: ControlSnapshot, TTLMillis: SnapshotTTLMillisMax}},
+		{"raise", Control{Kind: ControlRaiseFloor, VersionFloor: []byte{1, 2, 3}}},
 		{"user", Control{Kind: ControlUser, User: &User{Name: "shop", Write: []string{"shop/"}}}},
-		{"expire", Control{Kind: ControlExpire, Timers: []Timer{{Key: "a", Stamp: 7, TTL: 300}}}},
+		{"expire", Control{Kind: ControlExpire, Timers: []Timer{{Key: "a", Stamp: 7, TTLMillis: 300}}}},
 		{"users", Control{Kind: ControlUser}},
-		{"collect", Control{Kind: ControlCollectTombstones, Floor: []byte{1}, From: []byte("a"), End: []byte("b")}},
+		{"collect", Control{Kind: ControlCollectTombstones, VersionFloor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 	},
 	generate: func(t *rapid.T) Control {
 		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlExpire))) {
@@ -59,11 +59,11 @@ var controlCodec = codec[Control]{
 			u := drawUser(t)
 			return Control{Kind: ControlUser, User: &u}
 		case ControlSnapshot:
-			return Control{Kind: ControlSnapshot, TTL: drawNumber(t, 1, SnapshotTTLMax)}
+			return Control{Kind: ControlSnapshot, TTLMillis: drawNumber(t, 1, SnapshotTTLMillisMax)}
 		case ControlRaiseFloor:
-			return Control{Kind: ControlRaiseFloor, Floor: drawBytes(t)}
+			return Control{Kind: ControlRaiseFloor, VersionFloor: drawBytes(t)}
 		case ControlCollectTombstones:
-			return Control{Kind: ControlCollectTombstones, Floor: drawBytes(t), From: drawBytes(t), End: drawBytes(t)}
+			return Control{Kind: ControlCollectTombstones, VersionFloor: drawBytes(t), From: drawBytes(t), End: drawBytes(t)}
 		default:
 			m := drawMembers(t)
 			return Control{Kind: ControlReconfigure, Members: &m}
@@ -73,10 +73,10 @@ var controlCodec = codec[Control]{
 }
 
 var controlResultCodec = codec[ControlResult]{
-	name: "control_result", fixed: true,
-	samples: []sample[ControlResult]{{"refused", ControlResult{Refused: "superseded", Members: sampleMembers}}},
+	name: "control_result", rejectsUnknownFields: true,
+	samples: []sample[ControlResult]{{"refused", ControlResult{RefusalReason: "superseded", Members: sampleMembers}}},
 	generate: func(t *rapid.T) ControlResult {
-		return ControlResult{Refused: drawString(t), Members: drawMembers(t)}
+		return ControlResult{RefusalReason: drawString(t), Members: drawMembers(t)}
 	},
 	encode: func(dst []byte, r ControlResult) []byte { return AppendControlResult(dst, &r) }, decode: DecodeControlResult,
 }
@@ -129,15 +129,15 @@ func drawUser(t *rapid.T) User {
 	return User{
 		Name: rapid.SampledFrom([]string{FirstUser, "shop"}).Draw(t, "name"), Admin: rapid.Bool().Draw(t, "admin"),
 		Read: drawList(t, 3, drawString), Write: drawList(t, 3, drawString),
-		NotBefore: rapid.Uint64().Draw(t, "not before"), Generation: rapid.Uint64().Draw(t, "generation"),
+		NotBefore: rapid.Uint64().Draw(t, "not before"), RevocationCount: rapid.Uint64().Draw(t, "generation"),
 		Quota: rapid.Uint64().Draw(t, "quota"),
 	}
 }
 
 var usersCodec = codec[UsersResult]{
-	name: "users", fixed: true,
+	name: "users", rejectsUnknownFields: true,
 	samples: []sample[UsersResult]{
-		{"refused", UsersResult{Refused: "no"}},
+		{"refused", UsersResult{RefusalReason: "no"}},
 		{"two", UsersResult{Users: []User{{Name: FirstUser, Admin: true}, {Name: "shop", Read: []string{""}}}}},
 	},
 	generate: func(t *rapid.T) UsersResult { return UsersResult{Users: drawList(t, 3, drawUser)} },
@@ -148,15 +148,15 @@ func TestUsersResult(t *testing.T)       { usersCodec.test(t) }
 func FuzzDecodeUsersResult(f *testing.F) { usersCodec.fuzz(f) }
 
 var userCodec = codec[User]{
-	name: "user", fixed: true,
+	name: "user", rejectsUnknownFields: true,
 	samples: []sample[User]{
 		{"some", User{Name: "shop", Read: []string{"config/"}, Write: []string{"shop/", "tmp/"}}},
-		{"removed", User{Name: "shop", NotBefore: 1800000000, Generation: 2}},
+		{"removed", User{Name: "shop", NotBefore: 1800000000, RevocationCount: 2}},
 		{"quota", User{Name: "shop", Write: []string{"shop/"}, Quota: 1 << 30}},
 	},
-	optional: func(u User) bool { return u.Quota == 0 },
-	generate: drawUser,
-	encode:   func(dst []byte, u User) []byte { return AppendUser(dst, &u) }, decode: DecodeUser,
+	omitsLastField: func(u User) bool { return u.Quota == 0 },
+	generate:       drawUser,
+	encode:         func(dst []byte, u User) []byte { return AppendUser(dst, &u) }, decode: DecodeUser,
 }
 
 func TestUser(t *testing.T)       { userCodec.test(t) }

@@ -15,7 +15,7 @@ func FuzzEncode(f *testing.F) {
 		frameCodec.checkRoundTrip, groupCodec.checkRoundTrip, helloCodec.checkRoundTrip, clientHelloCodec.checkRoundTrip,
 		serverHelloCodec.checkRoundTrip, clientRequestCodec.checkRoundTrip, clientResponseCodec.checkRoundTrip,
 		opCodec.checkRoundTrip, resultCodec.checkRoundTrip,
-		tokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip,
+		readTokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip,
 		watchTokenCodec.checkRoundTrip,
 		stagingProgressCodec.checkRoundTrip,
 	}

@@ -39,13 +39,13 @@ func drawSession(t *rapid.T) epaxos.SessionID {
 	if rapid.Bool().Draw(t, "no session") {
 		return epaxos.SessionID{}
 	}
-	return session(rapid.Byte().Draw(t, "session"))
+	return sampleSessionID(rapid.Byte().Draw(t, "session"))
 }
 
 func drawHistory(t *rapid.T) epaxos.History { return epaxos.History(drawNumber(t, 0, math.MaxUint64)) }
 
-// session returns a session ID.
-func session(number byte) epaxos.SessionID {
+// sampleSessionID returns a session ID.
+func sampleSessionID(number byte) epaxos.SessionID {
 	return epaxos.NewSessionID(0x01020304_05060708, [12]byte{11: number})
 }
 
@@ -92,8 +92,8 @@ func drawCommand(t *rapid.T) *epaxos.Command {
 		Requests: drawList(t, 4, func(t *rapid.T) epaxos.Request {
 			return epaxos.Request{
 				Session: drawSession(t), Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
-				User:   rapid.SampledFrom([]string{"", FirstUser, "shop"}).Draw(t, "user"),
-				Issued: drawNumber(t, 0, math.MaxUint64),
+				User:         rapid.SampledFrom([]string{"", FirstUser, "shop"}).Draw(t, "user"),
+				CertIssuedAt: drawNumber(t, 0, math.MaxUint64),
 			}
 		}),
 		Footprint: drawList(t, 4, func(t *rapid.T) epaxos.Access {

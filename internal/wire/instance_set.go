@@ -266,13 +266,13 @@ func (d *decoder) instanceColumns() []InstanceColumn {
 		if i > 0 && c.Replica <= columns[i-1].Replica {
 			d.fail("column replica", "%d after %d", c.Replica, columns[i-1].Replica)
 		}
-		c.Above = d.runs(c.Prefix)
+		c.Above = d.instanceRuns(c.Prefix)
 		columns = append(columns, c)
 	}
 	return columns
 }
 
-func (d *decoder) runs(end epaxos.Slot) []InstanceRun {
+func (d *decoder) instanceRuns(end epaxos.Slot) []InstanceRun {
 	n := d.array("runs", 1, WatchTokenMax)
 	if n%2 != 0 {
 		d.fail("runs", "%d numbers", n)

@@ -141,15 +141,15 @@ const (
 	OpLimitExceeded           // no effect, because a value or the request would exceed a limit
 	OpLeaseGone               // no effect, because the lease does not exist
 
-	statusLast = OpLeaseGone
+	opStatusLast = OpLeaseGone
 )
 
 // These are the limits for the effects of a single request, because the request itself may be very short.
 const (
-	ScanMax      = 16 << 10  // keys in ranges that a request may read
-	ScanWriteMax = 4 << 10   // replaces ScanMax for requests that write, because all replicas execute them
-	GrowthMax    = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
-	PairOverhead = 16        // size of a pair without its key and value, counted towards ResultMax
+	ScanKeysMax      = 16 << 10  // keys in ranges that a request may read
+	WriteScanKeysMax = 4 << 10   // replaces ScanKeysMax for requests that write, because all replicas execute them
+	GrowthBytesMax   = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
+	PairOverhead     = 16        // size of a pair without its key and value, counted towards ResultMax
 )
 
 // Result is the result of an Op.
@@ -170,11 +170,11 @@ type Result struct {
 	Results   []Result
 	Pairs     []Pair           // keys and values of a range
 	Count     uint64           // number of keys that a range operation read, counted or deleted
-	Next      []byte           // where to continue if a limit was reached, or nil
+	NextKey   []byte           // where to continue if a limit was reached, or nil
 	Lease     epaxos.SessionID // lease of the key, after a get or a failed comparison; zero if there is none
-	// Expires is Expiry.At of the key for a get or a failed comparison, and the previous one for swap, take and
-	// OpExpire. It is 0 if there is none.
-	Expires uint64
+	// ExpiresAt is Expiry.AtUnixMillis of the key for a get or a failed comparison, and the previous one for swap, take
+	// and OpExpire. It is 0 if there is none.
+	ExpiresAt uint64
 }
 
 // Pair is a key in the result of a range read.
@@ -223,28 +223,28 @@ func IsTxn(payload []byte) bool {
 func (e *encoder) op(op *Op) {
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		e.array(3 + op.optionalFields())
+		e.array(3 + op.optionalFieldCount())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
-		e.optional(op)
+		e.optionalOpFields(op)
 	case OpRange, OpDeleteRange:
 		e.rangeOp(op)
 	case OpCompareAndSet:
-		e.array(3 + 3*len(op.Compares) + op.optionalFields())
+		e.array(3 + 3*len(op.Compares) + op.optionalFieldCount())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
 		for i := range op.Compares {
 			e.condition(&op.Compares[i])
 		}
-		e.optional(op)
+		e.optionalOpFields(op)
 	case OpIncrement, OpAdd:
-		e.array(3 + op.optionalFields())
+		e.array(3 + op.optionalFieldCount())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.int(op.Delta)
-		e.optional(op)
+		e.optionalOpFields(op)
 	case OpTxn:
 		e.array(4)
 		e.uint(uint64(op.Kind))
@@ -255,16 +255,16 @@ func (e *encoder) op(op *Op) {
 		e.ops(op.Then)
 		e.ops(op.Else)
 	default:
-		e.array(2 + op.optionalFields())
+		e.array(2 + op.optionalFieldCount())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
-		e.optional(op)
+		e.optionalOpFields(op)
 	}
 }
 
-// optionalFields returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is
-// set.
-func (op *Op) optionalFields() int {
+// optionalFieldCount returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that
+// is set.
+func (op *Op) optionalFieldCount() int {
 	switch {
 	case op.NoValue:
 		return 3
@@ -277,8 +277,8 @@ func (op *Op) optionalFields() int {
 	}
 }
 
-func (e *encoder) optional(op *Op) {
-	fields := op.optionalFields()
+func (e *encoder) optionalOpFields(op *Op) {
+	fields := op.optionalFieldCount()
 	if fields > 0 {
 		e.sessionID(&op.Lease)
 	}
@@ -452,12 +452,12 @@ func (d *decoder) condition(key []byte, last CompareTarget) Compare {
 }
 
 const (
-	resultFields   = 6
-	resultMinBytes = 1 + resultFields
-	rangedFields   = resultFields + 3 // a result with pairs, count and next
-	leasedFields   = rangedFields + 2 // a result with a lease and an expiry
-	pairFields     = 3
-	pairMinBytes   = 1 + pairFields
+	resultFields      = 6
+	resultMinBytes    = 1 + resultFields
+	rangeResultFields = resultFields + 3      // a result with pairs, count and next
+	leaseResultFields = rangeResultFields + 2 // a result with a lease and an expiry
+	pairFields        = 3
+	pairMinBytes      = 1 + pairFields
 )
 
 // AppendResult appends the result of an operation. The last fields are omitted if they are not needed.
@@ -473,13 +473,13 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 func (e *encoder) result(r *Result) {
-	ranged := len(r.Pairs) > 0 || r.Count > 0 || r.Next != nil
+	ranged := len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil
 	switch {
-	case !r.Lease.IsZero() || r.Expires != 0:
+	case !r.Lease.IsZero() || r.ExpiresAt != 0:
 		ranged = true
-		e.array(leasedFields)
+		e.array(leaseResultFields)
 	case ranged:
-		e.array(rangedFields)
+		e.array(rangeResultFields)
 	default:
 		e.array(resultFields)
 	}
@@ -503,10 +503,10 @@ func (e *encoder) result(r *Result) {
 		e.uint(r.Pairs[i].Version)
 	}
 	e.uint(r.Count)
-	e.bytes(r.Next)
-	if !r.Lease.IsZero() || r.Expires != 0 {
+	e.bytes(r.NextKey)
+	if !r.Lease.IsZero() || r.ExpiresAt != 0 {
 		e.sessionID(&r.Lease)
-		e.uint(r.Expires)
+		e.uint(r.ExpiresAt)
 	}
 }
 
@@ -514,7 +514,7 @@ func (e *encoder) result(r *Result) {
 func (d *decoder) result(txn bool) Result {
 	extra := d.minFields("result", resultFields)
 	r := Result{
-		Status:    OpStatus(d.uint("status", uint64(OpOK), uint64(statusLast))),
+		Status:    OpStatus(d.uint("status", uint64(OpOK), uint64(opStatusLast))),
 		Found:     d.bool("found"),
 		Value:     d.bytesNoCopy("value", ValueMax),
 		Version:   d.uint64("version"),
@@ -530,16 +530,16 @@ func (d *decoder) result(txn bool) Result {
 			r.Results = append(r.Results, d.result(false))
 		}
 	}
-	if extra >= rangedFields-resultFields {
-		extra -= rangedFields - resultFields
-		r.Pairs, r.Count, r.Next = d.pairs(), d.uint64("count"), d.bytesNoCopy("next", KeyMax)
+	if extra >= rangeResultFields-resultFields {
+		extra -= rangeResultFields - resultFields
+		r.Pairs, r.Count, r.NextKey = d.pairs(), d.uint64("count"), d.bytesNoCopy("next", KeyMax)
 		if extra > 0 {
 			extra--
 			r.Lease = d.sessionIDOrNone("lease")
 		}
 		if extra > 0 {
 			extra--
-			r.Expires = d.uint("expires", 0, math.MaxInt64)
+			r.ExpiresAt = d.uint("expires", 0, math.MaxInt64)
 		}
 	}
 	d.skip(extra)
@@ -547,7 +547,7 @@ func (d *decoder) result(txn bool) Result {
 }
 
 func (d *decoder) pairs() []Pair {
-	n := d.array("pairs", pairMinBytes, ScanMax)
+	n := d.array("pairs", pairMinBytes, ScanKeysMax)
 	if n == 0 {
 		return nil
 	}
@@ -564,8 +564,8 @@ func (d *decoder) pairs() []Pair {
 }
 
 const (
-	// TTLMax is the longest time to live of a key in milliseconds: 100 years.
-	TTLMax = 100 * 365 * 86400_000
+	// TTLMillisMax is the longest time to live of a key in milliseconds: 100 years.
+	TTLMillisMax = 100 * 365 * 86400_000
 	// TimersMax is the number of timers in one ControlExpire.
 	TimersMax = 256
 
@@ -574,22 +574,25 @@ const (
 
 // Expiry specifies when a key is deleted. The zero value means never.
 type Expiry struct {
-	TTL uint64 // in milliseconds
-	// At is the end of the TTL by the clock of the client, in Unix milliseconds. Replicas only return it to readers.
-	At   uint64
-	Keep bool // for puts: leave the current expiry of the key unchanged
+	TTLMillis uint64 // in milliseconds
+	// AtUnixMillis is the end of the TTL by the clock of the client, in Unix milliseconds. Replicas only return it to
+	// readers.
+	AtUnixMillis uint64
+	Keep         bool // for puts: leave the current expiry of the key unchanged
 }
 
 // Timer is the remaining time of a key that expires (section E of docs/protocol.md).
 type Timer struct {
-	Key       string
-	Stamp     uint64 // together with TTL, identifies one expiry of the key
-	TTL       uint64 // in milliseconds
-	Remaining uint64 // the part of TTL that has not passed yet
+	Key             string
+	Stamp           uint64 // together with TTL, identifies one expiry of the key
+	TTLMillis       uint64 // in milliseconds
+	RemainingMillis uint64 // the part of TTL that has not passed yet
 }
 
 // SameExpiry reports whether two timers of a key measure the same expiry.
-func (t *Timer) SameExpiry(other *Timer) bool { return t.Stamp == other.Stamp && t.TTL == other.TTL }
+func (t *Timer) SameExpiry(other *Timer) bool {
+	return t.Stamp == other.Stamp && t.TTLMillis == other.TTLMillis
+}
 
 // AppendTimer appends [key, stamp, ttl, remaining].
 func AppendTimer(dst []byte, t *Timer) []byte {
@@ -605,15 +608,15 @@ func (e *encoder) timer(t *Timer) {
 	e.array(4)
 	e.blob(t.Key)
 	e.uint(t.Stamp)
-	e.uint(t.TTL)
-	e.uint(t.Remaining)
+	e.uint(t.TTLMillis)
+	e.uint(t.RemainingMillis)
 }
 
 func (d *decoder) timer() Timer {
 	d.exactFields("timer", 4)
 	return Timer{
 		Key: string(d.bytesNoCopy("key", CommandMax)), Stamp: d.uint64("stamp"),
-		TTL: d.uint("ttl", 1, TTLMax), Remaining: d.uint("left", 0, TTLMax),
+		TTLMillis: d.uint("ttl", 1, TTLMillisMax), RemainingMillis: d.uint("left", 0, TTLMillisMax),
 	}
 }
 
@@ -627,14 +630,16 @@ func (d *decoder) timers() (timers []Timer) {
 // expiry encodes [ttl, at, keep].
 func (e *encoder) expiry(x *Expiry) {
 	e.array(3)
-	e.uint(x.TTL)
-	e.uint(x.At)
+	e.uint(x.TTLMillis)
+	e.uint(x.AtUnixMillis)
 	e.bool(x.Keep)
 }
 
 func (d *decoder) expiry() Expiry {
 	d.exactFields("expiry", 3)
-	return Expiry{TTL: d.uint("ttl", 0, TTLMax), At: d.uint("expires at", 0, math.MaxInt64), Keep: d.bool("keep ttl")}
+	return Expiry{
+		TTLMillis: d.uint("ttl", 0, TTLMillisMax), AtUnixMillis: d.uint("expires at", 0, math.MaxInt64), Keep: d.bool("keep ttl"),
+	}
 }
 
 // PrefixEnd returns the end of the range that contains exactly the keys with a prefix: the first key that sorts after

@@ -15,22 +15,22 @@ var opCodec = codec[Op]{
 	samples: []sample[Op]{
 		{"get", Op{Kind: OpGet, Key: []byte("x")}},
 		{"put", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("value")}},
-		{"put leased", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("value"), Lease: session(2)}},
+		{"put leased", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("value"), Lease: sampleSessionID(2)}},
 		{"create leased", Op{
-			Kind: OpCompareAndSet, Key: []byte("x"), Value: []byte("new"), Lease: session(1),
+			Kind: OpCompareAndSet, Key: []byte("x"), Value: []byte("new"), Lease: sampleSessionID(1),
 			Compares: []Compare{{Key: []byte("x"), Target: CompareVersion, Relation: Equal}},
 		}},
-		{"swap leased", Op{Kind: OpSwap, Key: []byte("x"), Value: []byte("new"), Lease: session(2)}},
+		{"swap leased", Op{Kind: OpSwap, Key: []byte("x"), Value: []byte("new"), Lease: sampleSessionID(2)}},
 		{"transaction on leases", Op{
 			Kind: OpTxn,
 			Compares: []Compare{
-				{Key: []byte("a"), Target: CompareLease, Relation: Equal, Value: []byte(session(2).Key())},
+				{Key: []byte("a"), Target: CompareLease, Relation: Equal, Value: []byte(sampleSessionID(2).Key())},
 				{Key: []byte("b"), Target: CompareLease, Relation: NotEqual, Value: []byte{}},
 			},
-			Then: []Op{{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Lease: session(2)}},
+			Then: []Op{{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Lease: sampleSessionID(2)}},
 		}},
-		{"put with ttl", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTL: 300, At: 1 << 40}}},
-		{"expire", Op{Kind: OpExpire, Key: []byte("x"), Expiry: Expiry{TTL: TTLMax, At: 1}}},
+		{"put with ttl", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTLMillis: 300, AtUnixMillis: 1 << 40}}},
+		{"expire", Op{Kind: OpExpire, Key: []byte("x"), Expiry: Expiry{TTLMillis: TTLMillisMax, AtUnixMillis: 1}}},
 		{"persist", Op{Kind: OpExpire, Key: []byte("x")}},
 		{"put nothing", Op{Kind: OpPut, Key: []byte{}, Value: []byte{}}},
 		{"delete", Op{Kind: OpDelete, Key: []byte("x")}},
@@ -75,10 +75,10 @@ var opCodec = codec[Op]{
 			Else: []Op{{Kind: OpDeleteRange, Key: []byte("a"), End: []byte("b")}},
 		}},
 	},
-	generate: func(t *rapid.T) Op { return drawOp(t, true) },
-	encode:   func(dst []byte, op Op) []byte { return AppendOp(dst, &op) },
-	decode:   func(b []byte) (Op, error) { return DecodeOp(bytes.Clone(b)) }, // the result is a part of b
-	fixed:    true,
+	generate:             func(t *rapid.T) Op { return drawOp(t, true) },
+	encode:               func(dst []byte, op Op) []byte { return AppendOp(dst, &op) },
+	decode:               func(b []byte) (Op, error) { return DecodeOp(bytes.Clone(b)) }, // the result is a part of b
+	rejectsUnknownFields: true,
 }
 
 func drawOp(t *rapid.T, txn bool) Op {
@@ -111,7 +111,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.Lease = drawSession(t)
 	}
 	if op.Kind.Expirable() && rapid.Bool().Draw(t, "expires") {
-		op.Expiry = Expiry{drawNumber(t, 0, TTLMax), drawNumber(t, 0, math.MaxInt64), rapid.Bool().Draw(t, "keep")}
+		op.Expiry = Expiry{drawNumber(t, 0, TTLMillisMax), drawNumber(t, 0, math.MaxInt64), rapid.Bool().Draw(t, "keep")}
 	}
 	return op
 }
@@ -171,7 +171,7 @@ func TestOpRefused(t *testing.T) {
 		{"lease outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareLease, Relation: Equal}},
 		}, "compare target"},
-		{"append under a lease", Op{Kind: OpAppend, Lease: session(1)}, "4 fields, want 3"},
+		{"append under a lease", Op{Kind: OpAppend, Lease: sampleSessionID(1)}, "4 fields, want 3"},
 		{"nested", Op{Kind: OpTxn, Then: []Op{{Kind: OpTxn}}}, "inside a transaction"},
 		{"nested in else", Op{Kind: OpTxn, Else: []Op{get, {Kind: OpTxn}}}, "inside a transaction"},
 		{"many operations", Op{Kind: OpTxn, Then: repeat(get, OpsMax+1)}, "then"},
@@ -221,10 +221,10 @@ var resultCodec = codec[Result]{
 		{"limited", Result{Status: OpLimitExceeded}},
 		{"range", Result{Status: OpOK, Pairs: []Pair{
 			{Key: []byte("a"), Value: []byte("v"), Version: 1}, {Key: []byte("b"), Version: 300},
-		}, Count: 2, Next: []byte("c")}},
+		}, Count: 2, NextKey: []byte("c")}},
 		{"count", Result{Status: OpOK, Count: 300}},
-		{"nothing yet", Result{Status: OpOK, Next: []byte("a")}},
-		{"leased", Result{Status: OpOK, Found: true, Value: []byte("v"), Version: 3, Lease: session(2)}},
+		{"nothing yet", Result{Status: OpOK, NextKey: []byte("a")}},
+		{"leased", Result{Status: OpOK, Found: true, Value: []byte("v"), Version: 3, Lease: sampleSessionID(2)}},
 		{"no lease", Result{Status: OpLeaseGone, Found: true, Version: 3}},
 		{"transaction on a range", Result{Status: OpOK, Succeeded: true, Results: []Result{{Status: OpOK, Count: 1}}}},
 	},
@@ -235,18 +235,18 @@ var resultCodec = codec[Result]{
 	},
 	encode: func(dst []byte, r Result) []byte { return AppendResult(dst, &r) },
 	decode: DecodeResult,
-	optional: func(r Result) bool {
-		return r.Lease.IsZero() && (len(r.Pairs) > 0 || r.Count > 0 || r.Next != nil)
+	omitsLastField: func(r Result) bool {
+		return r.Lease.IsZero() && (len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil)
 	},
 }
 
 func drawResult(t *rapid.T) Result {
 	r := Result{
-		Status: OpStatus(drawNumber(t, uint64(OpOK), uint64(statusLast))), Found: rapid.Bool().Draw(t, "found"),
+		Status: OpStatus(drawNumber(t, uint64(OpOK), uint64(opStatusLast))), Found: rapid.Bool().Draw(t, "found"),
 		Value: drawBytes(t), Version: drawNumber(t, 0, math.MaxUint64), Succeeded: rapid.Bool().Draw(t, "succeeded"),
 	}
 	if rapid.Bool().Draw(t, "ranged") {
-		r.Pairs, r.Count, r.Next = drawList(t, 4, drawPair), drawNumber(t, 0, math.MaxUint64), drawBytes(t)
+		r.Pairs, r.Count, r.NextKey = drawList(t, 4, drawPair), drawNumber(t, 0, math.MaxUint64), drawBytes(t)
 	}
 	r.Lease = drawSession(t)
 	return r
@@ -263,9 +263,9 @@ func TestResultRefused(t *testing.T) {
 	ok := Result{Status: OpOK}
 	nested := Result{Status: OpOK, Results: []Result{{Status: OpOK, Results: []Result{ok}}}}
 	many := Result{Status: OpOK, Results: repeat(ok, OpsMax+1)}
-	crowded := Result{Status: OpOK, Pairs: repeat(Pair{}, ScanMax+1)}
-	long := Result{Status: OpOK, Next: make([]byte, KeyMax+1)}
-	for _, r := range []Result{{}, {Status: statusLast + 1}, nested, many, crowded, long} {
+	crowded := Result{Status: OpOK, Pairs: repeat(Pair{}, ScanKeysMax+1)}
+	long := Result{Status: OpOK, NextKey: make([]byte, KeyMax+1)}
+	for _, r := range []Result{{}, {Status: opStatusLast + 1}, nested, many, crowded, long} {
 		if got, err := DecodeResult(AppendResult(nil, &r)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("got %+v, %v", got, err)
 		}
@@ -273,15 +273,15 @@ func TestResultRefused(t *testing.T) {
 }
 
 var timerCodec = codec[Timer]{
-	name: "timer", fixed: true,
-	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTL: 300, Remaining: 150}}},
+	name: "timer", rejectsUnknownFields: true,
+	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTLMillis: 300, RemainingMillis: 150}}},
 	generate: drawTimer,
 	encode:   func(dst []byte, t Timer) []byte { return AppendTimer(dst, &t) }, decode: DecodeTimer,
 }
 
 func drawTimer(t *rapid.T) Timer {
 	return Timer{
-		string(drawBytes(t)), drawNumber(t, 0, math.MaxUint64), drawNumber(t, 1, TTLMax), drawNumber(t, 0, TTLMax),
+		string(drawBytes(t)), drawNumber(t, 0, math.MaxUint64), drawNumber(t, 1, TTLMillisMax), drawNumber(t, 0, TTLMillisMax),
 	}
 }
 

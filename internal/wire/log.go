@@ -14,10 +14,10 @@ type Group struct {
 	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
 
 	// These are set if older groups were deleted with this one. In this case, the group must contain all executed marks
-	// above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances up to
-	// Prefix have been executed.
-	Truncated, Prefix epaxos.Dependencies
-	Epoch             epaxos.Epoch // the epoch of Truncated and Prefix
+	// above ExecutedPrefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
+	// up to ExecutedPrefix have been executed.
+	Truncated, ExecutedPrefix epaxos.Dependencies
+	Epoch                     epaxos.Epoch // the epoch of Truncated and ExecutedPrefix
 
 	Origin *Origin // where the state was copied from; nil if it is the previous state
 }
@@ -27,7 +27,7 @@ type Origin struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64
 	Group       uint64 // the group of that replica's log that completed the state
-	Probation   bool   // the receiver was on probation
+	OnProbation bool   // the receiver was on probation
 }
 
 // PeerPosition is the newest known log position of a peer.
@@ -81,7 +81,7 @@ func (e *encoder) groupMetadata(g *Group) {
 		e.position(h.Position)
 	}
 	e.dependencies(g.Truncated)
-	e.dependencies(g.Prefix)
+	e.dependencies(g.ExecutedPrefix)
 	e.uint(uint64(g.Epoch))
 	if g.Origin == nil {
 		e.nil()
@@ -96,7 +96,7 @@ func (e *encoder) origin(o *Origin) {
 	e.uint(uint64(o.Replica))
 	e.uint(o.Incarnation)
 	e.uint(o.Group)
-	e.bool(o.Probation)
+	e.bool(o.OnProbation)
 }
 
 // DecodeGroup decodes the output of AppendGroup.
@@ -118,13 +118,13 @@ func (d *decoder) group() Group {
 			g.PeerPositions = append(g.PeerPositions, d.peerPosition())
 		}
 	}
-	g.Truncated, g.Prefix, g.Epoch = d.dependencies("truncated"), d.dependencies("prefix"), 1
+	g.Truncated, g.ExecutedPrefix, g.Epoch = d.dependencies("truncated"), d.dependencies("prefix"), 1
 	if extra > 0 {
 		g.Epoch = d.epochOrNone("epoch")
 		extra--
 	}
 	if extra > 0 {
-		if !d.nil("origin") {
+		if !d.skipNil("origin") {
 			o := d.origin()
 			g.Origin = &o
 		}
@@ -142,7 +142,7 @@ func (d *decoder) origin() Origin {
 	d.exactFields("origin", originFields)
 	return Origin{
 		Replica: d.replica("origin replica"), Incarnation: d.uint64("origin incarnation"), Group: d.uint64("origin group"),
-		Probation: d.bool("on probation"),
+		OnProbation: d.bool("on probation"),
 	}
 }
 
@@ -254,20 +254,20 @@ func (d *decoder) command(field string) *epaxos.Command {
 }
 
 func (d *decoder) commandOrNone(field string) *epaxos.Command {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return nil
 	}
 	return d.command(field)
 }
 
-// request encodes [session, number, payload, user]. Issued and Budget follow unless they are 0.
+// request encodes [session, number, payload, user]. CertIssuedAt and BudgetBytes follow unless they are 0.
 func (e *encoder) request(r *epaxos.Request) {
-	e.array(4 + trailingCount(r.Issued, r.Budget))
+	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes))
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
 	e.text(r.User)
-	e.trailing(r.Issued, r.Budget)
+	e.trailingNumbers(r.CertIssuedAt, r.BudgetBytes)
 }
 
 // requests decodes the requests of a command. Their payloads can share one allocation, because they have the same
@@ -282,7 +282,7 @@ func (d *decoder) requests(field string, requests []epaxos.Request) {
 			Payload: d.bytesNoCopy(field, PeerFrameMax),
 			User:    d.userName(field),
 		}
-		d.trailing(field, extra, &requests[i].Issued, &requests[i].Budget)
+		d.trailingNumbers(field, extra, &requests[i].CertIssuedAt, &requests[i].BudgetBytes)
 		size += len(requests[i].Payload)
 	}
 	if !d.ok() {
@@ -319,7 +319,7 @@ func (d *decoder) access(field string) epaxos.Access {
 		Space: epaxos.Space(d.uint(field, uint64(epaxos.SpaceState), uint64(epaxos.SpaceTimers))),
 		Key:   d.text(field, PeerFrameMax),
 	}
-	if !d.nil(field) {
+	if !d.skipNil(field) {
 		a.Range, a.End = true, d.text(field, PeerFrameMax)
 	}
 	return a
@@ -355,7 +355,7 @@ func (d *decoder) value(field string, limit epaxos.ValueKind) epaxos.Value {
 }
 
 func (d *decoder) valueOrNone(field string, limit epaxos.ValueKind) epaxos.Value {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return epaxos.Value{}
 	}
 	return d.value(field, limit)

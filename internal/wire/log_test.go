@@ -18,31 +18,31 @@ var groupCodec = codec[Group]{
 		{"a turn", Group{
 			Records: []epaxos.Record{
 				{
-					ID: id(3, 42), Phase: epaxos.PreAccepted, Command: put("x", "payload"),
+					ID: instanceID(3, 42), Phase: epaxos.PreAccepted, Command: putCommand("x", "payload"),
 					Initial: epaxos.Dependencies{41, 0, 7}, Deps: epaxos.Dependencies{41, 2, 7},
 				},
-				{ID: id(1, 300), Promised: epaxos.Ballot{Number: 1, Replica: 2}},
+				{ID: instanceID(1, 300), Promised: epaxos.Ballot{Number: 1, Replica: 2}},
 				{
-					ID: id(2, 9), Phase: epaxos.Committed, Promised: epaxos.Ballot{Number: 4, Replica: 2},
+					ID: instanceID(2, 9), Phase: epaxos.Committed, Promised: epaxos.Ballot{Number: 4, Replica: 2},
 					Accepted: epaxos.Ballot{Number: 3, Replica: 1}, NoOp: true, Deps: epaxos.Dependencies{0, 0, 0},
 				},
 			},
-			Executed: []epaxos.InstanceID{id(3, 40), id(3, 41)},
+			Executed: []epaxos.InstanceID{instanceID(3, 40), instanceID(3, 41)},
 			PeerPositions: []PeerPosition{
-				{Replica: 1, Incarnation: math.MaxUint64, Position: Position{Group: 17, Seal: 1 << 60}},
+				{Replica: 1, Incarnation: math.MaxUint64, Position: Position{Group: 17, Signature: 1 << 60}},
 				{Replica: 2, Position: Position{Group: 300}},
 			},
 		}},
 		{"a turn that deletes older ones", Group{
-			Executed:  []epaxos.InstanceID{id(3, 44)},
-			Truncated: epaxos.Dependencies{290, 0, 40}, Prefix: epaxos.Dependencies{300, 9, 42}, Epoch: 2,
+			Executed:  []epaxos.InstanceID{instanceID(3, 44)},
+			Truncated: epaxos.Dependencies{290, 0, 40}, ExecutedPrefix: epaxos.Dependencies{300, 9, 42}, Epoch: 2,
 		}},
 		{"a part of a component", Group{
-			Executed: []epaxos.InstanceID{id(1, 7)}, ComponentRest: []epaxos.InstanceID{id(2, 7)},
+			Executed: []epaxos.InstanceID{instanceID(1, 7)}, ComponentRest: []epaxos.InstanceID{instanceID(2, 7)},
 		}},
 		{"a state taken over", Group{
 			PeerPositions: []PeerPosition{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
-			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, Probation: true},
+			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true},
 		}},
 	},
 	generate: func(t *rapid.T) Group {
@@ -59,7 +59,7 @@ var groupCodec = codec[Group]{
 					Position: drawPosition(t),
 				}
 			}),
-			Truncated: drawDependencies(t), Prefix: drawDependencies(t),
+			Truncated: drawDependencies(t), ExecutedPrefix: drawDependencies(t),
 			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), Origin: origin,
 		}
 	},

@@ -43,8 +43,8 @@ func (h *Hello) Epoch() epaxos.Epoch {
 // Position is the newest durable group of a replica's log. The replica signs it, which allows it to verify the
 // positions that its peers return (rule S8).
 type Position struct {
-	Group uint64
-	Seal  uint64
+	Group     uint64
+	Signature uint64
 }
 
 // FrameHeader is the first part of each frame between replicas. It contains the position of the sender's log.
@@ -58,7 +58,7 @@ const (
 // AppendHello appends the hello of a replica.
 func AppendHello(dst []byte, h Hello) []byte {
 	e := newEncoder(dst)
-	e.message(TypeHello, helloFields)
+	e.messageHeader(TypeHello, helloFields)
 	e.bytes(h.Cluster[:])
 	e.history(h.History)
 	e.uint(uint64(h.Replica))
@@ -80,7 +80,7 @@ func AppendHello(dst []byte, h Hello) []byte {
 func DecodeHello(body []byte) (Hello, error) { return decode("Hello", body, (*decoder).hello) }
 
 func (d *decoder) hello() Hello {
-	extra := d.message(TypeHello, helloFields)
+	extra := d.messageHeader(TypeHello, helloFields)
 	h := Hello{
 		Cluster:         d.cluster(),
 		History:         d.history(),
@@ -92,7 +92,7 @@ func (d *decoder) hello() Hello {
 		PeerIncarnation: d.uint64("peer incarnation"),
 		PeerPosition:    d.position(),
 	}
-	if !d.nil("members") {
+	if !d.skipNil("members") {
 		m := d.members()
 		h.Members = &m
 	}
@@ -101,9 +101,9 @@ func (d *decoder) hello() Hello {
 	return h
 }
 
-// message reads the header of an array with a message type and at least n fields. It returns the number of additional
-// fields.
-func (d *decoder) message(t MessageType, n int) (extra int) {
+// messageHeader reads the header of an array with a message type and at least n fields. It returns the number of
+// additional fields.
+func (d *decoder) messageHeader(t MessageType, n int) (extra int) {
 	extra = d.minFields("array", 1+n)
 	d.uint("type", uint64(t), uint64(t))
 	return extra
@@ -119,11 +119,11 @@ func (d *decoder) cluster() (id [16]byte) {
 // position encodes the two fields of a position, without an array.
 func (e *encoder) position(p Position) {
 	e.uint(p.Group)
-	e.uint(p.Seal)
+	e.uint(p.Signature)
 }
 
 func (d *decoder) position() Position {
-	return Position{Group: d.uint64("group"), Seal: d.uint64("seal")}
+	return Position{Group: d.uint64("group"), Signature: d.uint64("seal")}
 }
 
 func (d *decoder) checkFormatRange(minimum, limit uint32) {
@@ -185,20 +185,20 @@ func AppendFrameLength(dst []byte, length int) []byte {
 const frameBufferGrowth = 16 << 10
 
 // idleBufferMax is the largest buffer that a connection keeps while it waits for the next frame.
-const idleBufferMax = ReadMax + 64<<10
+const idleBufferMax = ReadResultMax + 64<<10
 
 // FrameReader reads frames from a stream. It is not safe for concurrent use.
 type FrameReader struct {
-	r      io.Reader
-	max    int
-	length [FrameLengthBytes]byte
-	buf    []byte
+	stream        io.Reader
+	frameBytesMax int
+	lengthPrefix  [FrameLengthBytes]byte
+	buf           []byte
 }
 
 // NewFrameReader returns a reader for frames with up to max bytes. Since there are two small reads for each frame, r
 // should be buffered.
 func NewFrameReader(r io.Reader, max int) *FrameReader {
-	return &FrameReader{r: r, max: max}
+	return &FrameReader{stream: r, frameBytesMax: max}
 }
 
 // Next returns the body of the next frame, which is valid until the next call.
@@ -209,15 +209,16 @@ func (f *FrameReader) Next() ([]byte, error) {
 	if cap(f.buf) > idleBufferMax {
 		f.buf = nil
 	}
-	if _, err := io.ReadFull(f.r, f.length[:]); err != nil {
+	if _, err := io.ReadFull(f.stream, f.lengthPrefix[:]); err != nil {
 		if errors.Is(err, io.EOF) {
 			return nil, io.EOF
 		}
 		return nil, fmt.Errorf("read the length of a frame: %w", err)
 	}
-	length := uint64(binary.BigEndian.Uint32(f.length[:]))
-	if length > uint64(f.max) {
-		return nil, fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrameTooLarge, length, f.max)
+	length := uint64(binary.BigEndian.Uint32(f.lengthPrefix[:]))
+	if length > uint64(f.frameBytesMax) {
+		return nil,
+			fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrameTooLarge, length, f.frameBytesMax)
 	}
 	if err := f.fill(int(length)); err != nil {
 		return nil, fmt.Errorf("read a frame of %d bytes: %w", length, err)
@@ -237,7 +238,7 @@ func (f *FrameReader) fill(length int) error {
 			copy(grown, f.buf)
 			f.buf = grown
 		}
-		n, err := io.ReadFull(f.r, f.buf[have:next])
+		n, err := io.ReadFull(f.stream, f.buf[have:next])
 		f.buf = f.buf[:have+n]
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF

@@ -25,8 +25,8 @@ var helloCodec = codec[Hello]{
 		{"first", Hello{Cluster: clusterID, Replica: 1, FormatMin: 1, FormatMax: 1}},
 		{"later", Hello{
 			Cluster: clusterID, Replica: 300, Incarnation: math.MaxUint64, FormatMin: 1, FormatMax: 2,
-			Position: Position{Group: 70000, Seal: math.MaxUint64}, PeerIncarnation: 1 << 40,
-			PeerPosition: Position{Group: 200, Seal: 1 << 63},
+			Position: Position{Group: 70000, Signature: math.MaxUint64}, PeerIncarnation: 1 << 40,
+			PeerPosition: Position{Group: 200, Signature: 1 << 63},
 			Members:      &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
 			History:      0x694427c1a1b2c3d4,
 		}},
@@ -50,7 +50,7 @@ var helloCodec = codec[Hello]{
 }
 
 func drawPosition(t *rapid.T) Position {
-	return Position{Group: drawNumber(t, 0, math.MaxUint64), Seal: drawNumber(t, 0, math.MaxUint64)}
+	return Position{Group: drawNumber(t, 0, math.MaxUint64), Signature: drawNumber(t, 0, math.MaxUint64)}
 }
 
 func drawCluster(t *rapid.T) [16]byte {
@@ -65,8 +65,8 @@ var frameCodec = codec[frame]{
 	samples: []sample[frame]{
 		{"heartbeat", frame{header: FrameHeader{Group: 9}}},
 		{"two messages", frame{header: FrameHeader{Group: math.MaxUint64}, messages: []epaxos.Message{
-			epaxos.AcceptReply{ID: id(3, 42)},
-			epaxos.PreAcceptReply{ID: id(3, 43), Deps: epaxos.Dependencies{41, 2, 7}},
+			epaxos.AcceptReply{ID: instanceID(3, 42)},
+			epaxos.PreAcceptReply{ID: instanceID(3, 43), Deps: epaxos.Dependencies{41, 2, 7}},
 		}}},
 	},
 	generate: func(t *rapid.T) frame {
@@ -258,8 +258,8 @@ func messageCodec(name string, generate func(*rapid.T) epaxos.Message, samples .
 	}
 }
 
-// put returns a command that writes one key.
-func put(key, value string) *epaxos.Command {
+// putCommand returns a command that writes one key.
+func putCommand(key, value string) *epaxos.Command {
 	return &epaxos.Command{
 		Requests:  []epaxos.Request{{Payload: []byte(value)}},
 		Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: key}},
@@ -270,8 +270,8 @@ func put(key, value string) *epaxos.Command {
 func fullCommand() *epaxos.Command {
 	return &epaxos.Command{
 		Requests: []epaxos.Request{
-			{Session: session(1), Number: 5, Payload: []byte("first")},
-			{Session: session(2), Number: 1 << 40, Payload: []byte{}},
+			{Session: sampleSessionID(1), Number: 5, Payload: []byte("first")},
+			{Session: sampleSessionID(2), Number: 1 << 40, Payload: []byte{}},
 			{Payload: nil},
 		},
 		Footprint: epaxos.Footprint{

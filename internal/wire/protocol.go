@@ -8,7 +8,7 @@ import (
 )
 
 func (e *encoder) preAccept(m *epaxos.PreAccept) {
-	e.message(TypePreAccept, 4)
+	e.messageHeader(TypePreAccept, 4)
 	e.instance(m.ID)
 	e.command(m.Command)
 	e.dependencies(m.Initial)
@@ -25,7 +25,7 @@ func (d *decoder) preAccept() epaxos.Message {
 }
 
 func (e *encoder) preAcceptReply(m *epaxos.PreAcceptReply) {
-	e.message(TypePreAcceptReply, 2)
+	e.messageHeader(TypePreAcceptReply, 2)
 	e.instance(m.ID)
 	e.dependencies(m.Deps)
 }
@@ -35,7 +35,7 @@ func (d *decoder) preAcceptReply() epaxos.Message {
 }
 
 func (e *encoder) accept(m *epaxos.Accept) {
-	e.message(TypeAccept, 4)
+	e.messageHeader(TypeAccept, 4)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 	e.value(m.Value)
@@ -52,7 +52,7 @@ func (d *decoder) accept() epaxos.Message {
 }
 
 func (e *encoder) acceptReply(m *epaxos.AcceptReply) {
-	e.message(TypeAcceptReply, 2)
+	e.messageHeader(TypeAcceptReply, 2)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 }
@@ -62,7 +62,7 @@ func (d *decoder) acceptReply() epaxos.Message {
 }
 
 func (e *encoder) commit(m *epaxos.Commit) {
-	e.message(TypeCommit, 4)
+	e.messageHeader(TypeCommit, 4)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 	e.value(m.Value)
@@ -79,7 +79,7 @@ func (d *decoder) commit() epaxos.Message {
 }
 
 func (e *encoder) recover(m *epaxos.Recover) {
-	e.message(TypeRecover, 2)
+	e.messageHeader(TypeRecover, 2)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 }
@@ -89,7 +89,7 @@ func (d *decoder) recover() epaxos.Message {
 }
 
 func (e *encoder) recoverReply(m *epaxos.RecoverReply) {
-	e.message(TypeRecoverReply, 7)
+	e.messageHeader(TypeRecoverReply, 7)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 	e.uint(uint64(m.Phase))
@@ -116,7 +116,7 @@ func (d *decoder) phase(field string) epaxos.Phase {
 }
 
 func (e *encoder) tryRecover(m *epaxos.TryRecover) {
-	e.message(TypeTryRecover, 1)
+	e.messageHeader(TypeTryRecover, 1)
 	e.instances(m.IDs)
 }
 
@@ -125,7 +125,7 @@ func (d *decoder) tryRecover() epaxos.Message {
 }
 
 func (e *encoder) refusal(m *epaxos.Refusal) {
-	e.message(TypeRefusal, 2)
+	e.messageHeader(TypeRefusal, 2)
 	e.instance(m.ID)
 	e.ballot(m.Promised)
 }
@@ -137,7 +137,7 @@ func (d *decoder) refusal() epaxos.Message {
 const conflictMinBytes = 2 + instanceIDMinBytes
 
 func (e *encoder) validate(m *epaxos.Validate) {
-	e.message(TypeValidate, 4)
+	e.messageHeader(TypeValidate, 4)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 	e.command(m.Command)
@@ -154,7 +154,7 @@ func (d *decoder) validate() epaxos.Message {
 }
 
 func (e *encoder) validateReply(m *epaxos.ValidateReply) {
-	e.message(TypeValidateReply, 3)
+	e.messageHeader(TypeValidateReply, 3)
 	e.instance(m.ID)
 	e.ballot(m.Ballot)
 	e.array(len(m.Conflicts))
@@ -182,17 +182,17 @@ func (d *decoder) validateReply() epaxos.Message {
 }
 
 func (e *encoder) waiting(m *epaxos.Waiting) {
-	e.message(TypeWaiting, 2)
+	e.messageHeader(TypeWaiting, 2)
 	e.instance(m.ID)
-	e.uint(uint64(m.Count))
+	e.uint(uint64(m.InitialVotes))
 }
 
 func (d *decoder) waiting() epaxos.Message {
-	return epaxos.Waiting{ID: d.instance("id"), Count: int(d.uint("count", 0, epaxos.VotersMax))}
+	return epaxos.Waiting{ID: d.instance("id"), InitialVotes: int(d.uint("count", 0, epaxos.VotersMax))}
 }
 
 func (e *encoder) fetch(m *epaxos.Fetch) {
-	e.message(TypeFetch, 1)
+	e.messageHeader(TypeFetch, 1)
 	e.instances(m.IDs)
 }
 
@@ -201,7 +201,7 @@ func (d *decoder) fetch() epaxos.Message {
 }
 
 func (e *encoder) gossip(m *epaxos.Gossip) {
-	e.message(TypeGossip, 6)
+	e.messageHeader(TypeGossip, 6)
 	e.uint(uint64(m.Epoch))
 	e.dependencies(m.Executed)
 	e.dependencies(m.HighestSlots)
@@ -222,7 +222,7 @@ func (d *decoder) gossip() epaxos.Message {
 }
 
 func (e *encoder) truncated(m *epaxos.Truncated) {
-	e.message(TypeTruncated, 1)
+	e.messageHeader(TypeTruncated, 1)
 	e.instance(m.ID)
 }
 
@@ -231,7 +231,7 @@ func (d *decoder) truncated() epaxos.Message {
 }
 
 func (e *encoder) forward(m *epaxos.Forward) {
-	e.message(TypeForward, 2)
+	e.messageHeader(TypeForward, 2)
 	e.uint(uint64(m.Epoch))
 	e.command(m.Command)
 }
@@ -253,7 +253,7 @@ func (e *encoder) senders(ids []epaxos.ReplicaID) {
 }
 
 func (d *decoder) senders(field string) []epaxos.ReplicaID {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return nil
 	}
 	var ids []epaxos.ReplicaID
@@ -276,7 +276,7 @@ func (e *encoder) roundTrips(trips []time.Duration) {
 }
 
 func (d *decoder) roundTrips(field string) []time.Duration {
-	if d.nil(field) {
+	if d.skipNil(field) {
 		return nil
 	}
 	var trips []time.Duration
@@ -287,15 +287,15 @@ func (d *decoder) roundTrips(field string) []time.Duration {
 }
 
 func (e *encoder) probe(m *epaxos.Probe) {
-	e.message(TypeProbe, 3)
+	e.messageHeader(TypeProbe, 3)
 	e.uint(uint64(m.Epoch))
-	e.uint(uint64(m.Sent))
-	e.bool(m.Reply)
+	e.uint(uint64(m.SentAt))
+	e.bool(m.IsReply)
 }
 
 func (d *decoder) probe() epaxos.Message {
 	return epaxos.Probe{
-		Epoch: d.epoch("epoch"), Sent: time.Duration(d.uint("sent", 0, math.MaxInt64)), Reply: d.bool("reply"),
+		Epoch: d.epoch("epoch"), SentAt: time.Duration(d.uint("sent", 0, math.MaxInt64)), IsReply: d.bool("reply"),
 	}
 }
 
@@ -307,7 +307,7 @@ func (d *decoder) duration(field string) time.Duration {
 }
 
 func (e *encoder) readQuery(m *epaxos.ReadQuery) {
-	e.message(TypeReadQuery, 3)
+	e.messageHeader(TypeReadQuery, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
 	e.array(len(m.Footprint))
@@ -328,7 +328,7 @@ func (d *decoder) readQuery() epaxos.Message {
 }
 
 func (e *encoder) readReply(m *epaxos.ReadReply) {
-	e.message(TypeReadReply, 3)
+	e.messageHeader(TypeReadReply, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
 	e.dependencies(m.Deps)

@@ -15,24 +15,24 @@ var preAcceptCodec = messageCodec("pre_accept",
 		return epaxos.PreAccept{ID: drawInstance(t), Command: drawCommand(t), Initial: drawDependencies(t)}
 	},
 	messageSample{"usual", epaxos.PreAccept{
-		ID: id(3, 42), Command: put("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7},
+		ID: instanceID(3, 42), Command: putCommand("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7},
 	}},
 	messageSample{"manifold", epaxos.PreAccept{
 		ID:      epaxos.InstanceID{Epoch: 2, Replica: 300, Slot: 1 << 33},
 		Command: fullCommand(), Initial: epaxos.Dependencies{1, 200, 70000, 1 << 33, 0},
 	}},
 	messageSample{"forwarded", epaxos.PreAccept{
-		ID: id(3, 42), Command: put("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7}, Senders: []epaxos.ReplicaID{300},
+		ID: instanceID(3, 42), Command: putCommand("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7}, Senders: []epaxos.ReplicaID{300},
 	}},
-	messageSample{"empty", epaxos.PreAccept{ID: id(1, 1), Command: &epaxos.Command{}, Initial: epaxos.Dependencies{}}},
+	messageSample{"empty", epaxos.PreAccept{ID: instanceID(1, 1), Command: &epaxos.Command{}, Initial: epaxos.Dependencies{}}},
 )
 
 var preAcceptReplyCodec = messageCodec("pre_accept_reply",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.PreAcceptReply{ID: drawInstance(t), Deps: drawDependencies(t)}
 	},
-	messageSample{"usual", epaxos.PreAcceptReply{ID: id(3, 42), Deps: epaxos.Dependencies{41, 2, 7}}},
-	messageSample{"unknown", epaxos.PreAcceptReply{ID: id(3, 42)}},
+	messageSample{"usual", epaxos.PreAcceptReply{ID: instanceID(3, 42), Deps: epaxos.Dependencies{41, 2, 7}}},
+	messageSample{"unknown", epaxos.PreAcceptReply{ID: instanceID(3, 42)}},
 )
 
 func TestPreAccept(t *testing.T)            { preAcceptCodec.test(t) }
@@ -47,11 +47,11 @@ var acceptCodec = messageCodec("accept",
 		}
 	},
 	messageSample{"slow path", epaxos.Accept{
-		ID: id(3, 42), Value: epaxos.Value{Kind: epaxos.Full, Command: put("x", "payload")},
+		ID: instanceID(3, 42), Value: epaxos.Value{Kind: epaxos.Full, Command: putCommand("x", "payload")},
 		Deps: epaxos.Dependencies{41, 2, 7},
 	}},
 	messageSample{"no-op of a recovery", epaxos.Accept{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
 		Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: epaxos.Dependencies{0, 0, 0},
 	}},
 )
@@ -60,8 +60,8 @@ var acceptReplyCodec = messageCodec("accept_reply",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.AcceptReply{ID: drawInstance(t), Ballot: drawBallot(t)}
 	},
-	messageSample{"slow path", epaxos.AcceptReply{ID: id(3, 42)}},
-	messageSample{"recovery", epaxos.AcceptReply{ID: id(3, 42), Ballot: epaxos.Ballot{Number: 300, Replica: 2}}},
+	messageSample{"slow path", epaxos.AcceptReply{ID: instanceID(3, 42)}},
+	messageSample{"recovery", epaxos.AcceptReply{ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 300, Replica: 2}}},
 )
 
 var commitCodec = messageCodec("commit",
@@ -71,14 +71,14 @@ var commitCodec = messageCodec("commit",
 		}
 	},
 	messageSample{"known", epaxos.Commit{
-		ID: id(3, 42), Value: epaxos.Value{Kind: epaxos.Known}, Deps: epaxos.Dependencies{41, 2, 7},
+		ID: instanceID(3, 42), Value: epaxos.Value{Kind: epaxos.Known}, Deps: epaxos.Dependencies{41, 2, 7},
 	}},
 	messageSample{"full", epaxos.Commit{
-		ID: id(3, 42), Value: epaxos.Value{Kind: epaxos.Full, Command: put("x", "payload")},
+		ID: instanceID(3, 42), Value: epaxos.Value{Kind: epaxos.Full, Command: putCommand("x", "payload")},
 		Deps: epaxos.Dependencies{41, 2, 7},
 	}},
 	messageSample{"no-op", epaxos.Commit{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 2, Replica: 5},
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 2, Replica: 5},
 		Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: epaxos.Dependencies{0, 0, 0},
 	}},
 )
@@ -94,7 +94,7 @@ var recoverCodec = messageCodec("recover",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Recover{ID: drawInstance(t), Ballot: drawBallot(t)}
 	},
-	messageSample{"usual", epaxos.Recover{ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
+	messageSample{"usual", epaxos.Recover{ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
 )
 
 var recoverReplyCodec = messageCodec("recover_reply",
@@ -108,14 +108,14 @@ var recoverReplyCodec = messageCodec("recover_reply",
 		}
 		return m
 	},
-	messageSample{"nothing known", epaxos.RecoverReply{ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
+	messageSample{"nothing known", epaxos.RecoverReply{ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
 	messageSample{"pre-accepted", epaxos.RecoverReply{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}, Phase: epaxos.PreAccepted,
-		Value: epaxos.Value{Kind: epaxos.Full, Command: put("x", "payload")},
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}, Phase: epaxos.PreAccepted,
+		Value: epaxos.Value{Kind: epaxos.Full, Command: putCommand("x", "payload")},
 		Deps:  epaxos.Dependencies{41, 2, 7}, Initial: epaxos.Dependencies{41, 0, 7},
 	}},
 	messageSample{"accepted as a no-op", epaxos.RecoverReply{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 4, Replica: 2}, Phase: epaxos.Accepted,
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 4, Replica: 2}, Phase: epaxos.Accepted,
 		Accepted: epaxos.Ballot{Number: 3, Replica: 1}, Value: epaxos.Value{Kind: epaxos.NoOp},
 		Deps: epaxos.Dependencies{0, 0, 0},
 	}},
@@ -125,12 +125,12 @@ var refusalCodec = messageCodec("refusal",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Refusal{ID: drawInstance(t), Promised: drawBallot(t)}
 	},
-	messageSample{"usual", epaxos.Refusal{ID: id(3, 42), Promised: epaxos.Ballot{Number: 7, Replica: 5}}},
+	messageSample{"usual", epaxos.Refusal{ID: instanceID(3, 42), Promised: epaxos.Ballot{Number: 7, Replica: 5}}},
 )
 
 var tryRecoverCodec = messageCodec("try_recover",
 	func(t *rapid.T) epaxos.Message { return epaxos.TryRecover{IDs: drawInstances(t)} },
-	messageSample{"two", epaxos.TryRecover{IDs: []epaxos.InstanceID{id(3, 42), id(1, 300)}}},
+	messageSample{"two", epaxos.TryRecover{IDs: []epaxos.InstanceID{instanceID(3, 42), instanceID(1, 300)}}},
 )
 
 func TestRecover(t *testing.T)            { recoverCodec.test(t) }
@@ -149,8 +149,8 @@ var validateCodec = messageCodec("validate",
 		}
 	},
 	messageSample{"usual", epaxos.Validate{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
-		Command: put("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7},
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
+		Command: putCommand("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7},
 	}},
 )
 
@@ -163,18 +163,18 @@ var validateReplyCodec = messageCodec("validate_reply",
 			}),
 		}
 	},
-	messageSample{"assent", epaxos.ValidateReply{ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
+	messageSample{"assent", epaxos.ValidateReply{ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2}}},
 	messageSample{"two conflicts", epaxos.ValidateReply{
-		ID: id(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
-		Conflicts: []epaxos.Conflict{{ID: id(1, 50)}, {ID: id(2, 51), Committed: true}},
+		ID: instanceID(3, 42), Ballot: epaxos.Ballot{Number: 1, Replica: 2},
+		Conflicts: []epaxos.Conflict{{ID: instanceID(1, 50)}, {ID: instanceID(2, 51), Committed: true}},
 	}},
 )
 
 var waitingCodec = messageCodec("waiting",
 	func(t *rapid.T) epaxos.Message {
-		return epaxos.Waiting{ID: drawInstance(t), Count: rapid.IntRange(0, epaxos.VotersMax).Draw(t, "count")}
+		return epaxos.Waiting{ID: drawInstance(t), InitialVotes: rapid.IntRange(0, epaxos.VotersMax).Draw(t, "count")}
 	},
-	messageSample{"usual", epaxos.Waiting{ID: id(3, 42), Count: 2}},
+	messageSample{"usual", epaxos.Waiting{ID: instanceID(3, 42), InitialVotes: 2}},
 )
 
 func TestValidate(t *testing.T)            { validateCodec.test(t) }
@@ -186,7 +186,7 @@ func FuzzDecodeWaiting(f *testing.F)       { waitingCodec.fuzz(f) }
 
 var fetchCodec = messageCodec("fetch",
 	func(t *rapid.T) epaxos.Message { return epaxos.Fetch{IDs: drawInstances(t)} },
-	messageSample{"two", epaxos.Fetch{IDs: []epaxos.InstanceID{id(3, 42), id(1, 300)}}},
+	messageSample{"two", epaxos.Fetch{IDs: []epaxos.InstanceID{instanceID(3, 42), instanceID(1, 300)}}},
 )
 
 var gossipCodec = messageCodec("gossip",
@@ -208,7 +208,7 @@ var gossipCodec = messageCodec("gossip",
 
 var truncatedCodec = messageCodec("truncated",
 	func(t *rapid.T) epaxos.Message { return epaxos.Truncated{ID: drawInstance(t)} },
-	messageSample{"usual", epaxos.Truncated{ID: id(3, 42)}},
+	messageSample{"usual", epaxos.Truncated{ID: instanceID(3, 42)}},
 )
 
 func TestFetch(t *testing.T)           { fetchCodec.test(t) }
@@ -222,7 +222,7 @@ var forwardCodec = messageCodec("forward",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Forward{Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), Command: drawCommand(t)}
 	},
-	messageSample{"usual", epaxos.Forward{Epoch: 1, Command: put("x", "payload")}},
+	messageSample{"usual", epaxos.Forward{Epoch: 1, Command: putCommand("x", "payload")}},
 )
 
 func TestForward(t *testing.T)       { forwardCodec.test(t) }
@@ -231,11 +231,11 @@ func FuzzDecodeForward(f *testing.F) { forwardCodec.fuzz(f) }
 var probeCodec = messageCodec("probe",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Probe{
-			Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), Sent: time.Duration(drawNumber(t, 0, math.MaxInt64)),
-			Reply: rapid.Bool().Draw(t, "reply"),
+			Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), SentAt: time.Duration(drawNumber(t, 0, math.MaxInt64)),
+			IsReply: rapid.Bool().Draw(t, "reply"),
 		}
 	},
-	messageSample{"usual", epaxos.Probe{Epoch: 1, Sent: time.Second, Reply: true}},
+	messageSample{"usual", epaxos.Probe{Epoch: 1, SentAt: time.Second, IsReply: true}},
 )
 
 func TestProbe(t *testing.T)       { probeCodec.test(t) }

@@ -10,12 +10,12 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// SessionKind is the kind of an operation on a session.
-type SessionKind uint8
+// SessionOpKind is the kind of an operation on a session.
+type SessionOpKind uint8
 
 const (
 	// SessionOpen creates a session. The replica that proposes the operation chooses the ID.
-	SessionOpen SessionKind = iota + 1
+	SessionOpen SessionOpKind = iota + 1
 	// SessionKeepAlive keeps the session alive.
 	SessionKeepAlive
 	// SessionCheckpoint deletes all records below Number, because they are no longer needed by the client.
@@ -31,45 +31,45 @@ const (
 	// SessionGrantLease creates a lease, which is a session to which keys can be attached.
 	SessionGrantLease
 
-	sessionLast = SessionGrantLease
+	sessionKindLast = SessionGrantLease
 )
 
 // Opens reports whether the operation creates a session.
-func (k SessionKind) Opens() bool { return k == SessionOpen || k == SessionGrantLease }
+func (k SessionOpKind) Opens() bool { return k == SessionOpen || k == SessionGrantLease }
 
 // SessionOp is an operation on a session.
 type SessionOp struct {
-	Kind    SessionKind
-	Number  uint64 // the request number for SessionCheckpoint and SessionSettle
-	TTL     uint64 // for SessionOpen and SessionGrantLease: the silence after which the session may expire
-	Holder  string // for SessionOpen and SessionGrantLease: describes the client
-	Version uint64 // the expected version for SessionExpire
+	Kind      SessionOpKind
+	Number    uint64 // the request number for SessionCheckpoint and SessionSettle
+	TTLMillis uint64 // for SessionOpen and SessionGrantLease: the silence after which the session may expire
+	Holder    string // for SessionOpen and SessionGrantLease: describes the client
+	Version   uint64 // the expected version for SessionExpire
 }
 
 // Session is a session in the applied state.
 type Session struct {
-	Floor   uint64 // records below this number were deleted
-	Version uint64 // number of keep-alives
-	TTL     uint64 // the silence after which the session may expire
-	Holder  string // describes the client, for operators
-	User    string // who opened it
-	Lease   bool   // keys can be attached to it
+	Floor     uint64 // records below this number were deleted
+	Version   uint64 // number of keep-alives
+	TTLMillis uint64 // the silence after which the session may expire
+	Holder    string // describes the client, for operators
+	User      string // who opened it
+	IsLease   bool   // keys can be attached to it
 	// For a lease: the number of attached keys, and the total length of their names.
-	Keys     uint64
+	KeyCount uint64
 	KeyBytes uint64
 
-	Generation uint64 // User.RevocationCount when the session was opened
+	UserRevocationCount uint64 // User.RevocationCount when the session was opened
 }
 
 // SessionResult is the result of an operation on a session.
 type SessionResult struct {
-	NotFound bool             // the session does not exist
-	ID       epaxos.SessionID // the new session, for SessionOpen
-	Session  Session          // the session after the operation, if it exists
-	Outcome  Outcome          // for SessionSettle; final unless the number is out of range
-	Result   []byte           // the result of the settled request, if Outcome is OutcomeApplied
-	Missing  []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
-	Keys     []string         // for SessionInspect: the attached keys in ascending order
+	NotFound   bool             // the session does not exist
+	ID         epaxos.SessionID // the new session, for SessionOpen
+	Session    Session          // the session after the operation, if it exists
+	Outcome    Outcome          // for SessionSettle; final unless the number is out of range
+	Result     []byte           // the result of the settled request, if Outcome is OutcomeApplied
+	NotApplied []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
+	Keys       []string         // for SessionInspect: the attached keys in ascending order
 }
 
 // AppendSessionOp appends [kind, number, ttl, version, holder].
@@ -78,7 +78,7 @@ func AppendSessionOp(dst []byte, op *SessionOp) []byte {
 	e.array(5)
 	e.uint(uint64(op.Kind))
 	e.uint(op.Number)
-	e.uint(op.TTL)
+	e.uint(op.TTLMillis)
 	e.uint(op.Version)
 	e.text(op.Holder)
 	return e.finish()
@@ -89,9 +89,9 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 	return decode("SessionOp", body, func(d *decoder) SessionOp {
 		d.exactFields("array", 5)
 		return SessionOp{
-			Kind:   SessionKind(d.uint("kind", uint64(SessionOpen), uint64(sessionLast))),
-			Number: d.uint64("number"), TTL: d.uint64("ttl"), Version: d.uint64("version"),
-			Holder: d.text("holder", HolderMax),
+			Kind:   SessionOpKind(d.uint("kind", uint64(SessionOpen), uint64(sessionKindLast))),
+			Number: d.uint64("number"), TTLMillis: d.uint64("ttl"), Version: d.uint64("version"),
+			Holder: d.text("holder", HolderBytesMax),
 		}
 	})
 }
@@ -100,16 +100,16 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 // is 0.
 func AppendSession(dst []byte, s *Session) []byte {
 	e := newEncoder(dst)
-	e.array(8 + trailingCount(s.Generation))
+	e.array(8 + trailingCount(s.UserRevocationCount))
 	e.uint(s.Floor)
 	e.uint(s.Version)
-	e.uint(s.TTL)
+	e.uint(s.TTLMillis)
 	e.text(s.Holder)
-	e.bool(s.Lease)
-	e.uint(s.Keys)
+	e.bool(s.IsLease)
+	e.uint(s.KeyCount)
 	e.uint(s.KeyBytes)
 	e.text(s.User)
-	e.trailing(s.Generation)
+	e.trailingNumbers(s.UserRevocationCount)
 	return e.finish()
 }
 
@@ -123,12 +123,12 @@ func DecodeSession(body []byte) (Session, error) {
 	return decode("Session", body, func(d *decoder) Session {
 		extra := d.minFields("session", 8)
 		s := Session{
-			Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl"),
-			Holder: d.text("holder", HolderMax), Lease: d.bool("lease"),
-			Keys: d.uint("keys", 0, LeaseKeysMax), KeyBytes: d.uint("key bytes", 0, LeaseBytesMax),
+			Floor: d.uint64("floor"), Version: d.uint64("version"), TTLMillis: d.uint64("ttl"),
+			Holder: d.text("holder", HolderBytesMax), IsLease: d.bool("lease"),
+			KeyCount: d.uint("keys", 0, LeaseKeysMax), KeyBytes: d.uint("key bytes", 0, LeaseBytesMax),
 			User: d.userName("user"),
 		}
-		d.trailing("session", extra, &s.Generation)
+		d.trailingNumbers("session", extra, &s.UserRevocationCount)
 		return s
 	})
 }
@@ -138,16 +138,16 @@ func (e *encoder) session(s *Session) {
 	e.array(sessionFields)
 	e.uint(s.Floor)
 	e.uint(s.Version)
-	e.uint(s.TTL)
+	e.uint(s.TTLMillis)
 }
 
 func (d *decoder) session() Session {
 	d.exactFields("session", sessionFields)
-	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl")}
+	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTLMillis: d.uint64("ttl")}
 }
 
-// AppendSessionResult appends [not found, id or nil, session, outcome, result, [missing...]]. If there are keys, [key...]
-// follows. The number of attached keys is not included.
+// AppendSessionResult appends [not found, id or nil, session, outcome, result, [missing...]]. If there are keys,
+// [key...] follows. The number of attached keys is not included.
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := newEncoder(dst)
 	e.array(sessionResultFields + min(1, len(r.Keys)))
@@ -156,8 +156,8 @@ func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e.session(&r.Session)
 	e.uint(uint64(r.Outcome))
 	e.bytes(r.Result)
-	e.array(len(r.Missing))
-	for _, n := range r.Missing {
+	e.array(len(r.NotApplied))
+	for _, n := range r.NotApplied {
 		e.uint(n)
 	}
 	if len(r.Keys) > 0 {
@@ -178,9 +178,9 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 			Outcome: Outcome(d.uint("outcome", 0, uint64(OutcomeUnknown))), Result: d.bytes("result", ClientFrameMax),
 		}
 		if n := d.array("missing", 1, math.MaxInt); n > 0 {
-			r.Missing = make([]uint64, 0, n)
+			r.NotApplied = make([]uint64, 0, n)
 			for i := 0; i < n && d.ok(); i++ {
-				r.Missing = append(r.Missing, d.uint64("missing"))
+				r.NotApplied = append(r.NotApplied, d.uint64("missing"))
 			}
 		}
 		switch n {
@@ -249,8 +249,8 @@ func DecodeSessionRecord(body []byte) (SessionRecord, error) {
 
 // SessionsRequest requests a list of sessions or leases from a replica.
 type SessionsRequest struct {
-	Leases bool             // list leases instead of sessions
-	After  epaxos.SessionID // the last ID of the previous page; zero for the first page
+	ListLeases bool             // list leases instead of sessions
+	After      epaxos.SessionID // the last ID of the previous page; zero for the first page
 }
 
 // SessionsPage is the response to a SessionsRequest, sorted by ID.
@@ -261,11 +261,11 @@ type SessionsPage struct {
 
 // SessionInfo describes a session, according to the state of the replica.
 type SessionInfo struct {
-	ID     epaxos.SessionID
-	Holder string // describes the client
-	TTL    uint64 // the silence after which the session may expire
-	Idle   uint64 // milliseconds since the last sign of life that this replica has seen
-	Keys   uint64 // number of attached keys
+	ID         epaxos.SessionID
+	Holder     string // describes the client
+	TTLMillis  uint64 // the silence after which the session may expire
+	IdleMillis uint64 // milliseconds since the last sign of life that this replica has seen
+	KeyCount   uint64 // number of attached keys
 }
 
 // SessionsPageMax is the maximum number of sessions in a page.
@@ -280,7 +280,7 @@ const (
 func AppendSessionsRequest(dst []byte, r *SessionsRequest) []byte {
 	e := newEncoder(dst)
 	e.array(2)
-	e.bool(r.Leases)
+	e.bool(r.ListLeases)
 	e.sessionID(&r.After)
 	return e.finish()
 }
@@ -289,7 +289,7 @@ func AppendSessionsRequest(dst []byte, r *SessionsRequest) []byte {
 func DecodeSessionsRequest(body []byte) (SessionsRequest, error) {
 	return decode("SessionsRequest", body, func(d *decoder) SessionsRequest {
 		d.exactFields("array", 2)
-		return SessionsRequest{Leases: d.bool("leases"), After: d.sessionIDOrNone("after")}
+		return SessionsRequest{ListLeases: d.bool("leases"), After: d.sessionIDOrNone("after")}
 	})
 }
 
@@ -303,9 +303,9 @@ func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
 		e.array(sessionInfoFields)
 		e.sessionID(&s.ID)
 		e.text(s.Holder)
-		e.uint(s.TTL)
-		e.uint(s.Idle)
-		e.uint(s.Keys)
+		e.uint(s.TTLMillis)
+		e.uint(s.IdleMillis)
+		e.uint(s.KeyCount)
 	}
 	e.bool(p.More)
 	return e.finish()
@@ -321,8 +321,8 @@ func DecodeSessionsPage(body []byte) (SessionsPage, error) {
 			for i := 0; i < n && d.ok(); i++ {
 				d.exactFields("session", sessionInfoFields)
 				p.Sessions = append(p.Sessions, SessionInfo{
-					ID: d.sessionID("id"), Holder: d.text("holder", HolderMax),
-					TTL: d.uint64("ttl"), Idle: d.uint64("silent"), Keys: d.uint64("keys"),
+					ID: d.sessionID("id"), Holder: d.text("holder", HolderBytesMax),
+					TTLMillis: d.uint64("ttl"), IdleMillis: d.uint64("silent"), KeyCount: d.uint64("keys"),
 				})
 			}
 		}

@@ -10,72 +10,72 @@ import (
 func drawUint64(t *rapid.T) uint64 { return drawNumber(t, 0, math.MaxUint64) }
 
 func drawClientSession(t *rapid.T) Session {
-	return Session{Floor: drawUint64(t), Version: drawUint64(t), TTL: drawUint64(t)}
+	return Session{Floor: drawUint64(t), Version: drawUint64(t), TTLMillis: drawUint64(t)}
 }
 
 // drawSavedSession draws a session or lease as it is saved.
 func drawSavedSession(t *rapid.T) Session {
 	s := drawClientSession(t)
-	s.Holder, s.User, s.Lease = drawString(t), drawString(t), rapid.Bool().Draw(t, "lease")
+	s.Holder, s.User, s.IsLease = drawString(t), drawString(t), rapid.Bool().Draw(t, "lease")
 	if rapid.Bool().Draw(t, "leased") {
-		s.Keys, s.KeyBytes = drawNumber(t, 1, LeaseKeysMax), drawNumber(t, 1, LeaseBytesMax)
+		s.KeyCount, s.KeyBytes = drawNumber(t, 1, LeaseKeysMax), drawNumber(t, 1, LeaseBytesMax)
 	}
 	return s
 }
 
 var sessionOpCodec = codec[SessionOp]{
-	name: "session_op", fixed: true,
+	name: "session_op", rejectsUnknownFields: true,
 	samples: []sample[SessionOp]{
-		{"open", SessionOp{Kind: SessionOpen, TTL: 30000}},
-		{"grant", SessionOp{Kind: SessionGrantLease, TTL: 30000, Holder: "workers 10.0.0.7"}},
+		{"open", SessionOp{Kind: SessionOpen, TTLMillis: 30000}},
+		{"grant", SessionOp{Kind: SessionGrantLease, TTLMillis: 30000, Holder: "workers 10.0.0.7"}},
 		{"expire", SessionOp{Kind: SessionExpire, Version: 300}},
 		{"inspect", SessionOp{Kind: SessionInspect}},
 		{"checkpoint", SessionOp{Kind: SessionCheckpoint, Number: 70000}},
 	},
 	generate: func(t *rapid.T) SessionOp {
 		return SessionOp{
-			Kind:   SessionKind(rapid.IntRange(int(SessionOpen), int(sessionLast)).Draw(t, "kind")),
-			Number: drawUint64(t), TTL: drawUint64(t), Version: drawUint64(t), Holder: drawString(t),
+			Kind:   SessionOpKind(rapid.IntRange(int(SessionOpen), int(sessionKindLast)).Draw(t, "kind")),
+			Number: drawUint64(t), TTLMillis: drawUint64(t), Version: drawUint64(t), Holder: drawString(t),
 		}
 	},
 	encode: func(dst []byte, op SessionOp) []byte { return AppendSessionOp(dst, &op) }, decode: DecodeSessionOp,
 }
 
 var sessionCodec = codec[Session]{
-	name: "session", fixed: true, generate: drawSavedSession,
+	name: "session", rejectsUnknownFields: true, generate: drawSavedSession,
 	samples: []sample[Session]{
-		{"some", Session{Floor: 70, Version: 3, TTL: 30000}},
+		{"some", Session{Floor: 70, Version: 3, TTLMillis: 30000}},
 		{"lease", Session{
-			Floor: 1, Version: 3, TTL: 30000, Holder: "workers 10.0.0.7", User: "shop", Lease: true, Keys: 2, KeyBytes: 300,
+			Floor: 1, Version: 3, TTLMillis: 30000, Holder: "workers 10.0.0.7", User: "shop", IsLease: true, KeyCount: 2, KeyBytes: 300,
 		}},
-		{"generation", Session{Floor: 1, User: "shop", Generation: 2}},
+		{"generation", Session{Floor: 1, User: "shop", UserRevocationCount: 2}},
 	},
-	optional: func(s Session) bool { return s.Generation == 0 },
-	encode:   func(dst []byte, s Session) []byte { return AppendSession(dst, &s) }, decode: DecodeSession,
+	omitsLastField: func(s Session) bool { return s.UserRevocationCount == 0 },
+	encode:         func(dst []byte, s Session) []byte { return AppendSession(dst, &s) }, decode: DecodeSession,
 }
 
 var sessionResultCodec = codec[SessionResult]{
-	name: "session_result", fixed: true,
+	name: "session_result", rejectsUnknownFields: true,
 	samples: []sample[SessionResult]{
 		{"gone", SessionResult{NotFound: true}},
-		{"opened", SessionResult{ID: session(2), Session: Session{Floor: 1, TTL: 30000}}},
+		{"opened", SessionResult{ID: sampleSessionID(2), Session: Session{Floor: 1, TTLMillis: 30000}}},
 		{"settled", SessionResult{Session: Session{Floor: 1}, Outcome: OutcomeApplied, Result: []byte("x")}},
 		{"inspected", SessionResult{Session: Session{Floor: 1}, Keys: []string{"a", "\xff"}}},
-		{"covered", SessionResult{Session: Session{Floor: 9}, Missing: []uint64{3, 400}}},
+		{"covered", SessionResult{Session: Session{Floor: 9}, NotApplied: []uint64{3, 400}}},
 	},
 	generate: func(t *rapid.T) SessionResult {
 		return SessionResult{
 			NotFound: rapid.Bool().Draw(t, "gone"), ID: drawSession(t), Session: drawClientSession(t),
 			Outcome: Outcome(rapid.IntRange(0, int(OutcomeUnknown)).Draw(t, "outcome")), Result: drawBytes(t),
-			Missing: drawList(t, 9, drawUint64),
-			Keys:    drawList(t, 9, func(t *rapid.T) string { return string(drawBytes(t)) }),
+			NotApplied: drawList(t, 9, drawUint64),
+			Keys:       drawList(t, 9, func(t *rapid.T) string { return string(drawBytes(t)) }),
 		}
 	},
 	encode: func(dst []byte, r SessionResult) []byte { return AppendSessionResult(dst, &r) }, decode: DecodeSessionResult,
 }
 
 var sessionRecordCodec = codec[SessionRecord]{
-	name: "session_record", fixed: true,
+	name: "session_record", rejectsUnknownFields: true,
 	samples: []sample[SessionRecord]{{"executed", SessionRecord{Executed: true, Checksum: 70000, Result: []byte("x")}}},
 	generate: func(t *rapid.T) SessionRecord {
 		return SessionRecord{
@@ -95,30 +95,30 @@ func FuzzDecodeSessionResult(f *testing.F) { sessionResultCodec.fuzz(f) }
 func FuzzDecodeSessionRecord(f *testing.F) { sessionRecordCodec.fuzz(f) }
 
 var sessionsRequestCodec = codec[SessionsRequest]{
-	name: "sessions_request", fixed: true,
+	name: "sessions_request", rejectsUnknownFields: true,
 	samples: []sample[SessionsRequest]{
-		{"first sessions", SessionsRequest{}}, {"next leases", SessionsRequest{Leases: true, After: session(7)}},
+		{"first sessions", SessionsRequest{}}, {"next leases", SessionsRequest{ListLeases: true, After: sampleSessionID(7)}},
 	},
 	generate: func(t *rapid.T) SessionsRequest {
-		return SessionsRequest{Leases: rapid.Bool().Draw(t, "leases"), After: drawSession(t)}
+		return SessionsRequest{ListLeases: rapid.Bool().Draw(t, "leases"), After: drawSession(t)}
 	},
 	encode: func(dst []byte, r SessionsRequest) []byte { return AppendSessionsRequest(dst, &r) },
 	decode: DecodeSessionsRequest,
 }
 
 var sessionsPageCodec = codec[SessionsPage]{
-	name: "sessions_page", fixed: true,
+	name: "sessions_page", rejectsUnknownFields: true,
 	samples: []sample[SessionsPage]{
 		{"none", SessionsPage{}},
 		{"some", SessionsPage{More: true, Sessions: []SessionInfo{
-			{ID: session(1), Holder: "workers 10.0.0.7", TTL: 30000, Idle: 200, Keys: 3}, {ID: session(2), TTL: 1},
+			{ID: sampleSessionID(1), Holder: "workers 10.0.0.7", TTLMillis: 30000, IdleMillis: 200, KeyCount: 3}, {ID: sampleSessionID(2), TTLMillis: 1},
 		}}},
 	},
 	generate: func(t *rapid.T) SessionsPage {
 		return SessionsPage{More: rapid.Bool().Draw(t, "more"), Sessions: drawList(t, 9, func(t *rapid.T) SessionInfo {
 			return SessionInfo{
-				ID: session(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTL: drawUint64(t), Idle: drawUint64(t),
-				Keys: drawUint64(t),
+				ID: sampleSessionID(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTLMillis: drawUint64(t), IdleMillis: drawUint64(t),
+				KeyCount: drawUint64(t),
 			}
 		})}
 	},

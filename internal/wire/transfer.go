@@ -7,7 +7,7 @@ import (
 )
 
 func (e *encoder) ended(m *epaxos.Ended) {
-	e.message(TypeEnded, 2)
+	e.messageHeader(TypeEnded, 2)
 	e.uint(uint64(m.Epoch))
 	e.bool(m.ServesFetch)
 }
@@ -17,18 +17,18 @@ func (d *decoder) ended() epaxos.Message {
 }
 
 func (e *encoder) stateRequest(m *epaxos.StateRequest) {
-	e.message(TypeStateRequest, 5)
+	e.messageHeader(TypeStateRequest, 5)
 	e.uint(uint64(m.Epoch))
-	e.uint(m.Since)
-	e.uint(m.At)
-	e.bytes(m.After)
+	e.uint(m.SinceGroup)
+	e.uint(m.AtGroup)
+	e.bytes(m.AfterKey)
 	e.uint(m.Checksum)
 }
 
 func (d *decoder) stateRequest() epaxos.Message {
 	return epaxos.StateRequest{
-		Epoch: d.epochOrNone("epoch"), Since: d.uint64("since"), At: d.uint64("at"),
-		After: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"),
+		Epoch: d.epochOrNone("epoch"), SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"),
+		AfterKey: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"),
 	}
 }
 
@@ -38,12 +38,12 @@ const (
 )
 
 func (e *encoder) stateChunk(m *epaxos.StateChunk) {
-	e.message(TypeStateChunk, 10)
-	e.uint(m.Since)
-	e.uint(m.At)
+	e.messageHeader(TypeStateChunk, 10)
+	e.uint(m.SinceGroup)
+	e.uint(m.AtGroup)
 	e.uint(uint64(m.Epoch))
 	e.bool(m.EpochStart)
-	e.bytes(m.After)
+	e.bytes(m.AfterKey)
 	e.array(len(m.Writes))
 	for i := range m.Writes {
 		w := &m.Writes[i]
@@ -60,8 +60,8 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 
 func (d *decoder) stateChunk() epaxos.Message {
 	m := epaxos.StateChunk{
-		Since: d.uint64("since"), At: d.uint64("at"), Epoch: d.epochOrNone("epoch"), EpochStart: d.bool("boundary"),
-		After: d.bytes("after", PeerFrameMax),
+		SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"), Epoch: d.epochOrNone("epoch"), EpochStart: d.bool("boundary"),
+		AfterKey: d.bytes("after", PeerFrameMax),
 	}
 	if n := d.array("writes", stateWriteMinBytes, PeerFrameMax); n > 0 {
 		m.Writes = make([]epaxos.StateWrite, 0, n)
@@ -78,7 +78,7 @@ func (d *decoder) stateChunk() epaxos.Message {
 }
 
 func (e *encoder) checksum(m *epaxos.Checksum) {
-	e.message(TypeChecksum, 2)
+	e.messageHeader(TypeChecksum, 2)
 	e.instance(m.Snapshot)
 	e.uint(m.Sum)
 }
@@ -93,7 +93,7 @@ type StagingProgress struct {
 	Origin     Origin
 	Epoch      epaxos.Epoch // the epoch of the state
 	EpochStart bool         // the state at the beginning of the epoch
-	After      []byte       // the last staged key
+	LastKey    []byte       // the last staged key
 	Checksum   uint64       // checksum of the staged keys
 	Complete   bool         // the state is complete
 }
@@ -107,7 +107,7 @@ func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e.origin(&n.Origin)
 	e.uint(uint64(n.Epoch))
 	e.bool(n.EpochStart)
-	e.bytes(n.After)
+	e.bytes(n.LastKey)
 	e.uint(n.Checksum)
 	e.bool(n.Complete)
 	return e.finish()
@@ -119,7 +119,7 @@ func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 		extra := d.minFields("array", stagingProgressFields)
 		n := StagingProgress{
 			Origin: d.origin(), Epoch: d.epoch("epoch"), EpochStart: d.bool("boundary"),
-			After: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),
+			LastKey: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),
 		}
 		d.skip(extra)
 		return n
@@ -128,8 +128,8 @@ func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 
 // SnapshotExtension determines how long a replica keeps a snapshot.
 type SnapshotExtension struct {
-	Snapshot SnapshotID
-	TTL      uint64 // keep it for at least this many milliseconds from now; 0 drops it at once
+	Snapshot  SnapshotID
+	TTLMillis uint64 // keep it for at least this many milliseconds from now; 0 drops it at once
 }
 
 // SnapshotPart is a part of a snapshot. A snapshot file consists of these parts.
@@ -162,7 +162,7 @@ func AppendSnapshotExtension(dst []byte, x SnapshotExtension) []byte {
 	e.array(3)
 	e.history(x.Snapshot.History)
 	e.instance(x.Snapshot.Instance)
-	e.uint(x.TTL)
+	e.uint(x.TTLMillis)
 	return e.finish()
 }
 
@@ -171,8 +171,8 @@ func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 	return decode("Extension", body, func(d *decoder) SnapshotExtension {
 		d.exactFields("extension", 3)
 		return SnapshotExtension{
-			Snapshot: SnapshotID{History: d.history(), Instance: d.instance("instance")},
-			TTL:      d.uint("ttl", 0, SnapshotTTLMax),
+			Snapshot:  SnapshotID{History: d.history(), Instance: d.instance("instance")},
+			TTLMillis: d.uint("ttl", 0, SnapshotTTLMillisMax),
 		}
 	})
 }
@@ -206,7 +206,7 @@ func DecodeSnapshotPart(body []byte) (SnapshotPart, error) {
 func (d *decoder) snapshotPart() SnapshotPart {
 	d.exactFields("array", 3)
 	var p SnapshotPart
-	if !d.nil("head") {
+	if !d.skipNil("head") {
 		d.exactFields("head", 2)
 		p.Header = &SnapshotHeader{Cluster: d.cluster(), Members: d.members()}
 	}

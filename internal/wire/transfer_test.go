@@ -22,20 +22,20 @@ var endedCodec = messageCodec("ended",
 var stateRequestCodec = messageCodec("state_request",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.StateRequest{
-			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), Since: drawNumber(t, 0, math.MaxUint64),
-			At: drawNumber(t, 0, math.MaxUint64), After: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
+			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), SinceGroup: drawNumber(t, 0, math.MaxUint64),
+			AtGroup: drawNumber(t, 0, math.MaxUint64), AfterKey: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	messageSample{"the first", epaxos.StateRequest{}},
-	messageSample{"another", epaxos.StateRequest{Epoch: 3, Since: 70, At: 300, After: []byte("key"), Checksum: 1 << 60}},
+	messageSample{"another", epaxos.StateRequest{Epoch: 3, SinceGroup: 70, AtGroup: 300, AfterKey: []byte("key"), Checksum: 1 << 60}},
 )
 
 var stateChunkCodec = messageCodec("state_chunk",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.StateChunk{
-			Since: drawNumber(t, 0, math.MaxUint64), At: drawNumber(t, 0, math.MaxUint64),
+			SinceGroup: drawNumber(t, 0, math.MaxUint64), AtGroup: drawNumber(t, 0, math.MaxUint64),
 			Epoch:      epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)),
-			EpochStart: rapid.Bool().Draw(t, "boundary"), After: drawBytes(t),
+			EpochStart: rapid.Bool().Draw(t, "boundary"), AfterKey: drawBytes(t),
 			Writes: drawList(t, 5, func(t *rapid.T) epaxos.StateWrite {
 				return epaxos.StateWrite{Key: drawBytes(t), Value: drawBytes(t), Delete: rapid.Bool().Draw(t, "delete")}
 			}),
@@ -45,7 +45,7 @@ var stateChunkCodec = messageCodec("state_chunk",
 	},
 	messageSample{"gone", epaxos.StateChunk{Unavailable: true}},
 	messageSample{"the last", epaxos.StateChunk{
-		Since: 70, At: 300, Epoch: 3, EpochStart: true, After: []byte("key"),
+		SinceGroup: 70, AtGroup: 300, Epoch: 3, EpochStart: true, AfterKey: []byte("key"),
 		Writes:   []epaxos.StateWrite{{Key: []byte("lot"), Value: []byte("x")}, {Key: []byte("mud"), Delete: true}},
 		Checksum: 1 << 60, Last: true, Executed: epaxos.Dependencies{0, 0, 0},
 	}},
@@ -71,7 +71,7 @@ func FuzzDecodeChecksum(f *testing.F) { checksumCodec.fuzz(f) }
 func drawOrigin(t *rapid.T) Origin {
 	return Origin{
 		Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64), Group: drawNumber(t, 0, math.MaxUint64),
-		Probation: rapid.Bool().Draw(t, "probation"),
+		OnProbation: rapid.Bool().Draw(t, "probation"),
 	}
 }
 
@@ -80,14 +80,14 @@ var stagingProgressCodec = codec[StagingProgress]{
 	samples: []sample[StagingProgress]{
 		{"of a beginning", StagingProgress{
 			Origin: Origin{Replica: 3, Incarnation: 1 << 40, Group: 300}, Epoch: 2, EpochStart: true,
-			After: []byte("key"), Checksum: 1 << 60,
+			LastKey: []byte("key"), Checksum: 1 << 60,
 		}},
-		{"whole", StagingProgress{Origin: Origin{Replica: 1, Probation: true}, Epoch: 7, Complete: true}},
+		{"whole", StagingProgress{Origin: Origin{Replica: 1, OnProbation: true}, Epoch: 7, Complete: true}},
 	},
 	generate: func(t *rapid.T) StagingProgress {
 		return StagingProgress{
 			Origin: drawOrigin(t), Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
-			EpochStart: rapid.Bool().Draw(t, "boundary"), After: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
+			EpochStart: rapid.Bool().Draw(t, "boundary"), LastKey: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
 			Complete: rapid.Bool().Draw(t, "whole"),
 		}
 	},
@@ -98,22 +98,22 @@ var stagingProgressCodec = codec[StagingProgress]{
 func TestStagingProgress(t *testing.T)       { stagingProgressCodec.test(t) }
 func FuzzDecodeStagingProgress(f *testing.F) { stagingProgressCodec.fuzz(f) }
 
-var extensionCodec = codec[SnapshotExtension]{
-	name: "extension", fixed: true,
+var snapshotExtensionCodec = codec[SnapshotExtension]{
+	name: "extension", rejectsUnknownFields: true,
 	samples: []sample[SnapshotExtension]{
-		{"keep", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}, TTL: SnapshotTTLMax}},
-		{"drop", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}}},
+		{"keep", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: instanceID(2, 300)}, TTLMillis: SnapshotTTLMillisMax}},
+		{"drop", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: instanceID(2, 300)}}},
 	},
 	generate: func(t *rapid.T) SnapshotExtension {
 		return SnapshotExtension{
-			Snapshot: SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}, TTL: drawNumber(t, 0, SnapshotTTLMax),
+			Snapshot: SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}, TTLMillis: drawNumber(t, 0, SnapshotTTLMillisMax),
 		}
 	},
 	encode: AppendSnapshotExtension, decode: DecodeSnapshotExtension,
 }
 
 var snapshotPartCodec = codec[SnapshotPart]{
-	name: "snapshot_part", fixed: true,
+	name: "snapshot_part", rejectsUnknownFields: true,
 	samples: []sample[SnapshotPart]{
 		{"first", SnapshotPart{
 			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers},
@@ -138,7 +138,7 @@ var snapshotPartCodec = codec[SnapshotPart]{
 	decode: DecodeSnapshotPart,
 }
 
-func TestExtension(t *testing.T)          { extensionCodec.test(t) }
-func FuzzDecodeExtension(f *testing.F)    { extensionCodec.fuzz(f) }
+func TestSnapshotExtension(t *testing.T)  { snapshotExtensionCodec.test(t) }
+func FuzzDecodeExtension(f *testing.F)    { snapshotExtensionCodec.fuzz(f) }
 func TestSnapshotPart(t *testing.T)       { snapshotPartCodec.test(t) }
 func FuzzDecodeSnapshotPart(f *testing.F) { snapshotPartCodec.fuzz(f) }

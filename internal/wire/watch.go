@@ -11,37 +11,37 @@ import (
 // WatchRequest requests the changes of the keys in [From, End) that a token does not cover. The response is sent as
 // soon as there are any (section H of docs/protocol.md). If End is empty, there is no upper bound.
 type WatchRequest struct {
-	From, End []byte
-	Token     []byte // an encoded WatchToken; empty for a new watch
-	WithState bool   // a new watch first returns the current values
-	BytesMax  uint64 // approximate size of the events in the response; 0 is WatchBytesMax
-	Wait      uint64 // milliseconds until an empty response is sent
+	From, End  []byte
+	Token      []byte // an encoded WatchToken; empty for a new watch
+	WithState  bool   // a new watch first returns the current values
+	BytesMax   uint64 // approximate size of the events in the response; 0 is WatchBytesMax
+	WaitMillis uint64 // milliseconds until an empty response is sent
 }
 
 // WatchResult is the response to a WatchRequest.
 type WatchResult struct {
-	Events  []WatchEvent
-	Token   []byte // the encoded token for the next request
-	Resync  bool   // some changes are no longer available; the next results contain the current values instead
-	Current bool   // with these events, the client has received the current values of all keys
-	More    bool   // more events are available
+	Events        []WatchEvent
+	Token         []byte // the encoded token for the next request
+	Resync        bool   // some changes are no longer available; the next results contain the current values instead
+	StateComplete bool   // with these events, the client has received the current values of all keys
+	More          bool   // more events are available
 }
 
-// WatchKind is the kind of a WatchEvent.
-type WatchKind uint8
+// WatchEventKind is the kind of a WatchEvent.
+type WatchEventKind uint8
 
 const (
-	WatchPut    WatchKind = iota + 1 // the key was set to Value, at Version
-	WatchDelete                      // the key was deleted, at Version
-	WatchAdd                         // Delta was added to the number in the key; the version is unknown
-	WatchState                       // the key has Value, at Version
+	WatchPut    WatchEventKind = iota + 1 // the key was set to Value, at Version
+	WatchDelete                           // the key was deleted, at Version
+	WatchAdd                              // Delta was added to the number in the key; the version is unknown
+	WatchState                            // the key has Value, at Version
 
-	watchLast = WatchState
+	watchKindLast = WatchState
 )
 
 // WatchEvent is a change of a key, or its current value.
 type WatchEvent struct {
-	Kind     WatchKind
+	Kind     WatchEventKind
 	Instance epaxos.InstanceID // the instance that changed the key; zero for WatchState
 	Index    uint32            // position of the change within the instance
 	Key      []byte
@@ -63,11 +63,11 @@ type WatchToken struct {
 	Cursor []byte
 }
 
-// PartialInstance is an instance of which a client has received the changes before Index.
+// PartialInstance is an instance of which a client has received the changes before NextChange.
 type PartialInstance struct {
-	Replica epaxos.ReplicaID
-	Slot    epaxos.Slot
-	Index   uint32
+	Replica    epaxos.ReplicaID
+	Slot       epaxos.Slot
+	NextChange uint32
 }
 
 // Advance adds an event of a response to the token. following contains the remaining events of this response, and after
@@ -87,7 +87,7 @@ func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *Watch
 		t.Delivered = InstanceSet{Epoch: id.Epoch} // the client has received everything from the earlier epochs
 	}
 	if len(following) > 0 && following[0].Instance == id {
-		t.Partial = &PartialInstance{Replica: id.Replica, Slot: id.Slot, Index: e.Index + 1}
+		t.Partial = &PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: e.Index + 1}
 		return
 	}
 	t.Delivered.Add(id.Replica, id.Slot)
@@ -121,7 +121,7 @@ func AppendWatchRequest(dst []byte, r *WatchRequest) []byte {
 	e.bytes(r.Token)
 	e.bool(r.WithState)
 	e.uint(r.BytesMax)
-	e.uint(r.Wait)
+	e.uint(r.WaitMillis)
 	return e.finish()
 }
 
@@ -131,7 +131,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 		extra := d.minFields("array", watchRequestFields)
 		r := WatchRequest{
 			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax), Token: d.bytes("token", WatchTokenMax),
-			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), Wait: d.uint64("wait"),
+			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), WaitMillis: d.uint64("wait"),
 		}
 		d.skip(extra)
 		return r
@@ -148,7 +148,7 @@ func AppendWatchResult(dst []byte, r *WatchResult) []byte {
 	}
 	e.bytes(r.Token)
 	e.bool(r.Resync)
-	e.bool(r.Current)
+	e.bool(r.StateComplete)
 	e.bool(r.More)
 	return e.finish()
 }
@@ -176,7 +176,7 @@ func DecodeWatchResult(body []byte) (WatchResult, error) {
 			}
 		}
 		r.Token, r.Resync = d.bytes("token", WatchTokenMax), d.bool("resync")
-		r.Current, r.More = d.bool("current"), d.bool("more")
+		r.StateComplete, r.More = d.bool("current"), d.bool("more")
 		d.skip(extra)
 		return r
 	})
@@ -185,7 +185,7 @@ func DecodeWatchResult(body []byte) (WatchResult, error) {
 func (d *decoder) watchEvent() WatchEvent {
 	extra := d.minFields("event", watchEventFields)
 	event := WatchEvent{
-		Kind:     WatchKind(d.uint("kind", uint64(WatchPut), uint64(watchLast))),
+		Kind:     WatchEventKind(d.uint("kind", uint64(WatchPut), uint64(watchKindLast))),
 		Instance: d.instanceOrNone("instance"),
 		Index:    uint32(d.uint("index", 0, math.MaxUint32)),
 		Key:      d.bytes("key", KeyMax),
@@ -212,7 +212,7 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 		e.array(3)
 		e.uint(uint64(t.Partial.Replica))
 		e.uint(uint64(t.Partial.Slot))
-		e.uint(uint64(t.Partial.Index))
+		e.uint(uint64(t.Partial.NextChange))
 	}
 	e.bytes(t.Cursor)
 	return e.finish()
@@ -226,11 +226,11 @@ func DecodeWatchToken(body []byte) (WatchToken, error) {
 		t := WatchToken{History: d.history(), RangeHash: d.uint64("span")}
 		t.Delivered.Epoch = d.epochOrNone("epoch")
 		t.Delivered.Columns = d.instanceColumns()
-		if !d.nil("part") {
+		if !d.skipNil("part") {
 			d.exactFields("part", 3)
 			t.Partial = &PartialInstance{
 				Replica: d.replica("part replica"), Slot: d.boundedSlot("part slot", 1),
-				Index: uint32(d.uint("part index", 0, math.MaxUint32)),
+				NextChange: uint32(d.uint("part index", 0, math.MaxUint32)),
 			}
 		}
 		t.Cursor = d.bytes("cursor", KeyMax+1)

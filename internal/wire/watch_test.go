@@ -30,13 +30,13 @@ var watchRequestCodec = codec[WatchRequest]{
 	name: "watch_request",
 	samples: []sample[WatchRequest]{
 		{"all keys from now on", WatchRequest{From: []byte{}, End: []byte{}}},
-		{"goes on", WatchRequest{From: []byte("a"), End: []byte("b"), Token: []byte{1, 2}, BytesMax: 4096, Wait: 10000}},
+		{"goes on", WatchRequest{From: []byte("a"), End: []byte("b"), Token: []byte{1, 2}, BytesMax: 4096, WaitMillis: 10000}},
 		{"with the state", WatchRequest{From: []byte("a"), End: []byte("a\x00"), WithState: true}},
 	},
 	generate: func(t *rapid.T) WatchRequest {
 		return WatchRequest{
 			From: drawBytes(t), End: drawBytes(t), Token: drawBytes(t), WithState: rapid.Bool().Draw(t, "state"),
-			BytesMax: drawNumber(t, 0, math.MaxUint64), Wait: drawNumber(t, 0, math.MaxUint64),
+			BytesMax: drawNumber(t, 0, math.MaxUint64), WaitMillis: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	encode: func(dst []byte, r WatchRequest) []byte { return AppendWatchRequest(dst, &r) }, decode: DecodeWatchRequest,
@@ -60,17 +60,17 @@ var watchResultCodec = codec[WatchResult]{
 				{Kind: WatchAdd, Instance: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 300}, Key: []byte("n"), Delta: -5},
 				{Kind: WatchState, Key: []byte("s"), Value: []byte{}, Version: 1},
 			},
-			Token: []byte{9}, Current: true,
+			Token: []byte{9}, StateComplete: true,
 		}},
 	},
 	generate: func(t *rapid.T) WatchResult {
 		r := WatchResult{
-			Token: drawBytes(t), Resync: rapid.Bool().Draw(t, "resync"), Current: rapid.Bool().Draw(t, "current"),
+			Token: drawBytes(t), Resync: rapid.Bool().Draw(t, "resync"), StateComplete: rapid.Bool().Draw(t, "current"),
 			More: rapid.Bool().Draw(t, "more"),
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "events") {
 			r.Events = append(r.Events, WatchEvent{
-				Kind: WatchKind(drawNumber(t, 1, uint64(watchLast))), Instance: drawInstance(t),
+				Kind: WatchEventKind(drawNumber(t, 1, uint64(watchKindLast))), Instance: drawInstance(t),
 				Index: uint32(drawNumber(t, 0, math.MaxUint32)), Key: drawBytes(t), Value: drawBytes(t),
 				Version: drawNumber(t, 0, math.MaxUint64), Delta: rapid.Int64().Draw(t, "delta"),
 			})
@@ -81,7 +81,7 @@ var watchResultCodec = codec[WatchResult]{
 }
 
 var watchTokenCodec = codec[WatchToken]{
-	name: "watch_token", fixed: true,
+	name: "watch_token", rejectsUnknownFields: true,
 	samples: []sample[WatchToken]{
 		{"nothing", WatchToken{}},
 		{"some", WatchToken{
@@ -91,7 +91,7 @@ var watchTokenCodec = codec[WatchToken]{
 				{Replica: 5, Above: []InstanceRun{{2, 9}}},
 				{Replica: 6, Prefix: 12},
 			}},
-			Partial: &PartialInstance{Replica: 5, Slot: 11, Index: 17},
+			Partial: &PartialInstance{Replica: 5, Slot: 11, NextChange: 17},
 		}},
 		{"in the state", WatchToken{
 			Delivered: InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 1, Prefix: 2}}}, Cursor: []byte("k"),
@@ -105,7 +105,7 @@ var watchTokenCodec = codec[WatchToken]{
 		if rapid.Bool().Draw(t, "part") {
 			token.Partial = &PartialInstance{
 				Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)), Slot: epaxos.Slot(drawNumber(t, 1, slotMax)),
-				Index: uint32(drawNumber(t, 0, math.MaxUint32)),
+				NextChange: uint32(drawNumber(t, 0, math.MaxUint32)),
 			}
 		}
 		return token

@@ -22,13 +22,13 @@ import (
 
 // codec describes an encoding. All encodings run the same tests.
 type codec[T any] struct {
-	name     string // name of the golden file
-	samples  []sample[T]
-	generate func(*rapid.T) T
-	encode   func([]byte, T) []byte
-	decode   func([]byte) (T, error)
-	fixed    bool         // unknown fields are rejected, not ignored
-	optional func(T) bool // reports whether the encoding omits a known field at its end
+	name                 string // name of the golden file
+	samples              []sample[T]
+	generate             func(*rapid.T) T
+	encode               func([]byte, T) []byte
+	decode               func([]byte) (T, error)
+	rejectsUnknownFields bool         // unknown fields are rejected, not ignored
+	omitsLastField       func(T) bool // reports whether the encoding omits a known field at its end
 }
 
 type sample[T any] struct {
@@ -158,14 +158,14 @@ func (c *codec[T]) testUnknownFields(t *testing.T) {
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
 		for _, field := range unknownFieldSamples {
-			if c.optional != nil && c.optional(s.value) {
+			if c.omitsLastField != nil && c.omitsLastField(s.value) {
 				continue
 			}
 			got, err := c.decode(withExtraField(body, field))
 			switch {
-			case c.fixed && !errors.Is(err, ErrMalformed):
+			case c.rejectsUnknownFields && !errors.Is(err, ErrMalformed):
 				t.Errorf("%s with the unknown field %x: %+v, %v, want a refusal", s.name, field, got, err)
-			case !c.fixed && (err != nil || !reflect.DeepEqual(got, s.value)):
+			case !c.rejectsUnknownFields && (err != nil || !reflect.DeepEqual(got, s.value)):
 				t.Errorf("%s with the unknown field %x: %+v, %v, want %+v", s.name, field, got, err, s.value)
 			}
 		}

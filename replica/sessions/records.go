@@ -14,8 +14,8 @@ const RecordBytes = 128 << 20
 var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions " +
 	"that are not in use")
 
-// addRecords counts bytes of records towards a session and its user. A negative number releases them.
-func (t *Tracker) addRecords(timer *sessionTimer, bytes int) {
+// addRecordedBytes counts bytes of records towards a session and its user. A negative number releases them.
+func (t *Tracker) addRecordedBytes(timer *sessionTimer, bytes int) {
 	if timer == nil || bytes == 0 {
 		return
 	}

@@ -63,17 +63,17 @@ const (
 // when this is proposed. Whether the session ends depends on the order of the commands alone (section O of
 // docs/protocol.md).
 type Tracker struct {
-	state   *state.State
-	machine execution.StateMachine
-	history epaxos.History // the history of the current epoch
-	voters  int            // number of voters in the current epoch
+	state      *state.State
+	machine    execution.StateMachine
+	history    epaxos.History // the history of the current epoch
+	voterCount int            // number of voters in the current epoch
 
 	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
 
 	open          map[epaxos.SessionID]*sessionTimer
-	sessions      *share.Pool // counts the open sessions that are not leases
-	leases        *share.Pool
+	sessionPool   *share.Pool // counts the open sessions that are not leases
+	leasePool     *share.Pool
 	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
 	expiryNear    bool               // the last scan found a session that is about to end
 	leasesToCheck []epaxos.SessionID // leases that CleanUpLeases examines next
@@ -82,14 +82,14 @@ type Tracker struct {
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
 type sessionTimer struct {
 	user     string
-	lease    bool
+	isLease  bool
 	ttl      time.Duration
 	version  uint64
 	activeAt time.Duration
 	retryAt  time.Duration // we do not propose to end the session again before this time
 
-	recordedBytes int // bytes of its records
-	attachedKeys  int // keys that we have attached since we last examined the list
+	recordedBytes      int // bytes of its records
+	newlyAttachedCount int // keys that we have attached since we last examined the list
 }
 
 // ProposeFunc proposes an operation on a session. It returns false if the replica is overloaded.
@@ -106,11 +106,11 @@ func (t *Tracker) SetState(applied *state.State) { t.state = applied }
 
 // BeginEpoch sets the history and the number of voters of a new epoch.
 func (t *Tracker) BeginEpoch(history epaxos.History, voters int) {
-	t.history, t.voters = history, voters
+	t.history, t.voterCount = history, voters
 }
 
 // Counts returns the number of open sessions, not including leases, and the number of leases.
-func (t *Tracker) Counts() (sessions, leases int) { return t.sessions.Total(), t.leases.Total() }
+func (t *Tracker) Counts() (sessions, leases int) { return t.sessionPool.Total(), t.leasePool.Total() }
 
 // Quiet reports whether no session is about to end, so that ticks may be less frequent.
 func (t *Tracker) Quiet() bool { return !t.expiryNear }
@@ -118,17 +118,17 @@ func (t *Tracker) Quiet() bool { return !t.expiryNear }
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
-	t.sessions, t.leases = share.NewPool(Max), share.NewPool(LeasesMax)
+	t.sessionPool, t.leasePool = share.NewPool(Max), share.NewPool(LeasesMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	t.recordedBytes = map[string]int{}
 	var last *sessionTimer // its records follow its own key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
-			err := t.update(0, id, wire.SessionOpen)
+			err := t.updateSession(0, id, wire.SessionOpen)
 			last = t.open[id]
 			return err
 		}
-		t.addRecords(last, size)
+		t.addRecordedBytes(last, size)
 		return nil
 	})
 }
@@ -140,9 +140,9 @@ func (t *Tracker) Admit(u *wire.User, request *epaxos.Request) error {
 	case err != nil:
 		return fmt.Errorf("operation on session %v: %w", request.Session, err)
 	case op.Kind == wire.SessionOpen:
-		return t.sessions.CheckRoom(u.Name, u.Admin, ErrTooMany)
+		return t.sessionPool.CheckRoom(u.Name, u.Admin, ErrTooMany)
 	case op.Kind == wire.SessionGrantLease:
-		return t.leases.CheckRoom(u.Name, u.Admin, ErrTooManyLeases)
+		return t.leasePool.CheckRoom(u.Name, u.Admin, ErrTooManyLeases)
 	default:
 		return nil
 	}
@@ -158,13 +158,13 @@ func (t *Tracker) NoteExecuted(
 	}
 	for i := range command.Requests {
 		request, status := &command.Requests[i], results[i].Status
-		t.addRecords(t.open[request.Session], results[i].RecordedBytes)
+		t.addRecordedBytes(t.open[request.Session], results[i].RecordedBytes)
 		switch {
 		case request.Session.IsZero() || status == state.Deferred:
 		case status == state.Forbidden || status == state.SessionGone: // such a request does not renew the session (rule U6)
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)
-			if err := t.update(now, request.Session, op.Kind); err != nil {
+			if err := t.updateSession(now, request.Session, op.Kind); err != nil {
 				return err
 			}
 		default:
@@ -179,8 +179,8 @@ func (t *Tracker) NoteExecuted(
 	return nil
 }
 
-// update updates a session after an operation on it was executed.
-func (t *Tracker) update(now time.Duration, id epaxos.SessionID, kind wire.SessionKind) error {
+// updateSession updates a session after an operation on it was executed.
+func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wire.SessionOpKind) error {
 	session, found, err := t.state.Session(id)
 	if err != nil {
 		return err
@@ -189,17 +189,17 @@ func (t *Tracker) update(now time.Duration, id epaxos.SessionID, kind wire.Sessi
 	switch {
 	case !found && known:
 		t.addToPool(timer, -1)
-		t.addRecords(timer, -timer.recordedBytes)
+		t.addRecordedBytes(timer, -timer.recordedBytes)
 		delete(t.open, id)
 		return nil
 	case !found:
 		return nil
 	case !known:
-		timer = &sessionTimer{user: session.User, lease: session.Lease}
+		timer = &sessionTimer{user: session.User, isLease: session.IsLease}
 		t.addToPool(timer, 1)
 		t.open[id] = timer
 	}
-	timer.ttl = time.Duration(min(session.TTL, wire.LeaseTTLMax)) * time.Millisecond
+	timer.ttl = time.Duration(min(session.TTLMillis, wire.LeaseTTLMillisMax)) * time.Millisecond
 	if !id.InHistory(t.history) {
 		timer.ttl = min(timer.ttl, otherHistoryTTL)
 	}
@@ -233,10 +233,10 @@ func (t *Tracker) Revoke(user string) {
 }
 
 func (t *Tracker) addToPool(timer *sessionTimer, more int) {
-	if timer.lease {
-		t.leases.Add(timer.user, more)
+	if timer.isLease {
+		t.leasePool.Add(timer.user, more)
 	} else {
-		t.sessions.Add(timer.user, more)
+		t.sessionPool.Add(timer.user, more)
 	}
 }
 
@@ -282,7 +282,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
 			return // we try again in the next interval
 		}
-		timer.retryAt = now + max(timer.ttl/4*time.Duration(t.voters), expiryRetryDelay)
+		timer.retryAt = now + max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
 	}
 }
 
@@ -298,8 +298,8 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 		if timer == nil {
 			continue
 		}
-		if timer.attachedKeys++; timer.attachedKeys >= detachedKeysMin {
-			timer.attachedKeys = 0
+		if timer.newlyAttachedCount++; timer.newlyAttachedCount >= detachedKeysMin {
+			timer.newlyAttachedCount = 0
 			t.leasesToCheck = append(t.leasesToCheck, id)
 		}
 	}
@@ -315,7 +315,7 @@ func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 		if err != nil {
 			return err
 		}
-		if session.Keys < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
+		if session.KeyCount < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
 			continue
 		}
 		detached, err := t.state.CountDetached(t.machine, id)
@@ -334,7 +334,7 @@ func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.Se
 	next := make([]epaxos.SessionID, 0, wire.SessionsPageMax+1)
 	//lint:ordered the lowest are kept, in their order
 	for id, timer := range t.open {
-		if timer.lease != r.Leases || id.Compare(r.After) <= 0 {
+		if timer.isLease != r.ListLeases || id.Compare(r.After) <= 0 {
 			continue
 		}
 		at, _ := slices.BinarySearchFunc(next, id, epaxos.SessionID.Compare)
@@ -356,8 +356,8 @@ func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.Se
 		}
 		silent := now - t.open[id].activeAt
 		page.Sessions = append(page.Sessions, wire.SessionInfo{
-			ID: id, Holder: session.Holder, TTL: session.TTL, Keys: session.Keys,
-			Idle: uint64(silent.Milliseconds()),
+			ID: id, Holder: session.Holder, TTLMillis: session.TTLMillis, KeyCount: session.KeyCount,
+			IdleMillis: uint64(silent.Milliseconds()),
 		})
 	}
 	return page, nil

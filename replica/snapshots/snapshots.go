@@ -18,11 +18,11 @@ import (
 
 // Config limits the states that can be kept for reads by a replica. Zero values mean the defaults.
 type Config struct {
-	Max int // number of snapshots; default DefaultMax
-	// Bytes limits how much can be saved after a snapshot was created, or after that of an administrator was extended.
-	// If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of any data
-	// written since, even if it was overwritten. The default is DefaultBytes.
-	Bytes uint64
+	CountMax int // number of snapshots; default DefaultMax
+	// SavedBytesMax limits how much can be saved after a snapshot was created, or after that of an administrator was
+	// extended. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of
+	// any data written since, even if it was overwritten. The default is DefaultBytes.
+	SavedBytesMax uint64
 }
 
 const (
@@ -74,13 +74,13 @@ type Registry struct {
 }
 
 type snapshot struct {
-	id         epaxos.InstanceID
-	user       *wire.User // who created it, with the rights at that time
-	group      uint64
-	ttl        time.Duration
-	expiresAt  time.Duration
-	savedAtPin uint64 // Registry.savedBytes when the snapshot was made
-	savedLimit uint64 // value of Registry.savedBytes at which we drop it
+	id              epaxos.InstanceID
+	user            *wire.User // who created it, with the rights at that time
+	logGroup        uint64
+	ttl             time.Duration
+	expiresAt       time.Duration
+	savedBytesAtPin uint64 // Registry.savedBytes when the snapshot was made
+	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
 }
 
 type droppedSnapshot struct {
@@ -90,7 +90,7 @@ type droppedSnapshot struct {
 
 // NewRegistry returns an empty registry that pins states in store.
 func NewRegistry(store storage.Store, c Config) *Registry {
-	c.Max, c.Bytes = cmp.Or(c.Max, DefaultMax), cmp.Or(c.Bytes, DefaultBytes)
+	c.CountMax, c.SavedBytesMax = cmp.Or(c.CountMax, DefaultMax), cmp.Or(c.SavedBytesMax, DefaultBytes)
 	return &Registry{config: c, store: store}
 }
 
@@ -100,13 +100,13 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 	if i < 0 {
 		return 0, "", false
 	}
-	return r.pinned[i].group, r.pinned[i].user.Name, true
+	return r.pinned[i].logGroup, r.pinned[i].user.Name, true
 }
 
 // Checksum returns the checksum of the state at the last snapshot of an administrator.
 func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 
-// NoteSaved counts saved bytes towards Config.Bytes.
+// NoteSaved counts saved bytes towards Config.SavedBytesMax.
 func (r *Registry) NoteSaved(bytes int) { r.savedBytes += uint64(bytes) }
 
 // HasPending reports whether an executed snapshot waits for PinPending.
@@ -135,7 +135,7 @@ func (r *Registry) recordDrop(id epaxos.InstanceID, reason error) {
 
 // Admit returns an error if a user may not create another snapshot now.
 func (r *Registry) Admit(u *wire.User) error {
-	pool := share.NewPool(r.config.Max)
+	pool := share.NewPool(r.config.CountMax)
 	for i := range r.pinned {
 		pool.Add(r.pinned[i].user.Name, 1)
 	}
@@ -145,7 +145,7 @@ func (r *Registry) Admit(u *wire.User) error {
 // AddPending records an executed snapshot. The caller must save the state and then call PinPending.
 func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, ttl uint64) {
 	s := snapshot{id: id, user: user}
-	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMax)) * time.Millisecond
+	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMillisMax)) * time.Millisecond
 	if n := len(r.pending); n > 0 && r.pending[n-1].id == id { // several in one command
 		r.pending[n-1].ttl = max(r.pending[n-1].ttl, s.ttl)
 		return
@@ -167,7 +167,7 @@ func (r *Registry) drop(reason error, matches func(*snapshot) bool) {
 		if !matches(&s) {
 			return false
 		}
-		r.store.Unpin(s.group)
+		r.store.Unpin(s.logGroup)
 		r.recordDrop(s.id, reason)
 		return true
 	})
@@ -193,7 +193,7 @@ func (r *Registry) Revoke(user string) {
 // Expire drops the snapshots whose time or space is used up.
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
-	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedLimit })
+	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
@@ -209,7 +209,7 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 	s := &r.pinned[i]
 	s.expiresAt = max(s.expiresAt, now+ttl)
 	if s.user.Admin { // any reader could otherwise fill the disk with what others overwrite
-		s.savedLimit = r.savedBytes + r.config.Bytes
+		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
 	}
 	return nil
 }
@@ -225,8 +225,8 @@ func (r *Registry) PinPending(now time.Duration) {
 			r.recordDrop(s.id, errCountLimit)
 			continue
 		}
-		s.group, s.expiresAt = r.store.Pin(), now+s.ttl
-		s.savedAtPin, s.savedLimit = r.savedBytes, r.savedBytes+r.config.Bytes
+		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
+		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
 		r.pinned = append(r.pinned, s)
 	}
 	r.pending = r.pending[:0]
@@ -234,16 +234,16 @@ func (r *Registry) PinPending(now time.Duration) {
 
 // Status describes a snapshot for operators.
 type Status struct {
-	ID    epaxos.InstanceID
-	Left  time.Duration // time until the snapshot expires
-	Bytes uint64        // saved since; the store cannot free this space while the snapshot exists
+	ID              epaxos.InstanceID
+	TimeLeft        time.Duration // time until the snapshot expires
+	BytesSavedSince uint64        // saved since; the store cannot free this space while the snapshot exists
 }
 
 // Status describes the pinned snapshots.
 func (r *Registry) Status(now time.Duration) []Status {
 	all := make([]Status, len(r.pinned))
 	for i, s := range r.pinned {
-		all[i] = Status{ID: s.id, Left: s.expiresAt - now, Bytes: r.savedBytes - s.savedAtPin}
+		all[i] = Status{ID: s.id, TimeLeft: s.expiresAt - now, BytesSavedSince: r.savedBytes - s.savedBytesAtPin}
 	}
 	return all
 }

@@ -19,8 +19,8 @@ import (
 
 // Config configures the expiry of keys.
 type Config struct {
-	Bytes      int           // memory for timers; the default is DefaultBytes
-	Checkpoint time.Duration // how often we store the remaining time of a key; the default is an hour
+	MemoryBytes        int           // memory for timers; the default is DefaultBytes
+	CheckpointInterval time.Duration // how often we store the remaining time of a key; the default is an hour
 }
 
 // DefaultBytes is enough for about three million short keys.
@@ -31,10 +31,10 @@ var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, o
 	"limits.expiry_bytes and limits.memory")
 
 const (
-	timerBytes         = 160      // memory for a timer, without its key
-	timersPerTick      = 4096     // timers read from the state after a start
-	batchBytesMax      = 32 << 10 // size of the keys in one command
-	batchesInFlightMax = 8        // expiry commands that are proposed and not executed
+	timerBytes          = 160      // memory for a timer, without its key
+	timersLoadedPerTick = 4096     // timers read from the state after a start
+	batchBytesMax       = 32 << 10 // size of the keys in one command
+	batchesInFlightMax  = 8        // expiry commands that are proposed and not executed
 	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
 	takeoverDelay = time.Second
 )
@@ -45,18 +45,18 @@ type timer struct {
 	user      string // who first gave the key a TTL; empty if that was before our start
 	expiresAt time.Duration
 	dueAt     time.Duration // expiresAt, or the next checkpoint if that is earlier
-	index     int           // position in the queue, or -1
+	heapIndex int           // position in the queue, or -1
 }
 
 // Timers contains a timer for each key that expires.
 //
-// Invariant: each timer of byKey is in queue, or in a batch of proposed.
+// Invariant: each timer of byKey is in queue, or in proposedBatches.
 type Timers struct {
-	config   Config
-	byKey    map[string]*timer // nil before the first tick
-	queue    timerQueue
-	proposed []expiryBatch
-	bytes    *share.Pool
+	config          Config
+	byKey           map[string]*timer // nil before the first tick
+	queue           timerQueue
+	proposedBatches []expiryBatch
+	memoryPool      *share.Pool
 
 	loadCursor    string        // where load continues
 	loaded        bool          // we have read all timers of the state
@@ -71,8 +71,8 @@ type expiryBatch struct {
 
 // NewTimers returns an empty set of timers. ProposeExpiry loads those of the state.
 func NewTimers(c Config) *Timers {
-	c.Bytes, c.Checkpoint = cmp.Or(c.Bytes, DefaultBytes), cmp.Or(c.Checkpoint, time.Hour)
-	return &Timers{config: c, bytes: share.NewPool(c.Bytes)}
+	c.MemoryBytes, c.CheckpointInterval = cmp.Or(c.MemoryBytes, DefaultBytes), cmp.Or(c.CheckpointInterval, time.Hour)
+	return &Timers{config: c, memoryPool: share.NewPool(c.MemoryBytes)}
 }
 
 // Len returns the number of timers.
@@ -90,7 +90,7 @@ func (ts *Timers) load(now time.Duration, applied *state.State) error {
 	seen := 0
 	ts.loaded = true
 	return applied.Timers(ts.loadCursor, func(t wire.Timer) bool {
-		if seen++; seen > timersPerTick {
+		if seen++; seen > timersLoadedPerTick {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
 		}
@@ -104,23 +104,23 @@ func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	if ts.byKey == nil {
 		return // load finds it
 	}
-	ends := now + time.Duration(to.Remaining)*time.Millisecond
+	ends := now + time.Duration(to.RemainingMillis)*time.Millisecond
 	if old := ts.byKey[to.Key]; old != nil {
 		if old.SameExpiry(&to) {
 			ends = min(ends, old.expiresAt)
 		}
-		if old.index >= 0 {
-			heap.Remove(&ts.queue, old.index)
+		if old.heapIndex >= 0 {
+			heap.Remove(&ts.queue, old.heapIndex)
 		}
 		delete(ts.byKey, to.Key)
 		user = old.user
-		ts.bytes.Add(user, -timerBytes-len(to.Key))
+		ts.memoryPool.Add(user, -timerBytes-len(to.Key))
 	}
-	if to.TTL > 0 {
-		t := &timer{Timer: to, user: user, expiresAt: ends, dueAt: min(ends, now+ts.config.Checkpoint)}
+	if to.TTLMillis > 0 {
+		t := &timer{Timer: to, user: user, expiresAt: ends, dueAt: min(ends, now+ts.config.CheckpointInterval)}
 		heap.Push(&ts.queue, t)
 		ts.byKey[to.Key] = t
-		ts.bytes.Add(user, timerBytes+len(to.Key))
+		ts.memoryPool.Add(user, timerBytes+len(to.Key))
 	}
 }
 
@@ -132,7 +132,7 @@ func (ts *Timers) takeBatch(now, dueBy time.Duration) (taken []*timer, control *
 	control = &wire.Control{Kind: wire.ControlExpire}
 	for size := 0; ts.dueBy(dueBy) && len(taken) < wire.TimersMax && size < batchBytesMax; {
 		t := heap.Pop(&ts.queue).(*timer)
-		t.Remaining = uint64(max(t.expiresAt-now+time.Millisecond-1, 0) / time.Millisecond)
+		t.RemainingMillis = uint64(max(t.expiresAt-now+time.Millisecond-1, 0) / time.Millisecond)
 		taken, control.Timers = append(taken, t), append(control.Timers, t.Timer)
 		size += len(t.Key)
 	}
@@ -150,19 +150,19 @@ func (ts *Timers) requeue(taken []*timer) {
 
 // NoteExecuted ends an executed proposal of this replica. Timers that it has not changed return to the queue.
 func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
-	if i := slices.IndexFunc(ts.proposed, func(e expiryBatch) bool { return e.proposal == id }); i >= 0 {
-		ts.requeue(ts.proposed[i].timers)
-		ts.proposed = slices.Delete(ts.proposed, i, i+1)
+	if i := slices.IndexFunc(ts.proposedBatches, func(e expiryBatch) bool { return e.proposal == id }); i >= 0 {
+		ts.requeue(ts.proposedBatches[i].timers)
+		ts.proposedBatches = slices.Delete(ts.proposedBatches, i, i+1)
 	}
 }
 
 // AbortProposals returns all proposed timers to the queue. The caller must call it at the end of an epoch, because the
 // proposals may never be executed.
 func (ts *Timers) AbortProposals() {
-	for _, e := range ts.proposed {
+	for _, e := range ts.proposedBatches {
 		ts.requeue(e.timers)
 	}
-	ts.proposed = nil
+	ts.proposedBatches = nil
 }
 
 // Quiet reports whether the timers can do without frequent ticks.
@@ -170,7 +170,7 @@ func (ts *Timers) Quiet(now time.Duration) bool { return ts.loaded && !ts.dueBy(
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
 func (ts *Timers) Admit(u *wire.User, m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
-	if ts.bytes.Room(u.Name, u.Admin) > 0 {
+	if ts.memoryPool.Room(u.Name, u.Admin) > 0 {
 		return nil
 	}
 	untimed := func(a epaxos.Access) bool {
@@ -193,14 +193,14 @@ func (ts *Timers) ProposeExpiry(now time.Duration, applied *state.State, rank in
 		return err
 	}
 	dueBy := now - time.Duration(rank)*takeoverDelay
-	for ts.dueBy(dueBy) && ts.peerExpiredAt <= dueBy && len(ts.proposed) < batchesInFlightMax {
+	for ts.dueBy(dueBy) && ts.peerExpiredAt <= dueBy && len(ts.proposedBatches) < batchesInFlightMax {
 		taken, control := ts.takeBatch(now, dueBy)
 		id, ok := propose(control)
 		if !ok {
 			ts.requeue(taken)
 			break
 		}
-		ts.proposed = append(ts.proposed, expiryBatch{id, taken})
+		ts.proposedBatches = append(ts.proposedBatches, expiryBatch{id, taken})
 	}
 	return nil
 }
@@ -221,17 +221,17 @@ func (q timerQueue) Less(i, j int) bool { return q[i].dueAt < q[j].dueAt }
 
 func (q timerQueue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].index, q[j].index = i, j
+	q[i].heapIndex, q[j].heapIndex = i, j
 }
 
 func (q *timerQueue) Push(x any) {
 	t := x.(*timer)
-	t.index, *q = len(*q), append(*q, t)
+	t.heapIndex, *q = len(*q), append(*q, t)
 }
 
 func (q *timerQueue) Pop() any {
 	last := len(*q) - 1
 	t := (*q)[last]
-	(*q)[last], *q, t.index = nil, (*q)[:last], -1
+	(*q)[last], *q, t.heapIndex = nil, (*q)[:last], -1
 	return t
 }

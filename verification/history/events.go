@@ -96,8 +96,8 @@ type span struct {
 
 func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {
 	s := span{node: node, from: op.Key, end: op.End, pairs: r.Pairs}
-	if r.Next != nil {
-		s.end = r.Next
+	if r.NextKey != nil {
+		s.end = r.NextKey
 	}
 	if uint64(len(r.Pairs)) != r.Count {
 		s.deletes = op.Kind == wire.OpDeleteRange

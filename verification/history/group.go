@@ -185,7 +185,7 @@ func (s groupState) applyRange(g keyGroup, op *wire.Op) wire.Result {
 			continue
 		}
 		if op.Limit > 0 && result.Count == op.Limit {
-			result.Next = []byte(g[i])
+			result.NextKey = []byte(g[i])
 			break
 		}
 		result.Count++

@@ -171,7 +171,7 @@ func (s keyState) satisfies(c *wire.Compare) bool {
 // equalResults compares the parts of two results that are visible to clients.
 func equalResults(a, b *wire.Result) bool {
 	return a.Status == b.Status && a.Found == b.Found && a.Version == b.Version && bytes.Equal(a.Value, b.Value) &&
-		a.Count == b.Count && bytes.Equal(a.Next, b.Next) && slices.EqualFunc(a.Pairs, b.Pairs, equalPairs)
+		a.Count == b.Count && bytes.Equal(a.NextKey, b.NextKey) && slices.EqualFunc(a.Pairs, b.Pairs, equalPairs)
 }
 
 func equalPairs(a, b wire.Pair) bool {

@@ -45,7 +45,7 @@ func rangeResult(key string, version uint64) wire.Result {
 }
 func partialRangeResult(key string, version uint64, next string) wire.Result {
 	r := rangeResult(key, version)
-	r.Next = []byte(next)
+	r.NextKey = []byte(next)
 	return r
 }
 func writeResult(version uint64) wire.Result {

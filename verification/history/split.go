@@ -66,8 +66,8 @@ func (o Operation) splitRange(all []string) []Operation {
 		return []Operation{o}
 	}
 	end := o.Op.End
-	if o.Result.Next != nil {
-		end = o.Result.Next
+	if o.Result.NextKey != nil {
+		end = o.Result.NextKey
 	}
 	pairs := map[string]*wire.Pair{}
 	for i := range o.Result.Pairs {

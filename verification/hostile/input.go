@@ -162,7 +162,7 @@ func (in *FuzzInput) Message() epaxos.Message {
 	case 8:
 		return in.validateReply()
 	case 9:
-		return epaxos.Waiting{ID: in.ID(), Count: in.IntN(8)}
+		return epaxos.Waiting{ID: in.ID(), InitialVotes: in.IntN(8)}
 	case 10:
 		return epaxos.Refusal{ID: in.ID(), Promised: in.Ballot()}
 	case 11:

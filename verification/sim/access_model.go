@@ -16,30 +16,30 @@ import (
 // when the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them,
 // too.
 type accessModel struct {
-	sim         *simulator
-	rights      [][len(tenantNames)]userRights // the rights of all users at the start, and after each change
-	changes     map[epaxos.InstanceID]int      // index in rights after the command
-	owners      map[epaxos.SessionID]*sessionOwnership
-	keys        map[string]leasedKey
-	takesEffect map[requestPosition]bool   // whether the state machine gets the request
-	versions    map[requestPosition]uint64 // the version that a put returns; 0 if its lease is gone
-	clockSkewed bool                       // some clock has been wrong
+	sim              *simulator
+	rightsHistory    [][len(tenantNames)]userRights // the rights of all users at the start, and after each change
+	rightsIndexAfter map[epaxos.InstanceID]int      // index in rights after the command
+	owners           map[epaxos.SessionID]*sessionOwnership
+	keys             map[string]leasedKey
+	takesEffect      map[requestPosition]bool   // whether the state machine gets the request
+	putVersions      map[requestPosition]uint64 // the version that a put returns; 0 if its lease is gone
+	clockSkewed      bool                       // some clock has been wrong
 }
 
 // userRights describes one user.
 type userRights struct {
-	read, write uint // a bit for each of tenantPrefixes; read includes write
-	notBefore   uint64
-	revocations int
+	readMask, writeMask uint // a bit for each of tenantPrefixes; read includes write
+	notBefore           uint64
+	revocationCount     int
 }
 
 // sessionOwnership is what rules T and U add to a session.
 type sessionOwnership struct {
-	user         string
-	revocations  int // the user's revocation count when the session was opened
-	ttl          time.Duration
-	renewedAt    time.Duration // no replica has executed its newest version earlier
-	attachedKeys []string      // keys that were put with it
+	user              string
+	revocationsAtOpen int // the user's revocation count when the session was opened
+	ttl               time.Duration
+	renewedAt         time.Duration // no replica has executed its newest version earlier
+	attachedKeys      []string      // keys that were put with it
 }
 
 type leasedKey struct {
@@ -49,13 +49,15 @@ type leasedKey struct {
 
 func newAccessModel(sim *simulator) *accessModel {
 	return &accessModel{
-		sim: sim, rights: make([][len(tenantNames)]userRights, 1), changes: map[epaxos.InstanceID]int{},
+		sim: sim, rightsHistory: make([][len(tenantNames)]userRights, 1), rightsIndexAfter: map[epaxos.InstanceID]int{},
 		owners: map[epaxos.SessionID]*sessionOwnership{}, keys: map[string]leasedKey{},
-		takesEffect: map[requestPosition]bool{}, versions: map[requestPosition]uint64{},
+		takesEffect: map[requestPosition]bool{}, putVersions: map[requestPosition]uint64{},
 	}
 }
 
-func (m *accessModel) currentRights() [len(tenantNames)]userRights { return m.rights[len(m.rights)-1] }
+func (m *accessModel) currentRights() [len(tenantNames)]userRights {
+	return m.rightsHistory[len(m.rightsHistory)-1]
+}
 
 // tenantOf returns the index of a user, or -1 for one without restrictions.
 func tenantOf(user string) int { return slices.Index(tenantNames[:], user) }
@@ -72,7 +74,7 @@ func prefixBits(keys ...string) (bits uint) {
 
 // applyControl applies the changes of rights in a command (rules U1, U11 and U13).
 func (m *accessModel) applyControl(v *graph.Vertex) {
-	if m.changes[v.ID] != 0 {
+	if m.rightsIndexAfter[v.ID] != 0 {
 		return
 	}
 	for i := range v.Command.Requests {
@@ -83,19 +85,19 @@ func (m *accessModel) applyControl(v *graph.Vertex) {
 		all := m.currentRights()
 		r := &all[tenantOf(c.User.Name)]
 		old := *r
-		r.write = prefixBits(c.User.Write...)
-		if r.read = r.write | prefixBits(c.User.Read...); r.read == 0 {
-			r.notBefore = max(c.User.NotBefore, old.notBefore+uint64(min(old.read, 1)))
+		r.writeMask = prefixBits(c.User.Write...)
+		if r.readMask = r.writeMask | prefixBits(c.User.Read...); r.readMask == 0 {
+			r.notBefore = max(c.User.NotBefore, old.notBefore+uint64(min(old.readMask, 1)))
 		}
-		if old.read&^r.read != 0 || old.write&^r.write != 0 {
-			r.revocations++
+		if old.readMask&^r.readMask != 0 || old.writeMask&^r.writeMask != 0 {
+			r.revocationCount++
 			for id, o := range m.owners {
 				if o.user == c.User.Name {
 					o.ttl, m.sim.checker.sessions.byID[id].mustExpire = min(o.ttl, 10*time.Second), true
 				}
 			}
 		}
-		m.changes[v.ID], m.rights = len(m.rights), append(m.rights, all)
+		m.rightsIndexAfter[v.ID], m.rightsHistory = len(m.rightsHistory), append(m.rightsHistory, all)
 	}
 }
 
@@ -107,16 +109,17 @@ func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status s
 	}
 	operates := request.Number == 0 && !request.Session.IsZero()
 	switch o := m.owners[request.Session]; {
-	case r.read == 0, request.Issued != 0 && request.Issued < r.notBefore, operates && foreign(request.Session):
+	case r.readMask == 0, request.CertIssuedAt != 0 && request.CertIssuedAt < r.notBefore,
+		operates && foreign(request.Session):
 		return state.Forbidden, false
 	case operates:
 		return state.Executed, false
-	case o != nil && (o.user != request.User || o.revocations != r.revocations):
+	case o != nil && (o.user != request.User || o.revocationsAtOpen != r.revocationCount):
 		return state.SessionGone, false
 	}
 	op, _ := wire.DecodeOp(request.Payload) // tenants only send valid ones
 	bit := prefixBits(string(op.Key))
-	if r.read&bit == 0 || !op.ReadsOnly() && r.write&bit == 0 || foreign(op.Lease) {
+	if r.readMask&bit == 0 || !op.ReadsOnly() && r.writeMask&bit == 0 || foreign(op.Lease) {
 		return state.Forbidden, request.Number != 0
 	}
 	return state.Executed, false
@@ -127,18 +130,18 @@ func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status s
 // they execute.
 func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, got state.Status) {
 	if got == state.Forbidden {
-		m.sim.report.Denied++
+		m.sim.report.DeniedRequests++
 	}
 	if op, err := wire.DecodeOp(request.Payload); got != state.Executed && (err != nil || !op.ReadsOnly()) {
 		return
 	}
-	for _, all := range m.rights[since:] {
+	for _, all := range m.rightsHistory[since:] {
 		if want, _ := m.authorize(request, all[tenantOf(request.User)]); want == got {
 			return
 		}
 	}
 	m.sim.failf("rights", "r%d answers %+v with status %d; the rights of %v were %+v",
-		replicaOf(host), *request, got, tenantNames, m.rights[since:])
+		replicaOf(host), *request, got, tenantNames, m.rightsHistory[since:])
 }
 
 // applies reports whether the state machine must get a request.
@@ -175,10 +178,10 @@ func (m *accessModel) applyRequest(v *graph.Vertex, i int) bool {
 	return applies
 }
 
-// revocations returns how often a user has lost a right.
-func (m *accessModel) revocations(user string) int {
+// revocationCount returns how often a user has lost a right.
+func (m *accessModel) revocationCount(user string) int {
 	if i := tenantOf(user); i >= 0 {
-		return m.currentRights()[i].revocations
+		return m.currentRights()[i].revocationCount
 	}
 	return 0
 }
@@ -186,16 +189,16 @@ func (m *accessModel) revocations(user string) int {
 // applyPut applies a permitted put (rules T1 and T2).
 func (m *accessModel) applyPut(at requestPosition, op *wire.Op) {
 	check, key := &m.sim.checker, string(op.Key)
-	check.keys.recorded[at], m.versions[at] = true, 0
+	check.keyHistories.recorded[at], m.putVersions[at] = true, 0
 	if o := m.owners[op.Lease]; o != nil {
-		if check.sessions.byID[op.Lease].ended || o.revocations != m.revocations(o.user) {
+		if check.sessions.byID[op.Lease].ended || o.revocationsAtOpen != m.revocationCount(o.user) {
 			return
 		}
 		o.attachedKeys = append(o.attachedKeys, key)
 	}
 	version := m.keys[key].version + 1
-	m.keys[key], m.versions[at] = leasedKey{version, op.Lease}, version
-	check.keys.add(key, keyWrite{id: at.id, kind: writePut, value: string(op.Value), version: version})
+	m.keys[key], m.putVersions[at] = leasedKey{version, op.Lease}, version
+	check.keyHistories.add(key, keyWrite{id: at.id, kind: writePut, value: string(op.Value), version: version})
 }
 
 // applySessionOp applies a permitted operation on a session or lease (rules T3 to T6).
@@ -209,14 +212,17 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 	switch {
 	case o == nil && op.Kind.Opens():
 		o = &sessionOwnership{
-			user: request.User, revocations: m.revocations(request.User), ttl: time.Duration(op.TTL) * time.Millisecond,
+			user: request.User, revocationsAtOpen: m.revocationCount(request.User),
+			ttl: time.Duration(op.TTLMillis) * time.Millisecond,
 		}
 		m.owners[id], o.renewedAt = o, m.sim.now
-	case o == nil, sessions.byID[id].ended, op.Kind == wire.SessionKeepAlive && o.revocations != m.revocations(o.user):
+	case o == nil, sessions.byID[id].ended,
+		op.Kind == wire.SessionKeepAlive && o.revocationsAtOpen != m.revocationCount(o.user):
 		return
 	case op.Kind == wire.SessionKeepAlive:
 		o.renewedAt = m.sim.now
-	case op.Kind == wire.SessionInspect && (tenantOf(request.User) < 0 || o.revocations == m.revocations(o.user)):
+	case op.Kind == wire.SessionInspect &&
+		(tenantOf(request.User) < 0 || o.revocationsAtOpen == m.revocationCount(o.user)):
 		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool { // detached keys that it may read
 			return m.keys[key].lease != id && v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}})
 		})
@@ -232,7 +238,7 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 	for _, key := range o.attachedKeys {
 		if k := m.keys[key]; k.lease == id {
 			m.keys[key] = leasedKey{version: k.version + 1}
-			m.sim.checker.keys.add(key, keyWrite{id: v.ID, kind: writeDelete, version: k.version + 1})
+			m.sim.checker.keyHistories.add(key, keyWrite{id: v.ID, kind: writeDelete, version: k.version + 1})
 			m.sim.report.LeasedKeysDeleted++
 		}
 	}
@@ -241,20 +247,20 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 // checkResult checks the result of a tenant's put. Its version shows whether leases have deleted the key as often as
 // they must.
 func (m *accessModel) checkResult(host int, at requestPosition, body []byte) {
-	want, predicted := m.versions[at]
+	want, predicted := m.putVersions[at]
 	if !predicted {
 		return
 	}
 	got, err := wire.DecodeResult(body)
 	if err != nil || (want == 0) != (got.Status == wire.OpLeaseGone) || want != 0 && got.Version != want {
 		m.sim.failf("leases", "request %d of %v returns %+v at r%d, want version %d (0 if its lease is gone)",
-			at.request, at.id, got, replicaOf(host), want)
+			at.requestIndex, at.id, got, replicaOf(host), want)
 	}
 }
 
 // checkKeys compares the keys of tenants on an idle replica with the model.
 func (m *accessModel) checkKeys(host int) {
-	for _, key := range m.sim.checker.keys.names {
+	for _, key := range m.sim.checker.keyHistories.keysInOrder {
 		want, predicted := m.keys[key]
 		if !predicted {
 			continue
@@ -262,7 +268,7 @@ func (m *accessModel) checkKeys(host int) {
 		op, f := getOp([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
 		body, err := state.Query(m.sim.hosts[host].disk.Store, nil, kv.Machine{}, f, wire.AppendOp(nil, &op))
 		got, _ := wire.DecodeResult(body)
-		writes := m.sim.checker.keys.keys[key].writes
+		writes := m.sim.checker.keyHistories.keys[key].writes
 		exists := writes[len(writes)-1].kind == writePut
 		if err != nil || got.Found != exists || exists && want != (leasedKey{got.Version, got.Lease}) {
 			m.sim.failf("leases", "r%d ends with %q as %+v, %v; want %+v, found %v",

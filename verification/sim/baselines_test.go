@@ -20,12 +20,12 @@ import (
 
 // baseline is one of these protocols, perhaps with a planted bug.
 type baseline struct {
-	name      string
-	kind      paxos.Kind
-	quorums   func(n int) paxos.Quorums
-	unchecked bool // the quorums need not intersect
-	noRestore bool // a restart loses everything
-	noSync    bool // votes are sent before they are synced
+	name            string
+	kind            paxos.Kind
+	quorums         func(n int) paxos.Quorums
+	skipQuorumCheck bool // the quorums need not intersect
+	noRestore       bool // a restart loses everything
+	noSync          bool // votes are sent before they are synced
 }
 
 func baselines() []baseline {
@@ -54,13 +54,13 @@ func (l noSyncCore) Ready() epaxos.Ready {
 }
 
 // protocol returns the protocol for a cluster of n replicas.
-func (b baseline) protocol(n int) *protocol {
+func (b baseline) protocol(n int) *baselineProtocol {
 	q := b.quorums(n)
-	return &protocol{
+	return &baselineProtocol{
 		faultsTolerated: n - max(q.Prepare, q.Accept),
 		newCore: func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error) {
 			seat, err := paxos.NewAdapter(paxos.Config{
-				Kind: b.kind, ID: id, Quorums: q, Rand: r, Succession: m.Voters, AllowUnsafeQuorums: b.unchecked,
+				Kind: b.kind, ID: id, Quorums: q, Rand: r, Succession: m.Voters, AllowUnsafeQuorums: b.skipQuorumCheck,
 				Limits: paxos.Limits{InFlight: s.limits.InFlight, Pack: s.limits.Pack, Queue: s.limits.Queue},
 				Timing: paxos.Timing{
 					Resend: s.timing.Resend, Fetch: s.timing.Fetch, Stagger: s.timing.Stagger, Gossip: s.timing.Gossip,
@@ -130,11 +130,11 @@ func TestBrokenBaselines(t *testing.T) {
 		n     int
 		first uint64 // the seed that found it last time
 	}{
-		{baseline{name: "basic with small quorums", kind: paxos.KindBasic, quorums: small, unchecked: true}, 5, 1},
-		{baseline{name: "multi with small quorums", kind: paxos.KindMulti, quorums: small, unchecked: true}, 5, 9},
-		{baseline{name: "flexible with quorums that do not intersect", kind: paxos.KindMulti, unchecked: true,
+		{baseline{name: "basic with small quorums", kind: paxos.KindBasic, quorums: small, skipQuorumCheck: true}, 5, 1},
+		{baseline{name: "multi with small quorums", kind: paxos.KindMulti, quorums: small, skipQuorumCheck: true}, 5, 9},
+		{baseline{name: "flexible with quorums that do not intersect", kind: paxos.KindMulti, skipQuorumCheck: true,
 			quorums: quorums(func(q *paxos.Quorums) { q.Prepare, q.Accept = 3, 2 })}, 5, 204},
-		{baseline{name: "fast with majorities", kind: paxos.KindFast, unchecked: true,
+		{baseline{name: "fast with majorities", kind: paxos.KindFast, skipQuorumCheck: true,
 			quorums: quorums(func(q *paxos.Quorums) { q.Fast = 3 })}, 5, 20},
 		{baseline{name: "basic without memory", kind: paxos.KindBasic, quorums: paxos.Majority, noRestore: true}, 3, 5},
 		{baseline{name: "multi without memory", kind: paxos.KindMulti, quorums: paxos.Majority, noRestore: true}, 3, 2},

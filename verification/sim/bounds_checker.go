@@ -14,7 +14,7 @@ type boundsChecker struct {
 type hostBounds struct {
 	limits       epaxos.Limits
 	inFlight     map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writers      map[pointKey]int                      // commands of inFlight that write a key, not counting adds
+	writerCounts map[pointKey]int                      // commands of inFlight that write a key, not counting adds
 	lastStats    epaxos.Stats
 	highestSlots epaxos.Dependencies
 }
@@ -28,7 +28,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 		b.hosts = append(b.hosts, nil)
 	}
 	b.hosts[host] = &hostBounds{
-		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writers: map[pointKey]int{},
+		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[pointKey]int{},
 		highestSlots: make(epaxos.Dependencies, m.N()),
 	}
 }
@@ -43,12 +43,12 @@ func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	}
 	h.inFlight[r.ID] = r.Command
 	for key, mode := range modesOf(r.Command) {
-		if n := h.writers[key]; n >= h.limits.InFlightPerKey {
+		if n := h.writerCounts[key]; n >= h.limits.InFlightPerKey {
 			return violationf("boundedness", "r%d leads %d commands that write %q and are not executed; at most %d",
 				r.ID.Replica, n+1, key.key, h.limits.InFlightPerKey)
 		}
 		if mode == epaxos.Write {
-			h.writers[key]++
+			h.writerCounts[key]++
 		}
 	}
 	if v := b.checkBudgets(h, r); v != nil {
@@ -71,7 +71,7 @@ func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 	delete(h.inFlight, id)
 	for key, mode := range modesOf(command) {
 		if mode == epaxos.Write {
-			h.writers[key]--
+			h.writerCounts[key]--
 		}
 	}
 }
@@ -115,9 +115,9 @@ func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, tops epaxos.Dependen
 	case s.InFlight == 0 && s.InFlightBytes != 0 || s.InFlightBytes < 0 || s.Queued < 0:
 		return violationf("boundedness", "r%d accounts for %d instances of %d bytes in flight and %d requests queued",
 			id, s.InFlight, s.InFlightBytes, s.Queued)
-	case s.Led < before.Led || s.Led < s.Fast+s.Slow:
+	case s.Led < before.Led || s.Led < s.FastCommits+s.SlowCommits:
 		return violationf("boundedness", "r%d has led %d instances, decided %d fast and %d slowly; before %d",
-			id, s.Led, s.Fast, s.Slow, before.Led)
+			id, s.Led, s.FastCommits, s.SlowCommits, before.Led)
 	case !tops.CoversAll(h.highestSlots):
 		return violationf("promise", "r%d knew of slots up to %v and now up to %v", id, h.highestSlots, tops)
 	}

@@ -23,18 +23,18 @@ import (
 // smallBudgetMax is enough for the ordinary requests of a run with scaled-down budgets.
 const smallBudgetMax = 32 << 10
 
-// attemptKind is what its budget does to a request of a command.
-type attemptKind uint8
+// budgetOutcome is what its budget does to a request of a command.
+type budgetOutcome uint8
 
 const (
-	attemptFits    attemptKind = iota
-	attemptUndone              // the state machine is called, and exceeds the budget
-	attemptSkipped             // the recorded result exceeds the budget
+	withinBudget      budgetOutcome = iota
+	overBudgetUndone                // the state machine is called, and exceeds the budget
+	overBudgetSkipped               // the recorded result exceeds the budget
 )
 
 // maybePad sometimes makes the value of a put longer.
 func (c *client) maybePad(op wire.Op) wire.Op {
-	if n := c.sim.setup.padding; n > 0 && c.rand.IntN(2+n>>12) == 0 {
+	if n := c.sim.setup.paddingBytes; n > 0 && c.rand.IntN(2+n>>12) == 0 {
 		op.Value = append(op.Value, bytes.Repeat([]byte{'.'}, n)...)
 	}
 	return op
@@ -50,7 +50,7 @@ func (c *client) maybeExceedBudget(i int) {
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.sharedKey())}, scans...)})
 	footprint, _ := kv.Machine{}.Footprint(payload)
 	sim.checker.cancelled[string(payload)] = true
-	for range 2*replica.DeferredBudgets + 1 {
+	for range 2*replica.DeferredBudgetFactor + 1 {
 		sim.seq++
 		id := epaxos.ProposalID(sim.seq)
 		sim.hosts[i].abandoned[id] = true
@@ -58,9 +58,9 @@ func (c *client) maybeExceedBudget(i int) {
 	}
 }
 
-// attemptsOf returns the kind of each request of a command that is about to be executed.
-func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
-	if known := o.sim.checker.attempts[v.ID]; known != nil {
+// budgetOutcomesOf returns the kind of each request of a command that is about to be executed.
+func (o *checkedOrder) budgetOutcomesOf(v *graph.Vertex) []budgetOutcome {
+	if known := o.sim.checker.budgetOutcomes[v.ID]; known != nil {
 		return known
 	}
 	command := epaxos.Command{Requests: slices.Clone(v.Command.Requests), Footprint: v.Command.Footprint}
@@ -71,7 +71,7 @@ func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
 	st := state.New(stateReader{o.state})
 	st.SetBudgets(budgets)
 	results, err := st.Execute(machine, &graph.Vertex{ID: v.ID, Command: &command})
-	kinds := make([]attemptKind, len(command.Requests))
+	kinds := make([]budgetOutcome, len(command.Requests))
 	if err != nil {
 		return kinds // the replica reports it
 	}
@@ -80,15 +80,15 @@ func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
 		called := slices.Contains(machine.payloads, &request.Payload[0])
 		switch {
 		case r.Status == state.Deferred || r.Status == state.OverBudget:
-			o.sim.report.Deferred++
-			if kinds[i] = attemptSkipped; called {
-				kinds[i] = attemptUndone
+			o.sim.report.DeferredRequests++
+			if kinds[i] = overBudgetSkipped; called {
+				kinds[i] = overBudgetUndone
 			}
 		case (called || request.Number > 0) && len(r.Value) > max(budgets.Of(&command, i), execution.HeadBytes):
 			o.sim.failf("boundedness", "request %d of %v returns %d bytes, above its budget", i, v.ID, len(r.Value))
 		}
 	}
-	o.sim.checker.attempts[v.ID] = kinds
+	o.sim.checker.budgetOutcomes[v.ID] = kinds
 	return kinds
 }
 
@@ -127,17 +127,17 @@ func (o *checkedOrder) checkUnsaved() {
 
 // checkBudgets checks the budgets that a leader has in flight for the user of a new command.
 func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
-	if len(r.Command.Requests) == 0 || r.Command.Requests[0].Budget == 0 {
+	if len(r.Command.Requests) == 0 || r.Command.Requests[0].BudgetBytes == 0 {
 		return nil
 	}
 	sum := 0
 	for _, c := range h.inFlight {
 		if c.Requests[0].User == r.Command.Requests[0].User {
-			sum += int(c.Requests[0].Budget)
+			sum += int(c.Requests[0].BudgetBytes)
 		}
 	}
 	// A command that has become a no-op counts twice until the executor has seen this.
-	if sum > 2*replica.DeferredBudgets*b.budgetMax {
+	if sum > 2*replica.DeferredBudgetFactor*b.budgetMax {
 		return violationf("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
 	}
 	return nil
@@ -146,7 +146,7 @@ func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation
 // checkRecordLimit compares the response to a proposal with the records in the state of the replica (rule O10).
 func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 	refused := errors.Is(err, sessions.ErrTooManyRecords)
-	if sim.setup.recordBytes == 0 || r.Number == 0 || err != nil && !refused {
+	if sim.setup.recordedResultBytes == 0 || r.Number == 0 || err != nil && !refused {
 		return
 	}
 	state, recorded := sim.hosts[i].node.State(), 0
@@ -160,7 +160,7 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 		return true
 	})
 	session, found, _ := state.Session(r.Session)
-	if refused != (recorded >= sim.setup.recordBytes && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
+	if refused != (recorded >= sim.setup.recordedResultBytes && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
 		sim.failf("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
 	}
 }

@@ -12,64 +12,64 @@ import (
 // clients for this, since a missing command is often executed in time for other reasons.
 type checkedCore struct {
 	*epaxos.Replica
-	graph        *graph.Graph
-	sim          *simulator
-	host         int
-	readsStarted map[epaxos.ProposalID]int // how many commands any replica had executed when the read began
+	graph               *graph.Graph
+	sim                 *simulator
+	host                int
+	executedAtReadStart map[epaxos.ProposalID]int // how many commands any replica had executed when the read began
 
-	sinceRequest map[epaxos.InstanceID]time.Duration // by missing instance: time since the last request
-	blockedAt    time.Duration
-	unsent       bool // messages have waited for the next turn since the last tick
-	suspected    map[epaxos.ReplicaID]bool
-	lastHeard    map[epaxos.ReplicaID]time.Duration // time of the last message
+	sinceRequest      map[epaxos.InstanceID]time.Duration // by missing instance: time since the last request
+	blockedAt         time.Duration
+	hasUnsentMessages bool // messages have waited for the next turn since the last tick
+	suspected         map[epaxos.ReplicaID]bool
+	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
 }
 
 func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *graph.Graph) *checkedCore {
 	return &checkedCore{
-		Replica: core, graph: graph, sim: sim, host: host, readsStarted: map[epaxos.ProposalID]int{},
+		Replica: core, graph: graph, sim: sim, host: host, executedAtReadStart: map[epaxos.ProposalID]int{},
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
-		lastHeard: map[epaxos.ReplicaID]time.Duration{},
+		lastHeardAt: map[epaxos.ReplicaID]time.Duration{},
 	}
 }
 
 func (c *checkedCore) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
-	c.checkActive()
+	c.checkEpochNotEnded()
 	c.suspected[id] = suspected
 	c.Replica.Suspect(now, id, suspected)
 }
 
 func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
-	c.lastHeard[e.From] = now
+	c.lastHeardAt[e.From] = now
 	c.Replica.Step(now, e)
 }
 
 func (c *checkedCore) Tick(now time.Duration) {
-	c.checkActive()
+	c.checkEpochNotEnded()
 	if blocked := c.graph.Blockers(); len(blocked) > 0 {
-		c.checkRequests(now, blocked)
+		c.checkBlockersRequested(now, blocked)
 	}
 	c.Replica.Tick(now)
-	c.unsent = c.HasReady()
+	c.hasUnsentMessages = c.HasReady()
 }
 
-// checkActive checks that a replica starts no recovery after it has executed the end of the epoch (rule M7).
-func (c *checkedCore) checkActive() {
-	if end := c.orders().forHost(c.host).endedBy; !end.IsZero() {
+// checkEpochNotEnded checks that a replica starts no recovery after it has executed the end of the epoch (rule M7).
+func (c *checkedCore) checkEpochNotEnded() {
+	if end := c.orderChecker().forHost(c.host).endedBy; !end.IsZero() {
 		c.sim.failf("promise", "r%d may start recoveries in an epoch that %v has ended", replicaOf(c.host), end)
 	}
 }
 
-// checkRequests checks that a replica continues to request the instances that the executor needs, as long as there is
-// a replica to ask (rules L1 and L2).
-func (c *checkedCore) checkRequests(now time.Duration, ids []epaxos.InstanceID) {
+// checkBlockersRequested checks that a replica continues to request the instances that the executor needs, as long as
+// there is a replica to ask (rules L1 and L2).
+func (c *checkedCore) checkBlockersRequested(now time.Duration, ids []epaxos.InstanceID) {
 	alone := true
 	for _, id := range c.Membership().Voters {
-		silent := now-c.lastHeard[id] >= c.sim.setup.timing.Silence // the core may suspect it by itself (rule L11)
+		silent := now-c.lastHeardAt[id] >= c.sim.setup.timing.Silence // the core may suspect it by itself (rule L11)
 		alone = alone && (id == replicaOf(c.host) || c.suspected[id] || silent)
 	}
-	t, tick := &c.sim.setup.timing, c.sim.setup.tick
+	t, tick := &c.sim.setup.timing, c.sim.setup.tickIntervalMax
 	passed := min(now-c.blockedAt, 2*tick) // the clock may jump
-	if c.unsent {
+	if c.hasUnsentMessages {
 		passed = 0 // the replica is slow, and the request may be among the messages
 	}
 	idle := map[epaxos.InstanceID]time.Duration{}
@@ -102,10 +102,12 @@ func (c *checkedCore) noteRequested(m epaxos.Message) {
 	}
 }
 
-func (c *checkedCore) orders() *orderChecker { return c.sim.checker.epoch(c.Membership().Epoch).orders }
+func (c *checkedCore) orderChecker() *orderChecker {
+	return c.sim.checker.epoch(c.Membership().Epoch).orderChecker
+}
 
 func (c *checkedCore) Read(now time.Duration, id epaxos.ProposalID, footprint epaxos.Footprint) {
-	c.readsStarted[id] = len(c.orders().firstExecuted)
+	c.executedAtReadStart[id] = len(c.orderChecker().firstExecuted)
 	c.Replica.Read(now, id, footprint)
 }
 
@@ -118,9 +120,9 @@ func (c *checkedCore) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.
 }
 
 func (c *checkedCore) Ready() epaxos.Ready {
-	c.unsent = false
+	c.hasUnsentMessages = false
 	ready := c.Replica.Ready()
-	orders, members := c.orders(), c.Membership()
+	orders, members := c.orderChecker(), c.Membership()
 	for i := range ready.Messages {
 		c.noteRequested(ready.Messages[i].Message)
 	}
@@ -128,22 +130,22 @@ func (c *checkedCore) Ready() epaxos.Ready {
 		orders.onPropose(c.host, ready.Records[i].ID)
 	}
 	for _, p := range ready.Reads {
-		for _, id := range orders.firstExecuted[:c.readsStarted[p.Proposal]] {
+		for _, id := range orders.firstExecuted[:c.executedAtReadStart[p.Proposal]] {
 			column, _ := members.Column(id.Replica)
 			if !p.Deps.Covers(column, id.Slot) && orders.commands[id].Footprint.Interferes(p.Footprint) {
 				c.sim.failf("linearizability", "r%d may read %v at %s, but %v was executed before the read began",
 					replicaOf(c.host), p.Footprint, members.FormatDeps(p.Deps), id)
 			}
 		}
-		delete(c.readsStarted, p.Proposal)
+		delete(c.executedAtReadStart, p.Proposal)
 	}
 	return ready
 }
 
 // onPropose records which commands may have returned a result when an instance was proposed.
 func (o *orderChecker) onPropose(host int, id epaxos.InstanceID) {
-	if _, known := o.proposed[id]; !known && id.Replica == replicaOf(host) {
-		o.proposed[id] = len(o.answerable)
+	if _, known := o.answerableAtProposal[id]; !known && id.Replica == replicaOf(host) {
+		o.answerableAtProposal[id] = len(o.answerable)
 	}
 }
 
@@ -151,7 +153,7 @@ func (o *orderChecker) onPropose(host int, id epaxos.InstanceID) {
 func (c *checker) executedSoFar() map[epaxos.Epoch]int {
 	count := map[epaxos.Epoch]int{}
 	for _, epoch := range c.epochs {
-		count[epoch.record.Epoch] = len(epoch.orders.firstExecuted)
+		count[epoch.wireMembers.Epoch] = len(epoch.orderChecker.firstExecuted)
 	}
 	return count
 }
@@ -169,9 +171,9 @@ func (o *orderChecker) checkRead(host int, read epaxos.Footprint, began int) *Vi
 		}
 	}
 	before, last := 0, epaxos.InstanceID{}
-	for _, id := range h.log {
-		if o.proposed[id] > before && o.commands[id].Footprint.Interferes(read) {
-			before, last = o.proposed[id], id
+	for _, id := range h.sequence {
+		if o.answerableAtProposal[id] > before && o.commands[id].Footprint.Interferes(read) {
+			before, last = o.answerableAtProposal[id], id
 		}
 	}
 	for _, id := range o.answerable[:before] {

@@ -20,21 +20,21 @@ type checker struct {
 	sim               *simulator
 	decisions         map[epaxos.InstanceID]*epaxos.Decision
 	results           map[requestPosition][]byte
-	executedAt        map[string]requestPosition            // by payload: where a unique request was executed
-	durable           []map[epaxos.InstanceID]epaxos.Record // by host: the newest record of each instance on its disk
+	positionByPayload map[string]requestPosition            // by payload: where a unique request was executed
+	durableRecords    []map[epaxos.InstanceID]epaxos.Record // by host: the newest record of each instance on its disk
 	cancelled         map[string]bool                       // payloads of cancelled requests, which must never be applied
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
-	positions         []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
+	peerLogPositions  []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
-	idle              bool                                  // only gossip is allowed now
+	expectIdle        bool                                  // only gossip is allowed now
 	epochs            []*epochState                         // all epochs, starting with epoch 1
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
-	diskStates        []diskState                           // hash of the saved state, by host
-	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
+	diskStates        []stateHash                           // hash of the saved state, by host
+	voterStateHashes  map[uint64]bool                       // hashes of all states that a voter has had
 	sessions          *sessionModel
 	access            *accessModel
-	attempts          map[epaxos.InstanceID][]attemptKind // effect of the budget, by request
-	keys              *keyHistories
+	budgetOutcomes    map[epaxos.InstanceID][]budgetOutcome // effect of the budget, by request
+	keyHistories      *keyHistories
 	checksums         map[epaxos.InstanceID]uint64      // reported checksum, by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // fingerprint of the state, by snapshot
 	statesAtSnapshots map[fingerprint]bool              // the same states as a set
@@ -44,27 +44,28 @@ type checker struct {
 
 // requestPosition identifies one request of an instance.
 type requestPosition struct {
-	id      epaxos.InstanceID
-	request int
+	id           epaxos.InstanceID
+	requestIndex int
 }
 
 func (c *checker) init(sim *simulator) {
 	*c = checker{
 		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[requestPosition][]byte{},
-		executedAt: map[string]requestPosition{}, cancelled: map[string]bool{}, effects: newEffectsChecker(sim.members),
-		bounds: newBoundsChecker(), voterStates: map[uint64]bool{0: true}, sessions: newSessionModel(),
-		keys: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
+		positionByPayload: map[string]requestPosition{}, cancelled: map[string]bool{},
+		effects: newEffectsChecker(sim.members),
+		bounds:  newBoundsChecker(), voterStateHashes: map[uint64]bool{0: true}, sessions: newSessionModel(),
+		keyHistories: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
 		access:         newAccessModel(sim),
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
 	c.bounds.budgetMax = sim.setup.budgets.Max
-	c.attempts = map[epaxos.InstanceID][]attemptKind{}
+	c.budgetOutcomes = map[epaxos.InstanceID][]budgetOutcome{}
 	c.epochs = []*epochState{c.newEpoch(sim.firstMembers())}
-	for host := range max(sim.setup.machines, sim.members.N()) {
-		c.durable = append(c.durable, map[epaxos.InstanceID]epaxos.Record{})
+	for host := range max(sim.setup.hostCount, sim.members.N()) {
+		c.durableRecords = append(c.durableRecords, map[epaxos.InstanceID]epaxos.Record{})
 		c.decidedPrefix = append(c.decidedPrefix, make(epaxos.Dependencies, sim.members.N()))
-		c.positions = append(c.positions, map[epaxos.ReplicaID]uint64{})
-		c.diskStates = append(c.diskStates, diskState{})
+		c.peerLogPositions = append(c.peerLogPositions, map[epaxos.ReplicaID]uint64{})
+		c.diskStates = append(c.diskStates, stateHash{})
 		c.hellosFrom = append(c.hellosFrom, map[int]bool{})
 		var epoch epaxos.Epoch
 		if host < sim.members.N() {
@@ -74,7 +75,7 @@ func (c *checker) init(sim *simulator) {
 	}
 }
 
-func (c *checker) id(host int) epaxos.ReplicaID { return replicaOf(host) }
+func (c *checker) replicaID(host int) epaxos.ReplicaID { return replicaOf(host) }
 
 // onDecision processes a decision when it is executed or sent by a replica. The decision must be the same on all
 // replicas (agreement). When we see it for the first time, we check that a quorum has voted for it (commit-votes) and
@@ -92,7 +93,7 @@ func (c *checker) onDecision(host int, d epaxos.Decision) {
 	}
 	if !known.Deps.Equal(d.Deps) || !sameCommand(known.Command, d.Command) {
 		m := c.members(d.ID.Epoch)
-		c.sim.failf("agreement", "r%d commits %v deps=%s %v, other replicas commit deps=%s %v", c.id(host), d.ID,
+		c.sim.failf("agreement", "r%d commits %v deps=%s %v, other replicas commit deps=%s %v", c.replicaID(host), d.ID,
 			m.FormatDeps(d.Deps), d.Command, m.FormatDeps(known.Deps), known.Command)
 	}
 }
@@ -106,7 +107,7 @@ func sameCommand(a, b *epaxos.Command) bool {
 	}
 	for i := range a.Requests {
 		x, y := &a.Requests[i], &b.Requests[i]
-		if !bytes.Equal(x.Payload, y.Payload) || x.User != y.User || x.Issued != y.Issued {
+		if !bytes.Equal(x.Payload, y.Payload) || x.User != y.User || x.CertIssuedAt != y.CertIssuedAt {
 			return false
 		}
 	}
@@ -122,14 +123,14 @@ func sameCommand(a, b *epaxos.Command) bool {
 // unique, the request must be executed in one place only.
 func (c *checker) onApply(host int, at requestPosition, payload, result []byte) {
 	if c.cancelled[string(payload)] {
-		c.sim.failf("once", "r%d applies a request of %v that was cancelled", c.id(host), at.id)
+		c.sim.failf("once", "r%d applies a request of %v that was cancelled", c.replicaID(host), at.id)
 	}
-	if other, unique := c.executedAt[string(payload)]; unique {
+	if other, unique := c.positionByPayload[string(payload)]; unique {
 		if other != (requestPosition{}) && other != at {
-			c.sim.failf("once", "r%d applies request %d of %v, which is also request %d of %v", c.id(host),
-				at.request, at.id, other.request, other.id)
+			c.sim.failf("once", "r%d applies request %d of %v, which is also request %d of %v", c.replicaID(host),
+				at.requestIndex, at.id, other.requestIndex, other.id)
 		}
-		c.executedAt[string(payload)] = at
+		c.positionByPayload[string(payload)] = at
 	}
 	c.access.checkResult(host, at, result)
 	known, seen := c.results[at]
@@ -139,7 +140,7 @@ func (c *checker) onApply(host int, at requestPosition, payload, result []byte) 
 	}
 	if !bytes.Equal(known, result) {
 		c.sim.failf("order", "request %d of %v returns %x at r%d, but %x elsewhere",
-			at.request, at.id, result, c.id(host), known)
+			at.requestIndex, at.id, result, c.replicaID(host), known)
 	}
 }
 
@@ -147,17 +148,17 @@ func (c *checker) onApply(host int, at requestPosition, payload, result []byte) 
 func (c *checker) onSync(host int, batch storage.Batch) {
 	group, err := wire.DecodeGroup(batch.Group)
 	if err != nil {
-		c.sim.failf("integrity", "r%d saved a group that does not decode: %v", c.id(host), err)
+		c.sim.failf("integrity", "r%d saved a group that does not decode: %v", c.replicaID(host), err)
 		return
 	}
 	epoch := c.diskEpoch[host]
 	for i := range group.Records {
 		r := &group.Records[i]
 		if r.ID.Epoch != epoch || !c.isVoter(host, epoch) {
-			c.sim.failf("promise", "r%d saves a record of %v in epoch %d", c.id(host), r.ID, epoch)
+			c.sim.failf("promise", "r%d saves a record of %v in epoch %d", c.replicaID(host), r.ID, epoch)
 			return
 		}
-		known := c.durable[host][r.ID].Command != nil
+		known := c.durableRecords[host][r.ID].Command != nil
 		c.checkRecord(host, *r)
 		if c.sim.options.protocol != nil {
 			continue
@@ -170,7 +171,7 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 	c.sim.failOn(c.checkTruncation(host, &group, batch.DropGroups))
 	c.savePositions(host, group.PeerPositions)
 	disk := c.sim.hosts[host].disk
-	c.sim.failOn(c.checkHold(host, &batch))
+	c.sim.failOn(c.checkInitialStateHeld(host, &batch))
 	if c.isVoter(host, epoch) && !batch.Adopt {
 		marks := c.executedMarks(host, newlyExecuted(c.effects.forHost(host), &group))
 		c.sim.failOn(c.effects.onSave(host, marks, batch.Writes, func(key pointKey) string {
@@ -182,14 +183,14 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 		}))
 		c.sim.failOn(c.checkEpochMarks(host, &group, &batch))
 	} else if len(group.Executed) > 0 {
-		c.sim.failf("durability", "r%d marks %v as executed, but it is not a voter", c.id(host), group.Executed)
+		c.sim.failf("durability", "r%d marks %v as executed, but it is not a voter", c.replicaID(host), group.Executed)
 	}
 	if changesMembers(&batch) && c.sim.err == nil {
 		if after := c.epochOnDisk(host, disk); after != epoch {
 			c.onDiskEpochChange(host, after, batch.Adopt)
 		}
 	}
-	c.checkState(host, epoch, &batch)
+	c.checkLearnerState(host, epoch, &batch)
 }
 
 // executedMarks returns the commands of instances that a group marks as executed.
@@ -199,9 +200,9 @@ func (c *checker) executedMarks(host int, executed []epaxos.InstanceID) []execut
 		d := c.decisions[id]
 		switch {
 		case d == nil:
-			c.sim.failf("durability", "r%d marks %v as executed, which is not decided", c.id(host), id)
-		case d.Command != nil && !c.epoch(id.Epoch).orders.forHost(host).executed[id]:
-			c.sim.failf("durability", "r%d marks %v as executed, but has not executed it", c.id(host), id)
+			c.sim.failf("durability", "r%d marks %v as executed, which is not decided", c.replicaID(host), id)
+		case d.Command != nil && !c.epoch(id.Epoch).orderChecker.forHost(host).executed[id]:
+			c.sim.failf("durability", "r%d marks %v as executed, but has not executed it", c.replicaID(host), id)
 		default:
 			marks[i].command = d.Command
 		}
@@ -212,18 +213,18 @@ func (c *checker) executedMarks(host int, executed []epaxos.InstanceID) []execut
 
 // checkRecord checks a durable record against the previous one. A promise or vote must not be undone.
 func (c *checker) checkRecord(host int, r epaxos.Record) {
-	old, known := c.durable[host][r.ID]
+	old, known := c.durableRecords[host][r.ID]
 	if r.Initial == nil {
 		r.Initial = old.Initial
 	}
 	if r.Command == nil {
 		r.Command = old.Command
 	}
-	c.durable[host][r.ID] = r
+	c.durableRecords[host][r.ID] = r
 	m := c.members(r.ID.Epoch)
 	broken := func(invariant, how string) {
-		c.sim.failf(invariant, "%s: r%d saved %v over %v", how, c.id(host),
-			m.FormatRecord(c.id(host), r), m.FormatRecord(c.id(host), old))
+		c.sim.failf(invariant, "%s: r%d saved %v over %v", how, c.replicaID(host),
+			m.FormatRecord(c.replicaID(host), r), m.FormatRecord(c.replicaID(host), old))
 	}
 	switch {
 	case r.Promised.Less(r.Accepted):
@@ -244,12 +245,12 @@ func (c *checker) checkRecord(host int, r epaxos.Record) {
 	}
 }
 
-// reload reads the disk of a replica after a crash. We cannot know in advance whether the last batch is on the disk,
-// even if it begins an epoch.
-func (c *checker) reload(host int, d *disk) {
-	before, heard := c.durable[host], c.positions[host]
-	c.durable[host] = map[epaxos.InstanceID]epaxos.Record{}
-	c.positions[host] = map[epaxos.ReplicaID]uint64{}
+// reloadDisk reads the disk of a replica after a crash. We cannot know in advance whether the last batch is on the
+// disk, even if it begins an epoch.
+func (c *checker) reloadDisk(host int, d *disk) {
+	before, heard := c.durableRecords[host], c.peerLogPositions[host]
+	c.durableRecords[host] = map[epaxos.InstanceID]epaxos.Record{}
+	c.peerLogPositions[host] = map[epaxos.ReplicaID]uint64{}
 	old := c.effects.forHost(host)
 	log := newHostEffects(old.members, old.inherited)
 	installed := false // the newest group installs a state from another replica
@@ -270,12 +271,12 @@ func (c *checker) reload(host int, d *disk) {
 		return nil
 	})
 	if err != nil {
-		c.sim.failf("integrity", "the disk of r%d cannot be read: %v", c.id(host), err)
+		c.sim.failf("integrity", "the disk of r%d cannot be read: %v", c.replicaID(host), err)
 		return
 	}
 	state, err := stateOf(d)
 	if err != nil {
-		c.sim.failf("integrity", "the disk of r%d: %v", c.id(host), err)
+		c.sim.failf("integrity", "the disk of r%d: %v", c.replicaID(host), err)
 		return
 	}
 	c.sim.failOn(c.checkPositions(host, heard))
@@ -288,7 +289,7 @@ func (c *checker) reload(host int, d *disk) {
 	if after := c.epochOnDisk(host, d); c.sim.err == nil && after != c.diskEpoch[host] {
 		c.onDiskEpochChange(host, after, adopted)
 	}
-	c.checkState(host, epoch, nil)
+	c.checkLearnerState(host, epoch, nil)
 	d.onSync = func(b storage.Batch) {
 		c.sim.hashEvent(eventSave, host, b.Group)
 		c.onSync(host, b)
@@ -297,19 +298,19 @@ func (c *checker) reload(host int, d *disk) {
 
 // onWipe resets what we know about a replica when its disk is emptied.
 func (c *checker) onWipe(host int, d *disk) {
-	c.durable[host] = map[epaxos.InstanceID]epaxos.Record{}
-	c.positions[host] = map[epaxos.ReplicaID]uint64{}
+	c.durableRecords[host] = map[epaxos.InstanceID]epaxos.Record{}
+	c.peerLogPositions[host] = map[epaxos.ReplicaID]uint64{}
 	c.diskEpoch[host] = 0
-	c.reload(host, d)
+	c.reloadDisk(host, d)
 }
 
 // restoreVoter restores the execution order and effects that the checker tracks for a restarted voter.
 func (c *checker) restoreVoter(host int, log *hostEffects, state map[pointKey]string) {
-	c.sim.failOn(c.effects.restart(host, c.executedMarks(host, log.order), state))
-	orders := c.epoch(c.diskEpoch[host]).orders
+	c.sim.failOn(c.effects.onRestart(host, c.executedMarks(host, log.order), state))
+	orders := c.epoch(c.diskEpoch[host]).orderChecker
 	ended := orders.forHost(host).endedBy
-	orders.restart(host, log.order)
-	if log.marked[ended] {
+	orders.onRestart(host, log.order)
+	if log.markedExecuted[ended] {
 		orders.forHost(host).endedBy = ended
 	}
 }
@@ -330,7 +331,7 @@ func (c *checker) checkTurn(host int) {
 	for column, slot := range decided {
 		for seen := c.decidedPrefix[host][column] + 1; seen <= slot; seen++ {
 			if id := m.ID(column, seen); c.decisions[id] == nil {
-				c.sim.failf("commit-votes", "r%d considers %v decided, but it is not", c.id(host), id)
+				c.sim.failf("commit-votes", "r%d considers %v decided, but it is not", c.replicaID(host), id)
 			}
 		}
 		c.decidedPrefix[host][column] = max(c.decidedPrefix[host][column], slot)
@@ -342,21 +343,21 @@ func (c *checker) checkTurn(host int) {
 // before it has executed or sent a decision, we ignore the decision, since it may be different after the restart.
 type checkedOrder struct {
 	*graph.Graph
-	state     *state.State
-	sim       *simulator
-	host      int
-	epoch     epaxos.Epoch
-	expected  []expectedRequest
-	snapshot  epaxos.InstanceID // the last command, if it was a snapshot
-	skipped   [][]byte          // payloads of this command that must not be applied
-	dueTimers []dueTimer        // timers that this command may expire
+	state           *state.State
+	sim             *simulator
+	host            int
+	epoch           epaxos.Epoch
+	expected        []expectedRequest
+	snapshot        epaxos.InstanceID // the last command, if it was a snapshot
+	skippedPayloads [][]byte          // payloads of this command that must not be applied
+	dueTimers       []dueTimer        // timers that this command may expire
 }
 
 // expectedRequest is a request that the state machine must apply next.
 type expectedRequest struct {
 	requestPosition
-	payload []byte
-	undone  bool // it exceeds its budget
+	payload    []byte
+	overBudget bool // it exceeds its budget
 }
 
 func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) {
@@ -370,7 +371,7 @@ func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, dep
 func (o *checkedOrder) Pop() *graph.Vertex {
 	if len(o.expected) > 0 {
 		at := o.expected[0].requestPosition
-		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.request, at.id)
+		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.requestIndex, at.id)
 	}
 	o.sim.checker.checkSnapshot(o.host, o.snapshot)
 	o.snapshot = epaxos.InstanceID{}
@@ -381,7 +382,7 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 	o.checkUnsaved()
 	o.sim.checker.bounds.onExecute(o.host, v.ID)
 	o.sim.failOn(o.sim.checker.bounds.checkComponent(1 + len(o.RestOfComponent())))
-	o.skipped, o.dueTimers = o.skipped[:0], o.dueTimers[:0]
+	o.skippedPayloads, o.dueTimers = o.skippedPayloads[:0], o.dueTimers[:0]
 	if o.sim.checker.onExecute(o.host, o.epoch, v); o.sim.err == nil {
 		o.expectRequests(v)
 	}
@@ -405,15 +406,15 @@ func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	if v.Command.Footprint.ReadsOnly() {
 		return // only the leader executes it, and the history of the client shows if the result is right
 	}
-	for i, kind := range o.attemptsOf(v) {
-		if kind == attemptUndone {
+	for i, kind := range o.budgetOutcomesOf(v) {
+		if kind == overBudgetUndone {
 			o.expected = append(o.expected, expectedRequest{requestPosition{v.ID, i}, v.Command.Requests[i].Payload, true})
 		}
-		if kind != attemptFits {
+		if kind != withinBudget {
 			continue
 		}
 		if !o.sim.checker.access.applies(v, i) {
-			o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
+			o.skippedPayloads = append(o.skippedPayloads, v.Command.Requests[i].Payload)
 			continue
 		}
 		o.expected = append(o.expected, expectedRequest{requestPosition{v.ID, i}, v.Command.Requests[i].Payload, false})
@@ -429,7 +430,7 @@ type checkedMachine struct {
 func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	o := m.order
 	due := len(o.expected) > 0 && bytes.Equal(o.expected[0].payload, payload)
-	if due && o.expected[0].undone {
+	if due && o.expected[0].overBudget {
 		o.expected = o.expected[1:]
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
@@ -437,7 +438,7 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
 	if len(o.expected) > 0 {
-		view = o.sim.checker.keys.recorder(o.expected[0].requestPosition, view)
+		view = o.sim.checker.keyHistories.recorder(o.expected[0].requestPosition, view)
 	}
 	result, err := m.Machine.Apply(view, payload)
 	if err != nil {
@@ -445,7 +446,7 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 	}
 	if len(o.expected) == 0 || !bytes.Equal(o.expected[0].payload, payload) {
 		invariant, reason := "order", "must not take effect"
-		if slices.ContainsFunc(o.skipped, func(passed []byte) bool { return bytes.Equal(passed, payload) }) {
+		if slices.ContainsFunc(o.skippedPayloads, func(passed []byte) bool { return bytes.Equal(passed, payload) }) {
 			invariant, reason = "once", "must be skipped"
 		}
 		o.sim.failf(invariant, "r%d applies %x, which %s", replicaOf(o.host), payload, reason)

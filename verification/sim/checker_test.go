@@ -18,7 +18,7 @@ func idleSimulator(e int) *simulator {
 	sim.checker.init(sim)
 	for i := range sim.members.Voters {
 		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
-		sim.checker.reload(i, sim.hosts[i].disk)
+		sim.checker.reloadDisk(i, sim.hosts[i].disk)
 		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}
 	return sim
@@ -53,7 +53,7 @@ func TestDetectsInvalidRecords(t *testing.T) {
 			sim.checker.checkRecord(0, test.first)
 			sim.checker.checkRecord(0, test.second)
 			if test.broken == "" {
-				wantNone(t, sim.err)
+				wantNoViolation(t, sim.err)
 				return
 			}
 			wantViolation(t, sim.err, test.broken, "1.1", "r1")
@@ -144,7 +144,7 @@ func TestDetectsIgnoredConflicts(t *testing.T) {
 			broken := sim.checker.checkValidated(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
 				Value: epaxos.Value{Kind: epaxos.Full, Command: writeCommand("k")}})
 			if test.fine {
-				wantNone(t, broken)
+				wantNoViolation(t, broken)
 				return
 			}
 			wantViolation(t, broken, "commit-votes", "1.1", "3.1")
@@ -157,11 +157,11 @@ func TestDetectsInvalidDecisions(t *testing.T) {
 	command := writeCommand("k")
 	proposed := func() *simulator {
 		sim := idleSimulator(1)
-		wantNone(t, sendAndSaveProposal(sim.checker.newestEpoch().votes,
+		wantNoViolation(t, sendAndSaveProposal(sim.checker.newestEpoch().votes,
 			epaxos.PreAccept{ID: id, Command: command, Initial: none}))
-		wantNone(t, sim.checker.newestEpoch().votes.onSend(1, epaxos.PreAcceptReply{ID: id, Deps: none}))
+		wantNoViolation(t, sim.checker.newestEpoch().votes.onSend(1, epaxos.PreAcceptReply{ID: id, Deps: none}))
 		sim.checker.onCommitSent(0, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
-		wantNone(t, sim.err)
+		wantNoViolation(t, sim.err)
 		return sim
 	}
 	t.Run("agreement", func(t *testing.T) {
@@ -206,10 +206,10 @@ func TestDetectsWrongResults(t *testing.T) {
 	})
 	t.Run("a request in two places", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.checker.executedAt["x"] = requestPosition{}
+		sim.checker.positionByPayload["x"] = requestPosition{}
 		sim.checker.onApply(0, a, []byte("x"), nil)
 		sim.checker.onApply(1, a, []byte("x"), nil)
-		wantNone(t, sim.err)
+		wantNoViolation(t, sim.err)
 		sim.checker.onApply(0, b, []byte("x"), nil)
 		wantViolation(t, sim.err, "once", "r1", "2.1", "1.1")
 	})
@@ -233,7 +233,7 @@ func TestDetectsWrongHelloPositions(t *testing.T) {
 	sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
 	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 6}})
 	sim.checker.checkHello(0, 2, &wire.Hello{})
-	wantNone(t, sim.err)
+	wantNoViolation(t, sim.err)
 	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 4}})
 	wantViolation(t, sim.err, "durability", "r1", "r2", "4")
 	sim = idleSimulator(1)
@@ -248,9 +248,9 @@ func TestDetectsRequestsWhileIdle(t *testing.T) {
 	}
 	fetch := epaxos.Envelope{From: 1, To: 2, Message: epaxos.Fetch{}}
 	sim.checker.checkIdle(fetch)
-	sim.checker.idle = true
+	sim.checker.expectIdle = true
 	sim.checker.checkIdle(epaxos.Envelope{From: 1, To: 2, Message: epaxos.Gossip{}})
-	wantNone(t, sim.err)
+	wantNoViolation(t, sim.err)
 	sim.checker.checkIdle(fetch)
 	wantViolation(t, sim.err, "boundedness", "r1 -> r2 Fetch")
 }
@@ -272,7 +272,7 @@ func wantViolation(t *testing.T, v *Violation, invariant string, words ...string
 	}
 }
 
-func wantNone(t *testing.T, v *Violation) {
+func wantNoViolation(t *testing.T, v *Violation) {
 	t.Helper()
 	if v != nil {
 		t.Fatal(v)
@@ -316,10 +316,10 @@ func TestDetectsMissingDependency(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := newVisibilityChecker(threeVoters)
-			wantNone(t, v.onDecision(&epaxos.Decision{ID: a, Command: test.first, Deps: none}))
+			wantNoViolation(t, v.onDecision(&epaxos.Decision{ID: a, Command: test.first, Deps: none}))
 			broken := v.onDecision(&epaxos.Decision{ID: b, Command: test.second, Deps: test.deps})
 			if !test.broken {
-				wantNone(t, broken)
+				wantNoViolation(t, broken)
 				return
 			}
 			wantViolation(t, broken, "visibility", "1.1", "2.1")
@@ -353,14 +353,14 @@ func TestDetectsWrongOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := newOrderChecker()
 			a, b := instanceID(1, 1), instanceID(2, 1)
-			wantNone(t, o.onExecute(0, a, test.first))
-			wantNone(t, o.onExecute(0, b, test.second))
+			wantNoViolation(t, o.onExecute(0, a, test.first))
+			wantNoViolation(t, o.onExecute(0, b, test.second))
 			broken := o.onExecute(1, b, test.second)
 			if broken == nil {
 				broken = o.onExecute(1, a, test.first)
 			}
 			if !test.broken {
-				wantNone(t, broken)
+				wantNoViolation(t, broken)
 				return
 			}
 			wantViolation(t, broken, "order", "1.1", "2.1", "r1", "r2")
@@ -372,12 +372,12 @@ func TestOrderIsCheckedAcrossRestarts(t *testing.T) {
 	o := newOrderChecker()
 	a, b, c := instanceID(1, 1), instanceID(2, 1), instanceID(3, 1)
 	for _, id := range []epaxos.InstanceID{a, b, c} {
-		wantNone(t, o.onExecute(0, id, writeCommand("k")))
+		wantNoViolation(t, o.onExecute(0, id, writeCommand("k")))
 	}
-	o.restart(0, []epaxos.InstanceID{a})
-	wantNone(t, o.onExecute(0, b, writeCommand("k")))
+	o.onRestart(0, []epaxos.InstanceID{a})
+	wantNoViolation(t, o.onExecute(0, b, writeCommand("k")))
 	wantViolation(t, o.onExecute(0, a, writeCommand("k")), "once", "r1", "1.1")
-	o.restart(0, []epaxos.InstanceID{a})
+	o.onRestart(0, []epaxos.InstanceID{a})
 	wantViolation(t, o.onExecute(0, c, writeCommand("k")), "order", "r1", "2.1", "3.1")
 }
 
@@ -388,7 +388,7 @@ func TestDetectsWrongSavedEffects(t *testing.T) {
 	first := []executedMark{{instanceID(1, 1), writeCommand("k")}}
 	t.Run("other effect", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
-		wantNone(t, e.onSave(0, first, write1, holds("one")))
+		wantNoViolation(t, e.onSave(0, first, write1, holds("one")))
 		wantViolation(t, e.onSave(1, first, write1, holds("two")), "durability", `"k"="two"`, "r1", "r2")
 	})
 	t.Run("effect without mark", func(t *testing.T) {
@@ -397,30 +397,30 @@ func TestDetectsWrongSavedEffects(t *testing.T) {
 	})
 	t.Run("mark without effect", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
-		wantNone(t, e.onSave(0, first, write1, holds("one")))
+		wantNoViolation(t, e.onSave(0, first, write1, holds("one")))
 		wantViolation(t, e.onSave(1, first, nil, holds(absentValue)), "durability", `"k"`)
 	})
 	t.Run("effect before its mark", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
-		wantNone(t, e.onSave(0, first, write1, holds("one")))
+		wantNoViolation(t, e.onSave(0, first, write1, holds("one")))
 		wantViolation(t, e.onSave(1, nil, write1, holds("one")), "durability", `"k"`)
 	})
 	t.Run("marked twice", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
-		wantNone(t, e.onSave(0, first, write1, holds("one")))
+		wantNoViolation(t, e.onSave(0, first, write1, holds("one")))
 		wantViolation(t, e.onSave(0, first, nil, holds("one")), "once", "1.1")
 	})
 	t.Run("lost at a restart", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
-		wantNone(t, e.onSave(0, first, write1, holds("one")))
-		wantNone(t, e.restart(0, first, map[pointKey]string{key: "one"}))
-		wantViolation(t, e.restart(0, first, map[pointKey]string{}), "durability", `"k"`)
-		wantViolation(t, e.restart(0, nil, map[pointKey]string{key: "one"}), "durability", "no mark")
+		wantNoViolation(t, e.onSave(0, first, write1, holds("one")))
+		wantNoViolation(t, e.onRestart(0, first, map[pointKey]string{key: "one"}))
+		wantViolation(t, e.onRestart(0, first, map[pointKey]string{}), "durability", `"k"`)
+		wantViolation(t, e.onRestart(0, nil, map[pointKey]string{key: "one"}), "durability", "no mark")
 	})
 	t.Run("by range", func(t *testing.T) {
 		e := newEffectsChecker(threeVoters)
 		wide := []executedMark{{instanceID(1, 1), commandOn("", epaxos.Access{Mode: epaxos.Write, Range: true, Key: "a"})}}
-		wantNone(t, e.onSave(0, wide, write1, holds("one")))
+		wantNoViolation(t, e.onSave(0, wide, write1, holds("one")))
 		wantViolation(t, e.onSave(1, wide, write1, holds("two")), "durability", `"k"`)
 	})
 }
@@ -500,14 +500,14 @@ func TestDetectsInvalidVotes(t *testing.T) {
 			recovering, promise, accept(1, ballot, noOp, none)}, "agreement"},
 		"a quorum below another value": {steps{preAccept, recovering, promise, accept(1, ballot, noOp, none),
 			accept(0, epaxos.Ballot{}, full, other), accepted(2, epaxos.Ballot{})}, "agreement"},
-		"waiting with too many": {steps{preAccept, sends(1, epaxos.Waiting{ID: id, Count: 2})}, "commit-votes"},
-		"waiting":               {steps{preAccept, equal, sends(1, epaxos.Waiting{ID: id, Count: 2})}, ""},
+		"waiting with too many": {steps{preAccept, sends(1, epaxos.Waiting{ID: id, InitialVotes: 2})}, "commit-votes"},
+		"waiting":               {steps{preAccept, equal, sends(1, epaxos.Waiting{ID: id, InitialVotes: 2})}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l = newVoteChecker(threeVoters)
 			broken := firstViolation(l, test.steps...)
 			if test.broken == "" {
-				wantNone(t, broken)
+				wantNoViolation(t, broken)
 				return
 			}
 			wantViolation(t, broken, test.broken, "1.1")
@@ -524,13 +524,13 @@ func sendAndSaveProposal(l *voteChecker, m epaxos.PreAccept) *Violation {
 func TestVoteCheckerCountsSavedVotes(t *testing.T) {
 	l := newVoteChecker(threeVoters)
 	id, none := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}
-	wantNone(t, sendAndSaveProposal(l, epaxos.PreAccept{ID: id, Command: writeCommand("k"), Initial: none}))
+	wantNoViolation(t, sendAndSaveProposal(l, epaxos.PreAccept{ID: id, Command: writeCommand("k"), Initial: none}))
 	l.onRecord(2, &epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none})
-	wantNone(t, l.onSend(1, epaxos.Waiting{ID: id, Count: 2}))
+	wantNoViolation(t, l.onSend(1, epaxos.Waiting{ID: id, InitialVotes: 2}))
 	// If any replica has accepted a value, it does not need to be validated, even if the reply was not sent.
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
 	l.onRecord(2, &epaxos.Record{ID: id, Phase: epaxos.Accepted, Initial: none, Deps: none})
-	wantNone(t, firstViolation(l,
+	wantNoViolation(t, firstViolation(l,
 		func() *Violation { return l.onSend(1, epaxos.Recover{ID: id, Ballot: ballot}) },
 		func() *Violation { return l.onSend(2, epaxos.RecoverReply{ID: id, Ballot: ballot}) },
 		func() *Violation {
@@ -551,20 +551,20 @@ func TestDetectsExceededLimits(t *testing.T) {
 	}
 	t.Run("in flight", func(t *testing.T) {
 		b := started()
-		wantNone(t, b.onRecord(0, record(1, "a")))
-		wantNone(t, b.onRecord(0, record(2, "b")))
+		wantNoViolation(t, b.onRecord(0, record(1, "a")))
+		wantNoViolation(t, b.onRecord(0, record(2, "b")))
 		b.onExecute(0, instanceID(1, 1))
-		wantNone(t, b.onRecord(0, record(3, "c")))
+		wantNoViolation(t, b.onRecord(0, record(3, "c")))
 		wantViolation(t, b.onRecord(0, record(4, "d")), "boundedness", "leads 3")
 	})
 	t.Run("per key", func(t *testing.T) {
 		b := started()
-		wantNone(t, b.onRecord(0, record(1, "a")))
+		wantNoViolation(t, b.onRecord(0, record(1, "a")))
 		wantViolation(t, b.onRecord(0, record(2, "a")), "boundedness", `"a"`)
 	})
 	t.Run("component", func(t *testing.T) {
 		b := started()
-		wantNone(t, b.checkComponent(2))
+		wantNoViolation(t, b.checkComponent(2))
 		wantViolation(t, b.checkComponent(3), "boundedness", "3 instances")
 	})
 	t.Run("counters", func(t *testing.T) {
@@ -573,21 +573,21 @@ func TestDetectsExceededLimits(t *testing.T) {
 			"in flight":             {InFlight: 3},
 			"queued":                {Queued: 6},
 			"bytes without flights": {InFlightBytes: 1},
-			"more decided than led": {Led: 1, Fast: 1, Slow: 1},
+			"more decided than led": {Led: 1, FastCommits: 1, SlowCommits: 1},
 		} {
 			if v := started().checkTurn(0, stats, tops); v == nil || v.Invariant != "boundedness" {
 				t.Errorf("%s: %v", name, v)
 			}
 		}
 		b := started()
-		wantNone(t, b.checkTurn(0, epaxos.Stats{Led: 1}, epaxos.Dependencies{1, 0, 0}))
+		wantNoViolation(t, b.checkTurn(0, epaxos.Stats{Led: 1}, epaxos.Dependencies{1, 0, 0}))
 		wantViolation(t, b.checkTurn(0, epaxos.Stats{Led: 1}, tops), "promise")
 	})
 	t.Run("at rest", func(t *testing.T) {
 		b := started()
-		wantNone(t, b.checkIdle(0, epaxos.Stats{}))
+		wantNoViolation(t, b.checkIdle(0, epaxos.Stats{}))
 		wantViolation(t, b.checkIdle(0, epaxos.Stats{InFlight: 1}), "boundedness")
-		wantNone(t, b.onRecord(0, record(1, "a")))
+		wantNoViolation(t, b.onRecord(0, record(1, "a")))
 		wantViolation(t, b.checkIdle(0, epaxos.Stats{}), "boundedness", "1 led")
 	})
 }

@@ -22,13 +22,13 @@ type clientSession struct {
 	client          *client
 	rand            *rand.Rand
 	id              epaxos.SessionID // zero if no session is open
-	ttl             uint64
-	window          uint64 // how many numbers may be in use at the same time
-	next            uint64
+	ttlMillis       uint64
+	windowSize      uint64 // how many numbers may be in use at the same time
+	nextNumber      uint64
 	floor           uint64
 	keptAliveAt     time.Duration
 	opening         bool
-	open            []*operation // requests without a known outcome
+	openRequests    []*operation // requests without a known outcome
 	openCheckpoints int          // checkpoints without a response
 	closed          bool
 }
@@ -55,17 +55,17 @@ type sessionRequest struct {
 // newSession decides if a client uses sessions.
 func (c *client) newSession() {
 	r := randomStream(c.sim.options.Seed, streamSessions, c.number+1)
-	s := &clientSession{client: c, rand: r, window: 4 + r.Uint64N(20), ttl: uint64(time.Hour / time.Millisecond)}
+	s := &clientSession{client: c, rand: r, windowSize: 4 + r.Uint64N(20), ttlMillis: uint64(time.Hour / time.Millisecond)}
 	if r.IntN(3) == 0 && !s.needsEveryOutcome() {
-		s.ttl = 400 + r.Uint64N(shortTTLMax-400)
+		s.ttlMillis = 400 + r.Uint64N(shortTTLMillisMax-400)
 	}
 	if r.Float64() < c.sim.setup.sessionShare || c.number == 0 {
 		c.session = s
 	}
 }
 
-// wantsID reports whether a request is to belong to the session.
-func (s *clientSession) wantsID(op *wire.Op) bool {
+// wantsRequestID reports whether a request is to belong to the session.
+func (s *clientSession) wantsRequestID(op *wire.Op) bool {
 	return s != nil && !op.ReadsOnly() && (s.rand.IntN(8) > 0 || isCounterKey(string(op.Key)))
 }
 
@@ -80,17 +80,17 @@ func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footp
 		s.closeSession(i)
 		return false
 	}
-	if s.next-s.floor >= s.window || s.rand.IntN(16) == 0 {
+	if s.nextNumber-s.floor >= s.windowSize || s.rand.IntN(16) == 0 {
 		s.checkpoint(i, s.lowestOpen())
 	}
-	if sim.now-s.keptAliveAt > time.Duration(s.ttl)*time.Millisecond/3 {
+	if sim.now-s.keptAliveAt > time.Duration(s.ttlMillis)*time.Millisecond/3 {
 		s.keptAliveAt = sim.now
 		s.send(i, &sessionRequest{owner: s, session: s.id, op: wire.SessionOp{Kind: wire.SessionKeepAlive}})
 	}
-	if s.next-s.floor >= s.window {
+	if s.nextNumber-s.floor >= s.windowSize {
 		return false
 	}
-	number := s.next
+	number := s.nextNumber
 	if s.rand.IntN(200) == 0 && !s.needsEveryOutcome() {
 		number += wire.SessionWindow // above the window, so that the session rejects it
 	}
@@ -98,10 +98,10 @@ func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footp
 	if !s.send(i, &sessionRequest{owner: s, session: s.id, operation: o}) {
 		return false // it was not proposed, so the number is still free
 	}
-	if number == s.next {
-		s.next++
+	if number == s.nextNumber {
+		s.nextNumber++
 	}
-	s.open = append(s.open, o)
+	s.openRequests = append(s.openRequests, o)
 	trip := 2*(sim.setup.delayMax+sim.setup.jitter) + 20*time.Millisecond
 	s.retryUntilKnown(o, randomDuration(s.rand, trip, 3*trip+500*time.Millisecond))
 	return true
@@ -129,7 +129,7 @@ func (s *clientSession) send(i int, e *sessionRequest) bool {
 		s.checkpoint(i, s.lowestOpen())
 	}
 	if err != nil {
-		sim.report.Refused++
+		sim.report.RefusedRequests++
 		return false
 	}
 	if e.op.Kind == wire.SessionCheckpoint {
@@ -150,7 +150,7 @@ func (sim *simulator) newSessionID() epaxos.SessionID {
 
 func (s *clientSession) openSession(i int) {
 	if !s.opening {
-		s.opening = s.send(i, &sessionRequest{owner: s, op: wire.SessionOp{Kind: wire.SessionOpen, TTL: s.ttl}})
+		s.opening = s.send(i, &sessionRequest{owner: s, op: wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: s.ttlMillis}})
 		s.closed = false
 	}
 }
@@ -162,7 +162,7 @@ func (s *clientSession) closeSession(i int) {
 
 // discard drops the session without closing it.
 func (s *clientSession) discard() {
-	s.id, s.next, s.floor, s.openCheckpoints = epaxos.SessionID{}, 0, 0, 0
+	s.id, s.nextNumber, s.floor, s.openCheckpoints = epaxos.SessionID{}, 0, 0, 0
 }
 
 // shutDown is the last step of a client. Half of the clients let their sessions expire.
@@ -179,8 +179,8 @@ func (s *clientSession) shutDown() {
 
 // lowestOpen returns the lowest number that is still in use.
 func (s *clientSession) lowestOpen() uint64 {
-	low := s.next
-	for _, o := range s.open {
+	low := s.nextNumber
+	for _, o := range s.openRequests {
 		if o.id.session == s.id {
 			low = min(low, o.id.number)
 		}
@@ -207,8 +207,8 @@ func (c *client) anyReplica(r *rand.Rand) (host int, ok bool) {
 	return 0, false
 }
 
-// retryMax is the longest time between two retries.
-const retryMax = 2 * time.Second
+// retryDelayMax is the longest time between two retries.
+const retryDelayMax = 2 * time.Second
 
 // retryUntilKnown repeats a request until its outcome is known.
 func (s *clientSession) retryUntilKnown(o *operation, timeout time.Duration) {
@@ -220,7 +220,7 @@ func (s *clientSession) retryUntilKnown(o *operation, timeout time.Duration) {
 		if i, ok := s.client.anyReplica(s.rand); ok {
 			s.retry(i, o)
 		}
-		s.retryUntilKnown(o, min(2*timeout, retryMax))
+		s.retryUntilKnown(o, min(2*timeout, retryDelayMax))
 	})
 }
 
@@ -230,7 +230,7 @@ func (s *clientSession) retry(i int, o *operation) {
 		s.restart()
 		return
 	case draw < 9 && !s.needsEveryOutcome() && o.id.session == s.id &&
-		o.id.number < s.next: // gives up all requests up to this one
+		o.id.number < s.nextNumber: // gives up all requests up to this one
 		s.checkpoint(i, o.id.number+1)
 	case o.id.abandoned || draw < 25:
 		o.id.abandoned = true
@@ -245,13 +245,13 @@ func (s *clientSession) retry(i int, o *operation) {
 func (s *clientSession) restart() {
 	s.client.sim.report.ClientRestarts++
 	if s.rand.IntN(2) == 0 || s.needsEveryOutcome() {
-		for _, o := range s.open {
+		for _, o := range s.openRequests {
 			o.id.abandoned = true
 		}
 		return
 	}
 	s.discard()
-	for _, o := range slices.Clone(s.open) {
+	for _, o := range slices.Clone(s.openRequests) {
 		s.finishUnknown(o)
 	}
 }
@@ -273,7 +273,7 @@ func (s *clientSession) maybeDuplicate(o *operation) {
 // finish ends a request of the session.
 func (s *clientSession) finish(o *operation, rest time.Duration) {
 	o.id.done = true
-	s.open = slices.DeleteFunc(s.open, func(other *operation) bool { return other == o })
+	s.openRequests = slices.DeleteFunc(s.openRequests, func(other *operation) bool { return other == o })
 	s.maybeDuplicate(o)
 	s.client.finish(o, rest)
 }
@@ -281,7 +281,7 @@ func (s *clientSession) finish(o *operation, rest time.Duration) {
 // finishUnknown ends a request whose outcome the client can never learn.
 func (s *clientSession) finishUnknown(o *operation) {
 	sim := s.client.sim
-	sim.report.Unknown++
+	sim.report.UnknownOutcomes++
 	sim.requestsLeft++
 	s.finish(o, sim.setup.thinkTime)
 }
@@ -309,7 +309,7 @@ func (s *clientSession) finishApplied(i int, o *operation, body []byte, token wi
 	o.result, o.hasResult, o.endedAt = result, true, sim.now
 	sim.report.Answered++
 	sim.report.SessionRequests++
-	s.client.observe(i, o, &result, token)
+	s.client.observeVersions(i, o, &result, token)
 	s.client.recordVersions(&o.op, &result)
 	s.finish(o, sim.setup.thinkTime)
 }
@@ -347,7 +347,7 @@ func (s *clientSession) onRequestAnswer(i int, o *operation, answer *replica.Ans
 		s.onSessionEnd(o.id.session)
 	}
 	if o.id.done {
-		sim.report.Duplicates++
+		sim.report.DuplicateResponses++
 		return
 	}
 	switch answer.Status {
@@ -372,7 +372,7 @@ func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.Sess
 	case e.op.Kind == wire.SessionOpen:
 		s.opening = false
 		if s.id.IsZero() {
-			s.id, s.next, s.floor, s.keptAliveAt = r.ID, r.Session.Floor, r.Session.Floor, s.client.sim.now
+			s.id, s.nextNumber, s.floor, s.keptAliveAt = r.ID, r.Session.Floor, r.Session.Floor, s.client.sim.now
 		}
 		return
 	case e.op.Kind == wire.SessionSettle:
@@ -387,13 +387,13 @@ func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.Sess
 
 // onSettle processes the outcome of an abandoned request.
 func (s *clientSession) onSettle(i int, e *sessionRequest, r *wire.SessionResult, token wire.ReadToken) {
-	for _, o := range slices.Clone(s.open) {
+	for _, o := range slices.Clone(s.openRequests) {
 		if o.id.session != e.session || o.id.number != e.op.Number {
 			continue
 		}
 		switch r.Outcome {
 		case wire.OutcomeApplied:
-			s.client.sim.report.Settled++
+			s.client.sim.report.SettledAsApplied++
 			o.id.resolved = true
 			s.finishApplied(i, o, r.Result, token)
 		case wire.OutcomeNotApplied:
@@ -410,14 +410,14 @@ func (s *clientSession) onCheckpoint(r *wire.SessionResult, complete bool) {
 	sim := s.client.sim
 	s.openCheckpoints--
 	if complete {
-		sim.checker.checkMissing(s.id, s.floor, r)
+		sim.checker.checkNotAppliedList(s.id, s.floor, r)
 	}
 	s.floor = max(s.floor, r.Session.Floor)
-	for _, o := range slices.Clone(s.open) {
+	for _, o := range slices.Clone(s.openRequests) {
 		if o.id.session != s.id || o.id.number >= s.floor {
 			continue
 		}
-		if slices.Contains(r.Missing, o.id.number) {
+		if slices.Contains(r.NotApplied, o.id.number) {
 			s.finishNotApplied(o)
 		} else {
 			s.finishUnknown(o)

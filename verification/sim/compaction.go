@@ -56,10 +56,10 @@ func (c *checker) checkTruncation(host int, g *wire.Group, dropped int) *Violati
 	switch {
 	case dropped > 0 != (g.Truncated != nil):
 		return violationf("durability", "r%d deletes %d groups, but records %v as truncated",
-			c.id(host), dropped, g.Truncated)
+			c.replicaID(host), dropped, g.Truncated)
 	case g.Truncated != nil && (g.Epoch != c.diskEpoch[host] || !c.prefixExecutedByAll(g.Epoch, g.Truncated)):
 		return violationf("durability", "r%d truncates %v, which some replicas have not durably executed",
-			c.id(host), g.Truncated)
+			c.replicaID(host), g.Truncated)
 	}
 	return nil
 }
@@ -72,15 +72,15 @@ func newlyExecuted(h *hostEffects, g *wire.Group) []epaxos.InstanceID {
 		return g.Executed
 	}
 	var fresh []epaxos.InstanceID
-	for column, top := range g.Prefix {
-		for slot := h.prefix[column] + 1; slot <= top; slot++ {
-			if id := m.ID(column, slot); !h.marked[id] {
+	for column, top := range g.ExecutedPrefix {
+		for slot := h.executedPrefix[column] + 1; slot <= top; slot++ {
+			if id := m.ID(column, slot); !h.markedExecuted[id] {
 				fresh = append(fresh, id)
 			}
 		}
 	}
 	for _, id := range g.Executed {
-		if !h.marked[id] {
+		if !h.markedExecuted[id] {
 			fresh = append(fresh, id)
 		}
 	}
@@ -106,8 +106,8 @@ func (h *hostEffects) replayGroup(g *wire.Group) {
 // all records above the truncated prefix must be complete.
 func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record, log *hostEffects) *Violation {
 	for _, id := range c.effects.forHost(host).order {
-		if !log.marked[id] {
-			return violationf("durability", "r%d has lost the mark that it executed %v", c.id(host), id)
+		if !log.markedExecuted[id] {
+			return violationf("durability", "r%d has lost the mark that it executed %v", c.replicaID(host), id)
 		}
 	}
 	m := log.members
@@ -115,7 +115,7 @@ func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record,
 	for id, old := range before {
 		// The order of a map is random, so we report the smallest violation to keep the run deterministic.
 		column, _ := m.Column(id.Replica)
-		now := c.durable[host][id]
+		now := c.durableRecords[host][id]
 		whole := now.Phase >= old.Phase && !now.Promised.Less(old.Promised) && !now.Accepted.Less(old.Accepted) &&
 			(now.Command != nil || old.Command == nil) && (now.Initial != nil || old.Initial == nil)
 		if !whole && id.Epoch == m.Epoch && !log.truncated.Covers(column, id.Slot) &&
@@ -126,30 +126,31 @@ func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record,
 	if lost == nil {
 		return nil
 	}
-	return violationf("durability", "r%d had %v on its disk, and now has %v", c.id(host),
-		m.FormatRecord(c.id(host), *lost), m.FormatRecord(c.id(host), c.durable[host][lost.ID]))
+	return violationf("durability", "r%d had %v on its disk, and now has %v", c.replicaID(host),
+		m.FormatRecord(c.replicaID(host), *lost), m.FormatRecord(c.replicaID(host), c.durableRecords[host][lost.ID]))
 }
 
 // checkPositions checks that a replica still knows the positions of its peers' logs.
 func (c *checker) checkPositions(host int, heard map[epaxos.ReplicaID]uint64) *Violation {
 	for _, id := range c.members(c.diskEpoch[host]).Voters {
-		if now := c.positions[host][id]; now < heard[id] {
-			return violationf("durability", "r%d knew group %d of r%d, and now only %d", c.id(host), heard[id], id, now)
+		if now := c.peerLogPositions[host][id]; now < heard[id] {
+			return violationf("durability", "r%d knew group %d of r%d, and now only %d", c.replicaID(host), heard[id], id, now)
 		}
 	}
 	return nil
 }
 
-// checkHoldReleased checks that a replica has released the initial state of the epoch after all voters have begun it
-// (rule M9).
-func (c *checker) checkHoldReleased(host int) *Violation {
+// checkInitialStateReleased checks that a replica has released the initial state of the epoch after all voters have
+// begun it (rule M9).
+func (c *checker) checkInitialStateReleased(host int) *Violation {
 	for _, voter := range c.newestEpoch().members.Voters {
 		if !c.sim.isCurrentVoter(hostOf(voter)) {
 			return nil
 		}
 	}
 	if group := c.sim.hosts[host].disk.Held(); group != 0 {
-		return violationf("boundedness", "r%d still keeps the initial state of its epoch, of group %d", c.id(host), group)
+		return violationf("boundedness", "r%d still keeps the initial state of its epoch, of group %d", c.replicaID(host),
+			group)
 	}
 	return nil
 }
@@ -165,9 +166,9 @@ func (c *checker) checkCompacted(host int) *Violation {
 	h := c.sim.hosts[host]
 	w, usage := h.core.Watermarks(), h.disk.Store.Usage()
 	setting := c.sim.setup.compaction
-	most := uint64(setting.Groups + 2*setting.Segment + 2)
+	most := uint64(setting.GroupsMin + 2*setting.SegmentGroups + 2)
 	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.HighestSlots()) || kept > most {
-		return violationf("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.id(host),
+		return violationf("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.replicaID(host),
 			w.Truncated, h.core.HighestSlots(), kept, most)
 	}
 	return nil
@@ -184,28 +185,29 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 		half[column] /= 2
 	}
 	half.Raise(h.core.Watermarks().Truncated) // this much is already truncated
-	commands := c.newestEpoch().visibility.all
+	commands := c.newestEpoch().visibility.allDecisions
 	var before [][]epaxos.Position
 	for _, d := range commands {
-		before = append(before, h.index.Above(d.Command.Footprint, half))
+		before = append(before, h.conflictIndex.Above(d.Command.Footprint, half))
 	}
 	for range 2 { // the first call may only finish a sweep that is in progress
-		for !h.index.Truncate(half, 16) {
+		for !h.conflictIndex.Truncate(half, 16) {
 			continue
 		}
 	}
 	for i, d := range commands {
-		if after := h.index.Above(d.Command.Footprint, half); !slices.Equal(before[i], after) {
+		if after := h.conflictIndex.Above(d.Command.Footprint, half); !slices.Equal(before[i], after) {
 			return violationf("boundedness", "r%d truncates up to %v, and then %v has the dependencies %v instead of %v",
-				c.id(host), half, d.ID, after, before[i])
+				c.replicaID(host), half, d.ID, after, before[i])
 		}
 	}
-	for !h.index.Truncate(executed, 16) {
+	for !h.conflictIndex.Truncate(executed, 16) {
 		continue
 	}
 	everything := epaxos.Footprint{{Mode: epaxos.Everything}}
-	if n := h.index.Len(); n > 0 || len(h.index.Above(everything, nil)) > 0 {
-		return violationf("boundedness", "r%d has truncated all executed instances, but its index has %d keys", c.id(host), n)
+	if n := h.conflictIndex.Len(); n > 0 || len(h.conflictIndex.Above(everything, nil)) > 0 {
+		return violationf("boundedness", "r%d has truncated all executed instances, but its index has %d keys",
+			c.replicaID(host), n)
 	}
 	graph := graph.New(c.newestEpoch().members)
 	graph.RestorePrefix(executed)

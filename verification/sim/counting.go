@@ -15,7 +15,7 @@ import (
 // Only requests of sessions can change the exactly-once counters. At the end of a run, we know which increments were
 // applied, so we can check that no increment was lost or applied twice.
 
-// The size of a run with Options.Counting.
+// The size of a run with Options.CountingWorkload.
 const (
 	countingClients       = 60
 	countingRequests      = 1500
@@ -30,8 +30,8 @@ const counterPrefix = "tally"
 func isCounterKey(key string) bool { return strings.HasPrefix(key, counterPrefix) }
 
 // needsEveryOutcome reports whether the client must learn every outcome. To do so, it must save its open requests and
-// to keep its session alive.
-func (s *clientSession) needsEveryOutcome() bool { return s.client.sim.options.Counting }
+// keep its session alive.
+func (s *clientSession) needsEveryOutcome() bool { return s.client.sim.options.CountingWorkload }
 
 // wantsIncrement reports whether the next request is an increment of the exactly-once counters.
 func (s *clientSession) wantsIncrement() bool {
@@ -104,19 +104,19 @@ func (sim *simulator) checkCounters(all []*operation) {
 			continue
 		}
 		for _, key := range keys {
-			if got := h.counter(key); got != strconv.FormatInt(sums[key], 10) {
+			if got := h.counterValue(key); got != strconv.FormatInt(sums[key], 10) {
 				sim.failf("once", "%q is %s at r%d, but the sum of all applied increments is %d",
 					key, got, replicaOf(i), sums[key])
 			}
 		}
 	}
-	if n := outcomes.Unresolved; sim.options.Counting && n > 0 {
+	if n := outcomes.Unresolved; sim.options.CountingWorkload && n > 0 {
 		sim.failf("progress", "the outcomes of %d requests are unknown", n)
 	}
 }
 
-// counter returns the value of a counter on this host.
-func (h *host) counter(key string) string {
+// counterValue returns the value of a counter on this host.
+func (h *host) counterValue(key string) string {
 	footprint := epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
 	get := getOp([]byte(key))
 	body, err := h.node.State().Run(kv.Machine{}, footprint, wire.AppendOp(nil, &get))

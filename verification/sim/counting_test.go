@@ -28,15 +28,15 @@ func TestCounting(t *testing.T) {
 		return fmt.Sprintf("%d increments in %d clusters: %d acknowledged, %d resolved as applied, %d as not applied, "+
 			"%d unresolved; %d commute; %d further answers to copies, %d crashes of replicas, %d restarts of clients, "+
 			"%d frames lost; %v of simulated time, %v, %v of processor", done(), total.Seeds, outcomes.Acknowledged,
-			outcomes.Resolved, outcomes.NotApplied, outcomes.Unresolved, outcomes.Commuting, total.Duplicates, total.Crashes,
-			total.ClientRestarts, total.LostFrames, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second),
+			outcomes.Resolved, outcomes.NotApplied, outcomes.Unresolved, outcomes.Commuting, total.DuplicateResponses, total.Crashes,
+			total.ClientRestarts, total.LostFrames, total.SimulatedTime.Round(time.Second), time.Since(began).Round(time.Second),
 			cpuTime())
 	}
-	runClustersUntil(t, &total, sim.Options{Counting: true}, func() bool { return done() >= wanted }, summary)
+	runClustersUntil(t, &total, sim.Options{CountingWorkload: true}, func() bool { return done() >= wanted }, summary)
 	outcomes := total.Increments
 	if wanted > 1000 && (outcomes.Resolved == 0 || outcomes.NotApplied == 0 || outcomes.Commuting == 0 ||
 		total.ClientRestarts == 0 ||
-		total.Duplicates == 0) {
+		total.DuplicateResponses == 0) {
 		t.Errorf("too few outcomes of some kind")
 	}
 }

@@ -15,28 +15,28 @@ var (
 // disk is a store in memory that can be made to fail, or to crash its replica in the middle of a save.
 type disk struct {
 	*memstore.Store
-	fault   FaultKind // affects the next save if faulty is set
-	faulty  bool
-	saves   int                    // number of synced batches
-	pins    int                    // earlier states that the replica keeps
-	onSync  func(storage.Batch)    // called for each durable batch
-	crashAt func(crashPoint) error // returns an error if the replica is to crash now
+	fault      FaultKind // affects the next save if faulty is set
+	faultArmed bool
+	saveCount  int                    // number of synced batches
+	pinCount   int                    // earlier states that the replica keeps
+	onSync     func(storage.Batch)    // called for each durable batch
+	crashAt    func(crashPoint) error // returns an error if the replica is to crash now
 }
 
 // crashPoint is a step of the change to a new epoch at which a replica may crash.
 type crashPoint uint8
 
 const (
-	beforeSwitch crashPoint = iota // the batch that begins an epoch is not written yet
-	withinSwitch                   // written but not synced
-	afterSwitch                    // synced
-	beforeStage                    // the next part of a transferred state is not written yet
+	beforeEpochSwitch crashPoint = iota // the batch that begins an epoch is not written yet
+	withinEpochSwitch                   // written but not synced
+	afterEpochSwitch                    // synced
+	beforeStage                         // the next part of a transferred state is not written yet
 	afterStage
 	crashPointCount
 )
 
-// crash returns an error if the replica is to crash at this moment.
-func (d *disk) crash(at crashPoint) error {
+// maybeCrash returns an error if the replica is to crash at this moment.
+func (d *disk) maybeCrash(at crashPoint) error {
 	if d.crashAt == nil {
 		return nil
 	}
@@ -46,11 +46,11 @@ func (d *disk) crash(at crashPoint) error {
 func newDisk(m *memstore.Store) *disk { return &disk{Store: m} }
 
 // injectFault makes the next save fail.
-func (d *disk) injectFault(kind FaultKind) { d.fault, d.faulty = kind, true }
+func (d *disk) injectFault(kind FaultKind) { d.fault, d.faultArmed = kind, true }
 
 func (d *disk) Save(batch storage.Batch) error {
-	faulty := d.faulty
-	d.faulty = false
+	faulty := d.faultArmed
+	d.faultArmed = false
 	if faulty && d.fault == CrashBeforeSave {
 		return errCrash
 	}
@@ -59,7 +59,7 @@ func (d *disk) Save(batch storage.Batch) error {
 	}
 	switches := changesMembers(&batch)
 	if switches {
-		if err := d.crash(beforeSwitch); err != nil {
+		if err := d.maybeCrash(beforeEpochSwitch); err != nil {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func (d *disk) Save(batch storage.Batch) error {
 		return err
 	}
 	if switches {
-		if err := d.crash(withinSwitch); err != nil {
+		if err := d.maybeCrash(withinEpochSwitch); err != nil {
 			return err
 		}
 	}
@@ -80,33 +80,33 @@ func (d *disk) Save(batch storage.Batch) error {
 	if err := d.Store.Sync(); err != nil {
 		return err
 	}
-	d.saves++
+	d.saveCount++
 	d.onSync(batch)
 	if switches {
-		return d.crash(afterSwitch)
+		return d.maybeCrash(afterEpochSwitch)
 	}
 	return nil
 }
 
 func (d *disk) Stage(writes []storage.Write, note []byte) error {
-	if err := d.crash(beforeStage); err != nil {
+	if err := d.maybeCrash(beforeStage); err != nil {
 		return err
 	}
 	if err := d.Store.Stage(writes, note); err != nil {
 		return err
 	}
-	return d.crash(afterStage)
+	return d.maybeCrash(afterStage)
 }
 
 func (d *disk) Unpin(group uint64) {
-	d.pins--
+	d.pinCount--
 	d.Store.Unpin(group)
 }
 
 func (d *disk) Pin() uint64 {
 	group := d.Store.Pin()
 	if group != 0 {
-		d.pins++
+		d.pinCount++
 	}
 	return group
 }

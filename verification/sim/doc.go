@@ -9,7 +9,7 @@
 //
 // # A run, from seed to result
 //
-//  1. Options.draw (setup.go) draws the parameters of the cluster: size, delays, timeouts, limits and load. drawPlan
+//  1. Options.drawSetup (setup.go) draws the cluster's parameters: size, delays, timeouts, limits and load. drawPlan
 //     (plan.go) draws all faults with their times and targets.
 //  2. simulator.run starts the replicas and clients. From then on, everything is an event in a
 //     queue that is sorted by simulated time: the arrival of a frame, a tick, a request, the

@@ -22,7 +22,7 @@ type effectsChecker struct {
 // keyVersion identifies a key after a set of commands.
 type keyVersion struct {
 	key     pointKey
-	writers digest
+	writers accessSetHash
 }
 
 // diskValue is the value that the first replica had at a version.
@@ -35,21 +35,21 @@ const absentValue = "\x00absent"
 
 // hostEffects is what one disk marks as executed in its current epoch and in all earlier ones.
 type hostEffects struct {
-	members   epaxos.Membership
-	inherited *inheritedEffects
-	order     []epaxos.InstanceID
-	marked    map[epaxos.InstanceID]bool
-	prefix    epaxos.Dependencies
-	keys      map[pointKey]digest // marked accesses that may write a single key
-	wide      []executedAccess    // marked accesses that may write ranges
+	members        epaxos.Membership
+	inherited      *inheritedEffects
+	order          []epaxos.InstanceID
+	markedExecuted map[epaxos.InstanceID]bool
+	executedPrefix epaxos.Dependencies
+	writersByKey   map[pointKey]accessSetHash // marked accesses that may write a single key
+	rangeWrites    []executedAccess           // marked accesses that may write ranges
 
 	truncated epaxos.Dependencies // the log may lack records up to here
 }
 
 // inheritedEffects contains the marked accesses of all earlier epochs. It is the same on all replicas.
 type inheritedEffects struct {
-	keys map[pointKey]digest
-	wide []executedAccess
+	writersByKey map[pointKey]accessSetHash
+	rangeWrites  []executedAccess
 }
 
 func newEffectsChecker(m epaxos.Membership) *effectsChecker {
@@ -71,18 +71,19 @@ func (e *effectsChecker) beginEpoch(host int, m epaxos.Membership, before *inher
 
 func newHostEffects(m epaxos.Membership, before *inheritedEffects) *hostEffects {
 	h := &hostEffects{
-		members: m, inherited: before, marked: map[epaxos.InstanceID]bool{}, prefix: make(epaxos.Dependencies, m.N()),
-		keys: maps.Clone(before.keys), wide: slices.Clip(before.wide),
+		members: m, inherited: before, markedExecuted: map[epaxos.InstanceID]bool{},
+		executedPrefix: make(epaxos.Dependencies, m.N()),
+		writersByKey:   maps.Clone(before.writersByKey), rangeWrites: slices.Clip(before.rangeWrites),
 	}
-	if h.keys == nil {
-		h.keys = map[pointKey]digest{}
+	if h.writersByKey == nil {
+		h.writersByKey = map[pointKey]accessSetHash{}
 	}
 	return h
 }
 
 // forNextEpoch returns what the next epoch inherits.
 func (h *hostEffects) forNextEpoch() *inheritedEffects {
-	return &inheritedEffects{keys: h.keys, wide: h.wide}
+	return &inheritedEffects{writersByKey: h.writersByKey, rangeWrites: h.rangeWrites}
 }
 
 // executedMark is an instance that is marked as executed. Its command is nil for a no-op.
@@ -98,34 +99,34 @@ func (e *effectsChecker) onSave(
 	h := e.forHost(host)
 	var touched []pointKey
 	for _, m := range marks {
-		if h.marked[m.id] {
+		if h.markedExecuted[m.id] {
 			return violationf("once", "r%d marks %v as executed again", replicaOf(host), m.id)
 		}
 		touched = append(touched, h.addMark(m)...)
 	}
 	for i := range writes {
-		if key, ok := keyOf(writes[i].Key); ok {
+		if key, ok := parseStoredKey(writes[i].Key); ok {
 			touched = append(touched, key)
 		}
 	}
 	for _, key := range touched {
-		if v := e.compare(host, key, get(key)); v != nil {
+		if v := e.compareValue(host, key, get(key)); v != nil {
 			return v
 		}
 	}
 	return nil
 }
 
-// keyOf parses a key of the store.
-func keyOf(stored []byte) (pointKey, bool) {
+// parseStoredKey parses a key of the store.
+func parseStoredKey(stored []byte) (pointKey, bool) {
 	if len(stored) < 2 {
 		return pointKey{}, false
 	}
 	return pointKey{epaxos.Space(stored[0]), string(stored[1:])}, true
 }
 
-// compare checks that a replica has the same value as the first one that executed the same commands.
-func (e *effectsChecker) compare(host int, key pointKey, value string) *Violation {
+// compareValue checks that a replica has the same value as the first one that executed the same commands.
+func (e *effectsChecker) compareValue(host int, key pointKey, value string) *Violation {
 	at := keyVersion{key, e.forHost(host).writersOf(key)}
 	first, seen := e.values[at]
 	switch {
@@ -141,17 +142,17 @@ func (e *effectsChecker) compare(host int, key pointKey, value string) *Violatio
 	return nil
 }
 
-// restart checks a disk after a crash: its marks in their order, and the values of all keys.
-func (e *effectsChecker) restart(host int, marks []executedMark, state map[pointKey]string) *Violation {
+// onRestart checks a disk after a crash: its marks in their order, and the values of all keys.
+func (e *effectsChecker) onRestart(host int, marks []executedMark, state map[pointKey]string) *Violation {
 	h := e.forHost(host)
 	*h = *newHostEffects(h.members, h.inherited)
 	for _, m := range marks {
-		if h.marked[m.id] {
+		if h.markedExecuted[m.id] {
 			return violationf("once", "the log of r%d marks %v as executed twice", replicaOf(host), m.id)
 		}
 		h.addMark(m)
 	}
-	for key := range h.keys {
+	for key := range h.writersByKey {
 		if _, exists := state[key]; !exists {
 			state[key] = absentValue
 		}
@@ -159,7 +160,7 @@ func (e *effectsChecker) restart(host int, marks []executedMark, state map[point
 	var worst *Violation
 	for key, value := range state {
 		// Map order is random: always report the smallest, so that the run is deterministic.
-		if v := e.compare(host, key, value); v != nil && (worst == nil || v.Text < worst.Text) {
+		if v := e.compareValue(host, key, value); v != nil && (worst == nil || v.Text < worst.Text) {
 			worst = v
 		}
 	}
@@ -168,11 +169,11 @@ func (e *effectsChecker) restart(host int, marks []executedMark, state map[point
 
 // addMark adds a mark, and returns the single keys that its command may write.
 func (h *hostEffects) addMark(m executedMark) []pointKey {
-	h.marked[m.id] = true
+	h.markedExecuted[m.id] = true
 	h.order = append(h.order, m.id)
 	if column, votes := h.members.Column(m.id.Replica); votes {
-		for h.marked[h.members.ID(column, h.prefix[column]+1)] {
-			h.prefix[column]++
+		for h.markedExecuted[h.members.ID(column, h.executedPrefix[column]+1)] {
+			h.executedPrefix[column]++
 		}
 	}
 	if m.command == nil {
@@ -181,16 +182,16 @@ func (h *hostEffects) addMark(m executedMark) []pointKey {
 	var touched []pointKey
 	for i := range m.command.Footprint {
 		access := &m.command.Footprint[i]
-		hash := digest{count: 1, sum: hashOf(m.id, i)}
+		hash := accessSetHash{count: 1, sum: hashOf(m.id, i)}
 		switch {
 		case access.Mode == epaxos.Read:
 		case isWide(access):
-			h.wide = append(h.wide, executedAccess{access, hash})
+			h.rangeWrites = append(h.rangeWrites, executedAccess{access, hash})
 		default:
 			key := pointKey{access.Space, access.Key}
-			sum := h.keys[key]
+			sum := h.writersByKey[key]
 			sum.add(hash)
-			h.keys[key] = sum
+			h.writersByKey[key] = sum
 			touched = append(touched, key)
 		}
 	}
@@ -198,19 +199,19 @@ func (h *hostEffects) addMark(m executedMark) []pointKey {
 }
 
 // writersOf returns the set of marked accesses that may have written a key.
-func (h *hostEffects) writersOf(key pointKey) digest {
-	sum := h.keys[key]
+func (h *hostEffects) writersOf(key pointKey) accessSetHash {
+	sum := h.writersByKey[key]
 	if key.space == epaxos.SpaceTombstones || key.space == epaxos.SpaceTimers { // both change together with their key
 		sum.add(h.writersOf(pointKey{epaxos.SpaceState, key.key}))
 	}
-	if session, ok := sessionOf(key); ok { // a change of a session may delete its records
-		sum.add(h.keys[session])
-		for _, record := range recordsOf(key, session) {
-			sum.add(h.keys[record])
+	if session, ok := sessionKeyOf(key); ok { // a change of a session may delete its records
+		sum.add(h.writersByKey[session])
+		for _, record := range requestKeysOf(key, session) {
+			sum.add(h.writersByKey[record])
 		}
 	}
 	point := epaxos.Footprint{{Mode: epaxos.Write, Space: key.space, Key: key.key}}
-	for _, p := range h.wide {
+	for _, p := range h.rangeWrites {
 		if point.Interferes(epaxos.Footprint{*p.access}) {
 			sum.add(p.digest)
 		}
@@ -218,8 +219,8 @@ func (h *hostEffects) writersOf(key pointKey) digest {
 	return sum
 }
 
-// sessionOf returns the key of the session that a key belongs to.
-func sessionOf(key pointKey) (pointKey, bool) {
+// sessionKeyOf returns the key of the session that a key belongs to.
+func sessionKeyOf(key pointKey) (pointKey, bool) {
 	const length = len("epocreplslotslot")
 	if key.space != epaxos.SpaceSession || len(key.key) <= length {
 		return pointKey{}, false
@@ -228,8 +229,8 @@ func sessionOf(key pointKey) (pointKey, bool) {
 	return key, true
 }
 
-// recordsOf returns the keys of the requests whose records share one key.
-func recordsOf(key, session pointKey) (records []pointKey) {
+// requestKeysOf returns the keys of the requests whose records share one key.
+func requestKeysOf(key, session pointKey) (records []pointKey) {
 	const mark, numbers = '\xfd', 16
 	rest := key.key[len(session.key):]
 	if len(rest) != 9 || rest[0] != mark {
@@ -248,7 +249,7 @@ func recordsOf(key, session pointKey) (records []pointKey) {
 func stateOf(d *disk) (map[pointKey]string, error) {
 	state := map[pointKey]string{}
 	err := d.Store.Scan(nil, nil, func(stored, value []byte) error {
-		if key, ok := keyOf(stored); ok {
+		if key, ok := parseStoredKey(stored); ok {
 			state[key] = string(value)
 		}
 		return nil

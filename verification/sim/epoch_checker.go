@@ -17,12 +17,12 @@ import (
 
 // epochState is what the checker knows about one epoch.
 type epochState struct {
-	record     wire.Members
-	members    epaxos.Membership
-	visibility *visibilityChecker
-	orders     *orderChecker
-	votes      *voteChecker
-	usedIDs    map[epaxos.ReplicaID]bool // all IDs of former and current members
+	wireMembers  wire.Members
+	members      epaxos.Membership
+	visibility   *visibilityChecker
+	orderChecker *orderChecker
+	votes        *voteChecker
+	usedIDs      map[epaxos.ReplicaID]bool // all IDs of former and current members
 
 	endedBy     epaxos.InstanceID           // the first Reconfigure that a replica accepted; zero if there is none
 	end         *epochEnd                   // the state of the first replica that saved the end; nil if there is none
@@ -32,18 +32,18 @@ type epochState struct {
 
 // epochEnd is the state of a replica that has executed an epoch completely.
 type epochEnd struct {
-	host    int
-	state   []byte
-	marked  map[epaxos.InstanceID]bool
-	prefix  epaxos.Dependencies
-	effects *inheritedEffects
+	host           int
+	state          []byte
+	markedExecuted map[epaxos.InstanceID]bool
+	executedPrefix epaxos.Dependencies
+	effects        *inheritedEffects
 }
 
 func (c *checker) newEpoch(record wire.Members) *epochState {
 	m := record.Membership()
 	epoch := &epochState{
-		record: record, members: m, visibility: newVisibilityChecker(m), orders: newOrderChecker(), votes: newVoteChecker(m),
-		finalPrefix: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{},
+		wireMembers: record, members: m, visibility: newVisibilityChecker(m), orderChecker: newOrderChecker(),
+		votes: newVoteChecker(m), finalPrefix: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{},
 		usedIDs: map[epaxos.ReplicaID]bool{},
 	}
 	epoch.visibility.exempt = c.executedByAll
@@ -58,7 +58,7 @@ func (c *checker) newEpoch(record wire.Members) *epochState {
 
 // validSuccessor implements rule M1: a new member must have an ID that was never used.
 func (epoch *epochState) validSuccessor(next *wire.Members) bool {
-	now := &epoch.record
+	now := &epoch.wireMembers
 	if next.Epoch != now.Epoch+1 || next.Validate() != nil || next.NextReplica < now.NextReplica ||
 		next.Format < now.Format {
 		return false
@@ -101,25 +101,25 @@ func (c *checker) members(e epaxos.Epoch) epaxos.Membership {
 	return c.sim.members
 }
 
-func (c *checker) format(e epaxos.Envelope) string {
+func (c *checker) formatEnvelope(e epaxos.Envelope) string {
 	return c.members(epaxos.EpochOf(e.Message)).FormatEnvelope(e)
 }
 
 // onExecute checks a command that a replica is about to execute.
 func (c *checker) onExecute(host int, e epaxos.Epoch, v *graph.Vertex) {
 	epoch := c.epoch(e)
-	h := epoch.orders.forHost(host)
+	h := epoch.orderChecker.forHost(host)
 	switch {
 	case v.ID.Epoch != e || c.diskEpoch[host] != e:
 		c.sim.failf("order", "r%d executes %v of epoch %d in its epoch %d, but its disk is in epoch %d",
-			c.id(host), v.ID, v.ID.Epoch, e, c.diskEpoch[host])
+			c.replicaID(host), v.ID, v.ID.Epoch, e, c.diskEpoch[host])
 	case h.endedBy != epaxos.InstanceID{}:
-		c.sim.failf("order", "r%d executes %v after %v, which ended the epoch", c.id(host), v.ID, h.endedBy)
+		c.sim.failf("order", "r%d executes %v after %v, which ended the epoch", c.replicaID(host), v.ID, h.endedBy)
 	}
 	if c.sim.err != nil {
 		return
 	}
-	c.sim.failOn(epoch.orders.onExecute(host, v.ID, v.Command))
+	c.sim.failOn(epoch.orderChecker.onExecute(host, v.ID, v.Command))
 	if next := epoch.nextMembers(v.Command); next != nil {
 		h.endedBy = v.ID
 		c.onReconfigure(host, epoch, next)
@@ -142,16 +142,16 @@ func (epoch *epochState) nextMembers(command *epaxos.Command) *wire.Members {
 
 // onReconfigure begins the next epoch. If it has already begun, we check that the same instance ended the current one.
 func (c *checker) onReconfigure(host int, epoch *epochState, next *wire.Members) {
-	by := epoch.orders.forHost(host).endedBy
+	by := epoch.orderChecker.forHost(host).endedBy
 	if epoch.endedBy == (epaxos.InstanceID{}) {
 		epoch.endedBy = by
 		c.epochs = append(c.epochs, c.newEpoch(next.Clone()))
-		c.sim.report.Epochs++
+		c.sim.report.EpochsEnded++
 		return
 	}
 	if epoch.endedBy != by {
 		c.sim.failf("agreement", "r%d ends epoch %d with %v, other replicas end it with %v",
-			c.id(host), epoch.record.Epoch, by, epoch.endedBy)
+			c.replicaID(host), epoch.wireMembers.Epoch, by, epoch.endedBy)
 	}
 }
 
@@ -160,9 +160,10 @@ func (c *checker) onEpochStart(host int, m epaxos.Membership) {
 	epoch := c.epoch(m.Epoch)
 	switch {
 	case epoch == nil || c.diskEpoch[host] != m.Epoch:
-		c.sim.failf("order", "r%d begins epoch %d, but its disk is in epoch %d", c.id(host), m.Epoch, c.diskEpoch[host])
+		c.sim.failf("order", "r%d begins epoch %d, but its disk is in epoch %d", c.replicaID(host), m.Epoch,
+			c.diskEpoch[host])
 	case !sameMembers(m, epoch.members):
-		c.sim.failf("agreement", "r%d begins epoch %d with %+v, other replicas with %+v", c.id(host), m.Epoch, m,
+		c.sim.failf("agreement", "r%d begins epoch %d with %+v, other replicas with %+v", c.replicaID(host), m.Epoch, m,
 			epoch.members)
 	}
 	c.decidedPrefix[host] = make(epaxos.Dependencies, m.N())
@@ -205,10 +206,10 @@ func (c *checker) epochOnDisk(host int, d *disk) epaxos.Epoch {
 	}
 	members, decodeErr := wire.DecodeMembers(body)
 	if err != nil || decodeErr != nil {
-		c.sim.failf("integrity", "the members on the disk of r%d: %v, %v", c.id(host), err, decodeErr)
+		c.sim.failf("integrity", "the members on the disk of r%d: %v, %v", c.replicaID(host), err, decodeErr)
 	}
-	if epoch := c.epoch(members.Epoch); epoch != nil && !bytes.Equal(body, wire.AppendMembers(nil, &epoch.record)) {
-		c.sim.failf("agreement", "r%d has saved %+v, other replicas %+v", c.id(host), members, epoch.record)
+	if epoch := c.epoch(members.Epoch); epoch != nil && !bytes.Equal(body, wire.AppendMembers(nil, &epoch.wireMembers)) {
+		c.sim.failf("agreement", "r%d has saved %+v, other replicas %+v", c.replicaID(host), members, epoch.wireMembers)
 	}
 	return members.Epoch
 }
@@ -219,27 +220,28 @@ func (c *checker) onDiskEpochChange(host int, after epaxos.Epoch, adopted bool) 
 	before := c.diskEpoch[host]
 	epoch := c.epoch(after - 1)
 	if c.epoch(after) == nil || after < before {
-		c.sim.failf("order", "the disk of r%d changes from epoch %d to %d, which has not begun", c.id(host), before, after)
+		c.sim.failf("order", "the disk of r%d changes from epoch %d to %d, which has not begun", c.replicaID(host), before,
+			after)
 		return
 	}
 	state := dumpState(c.sim.hosts[host].disk)
 	switch {
 	case c.isVoter(host, before) && !adopted:
-		if ended := epoch.orders.forHost(host).endedBy; after != before+1 || ended == (epaxos.InstanceID{}) {
-			c.sim.failf("order", "r%d changes from epoch %d to %d without executing its end", c.id(host), before, after)
+		if ended := epoch.orderChecker.forHost(host).endedBy; after != before+1 || ended == (epaxos.InstanceID{}) {
+			c.sim.failf("order", "r%d changes from epoch %d to %d without executing its end", c.replicaID(host), before, after)
 			return
 		}
 		c.onEpochEndSaved(host, epoch, state)
 	case epoch.end == nil:
 		c.sim.failf("durability", "r%d has a state of epoch %d, but no replica has saved the end of the previous epoch",
-			c.id(host), after)
+			c.replicaID(host), after)
 		return
 	default:
 		c.sim.report.StatesInstalled++
 	}
 	if c.isVoter(host, after) && !bytes.Equal(state, epoch.end.state) {
-		c.sim.failf("order", "r%d begins epoch %d in another state than r%d:\n%s\n%s", c.id(host), after,
-			c.id(epoch.end.host), state, epoch.end.state)
+		c.sim.failf("order", "r%d begins epoch %d in another state than r%d:\n%s\n%s", c.replicaID(host), after,
+			c.replicaID(epoch.end.host), state, epoch.end.state)
 	}
 	c.diskEpoch[host] = after
 	if c.isVoter(host, after) {
@@ -252,13 +254,13 @@ func (c *checker) checkEpochMarks(host int, g *wire.Group, batch *storage.Batch)
 	by := c.epoch(c.diskEpoch[host]).endedBy
 	if by != (epaxos.InstanceID{}) && slices.Contains(g.Executed, by) && !changesMembers(batch) {
 		return violationf("durability", "r%d marks %v as executed without saving the members of the next epoch",
-			c.id(host), by)
+			c.replicaID(host), by)
 	}
 	return nil
 }
 
-// checkHold implements rule M9: the initial state of an epoch must be kept until all voters have begun it.
-func (c *checker) checkHold(host int, batch *storage.Batch) *Violation {
+// checkInitialStateHeld implements rule M9: the initial state of an epoch must be kept until all voters have begun it.
+func (c *checker) checkInitialStateHeld(host int, batch *storage.Batch) *Violation {
 	epoch := c.diskEpoch[host]
 	if batch.Hold != storage.HoldNone || batch.Adopt || !c.isVoter(host, epoch) {
 		return nil
@@ -266,7 +268,7 @@ func (c *checker) checkHold(host int, batch *storage.Batch) *Violation {
 	for _, id := range c.epoch(epoch).members.Voters {
 		if c.diskEpoch[hostOf(id)] < epoch {
 			return violationf("durability", "r%d releases the initial state of epoch %d, but r%d has not begun it",
-				c.id(host), epoch, id)
+				c.replicaID(host), epoch, id)
 		}
 	}
 	return nil
@@ -278,7 +280,7 @@ func (c *checker) checkProbation(host int) {
 	if role == replica.Removed {
 		return // it has no vote
 	}
-	if c.hellosFrom[host] == nil || !c.sim.hosts[host].node.Admitted() {
+	if c.hellosFrom[host] == nil || !c.sim.hosts[host].node.ProbationOver() {
 		return
 	}
 	n := 0
@@ -288,7 +290,7 @@ func (c *checker) checkProbation(host int) {
 		}
 	}
 	if m := members.Membership(); n < m.SlowQuorum() {
-		c.sim.failf("durability", "r%d ends its probation after %d of %d hellos", c.id(host), n, m.SlowQuorum())
+		c.sim.failf("durability", "r%d ends its probation after %d of %d hellos", c.replicaID(host), n, m.SlowQuorum())
 	}
 	c.hellosFrom[host] = nil
 }
@@ -296,13 +298,16 @@ func (c *checker) checkProbation(host int) {
 // onEpochEndSaved checks a disk that has saved the end of an epoch after executing it.
 func (c *checker) onEpochEndSaved(host int, epoch *epochState, state []byte) {
 	h := c.effects.forHost(host)
-	epoch.finalPrefix[host] = h.prefix.Clone()
+	epoch.finalPrefix[host] = h.executedPrefix.Clone()
 	if epoch.end != nil {
 		return
 	}
-	epoch.end = &epochEnd{host: host, state: state, marked: h.marked, prefix: h.prefix.Clone(), effects: h.forNextEpoch()}
+	epoch.end = &epochEnd{
+		host: host, state: state, markedExecuted: h.markedExecuted, executedPrefix: h.executedPrefix.Clone(),
+		effects: h.forNextEpoch(),
+	}
 	for id := range epoch.answered {
-		if !h.marked[id] {
+		if !h.markedExecuted[id] {
 			c.sim.failf("durability", "%v was answered, but it was not executed in its epoch", id)
 		}
 	}
@@ -313,7 +318,7 @@ func (c *checker) onEpochEndSaved(host int, epoch *epochState, state []byte) {
 func (c *checker) noteAcknowledged(id epaxos.InstanceID) {
 	epoch := c.epoch(id.Epoch)
 	epoch.answered[id] = true
-	if epoch.end != nil && !epoch.end.marked[id] {
+	if epoch.end != nil && !epoch.end.markedExecuted[id] {
 		c.sim.failf("durability", "%v is answered, but it was not executed in its epoch", id)
 	}
 }
@@ -322,12 +327,12 @@ func (c *checker) noteAcknowledged(id epaxos.InstanceID) {
 func (c *checker) durablyExecuted(host int, e epaxos.Epoch) epaxos.Dependencies {
 	switch epoch := c.epoch(e); {
 	case c.diskEpoch[host] == e:
-		return c.effects.forHost(host).prefix
+		return c.effects.forHost(host).executedPrefix
 	case c.diskEpoch[host] < e:
 		return nil
 	case epoch.finalPrefix[host] != nil:
 		return epoch.finalPrefix[host]
 	default: // it has installed the state at the end of the epoch
-		return epoch.end.prefix
+		return epoch.end.executedPrefix
 	}
 }

@@ -16,11 +16,11 @@ import (
 // idleSimulatorWithSpare returns a simulator without events, with a fourth machine that may join.
 func idleSimulatorWithSpare() *simulator {
 	sim := &simulator{options: Options{Seed: 1}, members: threeVoters}
-	sim.setup.machines, sim.setup.changesMembers = 4, true
+	sim.setup.hostCount, sim.setup.changesMembers = 4, true
 	sim.checker.init(sim)
-	for i := range sim.setup.machines {
+	for i := range sim.setup.hostCount {
 		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
-		sim.checker.reload(i, sim.hosts[i].disk)
+		sim.checker.reloadDisk(i, sim.hosts[i].disk)
 		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}
 	return sim
@@ -91,7 +91,7 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 		}, "order"},
 		"begun without its end": {func(sim *simulator) {
 			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.checker.epochs[0].orders.forHost(1).endedBy = epaxos.InstanceID{}
+			sim.checker.epochs[0].orderChecker.forHost(1).endedBy = epaxos.InstanceID{}
 			next := withFourthMember(sim)
 			sim.hosts[1].disk.Save(storage.Batch{
 				Group: group(wire.Group{}), Writes: []storage.Write{{Key: membersKey, Value: wire.AppendMembers(nil, &next)}},
@@ -139,8 +139,8 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 			sim := idleSimulatorWithSpare()
 			test.play(sim)
 			if test.broken == "" {
-				wantNone(t, sim.err)
-				if sim.checker.newestEpoch().record.Epoch != 2 || sim.checker.diskEpoch[2] != 2 {
+				wantNoViolation(t, sim.err)
+				if sim.checker.newestEpoch().wireMembers.Epoch != 2 || sim.checker.diskEpoch[2] != 2 {
 					t.Errorf("epochs %v", sim.checker.diskEpoch)
 				}
 				return
@@ -178,10 +178,10 @@ func TestDetectsMessagesOfWrongEpoch(t *testing.T) {
 			shrunk.Learners = []wire.Member{{Replica: 4, Incarnation: incarnation(3)}}
 			sim.executeReconfigure(reconfigureVertex(old, shrunk), 0)
 			sim.checker.diskEpoch[3] = 2
-			wantNone(t, sim.err)
+			wantNoViolation(t, sim.err)
 			v := sim.checker.checkMessageEpoch(test.host, test.message)
 			if test.broken == "" {
-				wantNone(t, v)
+				wantNoViolation(t, v)
 				return
 			}
 			wantViolation(t, v, test.broken)
@@ -196,8 +196,8 @@ func TestDetectsEarlyEndOfProbation(t *testing.T) {
 		sim.start(i)
 	}
 	sim.runUntil(sim.now + 10*sim.setup.delayMax + 10*helloInterval)
-	wantNone(t, sim.err)
-	if !sim.hosts[0].node.Admitted() || sim.hosts[0].role() != replica.Voter {
+	wantNoViolation(t, sim.err)
+	if !sim.hosts[0].node.ProbationOver() || sim.hosts[0].role() != replica.Voter {
 		t.Fatal("r1 is not admitted")
 	}
 	sim.checker.hellosFrom[0] = map[int]bool{}

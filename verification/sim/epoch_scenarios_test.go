@@ -15,14 +15,14 @@ import (
 // newMembershipScenario starts a cluster with spare machines.
 func newMembershipScenario(t *testing.T, replicas int) *scenario {
 	t.Helper()
-	s := &scenario{drops: func(int, int, epaxos.Message) bool { return false }}
+	s := &scenario{shouldDrop: func(int, int, epaxos.Message) bool { return false }}
 	for seed := uint64(1); ; seed++ {
-		o := Options{Seed: seed, Replicas: replicas, Epochs: EpochsMany, Log: true}
-		if drawn := o.draw(); drawn.delayMax > 20*time.Millisecond || drawn.machines < replicas+3 ||
+		o := Options{Seed: seed, Replicas: replicas, Epochs: EpochsMany, Trace: true}
+		if drawn := o.drawSetup(); drawn.delayMax > 20*time.Millisecond || drawn.hostCount < replicas+3 ||
 			drawn.members.F != (replicas-1)/2 {
 			continue
 		}
-		o.drop = func(from, to int, m epaxos.Message) bool { return s.drops(from, to, m) }
+		o.drop = func(from, to int, m epaxos.Message) bool { return s.shouldDrop(from, to, m) }
 		s.simulator = newSimulator(o)
 		break
 	}
@@ -36,7 +36,7 @@ func newMembershipScenario(t *testing.T, replicas int) *scenario {
 
 // put proposes a write at a host.
 func (s *scenario) put(host int, key string) *operation {
-	c := s.newClient(randomStream(s.options.Seed, streamWork, host+8))
+	c := s.newClient(randomStream(s.options.Seed, streamWorkload, host+8))
 	c.conflictBurst = &activeFault{} // a single request
 	c.send(host, wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: c.uniqueValue()})
 	s.turn(host)
@@ -46,7 +46,7 @@ func (s *scenario) put(host int, key string) *operation {
 // get starts a linearizable read at a host.
 func (s *scenario) get(host int, key string) *operation {
 	s.setup.readShare, s.setup.staleReads = 1, false
-	c := s.newClient(randomStream(s.options.Seed, streamWork, host+8))
+	c := s.newClient(randomStream(s.options.Seed, streamWorkload, host+8))
 	c.conflictBurst = &activeFault{}
 	c.send(host, getOp([]byte(key)))
 	s.turn(host)
@@ -90,7 +90,7 @@ func (s *scenario) await(t *testing.T, what string, holds func() bool) {
 
 func (s *scenario) traceTail() string {
 	text := ""
-	for _, line := range s.lines[max(0, len(s.lines)-40):] {
+	for _, line := range s.traceLines[max(0, len(s.traceLines)-40):] {
 		text += line + "\n"
 	}
 	return text
@@ -105,7 +105,7 @@ func (s *scenario) inEpoch(e epaxos.Epoch, hosts ...int) func() bool {
 // mustBeExecuted fails the test unless an instance was executed before the end of epoch 1.
 func (s *scenario) mustBeExecuted(t *testing.T, id epaxos.InstanceID) {
 	t.Helper()
-	if end := s.checker.epochs[0].end; end == nil || !end.marked[id] {
+	if end := s.checker.epochs[0].end; end == nil || !end.markedExecuted[id] {
 		t.Errorf("%v was not executed in epoch 1", id)
 	}
 }
@@ -115,12 +115,12 @@ func (s *scenario) mustBeExecuted(t *testing.T, id epaxos.InstanceID) {
 // everywhere. x must still be valid in the next epoch.
 func TestWriteOutsideReconfigureDependenciesSurvives(t *testing.T) {
 	s := newScenario(t, 2, 0)
-	r, x := s.a, s.b
+	r, x := s.instanceA, s.instanceB
 	spread := []messageFilter{
 		{id: r, kind: typePreAccept, to: []int{1, 3, 4}}, preAcceptReplies(r), {id: x, kind: typePreAccept, to: []int{0, 2}},
 		recoverReplies(r, 0, 4), {id: r, kind: typeRecover, to: []int{0, 4}},
 	}
-	s.drops = anyOf(spread...)
+	s.shouldDrop = anyOf(spread...)
 	s.reconfigure(t, 0, removeVoter(4))
 	s.runUntil(s.now + 50*time.Millisecond)
 	o := s.put(3, "k")
@@ -142,24 +142,24 @@ func TestWriteOutsideReconfigureDependenciesSurvives(t *testing.T) {
 // second one. They can commit it, but they must not begin an epoch, since it is the second one to be executed.
 func TestEpochDoesNotBeginAtCommit(t *testing.T) {
 	s := newScenario(t, 2, 0)
-	s.drops = anyOf(messageFilter{id: s.a, kind: typePreAccept, to: []int{3, 4}},
-		messageFilter{id: s.a, kind: typeCommit}, messageFilter{kind: typeEnded},
+	s.shouldDrop = anyOf(messageFilter{id: s.instanceA, kind: typePreAccept, to: []int{3, 4}},
+		messageFilter{id: s.instanceA, kind: typeCommit}, messageFilter{kind: typeEnded},
 		messageFilter{kind: typeGossip, from: []int{0}})
 	s.reconfigure(t, 0, removeVoter(4))
-	s.await(t, "the first is decided", func() bool { return s.checker.decisions[s.a] != nil })
+	s.await(t, "the first is decided", func() bool { return s.checker.decisions[s.instanceA] != nil })
 	s.reconfigure(t, 3, removeVoter(1))
 	s.await(t, "the second is committed where the first is not", func() bool {
 		return !slices.ContainsFunc([]int{1, 2, 3, 4}, func(i int) bool { return s.hosts[i].core.Decided()[3] == 0 })
 	})
-	if s.checker.decisions[s.b].Deps[0] == 0 || !s.inEpoch(1, 1, 2, 3, 4)() {
-		t.Errorf("the second deps=%v, epochs %v", s.checker.decisions[s.b].Deps, s.checker.diskEpoch)
+	if s.checker.decisions[s.instanceB].Deps[0] == 0 || !s.inEpoch(1, 1, 2, 3, 4)() {
+		t.Errorf("the second deps=%v, epochs %v", s.checker.decisions[s.instanceB].Deps, s.checker.diskEpoch)
 	}
 	s.finish(t)
-	if len(s.checker.epochs) != 2 || s.report.Epochs != 1 {
-		t.Errorf("%d epochs ended", s.report.Epochs)
+	if len(s.checker.epochs) != 2 || s.report.EpochsEnded != 1 {
+		t.Errorf("%d epochs ended", s.report.EpochsEnded)
 	}
-	record := s.checker.newestEpoch().record
-	if _, votes, _ := record.Find(5); votes || s.checker.epochs[0].endedBy != s.a {
+	record := s.checker.newestEpoch().wireMembers
+	if _, votes, _ := record.Find(5); votes || s.checker.epochs[0].endedBy != s.instanceA {
 		t.Errorf("%v has ended epoch 1, and %+v follow", s.checker.epochs[0].endedBy, record)
 	}
 }
@@ -175,7 +175,7 @@ func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 		{id: b, kind: typeAccept, to: []int{2, 4}}}
 	last := []messageFilter{{id: r, kind: typePreAccept, to: []int{0, 1}},
 		{id: r, kind: typeCommit, to: []int{0, 1, 2, 4}}}
-	s.drops = anyOf(slices.Concat(hidden, first, last)...)
+	s.shouldDrop = anyOf(slices.Concat(hidden, first, last)...)
 	one := s.put(0, "k")
 	s.runUntil(s.now + 10*time.Millisecond)
 	other := s.put(1, "k")
@@ -186,9 +186,9 @@ func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 		return s.hosts[2].core.HighestSlots()[3] > 0 && s.hosts[4].core.HighestSlots()[3] > 0
 	})
 	s.runUntil(s.now + 20*time.Millisecond)
-	s.drops = anyOf(slices.Concat(first, last, []messageFilter{{id: x, kind: typePreAccept, to: []int{1, 3}}})...)
+	s.shouldDrop = anyOf(slices.Concat(first, last, []messageFilter{{id: x, kind: typePreAccept, to: []int{1, 3}}})...)
 	s.await(t, "x is decided", func() bool { return s.checker.decisions[x] != nil })
-	s.drops = func(int, int, epaxos.Message) bool { return false }
+	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.await(t, "the epoch ends", func() bool { return s.checker.epochs[0].end != nil })
 	if d := s.checker.decisions; d[r].Deps[0] > 0 || d[x].Deps[3] == 0 || d[b].Deps[0] == 0 {
 		t.Errorf("r deps=%v, x deps=%v, b deps=%v: no cycle", d[r].Deps, d[x].Deps, d[b].Deps)
@@ -205,7 +205,7 @@ func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 func TestEndedEpochStaysEnded(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	away := func(from, to int, _ epaxos.Message) bool { return from == 4 || to == 4 }
-	s.drops = away
+	s.shouldDrop = away
 	s.reconfigure(t, 4, removeVoter(0))
 	s.reconfigure(t, 0, removeVoter(1))
 	s.await(t, "four are in epoch 2", s.inEpoch(2, 0, 1, 2, 3))
@@ -213,10 +213,10 @@ func TestEndedEpochStaysEnded(t *testing.T) {
 		s.crash(i, crashOptions{downtime: 50 * time.Millisecond})
 	}
 	s.runUntil(s.now + time.Second)
-	s.drops = func(int, int, epaxos.Message) bool { return false }
+	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.suspect(4, 0)
 	s.await(t, "the fifth is in epoch 2", s.inEpoch(2, 4))
-	if by := s.checker.epochs[0].endedBy; by != s.a {
+	if by := s.checker.epochs[0].endedBy; by != s.instanceA {
 		t.Errorf("epoch 1 is ended by %v", by)
 	}
 	if s.report.StatesInstalled != 1 {
@@ -263,8 +263,8 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	o := s.put(2, "k")
 	s.await(t, "the last one answers", func() bool { return o.hasResult })
 	s.finish(t)
-	if n := s.checker.newestEpoch().members.N(); n != 1 || s.report.Epochs != 4 {
-		t.Errorf("%d members after %d epochs", n, s.report.Epochs)
+	if n := s.checker.newestEpoch().members.N(); n != 1 || s.report.EpochsEnded != 4 {
+		t.Errorf("%d members after %d epochs", n, s.report.EpochsEnded)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 	s.reconfigure(t, 0, removeVoter(2))
 	s.await(t, "two are in epoch 2", s.inEpoch(2, 0, 1))
 	s.reconfigure(t, 1, func(m *wire.Members) { removeVoter(1)(m); s.addMachine(m, &m.Voters) })
-	s.drops = func(from, to int, m epaxos.Message) bool {
+	s.shouldDrop = func(from, to int, m epaxos.Message) bool {
 		return from == 1 && to == 0 && typeOf(m) == typeCommit || typeOf(m) == typeEnded
 	}
 	s.await(t, "the new one has begun", s.inEpoch(3, 1, 3))
@@ -287,7 +287,7 @@ func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 		s.crash(i, crashOptions{downtime: 50 * time.Millisecond})
 	}
 	s.runUntil(s.now + time.Second)
-	s.drops = func(int, int, epaxos.Message) bool { return false }
+	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.await(t, "all are in epoch 3", s.inEpoch(3, 0, 3))
 	s.finish(t)
 }
@@ -297,7 +297,7 @@ func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 func TestReadWaitsForNextEpoch(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	end := s.members.ID(0, 1)
-	s.drops = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{id: end, kind: typeRecover},
+	s.shouldDrop = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{id: end, kind: typeRecover},
 		messageFilter{kind: typeEnded})
 	s.reconfigure(t, 0, func(m *wire.Members) {
 		removeVoter(2)(m)
@@ -306,10 +306,10 @@ func TestReadWaitsForNextEpoch(t *testing.T) {
 	})
 	s.await(t, "it is decided", func() bool { return s.checker.decisions[end] != nil })
 	for _, other := range []int{1, 2} {
-		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, A: 0, B: other}})
+		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, HostA: 0, HostB: other}})
 	}
 	s.await(t, "three of four have begun", s.inEpoch(2, 0, 3, 4))
-	s.await(t, "one of them is admitted", func() bool { return s.hosts[3].node.Admitted() })
+	s.await(t, "one of them is admitted", func() bool { return s.hosts[3].node.ProbationOver() })
 	w := s.put(3, "k")
 	s.await(t, "the write is answered", func() bool { return w.hasResult })
 	if s.checker.diskEpoch[1] != 1 {
@@ -320,7 +320,7 @@ func TestReadWaitsForNextEpoch(t *testing.T) {
 	if r.hasResult {
 		t.Error("the read is answered before the end of the epoch")
 	}
-	s.drops, s.networkFaults = func(int, int, epaxos.Message) bool { return false }, nil
+	s.shouldDrop, s.networkFaults = func(int, int, epaxos.Message) bool { return false }, nil
 	s.await(t, "the read is answered", func() bool { return r.hasResult })
 	s.finish(t)
 }
@@ -332,15 +332,15 @@ func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s.reconfigure(t, 1, func(m *wire.Members) { s.addMachine(m, &m.Learners) })
 	s.await(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
 	for _, other := range []int{1, 2} {
-		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, A: 0, B: other}})
+		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, HostA: 0, HostB: other}})
 	}
-	s.drops = func(from, _ int, m epaxos.Message) bool { return from != 0 && typeOf(m) == typeStateChunk }
+	s.shouldDrop = func(from, _ int, m epaxos.Message) bool { return from != 0 && typeOf(m) == typeStateChunk }
 	s.reconfigure(t, 1, removeVoter(0))
 	s.await(t, "two have gone on", s.inEpoch(3, 1, 2))
 	s.reconfigure(t, 2, func(*wire.Members) {})
 	s.await(t, "and once more", s.inEpoch(4, 1, 2))
-	s.await(t, "the learner follows r1", func() bool { return s.hosts[3].node.Status().Transfer.Rounds > 2 })
-	s.drops = func(int, int, epaxos.Message) bool { return false }
+	s.await(t, "the learner follows r1", func() bool { return s.hosts[3].node.Status().Transfer.CompletedRounds > 2 })
+	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.await(t, "the learner has left it", s.inEpoch(4, 3))
 	s.finish(t)
 }

@@ -10,29 +10,29 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// In some runs, the keys that begin with deletedKey also expire (docs/protocol.md, section E). For the checks of
+// In some runs, the keys that begin with deletableKey also expire (docs/protocol.md, section E). For the checks of
 // histories and watches, an expiry is a delete by a client that never learns the result.
 
 const (
 	// rateLimitKey is a counter whose additions have different TTLs.
-	rateLimitKey = deletedKey + "9"
+	rateLimitKey = deletableKey + "9"
 	// ttlCheckpointInterval is short enough for the longer TTLs to need checkpoints.
 	ttlCheckpointInterval = 700 * time.Millisecond
 )
 
 // withExpiry sometimes adds a TTL to a request.
 func (c *client) withExpiry(op wire.Op) wire.Op {
-	if !c.sim.setup.expiry {
+	if !c.sim.setup.withExpiry {
 		return op
 	}
 	if string(op.Key) == sumKey && c.rand.IntN(2) == 0 {
 		op.Key = []byte(rateLimitKey)
 	}
-	if !op.Kind.Expirable() || !bytes.HasPrefix(op.Key, []byte(deletedKey)) {
+	if !op.Kind.Expirable() || !bytes.HasPrefix(op.Key, []byte(deletableKey)) {
 		return op
 	}
 	if n := uint64(c.rand.IntN(5)); n > 0 { // each key has its own TTLs, see checkedMachine.Expired
-		op.Expiry.TTL = (n-1)*(n-1)*256 + uint64(op.Key[len(op.Key)-1])
+		op.Expiry.TTLMillis = (n-1)*(n-1)*256 + uint64(op.Key[len(op.Key)-1])
 	}
 	return op
 }
@@ -46,7 +46,7 @@ type dueTimer struct {
 // expectExpiries remembers which keys a command may delete.
 func (o *checkedOrder) expectExpiries(id epaxos.InstanceID, timers []wire.Timer) {
 	for i, t := range timers {
-		if t.Remaining == 0 {
+		if t.RemainingMillis == 0 {
 			o.dueTimers = append(o.dueTimers, dueTimer{t, requestPosition{id, i}})
 		}
 	}
@@ -57,16 +57,16 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 	o, tombstone := m.order, m.Machine.Expired(value)
 	ttl, stamp := m.Expiry(value)
 	i := slices.IndexFunc(o.dueTimers, func(t dueTimer) bool {
-		return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds())
+		return t.Stamp == stamp && t.TTLMillis == uint64(ttl.Milliseconds())
 	})
 	if i < 0 {
 		o.sim.failf("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
 		return tombstone
 	}
-	if t, keys := o.dueTimers[i], o.sim.checker.keys; !keys.recorded[t.requestPosition] {
+	if t, keys := o.dueTimers[i], o.sim.checker.keyHistories; !keys.recorded[t.requestPosition] {
 		keys.recorded[t.requestPosition] = true
 		keys.add(t.Key, keyWrite{id: t.id, kind: writeDelete, version: binary.BigEndian.Uint64(tombstone) &^ tombstoneBit})
-		o.sim.expired = append(o.sim.expired, &operation{
+		o.sim.expiryDeletes = append(o.sim.expiryDeletes, &operation{
 			client: &client{number: 1 << 20}, op: wire.Op{Kind: wire.OpDelete, Key: []byte(t.Key)},
 		})
 		o.sim.report.ExpiredKeys++

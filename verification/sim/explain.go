@@ -24,7 +24,7 @@ func Explain(options Options, first Report, failed error, whole bool) string {
 		small = Shrink(options, found, shrinkAttempts)
 	}
 	logged := small.Options
-	logged.Log = true
+	logged.Trace = true
 	_, err := Run(logged)
 	if !errors.As(err, &small.Violation) {
 		return fmt.Sprintf("%v\nthe smaller run does not fail with a trace: %s", failed, small.Options.ReplayCommand())
@@ -40,7 +40,7 @@ func Explain(options Options, first Report, failed error, whole bool) string {
 
 const (
 	shrinkAttempts = 300
-	lastLines      = 60
+	traceTailLines = 60
 )
 
 var instancePattern = regexp.MustCompile(`\b\d+\.\d+\b`)
@@ -53,7 +53,7 @@ func relevantLines(lines []string, violation string) []string {
 	}
 	var kept []string
 	for i, line := range lines {
-		if i >= len(lines)-lastLines || isRelevant(line, about) {
+		if i >= len(lines)-traceTailLines || isRelevant(line, about) {
 			kept = append(kept, line)
 		}
 	}

@@ -8,9 +8,9 @@ import (
 // activeFault is a fault of the plan that has started.
 type activeFault struct {
 	Fault
-	index        int
+	planIndex    int
 	triggered    bool   // it has had an effect
-	skip         int    // opportunities to skip before it triggers
+	skipsLeft    int    // opportunities to skip before it triggers
 	crashedHosts uint64 // bit set of hosts that it has already crashed
 }
 
@@ -21,10 +21,10 @@ func (sim *simulator) scheduleFaults() {
 		if sim.options.KeepFaults != nil && !slices.Contains(sim.options.KeepFaults, i) {
 			continue
 		}
-		sim.plan = append(sim.plan, i)
-		fault := &activeFault{Fault: f, index: i, skip: int(f.Level * 6)}
+		sim.keptFaults = append(sim.keptFaults, i)
+		fault := &activeFault{Fault: f, planIndex: i, skipsLeft: int(f.Intensity * 6)}
 		if f.Kind == CrashAfterAnswer {
-			fault.skip /= 3 // fast commits are rare if requests conflict
+			fault.skipsLeft /= 3 // fast commits are rare if requests conflict
 		}
 		sim.schedule(f.At, func() { sim.startFault(fault) })
 	}
@@ -37,10 +37,10 @@ func (sim *simulator) markTriggered(fault *activeFault) {
 	}
 	fault.triggered = true
 	sim.report.Faults[fault.Kind]++
-	sim.hashEvent(eventFault, fault.index, nil)
-	sim.tracef("fault %d: %v", fault.index, fault.Fault)
-	if sim.options.inject != nil {
-		if reason := sim.options.inject(&sim.report); reason != "" {
+	sim.hashEvent(eventFault, fault.planIndex, nil)
+	sim.tracef("fault %d: %v", fault.planIndex, fault.Fault)
+	if sim.options.plantViolation != nil {
+		if reason := sim.options.plantViolation(&sim.report); reason != "" {
 			sim.failf("planted", "%s", reason)
 		}
 	}
@@ -55,7 +55,7 @@ func (sim *simulator) startFault(fault *activeFault) {
 		return
 	}
 	sim.applyFault(fault)
-	duration := fault.For
+	duration := fault.Duration
 	if fault.crashesReplica() {
 		duration += faultTriggerTimeout // For is the downtime after the crash
 	}
@@ -67,7 +67,7 @@ func (sim *simulator) startFault(fault *activeFault) {
 }
 
 func (sim *simulator) applyFault(fault *activeFault) {
-	h := sim.hosts[fault.A]
+	h := sim.hosts[fault.HostA]
 	switch fault.Kind {
 	case Crash, CrashAgain, CrashForever, BitFlip:
 		sim.crashReplica(fault)
@@ -76,16 +76,17 @@ func (sim *simulator) applyFault(fault *activeFault) {
 			h.crashFault = fault
 		}
 	case CrashAtEpochSwitch, CrashInstall, CrashSource:
-		fault.skip = int(fault.Level * 3)
+		fault.skipsLeft = int(fault.Intensity * 3)
 		sim.transitionFaults = append(sim.transitionFaults, fault)
-	case AddVoter, AddLearner, Promote, Remove, Replace, ChangeQuorums, ConcurrentChanges, ConsecutiveChanges:
+	case AddVoter, AddLearner, PromoteLearner, RemoveMember, ReplaceMember, ChangeQuorums, ConcurrentChanges,
+		ConsecutiveChanges:
 		sim.startChange(fault)
 	case Evict:
 		sim.startChange(fault)
 		sim.networkFaults = append(sim.networkFaults, fault)
 	case CrashAll:
 		sim.crashAll(fault)
-	case Wipe:
+	case WipeDisk:
 		sim.wipe(fault)
 	case FullDisk:
 		h.fullDisk = fault
@@ -94,7 +95,7 @@ func (sim *simulator) applyFault(fault *activeFault) {
 		h.slowSync = fault
 	case Pause:
 		if h.node != nil {
-			h.pausedUntil = sim.now + fault.For
+			h.pausedUntil = sim.now + fault.Duration
 			sim.markTriggered(fault)
 		}
 	case SlowReplica:
@@ -112,42 +113,42 @@ func (sim *simulator) applyFault(fault *activeFault) {
 
 // crashReplica crashes a replica immediately.
 func (sim *simulator) crashReplica(fault *activeFault) {
-	h := sim.hosts[fault.A]
+	h := sim.hosts[fault.HostA]
 	fatal := fault.Kind == CrashForever || fault.Kind == BitFlip
-	if h.node == nil || fatal && !sim.mayLose(fault.A) {
+	if h.node == nil || fatal && !sim.mayLose(fault.HostA) {
 		return
 	}
 	switch fault.Kind {
 	case CrashForever:
-		sim.crash(fault.A, crashOptions{downtime: -1})
-		sim.markLost(fault.A, "its machine is lost")
+		sim.crash(fault.HostA, crashOptions{downtime: -1})
+		sim.markLost(fault.HostA, "its machine is lost")
 		sim.markTriggered(fault)
 	case BitFlip:
 		sim.corruptLog(fault)
 	case CrashAgain:
 		h.secondCrash = fault
-		sim.crash(fault.A, crashOptions{downtime: fault.For})
+		sim.crash(fault.HostA, crashOptions{downtime: fault.Duration})
 	default:
-		sim.crash(fault.A, crashOptions{downtime: fault.For})
+		sim.crash(fault.HostA, crashOptions{downtime: fault.Duration})
 		sim.markTriggered(fault)
 	}
 }
 
 // corruptLog crashes a replica and changes a group in its log. This must be detected when the replica is started again.
 func (sim *simulator) corruptLog(fault *activeFault) {
-	h := sim.hosts[fault.A]
+	h := sim.hosts[fault.HostA]
 	usage := h.disk.Store.Usage()
 	if usage.GroupLast < usage.GroupFirst || usage.GroupLast == 0 {
 		return
 	}
-	sim.crash(fault.A, crashOptions{downtime: fault.For})
+	sim.crash(fault.HostA, crashOptions{downtime: fault.Duration})
 	h.corruptFault = fault
 	groups := usage.GroupLast - usage.GroupFirst + 1
-	h.disk.Store.Corrupt(usage.GroupFirst + uint64(fault.Level*float64(groups)))
+	h.disk.Store.Corrupt(usage.GroupFirst + uint64(fault.Intensity*float64(groups)))
 }
 
 func (sim *simulator) endFault(fault *activeFault) {
-	h := sim.hosts[fault.A]
+	h := sim.hosts[fault.HostA]
 	switch fault.Kind {
 	case FullDisk:
 		if h.fullDisk == fault {
@@ -189,8 +190,8 @@ func (sim *simulator) suspected(host, other int) bool {
 	suspected := false
 	for _, fault := range sim.suspicions {
 		switch {
-		case fault.Kind == WrongSuspicion && (host != fault.A || other != fault.B):
-		case fault.Kind == SuspectTwoLeaders && (other != fault.A && other != fault.B || fault.Set>>host&1 == 0):
+		case fault.Kind == WrongSuspicion && (host != fault.HostA || other != fault.HostB):
+		case fault.Kind == SuspectTwoLeaders && (other != fault.HostA && other != fault.HostB || fault.HostMask>>host&1 == 0):
 		default:
 			suspected = true
 			if sim.hosts[other].node != nil {
@@ -204,46 +205,46 @@ func (sim *simulator) suspected(host, other int) bool {
 // changeClock changes the clock of a replica. The time is never set back, since a server uses a monotonic clock.
 func (sim *simulator) changeClock(fault *activeFault) {
 	sim.checker.access.clockSkewed = true
-	h := sim.hosts[fault.A]
+	h := sim.hosts[fault.HostA]
 	if h.node == nil {
 		return
 	}
 	sim.markTriggered(fault)
 	if fault.Kind == ClockJump {
-		h.clock.jump(sim.now, time.Duration(fault.Level*fault.Level*float64(5*time.Minute)))
+		h.clock.jump(sim.now, time.Duration(fault.Intensity*fault.Intensity*float64(5*time.Minute)))
 		return
 	}
-	h.clock.setRate(sim.now, 0.5+1.5*fault.Level)
+	h.clock.setRate(sim.now, 0.5+1.5*fault.Intensity)
 }
 
 // clock is the clock of a replica since its start.
 type clock struct {
-	base     time.Duration // the reading of the clock at changedAt
-	since    time.Duration
-	rate     float64
-	previous *clock // the clock before the last change; nil if there was none
+	baseReading time.Duration // the reading of the clock at changedAt
+	changedAt   time.Duration
+	rate        float64
+	previous    *clock // the clock before the last change; nil if there was none
 }
 
 func (c *clock) now(now time.Duration) time.Duration {
-	return c.base + time.Duration(float64(now-c.since)*c.rate)
+	return c.baseReading + time.Duration(float64(now-c.changedAt)*c.rate)
 }
 
 // setRate changes the speed of the clock.
 func (c *clock) setRate(now time.Duration, rate float64) {
 	past := *c
-	*c = clock{base: c.now(now), since: now, rate: rate, previous: &past}
+	*c = clock{baseReading: c.now(now), changedAt: now, rate: rate, previous: &past}
 }
 
 // jump sets the clock forward.
 func (c *clock) jump(now, by time.Duration) {
 	c.setRate(now, c.rate)
-	c.base += by
+	c.baseReading += by
 }
 
 // simulatedTime returns the last time at which the clock cannot have shown more than read.
 func (c *clock) simulatedTime(read time.Duration) time.Duration {
-	if read < c.base && c.previous != nil {
-		return min(c.previous.simulatedTime(read), c.since)
+	if read < c.baseReading && c.previous != nil {
+		return min(c.previous.simulatedTime(read), c.changedAt)
 	}
-	return c.since + time.Duration(float64(read-c.base)/c.rate) - 1 // may be rounded up
+	return c.changedAt + time.Duration(float64(read-c.baseReading)/c.rate) - 1 // may be rounded up
 }

@@ -30,9 +30,9 @@ func (sim *simulator) unfinishedWork() string {
 			return fmt.Sprintf("%d requests wait at r%d: %+v", n, id, h.node.Status())
 		}
 		s := h.node.Status()
-		if !s.Admitted || s.Pending > 0 || !s.Executed.Equal(s.HighestSlots) {
+		if !s.ProbationOver || s.PendingInstances > 0 || !s.Executed.Equal(s.HighestSlots) {
 			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait",
-				id, s.Admitted, s.Executed, s.HighestSlots, s.Pending)
+				id, s.ProbationOver, s.Executed, s.HighestSlots, s.PendingInstances)
 		}
 		if s.ExpiringKeys > 0 {
 			return fmt.Sprintf("%d keys have not expired at r%d", s.ExpiringKeys, id)
@@ -52,8 +52,8 @@ func (sim *simulator) unfinishedWork() string {
 		return text
 	}
 	for _, c := range sim.clients {
-		if c.session != nil && len(c.session.open) > 0 {
-			return fmt.Sprintf("client %d waits for request %+v", c.number, c.session.open[0].id)
+		if c.session != nil && len(c.session.openRequests) > 0 {
+			return fmt.Sprintf("client %d waits for request %+v", c.number, c.session.openRequests[0].id)
 		}
 	}
 	for _, c := range sim.watchers {
@@ -67,8 +67,8 @@ func (sim *simulator) unfinishedWork() string {
 	return ""
 }
 
-// longSilence is the time after which a replica must have released the states of all snapshots and transfers.
-const longSilence = 2 * wire.SnapshotTTLMax * time.Millisecond
+// pinReleaseTimeout is the time after which a replica must have released the states of all snapshots and transfers.
+const pinReleaseTimeout = 2 * wire.SnapshotTTLMillisMax * time.Millisecond
 
 // checkEnd compares the states of all replicas and checks the histories of all keys.
 func (sim *simulator) checkEnd() {
@@ -83,7 +83,7 @@ func (sim *simulator) checkEnd() {
 		if !sim.isCurrentVoter(i) {
 			continue
 		}
-		sim.failOn(sim.checker.checkHoldReleased(i))
+		sim.failOn(sim.checker.checkInitialStateReleased(i))
 		if sim.options.protocol == nil {
 			sim.failOn(sim.checker.bounds.checkIdle(i, h.core.Stats()))
 			sim.failOn(sim.checker.checkCompacted(i))
@@ -110,9 +110,9 @@ func (sim *simulator) checkEnd() {
 		if !bytes.Equal(first, state) {
 			sim.failf("order", "r%d ends in another state than other replicas:\n%s\n%s", replicaOf(i), state, first)
 		}
-		h.node.Tick(sim.localTime(i) + longSilence)
-		if h.disk.pins != 0 {
-			sim.failf("boundedness", "r%d keeps %d earlier states after a long silence", replicaOf(i), h.disk.pins)
+		h.node.Tick(sim.localTime(i) + pinReleaseTimeout)
+		if h.disk.pinCount != 0 {
+			sim.failf("boundedness", "r%d keeps %d earlier states after a long silence", replicaOf(i), h.disk.pinCount)
 		}
 	}
 	sim.checkHistories()
@@ -139,14 +139,15 @@ const (
 // checkIdle checks that no requests are sent when the cluster is idle. Replies may still arrive if they were delayed.
 func (c *checker) checkIdle(e epaxos.Envelope) {
 	newest := c.newestEpoch().members.Epoch
-	if !c.idle || c.sim.options.protocol != nil || !c.isVoter(hostOf(e.From), newest) || !c.isVoter(hostOf(e.To), newest) {
+	if !c.expectIdle || c.sim.options.protocol != nil || !c.isVoter(hostOf(e.From), newest) ||
+		!c.isVoter(hostOf(e.To), newest) {
 		return // a removed replica may not know it yet and get no replies
 	}
 	switch e.Message.(type) {
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate, epaxos.Waiting, epaxos.Fetch, epaxos.TryRecover:
 		// An instance of a crashed replica may have been created just now by a PreAccept that was delayed.
 		if c.sim.unfinishedWork() == "" {
-			c.sim.failf("boundedness", "a replica still sends %s, but everything is decided and executed", c.format(e))
+			c.sim.failf("boundedness", "a replica still sends %s, but everything is decided and executed", c.formatEnvelope(e))
 		}
 	}
 }
@@ -159,7 +160,7 @@ func (sim *simulator) checkBecomesIdle() {
 		return
 	}
 	sim.runUntil(sim.now + idleGracePeriod)
-	sim.checker.idle = true
+	sim.checker.expectIdle = true
 	for range idleChecksMax {
 		decisions := len(sim.checker.decisions)
 		sim.runUntil(sim.now + idleCheckPeriod)

@@ -33,7 +33,7 @@ func (sim *simulator) checkHistories() {
 			operations = append(operations, o.toHistory())
 		}
 	}
-	for _, o := range sim.expired {
+	for _, o := range sim.expiryDeletes {
 		all, operations = append(all, o), append(operations, o.toHistory())
 	}
 	check := history.CheckOrder
@@ -46,7 +46,7 @@ func (sim *simulator) checkHistories() {
 	sim.failOn(checkValues(all))
 	sim.checkCounters(all)
 	if sim.err == nil && sim.options.Seed%searchSeedInterval == 0 && sim.setup.tombstonesMax == 0 {
-		sim.failOn(checkKeys(operations))
+		sim.failOn(checkLinearizablePerKey(operations))
 	}
 }
 
@@ -72,8 +72,8 @@ func checkOrder(operations []history.Operation, check func([]history.Operation) 
 	return nil
 }
 
-// checkKeys searches for a linearization of each key with a short history.
-func checkKeys(operations []history.Operation) *Violation {
+// checkLinearizablePerKey searches for a linearization of each key with a short history.
+func checkLinearizablePerKey(operations []history.Operation) *Violation {
 	keys := history.SplitByKey(operations)
 	for _, key := range keys {
 		unknown := 0

@@ -19,24 +19,24 @@ import (
 
 // host is a machine that can run a replica. It is kept when the replica crashes and is started again.
 type host struct {
-	disk            *disk
-	initialMembers  wire.Members  // the members that it knows before it has a state
-	node            *replica.Node // nil while it is down
-	bootCount       int
-	core            *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
-	order           *checkedOrder
-	index           *deps.Index
-	rand            *rand.Rand
-	lost            bool            // it never restarts
-	lastHeard       []time.Duration // by host: the local time of the last message
-	requests        map[epaxos.ProposalID]*operation
-	changes         map[epaxos.ProposalID]*pendingChange
-	sessionRequests map[epaxos.ProposalID]*sessionRequest
-	snapshots       map[epaxos.ProposalID]bool
-	tenantRequests  map[epaxos.ProposalID]func(*replica.Answer)
-	abandoned       map[epaxos.ProposalID]bool // requests whose clients no longer wait
-	polls           map[epaxos.ProposalID]*watcher
-	clock           clock
+	disk             *disk
+	initialMembers   wire.Members  // the members that it knows before it has a state
+	node             *replica.Node // nil while it is down
+	bootCount        int
+	core             *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
+	order            *checkedOrder
+	conflictIndex    *deps.Index
+	rand             *rand.Rand
+	lost             bool            // it never restarts
+	lastHeardAt      []time.Duration // by host: the local time of the last message
+	requests         map[epaxos.ProposalID]*operation
+	pendingChanges   map[epaxos.ProposalID]*pendingChange
+	sessionRequests  map[epaxos.ProposalID]*sessionRequest
+	snapshotRequests map[epaxos.ProposalID]bool
+	tenantRequests   map[epaxos.ProposalID]func(*replica.Answer)
+	abandoned        map[epaxos.ProposalID]bool // requests whose clients no longer wait
+	polls            map[epaxos.ProposalID]*watcher
+	clock            clock
 
 	pausedUntil time.Duration
 	syncing     bool     // the turn waits for the disk
@@ -85,7 +85,7 @@ func (h *host) isVoter() bool { return h.role() == replica.Voter }
 
 // pendingRequests returns the number of requests without a response.
 func (h *host) pendingRequests() int {
-	return len(h.requests) + len(h.changes) + len(h.sessionRequests) + len(h.snapshots) + len(h.tenantRequests)
+	return len(h.requests) + len(h.pendingChanges) + len(h.sessionRequests) + len(h.snapshotRequests) + len(h.tenantRequests)
 }
 
 // isCurrentVoter reports whether a host is up and a voter in the newest epoch.
@@ -103,15 +103,15 @@ func (sim *simulator) start(i int) {
 	h := sim.hosts[i]
 	id := replicaOf(i)
 	h.bootCount++
-	h.requests, h.changes = map[epaxos.ProposalID]*operation{}, map[epaxos.ProposalID]*pendingChange{}
+	h.requests, h.pendingChanges = map[epaxos.ProposalID]*operation{}, map[epaxos.ProposalID]*pendingChange{}
 	h.sessionRequests, h.polls = map[epaxos.ProposalID]*sessionRequest{}, map[epaxos.ProposalID]*watcher{}
 	h.syncing, h.backlog, h.turnDue = false, nil, false
-	h.clock = clock{since: sim.now, rate: h.clock.rate} // the clock of a process begins at 0
-	h.lastHeard = make([]time.Duration, len(sim.hosts))
-	h.snapshots = map[epaxos.ProposalID]bool{}
+	h.clock = clock{changedAt: sim.now, rate: h.clock.rate} // the clock of a process begins at 0
+	h.lastHeardAt = make([]time.Duration, len(sim.hosts))
+	h.snapshotRequests = map[epaxos.ProposalID]bool{}
 	h.tenantRequests = map[epaxos.ProposalID]func(*replica.Answer){}
 	h.abandoned = map[epaxos.ProposalID]bool{}
-	h.core, h.index = nil, nil
+	h.core, h.conflictIndex = nil, nil
 	sim.armTransitionFaults(i)
 	sim.checker.hellosFrom[i] = map[int]bool{}
 	sim.hashEvent(eventStart, i, nil)
@@ -124,9 +124,9 @@ func (sim *simulator) start(i int) {
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			sim.collectStats(h) // adds the counters of the previous epoch
 			sim.checker.onEpochStart(i, m)
-			h.index = deps.New(m.N())
+			h.conflictIndex = deps.New(m.N())
 			return epaxos.New(epaxos.Config{
-				ID: id, Membership: m, Index: h.index, Limits: sim.setup.limits, Timing: sim.setup.timing,
+				ID: id, Membership: m, Index: h.conflictIndex, Limits: sim.setup.limits, Timing: sim.setup.timing,
 				Rand: sim.coreRand(i, m.Epoch),
 			})
 		},
@@ -144,11 +144,11 @@ func (sim *simulator) start(i int) {
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
-		Expiry: ttl.Config{Checkpoint: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
-		WriteBack: sim.setup.writeBack, Trace: sim.tracer(), Compaction: sim.setup.compaction, Transfer: sim.setup.transfer,
-		Watches: sim.setup.watching, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
-		RecordBytes:   sim.setup.recordBytes,
-		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
+		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
+		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction, Transfer: sim.setup.transfer,
+		Watches: sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		RecordedResultBytes: sim.setup.recordedResultBytes,
+		ComparePeriod:       time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.handleStartError(i, err) {
 		return
@@ -198,9 +198,9 @@ func (sim *simulator) handleStartError(i int, err error) bool {
 func (sim *simulator) crashAfterStart(i int, fault *activeFault) {
 	h := sim.hosts[i]
 	boot := h.bootCount
-	sim.schedule(time.Duration(fault.Level*fault.Level*float64(time.Second)), func() {
+	sim.schedule(time.Duration(fault.Intensity*fault.Intensity*float64(time.Second)), func() {
 		if sim.faultsActive && h.bootCount == boot && h.node != nil {
-			sim.crash(i, crashOptions{downtime: fault.For})
+			sim.crash(i, crashOptions{downtime: fault.Duration})
 			sim.markTriggered(fault)
 		}
 	})
@@ -241,7 +241,7 @@ func (sim *simulator) canRun(i, boot int, later func()) bool {
 }
 
 func (sim *simulator) scheduleTick(i, boot int) {
-	sim.schedule(randomDuration(sim.hosts[i].rand, sim.setup.tick/3, sim.setup.tick), func() { sim.tick(i, boot) })
+	sim.schedule(randomDuration(sim.hosts[i].rand, sim.setup.tickIntervalMax/3, sim.setup.tickIntervalMax), func() { sim.tick(i, boot) })
 }
 
 func (sim *simulator) tick(i, boot int) {
@@ -253,7 +253,7 @@ func (sim *simulator) tick(i, boot int) {
 	for _, m := range h.node.Peers() {
 		if j := hostOf(m.Replica); j != i {
 			suspected := len(sim.suspicions) > 0 && sim.suspected(i, j)
-			h.node.Suspect(now, m.Replica, suspected || now-h.lastHeard[j] >= sim.setup.suspectAfter)
+			h.node.Suspect(now, m.Replica, suspected || now-h.lastHeardAt[j] >= sim.setup.suspectAfter)
 		}
 	}
 	h.node.Tick(now)
@@ -277,7 +277,7 @@ func (sim *simulator) sendHellos(i, boot int) {
 		}
 	}
 	interval := helloInterval
-	if h.node.Admitted() {
+	if h.node.ProbationOver() {
 		interval = randomDuration(h.rand, helloInterval, 10*helloInterval)
 	}
 	sim.schedule(interval, func() { sim.sendHellos(i, boot) })
@@ -290,7 +290,7 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 	reported := h.node.Hello(replicaOf(to))
 	sim.checker.checkHello(from, to, &reported)
 	body := wire.AppendHello(nil, reported)
-	sim.network.deliver(delivery{from: from, to: to, arrive: func() {
+	sim.network.deliver(delivery{from: from, to: to, onArrival: func() {
 		target := sim.hosts[to]
 		if !sim.isRunnable(to) || target.bootCount != boot {
 			return
@@ -303,7 +303,7 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 			sim.onHelloRejected(from, to, err)
 			return
 		}
-		target.lastHeard[from] = sim.localTime(to)
+		target.lastHeardAt[from] = sim.localTime(to)
 		if greeted := sim.checker.hellosFrom[to]; greeted != nil {
 			greeted[from] = true
 		}
@@ -325,10 +325,10 @@ func (sim *simulator) onHelloRejected(from, to int, err error) {
 	}
 	isSender := func(m wire.Member) bool { return m.Replica == replicaOf(from) }
 	if !slices.ContainsFunc(sim.hosts[to].node.Peers(), isSender) {
-		sim.report.UnknownPeers++
+		sim.report.UnknownPeerHellos++
 		members, role := sim.hosts[to].node.Members()
 		if role != replica.Joining && replicaOf(from) < members.NextReplica {
-			sim.network.deliver(delivery{from: to, to: from, arrive: func() {
+			sim.network.deliver(delivery{from: to, to: from, onArrival: func() {
 				if sim.isRunnable(from) {
 					sim.hosts[from].node.NoteRejectedBy(sim.localTime(from), replicaOf(to))
 				}
@@ -355,7 +355,7 @@ func (sim *simulator) deliverFrame(d delivery) {
 		return
 	}
 	now := sim.localTime(to)
-	h.lastHeard[from] = now
+	h.lastHeardAt[from] = now
 	if h.node.DiskFull() == nil { // else the node drops them
 		sim.checker.onDeliver(from, messages)
 	}

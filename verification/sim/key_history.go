@@ -12,9 +12,9 @@ import (
 // keyHistories contains all writes to each key, in the order in which any replica first executed them. If writes
 // commute, they can be in a different order on other replicas.
 type keyHistories struct {
-	keys     map[string]*keyHistory
-	names    []string                 // the keys in the order of their first writes
-	recorded map[requestPosition]bool // requests whose writes are already recorded
+	keys        map[string]*keyHistory
+	keysInOrder []string                 // the keys in the order of their first writes
+	recorded    map[requestPosition]bool // requests whose writes are already recorded
 }
 
 // keyHistory contains the writes of one key.
@@ -46,7 +46,7 @@ func (l *keyHistories) add(key string, d keyWrite) {
 	if history == nil {
 		history = &keyHistory{}
 		l.keys[key] = history
-		l.names = append(l.names, key)
+		l.keysInOrder = append(l.keysInOrder, key)
 	}
 	history.writes = append(history.writes, d)
 }
@@ -93,16 +93,16 @@ func (l *keyHistories) recorder(at requestPosition, view execution.View) executi
 // historyPosition is a position in the history of a key: the last put or delete, and the adds after it that are already
 // included.
 type historyPosition struct {
-	last int // -1 if there is none
-	adds map[int]bool
+	lastOverwrite int // -1 if there is none
+	includedAdds  map[int]bool
 }
 
 // has reports whether the position includes a write.
-func (p *historyPosition) has(i int) bool { return i <= p.last || p.adds[i] }
+func (p *historyPosition) has(i int) bool { return i <= p.lastOverwrite || p.includedAdds[i] }
 
 // nextOverwrite returns the index of the next put or delete, or the end of the history.
 func (l *keyHistory) nextOverwrite(p *historyPosition) int {
-	i := p.last + 1
+	i := p.lastOverwrite + 1
 	for i < len(l.writes) && l.writes[i].kind == writeAdd {
 		i++
 	}
@@ -111,14 +111,14 @@ func (l *keyHistory) nextOverwrite(p *historyPosition) int {
 
 // positionOf returns the position of a replica that has executed the given instances.
 func (l *keyHistory) positionOf(has func(epaxos.InstanceID) bool) historyPosition {
-	p := historyPosition{last: -1, adds: map[int]bool{}}
+	p := historyPosition{lastOverwrite: -1, includedAdds: map[int]bool{}}
 	for i := range l.writes {
 		switch d := &l.writes[i]; {
 		case !has(d.id):
 		case d.kind == writeAdd:
-			p.adds[i] = true
+			p.includedAdds[i] = true
 		default:
-			p = historyPosition{last: i, adds: map[int]bool{}}
+			p = historyPosition{lastOverwrite: i, includedAdds: map[int]bool{}}
 		}
 	}
 	return p
@@ -126,16 +126,16 @@ func (l *keyHistory) positionOf(has func(epaxos.InstanceID) bool) historyPositio
 
 // valueAt returns the value of a key at a position.
 func (l *keyHistory) valueAt(p *historyPosition) (value string, version uint64, found bool) {
-	if p.last >= 0 {
-		d := &l.writes[p.last]
+	if p.lastOverwrite >= 0 {
+		d := &l.writes[p.lastOverwrite]
 		value, version, found = d.value, d.version, d.kind == writePut
 	}
-	if len(p.adds) == 0 {
+	if len(p.includedAdds) == 0 {
 		return value, version, found
 	}
 	sum, _ := strconv.ParseInt(value, 10, 64) // an empty value is 0, and others are numbers
-	for i := range p.adds {
+	for i := range p.includedAdds {
 		sum += l.writes[i].delta
 	}
-	return strconv.FormatInt(sum, 10), version + uint64(len(p.adds)), true
+	return strconv.FormatInt(sum, 10), version + uint64(len(p.includedAdds)), true
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// twoAdds is the history of a key: a put, two adds and a delete.
-var twoAdds = keyHistory{writes: []keyWrite{
+// historyWithTwoAdds is the history of a key: a put, two adds and a delete.
+var historyWithTwoAdds = keyHistory{writes: []keyWrite{
 	{id: instanceID(1, 1), kind: writePut, value: "5", version: 1},
 	{id: instanceID(2, 1), kind: writeAdd, delta: 2},
 	{id: instanceID(3, 1), kind: writeAdd, delta: 3},
@@ -37,10 +37,10 @@ func TestDetectsWrongWatchEvents(t *testing.T) {
 		"another value":     {[]wire.WatchEvent{other}, false},
 		"a write too many":  {[]wire.WatchEvent{put, first, second, gone, put}, false},
 	} {
-		p, reason := historyPosition{last: -1, adds: map[int]bool{}}, ""
+		p, reason := historyPosition{lastOverwrite: -1, includedAdds: map[int]bool{}}, ""
 		for i := range test.events {
 			if reason == "" {
-				reason = twoAdds.apply(&p, &test.events[i])
+				reason = historyWithTwoAdds.apply(&p, &test.events[i])
 			}
 		}
 		if (reason == "") != test.fine {
@@ -63,7 +63,7 @@ func TestKeyHistoryValueAt(t *testing.T) {
 			[]epaxos.InstanceID{instanceID(1, 1), instanceID(2, 1), instanceID(3, 1), instanceID(1, 2)}, "", 4, false,
 		},
 	} {
-		p := twoAdds.positionOf(func(id epaxos.InstanceID) bool {
+		p := historyWithTwoAdds.positionOf(func(id epaxos.InstanceID) bool {
 			for _, known := range test.executed {
 				if id == known {
 					return true
@@ -71,7 +71,7 @@ func TestKeyHistoryValueAt(t *testing.T) {
 			}
 			return false
 		})
-		if value, version, found := twoAdds.valueAt(&p); value != test.value || version != test.version ||
+		if value, version, found := historyWithTwoAdds.valueAt(&p); value != test.value || version != test.version ||
 			found != test.found {
 			t.Errorf("%s: %q at version %d, %v", name, value, version, found)
 		}
@@ -86,13 +86,13 @@ func TestDetectsStaleReads(t *testing.T) {
 		fine bool
 	}{"newer": {3, true}, "just that": {4, true}, "older": {5, false}} {
 		sim := idleSimulator(1)
-		sim.observed = map[string][]observedVersion{}
-		c := &client{sim: sim, seen: map[string]uint64{"k": test.must}}
+		sim.observedVersions = map[string][]observedVersion{}
+		c := &client{sim: sim, tokenVersions: map[string]uint64{"k": test.must}}
 		o := &operation{client: c, op: get}
-		o.required = c.requiredVersions(&get)
-		c.observe(0, o, &wire.Result{Found: true, Version: 4}, c.token)
+		o.requiredVersions = c.requiredVersions(&get)
+		c.observeVersions(0, o, &wire.Result{Found: true, Version: 4}, c.token)
 		if test.fine {
-			wantNone(t, sim.err)
+			wantNoViolation(t, sim.err)
 		} else if sim.err == nil || sim.err.Invariant != "linearizability" {
 			t.Errorf("%s: %v", name, sim.err)
 		}

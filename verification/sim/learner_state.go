@@ -8,13 +8,13 @@ import (
 // A learner does not execute commands, but installs the changes of a voter. So its state must always be equal to one
 // that some voter has had (docs/protocol.md, rule M11). We compare hashes.
 
-// diskState is the hash of a state, as a sum over its keys.
-type diskState struct {
+// stateHash is the hash of a state, as a sum over its keys.
+type stateHash struct {
 	keys map[string]uint64
 	sum  uint64
 }
 
-func (h *diskState) set(key, value []byte) {
+func (h *stateHash) set(key, value []byte) {
 	var f fingerprint
 	f.addBytes(key)
 	f.addBytes(value)
@@ -22,20 +22,20 @@ func (h *diskState) set(key, value []byte) {
 	h.keys[string(key)] = uint64(f)
 }
 
-func (h *diskState) remove(key []byte) {
+func (h *stateHash) remove(key []byte) {
 	h.sum -= h.keys[string(key)]
 	delete(h.keys, string(key))
 }
 
-// checkState updates the hash of a state after a batch, or creates it again after a crash. Since this is expensive, we
-// only do it if the membership can change.
-func (c *checker) checkState(host int, e epaxos.Epoch, batch *storage.Batch) {
+// checkLearnerState updates the hash of a state after a batch, or creates it again after a crash. Since this is
+// expensive, we only do it if the membership can change.
+func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Batch) {
 	if !c.sim.setup.changesMembers {
 		return
 	}
 	h, d := &c.diskStates[host], c.sim.hosts[host].disk
 	if h.keys == nil || batch == nil || batch.Adopt {
-		*h = diskState{keys: map[string]uint64{}}
+		*h = stateHash{keys: map[string]uint64{}}
 		//nolint:errcheck // the visitor returns none and a memory store has none of its own
 		d.Store.Scan(nil, nil, func(key, value []byte) error {
 			h.set(key, value)
@@ -52,9 +52,9 @@ func (c *checker) checkState(host int, e epaxos.Epoch, batch *storage.Batch) {
 	}
 	switch {
 	case c.isVoter(host, e) && (batch == nil || !batch.Adopt):
-		c.voterStates[h.sum] = true
-	case !c.voterStates[h.sum]:
-		c.sim.failf("order", "r%d has a state at its group %d that no voter had", c.id(host), d.LastGroup())
+		c.voterStateHashes[h.sum] = true
+	case !c.voterStateHashes[h.sum]:
+		c.sim.failf("order", "r%d has a state at its group %d that no voter had", c.replicaID(host), d.LastGroup())
 	}
 }
 

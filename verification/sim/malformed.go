@@ -12,18 +12,18 @@ import (
 // We send malformed copies of real messages to replicas, which must drop and count them at any time (docs/protocol.md,
 // rules G2 and G3).
 
-// malformedInterval is the average number of frames between two injections.
-const malformedInterval = 64
+// framesPerMalformed is the average number of frames between two injections.
+const framesPerMalformed = 64
 
 // injectMalformed delivers malformed copies of the messages of a frame.
 func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
-	if sim.options.Seed%4 != 0 || h.rand.IntN(malformedInterval) > 0 || !h.node.Admitted() || h.node.DiskFull() != nil ||
+	if sim.options.Seed%4 != 0 || h.rand.IntN(framesPerMalformed) > 0 || !h.node.ProbationOver() || h.node.DiskFull() != nil ||
 		!sim.isCurrentVoter(to) {
 		return
 	}
 	if sim.options.protocol != nil {
-		sim.injectTruncated(from, to, header, messages)
+		sim.injectCutOffMessages(from, to, header, messages)
 		return
 	}
 	sender, members := replicaOf(from), h.core.Membership()
@@ -81,7 +81,7 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 			epaxos.ValidateReply{ID: m.ID, Ballot: m.Ballot, Conflicts: []epaxos.Conflict{unknown}})
 	case epaxos.Waiting:
 		return append(withWrongID(m, m.ID, func(m *epaxos.Waiting) *epaxos.InstanceID { return &m.ID }),
-			epaxos.Waiting{ID: m.ID, Count: -1}, epaxos.Waiting{ID: m.ID, Count: g.members.N() + 1})
+			epaxos.Waiting{ID: m.ID, InitialVotes: -1}, epaxos.Waiting{ID: m.ID, InitialVotes: g.members.N() + 1})
 	case epaxos.Refusal:
 		return append(withWrongID(m, m.ID, func(m *epaxos.Refusal) *epaxos.InstanceID { return &m.ID }),
 			epaxos.Refusal{ID: m.ID, Promised: epaxos.Ballot{Number: math.MaxUint64, Replica: 1}})

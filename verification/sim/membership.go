@@ -17,10 +17,10 @@ import (
 
 // membershipChange is a change that no replica has accepted yet.
 type membershipChange struct {
-	fault    *activeFault
-	kind     FaultKind
-	rand     *rand.Rand
-	attempts int // how many remain
+	fault        *activeFault
+	kind         FaultKind
+	rand         *rand.Rand
+	attemptsLeft int // how many remain
 
 	invalid bool // the cluster must refuse it
 }
@@ -32,13 +32,13 @@ type pendingChange struct {
 
 // startChange starts the membership changes of a fault.
 func (sim *simulator) startChange(fault *activeFault) {
-	r := randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4)
+	r := randomStream(sim.options.Seed, streamEpochs, 2+fault.planIndex<<4)
 	candidates := weightedChanges(func(kind FaultKind) bool { return kind < ConcurrentChanges })
 	changes := 0
 	scheduleChange := func(after time.Duration, kind FaultKind) {
 		changes++
-		change := &membershipChange{fault: fault, kind: kind, attempts: 12,
-			rand: randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4+changes)}
+		change := &membershipChange{fault: fault, kind: kind, attemptsLeft: 12,
+			rand: randomStream(sim.options.Seed, streamEpochs, 2+fault.planIndex<<4+changes)}
 		change.invalid = change.rand.IntN(8) == 0
 		sim.schedule(after, func() { sim.proposeChange(change) })
 	}
@@ -55,7 +55,7 @@ func (sim *simulator) startChange(fault *activeFault) {
 			at += randomDuration(r, trip/2, 6*trip)
 		}
 	case Evict:
-		scheduleChange(randomDuration(r, 0, fault.For/2), Evict)
+		scheduleChange(randomDuration(r, 0, fault.Duration/2), Evict)
 	default:
 		scheduleChange(0, fault.Kind)
 	}
@@ -63,15 +63,15 @@ func (sim *simulator) startChange(fault *activeFault) {
 
 // proposeChange proposes a change to a random replica. If this is not possible at the moment, it tries again later.
 func (sim *simulator) proposeChange(change *membershipChange) {
-	if !sim.faultsActive || change.attempts == 0 {
+	if !sim.faultsActive || change.attemptsLeft == 0 {
 		return
 	}
-	change.attempts--
+	change.attemptsLeft--
 	later := randomDuration(change.rand, 20*time.Millisecond, 400*time.Millisecond)
 	var hosts []int
 	for i := range sim.hosts {
-		if sim.isRunnable(i) && sim.hosts[i].isVoter() && sim.hosts[i].node.Admitted() &&
-			(change.kind != Evict || i != change.fault.A) {
+		if sim.isRunnable(i) && sim.hosts[i].isVoter() && sim.hosts[i].node.ProbationOver() &&
+			(change.kind != Evict || i != change.fault.HostA) {
 			hosts = append(hosts, i)
 		}
 	}
@@ -101,19 +101,19 @@ func (sim *simulator) reconfigureAt(i int, next *wire.Members) bool {
 		return false
 	}
 	sim.tracef("r%d receives the proposal %+v", replicaOf(i), *next)
-	h.changes[id] = &pendingChange{members: *next}
+	h.pendingChanges[id] = &pendingChange{members: *next}
 	sim.proposedMembers = append(sim.proposedMembers, *next)
 	base, _ := h.node.Members()
 	for _, m := range next.All() {
 		if j := hostOf(m.Replica); sim.hosts[j].bootCount == 0 {
-			sim.join(j, base)
+			sim.startJoiner(j, base)
 		}
 	}
 	return true
 }
 
-// join starts a machine that may become a member.
-func (sim *simulator) join(i int, known wire.Members) {
+// startJoiner starts a machine that may become a member.
+func (sim *simulator) startJoiner(i int, known wire.Members) {
 	h := sim.hosts[i]
 	h.initialMembers = known.Clone()
 	sim.schedule(randomDuration(h.rand, 0, 500*time.Millisecond), func() {
@@ -136,9 +136,9 @@ func (sim *simulator) onReconfigureAnswer(i int, c *pendingChange, a *replica.An
 	asked, reported := wire.AppendMembers(nil, &c.members), wire.AppendMembers(nil, &result.Members)
 	epoch := sim.checker.epoch(result.Members.Epoch)
 	switch {
-	case result.Refused != "":
+	case result.RefusalReason != "":
 		sim.report.RefusedChanges++
-	case epoch == nil || !bytes.Equal(asked, reported) || !bytes.Equal(reported, wire.AppendMembers(nil, &epoch.record)):
+	case epoch == nil || !bytes.Equal(asked, reported) || !bytes.Equal(reported, wire.AppendMembers(nil, &epoch.wireMembers)):
 		sim.failf("agreement", "r%d answers that the next members are %+v, but the proposal was %+v", replicaOf(i),
 			result.Members, c.members)
 	}
@@ -146,9 +146,9 @@ func (sim *simulator) onReconfigureAnswer(i int, c *pendingChange, a *replica.An
 
 // abortRequest ends a request that was not finished before the end of its epoch. It must not take effect any more.
 func (sim *simulator) abortRequest(i int, o *operation) {
-	sim.report.Aborted++
+	sim.report.AbortedRequests++
 	if hasUniqueValue(&o.op) {
-		if at := sim.checker.executedAt[string(o.payload)]; at != (requestPosition{}) {
+		if at := sim.checker.positionByPayload[string(o.payload)]; at != (requestPosition{}) {
 			sim.failf("once", "r%d reports a request as aborted that was executed as %v", replicaOf(i), at.id)
 		}
 		sim.checker.cancelled[string(o.payload)] = true
@@ -169,14 +169,14 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 		possible = sim.addMachine(&next, &next.Voters)
 	case AddLearner:
 		possible = sim.addMachine(&next, &next.Learners)
-	case Promote:
+	case PromoteLearner:
 		possible = promote(&next, change.rand)
-	case Remove:
+	case RemoveMember:
 		sim.removeMember(&next, i, change.rand)
 	case Evict:
-		next.Voters = slices.DeleteFunc(next.Voters, func(m wire.Member) bool { return hostOf(m.Replica) == change.fault.A })
+		next.Voters = slices.DeleteFunc(next.Voters, func(m wire.Member) bool { return hostOf(m.Replica) == change.fault.HostA })
 		possible = len(next.Voters) < len(base.Voters)
-	case Replace:
+	case ReplaceMember:
 		possible = sim.addMachine(&next, &next.Voters)
 		sim.removeMember(&next, i, change.rand)
 	}
@@ -341,7 +341,7 @@ func (sim *simulator) abandonRemoved() {
 		for id := range h.requests {
 			h.abandoned[id] = true
 		}
-		for id := range h.changes {
+		for id := range h.pendingChanges {
 			h.abandoned[id] = true
 		}
 		for id := range h.sessionRequests {
@@ -350,7 +350,7 @@ func (sim *simulator) abandonRemoved() {
 		for id := range h.tenantRequests {
 			h.abandoned[id] = true
 		}
-		for id := range h.snapshots {
+		for id := range h.snapshotRequests {
 			h.abandoned[id] = true
 		}
 		sim.failRequests(h)
@@ -360,9 +360,9 @@ func (sim *simulator) abandonRemoved() {
 // unfinishedNonVoters describes unfinished work of replicas that are not voters in the newest epoch.
 func (sim *simulator) unfinishedNonVoters() string {
 	newest := sim.checker.newestEpoch()
-	for _, m := range newest.record.Learners {
+	for _, m := range newest.wireMembers.Learners {
 		i := hostOf(m.Replica)
-		if h := sim.hosts[i]; !h.lost && (sim.checker.diskEpoch[i] != newest.record.Epoch || !sim.checker.caughtUp(i)) {
+		if h := sim.hosts[i]; !h.lost && (sim.checker.diskEpoch[i] != newest.wireMembers.Epoch || !sim.checker.caughtUp(i)) {
 			return fmt.Sprintf("learner r%d is behind", m.Replica)
 		}
 	}
@@ -394,7 +394,7 @@ func (sim *simulator) stopRemoved(i int) bool {
 	if sim.now-h.retirableSince < removedGrace || h.role() == replica.Removed && (sim.options.Seed>>i)&1 == 0 {
 		return false
 	}
-	sim.report.Retired++
+	sim.report.RetiredReplicas++
 	sim.crash(i, crashOptions{downtime: -1})
 	sim.markLost(i, "it was removed")
 	return true
@@ -406,14 +406,14 @@ func (c *checker) checkMayRetire(host int) *Violation {
 	for _, epoch := range c.epochs {
 		begun := 0
 		for _, voter := range epoch.members.Voters {
-			if c.diskEpoch[hostOf(voter)] >= epoch.record.Epoch {
+			if c.diskEpoch[hostOf(voter)] >= epoch.wireMembers.Epoch {
 				begun++
 			}
 		}
-		if _, _, member := epoch.record.Find(c.id(host)); !member && epoch.usedIDs[c.id(host)] &&
+		if _, _, member := epoch.wireMembers.Find(c.replicaID(host)); !member && epoch.usedIDs[c.replicaID(host)] &&
 			begun >= epoch.members.SlowQuorum() {
 			return nil
 		}
 	}
-	return violationf("durability", "r%d wants to leave, but no quorum has begun an epoch without it", c.id(host))
+	return violationf("durability", "r%d wants to leave, but no quorum has begun an epoch without it", c.replicaID(host))
 }

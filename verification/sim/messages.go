@@ -14,15 +14,15 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		c.checkIdle(e)
 		if reason := c.checkMaySend(host, e.Message); reason != nil {
-			c.sim.failf(reason.Invariant, "%s, but %s", c.format(e), reason.Text)
+			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
 			return
 		}
 		if c.sim.options.protocol != nil || c.epoch(epaxos.EpochOf(e.Message)) == nil {
 			continue // the message belongs to no epoch
 		}
-		saved := c.durable[host][epaxos.InstanceOf(e.Message)]
+		saved := c.durableRecords[host][epaxos.InstanceOf(e.Message)]
 		if reason := c.notDurable(host, saved, e.Message); reason != "" {
-			c.sim.failf("durability", "%s, but %s: %s", c.format(e), reason,
+			c.sim.failf("durability", "%s, but %s: %s", c.formatEnvelope(e), reason,
 				c.members(saved.ID.Epoch).FormatRecord(e.From, saved))
 		}
 		c.sim.failOn(c.epoch(epaxos.EpochOf(e.Message)).votes.onSend(host, e.Message))
@@ -42,15 +42,15 @@ func (c *checker) checkSentBeforeSave(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		c.checkIdle(e)
 		if reason := c.checkMaySend(host, e.Message); reason != nil {
-			c.sim.failf(reason.Invariant, "%s, but %s", c.format(e), reason.Text)
+			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
 			return
 		}
 		m, ok := e.Message.(epaxos.PreAccept)
 		before := m.ID
 		before.Slot--
-		_, saved := c.durable[host][before]
+		_, saved := c.durableRecords[host][before]
 		if !ok || !saved && !c.isTruncated(host, before) {
-			c.sim.failf("durability", "%s, but %v is not saved", c.format(e), before)
+			c.sim.failf("durability", "%s, but %v is not saved", c.formatEnvelope(e), before)
 			return
 		}
 		c.sim.failOn(c.epoch(m.ID.Epoch).votes.onSend(host, e.Message))
@@ -84,10 +84,10 @@ func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 		return nil // no command, or one that was already accepted
 	}
 	column, _ := l.members.Column(m.ID.Replica)
-	for _, conflict := range l.ballot(m.ID, m.Ballot).conflicts {
+	for _, conflict := range l.votesAt(m.ID, m.Ballot).conflicts {
 		d := c.decisions[conflict.ID]
 		ends := d != nil && (d.Command == nil || d.Deps.Covers(column, m.ID.Slot))
-		if r := c.durable[host][conflict.ID]; d == nil && r.Phase == epaxos.Committed { // rule L13 delays its Commit
+		if r := c.durableRecords[host][conflict.ID]; d == nil && r.Phase == epaxos.Committed { // rule L13 delays its Commit
 			ends = r.NoOp || r.Deps.Covers(column, m.ID.Slot)
 		}
 		if !ends && !c.executedByAll(conflict.ID) {
@@ -100,7 +100,7 @@ func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 // checkMaySend checks that the sender is not on probation (rule S8) and that the message fits the epoch of its disk
 // (rules M4 and M7).
 func (c *checker) checkMaySend(host int, message epaxos.Message) *Violation {
-	if !c.sim.hosts[host].node.Admitted() {
+	if !c.sim.hosts[host].node.ProbationOver() {
 		if _, ok := message.(epaxos.StateRequest); !ok {
 			return violationf("durability", "the sender is on probation")
 		}
@@ -159,10 +159,10 @@ func mixesEpochs(e epaxos.Epoch, message epaxos.Message) bool {
 func (c *checker) onCommitSent(host int, m *epaxos.Commit) {
 	d := epaxos.Decision{ID: m.ID, Command: m.Value.Command, Deps: m.Deps}
 	if m.Value.Kind == epaxos.Known {
-		initial := c.epoch(m.ID.Epoch).votes.initial[m.ID]
+		initial := c.epoch(m.ID.Epoch).votes.initialProposals[m.ID]
 		if initial == nil {
 			c.sim.failf("commit-votes", "r%d sends that %v is decided as proposed, but it was never proposed",
-				c.id(host), m.ID)
+				c.replicaID(host), m.ID)
 			return
 		}
 		d.Command = initial.command
@@ -226,7 +226,7 @@ func recoverReplyNotDurable(saved *epaxos.Record, m *epaxos.RecoverReply) string
 // sent. If another replica sends the decision, it was learned from a quorum or from the leader.
 func (c *checker) commitNotDurable(host int, saved *epaxos.Record, m *epaxos.Commit) string {
 	baseline := c.members(m.ID.Epoch).Baseline()
-	if m.ID.Replica != c.id(host) || !m.Ballot.IsZero() || baseline || saved.Phase == epaxos.Committed {
+	if m.ID.Replica != c.replicaID(host) || !m.Ballot.IsZero() || baseline || saved.Phase == epaxos.Committed {
 		return ""
 	}
 	return reasonUnless(saved.Phase == epaxos.Accepted, "the fast commit is not saved")
@@ -242,7 +242,7 @@ func reasonUnless(valid bool, reason string) string {
 // savePositions records the positions of peers' logs that a replica has saved.
 func (c *checker) savePositions(host int, heard []wire.PeerPosition) {
 	for _, h := range heard {
-		c.positions[host][h.Replica] = max(c.positions[host][h.Replica], h.Group)
+		c.peerLogPositions[host][h.Replica] = max(c.peerLogPositions[host][h.Replica], h.Group)
 	}
 }
 
@@ -250,10 +250,10 @@ func (c *checker) savePositions(host int, heard []wire.PeerPosition) {
 // log that the sender has ever saved. If one of them were too low, a replica could join with an old copy of its disk
 // (docs/protocol.md, rule S8).
 func (c *checker) checkHello(from, to int, h *wire.Hello) {
-	last, heard := c.sim.hosts[from].disk.LastGroup(), c.positions[from][c.id(to)]
+	last, heard := c.sim.hosts[from].disk.LastGroup(), c.peerLogPositions[from][c.replicaID(to)]
 	if h.Group != last || h.PeerPosition.Group < heard {
 		c.sim.failf("durability", "r%d sends r%d a hello with its group %d and the peer's group %d, "+
 			"but it has saved %d and %d",
-			c.id(from), c.id(to), h.Group, h.PeerPosition.Group, last, heard)
+			c.replicaID(from), c.replicaID(to), h.Group, h.PeerPosition.Group, last, heard)
 	}
 }

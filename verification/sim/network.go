@@ -12,9 +12,9 @@ import (
 
 // network delays, loses and duplicates frames. It encodes and decodes them like the transport.
 type network struct {
-	sim   *simulator
-	links [][]link
-	frame []byte // reused for encoding
+	sim         *simulator
+	links       [][]link
+	frameBuffer []byte // reused for encoding
 }
 
 // link connects one replica to another, in one direction.
@@ -28,13 +28,13 @@ type link struct {
 }
 
 const (
-	queueMax  = 2000            // frames that may wait for a connection
-	redialMax = 2 * time.Second // longest delay before a new connection
+	queuedFramesMax = 2000            // frames that may wait for a connection
+	redialDelayMax  = 2 * time.Second // longest delay before a new connection
 )
 
 func (n *network) init(sim *simulator) {
 	n.sim = sim
-	size := sim.setup.machines
+	size := sim.setup.hostCount
 	for from := range size {
 		row := make([]link, size)
 		for to := range row {
@@ -50,16 +50,16 @@ func (n *network) init(sim *simulator) {
 
 // delivery is a frame or a hello in transit.
 type delivery struct {
-	from, to int
-	message  epaxos.Message // only if it is alone in its frame
-	frame    []byte         // nil for a hello
-	arrive   func()
+	from, to  int
+	message   epaxos.Message // only if it is alone in its frame
+	frame     []byte         // nil for a hello
+	onArrival func()
 }
 
 // enqueue stores a frame until there is a connection. As in the transport, the queue is kept when the connection is
 // closed or the receiver crashes, so a frame can be received after a restart.
 func (n *network) enqueue(d delivery) {
-	if l := &n.links[d.from][d.to]; d.frame != nil && len(l.queue) < queueMax {
+	if l := &n.links[d.from][d.to]; d.frame != nil && len(l.queue) < queuedFramesMax {
 		l.queue = append(l.queue, d)
 		return
 	}
@@ -73,11 +73,11 @@ func (n *network) onConnect(from, to int) {
 	if len(l.queue) == 0 {
 		return
 	}
-	n.sim.schedule(randomDuration(l.redialRand, 0, redialMax), func() {
+	n.sim.schedule(randomDuration(l.redialRand, 0, redialDelayMax), func() {
 		queue := l.queue
 		l.queue = nil
 		for _, d := range queue {
-			d.arrive()
+			d.onArrival()
 		}
 	})
 }
@@ -105,18 +105,18 @@ func (n *network) deliver(d delivery) {
 	}
 	at := n.sim.now + l.delay + time.Duration(jitter*float64(n.sim.setup.jitter)) + effect.delay
 	if effect.delay == 0 {
-		if n.sim.setup.ordered && effect.reorders == nil {
+		if n.sim.setup.orderedLinks && effect.reorderFault == nil {
 			at = max(at, l.lastOrderedArrival)
 		}
 		l.lastOrderedArrival = max(l.lastOrderedArrival, at)
 	}
-	if at < l.lastArrival && effect.reorders != nil {
-		n.sim.markTriggered(effect.reorders)
+	if at < l.lastArrival && effect.reorderFault != nil {
+		n.sim.markTriggered(effect.reorderFault)
 	}
 	l.lastArrival = max(l.lastArrival, at)
-	n.sim.schedule(at-n.sim.now, d.arrive)
+	n.sim.schedule(at-n.sim.now, d.onArrival)
 	if effect.duplicated {
-		n.sim.schedule(at-n.sim.now+time.Duration(again*again*float64(2*time.Second)), d.arrive)
+		n.sim.schedule(at-n.sim.now+time.Duration(again*again*float64(2*time.Second)), d.onArrival)
 	}
 }
 
@@ -136,20 +136,20 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 		if alone {
 			d.message = messages[i].Message
 		}
-		n.frame = wire.AppendFrameHeader(n.frame[:0], header)
+		n.frameBuffer = wire.AppendFrameHeader(n.frameBuffer[:0], header)
 		for first := i; i < len(messages) && messages[i].To == messages[first].To; {
 			if i > first && n.sim.isDelayed(from, to, messages[i].Message) {
 				break
 			}
-			n.frame = wire.AppendMessage(n.frame, messages[i].Message)
+			n.frameBuffer = wire.AppendMessage(n.frameBuffer, messages[i].Message)
 			i++
 			if alone || l.rand.IntN(5) == 0 {
 				break
 			}
 		}
-		d.frame = bytes.Clone(n.frame)
+		d.frame = bytes.Clone(n.frameBuffer)
 		n.sim.hashEvent(eventFrame, from<<8|to, d.frame)
-		d.arrive = func() { n.sim.deliverFrame(d) }
+		d.onArrival = func() { n.sim.deliverFrame(d) }
 		n.deliver(d)
 	}
 }
@@ -170,7 +170,7 @@ const (
 	typeValidateReply
 	typeWaiting
 	typeGossip
-	messageTypes // the types above belong to the protocol within one epoch
+	protocolTypeCount // the types above belong to the protocol within one epoch
 	typeEnded
 	typeStateRequest
 	typeStateChunk

@@ -11,7 +11,7 @@ type networkEffect struct {
 	lost, duplicated bool
 	queued           bool // until the next connection
 	delay            time.Duration
-	reorders         *activeFault
+	reorderFault     *activeFault
 }
 
 // networkEffect applies the current network faults to a delivery. We use the same random number for all of them, which
@@ -22,27 +22,27 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 		before := f
 		switch fault.Kind {
 		case CutOneWay, CutBothWays, StarPartition, Partition, Evict:
-			if fault.cuts(d.from, d.to) {
-				f.lost, f.queued = f.lost || fault.Type%2 == 0, true
+			if fault.cutsLink(d.from, d.to) {
+				f.lost, f.queued = f.lost || fault.MessageType%2 == 0, true
 			}
-		case Loss:
-			f.lost = f.lost || chance < 0.02+0.5*fault.Level*fault.Level
+		case FrameLoss:
+			f.lost = f.lost || chance < 0.02+0.5*fault.Intensity*fault.Intensity
 		case Duplication:
-			f.duplicated = f.duplicated || chance > 0.95-0.4*fault.Level
+			f.duplicated = f.duplicated || chance > 0.95-0.4*fault.Intensity
 		case Reordering:
-			f.reorders = fault
-			f.delay += time.Duration(chance * fault.Level * float64(400*time.Millisecond))
+			f.reorderFault = fault
+			f.delay += time.Duration(chance * fault.Intensity * float64(400*time.Millisecond))
 			continue // it counts when a frame overtakes another one
 		case SlowLink:
-			if fault.A == d.from && fault.B == d.to {
-				f.delay += time.Duration((0.05 + fault.Level) * float64(2*time.Second))
+			if fault.HostA == d.from && fault.HostB == d.to {
+				f.delay += time.Duration((0.05 + fault.Intensity) * float64(2*time.Second))
 			}
 		case SlowMessageType, SelectiveDelay:
 			if d.message != nil {
 				f.delay += sim.messageDelay(fault, d.from, d.to, d.message)
 			}
 		case LostMessageType:
-			f.lost = f.lost || d.message != nil && fault.dropsType(d.message) && chance < 0.2+0.8*fault.Level
+			f.lost = f.lost || d.message != nil && fault.dropsType(d.message) && chance < 0.2+0.8*fault.Intensity
 		}
 		if f != before {
 			sim.markTriggered(fault)
@@ -51,18 +51,18 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 	return f
 }
 
-// cuts reports whether a fault disconnects two replicas.
-func (fault *activeFault) cuts(from, to int) bool {
-	in := func(column int) bool { return fault.Set>>column&1 == 1 }
+// cutsLink reports whether a fault disconnects two replicas.
+func (fault *activeFault) cutsLink(from, to int) bool {
+	in := func(column int) bool { return fault.HostMask>>column&1 == 1 }
 	switch fault.Kind {
 	case Evict:
-		return from == fault.A || to == fault.A
+		return from == fault.HostA || to == fault.HostA
 	case CutOneWay:
-		return from == fault.A && to == fault.B
+		return from == fault.HostA && to == fault.HostB
 	case CutBothWays:
-		return from == fault.A && to == fault.B || from == fault.B && to == fault.A
+		return from == fault.HostA && to == fault.HostB || from == fault.HostB && to == fault.HostA
 	case StarPartition: // A is connected to all others; replicas in the set are only connected to A
-		return from != fault.A && to != fault.A && (in(from) || in(to))
+		return from != fault.HostA && to != fault.HostA && (in(from) || in(to))
 	default:
 		return in(from) != in(to)
 	}
@@ -72,7 +72,7 @@ func (fault *activeFault) cuts(from, to int) bool {
 var lostTypes = [...]messageType{typeEnded, typeCommit, typeStateRequest, typeStateChunk, typeGossip}
 
 func (fault *activeFault) dropsType(m epaxos.Message) bool {
-	return typeOf(m) == lostTypes[fault.Type%len(lostTypes)]
+	return typeOf(m) == lostTypes[fault.MessageType%len(lostTypes)]
 }
 
 // isDelayed reports whether a current fault delays or drops this type of message.
@@ -91,24 +91,24 @@ func (sim *simulator) isDelayed(from, to int, m epaxos.Message) bool {
 // some of the replicas even if the message is sent again.
 func (sim *simulator) messageDelay(fault *activeFault, from, to int, m epaxos.Message) time.Duration {
 	kind := sim.faultTypeOf(m)
-	if kind != messageType(fault.Type) {
+	if kind != messageType(fault.MessageType) {
 		return 0
 	}
 	if fault.Kind == SlowMessageType {
-		if fault.Set&1 == 0 && to != fault.A {
+		if fault.HostMask&1 == 0 && to != fault.HostA {
 			return 0
 		}
-		return time.Duration((0.02 + fault.Level) * float64(3*time.Second))
+		return time.Duration((0.02 + fault.Intensity) * float64(3*time.Second))
 	}
 	id := epaxos.InstanceOf(m)
 	draw := fingerprint(sim.options.Seed)
 	draw.add(uint64(kind)<<32 | uint64(from)<<16 | uint64(to))
 	draw.add(uint64(id.Replica)<<48 | uint64(id.Slot))
-	draw.add(uint64(fault.index))
+	draw.add(uint64(fault.planIndex))
 	if sim.options.protocol != nil {
 		draw.addBytes(payloadOf(m))
 	}
-	if float64(draw>>40)/(1<<24) >= fault.Level {
+	if float64(draw>>40)/(1<<24) >= fault.Intensity {
 		return 0
 	}
 	return 200*time.Millisecond + time.Duration(draw&(1<<32-1)) // up to 4.5 s

@@ -11,14 +11,14 @@ import (
 
 // workloadMix determines the requests of a run.
 type workloadMix struct {
-	keys         int     // number of shared keys
-	skew         float64 // 1 selects shared keys evenly; larger values prefer the first ones
-	switchRate   float64 // probability that a client changes its replica
-	burstRate    float64 // probability of several requests at once
-	widenRate    float64 // probability of a footprint that is too wide
-	largeTxnRate float64 // probability of a transaction with many keys
-	readsSumKey  bool    // most reads are of the key with commuting increments
-	weights      [actionCount]int
+	sharedKeyCount int     // number of shared keys
+	skew           float64 // 1 selects shared keys evenly; larger values prefer the first ones
+	switchRate     float64 // probability that a client changes its replica
+	burstRate      float64 // probability of several requests at once
+	widenRate      float64 // probability of a footprint that is too wide
+	largeTxnRate   float64 // probability of a transaction with many keys
+	readsSumKey    bool    // most reads are of the key with commuting increments
+	weights        [actionCount]int
 }
 
 // action is a kind of request.
@@ -45,12 +45,12 @@ const (
 
 func drawMix(r *rand.Rand, s *setup) workloadMix {
 	m := workloadMix{
-		keys: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)],
+		sharedKeyCount: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)],
 		switchRate: []float64{0.05, 0.5, 1}[r.IntN(3)], burstRate: []float64{0, 0, 0.1, 0.5}[r.IntN(4)],
 		widenRate: []float64{0, 0, 0.03, 0.1}[r.IntN(4)], largeTxnRate: 0.02,
 	}
 	if s.profile == profileRecovery {
-		m.keys = min(m.keys, 2)
+		m.sharedKeyCount = min(m.sharedKeyCount, 2)
 	}
 	m.weights = [actionCount]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
 	for range 3 { // so that runs differ
@@ -67,13 +67,13 @@ func drawMix(r *rand.Rand, s *setup) workloadMix {
 
 func (c *client) sharedKey() []byte {
 	if c.conflictBurst != nil {
-		return fmt.Appendf(nil, "rush%d", c.conflictBurst.index)
+		return fmt.Appendf(nil, "rush%d", c.conflictBurst.planIndex)
 	}
 	place := c.rand.Float64()
 	for range int(c.sim.mix.skew) - 1 {
 		place = min(place, c.rand.Float64())
 	}
-	return fmt.Appendf(nil, "hot%d", int(place*float64(c.sim.mix.keys)))
+	return fmt.Appendf(nil, "hot%d", int(place*float64(c.sim.mix.sharedKeyCount)))
 }
 
 // randomKey returns a random key, shared or private.
@@ -177,8 +177,8 @@ func (c *client) newOp(a action) wire.Op {
 // sumKey is the key with commuting increments.
 const sumKey = "sum"
 
-// deletedKey is sometimes deleted, together with other keys that have this prefix.
-const deletedKey = "gone"
+// deletableKey is sometimes deleted, together with other keys that have this prefix.
+const deletableKey = "gone"
 
 func (c *client) readKey() []byte {
 	if c.sim.mix.readsSumKey && c.rand.IntN(4) > 0 {
@@ -188,7 +188,7 @@ func (c *client) readKey() []byte {
 	case 0:
 		return []byte(sumKey)
 	case 1:
-		return []byte(deletedKey)
+		return []byte(deletableKey)
 	default:
 		return c.randomKey()
 	}
@@ -196,13 +196,13 @@ func (c *client) readKey() []byte {
 
 func (c *client) putOrDelete() wire.Op {
 	if c.rand.IntN(2) == 0 {
-		return c.put([]byte(deletedKey))
+		return c.put([]byte(deletableKey))
 	}
-	return wire.Op{Kind: wire.OpDelete, Key: []byte(deletedKey)}
+	return wire.Op{Kind: wire.OpDelete, Key: []byte(deletableKey)}
 }
 
 func (c *client) swapOrTake() wire.Op {
-	op := c.put([]byte(deletedKey))
+	op := c.put([]byte(deletableKey))
 	op.Kind = wire.OpSwap
 	switch c.rand.IntN(3) {
 	case 0:
@@ -217,7 +217,7 @@ func (c *client) swapOrTake() wire.Op {
 func (c *client) readRange() wire.Op {
 	prefix := []string{"", "hot", "many", "gone"}[c.rand.IntN(4)]
 	op := wire.Op{Kind: wire.OpRange, Key: []byte(prefix)}
-	if prefix != "" || c.sim.setup.tenants { // the histories do not contain the keys of tenants
+	if prefix != "" || c.sim.setup.withTenants { // the histories do not contain the keys of tenants
 		op.End = []byte(prefix + "~")
 	}
 	if c.rand.IntN(3) == 0 {
@@ -231,7 +231,7 @@ func (c *client) readRange() wire.Op {
 
 // deleteRange returns a delete of all keys with a prefix, or a put of such a key.
 func (c *client) deleteRange() wire.Op {
-	from, end := []byte(deletedKey), []byte(deletedKey+"~")
+	from, end := []byte(deletableKey), []byte(deletableKey+"~")
 	op := wire.Op{Kind: wire.OpDeleteRange, Key: from, End: end}
 	switch c.rand.IntN(6) {
 	case 0:
@@ -243,10 +243,10 @@ func (c *client) deleteRange() wire.Op {
 				Key: from, End: end, Target: wire.CompareCount, Relation: wire.Greater,
 				Version: uint64(c.rand.IntN(3)),
 			}},
-			Else: []wire.Op{c.put(fmt.Appendf(nil, deletedKey+"%d", c.rand.IntN(4)))},
+			Else: []wire.Op{c.put(fmt.Appendf(nil, deletableKey+"%d", c.rand.IntN(4)))},
 		}
 	default:
-		return c.put(fmt.Appendf(nil, deletedKey+"%d", c.rand.IntN(4)))
+		return c.put(fmt.Appendf(nil, deletableKey+"%d", c.rand.IntN(4)))
 	}
 }
 
@@ -292,9 +292,9 @@ func hasUniqueValue(op *wire.Op) bool {
 	return false
 }
 
-// widen sometimes returns a footprint that covers more than what is needed for the request. This is allowed
+// widenFootprint sometimes returns a footprint that covers more than what is needed for the request. This is allowed
 // (docs/protocol.md, rule D6), and lets us test the order of ranges and snapshots.
-func (c *client) widen(footprint epaxos.Footprint) epaxos.Footprint {
+func (c *client) widenFootprint(footprint epaxos.Footprint) epaxos.Footprint {
 	if c.rand.Float64() >= c.sim.mix.widenRate {
 		return footprint
 	}

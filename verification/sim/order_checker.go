@@ -10,52 +10,52 @@ import "github.com/epaxos/epaxos/epaxos"
 // replica that executed it. This set is stored as a sum of hashes, so that the time for a comparison only depends on
 // the number of keys. We would need about 2^32 comparisons to see a collision.
 type orderChecker struct {
-	positions     map[epaxos.InstanceID]orderPosition
-	commands      map[epaxos.InstanceID]*epaxos.Command
-	firstExecuted []epaxos.InstanceID       // instances in the order in which any replica first executed them
-	answerable    []epaxos.InstanceID       // instances in the order that their leaders executed them, and may have answered
-	proposed      map[epaxos.InstanceID]int // length of answerable when the instance was proposed
-	hosts         []*hostOrder
+	positions            map[epaxos.InstanceID]orderPosition
+	commands             map[epaxos.InstanceID]*epaxos.Command
+	firstExecuted        []epaxos.InstanceID       // instances in the order in which any replica first executed them
+	answerable           []epaxos.InstanceID       // instances that their leaders have executed, in this order
+	answerableAtProposal map[epaxos.InstanceID]int // length of answerable when the instance was proposed
+	hosts                []*hostOrder
 }
 
 // orderPosition is what the first replica had executed before a command.
 type orderPosition struct {
-	host   int
-	before digest
-	log    []epaxos.InstanceID // the instances that this host had executed until then
+	host              int
+	interferingBefore accessSetHash
+	executed          []epaxos.InstanceID // the instances that this host had executed until then
 }
 
-// digest is the hash of a set of accesses.
-type digest struct {
+// accessSetHash is the hash of a set of accesses.
+type accessSetHash struct {
 	count int
 	sum   uint64
 }
 
-func (d *digest) add(other digest) {
+func (d *accessSetHash) add(other accessSetHash) {
 	d.count += other.count
 	d.sum += other.sum
 }
 
 // hostOrder is what one replica has executed. After a crash, it is reset to the marks on the disk.
 type hostOrder struct {
-	log      []epaxos.InstanceID
-	executed map[epaxos.InstanceID]bool
-	keys     map[pointKey]*[epaxos.Everything]digest // accesses to single keys, by mode
-	wide     []executedAccess                        // accesses to ranges
-	all      []executedAccess                        // all accesses
+	sequence      []epaxos.InstanceID
+	executed      map[epaxos.InstanceID]bool
+	keyAccesses   map[pointKey]*[epaxos.Everything]accessSetHash // accesses to single keys, by mode
+	rangeAccesses []executedAccess                               // accesses to ranges
+	allAccesses   []executedAccess                               // all accesses
 
 	endedBy epaxos.InstanceID // the Reconfigure that ended the epoch, if the replica has executed it
 }
 
 type executedAccess struct {
 	access *epaxos.Access
-	digest digest
+	digest accessSetHash
 }
 
 func newOrderChecker() *orderChecker {
 	o := &orderChecker{
 		positions: map[epaxos.InstanceID]orderPosition{}, commands: map[epaxos.InstanceID]*epaxos.Command{},
-		proposed: map[epaxos.InstanceID]int{},
+		answerableAtProposal: map[epaxos.InstanceID]int{},
 	}
 	return o
 }
@@ -69,7 +69,7 @@ func (o *orderChecker) forHost(host int) *hostOrder {
 }
 
 func newHostOrder() *hostOrder {
-	return &hostOrder{executed: map[epaxos.InstanceID]bool{}, keys: map[pointKey]*[epaxos.Everything]digest{}}
+	return &hostOrder{executed: map[epaxos.InstanceID]bool{}, keyAccesses: map[pointKey]*[epaxos.Everything]accessSetHash{}}
 }
 
 // onExecute checks the position of a command that a replica executes.
@@ -87,19 +87,19 @@ func (o *orderChecker) onExecute(host int, id epaxos.InstanceID, command *epaxos
 	first, seen := o.positions[id]
 	if !seen {
 		o.firstExecuted = append(o.firstExecuted, id)
-		o.positions[id] = orderPosition{host: host, before: before, log: h.log[:len(h.log):len(h.log)]}
+		o.positions[id] = orderPosition{host: host, interferingBefore: before, executed: h.sequence[:len(h.sequence):len(h.sequence)]}
 		return nil
 	}
-	if first.before == before {
+	if first.interferingBefore == before {
 		return nil
 	}
-	return o.explain(host, id, first)
+	return o.explainMismatch(host, id, first)
 }
 
-// explain finds a command that only one of the two replicas has executed before this one.
-func (o *orderChecker) explain(host int, id epaxos.InstanceID, first orderPosition) *Violation {
+// explainMismatch finds a command that only one of the two replicas has executed before this one.
+func (o *orderChecker) explainMismatch(host int, id epaxos.InstanceID, first orderPosition) *Violation {
 	there := map[epaxos.InstanceID]bool{}
-	for _, other := range first.log {
+	for _, other := range first.executed {
 		there[other] = true
 	}
 	footprint := o.commands[id].Footprint
@@ -113,17 +113,17 @@ func (o *orderChecker) explain(host int, id epaxos.InstanceID, first orderPositi
 		return epaxos.InstanceID{}, false
 	}
 	here, at := replicaOf(host), replicaOf(first.host)
-	if other, extra := missing(o.forHost(host).log, there); extra {
+	if other, extra := missing(o.forHost(host).sequence, there); extra {
 		return violationf("order", "r%d executes %v before %v, r%d has not", here, other, id, at)
 	}
-	if other, lacks := missing(first.log, o.forHost(host).executed); lacks {
+	if other, lacks := missing(first.executed, o.forHost(host).executed); lacks {
 		return violationf("order", "r%d executes %v before %v, r%d has not", at, other, id, here)
 	}
 	return violationf("order", "r%d executes other commands before %v than r%d", here, id, at)
 }
 
-// restart resets a replica to the marks on its disk, in their order.
-func (o *orderChecker) restart(host int, durable []epaxos.InstanceID) {
+// onRestart resets a replica to the marks on its disk, in their order.
+func (o *orderChecker) onRestart(host int, durable []epaxos.InstanceID) {
 	h := o.forHost(host)
 	*h = *newHostOrder()
 	for _, id := range durable {
@@ -138,33 +138,33 @@ func (o *orderChecker) restart(host int, durable []epaxos.InstanceID) {
 // add records a command as executed.
 func (h *hostOrder) add(id epaxos.InstanceID, command *epaxos.Command) {
 	h.executed[id] = true
-	h.log = append(h.log, id)
+	h.sequence = append(h.sequence, id)
 	for i := range command.Footprint {
 		access := &command.Footprint[i]
-		p := executedAccess{access: access, digest: digest{count: 1, sum: hashOf(id, i)}}
-		h.all = append(h.all, p)
+		p := executedAccess{access: access, digest: accessSetHash{count: 1, sum: hashOf(id, i)}}
+		h.allAccesses = append(h.allAccesses, p)
 		if isWide(access) {
-			h.wide = append(h.wide, p)
+			h.rangeAccesses = append(h.rangeAccesses, p)
 			continue
 		}
-		key := h.keys[pointKey{access.Space, access.Key}]
+		key := h.keyAccesses[pointKey{access.Space, access.Key}]
 		if key == nil {
-			key = new([epaxos.Everything]digest)
-			h.keys[pointKey{access.Space, access.Key}] = key
+			key = new([epaxos.Everything]accessSetHash)
+			h.keyAccesses[pointKey{access.Space, access.Key}] = key
 		}
 		key[access.Mode].add(p.digest)
 	}
 }
 
 // interfering returns the set of executed accesses that interfere with a footprint.
-func (h *hostOrder) interfering(footprint epaxos.Footprint) digest {
-	var all digest
+func (h *hostOrder) interfering(footprint epaxos.Footprint) accessSetHash {
+	var all accessSetHash
 	for i := range footprint {
 		access := &footprint[i]
-		candidates := h.all
+		candidates := h.allAccesses
 		if !isWide(access) {
-			candidates = h.wide
-			if key := h.keys[pointKey{access.Space, access.Key}]; key != nil {
+			candidates = h.rangeAccesses
+			if key := h.keyAccesses[pointKey{access.Space, access.Key}]; key != nil {
 				for mode := range key {
 					if !access.Mode.CommutesWith(epaxos.Mode(mode)) {
 						all.add(key[mode])

@@ -38,7 +38,7 @@ const (
 	SlowLink
 	SlowMessageType // one type of message is slow, everywhere or to one replica
 	SelectiveDelay  // one type of message is late for some instances and links, even if repeated
-	Loss            // frames are lost
+	FrameLoss       // frames are lost
 	Duplication     // frames arrive twice, the second time late
 	Reordering      // frames overtake each other
 	ConflictBurst   // not a fault: two replicas propose requests for the same key
@@ -47,9 +47,9 @@ const (
 
 	AddVoter           // a new machine becomes a voter; from here to ConsecutiveChanges, these are changes and not faults
 	AddLearner         // a new machine becomes a learner
-	Promote            // a learner becomes a voter
-	Remove             // a member leaves: one that is down, the one that proposes it, or a random one
-	Replace            // a new machine replaces a member
+	PromoteLearner     // a learner becomes a voter
+	RemoveMember       // a member leaves: one that is down, the one that proposes it, or a random one
+	ReplaceMember      // a new machine replaces a member
 	ChangeQuorums      // f and e change
 	ConcurrentChanges  // two replicas propose different changes at about the same time
 	ConsecutiveChanges // several changes follow each other
@@ -58,7 +58,7 @@ const (
 	CrashInstall       // a crash while a replica installs the state of another one
 	CrashSource        // a crash while a replica sends its state to another one
 	CrashAll           // all replicas crash at once
-	Wipe               // a crashed replica that has never voted returns with an empty disk
+	WipeDisk           // a crashed replica that has never voted returns with an empty disk
 	LostMessageType    // messages of one type are lost
 	faultKindCount
 )
@@ -77,31 +77,31 @@ var faultNames = [faultKindCount]string{
 // String returns the name of the fault in traces and reports.
 func (k FaultKind) String() string { return faultNames[k] }
 
-// Fault is one entry of a plan. The meaning of the targets and of Level depends on the kind.
+// Fault is one entry of a plan. The meaning of the targets and of Intensity depends on the kind.
 type Fault struct {
-	Kind    FaultKind
-	At, For time.Duration
-	A, B    int     // replicas, by column
-	Set     uint64  // bit set of replicas
-	Type    int     // type of message
-	Level   float64 // strength of the fault, in [0, 1)
+	Kind         FaultKind
+	At, Duration time.Duration
+	HostA, HostB int     // replicas, by column
+	HostMask     uint64  // bit set of replicas
+	MessageType  int     // type of message
+	Intensity    float64 // strength of the fault, in [0, 1)
 }
 
 // String formats the fault for traces.
 func (f Fault) String() string {
 	return fmt.Sprintf("%v at %v for %v a=r%d b=r%d set=%b type=%d level=%.2f", f.Kind, f.At.Round(time.Millisecond),
-		f.For.Round(time.Millisecond), f.A+1, f.B+1, f.Set, f.Type, f.Level)
+		f.Duration.Round(time.Millisecond), f.HostA+1, f.HostB+1, f.HostMask, f.MessageType, f.Intensity)
 }
 
 // planner draws a plan. For each fault, we draw the same number of random values, so that the plan can be used for a
 // smaller cluster with other targets.
 type planner struct {
-	rand      *rand.Rand
-	replicas  int
-	lossesMax int // how many replicas may be lost
-	end       time.Duration
-	roundTrip time.Duration
-	faults    []Fault
+	rand            *rand.Rand
+	replicaCount    int
+	lostReplicasMax int // how many replicas may be lost
+	faultsEndAt     time.Duration
+	roundTrip       time.Duration
+	faults          []Fault
 }
 
 // drawPlan returns all faults of a run, in no particular order. Membership changes are added at the end, so that the
@@ -112,7 +112,7 @@ func drawPlan(o Options, s *setup) []Fault {
 		return plan
 	}
 	p := &planner{
-		rand: randomStream(o.Seed, streamEpochs, 1), replicas: s.machines, lossesMax: s.members.F, end: o.FaultDuration,
+		rand: randomStream(o.Seed, streamEpochs, 1), replicaCount: s.hostCount, lostReplicasMax: s.members.F, faultsEndAt: o.FaultDuration,
 	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	p.addMembershipChanges()
@@ -121,7 +121,7 @@ func drawPlan(o Options, s *setup) []Fault {
 
 func drawFirstEpoch(o Options, s *setup) []Fault {
 	p := &planner{
-		rand: randomStream(o.Seed, streamPlan, 0), replicas: o.Replicas, lossesMax: s.members.F, end: o.FaultDuration,
+		rand: randomStream(o.Seed, streamPlan, 0), replicaCount: o.Replicas, lostReplicasMax: s.members.F, faultsEndAt: o.FaultDuration,
 	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	if s.profile == profileRecovery && o.Replicas > 1 {
@@ -141,7 +141,7 @@ var faultWeights = [faultKindCount]int{
 	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashAfterSave: 2, CrashWhileSending: 2, CrashAfterAnswer: 4,
 	CrashAgain: 2, CrashForever: 1, FailedWrite: 1, FailedSync: 1, BitFlip: 1, FullDisk: 2, SlowSync: 2, Pause: 3,
 	SlowReplica: 2, ClockJump: 2, ClockRate: 2, WrongSuspicion: 2, SuspectTwoLeaders: 1, CutOneWay: 2, CutBothWays: 2,
-	StarPartition: 1, Partition: 2, SlowLink: 2, SlowMessageType: 2, SelectiveDelay: 1, Loss: 3, Duplication: 2,
+	StarPartition: 1, Partition: 2, SlowLink: 2, SlowMessageType: 2, SelectiveDelay: 1, FrameLoss: 3, Duplication: 2,
 	Reordering: 2,
 }
 
@@ -162,16 +162,16 @@ func (p *planner) addMixedFaults(kinds, faults int) {
 		}
 	}
 	for i := range max(kinds, faults) {
-		p.add(chosen[i%len(chosen)], randomDuration(p.rand, 0, p.end*9/10))
+		p.add(chosen[i%len(chosen)], randomDuration(p.rand, 0, p.faultsEndAt*9/10))
 	}
 }
 
 // possible reports whether a kind of fault can happen in a cluster of this size.
 func (p *planner) possible(kind FaultKind) bool {
 	switch {
-	case p.replicas == 1:
+	case p.replicaCount == 1:
 		return kind < WrongSuspicion && kind != CrashAfterSave && kind != CrashWhileSending && p.mayLose(kind)
-	case p.replicas == 2:
+	case p.replicaCount == 2:
 		return kind != StarPartition && p.mayLose(kind)
 	}
 	return p.mayLose(kind)
@@ -179,35 +179,35 @@ func (p *planner) possible(kind FaultKind) bool {
 
 // mayLose returns false if a fault would lose more replicas than allowed.
 func (p *planner) mayLose(kind FaultKind) bool {
-	return p.lossesMax > 0 || kind != CrashForever && kind != BitFlip
+	return p.lostReplicasMax > 0 || kind != CrashForever && kind != BitFlip
 }
 
 // add adds a fault with random parameters.
 func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	r := p.rand
 	f := Fault{
-		Kind: kind, At: at, For: randomDuration(r, 200*time.Millisecond, 3*time.Second), A: int(r.Uint32()),
-		B: int(r.Uint32()), Set: r.Uint64(), Type: 1 + r.IntN(int(messageTypes)-1), Level: r.Float64(),
+		Kind: kind, At: at, Duration: randomDuration(r, 200*time.Millisecond, 3*time.Second), HostA: int(r.Uint32()),
+		HostB: int(r.Uint32()), HostMask: r.Uint64(), MessageType: 1 + r.IntN(int(protocolTypeCount)-1), Intensity: r.Float64(),
 	}
 	p.normalizeTargets(&f)
-	if kind <= FailedSync && f.Level < 0.3 {
-		f.For /= 10 // a restart before the others suspect the replica
+	if kind <= FailedSync && f.Intensity < 0.3 {
+		f.Duration /= 10 // a restart before the others suspect the replica
 	}
 	p.faults = append(p.faults, f)
 	return &p.faults[len(p.faults)-1]
 }
 
-// normalizeTargets makes the random targets valid: A and B differ, and Set contains A but not B.
+// normalizeTargets makes the random targets valid: HostA and HostB differ, and HostMask contains HostA but not HostB.
 func (p *planner) normalizeTargets(f *Fault) {
-	n := p.replicas
-	f.A %= n
-	f.B %= n
-	if f.A == f.B {
-		f.B = (f.A + 1) % n
+	n := p.replicaCount
+	f.HostA %= n
+	f.HostB %= n
+	if f.HostA == f.HostB {
+		f.HostB = (f.HostA + 1) % n
 	}
-	f.Set &= 1<<n - 1
-	f.Set |= 1 << f.A
-	f.Set &^= 1 << f.B
+	f.HostMask &= 1<<n - 1
+	f.HostMask |= 1 << f.HostA
+	f.HostMask &^= 1 << f.HostB
 }
 
 // addRecoveryEpisode adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
@@ -215,31 +215,31 @@ func (p *planner) normalizeTargets(f *Fault) {
 // when they are about to commit.
 func (p *planner) addRecoveryEpisode() {
 	r := p.rand
-	at := randomDuration(r, 0, p.end*9/10)
+	at := randomDuration(r, 0, p.faultsEndAt*9/10)
 	long := randomDuration(r, 200*time.Millisecond, 1200*time.Millisecond)
 	burst := p.add(ConflictBurst, at)
-	burst.For = long
+	burst.Duration = long
 	leaders := *burst
 	p.delayType(typePreAccept, leaders, []float64{0.2, 0.4, 0.6}[r.IntN(3)])
 	p.delayType(typeCommit, leaders, []float64{0, 0.5, 0.999}[r.IntN(3)])
 	for range 2 {
-		other := messageType(1 + r.IntN(int(messageTypes)-1))
+		other := messageType(1 + r.IntN(int(protocolTypeCount)-1))
 		p.delayType(other, leaders, []float64{0, 0.1, 0.3}[r.IntN(3)])
 	}
 	fatal := []float64{0, 0, 0.3, 0.8}[r.IntN(4)]
-	for _, leader := range []int{leaders.A, leaders.B} {
+	for _, leader := range []int{leaders.HostA, leaders.HostB} {
 		kind := []FaultKind{
 			Crash, Crash, CrashAfterAnswer, CrashAfterAnswer, CrashAfterSave, CrashWhileSending, CrashForever,
 		}[r.IntN(7)]
 		f := p.add(kind, randomDuration(r, at, at+long/2))
-		f.A, f.B = leader, leaders.A+leaders.B-leader
+		f.HostA, f.HostB = leader, leaders.HostA+leaders.HostB-leader
 		if r.Float64() >= fatal {
 			p.faults = p.faults[:len(p.faults)-1]
 		}
 	}
 	for range 1 + r.IntN(3) {
 		f := p.add(SuspectTwoLeaders, randomDuration(r, at, at+p.roundTrip))
-		f.A, f.B, f.For = leaders.A, leaders.B, randomDuration(r, 50*time.Millisecond, time.Second)
+		f.HostA, f.HostB, f.Duration = leaders.HostA, leaders.HostB, randomDuration(r, 50*time.Millisecond, time.Second)
 	}
 	if r.IntN(2) == 0 {
 		p.add(WrongSuspicion, randomDuration(r, at, at+long))
@@ -249,7 +249,7 @@ func (p *planner) addRecoveryEpisode() {
 // delayType delays a share of the messages of one type during an episode.
 func (p *planner) delayType(kind messageType, during Fault, share float64) {
 	f := p.add(SelectiveDelay, during.At)
-	f.Type, f.Level, f.For = int(kind), share, during.For
+	f.MessageType, f.Intensity, f.Duration = int(kind), share, during.Duration
 	if share == 0 {
 		p.faults = p.faults[:len(p.faults)-1]
 	}

@@ -53,7 +53,7 @@ func (c *client) read(i int, id epaxos.ProposalID, o *operation, footprint epaxo
 	r := replica.Read{Proposal: id, Payload: o.payload, Footprint: footprint, Consistency: o.consistency}
 	if o.consistency == wire.SessionConsistency {
 		r.Token = c.token
-		o.required = c.requiredVersions(&o.op)
+		o.requiredVersions = c.requiredVersions(&o.op)
 	}
 	return sim.hosts[i].node.Read(sim.localTime(i), r)
 }
@@ -63,8 +63,8 @@ func (o *operation) mayBeStale() bool {
 	return o.consistency == wire.SessionConsistency || o.consistency == wire.Stale
 }
 
-// chooseReader returns the replica for a read that any replica may serve, including learners.
-func (c *client) chooseReader(i int) int {
+// chooseReadReplica returns the replica for a read that any replica may serve, including learners.
+func (c *client) chooseReadReplica(i int) int {
 	if j := c.rand.IntN(2 * len(c.sim.hosts)); j < len(c.sim.hosts) && c.sim.isRunnable(j) {
 		return j
 	}
@@ -73,7 +73,7 @@ func (c *client) chooseReader(i int) int {
 
 // neverDeleted reports whether a key is never deleted, so that its version always increases.
 func neverDeleted(key string) bool {
-	return !strings.HasPrefix(key, deletedKey)
+	return !strings.HasPrefix(key, deletableKey)
 }
 
 // readsKey reports whether a read includes a key.
@@ -87,7 +87,7 @@ func readsKey(op *wire.Op, key string) bool {
 // requiredVersions returns the versions that the client has already seen.
 func (c *client) requiredVersions(op *wire.Op) []requiredVersion {
 	var all []requiredVersion
-	for key, version := range c.seen { // keepViolation selects one, so the order does not matter
+	for key, version := range c.tokenVersions { // keepSmallestViolation selects one, so the order does not matter
 		if readsKey(op, key) {
 			all = append(all, requiredVersion{key, version, "the client has already seen it"})
 		}
@@ -107,7 +107,7 @@ func (sim *simulator) requiredVersions(op *wire.Op, before time.Duration) []requ
 	if before == 0 {
 		return nil
 	}
-	for key, seen := range sim.observed {
+	for key, seen := range sim.observedVersions {
 		if !readsKey(op, key) {
 			continue
 		}
@@ -144,19 +144,19 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 	})
 }
 
-// observe checks the versions in a response, and records them for later reads.
-func (c *client) observe(i int, o *operation, r *wire.Result, token wire.ReadToken) {
+// observeVersions checks the versions in a response, and records them for later reads.
+func (c *client) observeVersions(i int, o *operation, r *wire.Result, token wire.ReadToken) {
 	versions := map[string]uint64{}
 	versionsOf(&o.op, r, versions)
-	for _, l := range o.required {
+	for _, l := range o.requiredVersions {
 		if version := versions[l.key]; version < l.version {
-			c.sim.keepViolation(violationf("linearizability",
+			c.sim.keepSmallestViolation(violationf("linearizability",
 				"r%d returns to client %d %q at version %d, with consistency %d, from %v to %v; %s "+
 					"at version %d", replicaOf(i), c.number, l.key, version, o.consistency, o.startedAt, c.sim.now,
 				l.reason, l.version))
 		}
 	}
-	c.sim.failOn(c.sim.violation)
+	c.sim.failOn(c.sim.smallestViolation)
 	if o.consistency == wire.SessionConsistency {
 		c.sim.report.SessionReads++
 	}
@@ -165,7 +165,7 @@ func (c *client) observe(i int, o *operation, r *wire.Result, token wire.ReadTok
 	}
 	if len(token.Deps) > 0 || o.consistency != wire.Stale {
 		for key, version := range versions {
-			c.seen[key] = max(c.seen[key], version)
+			c.tokenVersions[key] = max(c.tokenVersions[key], version)
 		}
 		c.mergeToken(token)
 	}
@@ -173,17 +173,17 @@ func (c *client) observe(i int, o *operation, r *wire.Result, token wire.ReadTok
 		return
 	}
 	for key, version := range versions {
-		if seen := c.sim.observed[key]; len(seen) > 0 {
+		if seen := c.sim.observedVersions[key]; len(seen) > 0 {
 			version = max(version, seen[len(seen)-1].version)
 		}
-		c.sim.observed[key] = append(c.sim.observed[key], observedVersion{c.sim.now, version})
+		c.sim.observedVersions[key] = append(c.sim.observedVersions[key], observedVersion{c.sim.now, version})
 	}
 }
 
-// keepViolation keeps the smallest violation, since we have to report the same one each time.
-func (sim *simulator) keepViolation(v *Violation) {
-	if sim.violation == nil || v.Text < sim.violation.Text {
-		sim.violation = v
+// keepSmallestViolation keeps the smallest violation, since we have to report the same one each time.
+func (sim *simulator) keepSmallestViolation(v *Violation) {
+	if sim.smallestViolation == nil || v.Text < sim.smallestViolation.Text {
+		sim.smallestViolation = v
 	}
 }
 
@@ -223,8 +223,8 @@ func (c *client) adoptToken() {
 	}
 	other := c.sim.clients[c.rand.IntN(len(c.sim.clients))]
 	c.mergeToken(other.token)
-	for key, version := range other.seen {
-		c.seen[key] = max(c.seen[key], version)
+	for key, version := range other.tokenVersions {
+		c.tokenVersions[key] = max(c.tokenVersions[key], version)
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 // scenario is a simulation that a test controls.
 type scenario struct {
 	*simulator
-	a, b    epaxos.InstanceID
-	drops   func(from, to int, m epaxos.Message) bool
-	waiting bool // the recovery of a is waiting
+	instanceA, instanceB epaxos.InstanceID
+	shouldDrop           func(from, to int, m epaxos.Message) bool
+	recoveryWaiting      bool // the recovery of a is waiting
 }
 
 // messageFilter matches messages of one type about one instance between some replicas.
@@ -45,10 +45,10 @@ func anyOf(patterns ...messageFilter) func(from, to int, m epaxos.Message) bool 
 // different delays, use another number.
 func newScenario(t *testing.T, e, number int) *scenario {
 	t.Helper()
-	s := &scenario{drops: func(int, int, epaxos.Message) bool { return false }}
+	s := &scenario{shouldDrop: func(int, int, epaxos.Message) bool { return false }}
 	for seed := uint64(1); ; seed++ {
-		o := Options{Seed: seed, Replicas: 5, Epochs: EpochsOne, Log: true}
-		if drawn := o.draw(); drawn.members.F != 2 || drawn.members.E != e || drawn.delayMax > 20*time.Millisecond ||
+		o := Options{Seed: seed, Replicas: 5, Epochs: EpochsOne, Trace: true}
+		if drawn := o.drawSetup(); drawn.members.F != 2 || drawn.members.E != e || drawn.delayMax > 20*time.Millisecond ||
 			drawn.timing != epaxos.DefaultTiming() {
 			continue
 		}
@@ -57,15 +57,15 @@ func newScenario(t *testing.T, e, number int) *scenario {
 		}
 		o.drop = func(from, to int, m epaxos.Message) bool {
 			if w, ok := m.(epaxos.Waiting); ok {
-				s.waiting = s.waiting || w.ID == s.a
+				s.recoveryWaiting = s.recoveryWaiting || w.ID == s.instanceA
 			}
-			return s.drops(from, to, m)
+			return s.shouldDrop(from, to, m)
 		}
 		s.simulator = newSimulator(o)
 		break
 	}
 	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour // suspicions come only from suspect
-	s.a, s.b = s.members.ID(0, 1), s.members.ID(3, 1)
+	s.instanceA, s.instanceB = s.members.ID(0, 1), s.members.ID(3, 1)
 	for i := range s.members.Voters {
 		s.start(i)
 	}
@@ -78,12 +78,12 @@ func (s *scenario) propose(knowA, knowB []int, lost ...messageFilter) {
 	unknown := func(known []int) []int {
 		return slices.DeleteFunc([]int{0, 1, 2, 3, 4}, func(i int) bool { return slices.Contains(known, i) })
 	}
-	s.drops = anyOf(append(lost,
-		messageFilter{id: s.a, kind: typePreAccept, to: unknown(knowA)}, messageFilter{id: s.b, kind: typePreAccept,
+	s.shouldDrop = anyOf(append(lost,
+		messageFilter{id: s.instanceA, kind: typePreAccept, to: unknown(knowA)}, messageFilter{id: s.instanceB, kind: typePreAccept,
 			to: unknown(knowB)},
 	)...)
 	for _, i := range []int{3, 0} {
-		c := s.newClient(randomStream(s.options.Seed, streamWork, i))
+		c := s.newClient(randomStream(s.options.Seed, streamWorkload, i))
 		c.conflictBurst = &activeFault{} // a single request
 		c.send(i, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: c.uniqueValue()})
 		s.turn(i)
@@ -93,16 +93,16 @@ func (s *scenario) propose(knowA, knowB []int, lost ...messageFilter) {
 
 // suspect makes a replica suspect another one.
 func (s *scenario) suspect(host, other int) {
-	s.suspicions = append(s.suspicions, &activeFault{Fault: Fault{Kind: WrongSuspicion, A: host, B: other}})
+	s.suspicions = append(s.suspicions, &activeFault{Fault: Fault{Kind: WrongSuspicion, HostA: host, HostB: other}})
 }
 
 // finish ends all faults and checks that the cluster recovers.
 func (s *scenario) finish(t *testing.T) {
 	t.Helper()
-	s.drops = func(int, int, epaxos.Message) bool { return false }
+	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.healAndFinish()
 	if s.err != nil {
-		s.err.Trace = s.lines
+		s.err.Trace = s.traceLines
 		t.Fatal(s.err)
 	}
 }
@@ -150,17 +150,17 @@ func recoverReplies(id epaxos.InstanceID, from ...int) messageFilter {
 func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	quiet := []messageFilter{
-		preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 3, 1),
+		preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4), recoverReplies(s.instanceB, 3, 1),
 	}
 	s.propose([]int{1, 2}, []int{4}, quiet...)
-	base := s.drops
+	base := s.shouldDrop
 	var validate epaxos.Message
-	commits := messageFilter{id: s.b, kind: typeCommit, to: []int{0}}
-	s.drops = func(from, to int, m epaxos.Message) bool {
+	commits := messageFilter{id: s.instanceB, kind: typeCommit, to: []int{0}}
+	s.shouldDrop = func(from, to int, m epaxos.Message) bool {
 		switch {
-		case (messageFilter{id: s.b, kind: typeValidate, to: []int{0}}).matches(from, to, m):
+		case (messageFilter{id: s.instanceB, kind: typeValidate, to: []int{0}}).matches(from, to, m):
 			validate = m
-		case (messageFilter{id: s.b, kind: typeAccept, from: []int{4}, to: []int{0}}).matches(from, to, m):
+		case (messageFilter{id: s.instanceB, kind: typeAccept, from: []int{4}, to: []int{0}}).matches(from, to, m):
 			s.schedule(200*time.Millisecond, func() {
 				s.hosts[0].node.Deliver(s.localTime(0), s.members.Voters[4], wire.FrameHeader{}, []epaxos.Message{validate})
 				s.turn(0)
@@ -176,8 +176,8 @@ func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 
 func fastQuorumRuledOutBaseline(t *testing.T, number int) *scenario {
 	s := newScenario(t, 1, number)
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4),
-		recoverReplies(s.b, 0, 1))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4),
+		recoverReplies(s.instanceB, 0, 1))
 	s.suspect(1, 0)
 	s.suspect(4, 3)
 	s.runUntil(s.now + time.Second)
@@ -187,8 +187,8 @@ func fastQuorumRuledOutBaseline(t *testing.T, number int) *scenario {
 // conflictCommittedBeforeRecovery: b is decided without a in its dependencies, and then a is recovered.
 func conflictCommittedBeforeRecovery(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), recoverReplies(s.a, 0, 4),
-		messageFilter{id: s.b, kind: typeCommit, to: []int{0, 1}})
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.instanceA), recoverReplies(s.instanceA, 0, 4),
+		messageFilter{id: s.instanceB, kind: typeCommit, to: []int{0, 1}})
 	s.suspect(1, 0)
 	s.runUntil(s.now + time.Second)
 	return s
@@ -197,10 +197,10 @@ func conflictCommittedBeforeRecovery(t *testing.T, number int) *scenario {
 // conflictCommittedWhileWaiting: b is decided without a in its dependencies while the recovery of a waits for b.
 func conflictCommittedWhileWaiting(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4))
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4))
 	s.suspect(1, 0)
 	s.awaitWaitingRecovery(t)
-	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4), messageFilter{id: s.a, kind: typePreAccept})
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), recoverReplies(s.instanceA, 0, 4), messageFilter{id: s.instanceA, kind: typePreAccept})
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -209,17 +209,17 @@ func conflictCommittedWhileWaiting(t *testing.T, number int) *scenario {
 // recovering replica has executed b.
 func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
-	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), late)
+	late := messageFilter{id: s.instanceA, kind: typeValidateReply, from: []int{2}}
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4), late)
 	s.suspect(1, 0)
 	s.runUntil(s.now + 200*time.Millisecond)
-	commits := messageFilter{id: s.b, kind: typeCommit, to: []int{0, 2, 4}}
-	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late,
+	commits := messageFilter{id: s.instanceB, kind: typeCommit, to: []int{0, 2, 4}}
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), messageFilter{id: s.instanceA, kind: typePreAccept}, recoverReplies(s.instanceA, 0, 4), late,
 		commits)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Decided()[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4), commits)
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), recoverReplies(s.instanceA, 0, 4), commits)
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -227,9 +227,9 @@ func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 // awaitWaitingRecovery runs until the recovery of a waits.
 func (s *scenario) awaitWaitingRecovery(t *testing.T) {
 	t.Helper()
-	for end := s.now + time.Second; !s.waiting; s.runUntil(s.now + 5*time.Millisecond) {
+	for end := s.now + time.Second; !s.recoveryWaiting; s.runUntil(s.now + 5*time.Millisecond) {
 		if s.now > end || s.err != nil {
-			t.Fatalf("the recovery of %v does not wait: %v", s.a, s.err)
+			t.Fatalf("the recovery of %v does not wait: %v", s.instanceA, s.err)
 		}
 	}
 }
@@ -237,11 +237,11 @@ func (s *scenario) awaitWaitingRecovery(t *testing.T) {
 // lateCommit: a was decided, and the Commit arrives while its recovery waits.
 func lateCommit(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	commits := messageFilter{id: s.a, kind: typeCommit}
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.b), commits, recoverReplies(s.a, 4))
+	commits := messageFilter{id: s.instanceA, kind: typeCommit}
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceB), commits, recoverReplies(s.instanceA, 4))
 	s.suspect(1, 0)
 	s.awaitWaitingRecovery(t)
-	s.drops = anyOf(preAcceptReplies(s.b), messageFilter{id: s.b, kind: typePreAccept})
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceB), messageFilter{id: s.instanceB, kind: typePreAccept})
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -249,11 +249,11 @@ func lateCommit(t *testing.T, number int) *scenario {
 // lateAccept: the leader of a took the slow path, but its Accept reached no replica.
 func lateAccept(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	accepts := messageFilter{id: s.a, kind: typeAccept, from: []int{0}}
-	s.propose([]int{1, 2}, []int{2, 4}, preAcceptReplies(s.b), accepts, recoverReplies(s.a, 0, 2))
+	accepts := messageFilter{id: s.instanceA, kind: typeAccept, from: []int{0}}
+	s.propose([]int{1, 2}, []int{2, 4}, preAcceptReplies(s.instanceB), accepts, recoverReplies(s.instanceA, 0, 2))
 	s.suspect(1, 0)
 	s.awaitWaitingRecovery(t)
-	s.drops = anyOf(preAcceptReplies(s.b), accepts)
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceB), accepts)
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -262,10 +262,10 @@ func lateAccept(t *testing.T, number int) *scenario {
 // sure that a was not decided.
 func lateLeaderReply(t *testing.T, e, number int) *scenario {
 	s := newScenario(t, e, number)
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4))
 	s.suspect(1, 0)
 	s.awaitWaitingRecovery(t)
-	s.drops = anyOf(preAcceptReplies(s.a), preAcceptReplies(s.b))
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB))
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -274,15 +274,15 @@ func lateLeaderReply(t *testing.T, e, number int) *scenario {
 // execute b.
 func conflictExecutedByAll(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
-	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), late)
+	late := messageFilter{id: s.instanceA, kind: typeValidateReply, from: []int{2}}
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), recoverReplies(s.instanceA, 0, 4), late)
 	s.suspect(1, 0)
 	s.runUntil(s.now + 200*time.Millisecond)
-	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late)
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), messageFilter{id: s.instanceA, kind: typePreAccept}, recoverReplies(s.instanceA, 0, 4), late)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Watermarks().Stable[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4))
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), recoverReplies(s.instanceA, 0, 4))
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -293,9 +293,9 @@ func conflictBecomesStableNoOp(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	c := s.members.ID(4, 1)
 	unknown := messageFilter{id: c, kind: typePreAccept, to: []int{0, 1, 2}}
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), preAcceptReplies(c), unknown,
-		recoverReplies(s.a, 0, 4))
-	third := s.newClient(randomStream(s.options.Seed, streamWork, 4))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.instanceA), preAcceptReplies(s.instanceB), preAcceptReplies(c), unknown,
+		recoverReplies(s.instanceA, 0, 4))
+	third := s.newClient(randomStream(s.options.Seed, streamWorkload, 4))
 	third.conflictBurst = &activeFault{}
 	third.send(4, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: third.uniqueValue()})
 	s.turn(4)
@@ -306,7 +306,7 @@ func conflictBecomesStableNoOp(t *testing.T, number int) *scenario {
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Watermarks().Stable[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4))
+	s.shouldDrop = anyOf(preAcceptReplies(s.instanceA), recoverReplies(s.instanceA, 0, 4))
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -318,8 +318,8 @@ func TestCatchUpNeedsSeveralFetches(t *testing.T) {
 		t.Skip("this needs a thousand instances")
 	}
 	s := newScenario(t, 2, 0)
-	s.drops = func(_, to int, _ epaxos.Message) bool { return to == 4 }
-	c := s.newClient(randomStream(s.options.Seed, streamWork, 0))
+	s.shouldDrop = func(_, to int, _ epaxos.Message) bool { return to == 4 }
+	c := s.newClient(randomStream(s.options.Seed, streamWorkload, 0))
 	c.conflictBurst = &activeFault{} // a client without pauses
 	for i := 0; s.hosts[0].core.HighestSlots()[0] < 1100 && s.err == nil; s.runUntil(s.now + 50*time.Millisecond) {
 		for range 40 {

@@ -11,51 +11,51 @@ import (
 // Report contains the statistics of one or more runs. We use them to check that the simulator still reaches all kinds
 // of situations.
 type Report struct {
-	Fingerprint       uint64 // fingerprint of all events
-	Seeds             int
-	Meaningful        int // runs with enough responses and faults, see IsMeaningful
-	Answered          int
-	Unknown           int // requests without a response because of a crash
-	Refused           int
-	SessionReads      int
-	StaleReads        int
-	SessionRequests   int // answered requests of sessions
-	Duplicates        int // responses to copies of requests that were already done
-	Settled           int // abandoned requests that were applied
-	NotApplied        int // requests that were never applied
-	ClientRestarts    int
-	Snapshots         int
-	Increments        IncrementOutcomes
-	Watches           int
-	Reconnects        int
-	Resyncs           int
-	Events            int // events received by watchers
-	Crashes           int
-	LostReplicas      int // replicas that never returned
-	LostFrames        int
-	Epochs            int // ended epochs
-	StatesInstalled   int // states that replicas have installed from others
-	UnknownPeers      int // hellos between replicas that do not know each other
-	Aborted           int // requests that an epoch has left unfinished
-	Retired           int // removed replicas that have stopped
-	RefusedChanges    int // refused Reconfigures
-	ExpiredKeys       int
-	LeasedKeysDeleted int                 // keys that were deleted with their leases
-	Denied            int                 // requests that were denied for lack of rights
-	Deferred          int                 // attempts of requests that needed a larger budget
-	FloorsRaised      int                 // collections of deleted keys, counted on one replica
-	GroupsTruncated   int                 // deleted groups of logs
-	Faults            [faultKindCount]int // faults that had an effect, by kind
-	Finished          bool                // all requests have finished after the last fault, and all checks have passed
-	Stats             epaxos.Stats
-	Elapsed           time.Duration // simulated time
-	Trace             []string      // the trace, with Options.Log
+	Fingerprint        uint64 // fingerprint of all events
+	Seeds              int
+	MeaningfulRuns     int // runs with enough responses and faults, see IsMeaningful
+	Answered           int
+	UnknownOutcomes    int // requests without a response because of a crash
+	RefusedRequests    int
+	SessionReads       int
+	StaleReads         int
+	SessionRequests    int // answered requests of sessions
+	DuplicateResponses int // responses to copies of requests that were already done
+	SettledAsApplied   int // abandoned requests that were applied
+	NotApplied         int // requests that were never applied
+	ClientRestarts     int
+	Snapshots          int
+	Increments         IncrementOutcomes
+	Watches            int
+	WatchReconnects    int
+	WatchResyncs       int
+	WatchEvents        int // events received by watchers
+	Crashes            int
+	LostReplicas       int // replicas that never returned
+	LostFrames         int
+	EpochsEnded        int // ended epochs
+	StatesInstalled    int // states that replicas have installed from others
+	UnknownPeerHellos  int // hellos between replicas that do not know each other
+	AbortedRequests    int // requests that an epoch has left unfinished
+	RetiredReplicas    int // removed replicas that have stopped
+	RefusedChanges     int // refused Reconfigures
+	ExpiredKeys        int
+	LeasedKeysDeleted  int                 // keys that were deleted with their leases
+	DeniedRequests     int                 // requests that were denied for lack of rights
+	DeferredRequests   int                 // attempts of requests that needed a larger budget
+	FloorsRaised       int                 // collections of deleted keys, counted on one replica
+	GroupsTruncated    int                 // deleted groups of logs
+	Faults             [faultKindCount]int // faults that had an effect, by kind
+	Finished           bool                // all requests have finished after the last fault, and all checks have passed
+	Stats              epaxos.Stats
+	SimulatedTime      time.Duration // simulated time
+	Trace              []string      // the trace, with Options.Trace
 }
 
 // The minimum for a meaningful run.
 const (
-	meaningfulAnswers = 200
-	meaningfulKinds   = 3
+	meaningfulAnswersMin    = 200
+	meaningfulFaultKindsMin = 3
 )
 
 // IsMeaningful reports whether a run had enough responses and kinds of faults, and finished.
@@ -66,48 +66,48 @@ func (r *Report) IsMeaningful() bool {
 			kinds++
 		}
 	}
-	return r.Answered >= meaningfulAnswers && kinds >= meaningfulKinds && r.Finished
+	return r.Answered >= meaningfulAnswersMin && kinds >= meaningfulFaultKindsMin && r.Finished
 }
 
 // Add adds the statistics of another report.
 func (r *Report) Add(o Report) {
 	r.Seeds += o.Seeds
-	r.Meaningful += o.Meaningful
+	r.MeaningfulRuns += o.MeaningfulRuns
 	r.Answered += o.Answered
-	r.Unknown += o.Unknown
-	r.Refused += o.Refused
+	r.UnknownOutcomes += o.UnknownOutcomes
+	r.RefusedRequests += o.RefusedRequests
 	r.SessionReads += o.SessionReads
 	r.StaleReads += o.StaleReads
 	r.SessionRequests += o.SessionRequests
-	r.Duplicates += o.Duplicates
-	r.Settled += o.Settled
+	r.DuplicateResponses += o.DuplicateResponses
+	r.SettledAsApplied += o.SettledAsApplied
 	r.NotApplied += o.NotApplied
 	r.ClientRestarts += o.ClientRestarts
 	r.Snapshots += o.Snapshots
 	r.Increments.add(o.Increments)
 	r.Watches += o.Watches
-	r.Reconnects += o.Reconnects
-	r.Resyncs += o.Resyncs
-	r.Events += o.Events
+	r.WatchReconnects += o.WatchReconnects
+	r.WatchResyncs += o.WatchResyncs
+	r.WatchEvents += o.WatchEvents
 	r.Crashes += o.Crashes
 	r.LostReplicas += o.LostReplicas
 	r.LostFrames += o.LostFrames
 	r.ExpiredKeys += o.ExpiredKeys
 	r.LeasedKeysDeleted += o.LeasedKeysDeleted
-	r.Denied += o.Denied
-	r.Deferred += o.Deferred
+	r.DeniedRequests += o.DeniedRequests
+	r.DeferredRequests += o.DeferredRequests
 	r.FloorsRaised += o.FloorsRaised
 	r.GroupsTruncated += o.GroupsTruncated
-	r.Epochs += o.Epochs
+	r.EpochsEnded += o.EpochsEnded
 	r.StatesInstalled += o.StatesInstalled
-	r.UnknownPeers += o.UnknownPeers
-	r.Aborted += o.Aborted
-	r.Retired += o.Retired
+	r.UnknownPeerHellos += o.UnknownPeerHellos
+	r.AbortedRequests += o.AbortedRequests
+	r.RetiredReplicas += o.RetiredReplicas
 	r.RefusedChanges += o.RefusedChanges
 	for kind, n := range o.Faults {
 		r.Faults[kind] += n
 	}
-	r.Elapsed += o.Elapsed
+	r.SimulatedTime += o.SimulatedTime
 	addStats(&r.Stats, o.Stats)
 }
 
@@ -120,11 +120,11 @@ func (sim *simulator) collectStats(h *host) {
 
 func addStats(t *epaxos.Stats, s epaxos.Stats) {
 	t.Led += s.Led
-	t.Fast += s.Fast
-	t.Slow += s.Slow
+	t.FastCommits += s.FastCommits
+	t.SlowCommits += s.SlowCommits
 	t.Recoveries += s.Recoveries
 	t.Validations += s.Validations
-	t.Waits += s.Waits
+	t.RecoveryWaits += s.RecoveryWaits
 	t.NoOps += s.NoOps
 	t.Reproposed += s.Reproposed
 	t.Refusals += s.Refusals
@@ -145,14 +145,14 @@ func (r Report) String() string {
 		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
-		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied,
+		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests, r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
-		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.LeasedKeysDeleted,
-		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched,
+		r.Watches, r.WatchReconnects, r.WatchResyncs, r.WatchEvents, r.DeniedRequests, r.LeasedKeysDeleted,
+		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
 		s.Forwarded, s.ForwardTimeouts,
-		r.Deferred, r.Crashes, r.LostReplicas, r.LostFrames,
-		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted,
-		r.RefusedChanges, r.Retired)
+		r.DeferredRequests, r.Crashes, r.LostReplicas, r.LostFrames,
+		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.UnknownPeerHellos, r.AbortedRequests,
+		r.RefusedChanges, r.RetiredReplicas)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

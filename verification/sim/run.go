@@ -12,13 +12,13 @@ const progressTimeout = 3 * time.Minute
 func Run(options Options) (Report, error) {
 	sim := newSimulator(options)
 	sim.run()
-	sim.report.Elapsed, sim.report.Fingerprint, sim.report.Seeds = sim.now, uint64(sim.hash), 1
-	sim.report.Finished, sim.report.Trace = sim.err == nil, sim.lines
+	sim.report.SimulatedTime, sim.report.Fingerprint, sim.report.Seeds = sim.now, uint64(sim.hash), 1
+	sim.report.Finished, sim.report.Trace = sim.err == nil, sim.traceLines
 	if sim.report.IsMeaningful() {
-		sim.report.Meaningful = 1
+		sim.report.MeaningfulRuns = 1
 	}
 	if sim.err != nil {
-		sim.err.Trace = sim.lines
+		sim.err.Trace = sim.traceLines
 		return sim.report, sim.err
 	}
 	return sim.report, nil
@@ -64,16 +64,16 @@ func (sim *simulator) runUntilDone() {
 }
 
 func newSimulator(o Options) *simulator {
-	sim := &simulator{options: o, faultsActive: true, observed: map[string][]observedVersion{}}
-	sim.setup = sim.options.draw()
+	sim := &simulator{options: o, faultsActive: true, observedVersions: map[string][]observedVersion{}}
+	sim.setup = sim.options.drawSetup()
 	sim.members = sim.setup.members
 	sim.tracef("%v: n=%d f=%d e=%d, %d requests, faults for %v", profileNames[sim.setup.profile], sim.members.N(),
 		sim.members.F, sim.members.E, sim.options.Commands, sim.options.FaultDuration)
 	sim.checker.init(sim)
 	sim.network.init(sim)
-	for i := range sim.setup.machines {
+	for i := range sim.setup.hostCount {
 		sim.hosts = append(sim.hosts, sim.newHost(i))
-		sim.checker.reload(i, sim.hosts[i].disk)
+		sim.checker.reloadDisk(i, sim.hosts[i].disk)
 	}
 	sim.requestsLeft = sim.options.Commands
 	return sim

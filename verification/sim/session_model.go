@@ -21,7 +21,7 @@ type sessionModel struct {
 	byID        map[epaxos.SessionID]*modelSession
 	opened      []epaxos.SessionID
 	takesEffect map[requestPosition]bool // by request: whether it takes effect
-	issued      map[epaxos.SessionID]bool
+	issuedIDs   map[epaxos.SessionID]bool
 }
 
 type modelSession struct {
@@ -37,12 +37,12 @@ type outcome struct {
 	applied bool            // false if a settlement has ruled it out
 }
 
-// shortTTLMax is the longest TTL, in milliseconds, of sessions that must have ended at the end of a run.
-const shortTTLMax = 3000
+// shortTTLMillisMax is the longest TTL, in milliseconds, of sessions that must have ended at the end of a run.
+const shortTTLMillisMax = 3000
 
 func newSessionModel() *sessionModel {
 	return &sessionModel{
-		byID: map[epaxos.SessionID]*modelSession{}, issued: map[epaxos.SessionID]bool{},
+		byID: map[epaxos.SessionID]*modelSession{}, issuedIDs: map[epaxos.SessionID]bool{},
 		takesEffect: map[requestPosition]bool{},
 	}
 }
@@ -70,7 +70,7 @@ func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request)
 		switch {
 		case err != nil:
 		case op.Kind.Opens() && session == nil:
-			s.byID[request.Session] = &modelSession{floor: 1, mustExpire: op.TTL <= shortTTLMax, outcomes: map[uint64]outcome{}}
+			s.byID[request.Session] = &modelSession{floor: 1, mustExpire: op.TTLMillis <= shortTTLMillisMax, outcomes: map[uint64]outcome{}}
 			s.opened = append(s.opened, request.Session)
 		case session != nil && !session.ended:
 			session.apply(&op)
@@ -149,7 +149,7 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 		valid = session.ended
 	case op.Kind == wire.SessionCheckpoint:
 		applied := func(number uint64) bool { return number >= session.floor || session.outcomes[number].applied }
-		valid = valid && !slices.ContainsFunc(r.Missing, applied) && r.Session.Floor >= op.Number
+		valid = valid && !slices.ContainsFunc(r.NotApplied, applied) && r.Session.Floor >= op.Number
 	case op.Kind == wire.SessionSettle:
 		known, settled := session.outcomes[op.Number]
 		switch r.Outcome {
@@ -167,12 +167,12 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 	}
 }
 
-// checkMissing checks which requests a checkpoint reports as not applied. It must be the only checkpoint that covers
-// them.
-func (c *checker) checkMissing(id epaxos.SessionID, from uint64, r *wire.SessionResult) {
+// checkNotAppliedList checks which requests a checkpoint reports as not applied. It must be the only checkpoint that
+// covers them.
+func (c *checker) checkNotAppliedList(id epaxos.SessionID, from uint64, r *wire.SessionResult) {
 	for number := from; number < r.Session.Floor; number++ {
 		applied := c.sessions.byID[id].outcomes[number].applied
-		if missing := slices.Contains(r.Missing, number); missing == applied {
+		if missing := slices.Contains(r.NotApplied, number); missing == applied {
 			c.sim.failf("once", "a checkpoint of session %v to %d: request %[4]d reported as missing: %[3]v, applied: %[5]v",
 				id, r.Session.Floor, missing, number, applied)
 			return
@@ -183,11 +183,11 @@ func (c *checker) checkMissing(id epaxos.SessionID, from uint64, r *wire.Session
 // checkNewSession checks that a client receives a new session of its own.
 func (c *checker) checkNewSession(host int, r *wire.SessionResult) {
 	s := c.sessions
-	if s.byID[r.ID] == nil || s.issued[r.ID] || r.NotFound || r.Session.Floor != 1 {
+	if s.byID[r.ID] == nil || s.issuedIDs[r.ID] || r.NotFound || r.Session.Floor != 1 {
 		c.sim.failf("once", "r%d opens session %+v; given before: %v", replicaOf(host), *r,
-			s.issued[r.ID])
+			s.issuedIDs[r.ID])
 	}
-	s.issued[r.ID] = true
+	s.issuedIDs[r.ID] = true
 }
 
 // overdueSession returns a session that must expire and has not ended yet.

@@ -24,7 +24,7 @@ func simulatorWithSession() (*simulator, epaxos.SessionID) {
 	operate := func(op wire.SessionOp) {
 		run(epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)})
 	}
-	operate(wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
+	operate(wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 1})
 	operate(wire.SessionOp{Kind: wire.SessionKeepAlive})
 	operate(wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 4})
 	run(epaxos.Request{Session: id, Number: 5})
@@ -92,7 +92,7 @@ func TestDetectsWrongStatus(t *testing.T) {
 		sim, id := simulatorWithSession()
 		sim.checker.checkAnswer(0, id, test.number, &test.answer)
 		if test.fine {
-			wantNone(t, sim.err)
+			wantNoViolation(t, sim.err)
 		} else if sim.err == nil || sim.err.Invariant != "once" {
 			t.Errorf("%s: %v", name, sim.err)
 		}
@@ -112,8 +112,8 @@ func TestDetectsWrongSessionResults(t *testing.T) {
 		"gone, and it is not": {wire.SessionOp{Kind: wire.SessionKeepAlive}, wire.SessionResult{NotFound: true}, false},
 		"a floor of its own": {wire.SessionOp{Kind: wire.SessionKeepAlive},
 			wire.SessionResult{Session: wire.Session{Floor: 5}}, false},
-		"checkpoint":             {checkpoint, wire.SessionResult{Session: kept, Missing: []uint64{1, 2, 3}}, true},
-		"missing, and it is not": {checkpoint, wire.SessionResult{Session: kept, Missing: []uint64{5}}, false},
+		"checkpoint":             {checkpoint, wire.SessionResult{Session: kept, NotApplied: []uint64{1, 2, 3}}, true},
+		"missing, and it is not": {checkpoint, wire.SessionResult{Session: kept, NotApplied: []uint64{5}}, false},
 		"too low":                {checkpoint, wire.SessionResult{Session: wire.Session{Floor: 3}}, false},
 		"settled":                {settle(6), wire.SessionResult{Session: kept, Outcome: wire.OutcomeNotApplied}, true},
 		"settled otherwise":      {settle(5), wire.SessionResult{Session: kept, Outcome: wire.OutcomeNotApplied}, false},
@@ -126,7 +126,7 @@ func TestDetectsWrongSessionResults(t *testing.T) {
 		sim, id := simulatorWithSession()
 		sim.checker.checkSessionAnswer(0, id, &test.op, &test.result)
 		if test.fine {
-			wantNone(t, sim.err)
+			wantNoViolation(t, sim.err)
 		} else if sim.err == nil || sim.err.Invariant != "once" {
 			t.Errorf("%s: %v", name, sim.err)
 		}
@@ -138,7 +138,7 @@ func TestDetectsDuplicateSessionID(t *testing.T) {
 	sim, id := simulatorWithSession()
 	result := wire.SessionResult{ID: id, Session: wire.Session{Floor: 1}}
 	sim.checker.checkNewSession(0, &result)
-	wantNone(t, sim.err)
+	wantNoViolation(t, sim.err)
 	sim.checker.checkNewSession(0, &result)
 	wantViolation(t, sim.err, "once", "given before: true")
 }

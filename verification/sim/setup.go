@@ -15,7 +15,7 @@ import (
 const (
 	streamSetup uint64 = iota + 1
 	streamPlan
-	streamWork
+	streamWorkload
 	streamLink
 	streamHost
 	streamFault
@@ -52,29 +52,29 @@ type setup struct {
 	limits  epaxos.Limits
 	timing  epaxos.Timing
 
-	suspectAfter time.Duration // time without a message until a replica is suspected
-	writeBack    time.Duration
-	compaction   replica.CompactionConfig
-	tick         time.Duration // longest time between two ticks
+	suspectAfter    time.Duration // time without a message until a replica is suspected
+	writeBackDelay  time.Duration
+	compaction      replica.CompactionConfig
+	tickIntervalMax time.Duration // longest time between two ticks
 
 	delayMin, delayMax time.Duration // shortest and longest delay of a link
 	jitter             time.Duration
-	ordered            bool // frames do not overtake each other, except by a fault
+	orderedLinks       bool // frames do not overtake each other, except by a fault
 
-	changesMembers bool // the membership changes
-	watching       replica.WatchConfig
-	tombstonesMax  int    // number of deleted keys that triggers a collection; 0 disables it
-	expiry         bool   // some keys have a TTL
-	tenants        bool   // there are users and leases
-	turnWork       uint64 // work of one turn; 0 is unlimited
-	saveBytes      int    // unsaved writes at which a replica saves, even within a component
-	recordBytes    int    // recorded results of a user; 0 is the default
-	budgets        state.Budgets
-	padding        int // some values are longer by this many bytes
-	machines       int // voters of epoch 1 and spare machines
-	transfer       replica.TransferConfig
+	changesMembers      bool // the membership changes
+	watchConfig         replica.WatchConfig
+	tombstonesMax       int    // number of deleted keys that triggers a collection; 0 disables it
+	withExpiry          bool   // some keys have a TTL
+	withTenants         bool   // there are users and leases
+	turnWork            uint64 // work of one turn; 0 is unlimited
+	saveBytes           int    // unsaved writes at which a replica saves, even within a component
+	recordedResultBytes int    // recorded results of a user; 0 is the default
+	budgets             state.Budgets
+	paddingBytes        int // some values are longer by this many bytes
+	hostCount           int // voters of epoch 1 and spare machines
+	transfer            replica.TransferConfig
 
-	clients        int
+	clientCount    int
 	sharedKeyShare float64       // share of requests for shared keys
 	readShare      float64       // share of reads without an instance
 	staleReads     bool          // some of them may return old values
@@ -86,8 +86,8 @@ func randomDuration(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + time.Duration(r.Int64N(int64(most-least)+1))
 }
 
-// draw draws all parameters, and fills in the options that are not set.
-func (o *Options) draw() setup {
+// drawSetup draws all parameters, and fills in the options that are not set.
+func (o *Options) drawSetup() setup {
 	r := randomStream(o.Seed, streamSetup, 0)
 	var s setup
 	if r.IntN(2) == 0 {
@@ -104,7 +104,7 @@ func (o *Options) draw() setup {
 	}
 	commands := 212 + r.IntN(75)
 	faults := randomDuration(r, 3*time.Second, 8*time.Second)
-	if o.Counting {
+	if o.CountingWorkload {
 		replicas, commands, faults = 5, countingRequests, countingFaultDuration
 	}
 	if o.Contended {
@@ -121,10 +121,10 @@ func (o *Options) draw() setup {
 	}
 	s.drawMembers(r, o.Replicas)
 	if o.protocol != nil {
-		o.protocol.limit(&s)
+		o.protocol.limitTolerance(&s)
 	}
 	s.drawLinks(r)
-	if o.Counting {
+	if o.CountingWorkload {
 		s.delayMin, s.delayMax = 10*time.Millisecond, randomDuration(r, 60*time.Millisecond, 140*time.Millisecond)
 	}
 	s.drawTiming(r)
@@ -133,13 +133,13 @@ func (o *Options) draw() setup {
 		s.limits.Homes = 0
 	}
 	s.drawCompaction(o, randomStream(o.Seed, streamCompaction, 0))
-	s.watching.JournalBytes = []int{800, 8000, 80000}[randomStream(o.Seed, streamWatchers, 1<<16).IntN(3)]
+	s.watchConfig.JournalBytes = []int{800, 8000, 80000}[randomStream(o.Seed, streamWatchers, 1<<16).IntN(3)]
 	s.drawEpochs(o, randomStream(o.Seed, streamEpochs, 0))
 	if o.Seed%4 == 1 && o.protocol == nil { // the baselines never truncate their logs and would collect forever
 		s.tombstonesMax = 1 + int(o.Seed/4%8)
 	}
-	s.expiry = o.Seed%5 == 3 && o.protocol == nil
-	s.tenants = o.Seed%13 < 4 && o.protocol == nil && !o.Counting && s.tombstonesMax == 0 // a collection changes versions
+	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
+	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0 // a collection changes versions
 	s.drawExecution(o)
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
@@ -160,31 +160,31 @@ func (s *setup) drawExecution(o *Options) {
 	switch {
 	case o.protocol != nil:
 	case o.Seed%11 < 3:
-		s.budgets, s.padding = state.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
-		if o.Seed%11 == 0 && !o.Counting {
-			s.recordBytes = 1500
+		s.budgets, s.paddingBytes = state.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
+		if o.Seed%11 == 0 && !o.CountingWorkload {
+			s.recordedResultBytes = 1500
 		}
 	case o.Seed%11 == 3 && !s.changesMembers: // the transfers of the simulator are too slow for such values
-		s.padding = 65 << 10 // see rule L13
+		s.paddingBytes = 65 << 10 // see rule L13
 	}
 }
 
 func (s *setup) drawClients(o *Options, r *rand.Rand) {
-	s.clients = 2 + r.IntN(8)
+	s.clientCount = 2 + r.IntN(8)
 	s.sharedKeyShare = []float64{0, 0.1, 0.5, 0.5, 1}[r.IntN(5)]
 	if s.profile == profileRecovery {
 		s.sharedKeyShare = max(s.sharedKeyShare, 0.5)
 	}
 	if o.Contended {
-		s.clients, s.sharedKeyShare, s.sessionShare = max(s.clients, 6), 1, 0.9
+		s.clientCount, s.sharedKeyShare, s.sessionShare = max(s.clientCount, 6), 1, 0.9
 	}
-	if o.Counting {
-		s.clients, s.sessionShare = countingClients, 1
+	if o.CountingWorkload {
+		s.clientCount, s.sessionShare = countingClients, 1
 		s.limits.InFlight, s.limits.Queue = max(s.limits.InFlight, 30), max(s.limits.Queue, 50)
 	}
 	// Spread the requests over the time of the faults. The mean pause is half of thinkTime, which makes up for the delays
 	// that faults cause.
-	s.thinkTime = o.FaultDuration * time.Duration(s.clients) / time.Duration(o.Commands)
+	s.thinkTime = o.FaultDuration * time.Duration(s.clientCount) / time.Duration(o.Commands)
 }
 
 // drawMembers draws any valid f and e, since smaller values have quorums and recovery rules of their own.
@@ -208,7 +208,7 @@ func (s *setup) drawLinks(r *rand.Rand) {
 	s.delayMin = randomDuration(r, 100*time.Microsecond, 2*time.Millisecond)
 	s.delayMax = randomDuration(r, s.delayMin, []time.Duration{10, 60, 130}[r.IntN(3)]*time.Millisecond)
 	s.jitter = randomDuration(r, 0, 20*time.Millisecond)
-	s.ordered = r.IntN(2) == 0
+	s.orderedLinks = r.IntN(2) == 0
 }
 
 // drawTiming draws timeouts that fit the links. If replicas did not wait for at least one round trip before they start
@@ -231,16 +231,16 @@ func (s *setup) drawTiming(r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		s.timing = epaxos.DefaultTiming()
 	}
-	s.writeBack = randomDuration(r, time.Millisecond, 400*time.Millisecond)
-	s.tick = randomDuration(r, 20*time.Millisecond, 90*time.Millisecond)
+	s.writeBackDelay = randomDuration(r, time.Millisecond, 400*time.Millisecond)
+	s.tickIntervalMax = randomDuration(r, 20*time.Millisecond, 90*time.Millisecond)
 }
 
 // drawCompaction draws how soon executed instances are truncated. This is often done immediately, so that it is likely
 // for a message to arrive too late.
 func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
-	s.compaction = replica.CompactionConfig{Groups: 1 + r.IntN(40), Segment: 1 + r.IntN(4)}
+	s.compaction = replica.CompactionConfig{GroupsMin: 1 + r.IntN(40), SegmentGroups: 1 + r.IntN(4)}
 	if r.IntN(4) == 0 {
-		s.compaction = replica.CompactionConfig{Groups: 1, Segment: 1}
+		s.compaction = replica.CompactionConfig{GroupsMin: 1, SegmentGroups: 1}
 	}
 	if r.IntN(2) == 0 {
 		s.timing.Gossip = randomDuration(r, 20*time.Millisecond, 100*time.Millisecond)
@@ -253,9 +253,9 @@ func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 // drawEpochs decides whether the membership changes, and how many spare machines there are.
 func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	many, spares := r.IntN(3) == 0, 2+r.IntN(5)
-	s.machines = s.members.N()
+	s.hostCount = s.members.N()
 	if s.changesMembers = many && o.Epochs != EpochsOne || o.Epochs == EpochsMany; s.changesMembers {
-		s.machines += spares
+		s.hostCount += spares
 		s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
 	}
 }

@@ -26,8 +26,8 @@ type shrinker struct {
 // If a smaller run violates another invariant, it is ignored, since this would be a different bug.
 func Shrink(options Options, found *Violation, attempts int) ShrinkResult {
 	s := &shrinker{best: options, violation: found, attemptsMax: attempts}
-	s.best.draw()
-	s.best.Log = false
+	s.best.drawSetup()
+	s.best.Trace = false
 	if s.best.KeepFaults == nil {
 		s.best.KeepFaults = allFaultIndices(s.best)
 	}
@@ -40,7 +40,7 @@ func Shrink(options Options, found *Violation, attempts int) ShrinkResult {
 }
 
 func allFaultIndices(o Options) []int {
-	setup := o.draw()
+	setup := o.drawSetup()
 	keep := make([]int, len(drawPlan(o, &setup)))
 	for i := range keep {
 		keep[i] = i
@@ -66,7 +66,7 @@ func (s *shrinker) try(candidate Options) bool {
 // shrinkEpochs tries to remove all membership changes. Their faults are the last ones in a plan.
 func (s *shrinker) shrinkEpochs() {
 	candidate := s.best
-	if setup := candidate.draw(); !setup.changesMembers {
+	if setup := candidate.drawSetup(); !setup.changesMembers {
 		return
 	}
 	candidate.Epochs = EpochsOne
@@ -116,10 +116,10 @@ func (s *shrinker) shrinkFaults() {
 // ReplayCommand returns the command that runs these options again.
 func (o Options) ReplayCommand() string {
 	what := "'TestSeeds$' ./verification/sim -args -runs=1"
-	if o.Counting {
+	if o.CountingWorkload {
 		what = "TestCounting ./verification/sim -args -increments=1"
 	}
-	if o.Watching {
+	if o.WatchWorkload {
 		what = "TestWatching ./verification/sim -args -reconnects=1"
 	}
 	command := fmt.Sprintf("go test -count=1 -v -run %s -seed=%d", what, o.Seed)

@@ -9,7 +9,7 @@ import (
 
 // plantedOptions returns a run that fails after two kinds of faults and some responses.
 func plantedOptions(seed uint64) Options {
-	return Options{Seed: seed, Epochs: EpochsOne, inject: func(r *Report) string {
+	return Options{Seed: seed, Epochs: EpochsOne, plantViolation: func(r *Report) string {
 		if r.Faults[Crash] > 0 && r.Faults[Pause] > 0 && r.Answered >= 10 {
 			return "instance 1.3 is wrong"
 		}
@@ -86,7 +86,7 @@ func TestExplain(t *testing.T) {
 // TestExplainReportsNondeterminism checks that a failure is reported as not deterministic if it cannot be reproduced.
 func TestExplainReportsNondeterminism(t *testing.T) {
 	options, report, found := plantedSeed(t)
-	options.inject = nil
+	options.plantViolation = nil
 	if text := Explain(options, report, found, false); !strings.Contains(text, "not deterministic") {
 		t.Errorf("the explanation of a run that is not deterministic is:\n%s", text)
 	}

@@ -50,23 +50,23 @@ func TestSeeds(t *testing.T) {
 		runOneSeed(t)
 		return
 	}
-	s := &seedRunner{first: *sim.SeedFlag, count: count, began: time.Now()}
+	s := &seedRunner{firstSeed: *sim.SeedFlag, seedCount: count, startedAt: time.Now()}
 	s.run(t)
 	t.Log(s.summary())
 	if failed := s.failed; failed != nil {
 		t.Fatal(sim.Explain(failed.options, failed.report, failed.err, false))
 	}
-	if 10*s.total.Meaningful < 9*s.total.Seeds {
-		t.Errorf("only %d of %d runs are meaningful: the simulator has too few requests or faults", s.total.Meaningful,
+	if 10*s.total.MeaningfulRuns < 9*s.total.Seeds {
+		t.Errorf("only %d of %d runs are meaningful: the simulator has too few requests or faults", s.total.MeaningfulRuns,
 			s.total.Seeds)
 	}
 	if s.total.ExpiredKeys == 0 && s.total.Seeds >= 200 {
 		t.Error("no key has expired")
 	}
-	if (s.total.Denied == 0 || s.total.LeasedKeysDeleted == 0) && s.total.Seeds >= 200 {
+	if (s.total.DeniedRequests == 0 || s.total.LeasedKeysDeleted == 0) && s.total.Seeds >= 200 {
 		t.Error("no request was denied, or no lease has deleted a key")
 	}
-	if s.total.Deferred == 0 && s.total.Seeds >= 200 {
+	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
 	if s.total.FloorsRaised == 0 && s.total.Seeds >= 200 {
@@ -83,11 +83,11 @@ func TestSeeds(t *testing.T) {
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
-		Log: *printTrace, Contended: *contended,
+		Trace: *printTrace, Contended: *contended,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
-		options.Log = false
+		options.Trace = false
 		t.Fatal(sim.Explain(options, report, err, *printTrace))
 	}
 	if *printTrace {
@@ -96,8 +96,8 @@ func runOneSeed(t *testing.T) {
 	t.Logf("seed %d, fingerprint %016x: %v", *sim.SeedFlag, report.Fingerprint, report)
 }
 
-func epochsOf(word string) sim.Epochs {
-	return map[string]sim.Epochs{"many": sim.EpochsMany, "one": sim.EpochsOne}[word]
+func epochsOf(word string) sim.EpochMode {
+	return map[string]sim.EpochMode{"many": sim.EpochsMany, "one": sim.EpochsOne}[word]
 }
 
 func keptFaults(t *testing.T) []int {
@@ -127,9 +127,9 @@ type outcome struct {
 
 // seedRunner runs seeds in parallel until one fails, all are done, or the user interrupts it.
 type seedRunner struct {
-	first uint64
-	count int
-	began time.Time
+	firstSeed uint64
+	seedCount int
+	startedAt time.Time
 
 	mu     sync.Mutex
 	next   int
@@ -178,11 +178,11 @@ func (s *seedRunner) run(t *testing.T) {
 func (s *seedRunner) work() {
 	for {
 		s.mu.Lock()
-		if s.stop || s.next == s.count {
+		if s.stop || s.next == s.seedCount {
 			s.mu.Unlock()
 			return
 		}
-		options := sim.Options{Seed: s.first + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended}
+		options := sim.Options{Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended}
 		s.next++
 		s.mu.Unlock()
 		report, err := sim.Run(options)
@@ -202,10 +202,10 @@ func (s *seedRunner) work() {
 func (s *seedRunner) summary() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	took := time.Since(s.began)
+	took := time.Since(s.startedAt)
 	return fmt.Sprintf("seeds from %d: %v\n%.0f seeds/minute, %.0f simulated commands/second, %v of simulated time in %v",
-		s.first, s.total, float64(s.total.Seeds)/took.Minutes(), float64(s.total.Answered)/took.Seconds(),
-		s.total.Elapsed.Round(time.Second), took.Round(time.Millisecond))
+		s.firstSeed, s.total, float64(s.total.Seeds)/took.Minutes(), float64(s.total.Answered)/took.Seconds(),
+		s.total.SimulatedTime.Round(time.Second), took.Round(time.Millisecond))
 }
 
 // TestRegressionSeeds runs all seeds that have ever failed. testdata/seeds.txt lists them with their causes.
@@ -236,7 +236,7 @@ func TestRunsAreDeterministic(t *testing.T) {
 	for seed := uint64(1); seed <= uint64(longtest.Scale(2, 5)); seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
 		require.NoError(t, err)
-		second, err := sim.Run(sim.Options{Seed: seed, Log: true})
+		second, err := sim.Run(sim.Options{Seed: seed, Trace: true})
 		require.NoError(t, err)
 		if len(second.Trace) == 0 {
 			t.Errorf("seed %d has no trace", seed)
@@ -257,7 +257,7 @@ func TestGoldenTraces(t *testing.T) {
 	for seed := uint64(101); seed <= 105; seed++ {
 		report, err := sim.Run(sim.Options{Seed: seed})
 		require.NoError(t, err)
-		fmt.Fprintf(&text, "%d %016x answered %d in %v\n", seed, report.Fingerprint, report.Answered, report.Elapsed)
+		fmt.Fprintf(&text, "%d %016x answered %d in %v\n", seed, report.Fingerprint, report.Answered, report.SimulatedTime)
 	}
 	if os.Getenv("UPDATE_GOLDEN") != "" {
 		require.NoError(t, os.WriteFile(path, []byte(text.String()), 0o644))

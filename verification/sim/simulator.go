@@ -10,27 +10,27 @@ import (
 
 // Options select a run. Fields that are zero are drawn from Seed.
 type Options struct {
-	Seed          uint64
-	Replicas      int           // number of voters
-	Commands      int           // number of requests
-	FaultDuration time.Duration // how long faults may happen, in simulated time
-	KeepFaults    []int         // indices of the faults to keep; nil keeps all
-	Epochs        Epochs
-	Watching      bool // many watchers that often change their replica
-	Counting      bool // clients in five regions that only increment counters
-	Contended     bool // only shared keys, with homes, and most clients have a session
-	Log           bool // record a trace; this does not change the run
+	Seed             uint64
+	Replicas         int           // number of voters
+	Commands         int           // number of requests
+	FaultDuration    time.Duration // how long faults may happen, in simulated time
+	KeepFaults       []int         // indices of the faults to keep; nil keeps all
+	Epochs           EpochMode
+	WatchWorkload    bool // many watchers that often change their replica
+	CountingWorkload bool // clients in five regions that only increment counters
+	Contended        bool // only shared keys, with homes, and most clients have a session
+	Trace            bool // record a trace; this does not change the run
 
-	protocol *protocol                                 // replaces EPaxos*; may be nil
-	inject   func(*Report) string                      // called after each fault; may return a planted violation
-	drop     func(from, to int, m epaxos.Message) bool // reports whether to drop a message; may be nil
+	protocol       *baselineProtocol                         // replaces EPaxos*; may be nil
+	plantViolation func(*Report) string                      // called after each fault; may return a planted violation
+	drop           func(from, to int, m epaxos.Message) bool // reports whether to drop a message; may be nil
 }
 
-// Epochs selects whether the membership changes during a run.
-type Epochs uint8
+// EpochMode selects whether the membership changes during a run.
+type EpochMode uint8
 
 const (
-	EpochsDrawn Epochs = iota // the membership changes in a third of the seeds
+	EpochsDrawn EpochMode = iota // the membership changes in a third of the seeds
 	EpochsMany
 	EpochsOne
 )
@@ -47,25 +47,25 @@ type simulator struct {
 	proposedMembers   []wire.Members    // all memberships that were ever proposed
 	network           network
 	faultsActive      bool           // true until heal ends all faults
-	plan              []int          // indices of the faults that are kept
+	keptFaults        []int          // indices of the faults that are kept
 	networkFaults     []*activeFault // current faults of links
 	suspicions        []*activeFault // current wrong suspicions
 	transitionFaults  []*activeFault // current faults that wait for a change to a new epoch
 	healedAt          time.Duration
 	checker           checker
-	expired           []*operation // a delete for each key that has expired
+	expiryDeletes     []*operation // a delete for each key that has expired
 	clients           []*client
 	mix               workloadMix
 	watchers          []*watcher
 	watchingDone      bool // watchers have stopped
 	requestsLeft      int  // requests that no client has sent yet
 	tenantActionsLeft int
-	observed          map[string][]observedVersion // by key: the versions that clients have seen
+	observedVersions  map[string][]observedVersion // by key: the versions that clients have seen
 	report            Report
 	hash              fingerprint
-	lines             []string   // the trace, with Options.Log
+	traceLines        []string   // the trace, with Options.Trace
 	err               *Violation // the first violation
-	violation         *Violation // the smallest of several violations in one response
+	smallestViolation *Violation // the smallest of several violations in one response
 }
 
 func (sim *simulator) schedule(d time.Duration, run func()) {

@@ -18,12 +18,12 @@ func (c *client) maybeSnapshot(i int) {
 	if c.conflictBurst != nil || c.session == nil || c.session.rand.IntN(80) > 0 {
 		return
 	}
-	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1 + c.session.rand.Uint64N(2000)}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1 + c.session.rand.Uint64N(2000)}
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
 	if sim.hosts[i].node.Propose(sim.localTime(i), id, request, control.Footprint()) == nil {
-		sim.hosts[i].snapshots[id] = true
+		sim.hosts[i].snapshotRequests[id] = true
 	}
 }
 
@@ -65,7 +65,7 @@ func (sim *simulator) readSnapshot(i int, snapshot epaxos.InstanceID) {
 	id := epaxos.ProposalID(sim.seq)
 	read := replica.Read{Proposal: id, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
 	if h := sim.hosts[i]; h.node.Read(sim.localTime(i), read) == nil {
-		h.snapshots[id] = true
+		h.snapshotRequests[id] = true
 	}
 }
 
@@ -104,7 +104,7 @@ func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
 		return true
 	})
 	if err != nil {
-		c.sim.failf("integrity", "the state of r%d: %v", c.id(host), err)
+		c.sim.failf("integrity", "the state of r%d: %v", c.replicaID(host), err)
 		return
 	}
 	first, known := c.snapshotStates[at]
@@ -113,6 +113,6 @@ func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
 		return
 	}
 	if first != now {
-		c.sim.failf("order", "r%d has another state after snapshot %v than other replicas", c.id(host), at)
+		c.sim.failf("order", "r%d has another state after snapshot %v than other replicas", c.replicaID(host), at)
 	}
 }

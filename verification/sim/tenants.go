@@ -19,33 +19,33 @@ import (
 // each other's keys and leases, and revoked certificates. They do not retry. accessModel checks the results.
 
 const (
-	tenantKeys    = "~" // all their keys begin with it, and sort after those of other clients
-	tenantActions = 60
+	tenantKeyPrefix   = "~" // all their keys begin with it, and sort after those of other clients
+	tenantActionCount = 60
 )
 
 var (
 	tenantNames    = [...]string{"ann", "bob"}
 	tenantQuotas   = [...]uint64{0, 100, 1 << 20} // two keys reach the second one
-	tenantPrefixes = [...]string{tenantKeys + "\x80", tenantKeys + "\x81"}
+	tenantPrefixes = [...]string{tenantKeyPrefix + "\x80", tenantKeyPrefix + "\x81"}
 )
 
 // tenantWorkload is the workload of the users and their administrator.
 type tenantWorkload struct {
-	sim          *simulator
-	rand         *rand.Rand
-	acknowledged int // index in accessModel.rights of the last change that the administrator knows to be done
-	serial       uint64
-	leases       [len(tenantNames)]epaxos.SessionID // the newest lease of each user
-	lastPut      epaxos.Request                     // the last put with a request ID
-	lastPutSince int                                // the value of acknowledgedChange when lastPut was first sent
+	sim                *simulator
+	rand               *rand.Rand
+	acknowledgedChange int // index in accessModel.rightsHistory of the last acknowledged change
+	serial             uint64
+	leases             [len(tenantNames)]epaxos.SessionID // the newest lease of each user
+	lastPut            epaxos.Request                     // the last put with a request ID
+	changeAtLastPut    int                                // the value of acknowledgedChange when lastPut was first sent
 }
 
 func (sim *simulator) startTenants() {
-	if !sim.setup.tenants {
+	if !sim.setup.withTenants {
 		return
 	}
 	t := &tenantWorkload{sim: sim, rand: randomStream(sim.options.Seed, streamTenants, 0)}
-	sim.tenantActionsLeft = tenantActions
+	sim.tenantActionsLeft = tenantActionCount
 	sim.schedule(0, t.run)
 }
 
@@ -73,9 +73,9 @@ func (t *tenantWorkload) sendRequest() {
 		}
 	}
 	now := model.currentRights()[user]
-	request := epaxos.Request{User: tenantNames[user], Issued: max(now.notBefore, 1)}
+	request := epaxos.Request{User: tenantNames[user], CertIssuedAt: max(now.notBefore, 1)}
 	if t.rand.IntN(8) == 0 {
-		request.Issued = 1
+		request.CertIssuedAt = 1
 	}
 	lease := t.leases[user]
 	if t.rand.IntN(8) == 0 {
@@ -84,17 +84,17 @@ func (t *tenantWorkload) sendRequest() {
 	t.serial++
 	sim.tenantActionsLeft--
 	switch n := t.rand.IntN(20); {
-	case n == 0, now.read == 0 && n < 14:
+	case n == 0, now.readMask == 0 && n < 14:
 		t.changeRights(i, user)
 	case n == 1, lease.IsZero(), sim.checker.sessions.byID[lease].ended && n < 10:
-		t.grant(i, user, request)
+		t.grantLease(i, user, request)
 	case n < 6:
-		kinds := []wire.SessionKind{wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionClose}
+		kinds := []wire.SessionOpKind{wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionClose}
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kinds[n-2]})
-		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
+		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledgedChange))
 	case n == 6:
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionInspect})
-		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
+		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledgedChange))
 	case n < 16:
 		t.put(i, request, lease)
 	default:
@@ -174,18 +174,18 @@ func (t *tenantWorkload) changeRights(i, user int) {
 	control := wire.Control{Kind: wire.ControlUser, User: &u}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control), User: wire.FirstUser}
 	t.propose(i, request, control.Footprint(), func(a *replica.Answer) {
-		t.acknowledged = max(t.acknowledged, t.sim.checker.access.changes[a.Led.ID])
+		t.acknowledgedChange = max(t.acknowledgedChange, t.sim.checker.access.rightsIndexAfter[a.Led.ID])
 	})
 }
 
-func (t *tenantWorkload) grant(i, user int, request epaxos.Request) {
-	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 300 + t.rand.Uint64N(shortTTLMax-300)}
+func (t *tenantWorkload) grantLease(i, user int, request epaxos.Request) {
+	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 300 + t.rand.Uint64N(shortTTLMillisMax-300)}
 	if t.rand.IntN(12) == 0 {
-		op.TTL = wire.LeaseTTLMax
+		op.TTLMillis = wire.LeaseTTLMillisMax
 	}
 	request.Session = epaxos.NewSessionID(0, [12]byte(binary.BigEndian.AppendUint64([]byte("user"), t.serial)))
 	request.Payload = wire.AppendSessionOp(nil, &op)
-	check := t.statusChecker(i, request, t.acknowledged)
+	check := t.statusChecker(i, request, t.acknowledgedChange)
 	t.propose(i, request, nil, func(a *replica.Answer) {
 		if check(a); t.sim.checker.sessions.byID[request.Session] != nil {
 			t.leases[user] = request.Session
@@ -193,11 +193,13 @@ func (t *tenantWorkload) grant(i, user int, request epaxos.Request) {
 	})
 }
 
-func (t *tenantWorkload) prefix() string { return tenantPrefixes[t.rand.IntN(len(tenantPrefixes))] }
+func (t *tenantWorkload) randomPrefix() string {
+	return tenantPrefixes[t.rand.IntN(len(tenantPrefixes))]
+}
 
 // put writes a key, usually with the lease. Some puts use the lease as their session, and are repeated much later.
 func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.SessionID) {
-	op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, t.prefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial)}
+	op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, t.randomPrefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial)}
 	if t.rand.IntN(4) > 0 {
 		op.Lease = lease
 	}
@@ -205,7 +207,7 @@ func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.Session
 	switch n := t.rand.IntN(6); {
 	case n == 0:
 		request.Session, request.Number = lease, t.serial
-		t.lastPut, t.lastPutSince = request, t.acknowledged
+		t.lastPut, t.changeAtLastPut = request, t.acknowledgedChange
 	case n == 1 && t.lastPut.Number != 0:
 		request = t.lastPut
 	}
@@ -213,7 +215,7 @@ func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.Session
 	if request.Number != 0 {
 		footprint = state.SessionFootprint(&request, footprint)
 	}
-	since, first := t.acknowledged, t.lastPutSince
+	since, first := t.acknowledgedChange, t.changeAtLastPut
 	t.propose(i, request, footprint, func(a *replica.Answer) {
 		if request.Number != 0 && a.Led.Proposals == nil { // it was forwarded, so an earlier copy may answer (rule N3)
 			since = first
@@ -232,8 +234,8 @@ func (t *tenantWorkload) footprint(payload []byte) epaxos.Footprint {
 
 // read reads a prefix with a command, or a counter without one.
 func (t *tenantWorkload) read(i int, request epaxos.Request) {
-	request.Issued = 0 // for reads, the server checks the certificate (rule U12)
-	prefix, kind := t.prefix(), t.rand.IntN(4)
+	request.CertIssuedAt = 0 // for reads, the server checks the certificate (rule U12)
+	prefix, kind := t.randomPrefix(), t.rand.IntN(4)
 	op := getOp([]byte(prefix + "sum"))
 	if kind == 0 {
 		op = wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(wire.PrefixEnd(prefix))}
@@ -242,7 +244,7 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	read := replica.Read{
 		Payload: request.Payload, User: request.User, Footprint: t.footprint(request.Payload), Consistency: wire.Linearizable,
 	}
-	check := t.statusChecker(i, request, t.acknowledged)
+	check := t.statusChecker(i, request, t.acknowledgedChange)
 	switch kind {
 	case 0:
 		t.propose(i, request, read.Footprint, check)
@@ -250,7 +252,7 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	case 1:
 		read.Consistency, check = wire.Stale, t.statusChecker(i, request, 0)
 	case 2:
-		t.add(i, op.Key, 4)
+		t.addToCounter(i, op.Key, 4)
 	}
 	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
 		read.Proposal = id
@@ -258,11 +260,12 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	}, check)
 }
 
-// add adds to a counter several times in a row, so that a read of it is repeated and becomes a command (rule Q2).
-func (t *tenantWorkload) add(i int, key []byte, times int) {
+// addToCounter adds to a counter several times in a row, so that a read of it is repeated and becomes a command (rule
+// Q2).
+func (t *tenantWorkload) addToCounter(i int, key []byte, times int) {
 	if times == 0 || !t.sim.acceptsRequests(i) {
 		return
 	}
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAdd, Key: key, Delta: 1})
-	t.propose(i, epaxos.Request{Payload: payload}, t.footprint(payload), func(*replica.Answer) { t.add(i, key, times-1) })
+	t.propose(i, epaxos.Request{Payload: payload}, t.footprint(payload), func(*replica.Answer) { t.addToCounter(i, key, times-1) })
 }

@@ -47,7 +47,7 @@ func (sim *simulator) hashEvent(kind eventKind, where int, body []byte) {
 
 // tracer returns the trace function of a node, or nil without a trace.
 func (sim *simulator) tracer() func(string) {
-	if !sim.options.Log {
+	if !sim.options.Trace {
 		return nil
 	}
 	return func(line string) { sim.tracef("%s", line) }
@@ -55,8 +55,8 @@ func (sim *simulator) tracer() func(string) {
 
 // tracef adds a line to the trace.
 func (sim *simulator) tracef(format string, args ...any) {
-	if sim.options.Log {
+	if sim.options.Trace {
 		at := float64(sim.now.Microseconds()) / 1000
-		sim.lines = append(sim.lines, fmt.Sprintf("%9.1f ", at)+fmt.Sprintf(format, args...))
+		sim.traceLines = append(sim.traceLines, fmt.Sprintf("%9.1f ", at)+fmt.Sprintf(format, args...))
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // changeWeights are the relative frequencies of membership changes.
 var changeWeights = [faultKindCount]int{
-	AddVoter: 2, AddLearner: 3, Promote: 3, Remove: 3, Replace: 2, ChangeQuorums: 2, ConcurrentChanges: 4,
+	AddVoter: 2, AddLearner: 3, PromoteLearner: 3, RemoveMember: 3, ReplaceMember: 2, ChangeQuorums: 2, ConcurrentChanges: 4,
 	ConsecutiveChanges: 3, Evict: 2,
 }
 
@@ -31,12 +31,12 @@ func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
 // transitionKinds are the faults that happen at about the same time as a change.
 var transitionKinds = []FaultKind{
 	CrashAtEpochSwitch, CrashAtEpochSwitch, CrashAtEpochSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource,
-	LostMessageType, LostMessageType, Wipe, Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay,
-	StarPartition, Pause, ClockJump, WrongSuspicion, Loss, SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
+	LostMessageType, LostMessageType, WipeDisk, Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay,
+	StarPartition, Pause, ClockJump, WrongSuspicion, FrameLoss, SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
 }
 
-// crashesReplica reports whether a fault has to wait for the right moment to crash a replica. If so, For is the time
-// until it is started again.
+// crashesReplica reports whether a fault has to wait for the right moment to crash a replica. If so, Duration is the
+// time until it is started again.
 func (f *Fault) crashesReplica() bool {
 	return f.Kind <= FailedSync || f.Kind >= CrashAtEpochSwitch && f.Kind <= CrashSource
 }
@@ -50,7 +50,7 @@ func (p *planner) addMembershipChanges() {
 		count += 12 // so that most changes begin before the last one is complete
 	}
 	for range count {
-		at := randomDuration(r, 0, p.end*9/10)
+		at := randomDuration(r, 0, p.faultsEndAt*9/10)
 		p.add(candidates[r.IntN(len(candidates))], at)
 		for range r.IntN(3) {
 			kind := transitionKinds[r.IntN(len(transitionKinds))]
@@ -58,16 +58,16 @@ func (p *planner) addMembershipChanges() {
 			if f.crashesReplica() {
 				f.At = max(0, at-p.roundTrip)
 			}
-			if p.replicas < 3 && kind == StarPartition {
+			if p.replicaCount < 3 && kind == StarPartition {
 				p.faults = p.faults[:len(p.faults)-1]
 			}
 		}
 		if r.IntN(3) == 0 {
-			p.add(Promote, at+randomDuration(r, p.roundTrip, 2*time.Second))
+			p.add(PromoteLearner, at+randomDuration(r, p.roundTrip, 2*time.Second))
 		}
 	}
 	if r.IntN(4) == 0 {
-		p.add(CrashAll, randomDuration(r, 0, p.end*9/10))
+		p.add(CrashAll, randomDuration(r, 0, p.faultsEndAt*9/10))
 	}
 }
 
@@ -83,7 +83,7 @@ func (sim *simulator) armTransitionFaults(i int) {
 		switch {
 		case h.crashCause == nil:
 			return nil
-		case h.crashCause.Level*4 < 1:
+		case h.crashCause.Intensity*4 < 1:
 			return errDisk
 		default:
 			return errCrash
@@ -95,9 +95,9 @@ func (sim *simulator) armTransitionFaults(i int) {
 func (fault *activeFault) triggersAt(h *host, i int, at crashPoint) bool {
 	switch fault.Kind {
 	case CrashAtEpochSwitch: // of several replicas, but each only once
-		return at == crashPoint(fault.Type)%beforeStage && (fault.Set&^fault.crashedHosts)>>i&1 == 1
+		return at == crashPoint(fault.MessageType)%beforeStage && (fault.HostMask&^fault.crashedHosts)>>i&1 == 1
 	case CrashInstall: // of one replica
-		return at == crashPoint(fault.Type)%crashPointCount && fault.crashedHosts == 0 && !h.isVoter()
+		return at == crashPoint(fault.MessageType)%crashPointCount && fault.crashedHosts == 0 && !h.isVoter()
 	default:
 		return false
 	}
@@ -126,7 +126,7 @@ func (sim *simulator) crashAll(fault *activeFault) {
 	sim.markTriggered(fault)
 	for i, h := range sim.hosts {
 		if h.node != nil {
-			sim.crash(i, crashOptions{keepUnsynced: fault.Set>>i&1 == 1, downtime: fault.For * time.Duration(1+i%4) / 4})
+			sim.crash(i, crashOptions{keepUnsynced: fault.HostMask>>i&1 == 1, downtime: fault.Duration * time.Duration(1+i%4) / 4})
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (sim *simulator) wipe(fault *activeFault) {
 			continue
 		}
 		sim.markTriggered(fault)
-		sim.crash(i, crashOptions{downtime: fault.For})
+		sim.crash(i, crashOptions{downtime: fault.Duration})
 		h.wipeFault = fault
 		h.disk = newDisk(memstore.New(memstore.Options{}))
 		sim.checker.onWipe(i, h.disk)

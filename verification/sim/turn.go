@@ -29,7 +29,7 @@ func (sim *simulator) turn(i int) {
 			sim.runTurns(i)
 		}
 	}
-	sim.schedule(time.Duration((0.01+h.slowTurns.Level)*float64(300*time.Millisecond)), due)
+	sim.schedule(time.Duration((0.01+h.slowTurns.Intensity)*float64(300*time.Millisecond)), due)
 }
 
 // turnsMax is more than any input needs.
@@ -57,22 +57,22 @@ func (sim *simulator) runTurn(i int) {
 	sim.checker.checkSentBeforeSave(i, early)
 	sim.network.send(i, wire.FrameHeader(h.node.Position()), early)
 	sim.armDiskFault(h, len(early) > 0)
-	saves := h.disk.saves
+	saves := h.disk.saveCount
 	messages, err := h.node.Save(sim.localTime(i))
 	if err != nil {
 		sim.onNodeError(i, err)
 		return
 	}
-	h.disk.faulty = false // it had nothing to save
+	h.disk.faultArmed = false // it had nothing to save
 	if h.fullDisk != nil && h.node.DiskFull() != nil {
 		sim.markTriggered(h.fullDisk)
 	}
 	sim.checker.checkMessages(i, messages)
-	if h.slowSync != nil && h.disk.saves > saves {
+	if h.slowSync != nil && h.disk.saveCount > saves {
 		sim.delayTurn(i, messages)
 		return
 	}
-	if h.disk.saves > saves {
+	if h.disk.saveCount > saves {
 		h.node.NoteStall(sim.localTime(i), 0)
 	}
 	sim.finishTurn(i, messages)
@@ -84,7 +84,7 @@ func (sim *simulator) armDiskFault(h *host, sent bool) {
 	if fault := h.crashFault; fault != nil && sim.faultsActive {
 		switch fault.Kind {
 		case CrashBeforeSave:
-			if sent || fault.Level < 0.5 || sim.options.protocol != nil { // other protocols send nothing early
+			if sent || fault.Intensity < 0.5 || sim.options.protocol != nil { // other protocols send nothing early
 				h.disk.injectFault(fault.Kind)
 			}
 		case CrashUnsynced, FailedWrite, FailedSync:
@@ -99,7 +99,7 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 	sim.markTriggered(h.slowSync)
 	h.syncing = true
 	boot := h.bootCount
-	took := time.Duration((0.02 + h.slowSync.Level) * float64(500*time.Millisecond))
+	took := time.Duration((0.02 + h.slowSync.Intensity) * float64(500*time.Millisecond))
 	sim.schedule(took, func() {
 		if h.node == nil || h.bootCount != boot {
 			return
@@ -126,7 +126,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 		if h.crashCause != nil {
 			fault = h.crashCause
 		}
-		sim.crash(i, crashOptions{downtime: fault.For})
+		sim.crash(i, crashOptions{downtime: fault.Duration})
 		sim.markTriggered(fault)
 		return
 	}
@@ -134,7 +134,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 	if fault := h.crashFault; err == nil && fault != nil && fault.Kind == CrashAfterAnswer &&
 		sim.shouldTrigger(fault, anyFast(answers)) {
 		sim.handleAnswers(i, answers)
-		sim.crash(i, crashOptions{downtime: fault.For})
+		sim.crash(i, crashOptions{downtime: fault.Duration})
 		sim.markTriggered(fault)
 		return
 	}
@@ -163,7 +163,7 @@ func (sim *simulator) crashWithinComponent(i int) {
 func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (crashes bool, sent int) {
 	h := sim.hosts[i]
 	if sim.faultsActive && sim.crashesAsSource(i, messages) {
-		return true, int(h.crashCause.Level * float64(len(messages)))
+		return true, int(h.crashCause.Intensity * float64(len(messages)))
 	}
 	fault := h.crashFault
 	if fault == nil || !sim.faultsActive {
@@ -178,7 +178,7 @@ func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (crash
 		}
 	case CrashWhileSending:
 		if sim.shouldTrigger(fault, len(messages) > 1) {
-			return true, 1 + int(fault.Level*float64(len(messages)-1))
+			return true, 1 + int(fault.Intensity*float64(len(messages)-1))
 		}
 	}
 	return false, len(messages)
@@ -190,8 +190,8 @@ func (sim *simulator) shouldTrigger(fault *activeFault, chance bool) bool {
 	if !chance || !sim.faultsActive {
 		return false
 	}
-	fault.skip--
-	return fault.skip < 0
+	fault.skipsLeft--
+	return fault.skipsLeft < 0
 }
 
 func anyFast(answers []replica.Answer) bool {
@@ -226,7 +226,7 @@ func (sim *simulator) onNodeError(i int, err error) {
 			return
 		}
 	}
-	sim.crash(i, crashOptions{keepUnsynced: fault.Level > 0.5, downtime: fault.For})
+	sim.crash(i, crashOptions{keepUnsynced: fault.Intensity > 0.5, downtime: fault.Duration})
 	sim.markTriggered(fault)
 }
 
@@ -248,7 +248,7 @@ func (sim *simulator) crash(i int, d crashOptions) {
 	h.crashCause = nil
 	sim.network.disconnect(i)
 	h.disk = newDisk(h.disk.Store.Crash(d.keepUnsynced))
-	sim.checker.reload(i, h.disk)
+	sim.checker.reloadDisk(i, h.disk)
 	sim.requestsLeft += len(h.requests) // clients replace the lost requests
 	sim.failRequests(h)
 	if d.downtime < 0 {

@@ -15,16 +15,16 @@ func isWide(a *epaxos.Access) bool { return a.Range || a.Mode == epaxos.Everythi
 // commands, we compare a new decision with those for the same keys. If a command has a range, it is compared with all
 // others.
 type visibilityChecker struct {
-	members epaxos.Membership
-	keys    map[pointKey][]*epaxos.Decision
-	wide    []*epaxos.Decision
-	all     []*epaxos.Decision
-	exempt  func(epaxos.InstanceID) bool // below the watermark, later commands may ignore an instance
+	members        epaxos.Membership
+	decisionsByKey map[pointKey][]*epaxos.Decision
+	rangeDecisions []*epaxos.Decision
+	allDecisions   []*epaxos.Decision
+	exempt         func(epaxos.InstanceID) bool // below the watermark, later commands may ignore an instance
 }
 
 func newVisibilityChecker(m epaxos.Membership) *visibilityChecker {
 	return &visibilityChecker{
-		members: m, keys: map[pointKey][]*epaxos.Decision{},
+		members: m, decisionsByKey: map[pointKey][]*epaxos.Decision{},
 		exempt: func(epaxos.InstanceID) bool { return false },
 	}
 }
@@ -35,7 +35,7 @@ func (v *visibilityChecker) onDecision(d *epaxos.Decision) *Violation {
 		return nil
 	}
 	wide := false
-	broken := v.checkAgainst(d, v.wide)
+	broken := v.checkAgainst(d, v.rangeDecisions)
 	for i := range d.Command.Footprint {
 		access := &d.Command.Footprint[i]
 		if isWide(access) {
@@ -44,17 +44,17 @@ func (v *visibilityChecker) onDecision(d *epaxos.Decision) *Violation {
 		}
 		key := pointKey{access.Space, access.Key}
 		if broken == nil {
-			broken = v.checkAgainst(d, v.keys[key])
+			broken = v.checkAgainst(d, v.decisionsByKey[key])
 		}
-		v.keys[key] = append(v.keys[key], d)
+		v.decisionsByKey[key] = append(v.decisionsByKey[key], d)
 	}
 	if wide {
-		v.wide = append(v.wide, d)
+		v.rangeDecisions = append(v.rangeDecisions, d)
 		if broken == nil {
-			broken = v.checkAgainst(d, v.all)
+			broken = v.checkAgainst(d, v.allDecisions)
 		}
 	}
-	v.all = append(v.all, d)
+	v.allDecisions = append(v.allDecisions, d)
 	return broken
 }
 

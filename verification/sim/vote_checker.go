@@ -10,13 +10,13 @@ import (
 // voteChecker records all votes that were sent or saved by any replica. We use them to check that there is a quorum for
 // each proposal and decision. This way we can detect a bug long before it leads to a difference between replicas.
 type voteChecker struct {
-	members        epaxos.Membership
-	attempts       map[instanceBallot]*ballotVotes
-	initial        map[epaxos.InstanceID]*proposal // the proposal of the leader
-	fastVotes      map[epaxos.InstanceID]voterSet  // replicas that have pre-accepted exactly this proposal
-	lowestAccepted map[epaxos.InstanceID]epaxos.Ballot
-	chosen         map[epaxos.InstanceID]*proposal // accepted by a slow quorum, or decided
-	ballots        map[epaxos.InstanceID][]epaxos.Ballot
+	members          epaxos.Membership
+	votesByBallot    map[instanceBallot]*ballotVotes
+	initialProposals map[epaxos.InstanceID]*proposal // the proposal of the leader
+	fastVotes        map[epaxos.InstanceID]voterSet  // replicas that have pre-accepted exactly this proposal
+	lowestAccepted   map[epaxos.InstanceID]epaxos.Ballot
+	chosen           map[epaxos.InstanceID]*proposal // accepted by a slow quorum, or decided
+	ballots          map[epaxos.InstanceID][]epaxos.Ballot
 }
 
 // instanceBallot is one ballot of one instance.
@@ -51,18 +51,18 @@ func (v voterSet) count() int { return bits.OnesCount64(uint64(v)) }
 
 func newVoteChecker(m epaxos.Membership) *voteChecker {
 	return &voteChecker{
-		members: m, attempts: map[instanceBallot]*ballotVotes{}, initial: map[epaxos.InstanceID]*proposal{},
+		members: m, votesByBallot: map[instanceBallot]*ballotVotes{}, initialProposals: map[epaxos.InstanceID]*proposal{},
 		fastVotes: map[epaxos.InstanceID]voterSet{}, lowestAccepted: map[epaxos.InstanceID]epaxos.Ballot{},
 		chosen: map[epaxos.InstanceID]*proposal{}, ballots: map[epaxos.InstanceID][]epaxos.Ballot{},
 	}
 }
 
-func (vc *voteChecker) ballot(id epaxos.InstanceID, ballot epaxos.Ballot) *ballotVotes {
+func (vc *voteChecker) votesAt(id epaxos.InstanceID, ballot epaxos.Ballot) *ballotVotes {
 	at := instanceBallot{id, ballot}
-	b := vc.attempts[at]
+	b := vc.votesByBallot[at]
 	if b == nil {
 		b = &ballotVotes{}
-		vc.attempts[at] = b
+		vc.votesByBallot[at] = b
 		vc.ballots[id] = append(vc.ballots[id], ballot)
 	}
 	return b
@@ -89,26 +89,26 @@ func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 	case epaxos.PreAccept:
 		return vc.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.PreAcceptReply:
-		if p := vc.initial[m.ID]; p != nil && p.deps.Equal(m.Deps) {
+		if p := vc.initialProposals[m.ID]; p != nil && p.deps.Equal(m.Deps) {
 			vc.fastVotes[m.ID] |= 1 << host
 		}
 	case epaxos.Accept:
 		return vc.checkAccept(host, &m)
 	case epaxos.AcceptReply:
-		votes := vc.ballot(m.ID, m.Ballot)
+		votes := vc.votesAt(m.ID, m.Ballot)
 		votes.accepted |= 1 << host
 		return vc.maybeChoose(m.ID, votes)
 	case epaxos.Recover:
-		vc.ballot(m.ID, m.Ballot).promised |= 1 << host
+		vc.votesAt(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.RecoverReply:
-		vc.ballot(m.ID, m.Ballot).promised |= 1 << host
+		vc.votesAt(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.Validate:
-		vc.ballot(m.ID, m.Ballot).validated |= 1 << host
+		vc.votesAt(m.ID, m.Ballot).validated |= 1 << host
 		return vc.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.Waiting:
-		if n := vc.fastVotes[m.ID].count(); m.Count > n {
+		if n := vc.fastVotes[m.ID].count(); m.InitialVotes > n {
 			return violationf("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d",
-				m.ID, m.Count, n)
+				m.ID, m.InitialVotes, n)
 		}
 	}
 	return nil
@@ -117,7 +117,7 @@ func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 // onValidateReply records a reply to Validate that reaches the recoverer. Only the first one of each voter counts (rule
 // V1). The reply to a repeated Validate may list conflicts that the voter has learnt since.
 func (vc *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
-	votes := vc.ballot(m.ID, m.Ballot)
+	votes := vc.votesAt(m.ID, m.Ballot)
 	if votes.validated&(1<<from) != 0 {
 		return
 	}
@@ -130,9 +130,9 @@ func (vc *voteChecker) checkInitial(
 	id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies,
 ) *Violation {
 	p := &proposal{command: command, deps: initial}
-	before := vc.initial[id]
+	before := vc.initialProposals[id]
 	if before == nil {
-		vc.initial[id] = p
+		vc.initialProposals[id] = p
 		return nil
 	}
 	if !before.equals(p) {
@@ -147,7 +147,7 @@ func (vc *voteChecker) checkInitial(
 // it must be proposed again.
 func (vc *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 	p := &proposal{ballot: m.Ballot, noOp: m.Value.Kind == epaxos.NoOp, command: m.Value.Command, deps: m.Deps}
-	votes := vc.ballot(m.ID, m.Ballot)
+	votes := vc.votesAt(m.ID, m.Ballot)
 	votes.accepted |= 1 << host
 	if votes.proposed != nil {
 		if !votes.proposed.equals(p) {
@@ -157,7 +157,7 @@ func (vc *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 		return nil
 	}
 	votes.proposed = p
-	if first := vc.initial[m.ID]; first != nil && !p.noOp && !sameCommand(first.command, p.command) {
+	if first := vc.initialProposals[m.ID]; first != nil && !p.noOp && !sameCommand(first.command, p.command) {
 		return violationf("commit-votes", "%v is proposed at %v with the wrong command", m.ID, m.Ballot)
 	}
 	if c := vc.chosen[m.ID]; c != nil && c.ballot.Less(m.Ballot) && !c.equals(p) {
@@ -198,7 +198,7 @@ func (vc *voteChecker) recordChosen(id epaxos.InstanceID, p *proposal) *Violatio
 			vc.format(c), c.ballot, vc.format(p), p.ballot)
 	}
 	for _, ballot := range vc.ballots[id] {
-		later := vc.attempts[instanceBallot{id, ballot}].proposed
+		later := vc.votesByBallot[instanceBallot{id, ballot}].proposed
 		if later != nil && p.ballot.Less(ballot) && !later.equals(p) {
 			return violationf("agreement", "%v is decided as %s at %v, and was proposed as %s at %v", id,
 				vc.format(p), p.ballot, vc.format(later), ballot)
@@ -213,7 +213,7 @@ func (vc *voteChecker) onDecision(d *epaxos.Decision) *Violation {
 	if c := vc.chosen[d.ID]; c != nil && c.equals(p) || vc.members.N() == 1 {
 		return nil
 	}
-	if first := vc.initial[d.ID]; first != nil && first.equals(p) &&
+	if first := vc.initialProposals[d.ID]; first != nil && first.equals(p) &&
 		vc.fastVotes[d.ID].count() >= vc.members.FastQuorum() {
 		return vc.recordChosen(d.ID, p)
 	}
@@ -225,7 +225,7 @@ func (vc *voteChecker) onDecision(d *epaxos.Decision) *Violation {
 func (vc *voteChecker) votesFor(id epaxos.InstanceID, p *proposal) string {
 	text := ""
 	for _, ballot := range vc.ballots[id] {
-		if votes := vc.attempts[instanceBallot{id, ballot}]; votes.proposed != nil && votes.proposed.equals(p) {
+		if votes := vc.votesByBallot[instanceBallot{id, ballot}]; votes.proposed != nil && votes.proposed.equals(p) {
 			text += fmt.Sprintf(", %d accepts at %v", votes.accepted.count(), ballot)
 		}
 	}

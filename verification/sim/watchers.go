@@ -20,24 +20,24 @@ type watcher struct {
 	from, end  string
 	withValues bool // the watch begins with the current values
 
-	token        []byte // empty before the first response
-	lastHost     int
-	connID       int // the last replica and its boot count, to count reconnects
-	pending      epaxos.ProposalID
-	begun        bool
-	readingState bool   // it receives the current values
-	cursor       string // all keys before this one are complete
-	positions    map[string]*historyPosition
-	seen         map[string]uint64 // versions that the first response must include
+	token            []byte // empty before the first response
+	lastHost         int
+	connID           int // the last replica and its boot count, to count reconnects
+	pendingPoll      epaxos.ProposalID
+	begun            bool
+	readingState     bool   // it receives the current values
+	cursor           string // all keys before this one are complete
+	positions        map[string]*historyPosition
+	requiredVersions map[string]uint64 // versions that the first response must include
 }
 
-// watchingClients is the number of watchers with Options.Watching.
+// watchingClients is the number of watchers with Options.WatchWorkload.
 const watchingClients = 24
 
 func (sim *simulator) startWatchers() {
 	r := randomStream(sim.options.Seed, streamWatchers, 0)
 	count := r.IntN(4)
-	if sim.options.Watching {
+	if sim.options.WatchWorkload {
 		count = watchingClients
 	}
 	for i := range count {
@@ -50,13 +50,13 @@ func (sim *simulator) startWatchers() {
 
 // drawRange selects the keys to watch.
 func (w *watcher) drawRange() {
-	prefix := []string{"", "", "hot", "many", deletedKey, counterPrefix, "own"}[w.rand.IntN(7)]
+	prefix := []string{"", "", "hot", "many", deletableKey, counterPrefix, "own"}[w.rand.IntN(7)]
 	w.from = prefix
 	if prefix != "" {
 		w.end = prefix + "~"
 	}
 	if w.rand.IntN(4) == 0 {
-		w.from = []string{"hot0", "count", sumKey, "log", deletedKey, counterPrefix + ".sum", "own0"}[w.rand.IntN(7)]
+		w.from = []string{"hot0", "count", sumKey, "log", deletableKey, counterPrefix + ".sum", "own0"}[w.rand.IntN(7)]
 		w.end = w.from + "\x00"
 	}
 	w.withValues = w.rand.IntN(2) == 0
@@ -70,7 +70,7 @@ func (w *watcher) watches(key string) bool { return key >= w.from && (w.end == "
 
 // pollPause returns the pause before the next poll.
 func (w *watcher) pollPause() time.Duration {
-	if w.sim.options.Watching {
+	if w.sim.options.WatchWorkload {
 		return randomDuration(w.rand, 0, 30*time.Millisecond)
 	}
 	return randomDuration(w.rand, 0, 200*time.Millisecond)
@@ -79,7 +79,7 @@ func (w *watcher) pollPause() time.Duration {
 // pollAnyReplica polls a replica, often another one than before.
 func (w *watcher) pollAnyReplica() {
 	sim := w.sim
-	if w.pending != 0 || sim.err != nil || sim.watchingDone {
+	if w.pendingPoll != 0 || sim.err != nil || sim.watchingDone {
 		return
 	}
 	if w.rand.IntN(3) == 0 || !sim.acceptsRequests(w.lastHost) {
@@ -92,7 +92,7 @@ func (w *watcher) pollAnyReplica() {
 		return
 	}
 	sim.turn(i)
-	pollID := w.pending
+	pollID := w.pendingPoll
 	sim.schedule(randomDuration(w.rand, 10*time.Millisecond, 400*time.Millisecond), func() { w.onTimeout(i, pollID) })
 }
 
@@ -111,12 +111,12 @@ func (w *watcher) poll(i int) bool {
 	sim.seq++
 	p := replica.Poll{Proposal: epaxos.ProposalID(sim.seq), Request: request}
 	if len(w.token) == 0 {
-		w.seen = map[string]uint64{}
+		w.requiredVersions = map[string]uint64{}
 		if w.rand.IntN(2) == 0 {
 			other := sim.clients[w.rand.IntN(len(sim.clients))]
-			p.After = other.token
-			for key, version := range other.seen { // the order does not matter
-				w.seen[key] = version
+			p.ReadToken = other.token
+			for key, version := range other.tokenVersions { // the order does not matter
+				w.requiredVersions[key] = version
 			}
 		}
 	}
@@ -125,21 +125,21 @@ func (w *watcher) poll(i int) bool {
 	}
 	if w.connID != h.bootCount<<8|i {
 		w.connID = h.bootCount<<8 | i
-		sim.report.Reconnects++
+		sim.report.WatchReconnects++
 	}
 	h.polls[p.Proposal] = w
-	w.pending = p.Proposal
+	w.pendingPoll = p.Proposal
 	return true
 }
 
 // onTimeout ends a poll after a timeout.
 func (w *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
 	sim, h := w.sim, w.sim.hosts[i]
-	if w.pending != pollID || h.node == nil || h.polls[pollID] != w {
+	if w.pendingPoll != pollID || h.node == nil || h.polls[pollID] != w {
 		return
 	}
 	delete(h.polls, pollID)
-	w.pending = 0
+	w.pendingPoll = 0
 	if result := h.node.EndWatch(pollID); result != nil {
 		w.handleResult(i, result)
 	}
@@ -148,13 +148,13 @@ func (w *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
 
 // retry polls again after an error or a crash of the replica.
 func (w *watcher) retry() {
-	w.pending = 0
+	w.pendingPoll = 0
 	w.sim.schedule(w.pollPause(), w.pollAnyReplica)
 }
 
 // handleAnswer processes the response to a poll.
 func (w *watcher) handleAnswer(i int, a *replica.Answer) {
-	w.pending = 0
+	w.pendingPoll = 0
 	w.sim.schedule(w.pollPause(), w.pollAnyReplica)
 	if a.Aborted {
 		return
@@ -172,12 +172,12 @@ func (w *watcher) handleResult(i int, body []byte) {
 		return
 	}
 	if sim.faultsActive && w.rand.IntN(12) == 0 {
-		sim.report.Reconnects++ // the response was lost with its connection
+		sim.report.WatchReconnects++ // the response was lost with its connection
 		w.connID = 0
 		return
 	}
 	if result.Resync {
-		sim.report.Resyncs++
+		sim.report.WatchResyncs++
 		w.reset()
 		w.readingState = true
 		w.token = result.Token
@@ -200,7 +200,7 @@ func (w *watcher) handleResult(i int, body []byte) {
 	}
 	w.token = result.Token
 	switch {
-	case result.Current:
+	case result.StateComplete:
 		w.checkState(i)
 	case w.readingState:
 		w.checkAbsentKeys(i)
@@ -227,7 +227,7 @@ func (w *watcher) applyPart(i int, result *wire.WatchResult) {
 		w.checkAbsentKeys(i)
 	}
 	w.connID = 0
-	w.sim.report.Reconnects++
+	w.sim.report.WatchReconnects++
 }
 
 // checkAbsentKeys checks the keys that the replica skipped when it sent the current values. If a key was skipped, it
@@ -238,8 +238,8 @@ func (w *watcher) checkAbsentKeys(i int) {
 		w.sim.failf("integrity", "a token does not decode: %v", err)
 		return
 	}
-	has := w.sim.executedAt(i)
-	for _, key := range w.sim.checker.keys.names {
+	has := w.sim.executedOnHost(i)
+	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if w.watches(key) && w.cursor <= key && key < string(token.Cursor) && w.positions[key] == nil {
 			w.checkAbsent(i, key, has)
 		}
@@ -249,7 +249,7 @@ func (w *watcher) checkAbsentKeys(i int) {
 
 // checkAbsent checks that a key does not exist.
 func (w *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
-	history := w.sim.checker.keys.keys[key]
+	history := w.sim.checker.keyHistories.keys[key]
 	at := history.positionOf(has)
 	if value, version, found := history.valueAt(&at); found {
 		w.sim.failf("watch", "r%d does not send watcher %d that %q is %q at version %d", replicaOf(i), w.number, key,
@@ -258,28 +258,28 @@ func (w *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) boo
 	w.positions[key] = &at
 }
 
-// executedAt returns a function that reports whether a host has executed an instance.
-func (sim *simulator) executedAt(i int) func(epaxos.InstanceID) bool {
+// executedOnHost returns a function that reports whether a host has executed an instance.
+func (sim *simulator) executedOnHost(i int) func(epaxos.InstanceID) bool {
 	epoch := sim.hosts[i].order.epoch
-	done := sim.checker.epoch(epoch).orders.forHost(i).executed
+	done := sim.checker.epoch(epoch).orderChecker.forHost(i).executed
 	return func(id epaxos.InstanceID) bool { return id.Epoch < epoch || id.Epoch == epoch && done[id] }
 }
 
 // begin records the start of a watch, which is the current state of the replica.
 func (w *watcher) begin(i int) {
-	has := w.sim.executedAt(i)
-	for _, key := range w.sim.checker.keys.names {
+	has := w.sim.executedOnHost(i)
+	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {
 			continue
 		}
-		history := w.sim.checker.keys.keys[key]
+		history := w.sim.checker.keyHistories.keys[key]
 		p := history.positionOf(has)
 		// With a floor, we do not know the version of a key that only additions have changed (see apply).
 		known := neverDeleted(key) && w.sim.setup.tombstonesMax == 0
-		if _, version, _ := history.valueAt(&p); known && version < w.seen[key] {
+		if _, version, _ := history.valueAt(&p); known && version < w.requiredVersions[key] {
 			w.sim.failf("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
 				w.number,
-				replicaOf(i), key, version, w.seen[key])
+				replicaOf(i), key, version, w.requiredVersions[key])
 		}
 		if !w.readingState {
 			w.positions[key] = &p
@@ -291,16 +291,16 @@ func (w *watcher) begin(i int) {
 // apply checks one event.
 func (w *watcher) apply(i int, e *wire.WatchEvent) {
 	sim := w.sim
-	sim.report.Events++
+	sim.report.WatchEvents++
 	key := string(e.Key)
-	history, p := sim.checker.keys.keys[key], w.positions[key]
+	history, p := sim.checker.keyHistories.keys[key], w.positions[key]
 	if history == nil || !w.watches(key) {
 		sim.failf("watch", "r%d sends watcher %d an event of %q, which has no writes or is not watched", replicaOf(i),
 			w.number, key)
 		return
 	}
 	if e.Kind == wire.WatchState {
-		at := history.positionOf(sim.executedAt(i))
+		at := history.positionOf(sim.executedOnHost(i))
 		value, version, found := history.valueAt(&at)
 		if sim.setup.tombstonesMax > 0 { // adds to a missing key do not record a version, so the floor determines it
 			version = max(version, e.Version)
@@ -316,13 +316,13 @@ func (w *watcher) apply(i int, e *wire.WatchEvent) {
 		if w.readingState && key >= w.cursor {
 			sim.failf("watch", "r%d sends watcher %d a change of %q before its value", replicaOf(i), w.number, key)
 		}
-		p = &historyPosition{last: -1, adds: map[int]bool{}}
+		p = &historyPosition{lastOverwrite: -1, includedAdds: map[int]bool{}}
 		w.positions[key] = p
 	}
 	if reason := history.apply(p, e); reason != "" {
 		sim.failf("watch", "r%d sends watcher %d %+v: %s; it has received %d of %d writes, and then %v adds", replicaOf(i),
 			w.number,
-			*e, reason, p.last+1, len(history.writes), len(p.adds))
+			*e, reason, p.lastOverwrite+1, len(history.writes), len(p.includedAdds))
 	}
 }
 
@@ -330,9 +330,9 @@ func (w *watcher) apply(i int, e *wire.WatchEvent) {
 func (l *keyHistory) apply(p *historyPosition, e *wire.WatchEvent) string {
 	next := l.nextOverwrite(p)
 	if e.Kind == wire.WatchAdd {
-		for i := p.last + 1; i < next; i++ {
-			if d := &l.writes[i]; !p.adds[i] && d.id == e.Instance && d.delta == e.Delta {
-				p.adds[i] = true
+		for i := p.lastOverwrite + 1; i < next; i++ {
+			if d := &l.writes[i]; !p.includedAdds[i] && d.id == e.Instance && d.delta == e.Delta {
+				p.includedAdds[i] = true
 				return ""
 			}
 		}
@@ -342,31 +342,31 @@ func (l *keyHistory) apply(p *historyPosition, e *wire.WatchEvent) string {
 		return "only adds are left"
 	}
 	d := &l.writes[next]
-	kind := map[writeKind]wire.WatchKind{writePut: wire.WatchPut, writeDelete: wire.WatchDelete}[d.kind]
+	kind := map[writeKind]wire.WatchEventKind{writePut: wire.WatchPut, writeDelete: wire.WatchDelete}[d.kind]
 	if d.id != e.Instance || kind != e.Kind || d.version != e.Version || d.value != string(e.Value) {
 		return "the next write is " + d.id.String()
 	}
-	for i := p.last + 1; i < next; i++ {
-		if !p.adds[i] {
+	for i := p.lastOverwrite + 1; i < next; i++ {
+		if !p.includedAdds[i] {
 			return "an add of " + l.writes[i].id.String() + " is missing before it"
 		}
 	}
-	*p = historyPosition{last: next, adds: map[int]bool{}}
+	*p = historyPosition{lastOverwrite: next, includedAdds: map[int]bool{}}
 	return ""
 }
 
 // checkComplete checks that a watcher has received all changes that its replica has executed.
 func (w *watcher) checkComplete(i int) {
-	has := w.sim.executedAt(i)
-	for _, key := range w.sim.checker.keys.names {
+	has := w.sim.executedOnHost(i)
+	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {
 			continue
 		}
-		history, p := w.sim.checker.keys.keys[key], w.positions[key]
+		history, p := w.sim.checker.keyHistories.keys[key], w.positions[key]
 		if p == nil {
-			p = &historyPosition{last: -1}
+			p = &historyPosition{lastOverwrite: -1}
 		}
-		for n := p.last + 1; n < len(history.writes); n++ {
+		for n := p.lastOverwrite + 1; n < len(history.writes); n++ {
 			if d := &history.writes[n]; has(d.id) && !p.has(n) {
 				w.sim.failf("watch", "r%d has executed %v, but does not send watcher %d its change of %q", replicaOf(i),
 					d.id, w.number, key)
@@ -378,12 +378,12 @@ func (w *watcher) checkComplete(i int) {
 
 // checkState checks that all current values belong to the same point in time.
 func (w *watcher) checkState(i int) {
-	has := w.sim.executedAt(i)
-	for _, key := range w.sim.checker.keys.names {
+	has := w.sim.executedOnHost(i)
+	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {
 			continue
 		}
-		history := w.sim.checker.keys.keys[key]
+		history := w.sim.checker.keyHistories.keys[key]
 		at := history.positionOf(has)
 		p := w.positions[key]
 		if p == nil && key >= w.cursor {
@@ -391,16 +391,16 @@ func (w *watcher) checkState(i int) {
 			continue
 		}
 		if p == nil {
-			p = &historyPosition{last: -1}
+			p = &historyPosition{lastOverwrite: -1}
 		}
-		same := p.last == at.last && len(p.adds) == len(at.adds)
-		for n := range p.adds {
-			same = same && at.adds[n]
+		same := p.lastOverwrite == at.lastOverwrite && len(p.includedAdds) == len(at.includedAdds)
+		for n := range p.includedAdds {
+			same = same && at.includedAdds[n]
 		}
 		if !same {
 			w.sim.failf("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
 				"and %d adds, but "+
-				"%d and %d are executed", replicaOf(i), w.number, key, p.last+1, len(p.adds), at.last+1, len(at.adds))
+				"%d and %d are executed", replicaOf(i), w.number, key, p.lastOverwrite+1, len(p.includedAdds), at.lastOverwrite+1, len(at.includedAdds))
 		}
 	}
 	w.readingState = false
@@ -411,12 +411,12 @@ func (w *watcher) isBehind() bool {
 	if !w.begun || w.readingState {
 		return true
 	}
-	for _, key := range w.sim.checker.keys.names {
+	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {
 			continue
 		}
-		history, p := w.sim.checker.keys.keys[key], w.positions[key]
-		if p == nil || p.last+len(p.adds)+1 < len(history.writes) {
+		history, p := w.sim.checker.keyHistories.keys[key], w.positions[key]
+		if p == nil || p.lastOverwrite+len(p.includedAdds)+1 < len(history.writes) {
 			return true
 		}
 	}
@@ -426,7 +426,7 @@ func (w *watcher) isBehind() bool {
 // failWatchers ends the polls at a host that has crashed.
 func (h *host) failWatchers(sim *simulator) {
 	for _, w := range sim.watchers {
-		if w.pending != 0 && h.polls[w.pending] == w {
+		if w.pendingPoll != 0 && h.polls[w.pendingPoll] == w {
 			w.retry()
 		}
 	}

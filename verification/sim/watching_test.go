@@ -23,12 +23,12 @@ func TestWatching(t *testing.T) {
 	summary := func() string {
 		return fmt.Sprintf("%d reconnects of %d watches in %d clusters: %d events, %d resyncs; %d crashes, "+
 			"%d frames lost, %d epochs ended, %d states taken over; %v of simulated time, %v, %v of processor",
-			total.Reconnects, total.Watches, total.Seeds, total.Events, total.Resyncs, total.Crashes, total.LostFrames,
-			total.Epochs,
-			total.StatesInstalled, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), cpuTime())
+			total.WatchReconnects, total.Watches, total.Seeds, total.WatchEvents, total.WatchResyncs, total.Crashes, total.LostFrames,
+			total.EpochsEnded,
+			total.StatesInstalled, total.SimulatedTime.Round(time.Second), time.Since(began).Round(time.Second), cpuTime())
 	}
-	runClustersUntil(t, &total, sim.Options{Watching: true}, func() bool { return total.Reconnects >= wanted }, summary)
-	if wanted > 1000 && (total.Events < total.Reconnects/2 || total.Resyncs == 0 || total.Resyncs > total.Reconnects/2) {
+	runClustersUntil(t, &total, sim.Options{WatchWorkload: true}, func() bool { return total.WatchReconnects >= wanted }, summary)
+	if wanted > 1000 && (total.WatchEvents < total.WatchReconnects/2 || total.WatchResyncs == 0 || total.WatchResyncs > total.WatchReconnects/2) {
 		t.Errorf("too few outcomes of some kind")
 	}
 }

@@ -24,9 +24,9 @@ type operation struct {
 	hasResult      bool       // the result is known
 	id             *requestID // nil without a session
 
-	consistency wire.Consistency  // 0 unless it is a read without an instance
-	required    []requiredVersion // minimum versions for a read that may return old values
-	result      wire.Result
+	consistency      wire.Consistency  // 0 unless it is a read without an instance
+	requiredVersions []requiredVersion // minimum versions for a read that may return old values
+	result           wire.Result
 }
 
 // client sends requests one at a time or in small bursts, and sometimes changes its replica.
@@ -36,29 +36,29 @@ type client struct {
 	rand          *rand.Rand
 	lastHost      int          // the last replica that it used
 	conflictBurst *activeFault // the client belongs to this episode and sends only one request; nil for other clients
-	rank          int          // number within the episode
+	indexInBurst  int          // number within the episode
 	inFlight      int          // requests without a response
 	done          bool         // there were no requests left
 	valueCount    int
 	versions      map[string]uint64 // by key: the last version in a result
 	history       []*operation
 	token         wire.ReadToken    // covers everything that it has seen
-	seen          map[string]uint64 // by key: the versions that the token covers
+	tokenVersions map[string]uint64 // by key: the versions that the token covers
 	session       *clientSession    // nil without a session
 }
 
 func (sim *simulator) newClient(random *rand.Rand) *client {
 	c := &client{sim: sim, number: len(sim.clients), rand: random, versions: map[string]uint64{},
-		seen: map[string]uint64{}}
+		tokenVersions: map[string]uint64{}}
 	c.lastHost = random.IntN(len(sim.hosts))
 	sim.clients = append(sim.clients, c)
 	return c
 }
 
 func (sim *simulator) startClients() {
-	sim.mix = drawMix(randomStream(sim.options.Seed, streamWork, 0), &sim.setup)
-	for i := range sim.setup.clients {
-		c := sim.newClient(randomStream(sim.options.Seed, streamWork, i+1))
+	sim.mix = drawMix(randomStream(sim.options.Seed, streamWorkload, 0), &sim.setup)
+	for i := range sim.setup.clientCount {
+		c := sim.newClient(randomStream(sim.options.Seed, streamWorkload, i+1))
 		c.newSession()
 		sim.schedule(randomDuration(c.rand, 0, sim.setup.thinkTime), c.nextRequests)
 	}
@@ -99,7 +99,7 @@ func (c *client) nextRequests() {
 // replaceClients creates a new client if there are still requests to be sent after all other clients have ended.
 func (sim *simulator) replaceClients() {
 	if sim.requestsLeft > 0 && !slices.ContainsFunc(sim.clients, func(c *client) bool { return !c.done }) {
-		sim.newClient(randomStream(sim.options.Seed, streamWork, 1<<16+len(sim.clients))).nextRequests()
+		sim.newClient(randomStream(sim.options.Seed, streamWorkload, 1<<16+len(sim.clients))).nextRequests()
 	}
 }
 
@@ -113,8 +113,8 @@ func (c *client) send(i int, op wire.Op) bool {
 		sim.failf("integrity", "the state machine rejects %+v: %v", o.op, err)
 		return false
 	}
-	if c.session.wantsID(&o.op) {
-		if c.session.startRequest(i, o, c.widen(footprint)) {
+	if c.session.wantsRequestID(&o.op) {
+		if c.session.startRequest(i, o, c.widenFootprint(footprint)) {
 			c.recordSent(o)
 			return true
 		}
@@ -123,17 +123,17 @@ func (c *client) send(i int, op wire.Op) bool {
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
 	if o.consistency = sim.consistencyOf(o); o.mayBeStale() {
-		i = c.chooseReader(i)
+		i = c.chooseReadReplica(i)
 		h = sim.hosts[i]
 	}
 	if o.consistency != 0 {
 		o.footprint, o.executedBefore = footprint, sim.checker.executedSoFar()
 		err = c.read(i, id, o, footprint)
 	} else {
-		err = h.node.Propose(sim.localTime(i), id, epaxos.Request{Payload: o.payload}, c.widen(footprint))
+		err = h.node.Propose(sim.localTime(i), id, epaxos.Request{Payload: o.payload}, c.widenFootprint(footprint))
 	}
 	if err != nil {
-		sim.report.Refused++
+		sim.report.RefusedRequests++
 		return false
 	}
 	o.host, h.requests[id] = h, o
@@ -148,7 +148,7 @@ func (c *client) recordSent(o *operation) {
 	c.inFlight++
 	c.history = append(c.history, o)
 	if hasUniqueValue(&o.op) {
-		c.sim.checker.executedAt[string(o.payload)] = requestPosition{}
+		c.sim.checker.positionByPayload[string(o.payload)] = requestPosition{}
 	}
 }
 
@@ -163,9 +163,9 @@ func (c *client) finish(o *operation, rest time.Duration) {
 
 // startConflictBurst starts clients that send requests for the same key to different replicas.
 func (sim *simulator) startConflictBurst(fault *activeFault) {
-	for i := range 2 + fault.Type%3 {
-		c := sim.newClient(randomStream(sim.options.Seed, streamWork, (fault.index+1)<<8|i))
-		c.conflictBurst, c.rank = fault, i
+	for i := range 2 + fault.MessageType%3 {
+		c := sim.newClient(randomStream(sim.options.Seed, streamWorkload, (fault.planIndex+1)<<8|i))
+		c.conflictBurst, c.indexInBurst = fault, i
 		sim.schedule(randomDuration(c.rand, 0, sim.setup.delayMax), c.nextRequests)
 	}
 	sim.markTriggered(fault)
@@ -179,10 +179,10 @@ func (c *client) chooseReplica() int {
 	switch {
 	case !c.sim.faultsActive: // the replica of a conflict burst may have been removed
 		return c.lastHost
-	case c.conflictBurst != nil && c.rank == 0:
-		return c.conflictBurst.A
-	case c.conflictBurst != nil && c.rank == 1:
-		return c.conflictBurst.B
+	case c.conflictBurst != nil && c.indexInBurst == 0:
+		return c.conflictBurst.HostA
+	case c.conflictBurst != nil && c.indexInBurst == 1:
+		return c.conflictBurst.HostB
 	default:
 		return c.lastHost
 	}
@@ -203,7 +203,7 @@ func (sim *simulator) maybeCancel(i int, id epaxos.ProposalID, o *operation) {
 		sim.checker.cancelled[string(o.payload)] = true
 		delete(h.requests, id)
 		o.client.removeFromHistory(o)
-		sim.report.Refused++
+		sim.report.RefusedRequests++
 		sim.requestsLeft++
 		o.client.finish(o, 0)
 	})
@@ -241,7 +241,7 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 			continue
 		}
 		if a.Unknown {
-			sim.report.Unknown++
+			sim.report.UnknownOutcomes++
 			sim.requestsLeft++
 			o.client.finish(o, sim.setup.thinkTime)
 			continue
@@ -254,14 +254,14 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 		sim.hashEvent(eventAnswer, i, a.Result)
 		if o.consistency == wire.Linearizable {
 			epoch := sim.checker.epoch(sim.checker.diskEpoch[i])
-			sim.failOn(epoch.orders.checkRead(i, o.footprint, o.executedBefore[epoch.record.Epoch]))
+			sim.failOn(epoch.orderChecker.checkRead(i, o.footprint, o.executedBefore[epoch.wireMembers.Epoch]))
 		}
 		if o.consistency == wire.Stale && a.AsOf > 0 {
-			o.required = sim.requiredVersions(&o.op, h.clock.simulatedTime(a.AsOf))
+			o.requiredVersions = sim.requiredVersions(&o.op, h.clock.simulatedTime(a.AsOf))
 		}
-		o.client.observe(i, o, &result, a.Token)
+		o.client.observeVersions(i, o, &result, a.Token)
 		o.result, o.hasResult, o.endedAt = result, true, sim.now
-		if at, executed := sim.checker.executedAt[string(o.payload)]; executed && at != (requestPosition{}) {
+		if at, executed := sim.checker.positionByPayload[string(o.payload)]; executed && at != (requestPosition{}) {
 			sim.checker.noteAcknowledged(at.id)
 		}
 		sim.report.Answered++
@@ -273,11 +273,11 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 // dispatchAnswer handles a response that does not belong to an operation in host.requests, and reports whether it has.
 func (sim *simulator) dispatchAnswer(i int, a *replica.Answer) bool {
 	h, id := sim.hosts[i], a.Proposal
-	if c := h.changes[id]; c != nil {
-		delete(h.changes, id)
+	if c := h.pendingChanges[id]; c != nil {
+		delete(h.pendingChanges, id)
 		sim.onReconfigureAnswer(i, c, a)
-	} else if h.snapshots[id] {
-		delete(h.snapshots, id)
+	} else if h.snapshotRequests[id] {
+		delete(h.snapshotRequests, id)
 		sim.answerSnapshot(i, a)
 	} else if c := h.polls[id]; c != nil {
 		delete(h.polls, id)
@@ -307,7 +307,7 @@ func (c *client) recordVersions(op *wire.Op, result *wire.Result) {
 
 // failRequests ends all requests at a crashed replica with an unknown outcome.
 func (sim *simulator) failRequests(h *host) {
-	sim.report.Unknown += len(h.requests)
+	sim.report.UnknownOutcomes += len(h.requests)
 	for _, c := range sim.clients {
 		for _, o := range c.history {
 			if o.host == h {
@@ -316,12 +316,12 @@ func (sim *simulator) failRequests(h *host) {
 		}
 	}
 	h.requests = map[epaxos.ProposalID]*operation{}
-	clear(h.changes)
+	clear(h.pendingChanges)
 	for _, e := range h.sessionRequests {
 		e.owner.opening = e.owner.opening && e.op.Kind != wire.SessionOpen
 	}
 	clear(h.sessionRequests)
-	clear(h.snapshots)
+	clear(h.snapshotRequests)
 	clear(h.tenantRequests)
 	h.failWatchers(sim)
 }

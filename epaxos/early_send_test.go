@@ -11,20 +11,20 @@ import (
 func TestS9FastPathAfterRestart(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")
-	c.hold = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	c.shouldHold = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
 	c.boot(1, nil)
 	c.gossipRounds(2)
 	first := c.put(0, "a")
-	if c.fast[first] {
+	if c.tookFastPath[first] {
 		t.Error("the first command knows what the restarted replica reports")
 	}
 	for _, key := range []string{"a", "b", "c"} {
-		if id := c.put(0, key); !c.fast[id] {
+		if id := c.put(0, key); !c.tookFastPath[id] {
 			t.Errorf("%v takes the slow path", id)
 		}
 	}
 	for i := range 3 {
-		if id := c.put(1, "d"); !c.fast[id] {
+		if id := c.put(1, "d"); !c.tookFastPath[id] {
 			t.Errorf("command %d of the restarted replica, %v, takes the slow path", i, id)
 		}
 	}
@@ -35,7 +35,7 @@ func TestS9FastPathAfterRestart(t *testing.T) {
 func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")
-	c.hold = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	c.shouldHold = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
 	c.boot(1, nil)
 	footprint := epaxos.Footprint{{Key: "x", Mode: epaxos.Read}}
 	for i := range 2 {
@@ -50,13 +50,13 @@ func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
 
 // proposeAndCrashBeforeSave lets a replica propose a command, send its PreAccept, and crash before the save.
 func (p *scriptedCluster) proposeAndCrashBeforeSave(at epaxos.ReplicaID, f epaxos.Footprint) {
-	p.proposed++
-	p.requests[uint64(p.proposed)] = &clientRequest{}
-	_ = p.at(at).Propose(p.now, p.proposed, epaxos.Request{Number: uint64(p.proposed)}, f)
-	ready := p.at(at).Ready()
+	p.lastProposal++
+	p.requests[uint64(p.lastProposal)] = &clientRequest{}
+	_ = p.host(at).Propose(p.now, p.lastProposal, epaxos.Request{Number: uint64(p.lastProposal)}, f)
+	ready := p.host(at).Ready()
 	for _, e := range ready.Messages {
 		if m, isPreAccept := e.Message.(epaxos.PreAccept); isPreAccept && m.ID.Slot == ready.EarlySlot {
-			p.failOn(p.at(at).disk.checkEarlySend(m))
+			p.failOn(p.host(at).disk.checkEarlySend(m))
 			p.failOn(p.votes.checkMessage(e))
 			p.inFlight = append(p.inFlight, e)
 		}
@@ -78,7 +78,7 @@ func TestS9LostSlotIsReportedAfterItsRecovery(t *testing.T) {
 			}
 		}
 		do("propose r1 w:a", "sees all")
-		p.proposeAndCrashBeforeSave(1, write("x"))
+		p.proposeAndCrashBeforeSave(1, writeFootprint("x"))
 		do("deliver PreAccept r1->r4", "silence", "start r1", "wait 50ms r1", "sees r1,r2,r3", "silence")
 		do("propose r2 w:x", "ask PreAccept r2->r1,r3", "silence", "kill r1,r2")
 		do("recover r5 2.1", "sees r3,r4,r5", "heal")

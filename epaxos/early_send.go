@@ -25,18 +25,19 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 
 // recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on it wait for this.
 func (r *Replica) recoverLostSlot() {
-	if r.lostSlot > r.decided[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
+	if r.lostSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
 		in := r.getOrCreate(r.members.ID(r.column, r.lostSlot), r.column)
 		r.scheduleTimeout(in)
 		r.considerRecovery(in)
 	}
 }
 
-// recordPeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has
+// notePeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has
 // executed them and did not know that they interfere. If the initial dependencies did not contain them from now on, no
 // command could take the fast path with this voter.
-func (r *Replica) recordPeerLostSlot(in *instance, from int, deps Dependencies) {
-	if slot := deps[from]; in.column == r.column && !in.initial.Covers(from, slot) && r.applied.Covers(from, slot) {
+func (r *Replica) notePeerLostSlot(in *instance, from int, deps Dependencies) {
+	if slot := deps[from]; in.column == r.column && !in.initialDeps.Covers(from, slot) &&
+		r.appliedPrefix.Covers(from, slot) {
 		r.peers[from].lostSlot = max(r.peers[from].lostSlot, slot)
 	}
 }

@@ -11,21 +11,21 @@ const (
 	pageSize = 1 << pageBits
 )
 
-type page [pageSize]*instance
+type instancePage [pageSize]*instance
 
 // tableColumn caches the pages that were used last, because almost all lookups are for recent slots.
 type tableColumn struct {
-	pages  map[Slot]*page
+	pages  map[Slot]*instancePage
 	recent [4]struct {
 		number Slot
-		page   *page
+		page   *instancePage
 	}
 }
 
 func newInstanceTable(columns int) instanceTable {
 	t := instanceTable{columns: make([]tableColumn, columns)}
 	for i := range t.columns {
-		t.columns[i].pages = map[Slot]*page{}
+		t.columns[i].pages = map[Slot]*instancePage{}
 	}
 	return t
 }
@@ -58,7 +58,7 @@ func (t *instanceTable) drop(column int, slot Slot) {
 	}
 }
 
-func (c *tableColumn) page(number Slot, create bool) *page {
+func (c *tableColumn) page(number Slot, create bool) *instancePage {
 	recent := &c.recent[number%Slot(len(c.recent))]
 	if recent.page != nil && recent.number == number {
 		return recent.page
@@ -68,7 +68,7 @@ func (c *tableColumn) page(number Slot, create bool) *page {
 		if !create {
 			return nil
 		}
-		p = new(page)
+		p = new(instancePage)
 		c.pages[number] = p
 	}
 	recent.number, recent.page = number, p

@@ -9,15 +9,15 @@ import (
 // L13). If we sent it again each time, the copies would use up the link, and no vote would get through any more.
 
 const (
-	// largeBytes is the size above which the time to send a command mainly depends on the bandwidth.
-	largeBytes = 64 << 10
+	// largeCommandBytes is the size above which the time to send a command mainly depends on the bandwidth.
+	largeCommandBytes = 64 << 10
 	// bandwidthMin is the lowest bandwidth that we expect, in bytes per second.
 	bandwidthMin = 64 << 10
 )
 
 // transferTime returns how much longer than a round trip it may take to send a command.
 func transferTime(c *Command) time.Duration {
-	if c == nil || c.Size() <= largeBytes {
+	if c == nil || c.Size() <= largeCommandBytes {
 		return 0
 	}
 	return time.Duration(c.Size()) * time.Second / bandwidthMin
@@ -61,7 +61,7 @@ const largeMessagesMax = 256
 func (r *Replica) suppressLargeResend(to int, m Message) bool {
 	message, command := largeMessageOf(m)
 	duration := transferTime(command)
-	if duration == 0 || r.ended { // after the end, we would get no reply to a Probe
+	if duration == 0 || r.epochEnded { // after the end, we would get no reply to a Probe
 		return false
 	}
 	p := &r.peers[to]

@@ -8,16 +8,16 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// protocol runs another protocol instead of EPaxos*. The network, disks, faults and clients are the same, and so are
-// most of the checks. We only skip those for the quorums and limits of EPaxos*. Messages are sent as opaque bytes in a
-// PreAccept, where the first byte is the type.
-type protocol struct {
+// baselineProtocol runs another protocol instead of EPaxos*. The network, disks, faults and clients are the same, and
+// so are most of the checks. We only skip those for the quorums and limits of EPaxos*. Messages are sent as opaque
+// bytes in a PreAccept, where the first byte is the type.
+type baselineProtocol struct {
 	newCore         func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error)
 	faultsTolerated int // how many replicas may be lost
 }
 
-// limit reduces f and e to what the protocol tolerates.
-func (o *protocol) limit(s *setup) {
+// limitTolerance reduces f and e to what the protocol tolerates.
+func (o *baselineProtocol) limitTolerance(s *setup) {
 	s.members.F = min(s.members.F, o.faultsTolerated)
 	s.members.E = min(s.members.E, epaxos.LargestE(s.members.N(), s.members.F))
 }
@@ -33,13 +33,13 @@ func payloadOf(m epaxos.Message) []byte {
 // faultTypeOf returns the type of a message for faults.
 func (sim *simulator) faultTypeOf(m epaxos.Message) messageType {
 	if body := payloadOf(m); sim.options.protocol != nil && len(body) > 0 {
-		return typePreAccept + messageType(body[0])%(messageTypes-typePreAccept)
+		return typePreAccept + messageType(body[0])%(protocolTypeCount-typePreAccept)
 	}
 	return typeOf(m)
 }
 
-// injectTruncated delivers the beginnings of messages again. The replica must drop them.
-func (sim *simulator) injectTruncated(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
+// injectCutOffMessages delivers the beginnings of messages again. The replica must drop them.
+func (sim *simulator) injectCutOffMessages(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
 	for _, m := range messages {
 		body := payloadOf(m)
