@@ -17,8 +17,8 @@ import (
 // reaches the command's leader too late. The command then also needs the round trip to the nearest slow quorum. In both
 // cases, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
 type conflictModel struct {
-	share                    float64 // of requests that use the shared key
-	rate                     float64 // of these requests, in each region, per millisecond
+	share                    float64 // fraction of requests that use the shared key
+	rate                     float64 // requests on the shared key, per region and millisecond
 	fastLatency, slowLatency []float64
 	oneWay                   [][]float64 // one-way delays
 	conflictWindow           [][]float64 // [i][j]: how long after i sends, a command of j can still reach i's quorum first

@@ -225,7 +225,7 @@ func skewReport(o *Options, results []measure.Result) report.Report {
 // parameterSweep describes a report on one parameter.
 type parameterSweep struct {
 	title, intro string
-	parameter    string // of the parameter
+	parameter    string // name of the parameter
 	value        func(*measure.Result) string
 }
 

@@ -23,8 +23,8 @@ func movingKeyPoints(o *Options) ([]measure.Point, error) {
 // demandMove describes the response times of a region while it has the demand.
 type demandMove struct {
 	site         string
-	median       float64 // milliseconds
-	settlingTime float64 // seconds until the medians of the time line stay within 10 % of that
+	median       float64
+	settlingTime float64 // time until the medians of the time line stay within 10 % of the overall one
 }
 
 func demandMoves(r *measure.Result) []demandMove {

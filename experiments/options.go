@@ -14,7 +14,7 @@ import (
 
 // Options configures an experiment. Defaults returns the values to start from.
 type Options struct {
-	Name      string // of the experiment
+	Name      string // name of the experiment
 	Protocols string
 	Replicas  []int
 	Conflicts []float64
@@ -33,7 +33,7 @@ type Options struct {
 	Emulation measure.Emulation
 	Tuning    measure.Tuning
 	SlowBy    time.Duration
-	Clients   []int // only for the experiment scale
+	Clients   []int // numbers of clients, only for the experiment scale
 	Workers   int   // concurrent runs in virtual time
 	// If Real is set, each point is run on real replicas instead of in virtual time, one after the other. In this case,
 	// Emulation.Sync and Emulation.CPU must be zero. If Both is set as well, each point is run in both modes.
@@ -41,7 +41,7 @@ type Options struct {
 	Both     bool
 	Out      string
 	Version  string
-	Progress io.Writer // nil disables it
+	Progress io.Writer // receives the progress bar; nil disables it
 	Terminal io.Writer
 }
 

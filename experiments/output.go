@@ -131,7 +131,7 @@ func csvCell(v reflect.Value) string {
 
 func formatFloat(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// progressBar is a progress bar.
+// progressBar shows on the terminal how many runs have finished.
 type progressBar struct {
 	out   io.Writer
 	total int

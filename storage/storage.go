@@ -123,7 +123,7 @@ type Write struct {
 // Usage is the disk usage of a store.
 type Usage struct {
 	DiskBytes  uint64 // allocated blocks of the data directory
-	FreeBytes  uint64 // available on its file system
+	FreeBytes  uint64 // space available on its file system
 	GroupFirst uint64
 	GroupLast  uint64
 	// Held is the group whose state is held, or 0. HeldBytes is the amount of data that was saved since then, or since

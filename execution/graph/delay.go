@@ -10,9 +10,9 @@ import (
 // Delay says which missing instances a committed command had to wait for, one after the other. An instance is missing
 // while it is unknown or undecided.
 type Delay struct {
-	Instances int               // how many
-	Longest   []Wait            // those that have delayed the command most, at most longestWaitsMax
-	Current   epaxos.InstanceID // the one that it waits for now, or zero
+	Instances int               // number of missing instances so far
+	Longest   []Wait            // the waits that have delayed the command most, at most longestWaitsMax
+	Current   epaxos.InstanceID // the instance that the command waits for now, or zero
 	since     time.Duration     // when it began to wait for Current
 	lastWait  Wait
 }
@@ -94,7 +94,7 @@ func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
 			break
 		}
 		current = v.delay.Current
-		if 2*(g.now-v.delay.since) > g.now-d.since { // see inheritCause
+		if 2*(g.now-v.delay.since) > g.now-d.since { // as in inheritCause, the longer part of the wait counts
 			d.Current = current
 		}
 	}

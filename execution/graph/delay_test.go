@@ -75,7 +75,7 @@ func TestDelayOfAChain(t *testing.T) {
 	}
 }
 
-// The same holds if the two commands depend on each other.
+// If two commands depend on each other, both report the instance that has delayed them most.
 func TestDelayOfAComponent(t *testing.T) {
 	s := newGraphTest(t)
 	s.learn(1, 1, "x")

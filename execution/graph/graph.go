@@ -31,7 +31,7 @@ type Graph struct {
 	blockers []*vertex            // undecided vertices that others wait for; may also contain committed ones
 	pending  int
 
-	current        []Vertex // what is left of the component that is being executed
+	current        []Vertex // the rest of the component that is being executed
 	ready          []Vertex // the ordered components after it
 	componentSizes []int    // size of each component in ready, starting at index nextComponent
 	nextComponent  int
@@ -50,7 +50,7 @@ type vertex struct {
 	column            int
 	command           *epaxos.Command
 	deps              epaxos.Dependencies
-	keys              []*keyEntry  // one for each access; nil if wide
+	keys              []*keyEntry  // one entry for each access; nil if wide
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
 	state             vertexState
 	wide              bool // accesses a range or everything
@@ -65,7 +65,7 @@ type vertex struct {
 	resolvedCount int // how often the vertex has stopped being missing
 	delay         *Delay
 
-	index, lowLink int32 // of the current search
+	index, lowLink int32 // Tarjan's numbers in the current search
 }
 
 type vertexState uint8

@@ -243,8 +243,8 @@ type orderChecker struct {
 	known     []bool
 	committed []bool
 	indexOf   map[epaxos.InstanceID]int // index of each instance
-	order     []int                     // in execution order, without no-ops
-	marked    []bool                    // returned by TakeExecuted
+	order     []int                     // indexes of instances in execution order, without no-ops
+	marked    []bool                    // whether TakeExecuted has returned each instance
 }
 
 func newOrderChecker(h *history) *orderChecker {
@@ -378,7 +378,7 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 	}
 }
 
-// This is the same test with components of dozens of instances.
+// The order must not depend on the arrival either if components have dozens of instances.
 func TestOrderOfLargeHistories(t *testing.T) {
 	for _, seed := range seeds(12, 60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -99,7 +99,7 @@ type scriptRunner struct {
 	graph    *Graph
 	known    map[epaxos.InstanceID]*epaxos.Command // initial commands; nil for a no-op without one
 	decided  map[epaxos.InstanceID]decision
-	arrivals []epaxos.InstanceID // in order of arrival
+	arrivals []epaxos.InstanceID // instances in order of arrival
 	executed []epaxos.InstanceID
 	paused   bool
 }

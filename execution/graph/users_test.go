@@ -7,7 +7,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule X13.
+// The commands of different users must be executed in turns (rule X13).
 func TestUsersTakeTurns(t *testing.T) {
 	g := New(threeVoters())
 	commit := func(replica, slot int, key string, deps epaxos.Dependencies, users ...string) {

@@ -12,8 +12,8 @@ type expiry struct {
 	// stamp is the version that the key had when its expiry was set. Additions have no agreed order, so for them it is
 	// the version after the first one, whether or not that one had a TTL (rule E3).
 	stamp    uint64
-	ttl      uint64 // in milliseconds; 0 if the key does not expire
-	deadline uint64 // see wire.Expiry
+	ttl      uint64 // time to live in milliseconds; 0 if the key does not expire
+	deadline uint64 // end of the TTL by the client's clock, see wire.Expiry
 	fromAdd  bool   // ttl is from an addition
 }
 
@@ -102,7 +102,8 @@ func (Machine) SetsTTL(payload []byte) bool {
 	return err == nil && maskTTLs(&op)
 }
 
-// RequestChecksum implements summer. A client that builds a request again gets other times from its clock.
+// RequestChecksum implements execution.Checksummer. A client that builds a request again gets other times from its
+// clock.
 func (Machine) RequestChecksum(payload []byte) uint32 {
 	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
 		payload = wire.AppendOp(nil, &op)

@@ -276,7 +276,7 @@ func (e *executor) attachToLeases(ops []wire.Op) bool {
 // evaluate reports whether a condition is true. known is false if it could not be determined within the limits.
 func (e *executor) evaluate(c *wire.Compare) (holds, known bool) {
 	if c.Target == wire.CompareCount {
-		escaping, compare := *e, *c // see applyRange
+		escaping, compare := *e, *c // only the copies escape to the heap, as in applyRange
 		holds, known = escaping.evaluateCount(&compare)
 		*e = escaping
 		return holds, known

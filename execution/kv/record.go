@@ -35,8 +35,8 @@ type record struct {
 	found   bool
 	version uint64 // 0 if the key never existed
 	value   []byte
-	size    int              // of the value; only set by executor.head
-	lease   epaxos.SessionID // zero if there is none
+	size    int              // length of the value; only set by executor.getHead
+	lease   epaxos.SessionID // zero if the key has no lease
 	expiry  expiry
 }
 

@@ -12,16 +12,16 @@ import (
 // number in this file requires a new format level.
 
 const (
-	scanCost    = 2 << 10 // for starting a scan
-	scanKeyCost = 64      // for each key of a scan, besides its length
-	recordCost  = 64      // for deleting a record that has its own key
+	scanCost    = 2 << 10 // bytes charged for starting a scan
+	scanKeyCost = 64      // bytes charged for each key of a scan, besides its length
+	recordCost  = 64      // bytes charged for deleting a record that has its own key
 )
 
 // Budgets determines how many bytes a request may use. It must be the same on all replicas.
 type Budgets struct {
-	Command int // at the first attempt: divided between the requests of a command
-	Request int // at the first attempt: for each request, besides four times its payload
-	Max     int // at the last attempt
+	Command int // bytes at the first attempt: divided between the requests of a command
+	Request int // bytes at the first attempt: for each request, besides four times its payload
+	Max     int // bytes at the last attempt
 }
 
 // DefaultBudgets returns the budgets of production.
@@ -125,9 +125,9 @@ type undoLog struct {
 	active bool
 	writes []undoRecord
 	usage  []usageChange
-	timers []wire.Timer // reported at the commit
+	timers []wire.Timer // changed timers, which are reported if the request is not undone
 
-	dirty, pendingBytes, changes int // before the request
+	dirty, pendingBytes, changes int
 }
 
 // undoRecord is an entry before a write.

@@ -34,7 +34,7 @@ func (s *State) Scan(space epaxos.Space, from, to string, visit func(key string,
 type scanEntry struct {
 	key    string
 	head   []byte // at least HeadBytes of the value, or all of it
-	length int    // of the whole value
+	length int    // size of the whole value
 	load   func() ([]byte, error)
 }
 

@@ -74,7 +74,7 @@ type Result struct {
 // attempt is one execution of a request.
 type attempt struct {
 	*epaxos.Request
-	footprint epaxos.Footprint // of its command
+	footprint epaxos.Footprint // footprint of the whole command
 	budget    int
 }
 

@@ -68,15 +68,15 @@ type State struct {
 	budgets   Budgets
 	undo      undoLog
 	view      view
-	entries   map[string]*cacheEntry // by storage key
-	keyBuffer []byte                 // buffer
+	entries   map[string]*cacheEntry // cached and unsaved entries, by storage key
+	keyBuffer []byte                 // reused by storageKey
 
-	windows map[epaxos.SessionID]*recordWindow // of the sessions that we have used
-	history epaxos.History                     // see SetHistory
-	users   map[string]*wire.User              // whose rights we have read
+	windows map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
+	history epaxos.History                     // the cluster's history; sessions of other ones are not usable
+	users   map[string]*wire.User              // cached rights, by user name
 	usage   usage
 
-	dirty        []*cacheEntry // in the order of their first write
+	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
 	pendingBytes int
 	saving       []*cacheEntry
 	unsavedCopy  Unsaved // copies of dirty and saving; nil after a change
@@ -86,9 +86,9 @@ type State struct {
 	cacheBytesMax int
 
 	recordsChanges bool
-	changes        []execution.Change              // since the last TakeChanges
-	onTimer        func(user string, t wire.Timer) // see OnTimer
-	sender         string                          // see OnTimer
+	changes        []execution.Change              // changes of keys since the last TakeChanges
+	onTimer        func(user string, t wire.Timer) // called when a timer changes; may be nil
+	sender         string                          // user of the request that was executed last
 
 	recordedBytes     int // by how many bytes the current request has grown the records of its session
 	work              uint64
@@ -100,9 +100,9 @@ type State struct {
 //
 // Invariant: an entry is in dirty, in saving, or in both. Otherwise it is in the ring of clean entries.
 type cacheEntry struct {
-	key          string // including the space
+	key          string // storage key, which begins with the space
 	value        []byte // in a clean entry, this may be only the head
-	length       int    // of the whole value
+	length       int    // size of the whole value
 	found        bool
 	dirty        bool // written since the last TakeWrites
 	saving       bool // not saved yet

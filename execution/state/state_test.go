@@ -368,7 +368,7 @@ func TestStateAgreesWithAMap(t *testing.T) {
 	})
 }
 
-// checkCacheEntries checks the invariant of entry, and the sizes.
+// checkCacheEntries checks the invariant of cacheEntry, and the sizes.
 func checkCacheEntries(t *rapid.T, s *State) {
 	clean, pending, known := 0, 0, len(s.dirty)
 	for c := s.lru.older; c != &s.lru; c = c.older {

@@ -17,8 +17,8 @@ type usage struct {
 	upToDate      bool // the counters match the users
 	byPrefix      map[string]*prefixUsage
 	byUser        map[string][]*prefixUsage
-	prefixLengths []int          // of the prefixes, ascending
-	incomplete    []*prefixUsage // those that are not complete
+	prefixLengths []int          // lengths of the prefixes, ascending
+	incomplete    []*prefixUsage // counters that do not cover their whole prefix yet
 }
 
 // prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before next.

@@ -16,7 +16,7 @@ type emptyReader struct{}
 func (emptyReader) Get([]byte) ([]byte, bool, error)                  { return nil, false, nil }
 func (emptyReader) Scan(_, _ []byte, _ func(_, _ []byte) error) error { return nil }
 
-// Keys change before, behind and at the position of the measurement.
+// The usage must be exact even if keys change before, behind and at the position that the measurement has reached.
 func TestUsageIsExact(t *testing.T) {
 	s, random := New(emptyReader{}), rand.New(rand.NewPCG(1, 1))
 	sizes, want := map[string]int64{}, int64(0)

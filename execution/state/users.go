@@ -17,7 +17,7 @@ const usersBytesMax = 512 << 10
 // The rights of users (section U of docs/protocol.md) are part of the applied state, so all replicas deny the same
 // requests.
 
-// unrestricted is used for requests without a name, which the service itself sends.
+// unrestricted is used for requests without a user name, which the service itself sends.
 var unrestricted = wire.User{Admin: true}
 
 // User returns the rights of a user. They must not be modified.

@@ -47,7 +47,7 @@ func TestPermits(t *testing.T) {
 	})
 }
 
-// allStrings returns all words of up to most letters.
+// allStrings returns all words of up to maxLength letters.
 func allStrings(letters string, maxLength int) []string {
 	all := []string{""}
 	for from := 0; len(all[from]) < maxLength; from++ {

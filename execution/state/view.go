@@ -23,8 +23,8 @@ type view struct {
 	expirer      execution.Expirer // machine, if its keys can expire
 	footprint    epaxos.Footprint
 	sortedKeys   []epaxos.Access // the keys of the state machine in a large footprint, sorted
-	budget, used int             // bytes
-	err          error           // the first error; all later accesses are ignored
+	budget, used int
+	err          error // the first error; all later accesses are ignored
 }
 
 var _ execution.View = (*view)(nil)
@@ -127,7 +127,8 @@ func (v *view) DeleteWithTombstone(key string, tombstone []byte) {
 	}
 }
 
-// Merge does not charge the value, because its size depends on the order of the changes (rule X7).
+// Merge implements execution.View. Only the key and the operand count towards the budget. The size of the value depends
+// on the order of the merges, so replicas would count it differently (rule X7).
 func (v *view) Merge(key string, operand []byte) (ok bool) {
 	c := v.load(key, accessMerge)
 	if c == nil {

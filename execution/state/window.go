@@ -15,8 +15,8 @@ import (
 // write to the keys of the session.
 type recordWindow struct {
 	session     wire.Session
-	standalone  numberSet // with a record in its own key
-	packed      numberSet // with a record in a pack
+	standalone  numberSet // numbers with a record in its own key
+	packed      numberSet // numbers with a record in a pack
 	notExecuted numberSet // subset of both: settled before they were executed
 }
 

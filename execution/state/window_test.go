@@ -54,7 +54,7 @@ type sessionModel struct {
 	id      epaxos.SessionID
 	floor   uint64
 	records map[uint64]wire.SessionRecord
-	values  map[uint64]string // written by its requests
+	values  map[uint64]string // the value that each request writes, by number
 }
 
 // modelTest tests several sessions. Each request swaps the value of the same key, using values of different sizes.
@@ -63,7 +63,7 @@ type modelTest struct {
 	r      *rand.Rand
 	disk   mapStore
 	models []*sessionModel
-	ids    []epaxos.SessionID // including ended sessions
+	ids    []epaxos.SessionID // all sessions, including ended ones
 	value  string             // the current value of the key
 }
 

@@ -17,8 +17,8 @@ type Outcome struct {
 	Measured    time.Duration
 	Interrupted bool
 	Total       Stats
-	Regions     []Stats          // in the order of Config.Regions
-	Kinds       map[string]Stats // by operation; contains only those with responses
+	Regions     []Stats          // one entry per region, in the order of Config.Regions
+	Kinds       map[string]Stats // statistics by kind of operation, for the kinds with responses
 	Failures    map[Failure]int  // operations without a response
 	SendDelay   measure.Latency  // delay between due and sent, in milliseconds
 	Seconds     []SecondStats
@@ -30,15 +30,15 @@ type Outcome struct {
 type Stats struct {
 	Name              string
 	Begun             int
-	Answered          int                     // executed, at any time
+	Answered          int                     // operations that were executed, at any time
 	ResponsesInWindow int                     // responses in the measured time, including those to earlier requests
 	Applied           int                     // no response, but it took effect
 	Refused           int                     // no response, and no effect
 	Unknown           int                     // no response, and the effect is unknown
-	Commands          int                     // answered, and needed an instance
-	Fast              int                     // of these, on the fast path
+	Commands          int                     // answered operations that needed an instance
+	Fast              int                     // commands that took the fast path
 	Gap               time.Duration           // longest time without a response in the measured time
-	GapAt             time.Duration           // its start, relative to that of the measured time
+	GapAt             time.Duration           // start of that gap, relative to the start of the measured time
 	Latency           *hdrhistogram.Histogram // response times in microseconds
 }
 

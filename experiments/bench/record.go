@@ -75,7 +75,7 @@ type recorder struct {
 	gapAt             time.Duration
 	inFlight          int
 
-	recent       *hdrhistogram.Histogram // since the last call of takeRecent
+	recent       *hdrhistogram.Histogram // latencies since the last call of takeRecent
 	recentErrors int
 }
 

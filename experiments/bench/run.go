@@ -29,7 +29,7 @@ type Region struct {
 
 // Config configures a run.
 type Config struct {
-	Load     workload.Load // of each region
+	Load     workload.Load // load of each region
 	Regions  []Region
 	Start    time.Time     // when the warm-up begins; zero means now
 	Warmup   time.Duration // operations that are due earlier are not measured
@@ -58,7 +58,7 @@ type runner struct {
 	Config
 	regions  []*region
 	clients  sync.WaitGroup
-	inFlight sync.WaitGroup // operations
+	inFlight sync.WaitGroup // operations in progress
 }
 
 // region is a Region with its measurements.

@@ -21,7 +21,7 @@ type Answer struct {
 	Outcome clients.Outcome // whether the operation took effect
 	Command bool            // the operation needed an instance, so Fast is valid
 	Fast    bool
-	Result  wire.Result // of the state machine, if the operation was executed
+	Result  wire.Result // result of the state machine, if the operation was executed
 	// Resolve looks up an unknown outcome. It is nil if that is impossible.
 	Resolve func(context.Context) (clients.Outcome, error)
 }

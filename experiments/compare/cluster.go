@@ -18,7 +18,7 @@ import (
 // A cluster is one side of the comparison.
 type cluster struct {
 	name  string
-	index int // in scenario.results
+	index int // index in scenario.results
 	dir   string
 	pids  []int
 	// connect returns a new connection to one member. If noSession is set, it has no session.

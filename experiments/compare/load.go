@@ -20,9 +20,9 @@ import (
 type kind int
 
 const (
-	put  kind = iota // random keys, for a certain time
-	fill             // each key once
-	scan             // all keys of fill
+	put  kind = iota // writes random keys, for a certain time
+	fill             // writes each key once
+	scan             // reads all keys of fill
 	idle
 	watch // each client receives all writes; an operation is one event
 )
@@ -31,14 +31,14 @@ const (
 type scenario struct {
 	name            string
 	kind            kind
-	members         int // 0 is three
+	members         int // 0 means three
 	clients         int
-	connections     int  // to one member each; 0 is one per client, but at most 100
-	value           int  // bytes
+	connections     int // each connects to one member; 0 means one per client, but at most 100
+	value           int
 	backgroundBytes int  // size of the values that one more client puts, ten times per second
-	keys            int  // 0 is 100,000
+	keys            int  // 0 means 100,000
 	noSession       bool // without sessions, so that a write may take effect twice, as with etcd
-	firstRoundOnly  bool // not in each round
+	firstRoundOnly  bool
 
 	results [2][]measurement // ours, etcd's
 }
@@ -50,7 +50,7 @@ type measurement struct {
 	count   int // successful operations
 	latency measure.Latency
 	failed  int
-	failure string // the first one
+	failure string
 	used    usage
 }
 
@@ -120,7 +120,7 @@ type load struct {
 
 	mu      sync.Mutex // guards the fields below while clients are running
 	failed  int
-	failure string // the first one
+	failure string
 }
 
 func (l *load) recordFailure(err error) {
@@ -151,8 +151,8 @@ func (l *load) prepare(ctx context.Context, warmUp time.Duration) error {
 
 const (
 	pacedPrefix        = "w"
-	backgroundInterval = 100 * time.Millisecond // between puts beside the measured ones
-	watchedInterval    = 5 * time.Millisecond   // between puts of watched keys
+	backgroundInterval = 100 * time.Millisecond // time between puts beside the measured ones
+	watchedInterval    = 5 * time.Millisecond   // time between puts of watched keys
 	fillTimeout        = 24 * time.Hour
 )
 

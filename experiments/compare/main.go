@@ -24,9 +24,9 @@ import (
 )
 
 type options struct {
-	epaxos, etcd string // programs
+	epaxos, etcd string // paths of the programs
 	baseline     string // if set, this program of ours replaces etcd
-	members      int    // of the current clusters
+	members      int    // size of the current clusters
 	dir          string
 	port         int
 	length       time.Duration

@@ -52,7 +52,7 @@ func (p *processes) stop() {
 
 // usage contains the resources that all members of a cluster have used since they were started.
 type usage struct {
-	cpu     float64 // seconds
+	cpu     float64
 	memory  float64 // resident bytes at this moment
 	written float64 // bytes that anybody has written to the disk
 }

@@ -32,18 +32,18 @@ const (
 type Options struct {
 	Replicas int           // 3, 5 or 7
 	Duration time.Duration // length of the measured window
-	Clients  int           // per region
+	Clients  int           // clients per region
 	Conflict float64       // percentage of operations that use one key shared by all regions
 	Writes   float64       // percentage of puts; the other operations are gets
 	RTT      string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
-	Kill     *Kill         // nil disables it
+	Kill     *Kill         // the replica to crash, or nil
 	Verify   bool          // check that the history is linearizable and that all replicas have the same state
 	Keep     bool          // keep the cluster running after the report, until the context ends
 	JSON     string        // file for the report, if not empty
 	Trace    string        // file for all messages and records of the replicas, if not empty
-	Seed     uint64        // for the operations and the emulated network
-	Version  string        // of the program; part of the report
-	Out      io.Writer     // progress and tables
+	Seed     uint64        // seed for the operations and the emulated network
+	Version  string        // version of the program; part of the report
+	Out      io.Writer     // receives progress and tables
 }
 
 // Kill specifies which replica crashes, and when.

@@ -12,12 +12,12 @@ import (
 // Report is the result of a run. It is also written to Options.JSON.
 type Report struct {
 	Replicas int      `json:"replicas"`
-	Regions  []Region `json:"regions"` // in the order of the profile
+	Regions  []Region `json:"regions"` // one entry per site of the profile
 
 	TotalOps   int     `json:"total_ops"`
 	Throughput float64 `json:"throughput"` // operations that started in the window, per second
-	Errors     int     `json:"errors"`     // in regions whose replica was not killed
-	MaxGapMS   float64 `json:"max_gap_ms"` // in regions whose replica was not killed
+	Errors     int     `json:"errors"`     // errors in regions whose replica was not killed
+	MaxGapMS   float64 `json:"max_gap_ms"` // longest gap in those regions
 	// CPUMicrosPerOp is the processor time of the whole process, including replicas and clients.
 	CPUMicrosPerOp float64 `json:"cpu_us_per_op"`
 
@@ -31,7 +31,7 @@ type Report struct {
 	HistoryOps  int      `json:"history_ops"`  // checked operations and keys
 	HistoryKeys int      `json:"history_keys"`
 	Version     string   `json:"version"`
-	Problems    []string `json:"problems,omitempty"` // full sentences
+	Problems    []string `json:"problems,omitempty"` // each problem is a full sentence
 	Error       string   `json:"error,omitempty"`    // why the run failed
 }
 
@@ -56,7 +56,7 @@ type Region struct {
 type Settings struct {
 	RTT        string  `json:"rtt"`
 	DurationMS float64 `json:"duration_ms"`
-	Clients    int     `json:"clients"` // per region
+	Clients    int     `json:"clients"` // clients per region
 	Conflict   float64 `json:"conflict"`
 	Writes     float64 `json:"writes"`
 	Kill       string  `json:"kill,omitempty"`

@@ -42,7 +42,7 @@ type run struct {
 	origin       time.Time
 	tracer       *tracer // nil without a trace
 	cluster      *loopback.Cluster
-	clients      []*clients.Client // by region
+	clients      []*clients.Client // one client per region
 	recorder     *history.Recorder // nil without verification
 	pageListener net.Listener      // serves the live page
 	outcome      *bench.Outcome    // nil until the load has ended

@@ -29,8 +29,8 @@ const (
 type run struct {
 	point   *measure.Point
 	cluster *loopback.Cluster
-	clients []*clients.Client // by region; nil for regions without clients
-	probes  []*probe          // by replica
+	clients []*clients.Client // one client per region; nil for regions without load
+	probes  []*probe          // one probe per replica
 
 	mu      sync.Mutex // guards the fields below, and the meter
 	meter   *measure.Meter

@@ -22,12 +22,12 @@ type region struct {
 
 	// The state of an open loop. Only its goroutine uses it.
 	arrivals int
-	due      time.Duration // of the current request
+	due      time.Duration // when the current request is due
 
 	// Guarded by run.mu.
 	stopped bool
-	waiting map[string][]*call          // sent but not received by the replica, by payload
-	calls   map[epaxos.ProposalID]*call // received by the replica
+	waiting map[string][]*call          // requests sent but not received by the replica, by payload
+	calls   map[epaxos.ProposalID]*call // requests received by the replica
 }
 
 // call is a request in progress.

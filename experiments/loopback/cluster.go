@@ -24,8 +24,8 @@ const listenAddr = "127.0.0.1:0"
 // Options configures a cluster.
 type Options struct {
 	Replicas  int
-	Profile   *wan.Profile         // with one site for each replica; nil disables the emulation
-	Seed      uint64               // for the emulated network
+	Profile   *wan.Profile         // round trips, with one site for each replica; nil disables the emulation
+	Seed      uint64               // seed for the emulated network
 	F, E      *int                 // nil selects the default
 	Configure func(*server.Config) // can change the configuration of a replica before it starts; may be nil
 }
@@ -38,7 +38,7 @@ type Cluster struct {
 	Replicas       []*server.Server
 	SuspectTimeout time.Duration // how long a replica can be silent before it is suspected
 
-	dir           string // temporary
+	dir           string // temporary directory of all replicas
 	clientProfile profile.Profile
 	options       Options
 
@@ -84,7 +84,7 @@ func WithClientSites(p *wan.Profile) wan.Profile {
 func (c *Cluster) open(replicas int) error {
 	conns := make([]net.PacketConn, 0, replicas)
 	defer func() {
-		for _, conn := range conns { // that were not passed to a replica
+		for _, conn := range conns { // close the sockets that were not passed to a replica
 			conn.Close() // nothing was sent
 		}
 	}()

@@ -11,7 +11,7 @@ type Meter struct {
 	point         *Point
 	from, to      time.Duration
 	crashAt       time.Duration
-	crashedColumn int // column, or -1
+	crashedColumn int // column of the crashed site, or -1
 
 	regions           []regionMeter
 	commits           int // responses whose commit was measured
@@ -20,7 +20,7 @@ type Meter struct {
 	waitingCommits    int // responses that had to wait for dependencies
 	depsMax           int
 	epaxosCommits     int
-	components        int // of one replica
+	components        int // components that the first replica has executed
 	componentSizeSum  int
 	componentMax      int
 	messages          int
@@ -36,20 +36,20 @@ type Meter struct {
 type regionMeter struct {
 	begun, unanswered, refused int
 	commit, execution          []time.Duration
-	lastResponse               time.Duration // of the last response
+	lastResponse               time.Duration
 	longestGap                 time.Duration // longest time between responses
 }
 
 // Call is a request in progress.
 type Call struct {
-	Column   int // of its region
+	Column   int // column of the client's region
 	SentAt   time.Duration
 	Measured bool
 }
 
 // Commit describes how a request was committed.
 type Commit struct {
-	Fast bool // by a fast quorum
+	Fast bool // decided by a fast quorum
 	Deps int  // interfering instances that were not executed at that time; -1 for other protocols
 }
 

@@ -17,7 +17,7 @@ type Probe struct {
 
 	members epaxos.Membership
 	index   *deps.Index
-	led     map[epaxos.InstanceID]epaxos.Led // committed, but not passed to the graph yet
+	led     map[epaxos.InstanceID]epaxos.Led // own commands that are committed, but not passed to the graph yet
 }
 
 // Attach sets NewCore and WrapCore of a node. Of core, the caller must set Rand, Limits and Timing.

@@ -12,7 +12,7 @@ import (
 
 // Protocol is a protocol with its parameters.
 type Protocol struct {
-	Name   string // as in a list of protocols, including parameters
+	Name   string // the name as in a list of protocols, including parameters
 	Family string // epaxos, basicpaxos, multipaxos, flexiblepaxos, fastpaxos
 	F, E   int    // only for EPaxos*
 	Accept int    // phase-2 quorum of Flexible Paxos

@@ -64,8 +64,8 @@ type Result struct {
 	SyncBytes       *float64   `json:"saved_bytes_per_command"` // only in virtual time
 	BusiestMessages float64    `json:"busiest_replica_messages_per_command"`
 	Regions         []Region   `json:"regions"`
-	CommitCDF       []float64  `json:"commit_cdf_ms"`    // at the Quantiles
-	ExecCDF         []float64  `json:"execution_cdf_ms"` // at the Quantiles
+	CommitCDF       []float64  `json:"commit_cdf_ms"`    // latencies at the Quantiles
+	ExecCDF         []float64  `json:"execution_cdf_ms"` // latencies at the Quantiles
 	CrashS          float64    `json:"crash_s"`
 	TimeLine        []TimeLine `json:"time_line,omitempty"`
 	CPU             *float64   `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
@@ -96,7 +96,7 @@ type Region struct {
 	Unanswered int     `json:"unanswered"`
 	Commit     Latency `json:"commit_ms"`
 	Execution  Latency `json:"execution_ms"`
-	GapMS      float64 `json:"longest_gap_ms"` // between two responses
+	GapMS      float64 `json:"longest_gap_ms"` // longest time between two responses
 }
 
 // TimeLine is the time line of a region, in intervals of TimeLineStep.

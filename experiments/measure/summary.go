@@ -104,10 +104,10 @@ func newResult(p *Point) Result {
 
 // Cost contains the resources that were used in the measured time by a run on real replicas.
 type Cost struct {
-	Bytes uint64        // between replicas
+	Bytes uint64        // bytes sent between replicas
 	Syncs uint64        // saved groups
-	CPU   time.Duration // of this process
-	Wall  time.Duration // of the whole run
+	CPU   time.Duration // processor time of this process
+	Wall  time.Duration // duration of the whole run
 }
 
 // RealResult returns the Result of a run on real replicas.

@@ -20,14 +20,14 @@ import (
 type Adapter struct {
 	config           Config
 	core             Core
-	saved            []Record // from before the restart, until Restored
+	saved            []Record // records from before the restart, until Restored
 	startNumber      uint32   // number of this start, after Restored
-	startNumberSaved bool     // it has been returned by Ready
+	startNumberSaved bool     // Ready has returned the record with startNumber
 	hasProposed      bool     // this start may have created command IDs, so its number must be saved
 
 	executedCount epaxos.Slot                // number of commands that the log has executed
-	fast          map[epaxos.ProposalID]bool // decided by a fast quorum, not executed; by first proposal
-	chosen        []Chosen                   // from the last Ready
+	fast          map[epaxos.ProposalID]bool // unexecuted commands that a fast quorum decided, by first proposal
+	chosen        []Chosen                   // decisions from the last Ready
 	stats         epaxos.Stats
 
 	postponedReads []epaxos.ProposalID // reads that wait to be proposed

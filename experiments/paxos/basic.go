@@ -20,7 +20,7 @@ type attempt struct {
 	slot    *slot
 	ballot  Ballot
 	replies columnSet
-	highest Round // of the votes reported
+	highest Round // highest round of the votes reported
 	entry   Entry // the value of that vote, or our own commands
 	sentAt  time.Duration
 }

@@ -70,7 +70,7 @@ type Config struct {
 	StartNumber        uint32             // number of this start of the replica; it must be unique
 	Succession         []epaxos.ReplicaID // order in which replicas become leader; for Multi and Fast
 	Quorums            Quorums
-	Rand               *rand.Rand // for timeouts
+	Rand               *rand.Rand // randomizes timeouts
 	Limits             Limits
 	Timing             Timing
 	AllowUnsafeQuorums bool // allow quorums that do not intersect, so that tests can provoke violations
@@ -88,10 +88,10 @@ func DefaultLimits() Limits { return Limits{InFlight: 1024, Pack: 32, Queue: 163
 
 // Timing contains timeouts. They affect progress but not safety.
 type Timing struct {
-	Resend      time.Duration // until we repeat an unanswered message
-	Fetch       time.Duration // between requests for missing decisions
+	Resend      time.Duration // time until we repeat an unanswered message
+	Fetch       time.Duration // time between requests for missing decisions
 	Stagger     time.Duration // additional delay of each next replica in the succession before it becomes a candidate
-	Gossip      time.Duration // between heartbeats
+	Gossip      time.Duration // time between heartbeats
 	Backoff     time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
 	VoteTimeout time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
 }
@@ -109,8 +109,8 @@ type Record struct {
 	Slot           Slot
 	Promised       Ballot
 	Voted          bool
-	Round          Round // of the vote
-	Entry          Entry // that was voted for or, if Decided, decided
+	Round          Round // round of the vote
+	Entry          Entry // the value that was voted for or, if Decided, decided
 	EntryUnchanged bool  // Entry equals that of an earlier record of the slot, so we do not write it again
 	Decided        bool
 }
@@ -127,7 +127,7 @@ type Execution struct {
 // executed.
 type Chosen struct {
 	Proposals []epaxos.ProposalID
-	Fast      bool // by a fast quorum
+	Fast      bool // decided by a fast quorum
 }
 
 // Ready contains the outputs of a core.
@@ -141,9 +141,9 @@ type Ready struct {
 
 // Stats contains counters since the start.
 type Stats struct {
-	Elections  uint64 // started by this replica
-	Attempts   uint64 // phase 1 for a single slot
-	Refusals   uint64 // of our ballots, because of higher ones
+	Elections  uint64 // elections started by this replica
+	Attempts   uint64 // runs of phase 1 for a single slot
+	Refusals   uint64 // refusals of our ballots, because of higher ones
 	Collisions uint64 // slots that the coordinator had to resolve
 	Queued     int    // our own requests that are not executed yet
 }

@@ -20,7 +20,7 @@ type fastState struct {
 type voteTally struct {
 	ballot       Ballot
 	voters       columnSet
-	ids          []CommandID // by column
+	ids          []CommandID // the command that each voter chose, by column
 	fillSent     bool
 	waitingSince time.Duration // time of the first vote or of the last retry
 }
@@ -62,7 +62,7 @@ func (m *multiPaxos) openFast(h Heartbeat) {
 	f.voted = map[CommandID]Slot{}
 	for number := f.firstSlot; number <= Slot(len(m.slots)); number++ {
 		if s := m.findSlot(number); s.voted && !s.decided && s.round == m.fastRound() {
-			f.voted[s.entry.id()] = number // from before a restart
+			f.voted[s.entry.id()] = number // this vote is from before a restart
 		}
 	}
 	waiting := f.waiting

@@ -17,7 +17,7 @@ type replicatedLog struct {
 	ready  Ready
 	stats  Stats
 
-	slots       []*slot // by number, from 1
+	slots       []*slot // all known slots, by number, from 1
 	decided     Slot    // all slots up to this one are decided and returned for execution
 	peerDecided Slot    // some replica knows the decisions of all slots up to this one
 	progress    []Slot  // by column: the last decided slot that each replica reported
@@ -35,16 +35,16 @@ type replicatedLog struct {
 
 type slot struct {
 	number   Slot
-	promised Ballot // only for Basic, and only for this slot
+	promised Ballot // the promise for this slot; only for Basic Paxos
 	voted    bool
 	round    Round
 	entry    Entry // the value of our vote, then of the decision
 	decided  bool
 
-	votes     columnSet     // for our proposal
+	votes     columnSet     // replicas that accepted our proposal
 	sentAt    time.Duration // when we last sent the proposal
 	inFlight  bool          // proposed by this replica and not decided
-	fastVotes *voteTally    // only for Fast
+	fastVotes *voteTally    // only for Fast Paxos
 }
 
 // request was proposed in this turn but has not been added to a command yet.

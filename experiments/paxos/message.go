@@ -27,7 +27,7 @@ type Prepare struct {
 // Report contains the state of a slot on a replica.
 type Report struct {
 	Slot    Slot
-	Round   Round // of its vote
+	Round   Round // round of the replica's vote
 	Entry   Entry
 	Decided bool
 }

@@ -10,13 +10,13 @@ import (
 // fast rounds.
 type multiPaxos struct {
 	replicatedLog
-	promised        Ballot        // for the whole log
+	promised        Ballot        // the promise for the whole log
 	leader          int           // column of the owner of promised, initially of the first replica in the succession
 	leaderChangedAt time.Duration // when the leader last changed or was last suspected
 
 	candidate bool // this replica is running phase 1
 	leading   bool
-	ballot    Ballot // of our candidacy or term
+	ballot    Ballot // ballot of our candidacy or term
 	firstSlot Slot   // first slot of our term
 	promises  columnSet
 	reports   []report

@@ -16,7 +16,7 @@ import (
 type load struct {
 	sim      *simulation
 	calls    map[epaxos.ProposalID]*call
-	regions  []*region // by column; nil for regions without clients
+	regions  []*region // indexed by column; nil for regions without clients
 	lastID   epaxos.ProposalID
 	inFlight int // measured requests that wait for their response
 }

@@ -20,7 +20,7 @@ type epaxosReplica struct {
 	id      epaxos.ReplicaID
 	node    *replica.Node
 	store   *logStore
-	answers []answer // of the current turn
+	answers []answer // answers of the current turn
 	scratch []byte
 }
 

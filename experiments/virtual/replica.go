@@ -29,7 +29,7 @@ type protocol interface {
 // turnOutput is the output of a replica.
 type turnOutput struct {
 	sync     bool
-	bytes    int // of the saved records
+	bytes    int // size of the saved records
 	messages []envelope
 }
 

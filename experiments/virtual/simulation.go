@@ -29,7 +29,7 @@ type simulation struct {
 	now    time.Duration
 	events events.Queue
 	hosts  []*host
-	nodes  []*epaxosReplica // by column; empty for other protocols
+	nodes  []*epaxosReplica // EPaxos* replicas by column; empty for other protocols
 	links  [][]link
 	load   *load
 	meter  *measure.Meter

@@ -24,7 +24,7 @@ const (
 type Profile struct {
 	Name  string
 	Sites []string
-	RTT   [][]float64 // in milliseconds; symmetric, with a diagonal of zeros
+	RTT   [][]float64 // round trips in milliseconds; symmetric, with a diagonal of zeros
 }
 
 // aws contains the mean ping times between regions of Amazon's cloud. They were taken from

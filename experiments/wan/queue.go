@@ -12,7 +12,7 @@ type packet struct {
 	sequence uint64 // order of sending; breaks ties
 	payload  []byte
 	addr     netip.AddrPort
-	to       int // site
+	to       int
 }
 
 // queue contains the datagrams that a socket has in flight, ordered by their arrival time. It has no clock and is not

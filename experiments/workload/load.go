@@ -9,7 +9,7 @@ import (
 // Load determines how many requests clients send. Exactly one field must be set.
 type Load struct {
 	Rate    float64 // requests per second in each region, as a Poisson process
-	Clients int     // per region; each sends its next request after the previous response
+	Clients int     // clients per region; each sends its next request after the previous response
 }
 
 // loadMax limits both values, to catch typing errors.

@@ -38,9 +38,9 @@ var ErrDamaged = errors.New("not a sound snapshot")
 
 // Info describes the content of a snapshot.
 type Info struct {
-	Created time.Time // by the clock of the client; zero in files of earlier versions
+	Created time.Time // time by the clock of the client; zero in files of earlier versions
 	Cluster [16]byte
-	Members wire.Members // at the time of the snapshot
+	Members wire.Members // membership at the time of the snapshot
 	Parts   int
 	Keys    uint64 // number of keys of the state machine
 	Bytes   uint64 // size of these keys and their values

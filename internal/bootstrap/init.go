@@ -35,7 +35,7 @@ const (
 type Options struct {
 	Dir      string   // must be empty or not exist
 	Replicas int      // optional if Addrs is set
-	Host     string   // of all replicas; default HostDefault
+	Host     string   // host of all replicas; default HostDefault
 	BasePort int      // replica i uses port BasePort+i; default BasePortDefault
 	Addrs    []string // host:port of each replica; replaces Host and BasePort
 	Names    []string // region or site of each replica; optional

@@ -20,7 +20,7 @@ type JoinOptions struct {
 	Dir     string // directory of the cluster; its authority issues the certificate
 	Out     string // directory of the replica; default n<ID> in Dir
 	Cluster identity.ClusterID
-	Members clients.Members // of the cluster; the new replica contacts them first
+	Members clients.Members // current members, which the new replica contacts first
 	Addr    string          // host:port
 	Name    string          // region or site; optional
 }
@@ -29,7 +29,7 @@ type JoinOptions struct {
 type JoinResult struct {
 	Dir     string
 	Config  string
-	Member  clients.Member // for the membership change
+	Member  clients.Member // the new replica, as the membership change must name it
 	Created bool           // false if an earlier call has created it
 }
 

@@ -4,7 +4,7 @@ import "testing"
 
 // If the first user was removed because its key had been stolen, a restore must not make it an administrator again.
 func TestRestoresUsers(t *testing.T) {
-	for key, want := range map[string][2]bool{ // with the same authority, and with a new one
+	for key, want := range map[string][2]bool{ // results with the same authority, and with a new one
 		"user/shop": {true, true}, "user/client": {true, false}, "members": {false, false},
 	} {
 		same, fresh := Options{Authority: "cluster"}, Options{}

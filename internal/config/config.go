@@ -46,7 +46,7 @@ type Config struct {
 type Member struct {
 	ID          epaxos.ReplicaID `mapstructure:"id"`
 	Addr        string           `mapstructure:"addr"`        // host:port
-	Fingerprint Fingerprint      `mapstructure:"fingerprint"` // of its public key
+	Fingerprint Fingerprint      `mapstructure:"fingerprint"` // hash of its public key
 	Incarnation uint64           `mapstructure:"incarnation"`
 	Name        string           `mapstructure:"name"` // site or region, may be empty
 }
@@ -60,22 +60,22 @@ type TLS struct {
 
 // Eviction configures when a voter that is far behind is removed. Zero disables a condition.
 type Eviction struct {
-	EvictAfter time.Duration `mapstructure:"evict_after"` // without progress
+	EvictAfter time.Duration `mapstructure:"evict_after"` // time without progress
 	EvictBytes Bytes         `mapstructure:"evict_bytes"` // log that others keep for it
 }
 
 // Limits contains the limits of a replica.
 type Limits struct {
 	InFlight       int   `mapstructure:"in_flight"`         // own commands that are not executed yet
-	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // the same, for one key
+	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key
 	Queue          int   `mapstructure:"queue"`             // waiting requests
-	ClientRequests int   `mapstructure:"client_requests"`   // per connection
-	PeerQueueBytes Bytes `mapstructure:"peer_queue_bytes"`  // per peer
+	ClientRequests int   `mapstructure:"client_requests"`   // open requests per connection
+	PeerQueueBytes Bytes `mapstructure:"peer_queue_bytes"`  // queued messages per peer
 	TransferRate   Bytes `mapstructure:"transfer_rate"`     // bytes of state per second
 	Homes          int   `mapstructure:"homes"`             // contended keys with a home; 0 disables homes
 	Watches        int   `mapstructure:"watches"`           // watches at this replica
 	ExpiryBytes    Bytes `mapstructure:"expiry_bytes"`      // timers of the keys with a TTL
-	Memory         Bytes `mapstructure:"memory"`            // of the process; 0 is three quarters of the available memory
+	Memory         Bytes `mapstructure:"memory"`            // memory of the process; 0 is three quarters of the available memory
 }
 
 // Watch configures watches.

@@ -19,7 +19,7 @@ type Key struct {
 	kind *kind
 }
 
-// Flag returns the name of the flag, without dashes.
+// Flag returns the name of the setting's flag without the leading "--", such as limits-in-flight.
 func (k Key) Flag() string { return strings.NewReplacer(".", "-", "_", "-").Replace(k.Name) }
 
 // Env returns the name of the environment variable.

@@ -21,9 +21,9 @@ type kind struct {
 	name         string
 	tags         []string                   // allowed YAML types
 	validate     func(text string) error    // validates a text from any source
-	itemKeys     *[]Key                     // in a file, a list of groups with these keys
-	isScalarList bool                       // in a file, a list of texts
-	isPath       bool                       // in a file, relative to its directory
+	itemKeys     *[]Key                     // if set, the YAML value is a list of groups with these keys
+	isScalarList bool                       // the YAML value is a list of texts
+	isPath       bool                       // the value is a path, relative to the file's directory
 	formatter    func(value any) (s string) // formats a value for the file; nil is fmt.Sprint
 }
 

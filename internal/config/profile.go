@@ -12,7 +12,7 @@ import (
 // directory.
 type Profile struct {
 	Cluster   ClusterID      `mapstructure:"cluster"`
-	History   epaxos.History `mapstructure:"history"`   // 0 accepts all
+	History   epaxos.History `mapstructure:"history"`   // earliest history that the client accepts; 0 accepts all
 	Endpoints []string       `mapstructure:"endpoints"` // host:port of replicas, nearest first
 	CA        string         `mapstructure:"ca"`
 	Cert      string         `mapstructure:"cert"`

@@ -144,7 +144,7 @@ func fieldByKey(value reflect.Value, name string) reflect.Value {
 	panic("config: the table has a key without a field: " + name)
 }
 
-// relativePath is the inverse of resolve.
+// relativePath is the inverse of resolvePath.
 func relativePath(dir, path string) string {
 	base, errBase := filepath.Abs(dir)
 	target, errTarget := filepath.Abs(path)

@@ -37,7 +37,7 @@ type Authority struct {
 // If it was loaded from files, we notice when the certificate is renewed.
 type Credential struct {
 	Name        Name
-	Certificate *x509.Certificate // as loaded or issued
+	Certificate *x509.Certificate // the certificate as loaded or issued
 	authority   *x509.Certificate
 	key         *ecdsa.PrivateKey
 	files       Files // where it was loaded from; may be empty

@@ -13,7 +13,7 @@ import (
 // Member is a voter or learner. It only contains what the transport needs.
 type Member struct {
 	Replica     epaxos.ReplicaID
-	Fingerprint Fingerprint // of the only key that this replica may use
+	Fingerprint Fingerprint // hash of the only key that this replica may use
 	Incarnation uint64      // checked by the server when it receives a hello
 	Addr        string      // host:port
 	OtherAddr   string      // used if the replica is not at Addr; may be empty

@@ -180,8 +180,8 @@ func parseName(uri *url.URL) (Name, error) {
 	return name, nil
 }
 
-// ServerName returns the TLS server name that all replicas of a cluster use. If a client creates its own tls.Config,
-// this name has for all addresses.
+// ServerName returns the TLS server name that all replicas of a cluster use. If a client creates its own tls.Config, it
+// must use this name for all addresses.
 func ServerName(cluster ClusterID) string { return cluster.String() + "." + dnsSuffix }
 
 // replicaDNS returns the TLS server name of a single replica. Its peers use it.

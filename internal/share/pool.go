@@ -16,7 +16,7 @@ type Pool struct {
 	capacity int
 	held     map[string]int
 	total    int
-	excess   int // what users hold beyond the largest share
+	excess   int // the amount that users hold beyond the largest share
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.

@@ -5,8 +5,8 @@ import "slices"
 // Queue holds one FIFO queue for each user, and serves them round-robin. The zero value is empty.
 type Queue[T any] struct {
 	byUser map[string]*fifo[T]
-	order  []*fifo[T] // none of them is empty
-	next   int        // index in order; its length stands for 0
+	order  []*fifo[T] // the non-empty queues, in the order of their turns
+	next   int        // index in order of the queue to serve next; len(order) stands for 0
 }
 
 type fifo[T any] struct {

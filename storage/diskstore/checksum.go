@@ -106,7 +106,7 @@ func (s *Store) updateSummaries(total summary, generation byte, writes []storedW
 // checksums follow each group in its record of the log. They describe the store after this group.
 type checksums struct {
 	state uint64
-	held  uint64 // of the held state, if there is one
+	held  uint64 // checksum of the held state, if there is one
 }
 
 const checksumsBytes = 8 + 8

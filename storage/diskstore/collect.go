@@ -39,7 +39,7 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	if uint64(v.log.BytesFrom(v.collectFrom)) <= live+tolerated+uint64(8*s.opts.MemTableBytes) {
 		return nil
 	}
-	rewrites := map[byte][]storage.Write{} // by generation
+	rewrites := map[byte][]storage.Write{} // live values, by generation
 	budget := int64(2*written + collectBytesMin)
 	next, _, err := v.log.Scrub(v.collectFrom, budget, func(at segment.Location, body []byte) error {
 		return eachValue(at, body, func(storedKey []byte, at segment.Location, value []byte) error {

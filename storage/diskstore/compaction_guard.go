@@ -28,15 +28,15 @@ import (
 
 // Badger logs these messages synchronously. The first argument of both is the ID of the compactor.
 const (
-	tableBuiltFormat     = "[%d] LOG Compact. Added %d keys."              // before it writes a table
-	compactionDoneFormat = "[Compactor: %d] Compaction for level: %d DONE" // after the new tables are visible
+	tableBuiltFormat     = "[%d] LOG Compact. Added %d keys."              // logged before Badger writes a table
+	compactionDoneFormat = "[Compactor: %d] Compaction for level: %d DONE" // logged after the new tables are visible
 )
 
 // compactionGuard is a logger for Badger that admits one compaction at a time, and makes the store fail unless the
 // compaction commits every table that it has built.
 type compactionGuard struct {
 	*badgerLog
-	path string // of the manifest
+	path string
 
 	unverified atomic.Bool // a compaction is running, and we have not seen its commit
 
@@ -54,8 +54,8 @@ type compaction struct {
 
 	manifest     *os.File
 	manifestInfo os.FileInfo // the manifest when we last read it
-	offset       int64       // of its next record
-	tables       tableSet    // after the records before offset
+	offset       int64       // position of the next unread record
+	tables       tableSet    // the tables that exist after the records read so far
 }
 
 func newCompactionGuard(dir string, log *badgerLog) *compactionGuard {

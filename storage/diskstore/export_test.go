@@ -20,7 +20,7 @@ func StopAfter(o *Options, transactions int) {
 	}
 }
 
-// StopAfter does the same for an open store.
+// StopAfter makes an open store fail after this number of transactions.
 func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 
 // Abandon ends the goroutines of a stopped store. It may still write to the directory, so the test must use a copy.

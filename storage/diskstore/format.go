@@ -71,7 +71,7 @@ const (
 
 // meta is the record that is required to read all other keys. It is written with each change of the state.
 type meta struct {
-	generation byte   // of the current state keys
+	generation byte   // generation of the current state keys
 	first      uint64 // the oldest group that the log needs
 	applied    uint64 // the newest group that has changed the state
 	held       uint64 // the group whose state is held, or 0
@@ -82,7 +82,7 @@ type meta struct {
 // valuesMeta describes the value log.
 type valuesMeta struct {
 	first uint64 // the oldest record that is needed
-	last  uint64 // the newest one
+	last  uint64 // the newest record
 	live  uint64 // bytes of the values in the current state, with their keys
 }
 

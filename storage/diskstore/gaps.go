@@ -16,10 +16,10 @@ import (
 // would take a tenth of a second without gaps.
 type gapCache struct {
 	mu         sync.Mutex
-	known      []gap       // in the newest group, ascending and disjoint; replaced on each change, never modified
+	known      []gap       // gaps in the newest group, ascending and disjoint; replaced on each change, never modified
 	newest     uint64      // the group that is saved, or is being saved
-	recentPuts []recentPut // the latest ones, so that we can learn gaps that were found in an earlier group
-	putsBytes  int         // of recentPuts
+	recentPuts []recentPut // the latest puts, which correct gaps that were found in an earlier group
+	putsBytes  int         // size of recentPuts
 	since      uint64      // recentPuts contains the keys of all later groups
 }
 
@@ -161,7 +161,7 @@ func (g *gapCache) splitAt(puts []recentPut) {
 // also reads two keys ahead, so it would do that within known gaps and beyond the end of the range.
 type scanner struct {
 	it        *badger.Iterator
-	prefix    []byte // of the state keys
+	prefix    []byte // common prefix of the state keys
 	values    valueReader
 	knownGaps []gap
 	foundGaps []gap // gaps that this scan has found

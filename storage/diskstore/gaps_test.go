@@ -20,7 +20,7 @@ func init() { gapSkippedMin = 0 }
 func TestGapsHoldNoKey(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var g gapCache
-		states := []map[string]bool{{}} // by group
+		states := []map[string]bool{{}} // existing keys, by group
 		key := func(what string) string {
 			return fmt.Sprintf("%02d", rapid.IntRange(0, 30).Draw(t, what))
 		}

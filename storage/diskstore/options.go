@@ -89,7 +89,7 @@ func valueBytesMax(memTableBytes int64) int {
 func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b := badger.DefaultOptions(o.Dir)
 	b.Logger = log
-	b.SyncWrites = false // see walSyncer
+	b.SyncWrites = false // walSyncer syncs the commits instead
 	b.MemTableSize = o.MemTableBytes
 	b.NumMemtables = 3
 	// Use fewer compactions. With values of 16 KiB, two tables and a base level of 10 MiB would cost twice the disk

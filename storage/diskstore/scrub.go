@@ -72,7 +72,7 @@ type scrubber struct {
 	store    *Store
 	cursor   scrubCursor
 	last     uint64 // the newest group, which is pinned
-	checksum uint64 // of its state
+	checksum uint64 // checksum of the state at that group
 	budget   int    // bytes still to be read
 }
 
@@ -106,7 +106,7 @@ func (s *scrubber) retryOnDamage(check func() error) error {
 
 func (s *scrubber) checkIdentity() error {
 	id, started, err := readIdentity(s.store.opts.Dir)
-	if errors.Is(err, storage.ErrFormat) { // it was correct at the start
+	if errors.Is(err, storage.ErrFormat) { // Open has accepted the format, so the file has changed since
 		return fmt.Errorf("%w: the format in file %s has changed", storage.ErrDamaged, identityName)
 	}
 	if err == nil && (id != s.store.opts.Identity || !bool(started)) {

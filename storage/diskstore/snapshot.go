@@ -13,7 +13,7 @@ import (
 type snapshot struct {
 	store      *Store
 	group      uint64
-	generation byte // of the state keys at this group
+	generation byte // generation of the state keys at this group
 	gaps       []gap
 	txn        *badger.Txn
 }
@@ -100,7 +100,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		}
 		return visit(key, head, size, func() ([]byte, error) {
 			value, err := load()
-			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // see getPrefix
+			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
 	s.gaps.addFound(snap.group, scan.foundGaps)

@@ -19,8 +19,8 @@ import (
 // version.
 type stagedRecord struct {
 	seq        uint64
-	active     bool // otherwise the last staged state has been adopted or dropped
-	generation byte // of the staged keys
+	active     bool // false if the last staged state has been adopted or dropped
+	generation byte // generation of the staged keys
 	note       []byte
 }
 
@@ -69,8 +69,8 @@ type stagedState struct {
 	record stagedRecord
 
 	// Only the goroutine that saves uses these.
-	total   summary // of the staged keys
-	highest []byte  // the greatest of their stored keys
+	total   summary // summary of the staged keys
+	highest []byte  // the greatest stored key of the staged state
 }
 
 // add accounts for a new staged key.

@@ -40,13 +40,13 @@ type Store struct {
 	compactions *compactionGuard
 
 	meta      meta
-	attempt   commitAttempt // of the next group
+	attempt   commitAttempt // the attempt with which the next group is committed
 	staged    stagedState
 	garbage   staleGenerations
 	values    valueLog
 	lastGroup atomic.Uint64
 
-	checksums checksums // of the newest group
+	checksums checksums // checksums of the newest group
 	summaries summaryCache
 
 	committedVersion atomic.Uint64 // the version of the newest durable transaction
@@ -54,7 +54,7 @@ type Store struct {
 	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
 	retention        retention.Tracker
 	gaps             gapCache
-	readers          readerGate // for the goroutines that do not save
+	readers          readerGate // admits the goroutines that do not save
 
 	freeBytes func() (uint64, error) // tests replace it to simulate a full disk
 	buffer    []byte                 // keys and values of one Save
@@ -63,8 +63,8 @@ type Store struct {
 
 	usage usageCache
 
-	keyRegistry  []byte // what Badger's file of that name holds, which never changes
-	scrubRetries int    // see scrubRetriesDefault
+	keyRegistry  []byte // content of Badger's key registry file, which never changes
+	scrubRetries int    // how often a scrub repeats a check that finds damage
 }
 
 var _ storage.Store = (*Store)(nil)
@@ -206,7 +206,7 @@ func (s *Store) openBadger() error {
 	err := catchPanic("open the database", func() error {
 		db, err := badger.OpenManaged(badgerOptions(s.opts, s.compactions))
 		if err == nil {
-			s.db = db // what comes with an error cannot even be closed
+			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactions.setDB(db)
 		}
 		return err

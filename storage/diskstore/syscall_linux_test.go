@@ -66,7 +66,7 @@ var scenarios = map[string]func(b *Store) error{
 		}
 	},
 	"scrub": func(b *Store) (err error) {
-		b.scrubRetries = 0 // a failure may last
+		b.scrubRetries = 0 // an injected failure may persist, so retries only cost time
 		for at, done := (storage.ScrubPosition{}), false; !done && err == nil; {
 			at, done, err = b.Scrub(at, 1<<30)
 		}
@@ -145,7 +145,7 @@ func runTraced(t *testing.T, o Options, scenario string, flags ...string) (outpu
 type systemCall struct {
 	thread, name string
 	text         string // arguments and result
-	path         string // the last one in the data directory that the call names, relative to it; or empty
+	path         string // the call's last path in the data directory, relative to it; or empty
 }
 
 var traceLine = regexp.MustCompile(`(?m)^(\d+) +(?:<\.\.\. )?(\w+)(?:\(| resumed>)(.*)$`)
@@ -225,7 +225,7 @@ func TestSyncPrecedesAcknowledgement(t *testing.T) {
 type fault struct {
 	name    string
 	paths   map[string]bool
-	threads map[string]int // number of calls
+	threads map[string]int
 }
 
 // faultsOf returns the kinds of calls that a scenario makes, so that new ones are tested without a change here.
@@ -268,7 +268,7 @@ func TestFailedSystemCalls(t *testing.T) {
 	for _, scenario := range slices.Sorted(maps.Keys(scenarios)) {
 		t.Run(scenario, func(t *testing.T) {
 			o := storeWithTwoLevels(t)
-			if scenario == "open" { // with a compaction to undo and a log to replay
+			if scenario == "open" { // give Open a compaction to undo and a log to replay
 				runTraced(t, o, "compact", "-e", "trace=msync", "-e", "inject=msync:error=EIO")
 			}
 			faults, injected := faultsOf(recordCalls(t, o, scenario)), 0

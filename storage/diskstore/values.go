@@ -27,14 +27,14 @@ type valueLog struct {
 	recordBytes int // a record does not grow beyond this size, unless a single value is larger
 
 	collectFrom segment.Position  // where collectValues continues
-	collected   []collectedPrefix // ascending; their segments are not deleted yet
+	collected   []collectedPrefix // prefixes whose segments are not deleted yet, ascending
 }
 
 // valuePointer specifies where a value is stored.
 type valuePointer struct {
 	location segment.Location
 	length   uint32
-	checksum uint32 // of key and value
+	checksum uint32 // CRC of key and value
 }
 
 const pointerBytes = 8 + 8 + 4 + 4
@@ -204,7 +204,7 @@ type valueReader struct {
 	log         *segment.Log
 	buffer      []byte
 	file        *os.File
-	openSegment uint64 // its segment
+	openSegment uint64 // sequence number of the segment in file
 }
 
 func (r *valueReader) close() {

@@ -83,7 +83,7 @@ func readUnlessTruncated(path string) ([]byte, error) {
 }
 
 type verifiedLogs struct {
-	last    uint64 // the highest version in them, 0 if they are empty
+	last    uint64 // the highest version in the logs, 0 if they are empty
 	tornLog string // the newest log, if it ends at a record that cannot be read
 	files   int
 	bytes   int

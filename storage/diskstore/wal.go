@@ -15,7 +15,7 @@ import (
 // which we don't use, and it never syncs its directory.
 type walSyncer struct {
 	dir    string
-	number int      // of the log that Badger writes to
+	number int      // number of the log that Badger writes to
 	file   *os.File // the log with that number
 }
 

@@ -29,7 +29,7 @@ type Options struct {
 // Unless storage.Store says otherwise, only one goroutine may use a Store.
 type Store struct {
 	opts        Options
-	unsynced    []storage.Batch // written, not synced
+	unsynced    []storage.Batch // batches that are written but not synced
 	damaged     map[uint64]bool
 	injectedErr error // returned by the next Save
 	stopErr     error
@@ -293,7 +293,7 @@ func (s *Store) FailNextSave(err error) {
 	s.injectedErr = err
 }
 
-// SetFull makes Save return ErrNoSpace until Full is called with false.
+// SetFull makes Save return ErrNoSpace until it is called with false.
 func (s *Store) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

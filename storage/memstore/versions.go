@@ -149,10 +149,10 @@ func (s *Store) Unpin(group uint64) {
 // Held implements storage.Versions.
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
-// stagedState is a staged state.
+// stagedState is the state of another replica, which the store keeps until a batch adopts it.
 type stagedState struct {
 	note  []byte
-	keys  []string // ascending
+	keys  []string // keys of state, ascending
 	state map[string][]byte
 }
 

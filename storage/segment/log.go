@@ -35,13 +35,13 @@ type Log struct {
 
 	file       *os.File          // the last segment
 	lastOffset int64             // where the last record is in this file
-	lastTag    uint64            // of the last record
+	lastTag    uint64            // tag of the last record
 	spare      chan spareSegment // receives the next segment, if it is being prepared
 	unused     []segment         // files that can become the next segments
 	stopErr    error             // why the log cannot be used any more
 
 	mu       sync.Mutex // guards what other goroutines read
-	segments []segment  // in use, never empty
+	segments []segment  // segments in use, never empty
 	end      Position   // where the next record goes
 }
 
@@ -123,7 +123,7 @@ func (l *Log) writeHeader(h *header, body [][]byte) error {
 
 // Location is the address of a byte in the log. It is valid until the record is dropped.
 type Location struct {
-	Segment uint64 // its file
+	Segment uint64 // sequence number of the file
 	Offset  int64
 }
 

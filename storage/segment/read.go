@@ -9,8 +9,8 @@ import (
 
 // Position is where a Scrub continues. The zero value is the beginning.
 type Position struct {
-	number      uint64 // of the next record
-	sequence    uint64 // of its segment
+	number      uint64 // number of the next record
+	sequence    uint64 // sequence number of that record's segment
 	offset      int64
 	previousSum uint64 // the sum of the record before, or 0 if it was not read
 }

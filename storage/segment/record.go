@@ -74,15 +74,15 @@ func decodeHeader(identity uint64, b []byte) header {
 // reader reads the records of one segment, one after the other.
 type reader struct {
 	identity uint64
-	sequence uint64 // of the segment
+	sequence uint64 // sequence number of the segment
 	file     *os.File
 	buffer   *bufio.Reader
-	size     int64 // of the file
+	size     int64
 
-	header        // of the current record
+	header        // header of the current record
 	raw           [headerBytes]byte
 	body          []byte
-	start, offset int64 // of the current record and the next one
+	start, offset int64 // file offsets of the current record and the next one
 }
 
 func (l *Log) openReader(sequence uint64, offset int64) (*reader, error) {
@@ -124,7 +124,7 @@ func (r *reader) next(p Position) (intact bool, err error) {
 	if !r.isNextRecord(p) || r.length > r.size-r.start-headerBytes {
 		return false, nil // we do not allocate more than the file has
 	}
-	size := int(r.offset - r.start - headerBytes) // with the gap behind the body
+	size := int(r.offset - r.start - headerBytes) // includes the padding after the body
 	r.body = slices.Grow(r.body[:0], size)[:size]
 	err = r.read(r.body)
 	r.body = r.body[:r.length]

@@ -14,7 +14,7 @@ import (
 
 // versionsModel is the expected content of a store.
 type versionsModel struct {
-	states    []map[string]string // at each group
+	states    []map[string]string // the state at each group
 	staged    map[string]string   // nil if nothing is staged
 	pins      []uint64
 	snapshots []openSnapshot
@@ -141,7 +141,7 @@ func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 		sortedPairs(scanned), sortedPairs(want)...)
 }
 
-// releasePins removes the data that does not survive the end of a process.
+// releasePins drops the pins and snapshots, which do not survive the end of a process.
 func (m *versionsModel) releasePins() {
 	for _, p := range m.snapshots {
 		p.Close()

@@ -37,7 +37,7 @@ func (v Verdict) String() string {
 // Report is a verdict with its explanation.
 type Report struct {
 	Verdict    Verdict
-	Operations int // checked
+	Operations int // number of operations that were checked
 	Keys       int
 	Key        string // the first key that is illegal or undecided
 	// Detail explains the problem with that key and lists some of its operations.

@@ -14,9 +14,9 @@ import (
 
 // keyState is the state of one key in the model. Version 0 means that the key has never existed.
 type keyState struct {
-	version uint64 // of the last change
+	version uint64 // version of the last change
 	value   string
-	deleted bool // by the last change
+	deleted bool // the last change was a delete
 }
 
 func (s keyState) exists() bool { return s.version > 0 && !s.deleted }

@@ -70,7 +70,7 @@ type edge struct {
 	to      int
 	kind    edgeKind
 	key     string
-	version uint64 // that the first node wrote or read
+	version uint64 // the version that the first node wrote or read
 }
 
 type edgeKind uint8
@@ -85,7 +85,7 @@ const (
 // timeline is the history of one key.
 type timeline struct {
 	name          string
-	maybeDeleted  bool // possibly; a read that finds the key absent then has no known position
+	maybeDeleted  bool // if set, a read that finds the key absent has no known position
 	writes        []event
 	reads         []event
 	unknownPuts   map[string][]int // operations of unknown outcome, by the value that they put
@@ -98,9 +98,9 @@ type event struct {
 	version     uint64
 	value       string
 	hasValue    bool  // value is known
-	delta       int64 // what an increment added
+	delta       int64 // the amount that an increment added
 	isIncrement bool
-	suffix      string // appended by an append
+	suffix      string // the bytes that an append added
 	absent      bool   // the write deleted the key, or the read did not find it
 }
 

@@ -70,7 +70,7 @@ func TestPlantedAnomalies(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		history []Operation
-		words   []string // that the report must contain
+		words   []string // words that the report must contain
 	}{
 		"write skew": {[]Operation{
 			appliedOp(1, 0, 9, txn(get("x"), put("y", "1")), txnResult(readResult(0, ""), writeResult(1))),

@@ -16,7 +16,7 @@ type Operation struct {
 	// Outcome is Applied if there is a result, and Unknown if the operation may have taken effect or may still do so.
 	// Operations that were not applied are ignored.
 	Outcome wire.Outcome
-	Result  wire.Result // if applied
+	Result  wire.Result // only valid if Outcome is Applied
 	// Call and Return must be measured using the same clock for all clients. An applied operation takes effect between
 	// them, inclusive. If the outcome is unknown, Return is ignored.
 	Call, Return time.Duration

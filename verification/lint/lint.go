@@ -19,7 +19,7 @@ const Module = "github.com/epaxos/epaxos"
 
 // Finding is a violation of a rule.
 type Finding struct {
-	File   string // relative to the module, with slashes
+	File   string // path relative to the module, with slashes
 	Line   int
 	Rule   string
 	Advice string // the problem, and what to do instead
@@ -32,7 +32,7 @@ func (f Finding) String() string {
 
 // Source is a text file of the module.
 type Source struct {
-	Name string // relative to the module, with slashes
+	Name string // path relative to the module, with slashes
 	Text string
 }
 
@@ -98,7 +98,7 @@ func Check(sources []Source, resolve Resolver) []Finding {
 
 type checker struct {
 	fset     *token.FileSet
-	rules    map[string]bool // that docs/protocol.md defines
+	rules    map[string]bool // IDs of the rules that docs/protocol.md defines
 	pure     []goFile
 	findings []Finding
 }

@@ -43,11 +43,11 @@ var impureImports = []struct{ path, why string }{
 	{"C", "use Go"},
 }
 
-// partlyPurePackages lists packages that the pure packages can use, except for some names.
+// partlyPurePackages lists packages of which the pure packages may only use the given names.
 var partlyPurePackages = []struct {
 	path   string
 	names  []string
-	only   string // the only folder to which the rule applies; empty means all
+	only   string // the only directory that may use these names; empty means all
 	reason string
 }{
 	{"time", []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"}, "",
@@ -194,7 +194,7 @@ func rangesMap(typ types.Type) bool {
 	return isMap
 }
 
-// hasOrderedDirective reports whether the previous line contains the mark and a reason.
+// hasOrderedDirective reports whether the line before a loop contains orderedDirective and a reason.
 func (c *checker) hasOrderedDirective(f goFile, n *ast.RangeStmt) bool {
 	for _, group := range f.syntax.Comments {
 		for _, comment := range group.List {

@@ -159,8 +159,8 @@ func (runner *testRunner) build(dir string) (string, error) {
 // outcome is the result of a detector.
 type outcome struct {
 	violation *violation
-	failure   string        // another failure: the end of its output
-	cpuTime   time.Duration // CPU time
+	failure   string // another failure: the end of its output
+	cpuTime   time.Duration
 }
 
 // cpuLimitScript runs a program with a limit for its CPU time in seconds.

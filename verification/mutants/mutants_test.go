@@ -93,7 +93,7 @@ func testNames(t *testing.T, root string) map[string]bool {
 type typeChecker struct {
 	files    *token.FileSet
 	importer types.Importer
-	parsed   map[string]*ast.File // without bugs
+	parsed   map[string]*ast.File // cache of the unchanged files
 }
 
 func newTypeChecker(t *testing.T, root string) *typeChecker {

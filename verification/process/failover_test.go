@@ -120,7 +120,7 @@ type homeLoad struct {
 	t          *testing.T
 	writers    []*homeWriter
 	increments atomic.Int64
-	home       atomic.Uint32 // in the last result that had one
+	home       atomic.Uint32 // the counter's home in the last result that had one
 	mu         sync.Mutex    // guards the latencies of the writers
 }
 
@@ -128,7 +128,7 @@ type homeWriter struct {
 	client    *clients.Client
 	site      clients.ReplicaID
 	shared    bool
-	latencies []time.Duration // in the current phase
+	latencies []time.Duration // response times in the current phase
 }
 
 // start starts the clients. stop waits for their last results.

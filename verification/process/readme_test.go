@@ -68,7 +68,7 @@ func startBash(t *testing.T) *bashShell {
 		t.Fatal(err)
 	}
 	bash := exec.Command("bash", "--noprofile", "--norc")
-	bash.WaitDelay = time.Second // for remaining processes, if it cannot stop its jobs
+	bash.WaitDelay = time.Second // limits the wait for jobs that bash cannot stop
 	d := &bashShell{t: t, errs: &strings.Builder{}, basePort: freePorts(t, 6)}
 	bash.Dir, bash.Stderr = dir, d.errs
 	bash.Env = append(os.Environ(), "EPAXOS_HISTORY=")

@@ -40,7 +40,7 @@ type scenario struct {
 	failure  failure.Failure
 	traffic  traffic.Profile
 	wan      string   // a named network profile that replaces the default of the failure
-	settings settings // of the replicas; may be empty
+	settings settings // flags of the replicas; may be empty
 	short    bool     // also runs without -robustness
 }
 

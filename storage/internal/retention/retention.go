@@ -16,9 +16,9 @@ import (
 type Tracker struct {
 	mu        sync.Mutex
 	last      uint64 // the newest group
-	checksum  uint64 // of its state
+	checksum  uint64 // checksum of the newest state
 	held      uint64 // the group whose state is held durably, or 0
-	heldBytes uint64 // saved since then
+	heldBytes uint64 // bytes saved since the held group
 	adopted   uint64 // the group that has replaced the whole state; earlier states are no longer available
 	// generation is the current generation of the state keys. Goroutines that do not save also use it.
 	generation byte

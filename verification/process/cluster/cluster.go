@@ -27,13 +27,13 @@ import (
 // Options configures a cluster.
 type Options struct {
 	Binary   string // path of the production binary
-	Dir      string // for all files of the cluster; must exist
+	Dir      string // directory for all files of the cluster; must exist
 	Replicas int
 	// Profile is the network between replicas and to their clients, with one site for each replica. If it is nil, nothing
 	// is emulated. Seed seeds its random generators.
 	Profile *wan.Profile
 	Seed    uint64
-	Flags   []string // of serve, for all replicas
+	Flags   []string // flags of serve, for all replicas
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool

@@ -14,7 +14,8 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// Margins of clients: smaller than the distance to the next site, or larger than any delay.
+// These are the margins within which a client keeps its replica: smaller than the distance to the next site, or larger
+// than any delay.
 const (
 	siteMargin     = time.Millisecond
 	loopbackMargin = time.Second
@@ -30,7 +31,7 @@ const (
 // As a result, the emulator handles every datagram between two replicas, and the replicas don't notice it.
 type Network struct {
 	*wan.Emulator
-	relayAddrs [][]string // fronts[i][j] is the address at which replica i reaches replica j
+	relayAddrs [][]string // [i][j] is the address at which replica i reaches replica j
 	addrs      []netip.AddrPort
 	conns      []*wan.Conn
 	relays     sync.WaitGroup

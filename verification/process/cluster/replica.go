@@ -19,13 +19,13 @@ import (
 // Replica is a data directory with the processes that use it, one after another.
 type Replica struct {
 	ID      epaxos.ReplicaID
-	Addr    string // where it listens
+	Addr    string // listen address
 	DataDir string // data directory
 	LogFile string // output of all processes
 	Disk    *Disk  // its own file system, or nil
 
 	cluster  *Cluster
-	config   string // file
+	config   string
 	settings config.Config
 	flags    []string
 	log      *os.File
