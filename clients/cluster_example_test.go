@@ -29,8 +29,8 @@ var exampleCluster struct {
 func exampleEndpoints() (endpoints []string, config *tls.Config) {
 	c := &exampleCluster
 	c.once.Do(func() {
-		c.Cluster = must(loopback.New(loopback.Options{Replicas: 3}))
-		c.access = must(profile.Load(c.Layout.Profile))
+		c.Cluster = must(loopback.New(loopback.Options{ReplicaCount: 3}))
+		c.access = must(profile.Load(c.Layout.ProfilePath))
 	})
 	return c.access.Endpoints, c.access.TLS
 }

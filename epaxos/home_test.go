@@ -100,7 +100,7 @@ func (w *wanCluster) write(i int) epaxos.ProposalID {
 func (w *wanCluster) runFor(d time.Duration) {
 	until := w.now + d
 	for {
-		at, run := w.events.Next(until)
+		at, run := w.events.PopDue(until)
 		if run == nil {
 			w.now = until
 			return

@@ -11,12 +11,12 @@ import (
 func conflictPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		for _, c := range o.Conflicts {
-			p.Workload.Conflict, p.Workload.Zipf = c, 0
+		for _, c := range o.ConflictPercents {
+			p.Workload.ConflictPercent, p.Workload.ZipfExponent = c, 0
 			points = append(points, p)
 		}
-		for _, theta := range o.Zipf {
-			p.Workload.Conflict, p.Workload.Zipf = 0, theta
+		for _, theta := range o.ZipfExponents {
+			p.Workload.ConflictPercent, p.Workload.ZipfExponent = 0, theta
 			points = append(points, p)
 		}
 	})
@@ -33,18 +33,18 @@ func conflictReport(o *Options, results []measure.Result) report.Report {
 				"when that replica has executed it. EPaxos must first execute everything that the request depends on.",
 		},
 	}
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		selected := filter(groups, withReplicas(n))
 		if len(selected) == 0 {
 			continue
 		}
 		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
-		if len(o.Conflicts) > 0 {
+		if len(o.ConflictPercents) > 0 {
 			fixed := filter(selected, func(r *measure.Result) bool { return r.Zipf == 0 })
 			page.Sections = append(page.Sections, sweepSections(o, fixed, heading, "conflict %",
-				func(r *measure.Result) float64 { return r.Conflict })...)
+				func(r *measure.Result) float64 { return r.ConflictPercent })...)
 		}
-		if len(o.Zipf) > 0 {
+		if len(o.ZipfExponents) > 0 {
 			skewed := filter(selected, func(r *measure.Result) bool { return r.Zipf > 0 })
 			page.Sections = append(page.Sections, sweepSections(o, skewed, heading, "zipf exponent",
 				func(r *measure.Result) float64 { return r.Zipf })...)
@@ -69,7 +69,7 @@ func sweepSections(o *Options, groups []repetitions, heading, parameter string, 
 			parameter}, name, []metricColumn{
 			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered mean", execMean, "%.1f"},
 			{"p50", execP50, "%.1f"},
-			{"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"},
+			{"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"fast %", fastPathPercent, "%.1f"},
 			{"answers/s", throughput, "%.0f"}, {"msgs/cmd", messagesPerCommand, "%.1f"}, {"bytes/cmd", bytesPerCommand, "%.0f"},
 		})},
 		lines("Median until chosen", commitP50), lines("99th percentile until chosen", commitP99),
@@ -81,14 +81,14 @@ func sweepSections(o *Options, groups []repetitions, heading, parameter string, 
 			Title: "EPaxos* with conflicts, " + heading,
 			Note: "Dependencies count interfering commands that were not executed at the leader when the command was " +
 				"chosen; waits is the share of commands with any; components are those that execute as one. " + note,
-			Chart: metricChart(epaxosGroups, "Fast path, "+heading, parameter, value, fastShare),
+			Chart: metricChart(epaxosGroups, "Fast path, "+heading, parameter, value, fastPathPercent),
 			Table: metricTable(epaxosGroups, []string{"protocol", parameter}, name, []metricColumn{
-				{"fast %", fastShare, "%.1f"}, {"waits %", waitingShare, "%.1f"}, {"dependencies", depsMean, "%.2f"},
-				{"component mean", componentMean, "%.2f"}, {"component max", componentMax, "%.0f"},
+				{"fast %", fastPathPercent, "%.1f"}, {"waits %", waitingPercent, "%.1f"}, {"dependencies", depsMean, "%.2f"},
+				{"component mean", componentSizeMean, "%.2f"}, {"component max", componentSizeMax, "%.0f"},
 				{"answered p99.9", execP999, "%.1f"}, {"max", execMax, "%.1f"},
 			}),
 		})
-		sections[len(sections)-1].Chart.Y = "percent on the fast path"
+		sections[len(sections)-1].Chart.YLabel = "percent on the fast path"
 	}
 	top := math.Inf(-1)
 	for _, g := range groups {
@@ -101,7 +101,7 @@ func sweepSections(o *Options, groups []repetitions, heading, parameter string, 
 
 // metricChart draws a metric by a parameter, with one line for each protocol.
 func metricChart(groups []repetitions, title, parameter string, value, m metric) *report.Chart {
-	c := &report.Chart{Title: title, X: parameter, Y: "milliseconds", LogY: true}
+	c := &report.Chart{Title: title, XLabel: parameter, YLabel: "milliseconds", LogY: true}
 	for _, protocol := range protocolsOf(groups) {
 		s := report.Series{Name: protocol}
 		for _, g := range filter(groups, withProtocol(protocol)) {

@@ -17,23 +17,24 @@ import (
 // reaches the command's leader too late. The command then also needs the round trip to the nearest slow quorum. In both
 // cases, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
 type conflictModel struct {
-	share                    float64 // fraction of requests that use the shared key
-	rate                     float64 // requests on the shared key, per region and millisecond
+	hotKeyShare              float64 // fraction of requests that use the shared key
+	hotKeyRate               float64 // requests on the shared key, per region and millisecond
 	fastLatency, slowLatency []float64
-	oneWay                   [][]float64 // one-way delays
+	oneWayDelays             [][]float64 // one-way delays
 	conflictWindow           [][]float64 // [i][j]: how long after i sends, a command of j can still reach i's quorum first
 	slowPathChance           []float64   // probability that a command on the shared key takes the slow path
 	rand                     *rand.Rand
 }
 
 func newConflictModel(p *measure.Point) *conflictModel {
-	n := p.Replicas
+	n := p.ReplicaCount
 	m := &conflictModel{
-		share: p.Workload.Conflict / 100, rate: p.Workload.Conflict / 100 * p.Workload.Load.Rate / 1000,
-		rand: measure.NewStream(p.StreamSeed(), measure.StreamPlan, 0), conflictWindow: make([][]float64, n),
+		hotKeyShare: p.Workload.ConflictPercent / 100,
+		hotKeyRate:  p.Workload.ConflictPercent / 100 * p.Workload.Load.Rate / 1000,
+		rand:        measure.NewStream(p.StreamSeed(), measure.StreamPlan, 0), conflictWindow: make([][]float64, n),
 	}
-	q, sync := p.Protocol.Quorums(n), measure.Millis(p.Emulation.Sync)
-	jitterFactor := 1 + p.Emulation.Jitter/200
+	q, sync := p.Protocol.Quorums(n), measure.Millis(p.Emulation.SyncTime)
+	jitterFactor := 1 + p.Emulation.JitterPercent/200
 	for i := range n {
 		fast := jitterFactor*p.Profile.NearestQuorumRTT(i, q.Fast) + 2*sync
 		m.fastLatency = append(m.fastLatency, fast)
@@ -42,7 +43,7 @@ func newConflictModel(p *measure.Point) *conflictModel {
 		for j := range n {
 			delays[j] = jitterFactor * p.Profile.RTT[i][j] / 2
 		}
-		m.oneWay = append(m.oneWay, delays)
+		m.oneWayDelays = append(m.oneWayDelays, delays)
 	}
 	for i := range n {
 		m.conflictWindow[i] = make([]float64, n)
@@ -52,10 +53,10 @@ func newConflictModel(p *measure.Point) *conflictModel {
 				continue
 			}
 			m.conflictWindow[i][j] = math.Inf(-1)
-			for _, voter := range nearestQuorum(m.oneWay[i], q.Fast)[1:] {
-				m.conflictWindow[i][j] = max(m.conflictWindow[i][j], m.oneWay[i][voter]-m.oneWay[j][voter])
+			for _, voter := range nearestQuorum(m.oneWayDelays[i], q.Fast)[1:] {
+				m.conflictWindow[i][j] = max(m.conflictWindow[i][j], m.oneWayDelays[i][voter]-m.oneWayDelays[j][voter])
 			}
-			expected += m.rate * max(0, m.conflictWindow[i][j]+m.oneWay[j][i])
+			expected += m.hotKeyRate * max(0, m.conflictWindow[i][j]+m.oneWayDelays[j][i])
 		}
 		m.slowPathChance = append(m.slowPathChance, 1-math.Exp(-expected))
 	}
@@ -72,20 +73,20 @@ func nearestQuorum(delays []float64, size int) []int {
 	return order[:size]
 }
 
-// planSamples is the number of simulated commands on the shared key.
-const planSamples = 4000
+// modelSampleCount is the number of simulated commands on the shared key.
+const modelSampleCount = 4000
 
 // quantiles returns the median and the 99th percentile over all commands of a region.
 func (m *conflictModel) quantiles(region int) (p50, p99 float64) {
-	shared := make([]float64, planSamples)
+	shared := make([]float64, modelSampleCount)
 	for i := range shared {
 		shared[i] = m.sampleLatency(region)
 	}
 	slices.Sort(shared)
 	at := func(quantile float64) float64 {
 		// Commands on other keys take the fast path, which is always the fastest.
-		if rank := (quantile - (1 - m.share)) / m.share; m.share > 0 && rank > 0 {
-			return shared[min(int(rank*planSamples), planSamples-1)]
+		if rank := (quantile - (1 - m.hotKeyShare)) / m.hotKeyShare; m.hotKeyShare > 0 && rank > 0 {
+			return shared[min(int(rank*modelSampleCount), modelSampleCount-1)]
 		}
 		return m.fastLatency[region]
 	}
@@ -97,20 +98,20 @@ func (m *conflictModel) sampleLatency(region int) float64 {
 	took, waits := m.fastLatency[region], 0.0
 	for other := range m.fastLatency {
 		// Commands sent before this time have been committed everywhere.
-		sent := -m.slowLatency[other] - m.oneWay[other][region]
+		sent := -m.slowLatency[other] - m.oneWayDelays[other][region]
 		for {
-			sent += m.rand.ExpFloat64() / m.rate
+			sent += m.rand.ExpFloat64() / m.hotKeyRate
 			if sent > m.conflictWindow[region][other] {
 				break
 			}
-			if other != region && sent > -m.oneWay[other][region] {
+			if other != region && sent > -m.oneWayDelays[other][region] {
 				took = m.slowLatency[region]
 			}
 			decided := m.fastLatency[other]
 			if m.rand.Float64() < m.slowPathChance[other] {
 				decided = m.slowLatency[other]
 			}
-			waits = max(waits, sent+decided+m.oneWay[other][region])
+			waits = max(waits, sent+decided+m.oneWayDelays[other][region])
 		}
 	}
 	return max(took, waits)

@@ -32,11 +32,11 @@ func shortOptions(t *testing.T, name string) Options {
 	case "family":
 		o.Protocols = allProtocols
 	case "conflict-rate":
-		o.Protocols, o.Conflicts, o.Zipf, o.Keys = allProtocols, []float64{0, 100}, []float64{0.99}, 100
+		o.Protocols, o.ConflictPercents, o.ZipfExponents, o.KeyCount = allProtocols, []float64{0, 100}, []float64{0.99}, 100
 	case "plan":
 		o.Protocols = "epaxos,multipaxos"
 	case "scale":
-		o.Replicas, o.Clients, o.Load = []int{3, 5}, []int{1, 3}, "closed:1"
+		o.ReplicaCounts, o.ClientCounts, o.Load = []int{3, 5}, []int{1, 3}, "closed:1"
 	}
 	return o
 }
@@ -44,12 +44,12 @@ func shortOptions(t *testing.T, name string) Options {
 // runToFiles runs an experiment and returns its files except run.json.
 func runToFiles(t *testing.T, o Options) map[string]string {
 	t.Helper()
-	o.Out = t.TempDir()
+	o.OutDir = t.TempDir()
 	_, err := Run(context.Background(), o)
 	require.NoError(t, err)
 	files := map[string]string{}
 	for _, name := range []string{"results.csv", "results.json", "report.html"} {
-		content, err := os.ReadFile(filepath.Join(o.Out, name))
+		content, err := os.ReadFile(filepath.Join(o.OutDir, name))
 		require.NoError(t, err)
 		files[name] = string(content)
 	}
@@ -67,7 +67,7 @@ func TestSameSeedSameBytes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o := shortOptions(t, name)
-			o.Workers = 1
+			o.WorkerCount = 1
 			first := runToFiles(t, o)
 			checkCSV(t, first["results.csv"])
 			checkJSON(t, first["results.json"])
@@ -75,7 +75,7 @@ func TestSameSeedSameBytes(t *testing.T) {
 			if !slices.Contains(repeated, name) {
 				return
 			}
-			o.Workers = 4
+			o.WorkerCount = 4
 			second := runToFiles(t, o)
 			for file, content := range first {
 				if content != second[file] {
@@ -122,10 +122,10 @@ func checkJSON(t *testing.T, text string) {
 	for i := range results {
 		r := &results[i]
 		if r.Answered == 0 {
-			t.Errorf("%s with %d replicas: no responses", r.Protocol, r.Replicas)
+			t.Errorf("%s with %d replicas: no responses", r.Protocol, r.ReplicaCount)
 		}
-		if r.Commit.P50 > r.Execution.P50+1e-9 || r.Execution.P50 > r.Execution.P99 || r.Execution.P99 > r.Execution.Max {
-			t.Errorf("%s: distributions out of order: %+v, %+v", r.Protocol, r.Commit, r.Execution)
+		if r.CommitLatency.P50 > r.ExecLatency.P50+1e-9 || r.ExecLatency.P50 > r.ExecLatency.P99 || r.ExecLatency.P99 > r.ExecLatency.Max {
+			t.Errorf("%s: distributions out of order: %+v, %+v", r.Protocol, r.CommitLatency, r.ExecLatency)
 		}
 	}
 }
@@ -158,13 +158,13 @@ func checkPage(t *testing.T, page string) {
 func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	o, err := Defaults("family")
 	require.NoError(t, err)
-	o.Duration, o.Load, o.Emulation.Jitter = longtest.Pick(10*time.Second, 40*time.Second), "open:0.5", 0
+	o.Duration, o.Load, o.Emulation.JitterPercent = longtest.Pick(10*time.Second, 40*time.Second), "open:0.5", 0
 	for _, name := range []string{"epaxos", "multipaxos@VA", "basicpaxos", "fastpaxos"} {
 		base, err := o.basePoint(5)
 		require.NoError(t, err)
 		protocols, err := measure.ParseProtocols(name, 5)
 		require.NoError(t, err)
-		base.Protocol, base.Active = protocols[0], []int{2} // only EU has clients, so there are no collisions
+		base.Protocol, base.ActiveRegions = protocols[0], []int{2} // only EU has clients, so there are no collisions
 		r, err := virtual.RunPoint(t.Context(), base)
 		require.NoError(t, err)
 		q := protocols[0].Quorums(5)
@@ -177,7 +177,7 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 		}[name]
 		// Only the slower of the leader's two syncs counts, because its own vote is saved while the other replicas are
 		// voting.
-		got := r.Execution.P50
+		got := r.ExecLatency.P50
 		if got < want-2.01 || got > want+0.5 {
 			t.Errorf("%s: median %.1f ms, want about %.1f", name, got, want)
 		}
@@ -189,7 +189,7 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 func TestProcessorTimeRaisesLatency(t *testing.T) {
 	o, err := Defaults("scale")
 	require.NoError(t, err)
-	o.Load, o.Emulation.CPU, o.Emulation.Sync, o.RTT = "closed:3", 200*time.Microsecond, 0, "uniform:40"
+	o.Load, o.Emulation.CPUPerMessage, o.Emulation.SyncTime, o.RTTProfile = "closed:3", 200*time.Microsecond, 0, "uniform:40"
 	o.Duration, o.Warmup = 2*time.Second, 1500*time.Millisecond
 	rate := map[string]float64{}
 	for _, name := range []string{"epaxos", "multipaxos"} {
@@ -201,11 +201,11 @@ func TestProcessorTimeRaisesLatency(t *testing.T) {
 		r, err := virtual.RunPoint(t.Context(), p)
 		require.NoError(t, err)
 		free := p
-		free.Emulation.CPU = 0
+		free.Emulation.CPUPerMessage = 0
 		f, err := virtual.RunPoint(t.Context(), free)
 		require.NoError(t, err)
-		if r.Execution.P50 <= f.Execution.P50 {
-			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.Execution.P50, f.Execution.P50)
+		if r.ExecLatency.P50 <= f.ExecLatency.P50 {
+			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.ExecLatency.P50, f.ExecLatency.P50)
 		}
 		rate[name] = r.BusiestMessages
 	}
@@ -235,14 +235,14 @@ func TestParseProtocols(t *testing.T) {
 
 func TestInvalidOptionsAreRejected(t *testing.T) {
 	cases := map[string]func(*Options){
-		"profile":     func(o *Options) { o.RTT = "nowhere" },
-		"too few":     func(o *Options) { o.Replicas = []int{9} },
+		"profile":     func(o *Options) { o.RTTProfile = "nowhere" },
+		"too few":     func(o *Options) { o.ReplicaCounts = []int{9} },
 		"load":        func(o *Options) { o.Load = "open:-1" },
 		"leader":      func(o *Options) { o.Protocols = "multipaxos@XX" },
-		"conflicts":   func(o *Options) { o.Conflicts = []float64{101} },
-		"replicas":    func(o *Options) { o.Replicas = []int{2}; o.RTT = "uniform:10" },
-		"uniform":     func(o *Options) { o.RTT = "uniform:fast" },
-		"loss":        func(o *Options) { o.Emulation.Loss = 99 },
+		"conflicts":   func(o *Options) { o.ConflictPercents = []float64{101} },
+		"replicas":    func(o *Options) { o.ReplicaCounts = []int{2}; o.RTTProfile = "uniform:10" },
+		"uniform":     func(o *Options) { o.RTTProfile = "uniform:fast" },
+		"loss":        func(o *Options) { o.Emulation.LossPercent = 99 },
 		"no duration": func(o *Options) { o.Duration = -1 },
 	}
 	for name, invalidate := range cases {
@@ -264,7 +264,7 @@ func TestCancelledExperimentFails(t *testing.T) {
 
 func TestTerminalShowsIntervalsAndProgress(t *testing.T) {
 	o := shortOptions(t, "conflict-rate")
-	o.Repeat, o.Protocols, o.Replicas, o.Conflicts, o.Zipf = 3, "epaxos", []int{3}, []float64{50}, []float64{0.99}
+	o.RepeatCount, o.Protocols, o.ReplicaCounts, o.ConflictPercents, o.ZipfExponents = 3, "epaxos", []int{3}, []float64{50}, []float64{0.99}
 	var out, bar bytes.Buffer
 	o.Terminal, o.Progress = &out, &bar
 	_, err := Run(context.Background(), o)

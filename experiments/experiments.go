@@ -63,11 +63,11 @@ func setSharedDefaults(o *Options) {
 	if o.Protocols == "" {
 		o.Protocols = allProtocols
 	}
-	if o.Replicas == nil {
-		o.Replicas = []int{3, 5}
+	if o.ReplicaCounts == nil {
+		o.ReplicaCounts = []int{3, 5}
 	}
-	if o.RTT == "" {
-		o.RTT = "sosp13"
+	if o.RTTProfile == "" {
+		o.RTTProfile = "sosp13"
 	}
 	if o.Load == "" {
 		o.Load = "open:50"
@@ -78,7 +78,7 @@ func setSharedDefaults(o *Options) {
 	if o.Warmup == 0 {
 		o.Warmup = 3 * time.Second
 	}
-	o.Keys, o.Writes, o.Value, o.Seed, o.Repeat = 100_000, 100, 16, 1, 1
+	o.KeyCount, o.WritePercent, o.ValueBytes, o.Seed, o.RepeatCount = 100_000, 100, 16, 1, 1
 	if o.Emulation == (measure.Emulation{}) {
 		o.Emulation = DefaultEmulation()
 	}
@@ -92,31 +92,31 @@ var experiments = []experiment{
 	},
 	{
 		name: "conflict-rate", summary: "Latency by the share of requests that interfere, or by skew (--zipf)",
-		defaults: Options{Conflicts: []float64{0, 2, 10, 25, 50, 75, 100}},
+		defaults: Options{ConflictPercents: []float64{0, 2, 10, 25, 50, 75, 100}},
 		points:   conflictPoints, report: conflictReport,
 	},
 	{
 		name: "hot-key", summary: "All clients use one key: adds, which commute, and puts, with and without batching",
-		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Load: "closed:20"},
+		defaults: Options{Protocols: "epaxos,multipaxos", ReplicaCounts: []int{5}, Load: "closed:20"},
 		points:   hotKeyPoints, report: hotKeyReport,
 	},
 	{
 		name: "moving-key", summary: "The demand for a hot key moves to another region every 30 s",
-		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Duration: 6 * measure.MovePeriod},
+		defaults: Options{Protocols: "epaxos,multipaxos", ReplicaCounts: []int{5}, Duration: 6 * measure.MovePeriod},
 		points:   movingKeyPoints, report: movingKeyReport,
 	},
 	{
 		name: "failover", summary: "Response times while a site fails, the leader's if there is one",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2, 50},
-			Duration: 15 * time.Second, RTT: "sosp13",
+			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", ReplicaCounts: []int{5}, ConflictPercents: []float64{2, 50},
+			Duration: 15 * time.Second, RTTProfile: "sosp13",
 		},
 		points: failoverPoints, report: failoverReport,
 	},
 	{
 		name: "slow-replica", summary: "One replica is slow, the leader if there is one",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
+			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", ReplicaCounts: []int{5}, ConflictPercents: []float64{2},
 			SlowBy: 100 * time.Millisecond,
 		},
 		points: slowReplicaPoints, report: slowReplicaReport,
@@ -124,31 +124,33 @@ var experiments = []experiment{
 	{
 		name: "loss", summary: "Lost packets are sent again, and delay those behind them",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
+			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", ReplicaCounts: []int{5}, ConflictPercents: []float64{2},
 		},
 		points: lossPoints, report: lossReport,
 	},
 	{
 		name: "skew", summary: "Only some regions have clients",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
+			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", ReplicaCounts: []int{5}, ConflictPercents: []float64{2},
 		},
 		points: skewPoints, report: skewReport,
 	},
 	{
 		name: "scale", summary: "Cost of a command with 3 to 13 replicas, and with more clients",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{3, 5, 7, 9, 11, 13},
-			Conflicts: []float64{2}, RTT: "uniform:80", Load: "closed:10", Duration: 4 * time.Second, Warmup: 2 * time.Second,
-			Clients: []int{1, 10, 100, 1000, 2000}, Emulation: measure.Emulation{Jitter: 2, Sync: time.Millisecond,
-				CPU: 5 * time.Microsecond},
+			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", ReplicaCounts: []int{3, 5, 7, 9, 11, 13},
+			ConflictPercents: []float64{2}, RTTProfile: "uniform:80", Load: "closed:10",
+			Duration: 4 * time.Second, Warmup: 2 * time.Second,
+			ClientCounts: []int{1, 10, 100, 1000, 2000},
+			Emulation: measure.Emulation{JitterPercent: 2, SyncTime: time.Millisecond,
+				CPUPerMessage: 5 * time.Microsecond},
 		},
 		points: scalePoints, report: scaleReport,
 	},
 	{
 		name: "plan", summary: "Predict the latency of all replica placements, and measure the best",
 		defaults: Options{
-			Protocols: "epaxos,multipaxos", Replicas: []int{3, 5}, Conflicts: []float64{2}, RTT: "aws7",
+			Protocols: "epaxos,multipaxos", ReplicaCounts: []int{3, 5}, ConflictPercents: []float64{2}, RTTProfile: "aws7",
 			Duration: 30 * time.Second,
 		},
 		points: planPoints, report: planReport,
@@ -158,13 +160,14 @@ var experiments = []experiment{
 // parametersText describes the parameters that the runs of a section share.
 func parametersText(o *Options, more string) string {
 	e := &o.Emulation
-	machine := fmt.Sprintf("sync %v, processor %v for a message", e.Sync, e.CPU)
-	if o.Real != nil {
+	machine := fmt.Sprintf("sync %v, processor %v for a message", e.SyncTime, e.CPUPerMessage)
+	if o.RealRunner != nil {
 		machine = "real replicas, disks and processors"
 	}
 	text := fmt.Sprintf("%s; load %s in each region, %s; profile %s, jitter %g %%, loss %g %%; "+
 		"%s; warm-up %v, measured %v; seed %d, %d repetition(s).",
-		more, o.Load, o.mixText(), o.RTT, e.Jitter, e.Loss, machine, o.Warmup, o.Duration, o.Seed, max(o.Repeat, 1))
+		more, o.Load, o.mixText(), o.RTTProfile, e.JitterPercent, e.LossPercent, machine,
+		o.Warmup, o.Duration, o.Seed, max(o.RepeatCount, 1))
 	if o.Tuning != (measure.Tuning{}) {
 		text += fmt.Sprintf(" EPaxos* uses other settings than by default: %+v.", o.Tuning)
 	}
@@ -173,12 +176,12 @@ func parametersText(o *Options, more string) string {
 
 // mixText describes the operations.
 func (o *Options) mixText() string {
-	text := fmt.Sprintf("%g %% puts of %d bytes", o.Writes, o.Value)
-	if o.Adds > 0 {
-		text += fmt.Sprintf(", %g %% adds", o.Adds)
+	text := fmt.Sprintf("%g %% puts of %d bytes", o.WritePercent, o.ValueBytes)
+	if o.AddPercent > 0 {
+		text += fmt.Sprintf(", %g %% adds", o.AddPercent)
 	}
-	if o.Txns > 0 {
-		text += fmt.Sprintf(", %g %% transactions", o.Txns)
+	if o.TxnPercent > 0 {
+		text += fmt.Sprintf(", %g %% transactions", o.TxnPercent)
 	}
 	return text
 }

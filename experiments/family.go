@@ -23,9 +23,9 @@ func familyPoints(o *Options) ([]measure.Point, error) {
 		noConflicts := p
 		noConflicts.Experiment = familyNoConflicts
 		contended := p
-		contended.Experiment, contended.Workload.Conflict = familyContended, 100
+		contended.Experiment, contended.Workload.ConflictPercent = familyContended, 100
 		failure := p
-		failure.Experiment, failure.Fault.Crash = familyFailure, -1
+		failure.Experiment, failure.Fault.CrashedReplica = familyFailure, -1
 		points = append(points, noConflicts, contended, failure)
 	})
 	return points, err
@@ -45,7 +45,7 @@ func familyReport(o *Options, results []measure.Result) report.Report {
 		},
 	}
 	// The finding is about the largest cluster, so it comes first.
-	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.Replicas))) {
+	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.ReplicaCounts))) {
 		page.Sections = append(page.Sections, familySections(o, filter(groups, withReplicas(n)), n)...)
 	}
 	page.Sections = append(page.Sections, report.Section{
@@ -57,7 +57,7 @@ func familyReport(o *Options, results []measure.Result) report.Report {
 func familyFinding(groups []repetitions) string {
 	highest := 0
 	for _, g := range groups {
-		highest = max(highest, g[0].Replicas)
+		highest = max(highest, g[0].ReplicaCount)
 	}
 	values := func(phase string, m metric) []any {
 		var all []any
@@ -168,12 +168,12 @@ func familyOverview(groups, noConflicts []repetitions) report.Table {
 func familyCosts(noConflicts []repetitions) report.Table {
 	return metricTable(noConflicts, []string{"protocol", "quorums 1/2/fast"}, func(r *measure.Result) []string {
 		fast := "–"
-		if r.Fast > 0 {
-			fast = fmt.Sprint(r.Fast)
+		if r.FastQuorum > 0 {
+			fast = fmt.Sprint(r.FastQuorum)
 		}
-		return []string{r.Protocol, fmt.Sprintf("%d/%d/%s", r.Prepare, r.Accept, fast)}
+		return []string{r.Protocol, fmt.Sprintf("%d/%d/%s", r.PrepareQuorum, r.AcceptQuorum, fast)}
 	}, []metricColumn{
-		{"chosen p50", commitP50, "%.1f"}, {"chosen p99", commitP99, "%.1f"}, {"fast %", fastShare, "%.1f"},
+		{"chosen p50", commitP50, "%.1f"}, {"chosen p99", commitP99, "%.1f"}, {"fast %", fastPathPercent, "%.1f"},
 		{"msgs/cmd", messagesPerCommand, "%.1f"}, {"busiest", busiestMessages, "%.1f"},
 		{"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.1f"},
 	})
@@ -185,7 +185,8 @@ func familyRegions(noConflicts []repetitions) report.Table {
 	for _, g := range noConflicts {
 		row := []string{g[0].Protocol}
 		for _, site := range sites {
-			row = append(row, g.format(regionMetric(site, func(r *measure.Region) float64 { return r.Commit.P50 }), "%.1f"))
+			row = append(row,
+				g.format(regionMetric(site, func(r *measure.Region) float64 { return r.CommitLatency.P50 }), "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}
@@ -193,7 +194,7 @@ func familyRegions(noConflicts []repetitions) report.Table {
 		if g[0].Family == "epaxos" {
 			row := []string{"limit of " + g[0].Protocol}
 			for i := range sites {
-				row = append(row, fmt.Sprintf("%.1f", g[0].Point().Profile.NearestQuorumRTT(i, g[0].Fast)))
+				row = append(row, fmt.Sprintf("%.1f", g[0].Point().Profile.NearestQuorumRTT(i, g[0].FastQuorum)))
 			}
 			t.Rows = append(t.Rows, row)
 		}
@@ -203,8 +204,8 @@ func familyRegions(noConflicts []repetitions) report.Table {
 
 // tailSection shows the percentage of requests that take longer than a given time, to make the tail visible.
 func tailSection(title, note string, groups []repetitions) report.Section {
-	chart := &report.Chart{Title: title, X: "response time in milliseconds",
-		Y: "percent of requests that take longer", LogY: true}
+	chart := &report.Chart{Title: title, XLabel: "response time in milliseconds",
+		YLabel: "percent of requests that take longer", LogY: true}
 	table := metricTable(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} },
 		[]metricColumn{
 			{"p50", execP50, "%.1f"}, {"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"},

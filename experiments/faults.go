@@ -16,20 +16,20 @@ import (
 
 // These experiments inject faults: a failed site, a slow replica, and lost packets.
 
-// firstConflict returns the conflict rate for experiments that use only one.
-func (o *Options) firstConflict() float64 {
-	if len(o.Conflicts) == 0 {
+// firstConflictPercent returns the conflict rate for experiments that use only one.
+func (o *Options) firstConflictPercent() float64 {
+	if len(o.ConflictPercents) == 0 {
 		return 0
 	}
-	return o.Conflicts[0]
+	return o.ConflictPercents[0]
 }
 
 func failoverPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		p.Fault.Crash = -1
-		for _, c := range o.Conflicts {
-			p.Workload.Conflict = c
+		p.Fault.CrashedReplica = -1
+		for _, c := range o.ConflictPercents {
+			p.Workload.ConflictPercent = c
 			points = append(points, p)
 		}
 	})
@@ -47,8 +47,8 @@ func failoverReport(o *Options, results []measure.Result) report.Report {
 				"observe.",
 		},
 	}
-	for _, n := range o.Replicas {
-		for _, c := range o.Conflicts {
+	for _, n := range o.ReplicaCounts {
+		for _, c := range o.ConflictPercents {
 			selected := filter(groups, withReplicas(n), withConflict(c))
 			if len(selected) == 0 {
 				continue
@@ -78,7 +78,7 @@ func gapTable(groups []repetitions) report.Table {
 				row = append(row, "–")
 				continue
 			}
-			row = append(row, g.format(regionMetric(site, func(x *measure.Region) float64 { return x.GapMS }), "%.0f"))
+			row = append(row, g.format(regionMetric(site, func(x *measure.Region) float64 { return x.LongestGapMS }), "%.0f"))
 		}
 		row = append(row, g.format(unanswered, "%.0f"), g.format(execP50, "%.1f"), g.format(execP99, "%.1f"),
 			g.format(execMax, "%.0f"))
@@ -89,9 +89,9 @@ func gapTable(groups []repetitions) report.Table {
 
 // timeLineSection combines all regions whose site has not failed. Only the first repetition is shown.
 func timeLineSection(title, note string, groups []repetitions, slowest bool) report.Section {
-	chart := &report.Chart{Title: title, X: "seconds", Y: "responses per second"}
+	chart := &report.Chart{Title: title, XLabel: "seconds", YLabel: "responses per second"}
 	if slowest {
-		chart.Y = "milliseconds"
+		chart.YLabel = "milliseconds"
 		chart.LogY = true
 	}
 	for _, g := range groups {
@@ -108,15 +108,15 @@ func timeLineSection(title, note string, groups []repetitions, slowest bool) rep
 					highest = line.Max[i]
 				}
 			}
-			s.X = append(s.X, measure.Round(float64(i)*measure.TimeLineStep))
+			s.X = append(s.X, measure.Round(float64(i)*measure.TimeLineStepSeconds))
 			if slowest {
 				s.Y = append(s.Y, highest)
 			} else {
-				s.Y = append(s.Y, float64(count)/measure.TimeLineStep)
+				s.Y = append(s.Y, float64(count)/measure.TimeLineStepSeconds)
 			}
 		}
 		chart.Series = append(chart.Series, s)
-		chart.Marks = []report.Mark{{X: r.CrashS, Text: "a site stops"}}
+		chart.Marks = []report.Mark{{X: r.CrashAtS, Text: "a site stops"}}
 	}
 	t := report.Table{Header: []string{"second"}}
 	for i, s := range chart.Series {
@@ -138,11 +138,11 @@ func timeLineSection(title, note string, groups []repetitions, slowest bool) rep
 func slowReplicaPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		p.Workload.Conflict = o.firstConflict()
+		p.Workload.ConflictPercent = o.firstConflictPercent()
 		points = append(points, p)
-		p.Fault.Slow, p.Fault.SlowBy = p.Succession()[0]+1, o.SlowBy
+		p.Fault.SlowReplica, p.Fault.SlowBy = p.LeaderOrder()[0]+1, o.SlowBy
 		points = append(points, p)
-		p.Fault.Slow = p.Succession()[p.Replicas-1] + 1
+		p.Fault.SlowReplica = p.LeaderOrder()[p.ReplicaCount-1] + 1
 		points = append(points, p)
 	})
 	return points, err
@@ -159,7 +159,7 @@ func slowReplicaReport(o *Options, results []measure.Result) report.Report {
 			return r.Fault
 		},
 	})
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		selected := filter(groupRepetitions(results), withReplicas(n))
 		if len(selected) == 0 {
 			continue
@@ -167,7 +167,7 @@ func slowReplicaReport(o *Options, results []measure.Result) report.Report {
 		var columns []metricColumn
 		for _, site := range strings.Fields(selected[0][0].Sites) {
 			columns = append(columns, metricColumn{
-				site, regionMetric(site, func(x *measure.Region) float64 { return x.Execution.P99 }), "%.0f",
+				site, regionMetric(site, func(x *measure.Region) float64 { return x.ExecLatency.P99 }), "%.0f",
 			})
 		}
 		rowLabels := func(r *measure.Result) []string { return []string{r.Protocol, cmp.Or(r.Fault, "none")} }
@@ -182,9 +182,9 @@ func slowReplicaReport(o *Options, results []measure.Result) report.Report {
 func lossPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		p.Workload.Conflict = o.firstConflict()
+		p.Workload.ConflictPercent = o.firstConflictPercent()
 		for _, loss := range []float64{0, 0.1, 1, 5} {
-			p.Emulation.Loss = loss
+			p.Emulation.LossPercent = loss
 			points = append(points, p)
 		}
 	})
@@ -196,17 +196,17 @@ func lossReport(o *Options, results []measure.Result) report.Report {
 		title: "Lost packets", parameter: "loss %",
 		intro: "A frame is lost with this probability and sent again after 9/8 of a round trip. Later frames on " +
 			"the same link wait for it, as in a TCP stream.",
-		value: func(r *measure.Result) string { return report.FormatNumber(r.Loss) },
+		value: func(r *measure.Result) string { return report.FormatNumber(r.LossPercent) },
 	})
 }
 
 func skewPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		p.Workload.Conflict = o.firstConflict()
+		p.Workload.ConflictPercent = o.firstConflictPercent()
 		points = append(points, p)
-		for i := range p.Replicas {
-			p.Active = []int{i}
+		for i := range p.ReplicaCount {
+			p.ActiveRegions = []int{i}
 			points = append(points, p)
 		}
 	})
@@ -218,7 +218,7 @@ func skewReport(o *Options, results []measure.Result) report.Report {
 		title: "Clients in some regions", parameter: "clients at",
 		intro: "All clients are in one region, or each region has the same number. The leader is placed where it is best " +
 			"for them.",
-		value: func(r *measure.Result) string { return r.Clients },
+		value: func(r *measure.Result) string { return r.ClientRegions },
 	})
 }
 
@@ -234,7 +234,7 @@ func sweepReport(o *Options, results []measure.Result, p parameterSweep) report.
 	title, name, value := p.title, p.parameter, p.value
 	groups := groupRepetitions(results)
 	page := report.Report{Title: title, Intro: []string{p.intro}}
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		selected := filter(groups, withReplicas(n))
 		if len(selected) == 0 {
 			continue
@@ -243,11 +243,11 @@ func sweepReport(o *Options, results []measure.Result, p parameterSweep) report.
 		rowLabels := func(r *measure.Result) []string { return []string{r.Protocol, value(r), leaderText(r)} }
 		page.Sections = append(page.Sections, report.Section{
 			Title: title + ", " + heading,
-			Note:  "Milliseconds. " + parametersText(o, fmt.Sprintf("%s, conflicts %g %%", heading, o.firstConflict())),
+			Note:  "Milliseconds. " + parametersText(o, fmt.Sprintf("%s, conflicts %g %%", heading, o.firstConflictPercent())),
 			Table: metricTable(selected, []string{"protocol", name, "leader"}, rowLabels, []metricColumn{
 				{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered p50", execP50, "%.1f"},
 				{"p99", execP99, "%.1f"},
-				{"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"}, {"answers/s", throughput, "%.0f"},
+				{"p99.9", execP999, "%.1f"}, {"fast %", fastPathPercent, "%.1f"}, {"answers/s", throughput, "%.0f"},
 			}),
 		})
 		var values []string
@@ -273,25 +273,25 @@ func leaderText(r *measure.Result) string {
 	return r.Leader
 }
 
-// manyClients is the number of clients from which we use a shorter measured time.
-const manyClients = 100
+// shortRunClientsMin is the number of clients from which we use a shorter measured time.
+const shortRunClientsMin = 100
 
 func scalePoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		p.Workload.Conflict = o.firstConflict()
+		p.Workload.ConflictPercent = o.firstConflictPercent()
 		points = append(points, p)
 	})
 	if err != nil {
 		return nil, err
 	}
 	growing := *o
-	growing.Replicas = []int{5}
-	for _, clients := range o.Clients {
-		growing.Load = workload.Load{Clients: clients}.String()
+	growing.ReplicaCounts = []int{5}
+	for _, clients := range o.ClientCounts {
+		growing.Load = workload.Load{ClientCount: clients}.String()
 		err := growing.forEachBasePoint(func(p measure.Point) {
-			p.Workload.Conflict = o.firstConflict()
-			if clients > manyClients { // they send enough requests in a second
+			p.Workload.ConflictPercent = o.firstConflictPercent()
+			if clients > shortRunClientsMin { // they send enough requests in a second
 				p.Warmup, p.Duration = min(p.Warmup, 2*time.Second), min(p.Duration, time.Second)
 			}
 			p.Experiment = "scale: clients"
@@ -310,14 +310,14 @@ func scaleReport(o *Options, results []measure.Result) report.Report {
 		{"answers/s", throughput, "%.0f"}, {"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"},
 		{"msgs/cmd", messagesPerCommand, "%.2f"},
 		{"busiest", busiestMessages, "%.2f"}, {"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.3f"},
-		{"fast %", fastShare, "%.1f"},
+		{"fast %", fastPathPercent, "%.1f"},
 	}
 	size := filter(groups, inPhase("scale"))
 	growing := filter(groups, inPhase("scale: clients"))
-	byReplicas := func(r *measure.Result) float64 { return float64(r.Replicas) }
+	byReplicas := func(r *measure.Result) float64 { return float64(r.ReplicaCount) }
 	byClients := func(r *measure.Result) float64 {
 		load, _ := workload.ParseLoad(r.Load)
-		return float64(load.Clients)
+		return float64(load.ClientCount)
 	}
 	page := report.Report{Title: "Cost of a command under load", Intro: []string{
 		"The busiest replica is the one that sends and receives the most messages. Throughput stops growing when they use " +
@@ -325,17 +325,17 @@ func scaleReport(o *Options, results []measure.Result) report.Report {
 			"becomes cheaper with load.",
 	}}
 	chart := metricChart(size, "Messages of the busiest replica for each command", "replicas", byReplicas, busiestMessages)
-	chart.Y, chart.LogY = "messages", false
+	chart.YLabel, chart.LogY = "messages", false
 	page.Sections = append(page.Sections, report.Section{
 		Title: chart.Title, Chart: chart, Note: parametersText(o, "All sites at the same distance"),
 		Table: metricTable(size, []string{"protocol", "replicas"}, func(r *measure.Result) []string {
-			return []string{r.Protocol, fmt.Sprint(r.Replicas)}
+			return []string{r.Protocol, fmt.Sprint(r.ReplicaCount)}
 		}, columns),
 	})
 	if len(growing) > 0 {
 		chart := metricChart(growing, "Responses per second by clients in each of 5 regions", "clients in each region",
 			byClients, throughput)
-		chart.Y = "responses per second"
+		chart.YLabel = "responses per second"
 		page.Sections = append(page.Sections, report.Section{
 			Title: chart.Title, Chart: chart, Note: parametersText(o,
 				"Five replicas, all sites at the same distance, closed loops"),

@@ -18,7 +18,7 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 	}
 	o, err := Defaults(name)
 	require.NoError(t, err)
-	o.Protocols, o.Replicas = "epaxos", []int{5}
+	o.Protocols, o.ReplicaCounts = "epaxos", []int{5}
 	change(&o)
 	points, err := o.points()
 	require.NoError(t, err)
@@ -30,27 +30,27 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
 	longtest.Only(t, "needs thousands of requests for a stable 99th percentile")
 	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
-		o.Protocols, o.Conflicts, o.Zipf, o.Warmup = "epaxos,multipaxos", nil, []float64{0.99}, 2*time.Second
+		o.Protocols, o.ConflictPercents, o.ZipfExponents, o.Warmup = "epaxos,multipaxos", nil, []float64{0.99}, 2*time.Second
 	})
-	if ours, theirs := results[0].Execution, results[1].Execution; ours.P99 > 1.03*theirs.P99 || ours.Mean > theirs.Mean {
+	if ours, theirs := results[0].ExecLatency, results[1].ExecLatency; ours.P99 > 1.03*theirs.P99 || ours.Mean > theirs.Mean {
 		t.Errorf("EPaxos %+v, Multi-Paxos %+v", ours, theirs)
 	}
 }
 
 func TestHomeMovesWithinSeconds(t *testing.T) {
 	results := runWithFiveReplicas(t, "moving-key", func(o *Options) { o.Duration = 2 * measure.MovePeriod })
-	if m := demandMoves(&results[0])[0]; m.site != "VA" || m.median > 76 || m.settlingTime > 5 {
+	if m := demandMoves(&results[0])[0]; m.site != "VA" || m.medianMillis > 76 || m.settlingSeconds > 5 {
 		t.Errorf("%+v, want the round trip to the quorum of VA within 5 s", m)
 	}
 }
 
 func TestSlowReplicaSlowsNobodyElse(t *testing.T) {
 	results := runWithFiveReplicas(t, "slow-replica", func(o *Options) {
-		o.RTT, o.Conflicts, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 5*time.Second
+		o.RTTProfile, o.ConflictPercents, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 5*time.Second
 	})
 	for _, slow := range results[1:] {
-		if healthy := results[0].Execution.P99; slow.Execution.P99 > 1.1*healthy {
-			t.Errorf("%s: p99 is %v ms instead of %v", slow.Fault, slow.Execution.P99, healthy)
+		if healthy := results[0].ExecLatency.P99; slow.ExecLatency.P99 > 1.1*healthy {
+			t.Errorf("%s: p99 is %v ms instead of %v", slow.Fault, slow.ExecLatency.P99, healthy)
 		}
 	}
 }

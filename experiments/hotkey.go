@@ -42,7 +42,7 @@ func hotKeyPoints(o *Options) ([]measure.Point, error) {
 		add := func(phase string, adds, conflict float64, tuning measure.Tuning) {
 			p := p
 			p.Experiment, p.Tuning = phase, tuning
-			p.Workload.Adds, p.Workload.Writes, p.Workload.Conflict = adds, 100-adds, conflict
+			p.Workload.AddPercent, p.Workload.WritePercent, p.Workload.ConflictPercent = adds, 100-adds, conflict
 			if phase == hotPutsOpenLoop {
 				p.Workload.Load = workload.Load{Rate: hotOpenLoopRate}
 			}
@@ -69,11 +69,11 @@ func tuningName(r *measure.Result) string {
 		return "–"
 	}
 	for _, t := range hotTunings {
-		if t.tuning.Window == r.Window && t.tuning.Gather == r.Gather {
+		if t.tuning.Window == r.InFlightPerKey && t.tuning.Gather == r.BatchSize {
 			return t.name
 		}
 	}
-	return fmt.Sprintf("%d in flight, %d together", r.Window, r.Gather)
+	return fmt.Sprintf("%d in flight, %d together", r.InFlightPerKey, r.BatchSize)
 }
 
 func hotKeyReport(o *Options, results []measure.Result) report.Report {
@@ -91,10 +91,10 @@ func hotKeyReport(o *Options, results []measure.Result) report.Report {
 	columns := []metricColumn{
 		{"answers/s", throughput, "%.0f"}, {"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"},
 		{"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"max", execMax, "%.1f"},
-		{"fast %", fastShare, "%.1f"}, {"component", componentMean, "%.1f"}, {"largest", componentMax, "%.0f"},
+		{"fast %", fastPathPercent, "%.1f"}, {"component", componentSizeMean, "%.1f"}, {"largest", componentSizeMax, "%.0f"},
 		{"unanswered", unanswered, "%.0f"}, {"msgs/cmd", messagesPerCommand, "%.1f"},
 	}
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		selected := filter(groups, withReplicas(n))
 		if len(selected) == 0 {
 			continue
@@ -108,14 +108,14 @@ func hotKeyReport(o *Options, results []measure.Result) report.Report {
 		})
 		open := filter(selected, inPhase(hotPutsOpenLoop))
 		keys := func(r *measure.Result) string {
-			if r.Conflict == 0 {
+			if r.ConflictPercent == 0 {
 				return "own keys"
 			}
 			return "one key"
 		}
 		byKeys := func(r *measure.Result) []string { return []string{r.Protocol, keys(r)} }
 		load := *o
-		load.Adds, load.Writes = 100, 0
+		load.AddPercent, load.WritePercent = 100, 0
 		addNote := parametersText(&load, heading)
 		page.Sections = append(page.Sections, report.Section{
 			Title: "Adds, " + heading, Note: "Milliseconds. " + addNote,

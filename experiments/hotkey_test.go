@@ -32,14 +32,14 @@ func TestHotKeyKeepsFastPath(t *testing.T) {
 		r, err := virtual.RunPoint(t.Context(), p)
 		require.NoError(t, err)
 		results[p.Experiment+", "+tuningName(&r)] = r
-		if window := p.Tuning.Window; window > 0 && window < unlimitedWindow && *r.ComponentMax > window*p.Replicas {
-			t.Errorf("%s: a component of %d with %d commands in flight", tuningName(&r), *r.ComponentMax, window)
+		if window := p.Tuning.Window; window > 0 && window < unlimitedWindow && *r.ComponentSizeMax > window*p.ReplicaCount {
+			t.Errorf("%s: a component of %d with %d commands in flight", tuningName(&r), *r.ComponentSizeMax, window)
 		}
 	}
 	ownKeys, adds := results[hotAddsOwnKeys+", default"], results[hotAdds+", default"]
-	if *adds.FastShare < 0.99 || math.Abs(adds.Execution.P50/ownKeys.Execution.P50-1) > 0.1 {
+	if *adds.FastShare < 0.99 || math.Abs(adds.ExecLatency.P50/ownKeys.ExecLatency.P50-1) > 0.1 {
 		t.Errorf("adds to one key: %.3f on the fast path, median %.1f ms instead of %.1f on own keys", *adds.FastShare,
-			adds.Execution.P50, ownKeys.Execution.P50)
+			adds.ExecLatency.P50, ownKeys.ExecLatency.P50)
 	}
 	batched, single := results[hotPuts+", default"], results[hotPuts+", 1 in flight, one by one"]
 	if batched.Throughput < 5*single.Throughput || *batched.FastShare < 0.9 {

@@ -16,7 +16,7 @@ type repetitions []measure.Result
 func groupRepetitions(results []measure.Result) []repetitions {
 	var groups []repetitions
 	for _, r := range results {
-		if r.Repeat == 0 || len(groups) == 0 {
+		if r.Repetition == 0 || len(groups) == 0 {
 			groups = append(groups, nil)
 		}
 		groups[len(groups)-1] = append(groups[len(groups)-1], r)
@@ -86,30 +86,30 @@ func worstGap(r *measure.Result) float64 {
 	worst := 0.0
 	for i := range r.Regions {
 		if r.Fault == "" || r.Fault != "site "+r.Regions[i].Site+" stops" {
-			worst = max(worst, r.Regions[i].GapMS)
+			worst = max(worst, r.Regions[i].LongestGapMS)
 		}
 	}
 	return worst
 }
 
 var (
-	commitP50          = metric(func(r *measure.Result) float64 { return r.Commit.P50 })
-	commitP99          = metric(func(r *measure.Result) float64 { return r.Commit.P99 })
-	execMean           = metric(func(r *measure.Result) float64 { return r.Execution.Mean })
-	execP50            = metric(func(r *measure.Result) float64 { return r.Execution.P50 })
-	execP90            = metric(func(r *measure.Result) float64 { return r.Execution.P90 })
-	execP99            = metric(func(r *measure.Result) float64 { return r.Execution.P99 })
-	execP999           = metric(func(r *measure.Result) float64 { return r.Execution.P999 })
-	execMax            = metric(func(r *measure.Result) float64 { return r.Execution.Max })
+	commitP50          = metric(func(r *measure.Result) float64 { return r.CommitLatency.P50 })
+	commitP99          = metric(func(r *measure.Result) float64 { return r.CommitLatency.P99 })
+	execMean           = metric(func(r *measure.Result) float64 { return r.ExecLatency.Mean })
+	execP50            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P50 })
+	execP90            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P90 })
+	execP99            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P99 })
+	execP999           = metric(func(r *measure.Result) float64 { return r.ExecLatency.P999 })
+	execMax            = metric(func(r *measure.Result) float64 { return r.ExecLatency.Max })
 	throughput         = metric(func(r *measure.Result) float64 { return r.Throughput })
-	fastShare          = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.FastShare) })
-	depsMean           = metric(func(r *measure.Result) float64 { return valueOrNaN(r.Deps) })
-	waitingShare       = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.WaitingShare) })
-	componentMean      = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentMean) })
-	componentMax       = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentMax) })
-	messagesPerCommand = metric(func(r *measure.Result) float64 { return r.Messages })
-	bytesPerCommand    = metric(func(r *measure.Result) float64 { return r.Bytes })
-	syncsPerCommand    = metric(func(r *measure.Result) float64 { return r.Syncs })
+	fastPathPercent    = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.FastShare) })
+	depsMean           = metric(func(r *measure.Result) float64 { return valueOrNaN(r.DepsMean) })
+	waitingPercent     = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.WaitingShare) })
+	componentSizeMean  = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMean) })
+	componentSizeMax   = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMax) })
+	messagesPerCommand = metric(func(r *measure.Result) float64 { return r.MessagesPerCommand })
+	bytesPerCommand    = metric(func(r *measure.Result) float64 { return r.BytesPerCommand })
+	syncsPerCommand    = metric(func(r *measure.Result) float64 { return r.SyncsPerCommand })
 	busiestMessages    = metric(func(r *measure.Result) float64 { return r.BusiestMessages })
 	unanswered         = metric(func(r *measure.Result) float64 { return float64(r.Unanswered) })
 )
@@ -127,11 +127,11 @@ func filter(groups []repetitions, conditions ...func(*measure.Result) bool) []re
 }
 
 func withReplicas(n int) func(*measure.Result) bool {
-	return func(r *measure.Result) bool { return r.Replicas == n }
+	return func(r *measure.Result) bool { return r.ReplicaCount == n }
 }
 
 func withConflict(c float64) func(*measure.Result) bool {
-	return func(r *measure.Result) bool { return r.Zipf == 0 && r.Conflict == c }
+	return func(r *measure.Result) bool { return r.Zipf == 0 && r.ConflictPercent == c }
 }
 
 func withProtocol(name string) func(*measure.Result) bool {

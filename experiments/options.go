@@ -14,40 +14,41 @@ import (
 
 // Options configures an experiment. Defaults returns the values to start from.
 type Options struct {
-	Name      string // name of the experiment
-	Protocols string
-	Replicas  []int
-	Conflicts []float64
-	Zipf      []float64
-	Keys      int
-	Writes    float64
-	Adds      float64
-	Txns      float64
-	Value     int
-	RTT       string // name of a profile, or a file
-	Load      string
-	Warmup    time.Duration
-	Duration  time.Duration
-	Repeat    int
-	Seed      uint64
-	Emulation measure.Emulation
-	Tuning    measure.Tuning
-	SlowBy    time.Duration
-	Clients   []int // numbers of clients, only for the experiment scale
-	Workers   int   // concurrent runs in virtual time
-	// If Real is set, each point is run on real replicas instead of in virtual time, one after the other. In this case,
-	// Emulation.Sync and Emulation.CPU must be zero. If Both is set as well, each point is run in both modes.
-	Real     Runner
-	Both     bool
-	Out      string
-	Version  string
-	Progress io.Writer // receives the progress bar; nil disables it
-	Terminal io.Writer
+	Name             string // name of the experiment
+	Protocols        string
+	ReplicaCounts    []int
+	ConflictPercents []float64
+	ZipfExponents    []float64
+	KeyCount         int
+	WritePercent     float64
+	AddPercent       float64
+	TxnPercent       float64
+	ValueBytes       int
+	RTTProfile       string // name of a profile, or a file
+	Load             string
+	Warmup           time.Duration
+	Duration         time.Duration
+	RepeatCount      int
+	Seed             uint64
+	Emulation        measure.Emulation
+	Tuning           measure.Tuning
+	SlowBy           time.Duration
+	ClientCounts     []int // numbers of clients, only for the experiment scale
+	WorkerCount      int   // concurrent runs in virtual time
+	// If RealRunner is set, each point is run on real replicas instead of in virtual time, one after the other. In this
+	// case, Emulation.SyncTime and Emulation.CPUPerMessage must be zero. If BothModes is set as well, each point is run in
+	// both modes.
+	RealRunner Runner
+	BothModes  bool
+	OutDir     string
+	Version    string
+	Progress   io.Writer // receives the progress bar; nil disables it
+	Terminal   io.Writer
 }
 
 // DefaultEmulation returns disks that sync in 1 ms, 2 % jitter, no loss, and infinitely fast processors.
 func DefaultEmulation() measure.Emulation {
-	return measure.Emulation{Jitter: 2, Sync: time.Millisecond}
+	return measure.Emulation{JitterPercent: 2, SyncTime: time.Millisecond}
 }
 
 // ParseNumbers parses a list such as 0,2,10.
@@ -74,13 +75,13 @@ func (o *Options) profile(n int) (wan.Profile, error) {
 			"uniform:80 (milliseconds)", full.Name, len(full.Sites), n)
 	}
 	name := full.Name
-	full, err = full.Take(n)
+	full, err = full.FirstSites(n)
 	full.Name = name
 	return full, err
 }
 
 func (o *Options) fullProfile(n int) (wan.Profile, error) {
-	name := o.RTT
+	name := o.RTTProfile
 	if text, uniform := strings.CutPrefix(name, "uniform:"); uniform {
 		rtt, err := strconv.ParseFloat(text, 64)
 		if err != nil {
@@ -110,15 +111,18 @@ func (o *Options) basePoint(n int) (measure.Point, error) {
 	}
 	profile, err := o.profile(n)
 	return measure.Point{
-		Experiment: o.Name, Replicas: n, Profile: profile,
-		Workload:  workload.Spec{Load: load, Keys: o.Keys, Writes: o.Writes, Adds: o.Adds, Txns: o.Txns, ValueBytes: o.Value},
+		Experiment: o.Name, ReplicaCount: n, Profile: profile,
+		Workload: workload.Spec{
+			Load: load, SharedKeyCount: o.KeyCount,
+			WritePercent: o.WritePercent, AddPercent: o.AddPercent, TxnPercent: o.TxnPercent, ValueBytes: o.ValueBytes,
+		},
 		Emulation: o.Emulation, Tuning: o.Tuning, Warmup: o.Warmup, Duration: o.Duration, Seed: o.Seed,
 	}, err
 }
 
 // forEachBasePoint calls add with a base point for each number of replicas and each protocol.
 func (o *Options) forEachBasePoint(add func(measure.Point)) error {
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		base, err := o.basePoint(n)
 		if err != nil {
 			return err
@@ -140,8 +144,8 @@ func (o *Options) forEachBasePoint(add func(measure.Point)) error {
 func (o *Options) repeatPoints(points []measure.Point) []measure.Point {
 	var all []measure.Point
 	for _, p := range points {
-		for i := range max(o.Repeat, 1) {
-			p.Repeat = i
+		for i := range max(o.RepeatCount, 1) {
+			p.Repetition = i
 			all = append(all, p)
 		}
 	}
@@ -149,7 +153,7 @@ func (o *Options) repeatPoints(points []measure.Point) []measure.Point {
 }
 
 func (o *Options) modeText() string {
-	if o.Real != nil {
+	if o.RealRunner != nil {
 		return "on real replicas"
 	}
 	return "in virtual time"

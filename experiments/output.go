@@ -16,10 +16,10 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// Write creates results.csv, results.json, report.html and run.json in the directory Out. Name and Version identify the
+// WriteFiles creates results.csv, results.json, report.html and run.json in OutDir. Name and Version identify the
 // run in run.json.
-func (o *Options) Write(page report.Report, results []measure.Result, wall time.Duration) error {
-	if err := os.MkdirAll(o.Out, 0o755); err != nil {
+func (o *Options) WriteFiles(page report.Report, results []measure.Result, wall time.Duration) error {
+	if err := os.MkdirAll(o.OutDir, 0o755); err != nil {
 		return fmt.Errorf("create the results directory: %w", err)
 	}
 	record, err := json.MarshalIndent(results, "", " ")
@@ -44,7 +44,7 @@ func (o *Options) Write(page report.Report, results []measure.Result, wall time.
 		{"run.json", append(settings, '\n')},
 	}
 	for _, f := range files {
-		if err := os.WriteFile(filepath.Join(o.Out, f.name), f.content, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(o.OutDir, f.name), f.content, 0o644); err != nil {
 			return fmt.Errorf("write the results: %w", err)
 		}
 	}
@@ -66,9 +66,9 @@ func CSV(results []measure.Result) string {
 		line("all", worstGap(&r))
 		for _, region := range results[i].Regions {
 			r.Begun, r.Answered, r.Refused, r.Unanswered = region.Begun, region.Answered, region.Refused, region.Unanswered
-			r.Commit, r.Execution = region.Commit, region.Execution
+			r.CommitLatency, r.ExecLatency = region.CommitLatency, region.ExecLatency
 			r.Throughput = measure.Ratio(float64(region.Answered), r.DurationS)
-			line(region.Site, region.GapMS)
+			line(region.Site, region.LongestGapMS)
 		}
 	}
 	return b.String()
@@ -133,27 +133,27 @@ func formatFloat(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) 
 
 // progressBar shows on the terminal how many runs have finished.
 type progressBar struct {
-	out   io.Writer
-	total int
-	done  int
-	began time.Time
+	out       io.Writer
+	runCount  int
+	doneCount int
+	startedAt time.Time
 }
 
 func newProgressBar(out io.Writer, total int) *progressBar {
-	return &progressBar{out: out, total: total, began: time.Now()}
+	return &progressBar{out: out, runCount: total, startedAt: time.Now()}
 }
 
 const progressWidth = 30
 
 func (p *progressBar) advance(point *measure.Point) {
-	p.done++
+	p.doneCount++
 	if p.out == nil {
 		return
 	}
-	filled := progressWidth * p.done / p.total
+	filled := progressWidth * p.doneCount / p.runCount
 	fmt.Fprintf(p.out, "\r[%s%s] %d of %d runs, %.0f s  %-28s", strings.Repeat("#", filled),
-		strings.Repeat(".", progressWidth-filled), p.done, p.total, time.Since(p.began).Seconds(),
-		fmt.Sprintf("%s n=%d", point.Protocol.Name, point.Replicas))
+		strings.Repeat(".", progressWidth-filled), p.doneCount, p.runCount, time.Since(p.startedAt).Seconds(),
+		fmt.Sprintf("%s n=%d", point.Protocol.Name, point.ReplicaCount))
 }
 
 func (p *progressBar) finish() {

@@ -11,37 +11,37 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// measuredPlacements is the number of the best predictions that a run verifies.
-const measuredPlacements = 3
+// measuredPlacementCount is the number of the best predictions that a run verifies.
+const measuredPlacementCount = 3
 
 // prediction is the predicted latency of a protocol for one placement.
 type prediction struct {
 	point    measure.Point
 	p50, p99 []float64 // response times by site
-	mean     float64   // mean of the medians, which determines the order of placements
+	meanP50  float64   // mean of the medians, which determines the order of placements
 }
 
 // predict computes latencies without a run. If there is a leader, a command takes the round trip to the leader and the
 // leader's round trip to its quorum. For EPaxos*, see conflictModel.
 func predict(p measure.Point) prediction {
-	q := p.Protocol.Quorums(p.Replicas)
-	sync := measure.Millis(p.Emulation.Sync)
-	jitterFactor := 1 + p.Emulation.Jitter/200 // half of the jitter, on average
-	leader := p.Succession()[0]
+	q := p.Protocol.Quorums(p.ReplicaCount)
+	sync := measure.Millis(p.Emulation.SyncTime)
+	jitterFactor := 1 + p.Emulation.JitterPercent/200 // half of the jitter, on average
+	leader := p.LeaderOrder()[0]
 	out := prediction{point: p}
 	var conflicts *conflictModel
 	if !p.Protocol.HasLeader() {
 		conflicts = newConflictModel(&p)
 	}
-	for i := range p.Replicas {
+	for i := range p.ReplicaCount {
 		if p.Protocol.HasLeader() {
 			latency := jitterFactor*(p.Profile.RTT[i][leader]+p.Profile.NearestQuorumRTT(leader, q.Accept)) + 2*sync
-			out.p50, out.p99 = append(out.p50, latency), append(out.p99, latency*(1+p.Emulation.Jitter/200))
+			out.p50, out.p99 = append(out.p50, latency), append(out.p99, latency*(1+p.Emulation.JitterPercent/200))
 		} else {
 			p50, p99 := conflicts.quantiles(i)
 			out.p50, out.p99 = append(out.p50, p50), append(out.p99, p99)
 		}
-		out.mean += out.p50[i] / float64(p.Replicas)
+		out.meanP50 += out.p50[i] / float64(p.ReplicaCount)
 	}
 	return out
 }
@@ -53,7 +53,7 @@ func placements(full wan.Profile, n int) []wan.Profile {
 	var choose func(from int)
 	choose = func(from int) {
 		if len(chosen) == n {
-			all = append(all, full.Pick(chosen))
+			all = append(all, full.PickSites(chosen))
 			return
 		}
 		for i := from; i < len(full.Sites); i++ {
@@ -99,14 +99,14 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 		for _, profile := range placements(full, n) {
 			p := base
 			p.Protocol, p.Profile = protocol, profile
-			p.Workload.Conflict, p.Tuning.NoHomes = o.firstConflict(), true // a prediction does not know the homes
+			p.Workload.ConflictPercent, p.Tuning.NoHomes = o.firstConflictPercent(), true // a prediction does not know the homes
 			selected = append(selected, predict(p))
 		}
 		slices.SortStableFunc(selected, func(a, b prediction) int {
 			switch {
-			case a.mean < b.mean:
+			case a.meanP50 < b.meanP50:
 				return -1
-			case a.mean > b.mean:
+			case a.meanP50 > b.meanP50:
 				return 1
 			}
 			return 0
@@ -118,16 +118,16 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 
 func planPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		all, err := o.predictions(n)
 		if err != nil {
 			return nil, err
 		}
 		for _, selected := range all {
-			for _, p := range selected[:min(measuredPlacements, len(selected))] {
+			for _, p := range selected[:min(measuredPlacementCount, len(selected))] {
 				points = append(points, p.point)
 			}
-			if worst := len(selected) - 1; worst >= measuredPlacements {
+			if worst := len(selected) - 1; worst >= measuredPlacementCount {
 				points = append(points, selected[worst].point)
 			}
 		}
@@ -146,8 +146,8 @@ func planReport(o *Options, results []measure.Result) report.Report {
 	for _, g := range groupRepetitions(results) {
 		p := predict(g[0].Point())
 		for i, site := range strings.Fields(g[0].Sites) {
-			p50, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.Execution.P50 }))
-			p99, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.Execution.P99 }))
+			p50, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.ExecLatency.P50 }))
+			p99, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.ExecLatency.P99 }))
 			check.Rows = append(check.Rows, []string{
 				g[0].Protocol + " " + g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
@@ -156,7 +156,7 @@ func planReport(o *Options, results []measure.Result) report.Report {
 			mean99 += math.Abs(p.p99[i]/p99 - 1)
 		}
 	}
-	for _, n := range o.Replicas {
+	for _, n := range o.ReplicaCounts {
 		all, err := o.predictions(n)
 		if err != nil {
 			continue // planPoints has reported it
@@ -171,17 +171,18 @@ func planReport(o *Options, results []measure.Result) report.Report {
 				}
 				leader := "–"
 				if p.point.Protocol.HasLeader() {
-					leader = p.point.Profile.Sites[p.point.Succession()[0]]
+					leader = p.point.Profile.Sites[p.point.LeaderOrder()[0]]
 				}
 				table.Rows = append(table.Rows, []string{
-					p.point.Protocol.Name, strings.Join(p.point.Profile.Sites, " "), leader, fmt.Sprintf("%.1f", p.mean),
+					p.point.Protocol.Name, strings.Join(p.point.Profile.Sites, " "), leader, fmt.Sprintf("%.1f", p.meanP50),
 					fmt.Sprintf("%.1f", slices.Max(p.p50)), fmt.Sprintf("%.1f", slices.Max(p.p99)),
 				})
 			}
 		}
 		page.Sections = append(page.Sections, report.Section{
 			Title: fmt.Sprintf("Predictions for %d replicas: the best eight and the worst of each protocol", n), Table: table,
-			Note: "Response times in milliseconds. " + parametersText(o, fmt.Sprintf("Conflicts %g %%", o.firstConflict())),
+			Note: "Response times in milliseconds. " +
+				parametersText(o, fmt.Sprintf("Conflicts %g %%", o.firstConflictPercent())),
 		})
 	}
 	page.Sections = append(page.Sections, report.Section{

@@ -18,18 +18,18 @@ func TestPredictionMatchesMeasurement(t *testing.T) {
 	}
 	o, err := Defaults("plan")
 	require.NoError(t, err)
-	o.RTT, o.Duration = "sosp13", 15*time.Second
+	o.RTTProfile, o.Duration = "sosp13", 15*time.Second
 	for _, c := range []struct{ conflict, within50, within99 float64 }{{0, 0.05, 0.1}, {10, 0.05, 0.35}} {
 		p, err := o.basePoint(3)
 		require.NoError(t, err)
 		protocols, err := measure.ParseProtocols("epaxos", 3)
 		require.NoError(t, err)
-		p.Protocol, p.Workload.Conflict, p.Tuning.NoHomes = protocols[0], c.conflict, true
+		p.Protocol, p.Workload.ConflictPercent, p.Tuning.NoHomes = protocols[0], c.conflict, true
 		r, err := virtual.RunPoint(t.Context(), p)
 		require.NoError(t, err)
 		predicted := predict(p)
 		for i := range r.Regions {
-			got := r.Regions[i].Execution
+			got := r.Regions[i].ExecLatency
 			off50, off99 := math.Abs(predicted.p50[i]/got.P50-1), math.Abs(predicted.p99[i]/got.P99-1)
 			if off50 > c.within50 || off99 > c.within99 {
 				t.Errorf("%s at %g %%: predicted %.1f and %.1f, measured %.1f and %.1f", r.Regions[i].Site, c.conflict,

@@ -14,7 +14,7 @@ import (
 )
 
 // Run executes all runs of an experiment, several at a time, and prints and writes the results. Except for run.json,
-// the files in Out only depend on the options.
+// the files in OutDir only depend on the options.
 func Run(ctx context.Context, o Options) (report.Report, error) {
 	points, err := o.points()
 	if err != nil {
@@ -26,14 +26,14 @@ func Run(ctx context.Context, o Options) (report.Report, error) {
 		return report.Report{}, err
 	}
 	page.Print(o.Terminal)
-	if o.Out == "" {
+	if o.OutDir == "" {
 		return page, nil
 	}
-	return page, o.Write(page, results, time.Since(began))
+	return page, o.WriteFiles(page, results, time.Since(began))
 }
 
 func (o *Options) runAndReport(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
-	if o.Both {
+	if o.BothModes {
 		return o.runBothModes(ctx, points)
 	}
 	results, err := o.runAll(ctx, points)
@@ -76,11 +76,11 @@ type Runner func(context.Context, measure.Point) (measure.Result, error)
 func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	workers := o.Workers
+	workers := o.WorkerCount
 	if workers <= 0 {
 		workers = runtime.GOMAXPROCS(0)
 	}
-	runPoint := o.Real
+	runPoint := o.RealRunner
 	if runPoint == nil {
 		runPoint = virtual.RunPoint
 	} else {
@@ -102,7 +102,7 @@ func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure
 					progress.advance(&points[i])
 				} else if failed == nil {
 					failed = fmt.Errorf("run %d of %d, %s with %d replicas: %w",
-						i+1, len(points), points[i].Protocol.Name, points[i].Replicas, err)
+						i+1, len(points), points[i].Protocol.Name, points[i].ReplicaCount, err)
 					cancel()
 				}
 				mu.Unlock()

@@ -34,7 +34,7 @@ func newSmallBatchCluster(t *testing.T, budgets state.Budgets, recordBytes int) 
 	return c
 }
 
-var smallBudgets = state.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
+var smallBudgets = state.Budgets{PerCommand: 1 << 10, Max: 4 * documentBytes}
 
 // proposeLargeTxn proposes a transaction that returns the document, adds to the counter of replica i, and reads that of
 // another one.
@@ -77,7 +77,7 @@ func TestCycleLargerThanABatch(t *testing.T) {
 
 // Rule X12: a scan may take much longer than its budget shows.
 func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
-	c := newSmallBatchCluster(t, state.Budgets{Command: 1 << 10, Max: execution.RequestBytesMax}, 0)
+	c := newSmallBatchCluster(t, state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}, 0)
 	inFlight := map[epaxos.InstanceID]bool{}
 	c.drop = func(e epaxos.Envelope) bool {
 		m, ok := e.Message.(epaxos.PreAccept)
@@ -143,7 +143,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 
 // Rule X12 also covers what a replica proposes itself.
 func TestDeferredExpiryOfASession(t *testing.T) {
-	c := newSmallBatchCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
+	c := newSmallBatchCluster(t, state.Budgets{PerCommand: 1, Max: smallBudgets.Max}, 0)
 	session := c.openSession(0, time.Second)
 	_, err := c.proposeLargeTxn(0, session, 1)
 	require.NoError(t, err)

@@ -47,7 +47,7 @@ type smallDisk struct {
 func (d *smallDisk) Usage() storage.Usage { return storage.Usage{FreeBytes: d.freeBytes} }
 
 func (d *smallDisk) Save(b storage.Batch) error {
-	d.collected = d.collected || b.Collect
+	d.collected = d.collected || b.CollectEagerly
 	return d.Store.Save(b)
 }
 

@@ -207,7 +207,7 @@ func (n *Node) buildBatch(withState bool) {
 			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
 		}
 		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep
-		u.pendingBatch.Collect = n.diskSpace != spaceAmple
+		u.pendingBatch.CollectEagerly = n.diskSpace != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
 			rest, u.pendingBatch.DropGroups = n.takeTruncation()

@@ -31,7 +31,7 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 		t.Errorf("in flight: %s", got)
 	}
 	p, known := c.nodes[0].Progress(own)
-	if !known || p.CommittedAt == 0 || p.Leads || p.Delay == nil || p.Delay.Current != lost {
+	if !known || p.CommittedAt == 0 || p.Leads || p.Delay == nil || p.Delay.CurrentBlocker != lost {
 		t.Errorf("the second write: %+v, delay %+v", p, p.Delay)
 	}
 	if p, known := c.nodes[0].Progress(lost); !known || p.CommittedAt != 0 || p.Delay != nil {
@@ -43,8 +43,8 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 
 	c.runFor(20 * time.Second)
 	a := c.mustAnswer(second)
-	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVoter != 2 || a.Delay == nil || a.Delay.Longest[0].Instance != lost ||
-		a.Delay.Longest[0].Duration < time.Second {
+	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVoter != 2 || a.Delay == nil || a.Delay.LongestWaits[0].Instance != lost ||
+		a.Delay.LongestWaits[0].Duration < time.Second {
 		t.Errorf("the second write reports %+v, delay %+v", a.Led, a.Delay)
 	}
 	if p, _ := c.nodes[0].Progress(lost); p.RecoveredBy != 1 && p.RecoveredBy != 2 {

@@ -120,7 +120,7 @@ func (s *Server) peerIdentities() (*identity.Members, error) {
 		}) {
 			all = append(all, identity.Member{
 				Replica: m.Replica, Fingerprint: m.Fingerprint, Incarnation: m.Incarnation, Addr: m.Addr,
-				OtherAddr: s.config.addrOf(&m),
+				FallbackAddr: s.config.addrOf(&m),
 			})
 		}
 	}

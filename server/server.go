@@ -340,7 +340,7 @@ var (
 // exist. If Init fails, nothing is created.
 func Init(dir string, addrs ...string) (configs []string, err error) {
 	layout, err := bootstrap.Init(bootstrap.Options{Dir: dir, Addrs: addrs})
-	return layout.Configs, err
+	return layout.ConfigPaths, err
 }
 
 // Join adds a replica to a running cluster as a learner. dir must be the directory that was created for the cluster
@@ -361,7 +361,7 @@ func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (
 		return "", err
 	}
 	joined, err := bootstrap.Join(bootstrap.JoinOptions{
-		Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name,
+		ClusterDir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name,
 	})
 	if err != nil {
 		return "", err
@@ -370,7 +370,7 @@ func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (
 	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Created {
 		return "", errors.Join(err, os.RemoveAll(joined.Dir))
 	}
-	return joined.Config, err
+	return joined.ConfigPath, err
 }
 
 // Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must

@@ -369,11 +369,11 @@ func (s *Server) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v 
 	if d == nil {
 		return
 	}
-	if !d.Current.IsZero() {
-		one.WaitsFor = d.Current.String()
+	if !d.CurrentBlocker.IsZero() {
+		one.WaitsFor = d.CurrentBlocker.String()
 	}
-	one.MoreWaits = d.Instances - len(d.Longest)
-	for _, held := range d.Longest {
+	one.MoreWaits = d.WaitCount - len(d.LongestWaits)
+	for _, held := range d.LongestWaits {
 		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
 		if p, known := s.node.Progress(held.Instance); known {
 			w.RecoveredBy = p.RecoveredBy

@@ -109,7 +109,7 @@ func (s *Server) publishStatus() {
 			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}
-	status.EpochHeld, status.EpochBytes = usage.Held != 0, usage.HeldBytes
+	status.EpochHeld, status.EpochBytes = usage.HeldGroup != 0, usage.HeldBytes
 	if status.Scrubs = s.scrubCount.Load(); status.Scrubs > 0 {
 		status.ScrubbedMS = (s.now() - time.Duration(s.lastScrubEnd.Load())).Milliseconds()
 	}

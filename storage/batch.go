@@ -90,7 +90,7 @@ func validateWrites(writes []Write) error {
 
 // ChangesState reports whether the batch contains more than its group.
 func (b *Batch) ChangesState() bool {
-	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
+	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.CollectEagerly
 }
 
 // Clone copies a batch, because the caller may reuse its slices.

@@ -100,8 +100,9 @@ type Batch struct {
 	Hold HoldAction
 	// Adopt replaces the state with the staged one before Writes are applied. Earlier states are no longer available.
 	Adopt bool
-	// Collect asks the store to free the space of deleted values sooner than usual, at the cost of more disk writes.
-	Collect bool
+	// CollectEagerly asks the store to free the space of deleted values sooner than usual, at the cost of more disk
+	// writes.
+	CollectEagerly bool
 }
 
 // HoldAction changes which state is held durably. There can be at most one.
@@ -124,11 +125,11 @@ type Write struct {
 type Usage struct {
 	DiskBytes  uint64 // allocated blocks of the data directory
 	FreeBytes  uint64 // space available on its file system
-	GroupFirst uint64
-	GroupLast  uint64
-	// Held is the group whose state is held, or 0. HeldBytes is the amount of data that was saved since then, or since
-	// the store was opened if this was later. While a state is held or pinned, this space cannot be reclaimed.
-	Held      uint64
+	FirstGroup uint64
+	LastGroup  uint64
+	// HeldGroup is the group whose state is held, or 0. HeldBytes is the amount of data that was saved since then, or
+	// since the store was opened if this was later. While a state is held or pinned, this space cannot be reclaimed.
+	HeldGroup uint64
 	HeldBytes uint64
 }
 

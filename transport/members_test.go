@@ -240,7 +240,7 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 				cluster.startFake(network, 2, withMembers(known, nil))
 				two := &cluster.identities.Members[1]
 				if test.other != "" {
-					two.OtherAddr = two.Addr
+					two.FallbackAddr = two.Addr
 				}
 				two.Addr = "127.0.0.1:1"
 				one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2), nil))

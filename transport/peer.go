@@ -194,7 +194,7 @@ func (p *peer) nextDialAddr(failures int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := []string{p.member.Addr}
-	for _, other := range []string{p.member.OtherAddr, p.observedAddr} {
+	for _, other := range []string{p.member.FallbackAddr, p.observedAddr} {
 		if other != "" && !slices.Contains(known, other) {
 			known = append(known, other)
 		}

@@ -179,7 +179,7 @@ func (r *request) readBody(req *http.Request) (err error) {
 // rebinding.
 func isDNSRebinding(req *http.Request) bool {
 	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	return ok && local.IP.IsLoopback() && httpguard.ForeignHost(req)
+	return ok && local.IP.IsLoopback() && httpguard.HasForeignHost(req)
 }
 
 // routes lists the endpoints. If a path ends with a slash, the rest of the URL's path is passed to serve.

@@ -325,9 +325,9 @@ func TestAuthSelectsTheUser(t *testing.T) {
 }
 
 func TestWithoutQuorum(t *testing.T) {
-	cluster, err := loopback.New(loopback.Options{Replicas: 1})
+	cluster, err := loopback.New(loopback.Options{ReplicaCount: 1})
 	check(t, err)
-	c := startFixtureWithProfile(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
+	c := startFixtureWithProfile(t, cluster.Layout.ProfilePath, Options{Timeout: 50 * time.Millisecond}).dial()
 	check(t, cluster.Close())
 	c.expect("get a; ping; append a x", "NOTAPPLIED PONG NOTAPPLIED")
 }
@@ -467,12 +467,12 @@ func TestReplicaKilled(t *testing.T) {
 	const writers, rounds = 8, 30
 	for victim := range epaxos.ReplicaID(3) {
 		t.Run(fmt.Sprint(victim+1), func(t *testing.T) {
-			cluster, err := loopback.New(loopback.Options{Replicas: 3})
+			cluster, err := loopback.New(loopback.Options{ReplicaCount: 3})
 			check(t, err)
 			t.Cleanup(func() { check(t, cluster.Close()) })
 			_, err = cluster.DialAll(t.Context(), nil) // waits for the replicas
 			check(t, err)
-			f := startFixtureWithProfile(t, cluster.Layout.Profile, Options{Timeout: time.Minute})
+			f := startFixtureWithProfile(t, cluster.Layout.ProfilePath, Options{Timeout: time.Minute})
 			var workers sync.WaitGroup
 			for range writers {
 				c := f.dial()

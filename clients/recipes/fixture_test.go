@@ -17,7 +17,7 @@ import (
 var (
 	exampleCluster = sync.OnceValues(func() (*loopback.Cluster, error) {
 		exampleClusterStarted = true
-		return loopback.New(loopback.Options{Replicas: 1})
+		return loopback.New(loopback.Options{ReplicaCount: 1})
 	})
 	exampleClusterStarted bool
 )
@@ -28,7 +28,7 @@ func connect(ctx context.Context) *clients.Client {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := profile.Dial(ctx, cluster.Layout.Profile)
+	client, err := profile.Dial(ctx, cluster.Layout.ProfilePath)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 // servers, one of which crashes.
 func TestRealServers(t *testing.T) {
 	ctx := contextWithTimeout(t, 60*time.Second)
-	cluster, err := loopback.New(loopback.Options{Replicas: 3})
+	cluster, err := loopback.New(loopback.Options{ReplicaCount: 3})
 	require.NoError(t, err)
 	defer func() {
 		if err := cluster.Close(); err != nil {
@@ -40,7 +40,7 @@ func TestRealServers(t *testing.T) {
 	for range processes {
 		wg.Go(func() {
 			errs <- func() error {
-				client, err := profile.Dial(ctx, cluster.Layout.Profile)
+				client, err := profile.Dial(ctx, cluster.Layout.ProfilePath)
 				if err != nil {
 					return err
 				}

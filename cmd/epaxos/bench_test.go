@@ -61,7 +61,7 @@ func TestBenchOutputFormatsAgree(t *testing.T) {
 		}
 		answered += document.Counts[kind]
 	}
-	if r.Answered != answered || r.Begun != answered || len(r.Regions) != 3 || r.Replicas != 3 || r.Fast != 2 {
+	if r.Answered != answered || r.Begun != answered || len(r.Regions) != 3 || r.ReplicaCount != 3 || r.FastQuorum != 2 {
 		t.Errorf("%d of %d answered, by operation %d; %+v", r.Answered, r.Begun, answered, r)
 	}
 	for _, name := range []string{hdr, filepath.Join(out, "results.csv"), filepath.Join(out, "results.json"),

@@ -36,7 +36,7 @@ func TestCheckCommand(t *testing.T) {
 // TestCheckStoppedMachine examines a machine without a data directory while the cluster is not running.
 func TestCheckStoppedMachine(t *testing.T) {
 	layout := initCluster(t)
-	got := runCommand(t.Context(), "", nil, "check", "--config", layout.Configs[0], "--timeout", "1s")
+	got := runCommand(t.Context(), "", nil, "check", "--config", layout.ConfigPaths[0], "--timeout", "1s")
 	for _, text := range []string{"certificate ok", "replica 2 FIX", "replica 3 FIX", "allow UDP to 127.0.0.1"} {
 		if !strings.Contains(collapseSpaces(got.stdout), text) || got.exitCode != cli.ExitFailed {
 			t.Errorf("the output lacks %q: %+v", text, got)

@@ -21,7 +21,7 @@ import (
 // initCluster creates a cluster of three replicas. The test can damage its files.
 func initCluster(t *testing.T) bootstrap.Layout {
 	t.Helper()
-	layout, err := bootstrap.Init(bootstrap.Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 3})
+	layout, err := bootstrap.Init(bootstrap.Options{Dir: filepath.Join(t.TempDir(), "cluster"), ReplicaCount: 3})
 	require.NoError(t, err)
 	return layout
 }
@@ -51,7 +51,7 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 			[]string{"/client/client, but this is replica 1", "correct tls.cert and tls.key"}},
 		{"key of another replica", nil, "--tls-key n2/tls/key.pem", []string{"the key does not match the certificate"}},
 		{"authority of another cluster", func(t *testing.T, l bootstrap.Layout) {
-			copyFile(t, filepath.Join(initCluster(t).Authority, "ca.pem"), filepath.Join(l.Dir, "n1", "tls", "ca.pem"))
+			copyFile(t, filepath.Join(initCluster(t).AuthorityDir, "ca.pem"), filepath.Join(l.Dir, "n1", "tls", "ca.pem"))
 		}, "", []string{"it was not issued by the authority"}},
 		{"certificate missing", func(t *testing.T, l bootstrap.Layout) {
 			removeFile(t, filepath.Join(l.Dir, "n1", "tls", "cert.pem"))
@@ -119,7 +119,7 @@ func TestServeAddressInUse(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	layout := initCluster(t)
-	got := runCommand(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
+	got := runCommand(t.Context(), "", nil, "serve", "--config", layout.ConfigPaths[0], "--listen", taken.LocalAddr().String())
 	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, "Is this replica already running?") {
 		t.Errorf("%+v", got)
 	}
@@ -131,7 +131,7 @@ func TestServeConfiguration(t *testing.T) {
 		t.Errorf("no configuration: %+v", got)
 	}
 	layout := initCluster(t)
-	vars := map[string]string{"EPAXOS_CONFIG": layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
+	vars := map[string]string{"EPAXOS_CONFIG": layout.ConfigPaths[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
 	got = runCommand(t.Context(), "", vars, "serve", "--f", "1")
 	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
 		strings.Contains(got.stderr, "EPAXOS_F:") {
@@ -155,7 +155,7 @@ func TestServeStopsOnHangup(t *testing.T) {
 		Environ: []string{"EPAXOS_LIMIT_QUEUE=3", "EPAXOS_LIMITS_QUEUE=", "EPAXOS_SERVICE_HOST=x", "EPAXOS_PORT=y", "HOME=/"},
 	}
 	ended := make(chan int)
-	go func() { ended <- run(t.Context(), env, []string{"serve", "--config", layout.Configs[0]}) }()
+	go func() { ended <- run(t.Context(), env, []string{"serve", "--config", layout.ConfigPaths[0]}) }()
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatalf("%q, %v", line, err)
 	}

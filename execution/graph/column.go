@@ -14,24 +14,24 @@ type page [pageSlots]*vertex
 
 // column contains the instances of one replica.
 //
-// Invariants: known, ordered and executed are the longest prefixes in which each instance is known, ordered (or
-// executed), and executed. So executed <= ordered <= known. A page exists only if it contains a known slot above
-// executed.
+// Invariants: knownUpTo, orderedUpTo and executedUpTo end the longest prefixes in which each instance is known, ordered
+// (or executed), and executed. So executedUpTo <= orderedUpTo <= knownUpTo. A page exists only if it contains a known
+// slot above executedUpTo.
 type column struct {
 	pages           map[epaxos.Slot]*page
-	executed        epaxos.Slot
-	ordered         epaxos.Slot
-	known           epaxos.Slot
+	executedUpTo    epaxos.Slot
+	orderedUpTo     epaxos.Slot
+	knownUpTo       epaxos.Slot
 	highestKnown    epaxos.Slot // the highest known slot
 	highestExecuted epaxos.Slot // the highest executed slot, except those restored with a prefix
-	wide            slotList    // unexecuted vertices that access ranges or everything
+	wideVertices    slotList    // unexecuted vertices that access ranges or everything
 	gapWaiters      gapHeap     // vertices that wait for unknown slots of this column
 }
 
 // vertexAt returns the vertex of a slot. It returns executedVertex if the instance was executed, and nil if it is
 // unknown.
 func (c *column) vertexAt(slot epaxos.Slot) *vertex {
-	if slot <= c.executed {
+	if slot <= c.executedUpTo {
 		return executedVertex
 	}
 	p := c.pages[slot/pageSlots]
@@ -63,33 +63,33 @@ func (c *column) pageNumbers() []epaxos.Slot {
 	return numbers
 }
 
-// advance extends the three prefixes as far as possible.
-func (c *column) advance() {
-	for v := c.vertexAt(c.known + 1); v != nil; v = c.vertexAt(c.known + 1) {
-		c.known++
+// advancePrefixes extends the three prefixes as far as possible.
+func (c *column) advancePrefixes() {
+	for v := c.vertexAt(c.knownUpTo + 1); v != nil; v = c.vertexAt(c.knownUpTo + 1) {
+		c.knownUpTo++
 	}
-	for c.ordered < c.known && c.vertexAt(c.ordered+1).state >= ordered {
-		c.ordered++
+	for c.orderedUpTo < c.knownUpTo && c.vertexAt(c.orderedUpTo+1).state >= ordered {
+		c.orderedUpTo++
 	}
-	for c.executed < c.ordered && c.vertexAt(c.executed+1) == executedVertex {
-		c.executed++
-		if c.executed%pageSlots == pageSlots-1 {
-			delete(c.pages, c.executed/pageSlots)
+	for c.executedUpTo < c.orderedUpTo && c.vertexAt(c.executedUpTo+1) == executedVertex {
+		c.executedUpTo++
+		if c.executedUpTo%pageSlots == pageSlots-1 {
+			delete(c.pages, c.executedUpTo/pageSlots)
 		}
 	}
 }
 
 // markExecutedUpTo marks all instances up to slot as executed.
 func (c *column) markExecutedUpTo(slot epaxos.Slot) {
-	if slot <= c.executed {
+	if slot <= c.executedUpTo {
 		return
 	}
-	for number := c.executed / pageSlots; number < (slot+1)/pageSlots && len(c.pages) > 0; number++ {
+	for number := c.executedUpTo / pageSlots; number < (slot+1)/pageSlots && len(c.pages) > 0; number++ {
 		delete(c.pages, number)
 	}
-	c.executed = slot
-	c.ordered = max(c.ordered, slot)
-	c.known = max(c.known, slot)
+	c.executedUpTo = slot
+	c.orderedUpTo = max(c.orderedUpTo, slot)
+	c.knownUpTo = max(c.knownUpTo, slot)
 }
 
 // highestAwaited returns the highest unknown slot that a vertex is waiting for.
@@ -106,12 +106,12 @@ type gapHeap []gapWaiter
 
 // gapWaiter is a vertex that has to wait until all instances up to a slot are known.
 type gapWaiter struct {
-	slot epaxos.Slot
-	v    *vertex
+	slot   epaxos.Slot
+	vertex *vertex
 }
 
 func (h *gapHeap) push(slot epaxos.Slot, v *vertex) {
-	*h = append(*h, gapWaiter{slot: slot, v: v})
+	*h = append(*h, gapWaiter{slot: slot, vertex: v})
 	all := *h
 	for i := len(all) - 1; i > 0; {
 		parent := (i - 1) / 2
@@ -129,7 +129,7 @@ func (h *gapHeap) pop(known epaxos.Slot) *vertex {
 	if len(all) == 0 || all[0].slot > known {
 		return nil
 	}
-	v := all[0].v
+	v := all[0].vertex
 	last := len(all) - 1
 	all[0], all[last] = all[last], gapWaiter{}
 	all = all[:last]

@@ -8,18 +8,18 @@ import "github.com/epaxos/epaxos/epaxos"
 // of other commands.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
-		if slotAt(upTo, i) > g.columns[i].known {
+		if slotAt(upTo, i) > g.columns[i].knownUpTo {
 			return false // an unknown command may interfere
 		}
 	}
 	behind := false
 	for i := range g.columns {
 		c, limit := &g.columns[i], slotAt(upTo, i)
-		behind = behind || limit > c.executed
+		behind = behind || limit > c.executedUpTo
 		if !behind || g.wideCount == 0 {
 			continue
 		}
-		for _, v := range c.wide.vertices[c.wide.head:] {
+		for _, v := range c.wideVertices.vertices[c.wideVertices.head:] {
 			if v.id.Slot <= limit && v.command.Footprint.Interferes(footprint) {
 				return false
 			}
@@ -31,7 +31,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	if isWide(footprint) {
 		return g.wideConflictsExecuted(footprint, upTo)
 	}
-	if len(g.componentSizes)+len(g.current) > 0 { // ordered commands are no longer in the lists of their keys
+	if len(g.componentSizes)+len(g.currentComponent) > 0 { // ordered commands are no longer in the lists of their keys
 		return false
 	}
 	for i := range footprint {
@@ -57,7 +57,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 func (g *Graph) wideConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		c := &g.columns[i]
-		for slot := c.executed + 1; slot <= slotAt(upTo, i); slot++ {
+		for slot := c.executedUpTo + 1; slot <= slotAt(upTo, i); slot++ {
 			if v := c.vertexAt(slot); v.state < done && v.command.Footprint.Interferes(footprint) {
 				return false
 			}

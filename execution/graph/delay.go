@@ -10,11 +10,11 @@ import (
 // Delay says which missing instances a committed command had to wait for, one after the other. An instance is missing
 // while it is unknown or undecided.
 type Delay struct {
-	Instances int               // number of missing instances so far
-	Longest   []Wait            // the waits that have delayed the command most, at most longestWaitsMax
-	Current   epaxos.InstanceID // the instance that the command waits for now, or zero
-	since     time.Duration     // when it began to wait for Current
-	lastWait  Wait
+	WaitCount      int               // number of missing instances so far
+	LongestWaits   []Wait            // the waits that have delayed the command most, at most longestWaitsMax
+	CurrentBlocker epaxos.InstanceID // the instance that the command waits for now, or zero
+	waitingSince   time.Duration     // when the wait for CurrentBlocker began
+	lastWait       Wait
 }
 
 // Wait is an instance for which a command had to wait.
@@ -30,32 +30,32 @@ func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	if d == nil {
 		d = &Delay{}
 	}
-	if d.Current != blocker {
+	if d.CurrentBlocker != blocker {
 		d.endWait(now)
-		d.Instances, d.Current, d.since = d.Instances+1, blocker, now
+		d.WaitCount, d.CurrentBlocker, d.waitingSince = d.WaitCount+1, blocker, now
 	}
 	return d
 }
 
 // endWait records that a command no longer waits. d may be nil.
 func (d *Delay) endWait(now time.Duration) *Delay {
-	if d == nil || d.Current.IsZero() {
+	if d == nil || d.CurrentBlocker.IsZero() {
 		return d
 	}
-	last := Wait{d.Current, now - d.since}
-	d.Current, d.lastWait = epaxos.InstanceID{}, last
-	if len(d.Longest) < longestWaitsMax {
-		d.Longest = append(d.Longest, last)
+	last := Wait{d.CurrentBlocker, now - d.waitingSince}
+	d.CurrentBlocker, d.lastWait = epaxos.InstanceID{}, last
+	if len(d.LongestWaits) < longestWaitsMax {
+		d.LongestWaits = append(d.LongestWaits, last)
 		return d
 	}
 	shortest := 0
-	for i, h := range d.Longest {
-		if h.Duration < d.Longest[shortest].Duration {
+	for i, h := range d.LongestWaits {
+		if h.Duration < d.LongestWaits[shortest].Duration {
 			shortest = i
 		}
 	}
-	if last.Duration > d.Longest[shortest].Duration {
-		d.Longest[shortest] = last
+	if last.Duration > d.LongestWaits[shortest].Duration {
+		d.LongestWaits[shortest] = last
 	}
 	return d
 }
@@ -67,11 +67,11 @@ func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 		return
 	}
 	wait := front.lastWait
-	if !front.Current.IsZero() {
-		wait = Wait{front.Current, now - front.since}
+	if !front.CurrentBlocker.IsZero() {
+		wait = Wait{front.CurrentBlocker, now - front.waitingSince}
 	}
-	if 2*wait.Duration > now-d.since {
-		d.Current = wait.Instance
+	if 2*wait.Duration > now-d.waitingSince {
+		d.CurrentBlocker = wait.Instance
 	}
 }
 
@@ -81,33 +81,33 @@ func (g *Graph) SetTime(now time.Duration) { g.now = now }
 // Delay returns what has delayed a committed command until now. It returns nil if the command did not have to wait or
 // was executed.
 func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
-	v := g.find(id)
+	v := g.findVertex(id)
 	if v == nil || v.delay == nil {
 		return nil
 	}
 	d := *v.delay
-	d.Longest = slices.Clone(d.Longest)
-	current := d.Current
+	d.LongestWaits = slices.Clone(d.LongestWaits)
+	current := d.CurrentBlocker
 	for range delayChainMax { // the instance may have been committed, and wait for another one now
-		v = g.find(current)
-		if v == nil || v.delay == nil || v.delay.Current.IsZero() {
+		v = g.findVertex(current)
+		if v == nil || v.delay == nil || v.delay.CurrentBlocker.IsZero() {
 			break
 		}
-		current = v.delay.Current
-		if 2*(g.now-v.delay.since) > g.now-d.since { // as in inheritCause, the longer part of the wait counts
-			d.Current = current
+		current = v.delay.CurrentBlocker
+		if 2*(g.now-v.delay.waitingSince) > g.now-d.waitingSince { // as in inheritCause, the longer part of the wait counts
+			d.CurrentBlocker = current
 		}
 	}
 	d.endWait(g.now)
-	d.Current = current
+	d.CurrentBlocker = current
 	return &d
 }
 
 // delayChainMax limits how many commands Delay follows.
 const delayChainMax = 1000
 
-// find returns the vertex of an instance, or nil.
-func (g *Graph) find(id epaxos.InstanceID) *vertex {
+// findVertex returns the vertex of an instance, or nil.
+func (g *Graph) findVertex(id epaxos.InstanceID) *vertex {
 	column, ok := g.columnOf(id)
 	if !ok {
 		return nil

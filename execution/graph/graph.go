@@ -27,21 +27,21 @@ type Graph struct {
 	keys       keyTable
 	wideCount  int // number of unexecuted vertices that access ranges or everything
 
-	queue    share.Queue[*vertex] // committed vertices from which a search has yet to start
-	blockers []*vertex            // undecided vertices that others wait for; may also contain committed ones
-	pending  int
+	searchQueue  share.Queue[*vertex] // committed vertices from which a search has yet to start
+	blockers     []*vertex            // undecided vertices that others wait for; may also contain committed ones
+	pendingCount int
 
-	current        []Vertex // the rest of the component that is being executed
-	ready          []Vertex // the ordered components after it
-	componentSizes []int    // size of each component in ready, starting at index nextComponent
-	nextComponent  int
-	newlyExecuted  []epaxos.InstanceID
+	currentComponent []Vertex // the rest of the component that is being executed
+	ready            []Vertex // the ordered components after it
+	componentSizes   []int    // size of each component in ready, starting at index nextComponent
+	nextComponent    int
+	newlyExecuted    []epaxos.InstanceID
 
-	searchID uint64        // number of the current search; it invalidates what earlier ones stored in vertices
-	path     []searchFrame // the depth-first path of the current search
-	stack    []*vertex     // visited vertices whose component is not complete yet
-	chain    []*vertex     // buffer of isBlocked
-	now      time.Duration
+	searchID    uint64        // number of the current search; it invalidates what earlier ones stored in vertices
+	path        []searchFrame // the depth-first path of the current search
+	stack       []*vertex     // visited vertices whose component is not complete yet
+	chainBuffer []*vertex     // buffer of isBlocked
+	now         time.Duration
 }
 
 // vertex is a known instance that has not been executed yet.
@@ -72,10 +72,10 @@ type vertexState uint8
 
 const (
 	undecided vertexState = iota + 1 // we only know the initial command
-	queued                           // committed, and in Graph.queue
+	queued                           // committed, and in Graph.searchQueue
 	visiting                         // on the stack of the current search
 	waiting                          // committed, but a dependency is missing
-	ordered                          // in Graph.ready or Graph.current
+	ordered                          // in Graph.ready or Graph.currentComponent
 	done                             // executed, or a no-op
 )
 
@@ -101,7 +101,7 @@ func (g *Graph) Restore(id epaxos.InstanceID) {
 	if c.vertexAt(id.Slot) == nil {
 		c.set(id.Slot, executedVertex)
 		c.highestExecuted = max(c.highestExecuted, id.Slot)
-		g.advance(c)
+		g.advanceColumn(c)
 	}
 }
 
@@ -110,7 +110,7 @@ func (g *Graph) RestorePrefix(prefix epaxos.Dependencies) {
 	for i := range g.columns {
 		if i < len(prefix) {
 			g.columns[i].markExecutedUpTo(prefix[i])
-			g.advance(&g.columns[i])
+			g.advanceColumn(&g.columns[i])
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
 	if g.columns[column].vertexAt(id.Slot) != nil {
 		return
 	}
-	g.add(&vertex{id: id, column: column, command: cmd, state: undecided})
+	g.addVertex(&vertex{id: id, column: column, command: cmd, state: undecided})
 }
 
 // Commit adds the decision of an instance. A nil command is a no-op. Repeated calls have no effect.
@@ -143,11 +143,11 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	}
 	if v == nil {
 		v = &vertex{id: id, column: column, command: cmd, state: undecided}
-		g.add(v)
+		g.addVertex(v)
 	}
 	v.deps, v.state = deps, queued
 	v.resolvedCount++
-	g.pending++
+	g.pendingCount++
 	// Its waiters are not woken yet, because they must wait until it has been executed.
 	g.enqueue(v)
 }
@@ -163,11 +163,11 @@ const (
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
 	user := severalUsers
-	if requests := v.command.Requests; len(requests) > 0 && g.pending <= fairBacklogMax &&
+	if requests := v.command.Requests; len(requests) > 0 && g.pendingCount <= fairBacklogMax &&
 		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) {
 		user = requests[0].User
 	}
-	g.queue.Push(user, v)
+	g.searchQueue.Push(user, v)
 }
 
 // Pop returns the next command to execute and marks it as executed. It returns nil if no command can be executed now.
@@ -176,16 +176,16 @@ func (g *Graph) Pop() *Vertex {
 	if !g.beginComponent() {
 		return nil
 	}
-	v := &g.current[0]
-	if g.current = g.current[1:]; len(g.current) == 0 {
-		g.current = nil // an empty slice would keep the commands in memory
+	v := &g.currentComponent[0]
+	if g.currentComponent = g.currentComponent[1:]; len(g.currentComponent) == 0 {
+		g.currentComponent = nil // an empty slice would keep the commands in memory
 	}
 	column, _ := g.columnOf(v.ID)
 	c := &g.columns[column]
 	c.set(v.ID.Slot, executedVertex)
 	c.highestExecuted = max(c.highestExecuted, v.ID.Slot)
-	g.advance(c)
-	g.pending--
+	g.advanceColumn(c)
+	g.pendingCount--
 	g.newlyExecuted = append(g.newlyExecuted, v.ID)
 	return v
 }
@@ -193,20 +193,21 @@ func (g *Graph) Pop() *Vertex {
 // PopComponent pops all commands up to the end of a component. The caller owns the slice.
 func (g *Graph) PopComponent() []Vertex {
 	g.beginComponent()
-	component := g.current
+	component := g.currentComponent
 	for range component {
 		g.Pop()
 	}
 	return component
 }
 
-// beginComponent moves the next component to current, unless one is being executed. It returns false if there is none.
+// beginComponent moves the next component to currentComponent, unless one is being executed. It returns false if there
+// is none.
 func (g *Graph) beginComponent() bool {
-	if len(g.current) > 0 {
+	if len(g.currentComponent) > 0 {
 		return true
 	}
 	for g.nextComponent == len(g.componentSizes) {
-		v, ok := g.queue.Pop(func(*vertex) bool { return true })
+		v, ok := g.searchQueue.Pop(func(*vertex) bool { return true })
 		if !ok {
 			return false
 		}
@@ -215,7 +216,7 @@ func (g *Graph) beginComponent() bool {
 		}
 	}
 	n := g.componentSizes[g.nextComponent]
-	g.current, g.ready, g.nextComponent = g.ready[:n:n], g.ready[n:], g.nextComponent+1
+	g.currentComponent, g.ready, g.nextComponent = g.ready[:n:n], g.ready[n:], g.nextComponent+1
 	if g.nextComponent == len(g.componentSizes) {
 		g.ready, g.componentSizes, g.nextComponent = nil, g.componentSizes[:0], 0
 	}
@@ -225,7 +226,7 @@ func (g *Graph) beginComponent() bool {
 // RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller
 // must save their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify
 // the slice.
-func (g *Graph) RestOfComponent() []Vertex { return g.current }
+func (g *Graph) RestOfComponent() []Vertex { return g.currentComponent }
 
 // Resume continues a component that was partly executed before a restart: those of the given instances that are not
 // executed come first, in their old order. The caller must call it after Commit for these instances, and before Pop.
@@ -261,7 +262,7 @@ func (g *Graph) TakeExecuted() []epaxos.InstanceID {
 func (g *Graph) Executed() epaxos.Dependencies {
 	prefix := make(epaxos.Dependencies, len(g.columns))
 	for i := range g.columns {
-		prefix[i] = g.columns[i].executed
+		prefix[i] = g.columns[i].executedUpTo
 	}
 	return prefix
 }
@@ -283,7 +284,7 @@ func (g *Graph) ExecutedAbove() []epaxos.InstanceID {
 		for _, number := range c.pageNumbers() {
 			for offset, v := range c.pages[number] {
 				slot := number*pageSlots + epaxos.Slot(offset)
-				if v == executedVertex && slot > c.executed {
+				if v == executedVertex && slot > c.executedUpTo {
 					above = append(above, g.membership.ID(i, slot))
 				}
 			}
@@ -299,7 +300,7 @@ func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
 }
 
 // Pending returns the number of committed commands that have not been executed yet.
-func (g *Graph) Pending() int { return g.pending }
+func (g *Graph) Pending() int { return g.pendingCount }
 
 // unknownBlockersMax limits the number of unknown instances per column that Blockers returns.
 const unknownBlockersMax = 1024
@@ -317,7 +318,7 @@ func (g *Graph) Blockers() []epaxos.InstanceID {
 	for i := range g.columns {
 		c := &g.columns[i]
 		listed := 0
-		for slot := c.known + 1; slot <= c.highestAwaited() && listed < unknownBlockersMax; slot++ {
+		for slot := c.knownUpTo + 1; slot <= c.highestAwaited() && listed < unknownBlockersMax; slot++ {
 			if c.vertexAt(slot) == nil {
 				blocked = append(blocked, g.membership.ID(i, slot))
 				listed++
@@ -341,11 +342,11 @@ func (g *Graph) columnOf(id epaxos.InstanceID) (column int, ok bool) {
 	return g.membership.Column(id.Replica)
 }
 
-func (g *Graph) add(v *vertex) {
+func (g *Graph) addVertex(v *vertex) {
 	c := &g.columns[v.column]
 	c.set(v.id.Slot, v)
 	g.addToIndex(v)
-	g.advance(c)
+	g.advanceColumn(c)
 }
 
 // commitNoop removes a no-op from the order. It has no dependencies, and there are no instances that depend on it.
@@ -358,15 +359,15 @@ func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 		g.removeFromIndex(known)
 		g.wakeWaiters(known)
 	}
-	g.advance(c)
+	g.advanceColumn(c)
 	g.newlyExecuted = append(g.newlyExecuted, id)
 }
 
-// advance extends the prefixes of a column, and wakes the vertices that were waiting for its unknown slots.
-func (g *Graph) advance(c *column) {
-	c.advance()
+// advanceColumn extends the prefixes of a column, and wakes the vertices that were waiting for its unknown slots.
+func (g *Graph) advanceColumn(c *column) {
+	c.advancePrefixes()
 	for {
-		v := c.gapWaiters.pop(c.known)
+		v := c.gapWaiters.pop(c.knownUpTo)
 		if v == nil {
 			return
 		}
@@ -381,7 +382,7 @@ func (g *Graph) addToIndex(v *vertex) {
 	v.wide = isWide(v.command.Footprint)
 	if v.wide {
 		g.wideCount++
-		g.columns[v.column].wide.insert(v)
+		g.columns[v.column].wideVertices.insert(v)
 		return
 	}
 	v.keys = v.inlineKeys[:0]
@@ -394,7 +395,7 @@ func (g *Graph) addToIndex(v *vertex) {
 func (g *Graph) removeFromIndex(v *vertex) {
 	if v.wide {
 		g.wideCount--
-		g.columns[v.column].wide.remove(v)
+		g.columns[v.column].wideVertices.remove(v)
 		return
 	}
 	for i := range v.keys {

@@ -26,8 +26,8 @@ func (s *graphTest) commit(replica, slot int, deps epaxos.Dependencies, keys ...
 	s.graph.Commit(id(replica, slot), writeCommand(keys...), deps)
 }
 
-// expect compares the commands that are executed now with a text like "1.1 [1.2 3.1]".
-func (s *graphTest) expect(want string) {
+// expectExecuted compares the commands that are executed now with a text like "1.1 [1.2 3.1]".
+func (s *graphTest) expectExecuted(want string) {
 	s.t.Helper()
 	var components []string
 	for c := s.graph.PopComponent(); c != nil; c = s.graph.PopComponent() {
@@ -95,15 +95,15 @@ func TestMemoryIsReleased(t *testing.T) {
 	for slot := length; slot >= 1; slot-- {
 		s.commit(1, slot, epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}, "k")
 		if slot%7 == 0 {
-			s.expect("")
+			s.expectExecuted("")
 		}
 	}
 	if n := drain(s.graph); n != length {
 		t.Fatalf("%d of %d executed", n, length)
 	}
 	c := &s.graph.columns[0]
-	if c.executed != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || cap(s.graph.ready) > length {
-		t.Errorf("executed %d, %d pages, %d keys kept", c.executed, len(c.pages), len(s.graph.keys.spaces[0]))
+	if c.executedUpTo != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || cap(s.graph.ready) > length {
+		t.Errorf("executed %d, %d pages, %d keys kept", c.executedUpTo, len(c.pages), len(s.graph.keys.spaces[0]))
 	}
 	for slot := 1; slot <= length; slot++ {
 		if !s.graph.IsExecuted(id(1, slot)) {
@@ -111,7 +111,7 @@ func TestMemoryIsReleased(t *testing.T) {
 		}
 	}
 	s.commit(1, 3, epaxos.Dependencies{0, 0, 0}, "k")
-	s.expect("")
+	s.expectExecuted("")
 }
 
 // RestorePrefix must remove the individual marks below the prefix.
@@ -130,10 +130,10 @@ func TestRestorePrefix(t *testing.T) {
 }
 
 // The number of instances returned by Blockers must be limited, even if a vector contains a very high slot.
-func TestBlockedIsBounded(t *testing.T) {
+func TestBlockersAreBounded(t *testing.T) {
 	s := newGraphTest(t)
 	s.commit(2, 1, epaxos.Dependencies{1 << 40, 0, 0}, "k")
-	s.expect("")
+	s.expectExecuted("")
 	blocked := s.graph.Blockers()
 	if len(blocked) != unknownBlockersMax || blocked[0] != id(1, 1) {
 		t.Errorf("Blocked returned %d instances, beginning with %v", len(blocked), blocked[0])

@@ -110,16 +110,16 @@ func (k *keyEntry) listFor(column int, mode epaxos.Mode) *accessList {
 // is traversed only once for all vertices of a component. This works because the dependencies of a vertex are a prefix
 // of the list. For a prefix that has already been visited, we only need the lowest index on the stack.
 //
-// Invariants: the list is vertices[head:]. If searchID is the current search, all vertices before visited are on its
-// stack, and prefixMins[i-base] is the lowest index among those in [head, i].
+// Invariants: the list is vertices[head:]. If searchID is the current search, all vertices before visitedEnd are on its
+// stack, and prefixMins[i-prefixMinsBase] is the lowest index among those in [head, i].
 type slotList struct {
 	vertices []*vertex
 	head     int
 
-	searchID   uint64
-	visited    int
-	base       int
-	prefixMins []int32
+	searchID       uint64
+	visitedEnd     int
+	prefixMinsBase int
+	prefixMins     []int32
 }
 
 // insert adds a vertex. It returns false if the vertex is already in the list.
@@ -152,9 +152,9 @@ func (l *slotList) remove(v *vertex) bool {
 	switch {
 	case pos > l.head:
 		l.vertices = slices.Delete(l.vertices, pos, pos+1)
-		if pos < l.visited {
-			l.prefixMins = slices.Delete(l.prefixMins, pos-l.base, pos-l.base+1)
-			l.visited--
+		if pos < l.visitedEnd {
+			l.prefixMins = slices.Delete(l.prefixMins, pos-l.prefixMinsBase, pos-l.prefixMinsBase+1)
+			l.visitedEnd--
 		}
 	case len(l.vertices) == l.head+1:
 		l.vertices[l.head] = nil
@@ -178,16 +178,16 @@ func (l *slotList) indexAbove(slot epaxos.Slot) int {
 
 // startSearch begins a new search.
 func (l *slotList) startSearch(searchID uint64) {
-	l.searchID, l.visited, l.base, l.prefixMins = searchID, l.head, l.head, l.prefixMins[:0]
+	l.searchID, l.visitedEnd, l.prefixMinsBase, l.prefixMins = searchID, l.head, l.head, l.prefixMins[:0]
 }
 
 // firstUnvisited returns the lowest vertex up to a slot that is not on the stack, or nil if there is none.
 func (l *slotList) firstUnvisited(upTo epaxos.Slot, searchID uint64) *vertex {
-	if l.searchID != searchID || l.visited < l.head { // a new search, or all visited vertices are ordered
+	if l.searchID != searchID || l.visitedEnd < l.head { // a new search, or all visited vertices are ordered
 		l.startSearch(searchID)
 	}
-	for l.visited < len(l.vertices) {
-		v := l.vertices[l.visited]
+	for l.visitedEnd < len(l.vertices) {
+		v := l.vertices[l.visitedEnd]
 		if v.id.Slot > upTo {
 			return nil
 		}
@@ -195,25 +195,25 @@ func (l *slotList) firstUnvisited(upTo epaxos.Slot, searchID uint64) *vertex {
 			return v
 		}
 		low := v.index
-		if l.visited > l.head {
-			low = min(low, l.prefixMins[l.visited-1-l.base])
+		if l.visitedEnd > l.head {
+			low = min(low, l.prefixMins[l.visitedEnd-1-l.prefixMinsBase])
 		}
 		l.prefixMins = append(l.prefixMins, low)
-		l.visited++
+		l.visitedEnd++
 	}
 	return nil
 }
 
 // minStackIndex returns the lowest stack index of the vertices up to a slot. All of them must have been visited.
 func (l *slotList) minStackIndex(upTo epaxos.Slot) int32 {
-	end := l.visited
+	end := l.visitedEnd
 	if end > l.head && l.vertices[end-1].id.Slot > upTo {
 		end = l.indexAbove(upTo)
 	}
 	if end <= l.head {
 		return math.MaxInt32
 	}
-	return l.prefixMins[end-1-l.base]
+	return l.prefixMins[end-1-l.prefixMinsBase]
 }
 
 // lastUpTo returns the highest vertex up to a slot, or nil if there is none.

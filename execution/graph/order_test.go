@@ -14,41 +14,41 @@ import (
 
 var seeds = longtest.SeedFlags()
 
-// history is a possible result of the protocol: the initial command and the decision of each instance. If two
+// decisionSet is a possible result of the protocol: the initial command and the decision of each instance. If two
 // commands interfere, at least one of them depends on the other.
-type history struct {
+type decisionSet struct {
 	membership epaxos.Membership
 	instances  []decision
 }
 
 type decision struct {
-	id      epaxos.InstanceID
-	initial *epaxos.Command
-	noop    bool
-	deps    epaxos.Dependencies
+	id             epaxos.InstanceID
+	initialCommand *epaxos.Command
+	noop           bool
+	deps           epaxos.Dependencies
 }
 
-func (h *history) column(i int) int {
+func (h *decisionSet) column(i int) int {
 	column, _ := h.membership.Column(h.instances[i].id.Replica)
 	return column
 }
 
 // dependsOn is a literal implementation of rule D2. No-ops are not dependencies.
-func (h *history) dependsOn(i, j int) bool {
+func (h *decisionSet) dependsOn(i, j int) bool {
 	return i != j && !h.instances[i].noop && !h.instances[j].noop && h.inDependencies(i, j)
 }
 
 // inDependencies reports whether j is included in the dependencies of i, regardless of the decision for j.
-func (h *history) inDependencies(i, j int) bool {
+func (h *decisionSet) inDependencies(i, j int) bool {
 	return h.instances[i].deps.Covers(h.column(j), h.instances[j].id.Slot) &&
-		h.instances[i].initial.Footprint.Interferes(h.instances[j].initial.Footprint)
+		h.instances[i].initialCommand.Footprint.Interferes(h.instances[j].initialCommand.Footprint)
 }
 
 type workload struct {
-	keys       int
-	ranges     bool
-	noops      bool
-	perReplica int // maximum number of instances for each replica
+	keyCount   int
+	withRanges bool
+	withNoops  bool
+	slotsMax   int // maximum number of instances for each replica
 	cycleOneIn int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
 }
 
@@ -81,14 +81,14 @@ func permutation(from randomSource, n int) []int {
 	return order
 }
 
-func (w workload) draw(from randomSource) *history {
-	h := &history{membership: threeVoters()}
+func (w workload) drawDecisions(from randomSource) *decisionSet {
+	h := &decisionSet{membership: threeVoters()}
 	for replica := 1; replica <= 3; replica++ {
-		for slot := range from.pick("slots", w.perReplica/2, w.perReplica) {
+		for slot := range from.pick("slots", w.slotsMax/2, w.slotsMax) {
 			h.instances = append(h.instances, decision{
-				id:      id(replica, slot+1),
-				initial: &epaxos.Command{Footprint: w.footprint(from)},
-				noop:    w.noops && from.pick("noop", 0, 5) == 0,
+				id:             id(replica, slot+1),
+				initialCommand: &epaxos.Command{Footprint: w.drawFootprint(from)},
+				noop:           w.withNoops && from.pick("noop", 0, 5) == 0,
 			})
 		}
 	}
@@ -96,18 +96,18 @@ func (w workload) draw(from randomSource) *history {
 	return h
 }
 
-func (w workload) footprint(from randomSource) epaxos.Footprint {
+func (w workload) drawFootprint(from randomSource) epaxos.Footprint {
 	modes := []epaxos.Mode{epaxos.Read, epaxos.Write, epaxos.Write, epaxos.Add}
 	var footprint epaxos.Footprint
 	for range from.pick("accesses", 0, 3) {
 		a := epaxos.Access{
 			Mode: modes[from.pick("mode", 0, len(modes)-1)],
-			Key:  string(rune('a' + from.pick("key", 0, w.keys-1))),
+			Key:  string(rune('a' + from.pick("key", 0, w.keyCount-1))),
 		}
-		if w.ranges && from.pick("range", 0, 4) == 0 {
-			a.Range, a.End = true, string(rune('a'+from.pick("end", 0, w.keys)))
+		if w.withRanges && from.pick("range", 0, 4) == 0 {
+			a.Range, a.End = true, string(rune('a'+from.pick("end", 0, w.keyCount)))
 		}
-		if w.ranges && from.pick("everything", 0, 12) == 0 {
+		if w.withRanges && from.pick("everything", 0, 12) == 0 {
 			a = epaxos.Access{Mode: epaxos.Everything}
 		}
 		footprint = append(footprint, a)
@@ -117,7 +117,7 @@ func (w workload) footprint(from randomSource) epaxos.Footprint {
 
 // drawDependencies draws the dependencies of all interfering pairs. Random ones are added, because voters may have seen
 // more commands.
-func (w workload) drawDependencies(from randomSource, h *history) {
+func (w workload) drawDependencies(from randomSource, h *decisionSet) {
 	for i := range h.instances {
 		v := &h.instances[i]
 		if v.noop {
@@ -129,14 +129,14 @@ func (w workload) drawDependencies(from randomSource, h *history) {
 		if w.cycleOneIn == 0 && from.pick("surplus", 0, 1) == 1 {
 			column := from.pick("column", 0, 2)
 			if column != h.column(i) {
-				v.deps[column] = epaxos.Slot(from.pick("upto", 0, w.count(h, column)))
+				v.deps[column] = epaxos.Slot(from.pick("upto", 0, w.countInstances(h, column)))
 			}
 		}
 	}
 	for i := range h.instances {
 		for j := range i {
 			if h.instances[i].noop || h.instances[j].noop || h.dependsOn(i, j) || h.dependsOn(j, i) ||
-				!h.instances[i].initial.Footprint.Interferes(h.instances[j].initial.Footprint) {
+				!h.instances[i].initialCommand.Footprint.Interferes(h.instances[j].initialCommand.Footprint) {
 				continue
 			}
 			w.drawPair(from, h, i, j)
@@ -145,7 +145,7 @@ func (w workload) drawDependencies(from randomSource, h *history) {
 }
 
 // drawPair makes one or both of two instances depend on the other.
-func (w workload) drawPair(from randomSource, h *history, i, j int) {
+func (w workload) drawPair(from randomSource, h *decisionSet, i, j int) {
 	direction := from.pick("sees", 1, 3)
 	if w.cycleOneIn > 0 {
 		direction = 1
@@ -164,7 +164,7 @@ func (w workload) drawPair(from randomSource, h *history, i, j int) {
 	}
 }
 
-func (w workload) count(h *history, column int) int {
+func (w workload) countInstances(h *decisionSet, column int) int {
 	n := 0
 	for i := range h.instances {
 		if h.column(i) == column {
@@ -174,13 +174,13 @@ func (w workload) count(h *history, column int) int {
 	return n
 }
 
-func (h *history) addDependency(i, j int) {
+func (h *decisionSet) addDependency(i, j int) {
 	column := h.column(j)
 	h.instances[i].deps[column] = max(h.instances[i].deps[column], h.instances[j].id.Slot)
 }
 
 // reachable computes the transitive closure of dependsOn, using a simple algorithm.
-func (h *history) reachable() [][]bool {
+func (h *decisionSet) reachable() [][]bool {
 	n := len(h.instances)
 	reach := make([][]bool, n)
 	for i := range reach {
@@ -201,7 +201,7 @@ func (h *history) reachable() [][]bool {
 
 // mustPrecede reports whether i must be executed before j. This is the case if j depends on i but not the other way
 // round. If they depend on each other, they are ordered by ID.
-func (h *history) mustPrecede(reach [][]bool, i, j int) bool {
+func (h *decisionSet) mustPrecede(reach [][]bool, i, j int) bool {
 	if reach[i][j] != reach[j][i] {
 		return reach[j][i]
 	}
@@ -210,7 +210,7 @@ func (h *history) mustPrecede(reach [][]bool, i, j int) bool {
 
 // executable returns the instances that must have been executed if only some instances are known and some are
 // committed. This is the largest set of committed instances that contains all its dependencies.
-func (h *history) executable(known, committed []bool) []bool {
+func (h *decisionSet) executable(known, committed []bool) []bool {
 	in := slices.Clone(committed)
 	for changed := true; changed; {
 		changed = false
@@ -224,7 +224,7 @@ func (h *history) executable(known, committed []bool) []bool {
 }
 
 // mustWait reports whether i depends on an instance that is unknown or not in the set.
-func (h *history) mustWait(i int, known, in []bool) bool {
+func (h *decisionSet) mustWait(i int, known, in []bool) bool {
 	for j := range h.instances {
 		if !h.instances[i].deps.Covers(h.column(j), h.instances[j].id.Slot) || i == j {
 			continue
@@ -238,7 +238,7 @@ func (h *history) mustWait(i int, known, in []bool) bool {
 
 // orderChecker adds the instances of a history to a graph in some order. The graph is checked after each step.
 type orderChecker struct {
-	*history
+	*decisionSet
 	graph     *Graph
 	known     []bool
 	committed []bool
@@ -247,10 +247,10 @@ type orderChecker struct {
 	marked    []bool                    // whether TakeExecuted has returned each instance
 }
 
-func newOrderChecker(h *history) *orderChecker {
+func newOrderChecker(h *decisionSet) *orderChecker {
 	n := len(h.instances)
 	r := &orderChecker{
-		history: h, graph: New(h.membership), indexOf: make(map[epaxos.InstanceID]int),
+		decisionSet: h, graph: New(h.membership), indexOf: make(map[epaxos.InstanceID]int),
 		known: make([]bool, n), committed: make([]bool, n), marked: make([]bool, n),
 	}
 	for i := range h.instances {
@@ -260,13 +260,13 @@ func newOrderChecker(h *history) *orderChecker {
 }
 
 func (r *orderChecker) learn(i int) {
-	r.graph.Learn(r.instances[i].id, r.instances[i].initial)
+	r.graph.Learn(r.instances[i].id, r.instances[i].initialCommand)
 	r.known[i] = true
 }
 
 func (r *orderChecker) commit(i int) {
 	v := &r.instances[i]
-	command := v.initial
+	command := v.initialCommand
 	if v.noop {
 		command = nil
 	}
@@ -279,7 +279,7 @@ func (r *orderChecker) execute(t failer) {
 	for component := r.graph.PopComponent(); component != nil; component = r.graph.PopComponent() {
 		for _, vertex := range component {
 			i := r.indexOf[vertex.ID]
-			if vertex.Command != r.instances[i].initial || r.instances[i].noop {
+			if vertex.Command != r.instances[i].initialCommand || r.instances[i].noop {
 				t.Fatalf("%v executed with another command than decided", vertex.ID)
 			}
 			r.order = append(r.order, i)
@@ -297,8 +297,8 @@ func (r *orderChecker) execute(t failer) {
 	}
 }
 
-// check compares the graph with the expected result.
-func (r *orderChecker) check(t failer) {
+// checkExecutedSet compares the graph with the expected result.
+func (r *orderChecker) checkExecutedSet(t failer) {
 	want := r.executable(r.known, r.committed)
 	pending := 0
 	prefix := make(epaxos.Dependencies, r.membership.N())
@@ -349,7 +349,7 @@ func (r *orderChecker) checkBlocked(t failer, pending int) {
 func (r *orderChecker) checkOrder(t failer, reach [][]bool) {
 	for a, i := range r.order {
 		for _, j := range r.order[a+1:] {
-			interfere := r.instances[i].initial.Footprint.Interferes(r.instances[j].initial.Footprint)
+			interfere := r.instances[i].initialCommand.Footprint.Interferes(r.instances[j].initialCommand.Footprint)
 			if interfere && !r.mustPrecede(reach, i, j) {
 				t.Fatalf("%v executed before %v", r.instances[i].id, r.instances[j].id)
 			}
@@ -366,10 +366,10 @@ type failer interface {
 // the end, the order of interfering commands must depend only on their decisions.
 func TestOrderDoesNotDependOnArrival(t *testing.T) {
 	workloads := []workload{
-		{keys: 1, perReplica: 4},
-		{keys: 3, perReplica: 6, noops: true},
-		{keys: 4, perReplica: 6, noops: true, ranges: true},
-		{keys: 2, perReplica: 12, noops: true},
+		{keyCount: 1, slotsMax: 4},
+		{keyCount: 3, slotsMax: 6, withNoops: true},
+		{keyCount: 4, slotsMax: 6, withNoops: true, withRanges: true},
+		{keyCount: 2, slotsMax: 12, withNoops: true},
 	}
 	for _, w := range workloads {
 		t.Run(fmt.Sprintf("%+v", w), func(t *testing.T) {
@@ -379,11 +379,11 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 }
 
 // The order must not depend on the arrival either if components have dozens of instances.
-func TestOrderOfLargeHistories(t *testing.T) {
+func TestOrderOfLargeComponents(t *testing.T) {
 	for _, seed := range seeds(12, 60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			from := seededSource{rand.New(rand.NewPCG(seed, 0))}
-			w := workload{keys: 3 + int(seed%13), perReplica: 24, noops: seed%2 == 0, ranges: seed%4 == 1}
+			w := workload{keyCount: 3 + int(seed%13), slotsMax: 24, withNoops: seed%2 == 0, withRanges: seed%4 == 1}
 			if seed%3 > 0 {
 				w.cycleOneIn = 20 * int(seed%3)
 			}
@@ -393,7 +393,7 @@ func TestOrderOfLargeHistories(t *testing.T) {
 }
 
 func checkArrivalOrders(t failer, from randomSource, w workload) {
-	h := w.draw(from)
+	h := w.drawDecisions(from)
 	reach := h.reachable()
 	for range 3 {
 		deliverShuffled(t, from, newOrderChecker(h), reach)
@@ -414,10 +414,10 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 			continue
 		}
 		r.execute(t)
-		r.check(t)
+		r.checkExecutedSet(t)
 	}
 	r.execute(t)
-	r.check(t)
+	r.checkExecutedSet(t)
 	if n := r.graph.Pending(); n != 0 {
 		t.Fatalf("%d commands never executed", n)
 	}
@@ -433,8 +433,8 @@ func (r *orderChecker) checkReleased(t failer) {
 		}
 	}
 	for i := range r.graph.columns {
-		if c := &r.graph.columns[i]; len(c.wide.vertices) != c.wide.head || len(c.gapWaiters) != 0 {
-			t.Fatalf("column %d keeps %d wide vertices and %d gaps", i, len(c.wide.vertices), len(c.gapWaiters))
+		if c := &r.graph.columns[i]; len(c.wideVertices.vertices) != c.wideVertices.head || len(c.gapWaiters) != 0 {
+			t.Fatalf("column %d keeps %d wide vertices and %d gaps", i, len(c.wideVertices.vertices), len(c.gapWaiters))
 		}
 	}
 }
@@ -442,7 +442,7 @@ func (r *orderChecker) checkReleased(t failer) {
 // If a graph is restored after a restart, it must continue with the same order.
 func TestOrderSurvivesRestart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h := workload{keys: 3, perReplica: 6, noops: true, ranges: true}.draw(rapidSource{t})
+		h := workload{keyCount: 3, slotsMax: 6, withNoops: true, withRanges: true}.drawDecisions(rapidSource{t})
 		reach := h.reachable()
 		r := newOrderChecker(h)
 		for _, i := range permutation(rapidSource{t}, len(h.instances)) {
@@ -451,7 +451,7 @@ func TestOrderSurvivesRestart(t *testing.T) {
 			}
 			r.commit(i)
 			r.execute(t)
-			r.check(t)
+			r.checkExecutedSet(t)
 		}
 		r.checkOrder(t, reach)
 	})

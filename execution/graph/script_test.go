@@ -64,7 +64,7 @@ func runScript(t *testing.T, file string) {
 			if err != nil && !invariantsOnly {
 				t.Fatalf("%s: %v: %v", d.Pos, words, err)
 			}
-			out = append(append(out, lines...), p.run()...)
+			out = append(append(out, lines...), p.executeReady()...)
 			p.checkExecutedSet(t)
 		}
 		if invariantsOnly {
@@ -112,10 +112,10 @@ func newScriptRunner() *scriptRunner {
 }
 
 var scriptCommands = map[string]func(*scriptRunner, []string) ([]string, error){
-	"learn": (*scriptRunner).learn, "commit": (*scriptRunner).commit, "noop": (*scriptRunner).noop,
-	"ring": (*scriptRunner).ring, "chain": (*scriptRunner).chain, "restart": (*scriptRunner).restart,
-	"hold": (*scriptRunner).hold, "next": (*scriptRunner).next,
-	"blocked": (*scriptRunner).blocked, "marks": (*scriptRunner).marks, "status": (*scriptRunner).status,
+	"learn": (*scriptRunner).learn, "commit": (*scriptRunner).commit, "noop": (*scriptRunner).commitNoop,
+	"ring": (*scriptRunner).commitRing, "chain": (*scriptRunner).commitChain, "restart": (*scriptRunner).restart,
+	"hold": (*scriptRunner).pauseExecution, "next": (*scriptRunner).executeNext,
+	"blocked": (*scriptRunner).listBlockers, "marks": (*scriptRunner).listExecutedMarks, "status": (*scriptRunner).status,
 }
 
 func (p *scriptRunner) recordArrival(id epaxos.InstanceID, command *epaxos.Command) {
@@ -153,12 +153,12 @@ func (p *scriptRunner) commit(args []string) ([]string, error) {
 		}
 		deps[dependency.Replica-1] = dependency.Slot
 	}
-	p.decide(decision{id: id, initial: command, deps: deps})
+	p.decide(decision{id: id, initialCommand: command, deps: deps})
 	return nil, nil
 }
 
 func (p *scriptRunner) decide(d decision) {
-	p.recordArrival(d.id, d.initial)
+	p.recordArrival(d.id, d.initialCommand)
 	if _, before := p.decided[d.id]; !before {
 		p.decided[d.id] = d
 	}
@@ -166,10 +166,10 @@ func (p *scriptRunner) decide(d decision) {
 		p.graph.Commit(d.id, nil, d.deps)
 		return
 	}
-	p.graph.Commit(d.id, d.initial, d.deps)
+	p.graph.Commit(d.id, d.initialCommand, d.deps)
 }
 
-func (p *scriptRunner) noop(args []string) ([]string, error) {
+func (p *scriptRunner) commitNoop(args []string) ([]string, error) {
 	id, err := parseInstance(args[0])
 	if err == nil {
 		p.decide(decision{id: id, noop: true, deps: make(epaxos.Dependencies, 3)})
@@ -177,21 +177,21 @@ func (p *scriptRunner) noop(args []string) ([]string, error) {
 	return nil, err
 }
 
-func (p *scriptRunner) ring(args []string) ([]string, error) {
+func (p *scriptRunner) commitRing(args []string) ([]string, error) {
 	n, command, err := parseCountAndCommand(args)
 	for slot := 1; slot <= n; slot++ {
 		for replica := 1; replica <= 3; replica++ {
 			all := epaxos.Dependencies{epaxos.Slot(n), epaxos.Slot(n), epaxos.Slot(n)}
-			p.decide(decision{id: id(replica, slot), initial: command, deps: all})
+			p.decide(decision{id: id(replica, slot), initialCommand: command, deps: all})
 		}
 	}
 	return nil, err
 }
 
-func (p *scriptRunner) chain(args []string) ([]string, error) {
+func (p *scriptRunner) commitChain(args []string) ([]string, error) {
 	n, command, err := parseCountAndCommand(args)
 	for slot := n; slot >= 1; slot-- {
-		p.decide(decision{id: id(1, slot), initial: command, deps: epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}})
+		p.decide(decision{id: id(1, slot), initialCommand: command, deps: epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}})
 	}
 	return nil, err
 }
@@ -216,20 +216,20 @@ func (p *scriptRunner) restart([]string) ([]string, error) {
 	return nil, nil
 }
 
-func (p *scriptRunner) hold([]string) ([]string, error) {
+func (p *scriptRunner) pauseExecution([]string) ([]string, error) {
 	p.paused = true
 	return nil, nil
 }
 
-func (p *scriptRunner) next([]string) ([]string, error) {
+func (p *scriptRunner) executeNext([]string) ([]string, error) {
 	if component := p.graph.PopComponent(); component != nil {
 		return []string{p.recordComponent(component)}, nil
 	}
 	return []string{"nothing"}, nil
 }
 
-// run executes all commands that are ready.
-func (p *scriptRunner) run() (lines []string) {
+// executeReady executes all commands that are ready.
+func (p *scriptRunner) executeReady() (lines []string) {
 	if p.paused {
 		return nil
 	}
@@ -259,11 +259,11 @@ func (p *scriptRunner) recordComponent(component []Vertex) string {
 	}
 }
 
-func (p *scriptRunner) blocked([]string) ([]string, error) {
+func (p *scriptRunner) listBlockers([]string) ([]string, error) {
 	return []string{fmt.Sprintf("blocked by %v", p.graph.Blockers())}, nil
 }
 
-func (p *scriptRunner) marks([]string) ([]string, error) {
+func (p *scriptRunner) listExecutedMarks([]string) ([]string, error) {
 	return []string{fmt.Sprintf("marked %v", p.graph.TakeExecuted())}, nil
 }
 
@@ -276,7 +276,7 @@ func (p *scriptRunner) status([]string) ([]string, error) {
 func (p *scriptRunner) depends(d decision, dependency epaxos.InstanceID) bool {
 	command := p.known[dependency]
 	return dependency != d.id && !d.noop && d.deps.Covers(int(dependency.Replica)-1, dependency.Slot) && command != nil &&
-		!p.decided[dependency].noop && d.initial.Footprint.Interferes(command.Footprint)
+		!p.decided[dependency].noop && d.initialCommand.Footprint.Interferes(command.Footprint)
 }
 
 // checkExecutedSet checks that exactly the expected set has been executed. It is slow, so it skips large graphs.

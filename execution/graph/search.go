@@ -8,11 +8,11 @@ import (
 
 // searchFrame is a vertex on the depth-first path, and the current position in its dependencies.
 type searchFrame struct {
-	v      *vertex
-	key    int         // current element of v.keys
-	list   int         // current list of that key
-	column int         // after the keys, the current column of wide vertices
-	slot   epaxos.Slot // current slot in that column
+	vertex    *vertex
+	keyIndex  int         // current element of v.keys
+	listIndex int         // current list of that key
+	column    int         // after the keys, the current column of wide vertices
+	slot      epaxos.Slot // current slot in that column
 }
 
 // search orders root and all vertices that it depends on, component by component. If something is missing, all visited
@@ -44,7 +44,7 @@ func (g *Graph) search(root *vertex) {
 // depsOrdered reports whether all possible dependencies of v have already been ordered. This is the fast path.
 func (g *Graph) depsOrdered(v *vertex) bool {
 	for i := range g.columns {
-		if slotAt(v.deps, i) > g.columns[i].ordered {
+		if slotAt(v.deps, i) > g.columns[i].orderedUpTo {
 			return false
 		}
 	}
@@ -60,13 +60,13 @@ func (g *Graph) visit(v *vertex) (stopped bool) {
 	v.index = int32(len(g.stack))
 	v.lowLink = v.index
 	g.stack = append(g.stack, v)
-	g.path = append(g.path, searchFrame{v: v})
+	g.path = append(g.path, searchFrame{vertex: v})
 	for i := range g.columns {
-		if c := &g.columns[i]; slotAt(v.deps, i) > c.known {
+		if c := &g.columns[i]; slotAt(v.deps, i) > c.knownUpTo {
 			c.gapWaiters.push(v.deps[i], v)
 			v.awaitsUnknownSlot, v.state = true, waiting
 			g.stack = g.stack[:len(g.stack)-1]
-			v.delay = v.delay.beginWait(g.membership.ID(i, c.known+1), g.now)
+			v.delay = v.delay.beginWait(g.membership.ID(i, c.knownUpTo+1), g.now)
 			g.blockStackOn(v)
 			return true
 		}
@@ -99,11 +99,11 @@ func (g *Graph) latestBlockedDependency(v *vertex) *vertex {
 // nextDependency returns the next dependency of the last vertex on the path that has not been visited yet, or nil if
 // there is none. The low link of the vertex is updated with the dependencies that have already been visited.
 func (g *Graph) nextDependency(f *searchFrame) *vertex {
-	v := f.v
-	for ; f.key < len(v.keys); f.key, f.list = f.key+1, 0 {
-		mode := v.command.Footprint[f.key].Mode
-		for ; f.list < len(v.keys[f.key].lists); f.list++ {
-			t := &v.keys[f.key].lists[f.list]
+	v := f.vertex
+	for ; f.keyIndex < len(v.keys); f.keyIndex, f.listIndex = f.keyIndex+1, 0 {
+		mode := v.command.Footprint[f.keyIndex].Mode
+		for ; f.listIndex < len(v.keys[f.keyIndex].lists); f.listIndex++ {
+			t := &v.keys[f.keyIndex].lists[f.listIndex]
 			if t.mode.CommutesWith(mode) {
 				continue
 			}
@@ -123,7 +123,7 @@ func (g *Graph) nextDependency(f *searchFrame) *vertex {
 // nextWideDependency checks the dependencies that cannot be found by key. These are the vertices with a wide footprint.
 // If v itself has a wide footprint, all vertices must be checked.
 func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
-	v := f.v
+	v := f.vertex
 	for ; f.column < len(g.columns); f.column, f.slot = f.column+1, 0 {
 		for {
 			w := g.nextWideCandidate(f)
@@ -146,16 +146,16 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 // nextWideCandidate returns the next vertex after f.slot that may interfere, or nil if there are no more dependencies.
 func (g *Graph) nextWideCandidate(f *searchFrame) *vertex {
 	c := &g.columns[f.column]
-	limit := slotAt(f.v.deps, f.column)
-	if !f.v.wide {
-		if pos := c.wide.indexAbove(f.slot); pos < len(c.wide.vertices) {
-			if w := c.wide.vertices[pos]; w.id.Slot <= limit {
+	limit := slotAt(f.vertex.deps, f.column)
+	if !f.vertex.wide {
+		if pos := c.wideVertices.indexAbove(f.slot); pos < len(c.wideVertices.vertices) {
+			if w := c.wideVertices.vertices[pos]; w.id.Slot <= limit {
 				return w
 			}
 		}
 		return nil
 	}
-	for slot := max(f.slot, c.ordered) + 1; slot <= limit; slot++ {
+	for slot := max(f.slot, c.orderedUpTo) + 1; slot <= limit; slot++ {
 		if w := c.vertexAt(slot); w.state < ordered {
 			return w
 		}
@@ -166,13 +166,13 @@ func (g *Graph) nextWideCandidate(f *searchFrame) *vertex {
 // finishVisit removes the last vertex from the path. If no earlier vertex can be reached from it, it forms a component
 // together with the vertices above it on the stack.
 func (g *Graph) finishVisit() {
-	v := g.path[len(g.path)-1].v
+	v := g.path[len(g.path)-1].vertex
 	g.path = g.path[:len(g.path)-1]
 	if v.lowLink == v.index {
 		g.orderComponent(int(v.index))
 		return
 	}
-	parent := g.path[len(g.path)-1].v
+	parent := g.path[len(g.path)-1].vertex
 	parent.lowLink = min(parent.lowLink, v.lowLink)
 }
 
@@ -187,7 +187,7 @@ func (g *Graph) orderComponent(begin int) {
 		v.state = ordered
 		g.ready = append(g.ready, Vertex{ID: v.id, Command: v.command, Delay: v.delay.endWait(g.now)})
 		g.removeFromIndex(v)
-		g.columns[v.column].advance()
+		g.columns[v.column].advancePrefixes()
 	}
 	g.componentSizes = append(g.componentSizes, len(component))
 	for i, v := range component {
@@ -202,7 +202,7 @@ func (g *Graph) orderComponent(begin int) {
 func (g *Graph) blockStackOn(dependency *vertex) {
 	end := dependency.root
 	if dependency.isMissing() {
-		end = waitRoot{v: dependency, resolvedCount: dependency.resolvedCount}
+		end = waitRoot{vertex: dependency, resolvedCount: dependency.resolvedCount}
 	}
 	if dependency.state == undecided && !dependency.isBlocker {
 		dependency.isBlocker = true
@@ -211,9 +211,9 @@ func (g *Graph) blockStackOn(dependency *vertex) {
 		}
 		g.blockers = append(g.blockers, dependency)
 	}
-	missing := end.v.id
-	if end.v.awaitsUnknownSlot {
-		missing = end.v.delay.Current
+	missing := end.vertex.id
+	if end.vertex.awaitsUnknownSlot {
+		missing = end.vertex.delay.CurrentBlocker
 	}
 	for i, v := range g.stack {
 		v.state, v.waitsFor, v.root = waiting, dependency, end
@@ -241,12 +241,14 @@ func (g *Graph) wakeWaiters(v *vertex) {
 // started to wait for something else. We must not confuse the two cases, because vertices could then wait for each
 // other forever.
 type waitRoot struct {
-	v             *vertex
+	vertex        *vertex
 	resolvedCount int
 }
 
 // isMissing reports whether the vertex has been missing since root was created.
-func (r waitRoot) isMissing() bool { return r.v != nil && r.v.resolvedCount == r.resolvedCount }
+func (r waitRoot) isMissing() bool {
+	return r.vertex != nil && r.vertex.resolvedCount == r.resolvedCount
+}
 
 // isMissing reports whether v cannot be executed until the replica has received more messages.
 func (v *vertex) isMissing() bool { return v.state == undecided || v.awaitsUnknownSlot }
@@ -258,11 +260,11 @@ func (v *vertex) isMissing() bool { return v.state == undecided || v.awaitsUnkno
 // The loop ends because waiting vertices form trees: a vertex only starts to wait for a blocked one, and the chain of a
 // blocked vertex never contains a vertex of the current search.
 func (g *Graph) isBlocked(v *vertex) bool {
-	g.chain = g.chain[:0]
+	g.chainBuffer = g.chainBuffer[:0]
 	for v.unblockedInSearch != g.searchID {
 		switch {
 		case v.isMissing():
-			g.compressChain(waitRoot{v: v, resolvedCount: v.resolvedCount})
+			g.compressChain(waitRoot{vertex: v, resolvedCount: v.resolvedCount})
 			return true
 		case v.state != waiting:
 			g.compressChain(waitRoot{})
@@ -271,7 +273,7 @@ func (g *Graph) isBlocked(v *vertex) bool {
 			g.compressChain(v.root)
 			return true
 		}
-		g.chain = append(g.chain, v)
+		g.chainBuffer = append(g.chainBuffer, v)
 		v = v.waitsFor
 	}
 	g.compressChain(waitRoot{})
@@ -280,11 +282,11 @@ func (g *Graph) isBlocked(v *vertex) bool {
 
 // compressChain stores the end of the chain in all its vertices, so that it does not have to be followed again.
 func (g *Graph) compressChain(end waitRoot) {
-	for i, v := range g.chain {
+	for i, v := range g.chainBuffer {
 		v.root = end
-		if end.v == nil {
+		if end.vertex == nil {
 			v.unblockedInSearch = g.searchID
 		}
-		g.chain[i] = nil
+		g.chainBuffer[i] = nil
 	}
 }

@@ -15,7 +15,7 @@ func BenchmarkRange(b *testing.B) {
 	st := state.New(store)
 	for i := range 100_000 {
 		key := fmt.Sprintf("key-%06d", i*7919%100_000)
-		st.Put(epaxos.SpaceState, key, (&record{found: true, version: 1, value: []byte("value")}).encode())
+		st.Put(epaxos.SpaceState, key, (&keyState{found: true, version: 1, value: []byte("value")}).encode())
 		if i == 99_000 {
 			store.save(st.TakeWrites())
 			st.MarkSaved()

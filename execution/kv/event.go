@@ -11,7 +11,7 @@ import (
 func (Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
 	switch c.Kind {
 	case execution.ChangePut:
-		rec, err := parseRecord(c.Value)
+		rec, err := parseKeyState(c.Value)
 		if err != nil {
 			return execution.Event{}, false, fmt.Errorf("key %q: %w", c.Key, err)
 		}

@@ -7,21 +7,21 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// expiry is the part of a record that determines when the key is deleted.
+// expiry is the part of a keyState that determines when the key is deleted.
 type expiry struct {
 	// stamp is the version that the key had when its expiry was set. Additions have no agreed order, so for them it is
 	// the version after the first one, whether or not that one had a TTL (rule E3).
-	stamp    uint64
-	ttl      uint64 // time to live in milliseconds; 0 if the key does not expire
-	deadline uint64 // end of the TTL by the client's clock, see wire.Expiry
-	fromAdd  bool   // ttl is from an addition
+	stamp     uint64
+	ttlMillis uint64 // time to live in milliseconds; 0 if the key does not expire
+	deadline  uint64 // end of the TTL by the client's clock, see wire.Expiry
+	fromAdd   bool   // ttl is from an addition
 }
 
-// expiryBytes is the maximum size of an encoded expiry.
-const expiryBytes = 3 * binary.MaxVarintLen64
+// expiryBytesMax is the maximum size of an encoded expiry.
+const expiryBytesMax = 3 * binary.MaxVarintLen64
 
 func (e *expiry) append(dst []byte) []byte {
-	ttl := e.ttl << 1
+	ttl := e.ttlMillis << 1
 	if e.fromAdd {
 		ttl |= 1
 	}
@@ -37,8 +37,8 @@ func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
 		}
 		b = b[n:]
 	}
-	e = expiry{stamp: fields[0], ttl: fields[1] >> 1, deadline: fields[2], fromAdd: fields[1]&1 == 1}
-	return e, b, e.ttl <= wire.TTLMillisMax
+	e = expiry{stamp: fields[0], ttlMillis: fields[1] >> 1, deadline: fields[2], fromAdd: fields[1]&1 == 1}
+	return e, b, e.ttlMillis <= wire.TTLMillisMax
 }
 
 // set changes the expiry for a write that creates the given version.
@@ -48,7 +48,7 @@ func (e *expiry) set(to *wire.Expiry, version uint64) {
 	case to.TTLMillis == 0:
 		*e = expiry{}
 	default:
-		*e = expiry{stamp: version, ttl: to.TTLMillis, deadline: to.AtUnixMillis}
+		*e = expiry{stamp: version, ttlMillis: to.TTLMillis, deadline: to.AtUnixMillis}
 	}
 }
 
@@ -58,26 +58,26 @@ func (e *expiry) merge(other *expiry, version uint64) {
 	if e.stamp == 0 {
 		e.stamp = version
 	}
-	if other.ttl == 0 || e.ttl > 0 && !e.fromAdd {
+	if other.ttlMillis == 0 || e.ttlMillis > 0 && !e.fromAdd {
 		return
 	}
-	if other.ttl > e.ttl || other.ttl == e.ttl && other.deadline < e.deadline {
-		e.ttl, e.deadline, e.fromAdd = other.ttl, other.deadline, true
+	if other.ttlMillis > e.ttlMillis || other.ttlMillis == e.ttlMillis && other.deadline < e.deadline {
+		e.ttlMillis, e.deadline, e.fromAdd = other.ttlMillis, other.deadline, true
 	}
 }
 
-// expire sets or removes the expiry of an existing key. The result contains the previous one.
-func (e *executor) expire(op *wire.Op) wire.Result {
+// setExpiry sets or removes the expiry of an existing key. The result contains the previous one.
+func (e *executor) setExpiry(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	result := wire.Result{
 		Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion(), ExpiresAt: rec.expiry.deadline,
 	}
 	switch {
-	case !rec.found || op.Expiry.TTLMillis == 0 && rec.expiry.ttl == 0:
-	case e.grownBytes+rec.size > wire.GrowthBytesMax: // the value is written again
+	case !rec.found || op.Expiry.TTLMillis == 0 && rec.expiry.ttlMillis == 0:
+	case e.grownBytes+rec.valueSize > wire.GrowthBytesMax: // the value is written again
 		result.Status = wire.OpLimitExceeded
 	default:
-		e.grownBytes += rec.size
+		e.grownBytes += rec.valueSize
 		rec.expiry.set(&op.Expiry, rec.version+1)
 		result.Version = e.put(op.Key, rec, e.get(op.Key).value).Version
 	}
@@ -86,13 +86,13 @@ func (e *executor) expire(op *wire.Op) wire.Result {
 
 // Expiry implements execution.Expirer.
 func (Machine) Expiry(value []byte) (ttl time.Duration, stamp uint64) {
-	rec, _ := parseRecord(value) // Apply reports damaged values
-	return time.Duration(rec.expiry.ttl) * time.Millisecond, rec.expiry.stamp
+	rec, _ := parseKeyState(value) // Apply reports damaged values
+	return time.Duration(rec.expiry.ttlMillis) * time.Millisecond, rec.expiry.stamp
 }
 
 // Expired implements execution.Expirer. An expired key is deleted in the same way as by a normal delete.
 func (Machine) Expired(value []byte) (tombstone []byte) {
-	rec, _ := parseRecord(value) // Expiry has accepted it
+	rec, _ := parseKeyState(value) // Expiry has accepted it
 	return encodeTombstone(rec.version + 1)
 }
 

@@ -56,7 +56,7 @@ func grows(op wire.Op) bool {
 // validate returns an error if an operation is invalid.
 func validate(op *wire.Op) error {
 	if op.Kind != wire.OpTxn {
-		return validateSingle(op)
+		return validateSingleOp(op)
 	}
 	if n := max(len(op.Compares), len(op.Then), len(op.Else)); n > wire.OpsMax {
 		return fmt.Errorf("transaction: %d comparisons or operations in one list: the limit is %d", n, wire.OpsMax)
@@ -78,7 +78,7 @@ func validate(op *wire.Op) error {
 			if branch[i].Kind == wire.OpTxn {
 				return fmt.Errorf("transaction operation %d: a transaction inside a transaction", i+1)
 			}
-			if err := validateSingle(&branch[i]); err != nil {
+			if err := validateSingleOp(&branch[i]); err != nil {
 				return fmt.Errorf("transaction operation %d: %w", i+1, err)
 			}
 		}
@@ -86,7 +86,7 @@ func validate(op *wire.Op) error {
 	return nil
 }
 
-func validateSingle(op *wire.Op) error {
+func validateSingleOp(op *wire.Op) error {
 	switch {
 	case op.Kind < wire.OpGet || op.Kind > wire.OpLast || op.Kind == wire.OpTxn:
 		return fmt.Errorf("operation kind %d is unknown", op.Kind)

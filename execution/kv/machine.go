@@ -83,7 +83,7 @@ func (e *executor) apply(op *wire.Op) wire.Result {
 	case wire.OpAdd:
 		return e.add(op)
 	case wire.OpExpire:
-		return e.expire(op)
+		return e.setExpiry(op)
 	case wire.OpRange, wire.OpDeleteRange:
 		return e.applyRange(op)
 	case wire.OpTxn:
@@ -94,12 +94,12 @@ func (e *executor) apply(op *wire.Op) wire.Result {
 	}
 }
 
-func (e *executor) get(key []byte) record {
+func (e *executor) get(key []byte) keyState {
 	saved, exists := e.view.Get(string(key))
 	if !exists {
-		return record{}
+		return keyState{}
 	}
-	rec, err := parseRecord(saved)
+	rec, err := parseKeyState(saved)
 	if err != nil {
 		e.fail(fmt.Errorf("key %q: %w", key, err))
 	}
@@ -107,25 +107,25 @@ func (e *executor) get(key []byte) record {
 }
 
 // getHead is like get, but leaves out the value.
-func (e *executor) getHead(key []byte) record {
+func (e *executor) getHead(key []byte) keyState {
 	head, size, exists := e.view.Head(string(key))
 	if !exists {
-		return record{}
+		return keyState{}
 	}
-	rec, err := parseRecord(head)
+	rec, err := parseKeyState(head)
 	if err != nil {
 		e.fail(fmt.Errorf("key %q: %w", key, err))
 	}
-	rec.value, rec.size = nil, size-len(head)+len(rec.value)
+	rec.value, rec.valueSize = nil, size-len(head)+len(rec.value)
 	return rec
 }
 
 // resultWithValue returns a result with the state of a key, given its head. The value is only read if it fits.
-func (e *executor) resultWithValue(key []byte, rec record, status wire.OpStatus) wire.Result {
+func (e *executor) resultWithValue(key []byte, rec keyState, status wire.OpStatus) wire.Result {
 	switch {
 	case !rec.found:
 		return rec.result(status)
-	case e.resultBytes+rec.size > e.resultBytesMax:
+	case e.resultBytes+rec.valueSize > e.resultBytesMax:
 		return rec.result(wire.OpResultTooLarge)
 	default:
 		return e.get(key).result(status)
@@ -133,7 +133,7 @@ func (e *executor) resultWithValue(key []byte, rec record, status wire.OpStatus)
 }
 
 // loadForCompare returns as much of a key as a comparison needs.
-func (e *executor) loadForCompare(key []byte, c *wire.Compare) record {
+func (e *executor) loadForCompare(key []byte, c *wire.Compare) keyState {
 	if c.Target == wire.CompareValue || c.Target == wire.CompareNumber {
 		return e.get(key)
 	}
@@ -141,14 +141,14 @@ func (e *executor) loadForCompare(key []byte, c *wire.Compare) record {
 }
 
 // put writes the next version of a key, which keeps its lease and its expiry.
-func (e *executor) put(key []byte, before record, value []byte) wire.Result {
-	after := record{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
+func (e *executor) put(key []byte, before keyState, value []byte) wire.Result {
+	after := keyState{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
 	e.view.Put(string(key), after.encode())
 	return wire.Result{Status: wire.OpOK, Found: true, Version: after.version}
 }
 
 // set changes the value of a key. It also replaces the lease and the expiry with those of the operation.
-func (e *executor) set(op *wire.Op, before record) wire.Result {
+func (e *executor) set(op *wire.Op, before keyState) wire.Result {
 	if before.lease = op.Lease; !op.Lease.IsZero() {
 		switch e.view.Attach(op.Lease, string(op.Key)) {
 		case execution.LeaseGone:
@@ -186,7 +186,7 @@ func (e *executor) replace(op *wire.Op) wire.Result {
 
 func (e *executor) append(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
-	length := rec.size + len(op.Value)
+	length := rec.valueSize + len(op.Value)
 	if length > wire.ValueMax || e.grownBytes+length > wire.GrowthBytesMax {
 		return wire.Result{Status: wire.OpLimitExceeded, Found: rec.found, Version: rec.visibleVersion()}
 	}
@@ -230,7 +230,7 @@ func (e *executor) add(op *wire.Op) wire.Result {
 func (e *executor) transaction(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK, Succeeded: true}
 	for i := 0; i < len(op.Compares) && result.Succeeded; i++ {
-		holds, known := e.evaluate(&op.Compares[i])
+		holds, known := e.evaluateCondition(&op.Compares[i])
 		if !known {
 			return wire.Result{Status: wire.OpLimitExceeded}
 		}
@@ -273,8 +273,9 @@ func (e *executor) attachToLeases(ops []wire.Op) bool {
 	return true
 }
 
-// evaluate reports whether a condition is true. known is false if it could not be determined within the limits.
-func (e *executor) evaluate(c *wire.Compare) (holds, known bool) {
+// evaluateCondition reports whether a condition is true. known is false if it could not be determined within the
+// limits.
+func (e *executor) evaluateCondition(c *wire.Compare) (holds, known bool) {
 	if c.Target == wire.CompareCount {
 		escaping, compare := *e, *c // only the copies escape to the heap, as in applyRange
 		holds, known = escaping.evaluateCount(&compare)

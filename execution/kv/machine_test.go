@@ -361,18 +361,18 @@ func TestDamagedValueIsAnError(t *testing.T) {
 		b.state.Put(epaxos.SpaceState, "k", saved)
 		for _, op := range []wire.Op{get("k"), add("k", 1), readRange("", "")} {
 			payload := wire.AppendOp(nil, &op)
-			if _, err := b.state.Run(Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errMalformedRecord) {
+			if _, err := b.state.Run(Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errMalformedValue) {
 				t.Errorf("%+v of a key that is saved as %s: %v", op, name, err)
 			}
 		}
-		if _, _, err := (Machine{}).LeaseEnded(saved, epaxos.SessionID{}); !errors.Is(err, errMalformedRecord) {
+		if _, _, err := (Machine{}).LeaseEnded(saved, epaxos.SessionID{}); !errors.Is(err, errMalformedValue) {
 			t.Errorf("end of a lease of a key that is saved as %s: %v", name, err)
 		}
 	}
 }
 
 // The format of saved values must not change.
-func TestRecordEncodingIsStable(t *testing.T) {
+func TestValueEncodingIsStable(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("k", "old"))
 	b.do(put("k", "new"))
@@ -386,12 +386,12 @@ func TestRecordEncodingIsStable(t *testing.T) {
 		t.Errorf("deleted: got %q, want %q", saved, want)
 	}
 	lease := epaxos.NewSessionID(1, [12]byte{2, 3})
-	rec := record{found: true, version: 5, value: []byte("v"), lease: lease}
+	rec := keyState{found: true, version: 5, value: []byte("v"), lease: lease}
 	want := string(binary.BigEndian.AppendUint64(nil, 1<<62+5)) + lease.Key() + "v"
 	if string(rec.encode()) != want {
 		t.Errorf("leased: got %q, want %q", rec.encode(), want)
 	}
-	if read, err := parseRecord([]byte(want)); err != nil || !reflect.DeepEqual(read, rec) {
+	if read, err := parseKeyState([]byte(want)); err != nil || !reflect.DeepEqual(read, rec) {
 		t.Errorf("leased: %+v, %v, want %+v", read, err, rec)
 	}
 }
@@ -449,7 +449,7 @@ func TestTransactionResultIsBounded(t *testing.T) {
 // A restored cluster must never reuse a version that clients of the old cluster may have seen.
 func TestAdvanceVersion(t *testing.T) {
 	lease := epaxos.SessionID{1}
-	for _, rec := range []record{
+	for _, rec := range []keyState{
 		{found: true, version: 5, value: []byte("v"), lease: lease}, {found: true, version: 5, value: []byte{}}, {version: 5}, {},
 	} {
 		saved := encodeTombstone(rec.version)
@@ -462,11 +462,11 @@ func TestAdvanceVersion(t *testing.T) {
 		after, err := Machine{}.AdvanceVersion(saved)
 		require.NoError(t, err)
 		rec.version += restoreVersionGap
-		if got, err := parseRecord(after); err != nil || !reflect.DeepEqual(got, rec) {
+		if got, err := parseKeyState(after); err != nil || !reflect.DeepEqual(got, rec) {
 			t.Errorf("%+v became %+v, %v", rec, got, err)
 		}
 	}
-	if _, err := (Machine{}).AdvanceVersion([]byte("short")); !errors.Is(err, errMalformedRecord) {
+	if _, err := (Machine{}).AdvanceVersion([]byte("short")); !errors.Is(err, errMalformedValue) {
 		t.Errorf("nonsense: %v", err)
 	}
 }

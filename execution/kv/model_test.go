@@ -18,8 +18,8 @@ import (
 // modelKV is a simple model of the key-value store.
 type modelKV map[string]modelValue
 
-// modelFloor is the key that stores the version of all missing keys.
-const modelFloor = "\xfffloor"
+// modelFloorKey is the key that stores the version of all missing keys.
+const modelFloorKey = "\xfffloor"
 
 type modelValue struct {
 	value   string
@@ -33,7 +33,7 @@ func (m modelKV) do(op *wire.Op) (text string) {
 	rec := m[key]
 	found := rec.version > 0 && !rec.deleted
 	if !found {
-		rec.version = max(rec.version, m[modelFloor].version)
+		rec.version = max(rec.version, m[modelFloorKey].version)
 	}
 	shown := rec.version
 	suffix := ""
@@ -94,7 +94,7 @@ func (m modelKV) do(op *wire.Op) (text string) {
 func (m modelKV) doRange(op *wire.Op) (text string) {
 	var keys []string
 	for key, rec := range m {
-		if key != modelFloor && rec.version > 0 && !rec.deleted && key >= string(op.Key) && (len(op.End) == 0 || key < string(op.End)) {
+		if key != modelFloorKey && rec.version > 0 && !rec.deleted && key >= string(op.Key) && (len(op.End) == 0 || key < string(op.End)) {
 			keys = append(keys, key)
 		}
 	}
@@ -221,7 +221,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 			case 2:
 				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
 				require.NoError(t, b.state.RaiseTombstoneFloor(encodeTombstone(floor)))
-				model[modelFloor] = modelValue{version: max(floor, model[modelFloor].version), deleted: true}
+				model[modelFloorKey] = modelValue{version: max(floor, model[modelFloorKey].version), deleted: true}
 			case 3: // must not have a visible effect
 				collectTombstones(t, b.state)
 			}

@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// deleteBytes counts towards wire.GrowthBytesMax for each deleted key of a range, in addition to twice its length. It
-// covers the tombstone and the overhead of two writes.
-const deleteBytes = versionBytes + 2*128
+// deleteOverheadBytes counts towards wire.GrowthBytesMax for each deleted key of a range, in addition to twice its length.
+// It covers the tombstone and the overhead of two writes.
+const deleteOverheadBytes = versionBytes + 2*128
 
 // scanKeyBytes is the length for which a key counts once more towards wire.ScanKeysMax. A page of long keys thus ends
 // before it exceeds the budget.
@@ -21,7 +21,7 @@ const copyBufferBytes = 32 << 10
 
 // scan visits the keys in [from, end) in ascending order, until visit returns false. If the request has read too many
 // keys, the next key is returned. Otherwise, scan returns nil. The values are incomplete unless values is set.
-func (e *executor) scan(from, end []byte, values bool, visit func(key string, rec record) bool) (next []byte) {
+func (e *executor) scan(from, end []byte, values bool, visit func(key string, rec keyState) bool) (next []byte) {
 	scan := e.view.ScanHeads
 	if values {
 		scan = e.view.Scan
@@ -32,7 +32,7 @@ func (e *executor) scan(from, end []byte, values bool, visit func(key string, re
 			return false
 		}
 		e.scanKeysLeft = max(0, e.scanKeysLeft-1-len(key)/scanKeyBytes)
-		rec, err := parseRecord(saved)
+		rec, err := parseKeyState(saved)
 		if err != nil {
 			e.fail(fmt.Errorf("key %q: %w", key, err))
 			return false
@@ -59,7 +59,7 @@ func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
 func (e *executor) readRange(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	var firstOmitted []byte
-	next := e.scan(op.Key, op.End, op.Options == 0, func(key string, rec record) bool {
+	next := e.scan(op.Key, op.End, op.Options == 0, func(key string, rec keyState) bool {
 		if op.Limit > 0 && result.Count == op.Limit || !e.appendPair(&result, op.Options, key, &rec) {
 			firstOmitted = []byte(key)
 			return false
@@ -75,7 +75,7 @@ func (e *executor) readRange(op *wire.Op) wire.Result {
 }
 
 // appendPair adds a key to the result. It returns false if there isn't enough space.
-func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, key string, rec *record) bool {
+func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, key string, rec *keyState) bool {
 	if options == wire.RangeCount {
 		return true
 	}
@@ -112,8 +112,8 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 	}
 	var deletions []deletion
 	var firstOmitted []byte
-	next := e.scan(op.Key, op.End, false, func(key string, rec record) bool {
-		size := 2*len(key) + deleteBytes
+	next := e.scan(op.Key, op.End, false, func(key string, rec keyState) bool {
+		size := 2*len(key) + deleteOverheadBytes
 		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthBytesMax {
 			firstOmitted = []byte(key)
 			return false
@@ -134,7 +134,7 @@ func (e *executor) deleteRange(op *wire.Op) wire.Result {
 // evaluateCount compares the number of keys in a range. It stops as soon as the result is certain.
 func (e *executor) evaluateCount(c *wire.Compare) (holds, known bool) {
 	var count uint64
-	next := e.scan(c.Key, c.End, false, func(string, record) bool {
+	next := e.scan(c.Key, c.End, false, func(string, keyState) bool {
 		count++
 		return count <= c.Version
 	})

@@ -140,7 +140,7 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 func TestRangeWorkIsBounded(t *testing.T) {
 	b := newKVTest(t)
 	for i := range wire.ScanKeysMax + 2 {
-		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&keyState{found: true, version: 1}).encode())
 	}
 	counting := readRange("", "")
 	counting.Options = wire.RangeCount
@@ -198,14 +198,14 @@ func TestGrowthIsBounded(t *testing.T) {
 			t.Errorf("append %d: got %s, want %s", i, text, want[i])
 		}
 	}
-	many := 2 * wire.GrowthBytesMax / deleteBytes
+	many := 2 * wire.GrowthBytesMax / deleteOverheadBytes
 	for i := range many {
-		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&keyState{found: true, version: 1}).encode())
 	}
 	left := uint64(many)
 	for op := deleteRange("k", "l"); ; {
 		r := b.do(op)
-		if r.Count == 0 || r.Count*deleteBytes > wire.GrowthBytesMax {
+		if r.Count == 0 || r.Count*deleteOverheadBytes > wire.GrowthBytesMax {
 			t.Fatalf("deleted %d keys at once", r.Count)
 		}
 		if left -= r.Count; r.NextKey == nil {

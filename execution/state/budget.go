@@ -12,21 +12,21 @@ import (
 // number in this file requires a new format level.
 
 const (
-	scanCost    = 2 << 10 // bytes charged for starting a scan
-	scanKeyCost = 64      // bytes charged for each key of a scan, besides its length
-	recordCost  = 64      // bytes charged for deleting a record that has its own key
+	scanCost         = 2 << 10 // bytes charged for starting a scan
+	scanKeyCost      = 64      // bytes charged for each key of a scan, besides its length
+	recordDeleteCost = 64      // bytes charged for deleting a record that has its own key
 )
 
 // Budgets determines how many bytes a request may use. It must be the same on all replicas.
 type Budgets struct {
-	Command int // bytes at the first attempt: divided between the requests of a command
-	Request int // bytes at the first attempt: for each request, besides four times its payload
-	Max     int // bytes at the last attempt
+	PerCommand int // bytes at the first attempt: divided between the requests of a command
+	PerRequest int // bytes at the first attempt: for each request, besides four times its payload
+	Max        int // bytes at the last attempt
 }
 
 // DefaultBudgets returns the budgets of production.
 func DefaultBudgets() Budgets {
-	return Budgets{Command: 32 << 10, Request: 2 << 10, Max: execution.RequestBytesMax}
+	return Budgets{PerCommand: 32 << 10, PerRequest: 2 << 10, Max: execution.RequestBytesMax}
 }
 
 // Of returns the budget of the i-th request of a command.
@@ -35,7 +35,7 @@ func (b Budgets) Of(c *epaxos.Command, i int) int {
 	if r.BudgetBytes > 0 {
 		return int(min(r.BudgetBytes, uint64(b.Max)))
 	}
-	return min(b.Command/len(c.Requests)+b.Request+4*len(r.Payload), b.Max)
+	return min(b.PerCommand/len(c.Requests)+b.PerRequest+4*len(r.Payload), b.Max)
 }
 
 // exceededResult returns the result of a request that needs more than its budget.
@@ -46,7 +46,7 @@ func (b Budgets) exceededResult(r *epaxos.Request, needs int) Result {
 	case r.BudgetBytes > 0:
 		return Result{Status: Deferred, NextBudget: b.Max}
 	default:
-		return Result{Status: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}
+		return Result{Status: Deferred, NextBudget: min(4*(needs+b.PerCommand), b.Max)}
 	}
 }
 
@@ -73,8 +73,8 @@ func (s *State) RunWithin(
 ) ([]byte, error) {
 	v := &s.view
 	v.open(m, footprint)
-	v.budget = budget
-	s.begin()
+	v.budgetBytes = budget
+	s.beginUndo()
 	result, err := v.apply(payload)
 	switch accessErr := v.close(); {
 	case accessErr != nil:
@@ -85,7 +85,7 @@ func (s *State) RunWithin(
 	case err != nil:
 		return nil, fmt.Errorf("the state machine returned an error: %w", err)
 	}
-	s.commit()
+	s.keepWrites()
 	return result, nil
 }
 
@@ -102,12 +102,12 @@ func (v *view) apply(payload []byte) (result []byte, err error) {
 }
 
 // Remaining implements execution.View.
-func (v *view) Remaining() int { return v.budget - v.used }
+func (v *view) Remaining() int { return v.budgetBytes - v.usedBytes }
 
 // charge adds to the bytes that the request has used. Above the budget, it unwinds Apply. If we returned instead, the
 // state machine would continue with wrong answers from its view, which could crash it.
 func (v *view) charge(bytes int) {
-	if v.used += bytes; v.Remaining() < 0 {
+	if v.usedBytes += bytes; v.Remaining() < 0 {
 		panic(OverBudget)
 	}
 }
@@ -122,29 +122,30 @@ func (v *view) chargeOutput(key string, value []byte) {
 
 // undoLog holds what is needed to roll back the request that is running.
 type undoLog struct {
-	active bool
-	writes []undoRecord
-	usage  []usageChange
-	timers []wire.Timer // changed timers, which are reported if the request is not undone
+	active       bool
+	writes       []undoEntry
+	usageChanges []usageChange
+	timers       []wire.Timer // changed timers, which are reported if the request is not undone
 
-	dirty, pendingBytes, changes int
+	dirtyCountBefore, pendingBytesBefore, changeCountBefore int
 }
 
-// undoRecord is an entry before a write.
-type undoRecord struct {
+// undoEntry is an entry before a write.
+type undoEntry struct {
 	entry        *cacheEntry
 	value        []byte
 	found, dirty bool
 }
 
-func (s *State) begin() {
+func (s *State) beginUndo() {
 	u := &s.undo
-	u.active, u.dirty, u.pendingBytes, u.changes = true, len(s.dirty), s.pendingBytes, len(s.changes)
+	u.active = true
+	u.dirtyCountBefore, u.pendingBytesBefore, u.changeCountBefore = len(s.dirty), s.pendingBytes, len(s.changes)
 }
 
-func (s *State) commit() {
+func (s *State) keepWrites() {
 	for _, t := range s.undo.timers {
-		s.onTimer(s.sender, t)
+		s.onTimer(s.currentUser, t)
 	}
 	s.undo.reset()
 }
@@ -154,7 +155,7 @@ func (s *State) rollBack() {
 	for i := len(u.writes) - 1; i >= 0; i-- {
 		w := &u.writes[i]
 		c := w.entry
-		c.value, c.length, c.found, c.dirty = w.value, len(w.value), w.found, w.dirty
+		c.value, c.valueSize, c.found, c.dirty = w.value, len(w.value), w.found, w.dirty
 		if !c.dirty && !c.saving { // the store has its value
 			delete(s.entries, c.key)
 		}
@@ -163,16 +164,17 @@ func (s *State) rollBack() {
 			delete(s.windows, id)
 		}
 	}
-	for _, c := range u.usage {
+	for _, c := range u.usageChanges {
 		c.counter.bytes -= c.bytes
 	}
-	clear(s.dirty[u.dirty:])
-	clear(s.changes[u.changes:])
-	s.dirty, s.pendingBytes, s.changes = s.dirty[:u.dirty], u.pendingBytes, s.changes[:u.changes]
+	clear(s.dirty[u.dirtyCountBefore:])
+	clear(s.changes[u.changeCountBefore:])
+	s.dirty, s.changes = s.dirty[:u.dirtyCountBefore], s.changes[:u.changeCountBefore]
+	s.pendingBytes = u.pendingBytesBefore
 	u.reset()
 }
 
 func (u *undoLog) reset() {
 	clear(u.writes)
-	u.active, u.writes, u.usage, u.timers = false, u.writes[:0], u.usage[:0], u.timers[:0]
+	u.active, u.writes, u.usageChanges, u.timers = false, u.writes[:0], u.usageChanges[:0], u.timers[:0]
 }

@@ -22,17 +22,17 @@ import (
 // countingStore counts how often a whole value is read.
 type countingStore struct {
 	*memstore.Store
-	loads int
+	loadCount int
 }
 
 func (c *countingStore) Get(key []byte) ([]byte, bool, error) {
-	c.loads++
+	c.loadCount++
 	return c.Store.Get(key)
 }
 
 func (c *countingStore) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	return c.Store.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		return visit(key, head, size, func() ([]byte, error) { c.loads++; return load() })
+		return visit(key, head, size, func() ([]byte, error) { c.loadCount++; return load() })
 	})
 }
 
@@ -66,7 +66,7 @@ func (b *budgetTest) restart() {
 		batch.Writes = append(batch.Writes, storage.Write(w))
 	}
 	require.NoError(b.t, b.store.Save(batch))
-	b.State, b.store.loads = state.New(b.store), 0
+	b.State, b.store.loadCount = state.New(b.store), 0
 }
 
 func (b *budgetTest) execute(r epaxos.Request) state.Result {
@@ -107,17 +107,17 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 		"delete a range, and read it": {Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpDeleteRange}, {Kind: wire.OpRange}}},
 	} {
 		b := newBudgetTest(t)
-		if r := b.do(0, 0, op); r.Status != state.Executed || b.store.loads > 0 {
-			t.Errorf("violation of boundedness: %s reads %d values: %v", name, b.store.loads, r.Status)
+		if r := b.do(0, 0, op); r.Status != state.Executed || b.store.loadCount > 0 {
+			t.Errorf("violation of boundedness: %s reads %d values: %v", name, b.store.loadCount, r.Status)
 		}
 	}
 	b := newBudgetTest(t)
 	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTLMillis: 5}})
 	expired := b.TombstonesWritten()
 	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
-	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loads > 0 {
+	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loadCount > 0 {
 		t.Errorf("violation of boundedness: %d keys expire, %d are gone after the lease, %d values are read: %v",
-			expired, b.TombstonesWritten(), b.store.loads, err)
+			expired, b.TombstonesWritten(), b.store.loadCount, err)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestRequestOverBudgetIsUndone(t *testing.T) {
 			t.Fatal(r.Status)
 		}
 		lease, _, _ := b.Session(budgetLease)
-		return append(seen, lease, b.do(0, 0, wire.Op{Kind: wire.OpRange, Options: wire.RangeKeys}), b.store.loads,
+		return append(seen, lease, b.do(0, 0, wire.Op{Kind: wire.OpRange, Options: wire.RangeKeys}), b.store.loadCount,
 			b.do(0, 0, put("big1")), b.PendingBytes(), b.TakeChanges(), b.TakeWrites())
 	}
 	got := observe(put("new"), put("new"), put("taken"), put("dirty"), wire.Op{Kind: wire.OpDelete, Key: []byte("big1")},
@@ -171,8 +171,8 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	first := b.do(1, b.do(1, 0, take).NextBudget, take)
 	b.restart()
 	again, settle := b.do(1, 0, take), b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionSettle, Number: 1})
-	if again.Status != state.Deferred || settle.Status != state.Deferred || b.store.loads > 0 {
-		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loads)
+	if again.Status != state.Deferred || settle.Status != state.Deferred || b.store.loadCount > 0 {
+		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loadCount)
 	}
 	if again = b.do(1, again.NextBudget, take); len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
 		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
@@ -214,7 +214,7 @@ func TestBudgetLimitsAnyStateMachine(t *testing.T) {
 
 // Rule X11: a few bytes can end a session with a thousand records, and thousands of these can be committed at once.
 func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
-	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultMax)}
+	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultBytesMax)}
 	for _, kind := range []wire.SessionOpKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
 		b := newBudgetTest(t)
 		for number := range uint64(state.SessionWindow) {

@@ -48,7 +48,7 @@ func (s *State) putTimer(t wire.Timer) {
 	case s.undo.active:
 		s.undo.timers = append(s.undo.timers, t)
 	default:
-		s.onTimer(s.sender, t)
+		s.onTimer(s.currentUser, t)
 	}
 	if t.TTLMillis == 0 {
 		s.Delete(epaxos.SpaceTimers, t.Key)

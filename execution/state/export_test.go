@@ -26,4 +26,4 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 
 var KeysFootprint = keysFootprint
 
-const PackedResultMax = packedResultMax
+const PackedResultBytesMax = packedResultBytesMax

@@ -57,7 +57,7 @@ func (s *sessionTest) leaseOp(lease epaxos.SessionID, op wire.SessionOp, seen []
 	return result
 }
 
-func (s *sessionTest) attached(lease epaxos.SessionID) []string {
+func (s *sessionTest) attachedKeys(lease epaxos.SessionID) []string {
 	s.t.Helper()
 	keys, err := s.state.AttachedKeys(lease)
 	require.NoError(s.t, err)
@@ -68,7 +68,7 @@ func (s *sessionTest) attached(lease epaxos.SessionID) []string {
 func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 	for _, kind := range []wire.SessionOpKind{wire.SessionExpire, wire.SessionClose} {
 		s := newSessionTest(t)
-		lease, other := s.grant(), s.grant()
+		lease, other := s.grantLease(), s.grantLease()
 		number := wire.Op{Kind: wire.OpPut, Key: []byte("counter"), Value: []byte("1"), Lease: lease}
 		s.do(number)
 		stays := map[string]bool{}
@@ -111,10 +111,10 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 		floor := binary.BigEndian.AppendUint64(nil, 1<<63|2)
 		require.NoError(t, errors.Join(s.state.RaiseTombstoneFloor(floor), s.state.CollectTombstones("", "", floor)))
 		before := map[string]uint64{}
-		for _, key := range s.attached(lease) {
+		for _, key := range s.attachedKeys(lease) {
 			before[key] = s.get(key).Version
 		}
-		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.NotFound {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, s.attachedKeys(lease)); !r.NotFound {
 			t.Fatalf("the lease does not end: %+v", r)
 		}
 		for key, want := range stays {
@@ -134,7 +134,7 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 				t.Errorf("a key that was %s continues with version %d after %d", key, again.Version, before[key])
 			}
 		}
-		if hasTombstone := s.attached(lease); len(hasTombstone) > 0 {
+		if hasTombstone := s.attachedKeys(lease); len(hasTombstone) > 0 {
 			t.Errorf("the list of a lease that has ended contains %q", hasTombstone)
 		}
 		if got := s.get("put under another"); got.Found && !got.Lease.IsZero() {
@@ -147,7 +147,7 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 // and T4).
 func TestStaleExpiryHasNoEffect(t *testing.T) {
 	s := newSessionTest(t)
-	lease := s.grant()
+	lease := s.grantLease()
 	s.put("a", lease)
 	s.put("b", lease)
 	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionKeepAlive}, nil); r.NotFound || r.Session.Version != 1 {
@@ -159,7 +159,7 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 		"without a key":           s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, both[:1]),
 		"closed without a key":    s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, both[1:]),
 	} {
-		if r.NotFound || !s.get("a").Found || !s.get("b").Found || !slices.Equal(s.attached(lease), both) {
+		if r.NotFound || !s.get("a").Found || !s.get("b").Found || !slices.Equal(s.attachedKeys(lease), both) {
 			t.Errorf("violation of once: an end that is %s has an effect: %+v", name, r)
 		}
 	}
@@ -178,9 +178,9 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 // A put must have no effect if its lease does not exist.
 func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
 	s := newSessionTest(t)
-	lease := s.grant()
+	lease := s.grantLease()
 	s.put("k", lease)
-	s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, s.attached(lease))
+	s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, s.attachedKeys(lease))
 	for _, op := range []wire.Op{
 		putWithLease("k", lease), putWithLease("k", sessionOf(0, 999)),
 		{Kind: wire.OpSwap, Key: []byte("k"), Lease: lease},
@@ -207,7 +207,7 @@ func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
 // The number of keys of a lease is limited. An inspection must remove keys that are no longer attached.
 func TestLeaseLimits(t *testing.T) {
 	s := newSessionTest(t)
-	lease, long := s.grant(), s.grant()
+	lease, long := s.grantLease(), s.grantLease()
 	for i := range wire.LeaseKeysMax {
 		s.put(fmt.Sprint(i), lease)
 	}
@@ -217,7 +217,7 @@ func TestLeaseLimits(t *testing.T) {
 	s.put("7", lease) // already attached
 	s.put("7", epaxos.SessionID{})
 	s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("8")})
-	seen := s.attached(lease)
+	seen := s.attachedKeys(lease)
 	if stale, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
 		t.Errorf("%d keys are stale, %v", stale, err)
 	}
@@ -236,14 +236,14 @@ func TestLeaseLimits(t *testing.T) {
 	if r := s.do(putWithLease("k", long)); r.Status != wire.OpLimitExceeded {
 		t.Errorf("a byte more: %+v", r)
 	}
-	if r := s.leaseOp(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.NotFound {
+	if r := s.leaseOp(long, wire.SessionOp{Kind: wire.SessionClose}, s.attachedKeys(long)); !r.NotFound {
 		t.Errorf("a lease with long keys does not end: %+v", r)
 	}
 }
 
 func TestCompareLease(t *testing.T) {
 	s := newSessionTest(t)
-	lease, other := s.grant(), s.grant()
+	lease, other := s.grantLease(), s.grantLease()
 	s.put("leased", lease)
 	s.put("free", epaxos.SessionID{})
 	for _, c := range []struct {
@@ -288,7 +288,7 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 		"machine without leases": {nonLeaser{}, full, true},
 	} {
 		s := newSessionTest(t)
-		s.grant()
+		s.grantLease()
 		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
 		_, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.nextInstance(), Command: command})
 		if (err != nil) != c.stops {

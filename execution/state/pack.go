@@ -19,11 +19,11 @@ const (
 	// recordsPerPack is the number of records in a pack. If it were larger, each request of a slow session would have to
 	// rewrite too many records.
 	recordsPerPack = 16
-	// packedResultMax is the longest result that can be stored in a pack, in bytes. Records with longer results have
+	// packedResultBytesMax is the longest result that can be stored in a pack, in bytes. Records with longer results have
 	// their own key.
-	packedResultMax   = 64
-	packedExecutedBit = 0x10
-	packedHeaderBytes = 2 + 4 // size of a record without its result
+	packedResultBytesMax = 64
+	packedExecutedBit    = 0x10
+	packedHeaderBytes    = 2 + 4 // size of a record without its result
 	// packSeparator separates the session ID from the first number of the pack, see attachedSeparator.
 	packSeparator = "\xfd"
 )

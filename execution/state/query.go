@@ -14,11 +14,12 @@ func (s *State) Unsaved() Unsaved {
 	if s.unsavedCopy == nil {
 		s.unsavedCopy = make(Unsaved, 0, len(s.dirty)+len(s.saving))
 		for _, c := range s.dirty {
-			s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, length: c.length, found: c.found})
+			s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
 		}
 		for _, c := range s.saving {
 			if !c.dirty {
-				s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, length: c.length, found: c.found})
+				s.unsavedCopy = append(s.unsavedCopy,
+					cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
 			}
 		}
 	}

@@ -32,16 +32,16 @@ func (s *State) Scan(space epaxos.Space, from, to string, visit func(key string,
 
 // scanEntry is a key that a scan visits.
 type scanEntry struct {
-	key    string
-	head   []byte // at least HeadBytes of the value, or all of it
-	length int    // size of the whole value
-	load   func() ([]byte, error)
+	key       string
+	head      []byte // at least HeadBytes of the value, or all of it
+	valueSize int    // size of the whole value
+	load      func() ([]byte, error)
 }
 
 // loadEntry returns the whole value of the key that is being visited.
 func (s *State) loadEntry(e scanEntry) ([]byte, error) {
-	s.work += uint64(e.length) >> 10
-	if len(e.head) == e.length {
+	s.work += uint64(e.valueSize) >> 10
+	if len(e.head) == e.valueSize {
 		return e.head, nil
 	}
 	return e.load()
@@ -64,7 +64,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 		for len(unsaved) > 0 && unsaved[0].key < key {
 			c := heap.Pop(&unsaved).(*cacheEntry)
 			s.work++
-			if c.found && !visit(scanEntry{c.key[1:], c.value, c.length, nil}) {
+			if c.found && !visit(scanEntry{c.key[1:], c.value, c.valueSize, nil}) {
 				return false
 			}
 		}

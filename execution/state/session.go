@@ -101,7 +101,7 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, er
 	results := make([]Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
-		s.sender = request.User
+		s.currentUser = request.User
 		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
 		u, err := s.SenderRights(request)
 		switch {
@@ -130,7 +130,7 @@ func (s *State) executeIfPermitted(m execution.StateMachine, request attempt) (r
 	}
 	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
 	if errors.Is(err, OverBudget) {
-		return s.budgets.exceededResult(request.Request, s.view.used), nil
+		return s.budgets.exceededResult(request.Request, s.view.usedBytes), nil
 	}
 	return r, err
 }
@@ -156,7 +156,7 @@ func (s *State) executeOnce(m execution.StateMachine, request attempt) (Result, 
 	if r, err := s.checkRecordBudget(request, request.Number); err != nil || r.Status == Deferred {
 		return r, err
 	}
-	record, found, err := s.record(request.Session, request.Number)
+	record, found, err := s.sessionRecord(request.Session, request.Number)
 	switch {
 	case err != nil:
 		return Result{}, err
@@ -197,7 +197,7 @@ func (s *State) checkRecordBudget(request attempt, number uint64) (Result, error
 	if err != nil {
 		return Result{}, err
 	}
-	return s.checkBudget(request, c.length), nil
+	return s.checkBudget(request, c.valueSize), nil
 }
 
 // checkSessionOpBudget returns Deferred if an operation on a session needs a larger budget for the record that it
@@ -220,7 +220,7 @@ func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Resul
 	needs := 0
 	for number := w.session.Floor; number < below && w.covers(number); number++ {
 		if w.standalone.has(number) {
-			needs += recordCost
+			needs += recordDeleteCost
 		}
 	}
 	return s.checkBudget(request, needs), nil
@@ -230,7 +230,7 @@ func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Resul
 func (s *State) dropRecords(key string) error {
 	c, err := s.load(epaxos.SpaceSession, key)
 	if err == nil {
-		s.recordedBytes -= c.length
+		s.recordedBytes -= c.valueSize
 		s.Delete(epaxos.SpaceSession, key)
 	}
 	return err
@@ -341,7 +341,7 @@ func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64
 	if number < session.Floor || number-session.Floor >= SessionWindow {
 		return wire.OutcomeUnknown, nil, nil
 	}
-	record, found, err := s.record(id, number)
+	record, found, err := s.sessionRecord(id, number)
 	switch {
 	case err != nil:
 		return wire.OutcomeUnknown, nil, err
@@ -395,8 +395,8 @@ func (s *State) IsRecorded(r *epaxos.Request) (bool, error) {
 	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.standalone.has(r.Number)), err
 }
 
-// record returns the record of a request within the window of a session.
-func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
+// sessionRecord returns the record of a request within the window of a session.
+func (s *State) sessionRecord(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
 	w, err := s.window(id)
 	if err != nil || w == nil || !w.covers(number) {
 		return record, false, err
@@ -431,7 +431,7 @@ func (s *State) standaloneRecord(
 }
 
 func (s *State) putRecord(request *epaxos.Request, record wire.SessionRecord) error {
-	if len(record.Result) <= packedResultMax {
+	if len(record.Result) <= packedResultBytesMax {
 		return s.putPackedRecord(request.Session, request.Number, record)
 	}
 	body := wire.AppendSessionRecord(nil, &record)

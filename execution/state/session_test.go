@@ -22,9 +22,9 @@ import (
 var seeds = longtest.SeedFlags()
 
 type sessionTest struct {
-	t     *testing.T
-	state *state.State
-	slot  epaxos.Slot
+	t        *testing.T
+	state    *state.State
+	lastSlot epaxos.Slot
 }
 
 func newSessionTest(t *testing.T) *sessionTest {
@@ -47,8 +47,8 @@ func (s *sessionTest) execute(id epaxos.InstanceID, command *epaxos.Command) sta
 }
 
 func (s *sessionTest) nextInstance() epaxos.InstanceID {
-	s.slot++
-	return epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: s.slot}
+	s.lastSlot++
+	return epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: s.lastSlot}
 }
 
 // sessionOf returns a session ID of a history.
@@ -79,12 +79,12 @@ func increment(key string) wire.Op {
 	return wire.Op{Kind: wire.OpIncrement, Key: []byte(key), Delta: 1}
 }
 
-func (s *sessionTest) open() epaxos.SessionID  { return s.begin(wire.SessionOpen) }
-func (s *sessionTest) grant() epaxos.SessionID { return s.begin(wire.SessionGrantLease) }
+func (s *sessionTest) open() epaxos.SessionID       { return s.createSession(wire.SessionOpen) }
+func (s *sessionTest) grantLease() epaxos.SessionID { return s.createSession(wire.SessionGrantLease) }
 
-func (s *sessionTest) begin(kind wire.SessionOpKind) epaxos.SessionID {
+func (s *sessionTest) createSession(kind wire.SessionOpKind) epaxos.SessionID {
 	s.t.Helper()
-	id := sessionOf(0, uint64(s.slot)+1)
+	id := sessionOf(0, uint64(s.lastSlot)+1)
 	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTLMillis: 1000}); r.NotFound || r.ID != id {
 		s.t.Fatalf("open a session: %+v", r)
 	}
@@ -273,7 +273,7 @@ func TestReusedRequestIDIsRejected(t *testing.T) {
 // but it must be possible to end these sessions (rule O8).
 func TestSessionOfAnotherHistory(t *testing.T) {
 	s := newSessionTest(t)
-	id, lease := s.open(), s.grant()
+	id, lease := s.open(), s.grantLease()
 	s.put("leased", lease)
 	s.increment(id, 1)
 	before := s.counterValue()
@@ -287,7 +287,7 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 	for _, kind := range []wire.SessionOpKind{
 		wire.SessionKeepAlive, wire.SessionSettle, wire.SessionCheckpoint, wire.SessionOpen, wire.SessionGrantLease,
 	} {
-		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTLMillis: 1}, s.attached(lease)); !r.NotFound || r.Outcome != 0 {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTLMillis: 1}, s.attachedKeys(lease)); !r.NotFound || r.Outcome != 0 {
 			t.Errorf("operation %d: %+v", kind, r)
 		}
 	}
@@ -297,10 +297,10 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 	if r := s.do(putWithLease("late", lease)); r.Status != wire.OpLeaseGone || s.get("late").Found {
 		t.Errorf("a put under the lease: %+v", r)
 	}
-	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attached(lease)); fmt.Sprint(r.Keys) != "[leased]" {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attachedKeys(lease)); fmt.Sprint(r.Keys) != "[leased]" {
 		t.Errorf("inspected: %+v", r)
 	}
-	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attached(lease)); !r.NotFound || s.get("leased").Found {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attachedKeys(lease)); !r.NotFound || s.get("leased").Found {
 		t.Errorf("the end of the lease: %+v", r)
 	}
 }

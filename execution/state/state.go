@@ -85,10 +85,10 @@ type State struct {
 	cacheBytes    int
 	cacheBytesMax int
 
-	recordsChanges bool
-	changes        []execution.Change              // changes of keys since the last TakeChanges
-	onTimer        func(user string, t wire.Timer) // called when a timer changes; may be nil
-	sender         string                          // user of the request that was executed last
+	tracksChanges bool
+	changes       []execution.Change              // changes of keys since the last TakeChanges
+	onTimer       func(user string, t wire.Timer) // called when a timer changes; may be nil
+	currentUser   string                          // user of the request that was executed last
 
 	recordedBytes     int // by how many bytes the current request has grown the records of its session
 	work              uint64
@@ -102,7 +102,7 @@ type State struct {
 type cacheEntry struct {
 	key          string // storage key, which begins with the space
 	value        []byte // in a clean entry, this may be only the head
-	length       int    // size of the whole value
+	valueSize    int    // size of the whole value
 	found        bool
 	dirty        bool // written since the last TakeWrites
 	saving       bool // not saved yet
@@ -169,7 +169,7 @@ func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, e
 // valueOf returns the whole value of an entry that load has just returned.
 func (s *State) valueOf(c *cacheEntry) ([]byte, error) {
 	value := c.value
-	if len(value) < c.length {
+	if len(value) < c.valueSize {
 		var err error
 		if value, _, err = s.reader.Get([]byte(c.key)); err != nil {
 			return nil, fmt.Errorf("read key %q: %w", c.key[1:], err)
@@ -262,7 +262,7 @@ func (s *State) load(space epaxos.Space, key string) (*cacheEntry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read key %q: %w", key, err)
 	}
-	c := &cacheEntry{key: string(name), value: value, length: length, found: found}
+	c := &cacheEntry{key: string(name), value: value, valueSize: length, found: found}
 	s.entries[c.key] = c
 	s.addToLRU(c)
 	s.evict()
@@ -289,13 +289,13 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 		s.removeFromLRU(c)
 	}
 	if s.undo.active {
-		s.undo.writes = append(s.undo.writes, undoRecord{c, c.value, c.found, c.dirty})
+		s.undo.writes = append(s.undo.writes, undoEntry{c, c.value, c.found, c.dirty})
 	}
 	if !c.dirty {
 		c.dirty = true
 		s.dirty = append(s.dirty, c)
 	}
-	c.value, c.length, c.found = value, len(value), found
+	c.value, c.valueSize, c.found = value, len(value), found
 	s.unsavedCopy = nil
 	s.pendingBytes += len(c.key) + len(c.value)
 }
@@ -324,7 +324,7 @@ func (s *State) evict() {
 }
 
 // RecordChanges starts to record changes. From now on, the caller must call TakeChanges regularly.
-func (s *State) RecordChanges() { s.recordsChanges = true }
+func (s *State) RecordChanges() { s.tracksChanges = true }
 
 // TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas
 // the keys and values can be kept.
@@ -335,7 +335,7 @@ func (s *State) TakeChanges() []execution.Change {
 }
 
 func (s *State) recordChange(key string, kind execution.ChangeKind, value []byte) {
-	if s.recordsChanges {
+	if s.tracksChanges {
 		s.changes = append(s.changes, execution.Change{Key: key, Kind: kind, Value: value})
 	}
 }

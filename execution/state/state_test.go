@@ -15,15 +15,15 @@ import (
 )
 
 type fakeStore struct {
-	values map[string]string
-	reads  int
-	err    error
+	values    map[string]string
+	readCount int
+	err       error
 }
 
 func newFakeStore() *fakeStore { return &fakeStore{values: make(map[string]string)} }
 
 func (m *fakeStore) Get(key []byte) ([]byte, bool, error) {
-	m.reads++
+	m.readCount++
 	value, found := m.values[string(key)]
 	return []byte(value), found, m.err
 }
@@ -269,7 +269,7 @@ func TestTakeWrites(t *testing.T) {
 	s.LimitCache(0)
 	s.Put(epaxos.SpaceSession, "a", []byte("session"))
 	mustApply(t, s, scriptCommand(accesses(epaxos.Write, "a", "b"), "put b long-value", "put a 1", "put a 2", "delete b"))
-	store.reads = 0 // ignore the reads of tombstones
+	store.readCount = 0 // ignore the reads of tombstones
 	if got, want := s.PendingBytes(), len("\x01asession")+len("\x00a2")+len("\x00b"); got != want {
 		t.Errorf("%d bytes pending, want %d", got, want)
 	}
@@ -280,8 +280,8 @@ func TestTakeWrites(t *testing.T) {
 	if s.PendingBytes() != 0 {
 		t.Errorf("%d bytes pending after Take", s.PendingBytes())
 	}
-	if got, _, _ := s.Get(epaxos.SpaceState, "a"); string(got) != "2" || store.reads != 0 {
-		t.Errorf("%q with %d reads: what was taken must stay readable", got, store.reads)
+	if got, _, _ := s.Get(epaxos.SpaceState, "a"); string(got) != "2" || store.readCount != 0 {
+		t.Errorf("%q with %d reads: what was taken must stay readable", got, store.readCount)
 	}
 	s.Put(epaxos.SpaceState, "a", []byte("3"))
 	store.save(writes)
@@ -289,8 +289,8 @@ func TestTakeWrites(t *testing.T) {
 	if got, _, _ := s.Get(epaxos.SpaceState, "a"); string(got) != "3" {
 		t.Errorf("a write after Take got lost: %q", got)
 	}
-	if got, _, _ := s.Get(epaxos.SpaceSession, "a"); string(got) != "session" || store.reads != 1 {
-		t.Errorf("%q with %d reads: saved and not cached, so it comes from the store", got, store.reads)
+	if got, _, _ := s.Get(epaxos.SpaceSession, "a"); string(got) != "session" || store.readCount != 1 {
+		t.Errorf("%q with %d reads: saved and not cached, so it comes from the store", got, store.readCount)
 	}
 	if got, want := formatWrites(s.TakeWrites()), `put "\x00a" "3"`; got != want {
 		t.Errorf("second take: got %s, want %s", got, want)
@@ -321,10 +321,10 @@ func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	for _, key := range []string{"a", "b", "c", "a", "d", "a", "e", "a"} {
 		get(key)
 	}
-	if store.reads != 5 {
-		t.Errorf("%d reads, want 5: a was in use all the time", store.reads)
+	if store.readCount != 5 {
+		t.Errorf("%d reads, want 5: a was in use all the time", store.readCount)
 	}
-	if get("b"); store.reads != 6 {
+	if get("b"); store.readCount != 6 {
 		t.Error("b was the least recently used and is still there")
 	}
 	if len(s.entries) > 4 {

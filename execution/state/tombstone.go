@@ -45,8 +45,8 @@ func (s *State) DetectTombstones() error {
 	})
 }
 
-// set sets the value of a key, and deletes its tombstone.
-func (s *State) set(key string, value []byte) error {
+// setValue sets the value of a key, and deletes its tombstone.
+func (s *State) setValue(key string, value []byte) error {
 	if err := s.removeTombstone(key); err != nil {
 		return err
 	}

@@ -21,11 +21,11 @@ type usage struct {
 	incomplete    []*prefixUsage // counters that do not cover their whole prefix yet
 }
 
-// prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before next.
+// prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before nextKey.
 type prefixUsage struct {
 	prefix   string
 	bytes    int64
-	next     string
+	nextKey  string
 	complete bool
 }
 
@@ -68,10 +68,10 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 	for until := s.work + work; len(u.incomplete) > 0 && s.work < until && err == nil; {
 		p := u.incomplete[0]
 		p.complete = true
-		err = s.scanHeads(epaxos.SpaceState, p.next, wire.PrefixEnd(p.prefix), func(e scanEntry) bool {
-			p.bytes += storedBytes(e.key, e.length, true)
+		err = s.scanHeads(epaxos.SpaceState, p.nextKey, wire.PrefixEnd(p.prefix), func(e scanEntry) bool {
+			p.bytes += storedBytes(e.key, e.valueSize, true)
 			if s.work >= until {
-				p.next, p.complete = e.key+"\x00", false
+				p.nextKey, p.complete = e.key+"\x00", false
 			}
 			return p.complete
 		})
@@ -97,7 +97,7 @@ func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
 			if u.byPrefix[prefix] == nil {
 				p := old[prefix]
 				if p == nil {
-					p = &prefixUsage{prefix: prefix, next: prefix}
+					p = &prefixUsage{prefix: prefix, nextKey: prefix}
 				}
 				if !p.complete {
 					u.incomplete = append(u.incomplete, p)
@@ -120,7 +120,7 @@ func (s *State) countWrite(key string, value []byte, found bool) {
 			return
 		}
 		p := s.usage.byPrefix[key[:n]]
-		if p == nil || !p.complete && key >= p.next {
+		if p == nil || !p.complete && key >= p.nextKey {
 			continue
 		}
 		old, err := s.load(epaxos.SpaceState, key)
@@ -128,10 +128,10 @@ func (s *State) countWrite(key string, value []byte, found bool) {
 			s.usage = usage{} // a write cannot fail, so we count again
 			return
 		}
-		growth := storedBytes(key, len(value), found) - storedBytes(key, old.length, old.found)
+		growth := storedBytes(key, len(value), found) - storedBytes(key, old.valueSize, old.found)
 		p.bytes += growth
 		if s.undo.active {
-			s.undo.usage = append(s.undo.usage, usageChange{p, growth})
+			s.undo.usageChanges = append(s.undo.usageChanges, usageChange{p, growth})
 		}
 	}
 }

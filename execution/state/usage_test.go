@@ -22,7 +22,7 @@ func TestUsageIsExact(t *testing.T) {
 	sizes, want := map[string]int64{}, int64(0)
 	for step := range 2000 {
 		key, value, put := fmt.Sprint(random.IntN(400)), make([]byte, random.IntN(100)), random.IntN(3) > 0
-		s.begin()
+		s.beginUndo()
 		s.Delete(epaxos.SpaceState, key)
 		s.rollBack()
 		s.write(epaxos.SpaceState, key, value, put)

@@ -17,13 +17,13 @@ const usersBytesMax = 512 << 10
 // The rights of users (section U of docs/protocol.md) are part of the applied state, so all replicas deny the same
 // requests.
 
-// unrestricted is used for requests without a user name, which the service itself sends.
-var unrestricted = wire.User{Admin: true}
+// unrestrictedUser is used for requests without a user name, which the service itself sends.
+var unrestrictedUser = wire.User{Admin: true}
 
 // User returns the rights of a user. They must not be modified.
 func (s *State) User(name string) (*wire.User, error) {
 	if name == "" {
-		return &unrestricted, nil
+		return &unrestrictedUser, nil
 	}
 	if u := s.users[name]; u != nil {
 		return u, nil

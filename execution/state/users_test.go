@@ -58,7 +58,7 @@ func allStrings(letters string, maxLength int) []string {
 	return all
 }
 
-func TestBinaryPrefix(t *testing.T) {
+func TestPermitsBinaryPrefix(t *testing.T) {
 	for prefix, own := range map[string]string{"t/\x80": "t/\x81", "t/\x80\xff": "t/\x81", "t/\ufffd": "t/\xef\xbf\xbe"} {
 		for _, end := range []string{own, own + "\x00", "t0", ""} {
 			f := epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: prefix, End: end}}

@@ -18,13 +18,13 @@ var ErrFootprint = errors.New("execution: access outside the footprint; fix the 
 
 // view implements execution.View for one request. It rejects accesses outside the footprint.
 type view struct {
-	state        *State
-	machine      execution.StateMachine
-	expirer      execution.Expirer // machine, if its keys can expire
-	footprint    epaxos.Footprint
-	sortedKeys   []epaxos.Access // the keys of the state machine in a large footprint, sorted
-	budget, used int
-	err          error // the first error; all later accesses are ignored
+	state                  *State
+	machine                execution.StateMachine
+	expirer                execution.Expirer // machine, if its keys can expire
+	footprint              epaxos.Footprint
+	sortedKeys             []epaxos.Access // the keys of the state machine in a large footprint, sorted
+	budgetBytes, usedBytes int
+	err                    error // the first error; all later accesses are ignored
 }
 
 var _ execution.View = (*view)(nil)
@@ -33,7 +33,7 @@ var _ execution.View = (*view)(nil)
 const linearSearchMax = 16
 
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
-	v.machine, v.budget, v.used = m, math.MaxInt, 0
+	v.machine, v.budgetBytes, v.usedBytes = m, math.MaxInt, 0
 	v.expirer, _ = m.(execution.Expirer)
 	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
@@ -56,18 +56,18 @@ func compareKeys(a, b epaxos.Access) int {
 
 func (v *view) close() error {
 	accessErr := v.err
-	v.err = errClosed
+	v.err = errViewClosed
 	return accessErr
 }
 
-var errClosed = errors.New("execution: view used after Apply returned")
+var errViewClosed = errors.New("execution: view used after Apply returned")
 
 func (v *view) Get(key string) (value []byte, found bool) {
 	c := v.load(key, accessRead)
 	if c == nil {
 		return nil, false
 	}
-	v.charge(c.length)
+	v.charge(c.valueSize)
 	return v.valueOf(key, c)
 }
 
@@ -76,7 +76,7 @@ func (v *view) Head(key string) (head []byte, size int, found bool) {
 	case c == nil:
 		return nil, 0, false
 	case c.found:
-		return headOf(c.value), c.length, true
+		return headOf(c.value), c.valueSize, true
 	default:
 		head, found = v.valueOf(key, c)
 		return headOf(head), len(head), found
@@ -107,7 +107,7 @@ func (v *view) Put(key string, value []byte) {
 	if v.checkAccess(key, accessWrite) {
 		v.chargeOutput(key, value)
 		v.state.recordChange(key, execution.ChangePut, value)
-		v.err = cmp.Or(v.updateTimer(key, value), v.state.set(key, value))
+		v.err = cmp.Or(v.updateTimer(key, value), v.state.setValue(key, value))
 	}
 }
 
@@ -140,7 +140,7 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		return false
 	}
 	v.chargeOutput(key, operand)
-	if l, limits := m.(execution.MergeLimiter); limits && c.length > l.MergeBytesMax() {
+	if l, limits := m.(execution.MergeLimiter); limits && c.valueSize > l.MergeBytesMax() {
 		return false
 	}
 	value, found := v.valueOf(key, c)
@@ -153,17 +153,17 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		v.err = fmt.Errorf("merge into key %q: %w", key, err)
 		return false
 	case ok:
-		if v.state.recordsChanges {
+		if v.state.tracksChanges {
 			v.state.recordChange(key, execution.ChangeMerge, slices.Clone(operand))
 		}
-		v.err = cmp.Or(v.updateTimer(key, merged), v.state.set(key, merged))
+		v.err = cmp.Or(v.updateTimer(key, merged), v.state.setValue(key, merged))
 	}
 	return ok
 }
 
 func (v *view) Scan(from, to string, visit func(key string, value []byte) bool) {
 	v.scan(from, to, func(e scanEntry) bool {
-		if v.used += e.length; v.Remaining() < 0 {
+		if v.usedBytes += e.valueSize; v.Remaining() < 0 {
 			return false
 		}
 		value, err := v.state.loadEntry(e)
@@ -186,7 +186,7 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 	}
 	v.charge(scanCost)
 	err := v.state.scanHeads(epaxos.SpaceState, from, to, func(e scanEntry) bool {
-		v.used += scanKeyCost + len(e.key)
+		v.usedBytes += scanKeyCost + len(e.key)
 		return v.Remaining() >= 0 && visit(e)
 	})
 	v.err = cmp.Or(v.err, err)

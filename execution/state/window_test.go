@@ -60,7 +60,7 @@ type sessionModel struct {
 // modelTest tests several sessions. Each request swaps the value of the same key, using values of different sizes.
 type modelTest struct {
 	*sessionTest
-	r      *rand.Rand
+	random *rand.Rand
 	disk   mapStore
 	models []*sessionModel
 	ids    []epaxos.SessionID // all sessions, including ended ones
@@ -69,25 +69,25 @@ type modelTest struct {
 
 // drawNumber draws a request number, usually one that was used before.
 func (m *modelTest) drawNumber(session *sessionModel) uint64 {
-	switch k := m.r.IntN(100); {
+	switch k := m.random.IntN(100); {
 	case k < 3:
-		return max(session.floor, 3) - uint64(m.r.IntN(3))
+		return max(session.floor, 3) - uint64(m.random.IntN(3))
 	case k < 6:
-		return session.floor + state.SessionWindow - 2 + uint64(m.r.IntN(4))
+		return session.floor + state.SessionWindow - 2 + uint64(m.random.IntN(4))
 	case k < 20:
-		return session.floor + uint64(m.r.IntN(state.SessionWindow))
+		return session.floor + uint64(m.random.IntN(state.SessionWindow))
 	default:
-		return session.floor + uint64(m.r.IntN(50))
+		return session.floor + uint64(m.random.IntN(50))
 	}
 }
 
-// request executes a swap and compares the result with the model.
-func (m *modelTest) request(session *sessionModel) {
+// executeSwap executes a swap and compares the result with the model.
+func (m *modelTest) executeSwap(session *sessionModel) {
 	m.t.Helper()
 	number := m.drawNumber(session)
-	value := strings.Repeat("v", m.r.IntN(90)) + fmt.Sprint(m.slot)
+	value := strings.Repeat("v", m.random.IntN(90)) + fmt.Sprint(m.lastSlot)
 	record, known := session.records[number]
-	copied := known && m.r.IntN(4) > 0
+	copied := known && m.random.IntN(4) > 0
 	if copied {
 		value = session.values[number]
 	}
@@ -120,8 +120,8 @@ func (m *modelTest) request(session *sessionModel) {
 
 func (m *modelTest) checkpoint(session *sessionModel) {
 	m.t.Helper()
-	to := session.floor + uint64(m.r.IntN(60))
-	if m.r.IntN(8) == 0 {
+	to := session.floor + uint64(m.random.IntN(60))
+	if m.random.IntN(8) == 0 {
 		to += state.SessionWindow
 	}
 	got := m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to})
@@ -157,11 +157,11 @@ func (m *modelTest) settle(session *sessionModel) {
 }
 
 func (m *modelTest) step() {
-	at := m.r.IntN(len(m.models))
+	at := m.random.IntN(len(m.models))
 	session := m.models[at]
-	switch k := m.r.IntN(100); {
+	switch k := m.random.IntN(100); {
 	case k < 70:
-		m.request(session)
+		m.executeSwap(session)
 	case k < 76:
 		m.settle(session)
 	case k < 84:
@@ -179,13 +179,13 @@ func (m *modelTest) step() {
 	case k < 97:
 		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionClose})
 		m.models = slices.Delete(m.models, at, at+1)
-		m.open()
+		m.openSession()
 	default:
 		require.NoError(m.t, m.state.CheckWindows(m.ids))
 	}
 }
 
-func (m *modelTest) open() {
+func (m *modelTest) openSession() {
 	id := m.sessionTest.open()
 	m.models = append(m.models, &sessionModel{id: id, floor: 1, records: map[uint64]wire.SessionRecord{}, values: map[uint64]string{}})
 	m.ids = append(m.ids, id)
@@ -195,10 +195,10 @@ func (m *modelTest) open() {
 // ends. No copy of a request can be executed twice.
 func TestSessionsAgreeWithAModel(t *testing.T) {
 	for _, seed := range seeds(4, 30) {
-		m := &modelTest{sessionTest: newSessionTest(t), r: rand.New(rand.NewPCG(seed, 5)), disk: mapStore{}}
+		m := &modelTest{sessionTest: newSessionTest(t), random: rand.New(rand.NewPCG(seed, 5)), disk: mapStore{}}
 		m.state = state.New(m.disk)
 		for range 3 {
-			m.open()
+			m.openSession()
 		}
 		for range 1500 {
 			m.step()

@@ -20,26 +20,26 @@ import (
 
 // fakeTarget is a target that responds after a delay, and can be stopped for a while.
 type fakeTarget struct {
-	latency time.Duration
-	stopped func() time.Duration // how long it remains stopped; nil means never
-	answer  func(n int64) Answer // result of the n-th operation; nil means that all succeed
-	started atomic.Int64
+	latency      time.Duration
+	pauseLeft    func() time.Duration // how long it remains stopped; nil means never
+	answer       func(n int64) Answer // result of the n-th operation; nil means that all succeed
+	startedCount atomic.Int64
 }
 
 func (f *fakeTarget) Start(ctx context.Context, _ *wire.Op, done func(Answer)) {
-	n := f.started.Add(1)
+	n := f.startedCount.Add(1)
 	took := f.latency
-	if f.stopped != nil {
-		took += f.stopped()
+	if f.pauseLeft != nil {
+		took += f.pauseLeft()
 	}
 	go func() {
 		select {
 		case <-time.After(took):
 		case <-ctx.Done():
-			done(Answer{Cause: "cancelled", Outcome: clients.Unknown})
+			done(Answer{FailureCause: "cancelled", Outcome: clients.Unknown})
 			return
 		}
-		a := Answer{Outcome: clients.Applied, Command: true, Fast: n%2 == 0}
+		a := Answer{Outcome: clients.Applied, IsCommand: true, FastPath: n%2 == 0}
 		if f.answer != nil {
 			a = f.answer(n)
 		}
@@ -48,12 +48,12 @@ func (f *fakeTarget) Start(ctx context.Context, _ *wire.Op, done func(Answer)) {
 }
 
 func newConfig(load workload.Load, targets ...Target) Config {
-	spec := &workload.Spec{Load: load, Writes: 50}
-	c := Config{Load: load, Warmup: time.Second, Duration: 10 * time.Second, Drain: time.Second}
+	spec := &workload.Spec{Load: load, WritePercent: 50}
+	c := Config{Load: load, Warmup: time.Second, Duration: 10 * time.Second, DrainTimeout: time.Second}
 	for i, target := range targets {
 		c.Regions = append(c.Regions, Region{
 			Name: []string{"A", "B", "C"}[i], Targets: []Target{target},
-			Source: workload.NewSource(spec, i, workload.Streams{
+			Source: workload.NewSource(spec, i, workload.RandomStreams{
 				Arrivals: rand.New(rand.NewPCG(1, uint64(i))), Keys: rand.New(rand.NewPCG(2, uint64(i))),
 			}),
 		})
@@ -71,7 +71,7 @@ func checkRange(t *testing.T, what string, got, low, high float64) {
 
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newConfig(workload.Load{Clients: 4}, &fakeTarget{latency: 20 * time.Millisecond},
+		c := newConfig(workload.Load{ClientCount: 4}, &fakeTarget{latency: 20 * time.Millisecond},
 			&fakeTarget{latency: 50 * time.Millisecond})
 		var seconds []SecondStats
 		c.OnSecond = func(s SecondStats) { seconds = append(seconds, s) }
@@ -80,11 +80,11 @@ func TestClosedLoop(t *testing.T) {
 		checkRange(t, "rate of A", o.Rate(&o.Regions[0]), 199, 201)
 		checkRange(t, "rate of B", o.Rate(&o.Regions[1]), 79, 81)
 		checkRange(t, "median of B", o.Regions[1].Summary().P50, 50, 50.1)
-		checkRange(t, "share of the fast path", float64(o.Total.Fast)/float64(o.Total.Commands), 0.49, 0.51)
-		if o.Interrupted || len(o.Failures) > 0 || o.Total.Begun != o.Total.Answered || o.Measured != 10*time.Second {
+		checkRange(t, "share of the fast path", float64(o.Total.FastCommands)/float64(o.Total.Commands), 0.49, 0.51)
+		if o.Interrupted || len(o.Failures) > 0 || o.Total.Begun != o.Total.Answered || o.MeasuredTime != 10*time.Second {
 			t.Errorf("%+v", o)
 		}
-		if get, put := o.Kinds["get"], o.Kinds["put"]; get.Answered+put.Answered != o.Total.Answered || get.Answered == 0 {
+		if get, put := o.ByKind["get"], o.ByKind["put"]; get.Answered+put.Answered != o.Total.Answered || get.Answered == 0 {
 			t.Errorf("%d gets and %d puts of %d", get.Answered, put.Answered, o.Total.Answered)
 		}
 		if len(seconds) < 10 || !seconds[0].Warmup || seconds[1].Warmup || seconds[5].Answers < 270 {
@@ -106,14 +106,14 @@ func TestNoCoordinatedOmission(t *testing.T) {
 			return 7*time.Second - now
 		}
 		o := Run(context.Background(),
-			newConfig(workload.Load{Rate: 100}, &fakeTarget{latency: time.Millisecond, stopped: stopped}))
+			newConfig(workload.Load{Rate: 100}, &fakeTarget{latency: time.Millisecond, pauseLeft: stopped}))
 		l := o.Total.Summary()
 		checkRange(t, "begun", float64(o.Total.Begun), 900, 1100)
 		checkRange(t, "median", l.P50, 1, 1.1)
 		checkRange(t, "90th percentile", l.P90, 700, 1300)
 		checkRange(t, "worst", l.Max, 1900, 2010)
-		checkRange(t, "longest gap", float64(o.Total.Gap.Milliseconds()), 1900, 2010)
-		checkRange(t, "start of this gap", float64(o.Regions[0].GapAt.Milliseconds()), 3900, 4010)
+		checkRange(t, "longest gap", float64(o.Total.LongestGap.Milliseconds()), 1900, 2010)
+		checkRange(t, "start of this gap", float64(o.Regions[0].LongestGapAt.Milliseconds()), 3900, 4010)
 	})
 }
 
@@ -162,12 +162,12 @@ func TestFailuresAreCountedByOutcome(t *testing.T) {
 		f.answer = func(n int64) Answer {
 			switch {
 			case n%10 == 1:
-				return Answer{Cause: "overloaded", Outcome: clients.NotApplied}
+				return Answer{FailureCause: "overloaded", Outcome: clients.NotApplied}
 			case n%10 == 2:
-				return Answer{Cause: "deadline exceeded", Outcome: clients.Unknown,
+				return Answer{FailureCause: "deadline exceeded", Outcome: clients.Unknown,
 					Resolve: func(context.Context) (clients.Outcome, error) { return truths[n/10%3]() }}
 			case n%10 == 3:
-				return Answer{Cause: "deadline exceeded", Outcome: clients.Unknown}
+				return Answer{FailureCause: "deadline exceeded", Outcome: clients.Unknown}
 			}
 			return Answer{Outcome: clients.Applied}
 		}
@@ -198,12 +198,12 @@ func TestFailuresAreCountedByOutcome(t *testing.T) {
 // TestInterruptShortensMeasuredTime checks that an interrupt stops the load immediately, waits for operations in
 // progress, and corrects the measured time.
 func TestInterruptShortensMeasuredTime(t *testing.T) {
-	for _, load := range []workload.Load{{Rate: 100}, {Clients: 5}} {
+	for _, load := range []workload.Load{{Rate: 100}, {ClientCount: 5}} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 			defer cancel()
 			o := Run(ctx, newConfig(load, &fakeTarget{latency: 1500 * time.Millisecond}))
-			if !o.Interrupted || o.Measured != 3*time.Second || o.Total.Begun != o.Total.Answered || o.Total.Begun == 0 {
+			if !o.Interrupted || o.MeasuredTime != 3*time.Second || o.Total.Begun != o.Total.Answered || o.Total.Begun == 0 {
 				t.Errorf("%v: %+v", load, o)
 			}
 		})
@@ -214,7 +214,7 @@ func TestInterruptShortensMeasuredTime(t *testing.T) {
 // unknown.
 func TestCancelledOperationsAreUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newConfig(workload.Load{Clients: 5}, &fakeTarget{latency: time.Hour})
+		c := newConfig(workload.Load{ClientCount: 5}, &fakeTarget{latency: time.Hour})
 		operations, cancel := context.WithTimeout(context.Background(), 12*time.Second)
 		defer cancel()
 		c.OperationContext = operations
@@ -235,7 +235,7 @@ func TestFillResult(t *testing.T) {
 		if len(r.Regions) != 2 || r.Begun != o.Total.Begun || r.FastShare == nil || r.DurationS != 10 {
 			t.Errorf("%+v", r)
 		}
-		checkRange(t, "median of B", r.Regions[1].Execution.P50, 30, 30.1)
+		checkRange(t, "median of B", r.Regions[1].ExecLatency.P50, 30, 30.1)
 		if len(r.ExecCDF) != len(measure.Quantiles) || r.ExecCDF[0] > r.ExecCDF[len(r.ExecCDF)-1] {
 			t.Errorf("distribution %v", r.ExecCDF)
 		}

@@ -13,11 +13,11 @@ import (
 // left empty, because clients cannot measure them, for example when an operation was chosen.
 func (o *Outcome) FillResult(r *measure.Result) {
 	t := &o.Total
-	r.Begun, r.Answered, r.Refused, r.Unanswered = t.Begun, t.Answered, t.Refused, t.Applied+t.Unknown
-	r.DurationS = round(o.Measured.Seconds())
-	r.Execution, r.Throughput = t.Summary(), round(o.Rate(t))
+	r.Begun, r.Answered, r.Refused, r.Unanswered = t.Begun, t.Answered, t.Refused, t.AppliedUnanswered+t.Unknown
+	r.DurationS = round(o.MeasuredTime.Seconds())
+	r.ExecLatency, r.Throughput = t.Summary(), round(o.Rate(t))
 	if t.Commands > 0 {
-		r.FastShare = new(round(float64(t.Fast) / float64(t.Commands)))
+		r.FastShare = new(round(float64(t.FastCommands) / float64(t.Commands)))
 	}
 	for i := range o.Regions {
 		p := &o.Regions[i]
@@ -25,8 +25,8 @@ func (o *Outcome) FillResult(r *measure.Result) {
 			continue
 		}
 		r.Regions = append(r.Regions, measure.Region{
-			Site: p.Name, Begun: p.Begun, Answered: p.Answered, Refused: p.Refused, Unanswered: p.Applied + p.Unknown,
-			Execution: p.Summary(), GapMS: millis(p.Gap),
+			Site: p.Name, Begun: p.Begun, Answered: p.Answered, Refused: p.Refused, Unanswered: p.AppliedUnanswered + p.Unknown,
+			ExecLatency: p.Summary(), LongestGapMS: millis(p.LongestGap),
 		})
 	}
 	for _, q := range measure.Quantiles {

@@ -14,14 +14,14 @@ import (
 
 // Outcome contains the measurements of a run. It includes all operations that were due in the measured time.
 type Outcome struct {
-	Measured    time.Duration
-	Interrupted bool
-	Total       Stats
-	Regions     []Stats          // one entry per region, in the order of Config.Regions
-	Kinds       map[string]Stats // statistics by kind of operation, for the kinds with responses
-	Failures    map[Failure]int  // operations without a response
-	SendDelay   measure.Latency  // delay between due and sent, in milliseconds
-	Seconds     []SecondStats
+	MeasuredTime time.Duration
+	Interrupted  bool
+	Total        Stats
+	Regions      []Stats          // one entry per region, in the order of Config.Regions
+	ByKind       map[string]Stats // statistics by kind of operation, for the kinds with responses
+	Failures     map[Failure]int  // operations without a response
+	SendDelay    measure.Latency  // delay between due and sent, in milliseconds
+	PerSecond    []SecondStats
 
 	unresolved []Answer
 }
@@ -32,13 +32,13 @@ type Stats struct {
 	Begun             int
 	Answered          int                     // operations that were executed, at any time
 	ResponsesInWindow int                     // responses in the measured time, including those to earlier requests
-	Applied           int                     // no response, but it took effect
+	AppliedUnanswered int                     // no response, but it took effect
 	Refused           int                     // no response, and no effect
 	Unknown           int                     // no response, and the effect is unknown
 	Commands          int                     // answered operations that needed an instance
-	Fast              int                     // commands that took the fast path
-	Gap               time.Duration           // longest time without a response in the measured time
-	GapAt             time.Duration           // start of that gap, relative to the start of the measured time
+	FastCommands      int                     // commands that took the fast path
+	LongestGap        time.Duration           // longest time without a response in the measured time
+	LongestGapAt      time.Duration           // start of that gap, relative to the start of the measured time
 	Latency           *hdrhistogram.Histogram // response times in microseconds
 }
 
@@ -47,17 +47,17 @@ func (p *Stats) add(other *Stats) {
 	p.Begun += other.Begun
 	p.Answered += other.Answered
 	p.ResponsesInWindow += other.ResponsesInWindow
-	p.Applied += other.Applied
+	p.AppliedUnanswered += other.AppliedUnanswered
 	p.Refused += other.Refused
 	p.Unknown += other.Unknown
 	p.Commands += other.Commands
-	p.Fast += other.Fast
-	p.Gap = max(p.Gap, other.Gap)
+	p.FastCommands += other.FastCommands
+	p.LongestGap = max(p.LongestGap, other.LongestGap)
 	p.Latency.Merge(other.Latency)
 }
 
 // Errors returns the number of operations without a response.
-func (p *Stats) Errors() int { return p.Applied + p.Refused + p.Unknown }
+func (p *Stats) Errors() int { return p.AppliedUnanswered + p.Refused + p.Unknown }
 
 // Summary returns the distribution in milliseconds.
 func (p *Stats) Summary() measure.Latency { return summarize(p.Latency) }
@@ -76,36 +76,36 @@ func summarize(h *hdrhistogram.Histogram) measure.Latency {
 // outcome combines the measurements of all regions.
 func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 	o := &Outcome{
-		Interrupted: interrupted, Seconds: seconds, Total: Stats{Name: "all", Latency: newHistogram()},
-		Kinds: map[string]Stats{}, Failures: map[Failure]int{},
+		Interrupted: interrupted, PerSecond: seconds, Total: Stats{Name: "all", Latency: newHistogram()},
+		ByKind: map[string]Stats{}, Failures: map[Failure]int{},
 	}
 	sendDelay := newHistogram()
 	for _, g := range r.regions {
 		rec := g.recorder
 		rec.mu.Lock()
-		o.Measured = rec.to - rec.from
-		rec.updateGap(rec.to)
+		o.MeasuredTime = rec.windowEnd - rec.windowStart
+		rec.updateGap(rec.windowEnd)
 		stats := Stats{
-			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.responsesInWindow,
-			Commands: rec.commands, Fast: rec.fast,
-			Gap: rec.gap, GapAt: rec.gapAt, Latency: newHistogram(),
+			Name: g.Name, Begun: rec.begunCount, Answered: rec.answeredCount, ResponsesInWindow: rec.responsesInWindow,
+			Commands: rec.commandCount, FastCommands: rec.fastCount,
+			LongestGap: rec.longestGap, LongestGapAt: rec.longestGapAt, Latency: newHistogram(),
 		}
 		sendDelay.Merge(rec.sendDelay)
-		for name, h := range rec.kinds {
+		for name, h := range rec.latencyByKind {
 			stats.Latency.Merge(h)
-			kind, known := o.Kinds[name]
+			kind, known := o.ByKind[name]
 			if !known {
 				kind = Stats{Name: name, Latency: newHistogram()}
 			}
 			kind.Latency.Merge(h)
 			kind.Answered += int(h.TotalCount())
-			o.Kinds[name] = kind
+			o.ByKind[name] = kind
 		}
 		for failure, n := range rec.failures {
 			o.Failures[failure] += n
 			switch failure.Outcome {
 			case clients.Applied:
-				stats.Applied += n
+				stats.AppliedUnanswered += n
 			case clients.NotApplied:
 				stats.Refused += n
 			default:
@@ -123,10 +123,10 @@ func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 
 // Rate returns the responses per second in the measured time.
 func (o *Outcome) Rate(p *Stats) float64 {
-	if o.Measured <= 0 {
+	if o.MeasuredTime <= 0 {
 		return 0
 	}
-	return float64(p.ResponsesInWindow) / o.Measured.Seconds()
+	return float64(p.ResponsesInWindow) / o.MeasuredTime.Seconds()
 }
 
 // FailureList returns Failures in a deterministic order, most frequent first.

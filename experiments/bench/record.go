@@ -58,42 +58,42 @@ var Kinds = []string{"get", "put", "add", "txn"}
 
 // recorder measures one region. Its methods are safe for concurrent use. Times are relative to the start of the run.
 type recorder struct {
-	from, to time.Duration // operations that are due in this interval are measured
+	windowStart, windowEnd time.Duration // operations that are due in this interval are measured
 
 	mu                sync.Mutex
-	kinds             map[string]*hdrhistogram.Histogram
+	latencyByKind     map[string]*hdrhistogram.Histogram
 	sendDelay         *hdrhistogram.Histogram // delay between due and sent
-	begun             int
-	answered          int
+	begunCount        int
+	answeredCount     int
 	responsesInWindow int // responses in the measured time
-	commands          int
-	fast              int
+	commandCount      int
+	fastCount         int
 	failures          map[Failure]int
 	unresolved        []Answer
-	lastResponse      time.Duration // last response in the measured time
-	gap               time.Duration
-	gapAt             time.Duration
+	lastResponseAt    time.Duration // last response in the measured time
+	longestGap        time.Duration
+	longestGapAt      time.Duration
 	inFlight          int
 
-	recent       *hdrhistogram.Histogram // latencies since the last call of takeRecent
-	recentErrors int
+	recentLatency *hdrhistogram.Histogram // latencies since the last call of takeRecent
+	recentErrors  int
 }
 
 func newRecorder(from, to time.Duration) *recorder {
 	return &recorder{
-		from: from, to: to, kinds: map[string]*hdrhistogram.Histogram{}, sendDelay: newHistogram(),
-		failures: map[Failure]int{}, lastResponse: from, recent: newHistogram(),
+		windowStart: from, windowEnd: to, latencyByKind: map[string]*hdrhistogram.Histogram{}, sendDelay: newHistogram(),
+		failures: map[Failure]int{}, lastResponseAt: from, recentLatency: newHistogram(),
 	}
 }
 
-func (r *recorder) inWindow(due time.Duration) bool { return due >= r.from && due < r.to }
+func (r *recorder) inWindow(due time.Duration) bool { return due >= r.windowStart && due < r.windowEnd }
 
-func (r *recorder) begin(due, now time.Duration) {
+func (r *recorder) beginOp(due, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inFlight++
 	if r.inWindow(due) {
-		r.begun++
+		r.begunCount++
 		recordLatency(r.sendDelay, now-due)
 	}
 }
@@ -101,23 +101,23 @@ func (r *recorder) begin(due, now time.Duration) {
 // unresolvedMax limits the number of unknown outcomes that are looked up at the end.
 const unresolvedMax = 10_000
 
-func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
+func (r *recorder) endOp(kind string, due, now time.Duration, a Answer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inFlight--
 	measured := r.inWindow(due)
-	if a.Cause != "" {
+	if a.FailureCause != "" {
 		r.recentErrors++
 		if !measured {
 			return
 		}
-		r.failures[Failure{a.Cause, a.Outcome}]++
+		r.failures[Failure{a.FailureCause, a.Outcome}]++
 		if a.Resolve != nil && len(r.unresolved) < unresolvedMax {
 			r.unresolved = append(r.unresolved, a)
 		}
 		return
 	}
-	recordLatency(r.recent, now-due)
+	recordLatency(r.recentLatency, now-due)
 	if r.inWindow(now) {
 		r.responsesInWindow++
 		r.updateGap(now)
@@ -125,35 +125,35 @@ func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
 	if !measured {
 		return
 	}
-	r.answered++
-	h := r.kinds[kind]
+	r.answeredCount++
+	h := r.latencyByKind[kind]
 	if h == nil {
 		h = newHistogram()
-		r.kinds[kind] = h
+		r.latencyByKind[kind] = h
 	}
 	recordLatency(h, now-due)
-	if a.Command {
-		r.commands++
-		if a.Fast {
-			r.fast++
+	if a.IsCommand {
+		r.commandCount++
+		if a.FastPath {
+			r.fastCount++
 		}
 	}
 }
 
 // updateGap updates the longest time without a response. Responses may be slightly out of order.
 func (r *recorder) updateGap(now time.Duration) {
-	if now-r.lastResponse > r.gap {
-		r.gap, r.gapAt = now-r.lastResponse, r.lastResponse-r.from
+	if now-r.lastResponseAt > r.longestGap {
+		r.longestGap, r.longestGapAt = now-r.lastResponseAt, r.lastResponseAt-r.windowStart
 	}
-	r.lastResponse = max(r.lastResponse, now)
+	r.lastResponseAt = max(r.lastResponseAt, now)
 }
 
 // takeRecent adds the measurements since the previous call.
 func (r *recorder) takeRecent(latencies *hdrhistogram.Histogram, s *SecondStats) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	latencies.Merge(r.recent)
-	r.recent.Reset()
+	latencies.Merge(r.recentLatency)
+	r.recentLatency.Reset()
 	s.Errors += r.recentErrors
 	r.recentErrors = 0
 	s.InFlight += r.inFlight
@@ -163,7 +163,7 @@ func (r *recorder) takeRecent(latencies *hdrhistogram.Histogram, s *SecondStats)
 func (r *recorder) stop(now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.to = min(r.to, max(now, r.from))
+	r.windowEnd = min(r.windowEnd, max(now, r.windowStart))
 }
 
 // recordUnsent counts a request that was due but never sent.
@@ -171,7 +171,7 @@ func (r *recorder) recordUnsent(due time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.inWindow(due) {
-		r.begun++
+		r.begunCount++
 		r.failures[Failure{"not sent in time", clients.NotApplied}]++
 	}
 }

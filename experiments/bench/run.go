@@ -31,12 +31,12 @@ type Region struct {
 type Config struct {
 	Load     workload.Load // load of each region
 	Regions  []Region
-	Start    time.Time     // when the warm-up begins; zero means now
+	StartAt  time.Time     // when the warm-up begins; zero means now
 	Warmup   time.Duration // operations that are due earlier are not measured
 	Duration time.Duration
-	// Drain is how long delayed requests can still be sent after the end. There is no limit for responses, because
+	// DrainTimeout is how long delayed requests can still be sent after the end. There is no limit for responses, because
 	// targets have their own timeouts.
-	Drain time.Duration
+	DrainTimeout time.Duration
 	// OperationContext is the context of all operations. Nil means context.Background.
 	OperationContext context.Context
 	OnSecond         func(SecondStats) // called every second; may be nil
@@ -75,8 +75,8 @@ const errorPause = 50 * time.Millisecond
 // measurements. Failed operations are included in the result.
 func Run(ctx context.Context, config Config) *Outcome {
 	r := &runner{Config: config}
-	if r.Start.IsZero() {
-		r.Start = time.Now()
+	if r.StartAt.IsZero() {
+		r.StartAt = time.Now()
 	}
 	if r.OperationContext == nil {
 		r.OperationContext = context.Background()
@@ -107,7 +107,7 @@ func Run(ctx context.Context, config Config) *Outcome {
 	return r.outcome(interrupted, seconds)
 }
 
-func (r *runner) now() time.Duration { return time.Since(r.Start) }
+func (r *runner) now() time.Duration { return time.Since(r.StartAt) }
 
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -133,7 +133,7 @@ func (r *runner) runOpenLoop(ctx context.Context, g *region) {
 		if due >= end || !sleep(ctx, due-r.now()) {
 			return
 		}
-		if r.now() > end+r.Drain {
+		if r.now() > end+r.DrainTimeout {
 			g.recorder.recordUnsent(due)
 			continue
 		}
@@ -143,7 +143,7 @@ func (r *runner) runOpenLoop(ctx context.Context, g *region) {
 
 // startClosedLoops starts the clients of a closed loop.
 func (r *runner) startClosedLoops(ctx context.Context, g *region) {
-	for i := range r.Load.Clients {
+	for i := range r.Load.ClientCount {
 		g.sourceMu.Lock()
 		delay := g.Source.StartDelay()
 		g.sourceMu.Unlock()
@@ -151,7 +151,7 @@ func (r *runner) startClosedLoops(ctx context.Context, g *region) {
 			answers := make(chan Answer, 1)
 			for running := sleep(ctx, delay); running && r.now() < r.Warmup+r.Duration; {
 				r.startOp(g, i, r.now(), func(a Answer) { answers <- a })
-				if a := <-answers; a.Cause != "" {
+				if a := <-answers; a.FailureCause != "" {
 					running = sleep(ctx, errorPause)
 				}
 				running = running && ctx.Err() == nil
@@ -166,10 +166,10 @@ func (r *runner) startOp(g *region, client int, due time.Duration, done func(Ans
 	op := g.Source.NextOp()
 	g.sourceMu.Unlock()
 	r.inFlight.Add(1)
-	g.recorder.begin(due, r.now())
+	g.recorder.beginOp(due, r.now())
 	name := kindName(&op) // the target may modify the operation
 	g.Targets[client%len(g.Targets)].Start(r.OperationContext, &op, func(a Answer) {
-		g.recorder.end(name, due, r.now(), a)
+		g.recorder.endOp(name, due, r.now(), a)
 		done(a)
 		r.inFlight.Done()
 	})

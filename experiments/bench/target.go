@@ -17,11 +17,11 @@ type Target interface {
 
 // Answer is the result of an operation.
 type Answer struct {
-	Cause   string          // why there is no response, as a label for tables; empty if the operation was executed
-	Outcome clients.Outcome // whether the operation took effect
-	Command bool            // the operation needed an instance, so Fast is valid
-	Fast    bool
-	Result  wire.Result // result of the state machine, if the operation was executed
+	FailureCause string          // why there is no response, as a label for tables; empty if the operation was executed
+	Outcome      clients.Outcome // whether the operation took effect
+	IsCommand    bool            // the operation needed an instance, so Fast is valid
+	FastPath     bool
+	Result       wire.Result // result of the state machine, if the operation was executed
 	// Resolve looks up an unknown outcome. It is nil if that is impossible.
 	Resolve func(context.Context) (clients.Outcome, error)
 }
@@ -54,17 +54,17 @@ func (c *clientTarget) toAnswer(reply clients.Reply, err error, readOnly bool) A
 		result, err := wire.DecodeResult(reply.Result)
 		switch {
 		case err != nil:
-			return Answer{Cause: clients.CodeProtocol.String(), Outcome: clients.Applied}
+			return Answer{FailureCause: clients.CodeProtocol.String(), Outcome: clients.Applied}
 		case result.Status != wire.OpOK:
-			return Answer{Cause: "rejected by the state machine", Outcome: clients.NotApplied}
+			return Answer{FailureCause: "rejected by the state machine", Outcome: clients.NotApplied}
 		}
-		return Answer{Outcome: clients.Applied, Command: !readOnly, Fast: reply.Fast, Result: result}
+		return Answer{Outcome: clients.Applied, IsCommand: !readOnly, FastPath: reply.Fast, Result: result}
 	}
 	failed, ok := errors.AsType[*clients.Error](err)
 	if !ok {
-		return Answer{Cause: "other", Outcome: clients.Unknown}
+		return Answer{FailureCause: "other", Outcome: clients.Unknown}
 	}
-	a := Answer{Cause: failed.Code.String(), Outcome: failed.Outcome}
+	a := Answer{FailureCause: failed.Code.String(), Outcome: failed.Outcome}
 	if id := failed.Request; a.Outcome == clients.Unknown && !id.IsZero() {
 		a.Resolve = func(ctx context.Context) (clients.Outcome, error) {
 			resolution, err := c.Outcome(ctx, id)

@@ -17,10 +17,10 @@ import (
 
 // A cluster is one side of the comparison.
 type cluster struct {
-	name  string
-	index int // index in scenario.results
-	dir   string
-	pids  []int
+	name        string
+	resultIndex int // index in scenario.results
+	dir         string
+	pids        []int
 	// connect returns a new connection to one member. If noSession is set, it has no session.
 	connect func(ctx context.Context, member int, noSession bool) (store, error)
 }
@@ -53,15 +53,15 @@ func (c *cluster) awaitReady(ctx context.Context) error {
 
 func startEpaxos(ctx context.Context, servers *processes, o options, name string) (*cluster, error) {
 	dir := filepath.Join(o.dir, name)
-	initialize := exec.CommandContext(ctx, o.epaxos, "init", "--dir", dir, "--base-port", fmt.Sprint(o.port),
-		"--replicas", fmt.Sprint(o.members))
+	initialize := exec.CommandContext(ctx, o.epaxosPath, "init", "--dir", dir, "--base-port", fmt.Sprint(o.basePort),
+		"--replicas", fmt.Sprint(o.memberCount))
 	if out, err := initialize.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
 	c := &cluster{name: name, dir: o.dir}
-	for i := range o.members {
+	for i := range o.memberCount {
 		pid, err := servers.start(fmt.Sprintf("%s%d.log", dir, i+1),
-			o.epaxos, "serve", "--config", filepath.Join(dir, fmt.Sprintf("n%d", i+1), "config.yaml"))
+			o.epaxosPath, "serve", "--config", filepath.Join(dir, fmt.Sprintf("n%d", i+1), "config.yaml"))
 		if err != nil {
 			return nil, err
 		}
@@ -116,15 +116,15 @@ func (s epaxosStore) Watch(ctx context.Context, prefix string) (iter.Seq[[]byte]
 
 func startEtcd(ctx context.Context, servers *processes, o options) (*cluster, error) {
 	var endpoints, peers, initial []string
-	for i := range o.members {
-		endpoints = append(endpoints, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+o.members+i))
-		peers = append(peers, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+2*o.members+i))
+	for i := range o.memberCount {
+		endpoints = append(endpoints, fmt.Sprintf("http://127.0.0.1:%d", o.basePort+1+o.memberCount+i))
+		peers = append(peers, fmt.Sprintf("http://127.0.0.1:%d", o.basePort+1+2*o.memberCount+i))
 		initial = append(initial, fmt.Sprintf("m%d=%s", i+1, peers[i]))
 	}
 	c := &cluster{name: "etcd", dir: o.dir}
-	for i := range o.members {
+	for i := range o.memberCount {
 		dir := filepath.Join(o.dir, fmt.Sprintf("etcd%d", i+1))
-		pid, err := servers.start(dir+".log", o.etcd, "--name", fmt.Sprintf("m%d", i+1), "--data-dir", dir,
+		pid, err := servers.start(dir+".log", o.etcdPath, "--name", fmt.Sprintf("m%d", i+1), "--data-dir", dir,
 			"--listen-client-urls", endpoints[i], "--advertise-client-urls", endpoints[i],
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
 			"--initial-cluster", strings.Join(initial, ","), "--log-level", "warn")

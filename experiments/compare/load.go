@@ -17,12 +17,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-type kind int
+type scenarioKind int
 
 const (
-	put  kind = iota // writes random keys, for a certain time
-	fill             // writes each key once
-	scan             // reads all keys of fill
+	put  scenarioKind = iota // writes random keys, for a certain time
+	fill                     // writes each key once
+	scan                     // reads all keys of fill
 	idle
 	watch // each client receives all writes; an operation is one event
 )
@@ -30,13 +30,13 @@ const (
 // A scenario is a closed loop: a client waits for the result before it sends the next operation.
 type scenario struct {
 	name            string
-	kind            kind
-	members         int // 0 means three
-	clients         int
-	connections     int // each connects to one member; 0 means one per client, but at most 100
-	value           int
+	kind            scenarioKind
+	memberCount     int // 0 means three
+	clientCount     int
+	connCount       int // each connects to one member; 0 means one per client, but at most 100
+	valueBytes      int
 	backgroundBytes int  // size of the values that one more client puts, ten times per second
-	keys            int  // 0 means 100,000
+	keyCount        int  // 0 means 100,000
 	noSession       bool // without sessions, so that a write may take effect twice, as with etcd
 	firstRoundOnly  bool
 
@@ -45,23 +45,23 @@ type scenario struct {
 
 // measurement is the result of one scenario on one side. CPU time and bytes are the sum over all members.
 type measurement struct {
-	members float64
-	seconds float64
-	count   int // successful operations
-	latency measure.Latency
-	failed  int
-	failure string
-	used    usage
+	memberCount    float64
+	seconds        float64
+	succeededCount int // successful operations
+	latency        measure.Latency
+	failedCount    int
+	firstFailure   string
+	usage          usage
 }
 
 // opTimeout is long enough to be reached only by an operation that hangs.
 const opTimeout = 10 * time.Second
 
 func (s *scenario) measure(ctx context.Context, side *cluster, length time.Duration, seed int64) (measurement, error) {
-	m := measurement{members: float64(len(side.pids))}
-	connections := s.connections
+	m := measurement{memberCount: float64(len(side.pids))}
+	connections := s.connCount
 	if connections == 0 {
-		connections = min(s.clients, 100)
+		connections = min(s.clientCount, 100)
 	}
 	stores := make([]store, connections)
 	for i := range stores {
@@ -84,7 +84,7 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		return m, err
 	}
 	start := time.Now()
-	load.failed = 0
+	load.failedCount = 0
 	var eventDelays []time.Duration
 	switch s.kind {
 	case idle:
@@ -95,19 +95,19 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 	case watch:
 		eventDelays = load.measureWatches(ctx, cancel, length)
 	default:
-		m.count, m.latency = load.run(ctx, length)
+		m.succeededCount, m.latency = load.run(ctx, length)
 	}
 	m.seconds = time.Since(start).Seconds()
 	after, err := side.usage()
 	if err != nil {
 		return m, err
 	}
-	m.used = after.since(before)
+	m.usage = after.since(before)
 	if s.kind == watch {
 		slices.Sort(eventDelays)
-		m.count, m.latency = len(eventDelays), measure.Summarize(eventDelays)
+		m.succeededCount, m.latency = len(eventDelays), measure.Summarize(eventDelays)
 	}
-	m.failed, m.failure = load.failed, load.failure
+	m.failedCount, m.firstFailure = load.failedCount, load.firstFailure
 	return m, ctx.Err()
 }
 
@@ -118,16 +118,16 @@ type load struct {
 	watches []iter.Seq[[]byte]
 	seed    uint64
 
-	mu      sync.Mutex // guards the fields below while clients are running
-	failed  int
-	failure string
+	mu           sync.Mutex // guards the fields below while clients are running
+	failedCount  int
+	firstFailure string
 }
 
 func (l *load) recordFailure(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.failed++; l.failed == 1 {
-		l.failure = err.Error()
+	if l.failedCount++; l.failedCount == 1 {
+		l.firstFailure = err.Error()
 	}
 }
 
@@ -137,7 +137,7 @@ func (l *load) prepare(ctx context.Context, warmUp time.Duration) error {
 	case put:
 		l.run(ctx, warmUp)
 	case watch:
-		for i := range l.clients {
+		for i := range l.clientCount {
 			values, err := l.stores[i%len(l.stores)].Watch(ctx, pacedPrefix)
 			if err != nil {
 				return fmt.Errorf("watch: %w", err)
@@ -166,28 +166,28 @@ func (l *load) run(ctx context.Context, length time.Duration) (int, measure.Late
 			l.putAtFixedRate(ctx, int(length/backgroundInterval), backgroundInterval, func() []byte { return value })
 		})
 	}
-	config := bench.Config{Load: workload.Load{Clients: l.clients}, Duration: length, OperationContext: ctx}
+	config := bench.Config{Load: workload.Load{ClientCount: l.clientCount}, Duration: length, OperationContext: ctx}
 	if l.kind == fill {
 		config.Duration = fillTimeout // the last key stops the load
 	}
 	loadCtx, stop := context.WithCancel(ctx)
 	defer stop()
 	random := rand.New(rand.NewPCG(l.seed, 0))
-	values := randomBytes(l.clients * l.value)
-	total := l.runBench(loadCtx, config, &source{op: func(n int) wire.Op {
+	values := randomBytes(l.clientCount * l.valueBytes)
+	total := l.runBench(loadCtx, config, &source{makeOp: func(n int) wire.Op {
 		var key string
 		switch l.kind {
 		case scan:
-			return wire.Op{Kind: wire.OpRange, Key: []byte(fillKey(0)), End: []byte(fillKey(l.keys))}
+			return wire.Op{Kind: wire.OpRange, Key: []byte(fillKey(0)), End: []byte(fillKey(l.keyCount))}
 		case fill:
-			if n >= l.keys-1 {
+			if n >= l.keyCount-1 {
 				stop()
 			}
-			key = fillKey(n % l.keys) // clients that have not noticed the stop yet overwrite a key
+			key = fillKey(n % l.keyCount) // clients that have not noticed the stop yet overwrite a key
 		default:
-			key = fmt.Sprintf("p%07d", random.IntN(cmp.Or(l.keys, 100_000)))
+			key = fmt.Sprintf("p%07d", random.IntN(cmp.Or(l.keyCount, 100_000)))
 		}
-		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: values[n%l.clients*l.value:][:l.value]}
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: values[n%l.clientCount*l.valueBytes:][:l.valueBytes]}
 	}})
 	return total.Answered, total.Summary()
 }
@@ -196,9 +196,9 @@ func (l *load) run(ctx context.Context, length time.Duration) (int, measure.Late
 func (l *load) putAtFixedRate(ctx context.Context, count int, interval time.Duration, value func() []byte) {
 	config := bench.Config{
 		Load:     workload.Load{Rate: 1 / interval.Seconds()},
-		Duration: time.Duration(count) * interval, Drain: opTimeout, OperationContext: ctx,
+		Duration: time.Duration(count) * interval, DrainTimeout: opTimeout, OperationContext: ctx,
 	}
-	l.runBench(ctx, config, &source{interval: interval, op: func(n int) wire.Op {
+	l.runBench(ctx, config, &source{interval: interval, makeOp: func(n int) wire.Op {
 		return wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, pacedPrefix, n), Value: value()}
 	}})
 }
@@ -231,7 +231,7 @@ func (l *load) measureWatches(ctx context.Context, cancelWatches func(), length 
 		})
 	}
 	l.putAtFixedRate(ctx, count, watchedInterval, func() []byte {
-		value := make([]byte, l.value)
+		value := make([]byte, l.valueBytes)
 		binary.BigEndian.PutUint64(value, uint64(time.Since(start)))
 		return value
 	})
@@ -242,18 +242,18 @@ func (l *load) measureWatches(ctx context.Context, cancelWatches func(), length 
 
 // source is a bench.Source that starts at once and has a constant interval.
 type source struct {
-	op       func(n int) wire.Op // returns operation n, counted from 0
+	makeOp   func(n int) wire.Op // returns operation n, counted from 0
 	interval time.Duration
-	count    int
+	opCount  int
 }
 
 func (s *source) NextOp() wire.Op {
-	s.count++
-	return s.op(s.count - 1)
+	s.opCount++
+	return s.makeOp(s.opCount - 1)
 }
 
 func (s *source) NextInterval() time.Duration {
-	if s.count == 0 {
+	if s.opCount == 0 {
 		return 0
 	}
 	return s.interval
@@ -273,7 +273,7 @@ func (t *target) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)
 		var answer bench.Answer
 		if err := t.execute(ctx, op); err != nil {
 			t.load.recordFailure(err)
-			answer.Cause = "failed"
+			answer.FailureCause = "failed"
 		}
 		done(answer)
 	}
@@ -291,8 +291,8 @@ func (t *target) execute(ctx context.Context, op *wire.Op) error {
 		return t.store.Put(ctx, string(op.Key), op.Value)
 	}
 	count, err := t.store.Scan(ctx, string(op.Key), string(op.End))
-	if err == nil && count != t.load.keys {
-		return fmt.Errorf("scan returned %d keys instead of %d", count, t.load.keys)
+	if err == nil && count != t.load.keyCount {
+		return fmt.Errorf("scan returned %d keys instead of %d", count, t.load.keyCount)
 	}
 	return err
 }

@@ -24,30 +24,30 @@ import (
 )
 
 type options struct {
-	epaxos, etcd string // paths of the programs
-	baseline     string // if set, this program of ours replaces etcd
-	members      int    // size of the current clusters
-	dir          string
-	port         int
-	length       time.Duration
-	rounds       int
-	keys         int
-	together     bool
-	filter       string
+	epaxosPath, etcdPath string // paths of the programs
+	baselinePath         string // if set, this program of ours replaces etcd
+	memberCount          int    // size of the current clusters
+	dir                  string
+	basePort             int
+	duration             time.Duration
+	roundCount           int
+	keyCount             int
+	loadBothAtOnce       bool
+	filter               string
 }
 
 func main() {
 	var o options
-	flag.StringVar(&o.epaxos, "epaxos", "epaxos", "our program")
-	flag.StringVar(&o.etcd, "etcd", "etcd", "etcd's program")
-	flag.StringVar(&o.baseline, "baseline", "", "another version of our program, to measure instead of etcd")
+	flag.StringVar(&o.epaxosPath, "epaxos", "epaxos", "our program")
+	flag.StringVar(&o.etcdPath, "etcd", "etcd", "etcd's program")
+	flag.StringVar(&o.baselinePath, "baseline", "", "another version of our program, to measure instead of etcd")
 	flag.StringVar(&o.dir, "dir", "", "new directory for all data, on the disk to measure (required)")
-	flag.IntVar(&o.port, "port", 7600, "the members use the next 15 ports")
-	flag.DurationVar(&o.length, "time", 5*time.Second, "time per scenario and side, in all rounds together")
-	flag.IntVar(&o.rounds, "rounds", 2, "alternating rounds; the table shows medians")
-	flag.IntVar(&o.keys, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
+	flag.IntVar(&o.basePort, "port", 7600, "the members use the next 15 ports")
+	flag.DurationVar(&o.duration, "time", 5*time.Second, "time per scenario and side, in all rounds together")
+	flag.IntVar(&o.roundCount, "rounds", 2, "alternating rounds; the table shows medians")
+	flag.IntVar(&o.keyCount, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
 	flag.StringVar(&o.filter, "run", "", "only scenarios that match this regular expression")
-	flag.BoolVar(&o.together, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
+	flag.BoolVar(&o.loadBothAtOnce, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compare(ctx, o)
@@ -63,34 +63,34 @@ func scenarios(keys int) []*scenario {
 	return []*scenario{
 		{name: "idle", kind: idle, firstRoundOnly: true},
 		{
-			name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clients: 256, value: 64, keys: keys,
+			name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clientCount: 256, valueBytes: 64, keyCount: keys,
 			firstRoundOnly: true,
 		},
-		{name: fmt.Sprintf("scan %d keys", keys/2), kind: scan, clients: 1, keys: keys / 2},
-		{name: "put 64 B, 1 client", clients: 1, value: 64},
-		{name: "put 64 B, 256 clients", clients: 256, value: 64},
-		{name: "the same without sessions", clients: 256, value: 64, noSession: true},
-		{name: "put 64 B, 1,000 clients, 3 connections", clients: 1000, connections: 3, value: 64},
-		{name: "put 64 B, one key, 64 clients", clients: 64, value: 64, keys: 1},
-		{name: "1,000 watchers, 200 puts per second", kind: watch, clients: 1000, value: 64},
-		{name: "put 64 B, 16 clients", clients: 16, value: 64},
-		{name: "the same beside puts of 1 MiB", clients: 16, value: 64, backgroundBytes: 1 << 20},
-		{name: "put 4 KiB, 16 clients", clients: 16, value: 4 << 10},
-		{name: "put 16 KiB, 16 clients", clients: 16, value: 16 << 10},
-		{name: "put 100 KiB, 16 clients", clients: 16, value: 100 << 10},
-		{name: "five members, 256 clients", members: 5, clients: 256, value: 64},
+		{name: fmt.Sprintf("scan %d keys", keys/2), kind: scan, clientCount: 1, keyCount: keys / 2},
+		{name: "put 64 B, 1 client", clientCount: 1, valueBytes: 64},
+		{name: "put 64 B, 256 clients", clientCount: 256, valueBytes: 64},
+		{name: "the same without sessions", clientCount: 256, valueBytes: 64, noSession: true},
+		{name: "put 64 B, 1,000 clients, 3 connections", clientCount: 1000, connCount: 3, valueBytes: 64},
+		{name: "put 64 B, one key, 64 clients", clientCount: 64, valueBytes: 64, keyCount: 1},
+		{name: "1,000 watchers, 200 puts per second", kind: watch, clientCount: 1000, valueBytes: 64},
+		{name: "put 64 B, 16 clients", clientCount: 16, valueBytes: 64},
+		{name: "the same beside puts of 1 MiB", clientCount: 16, valueBytes: 64, backgroundBytes: 1 << 20},
+		{name: "put 4 KiB, 16 clients", clientCount: 16, valueBytes: 4 << 10},
+		{name: "put 16 KiB, 16 clients", clientCount: 16, valueBytes: 16 << 10},
+		{name: "put 100 KiB, 16 clients", clientCount: 16, valueBytes: 100 << 10},
+		{name: "five members, 256 clients", memberCount: 5, clientCount: 256, valueBytes: 64},
 	}
 }
 
 func compare(ctx context.Context, o options) (err error) {
-	if o.dir == "" || o.rounds < 1 || o.keys < 2 {
+	if o.dir == "" || o.roundCount < 1 || o.keyCount < 2 {
 		return errors.New("need -dir, and at least one round and two keys")
 	}
 	filter, err := regexp.Compile(o.filter)
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
 	}
-	if o.etcd, err = exec.LookPath(o.etcd); err != nil && o.baseline == "" {
+	if o.etcdPath, err = exec.LookPath(o.etcdPath); err != nil && o.baselinePath == "" {
 		return fmt.Errorf("%w: install etcd-server, or pass the path of an etcd program (make compare ETCD=PATH)", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(o.dir), 0o755); err != nil {
@@ -103,13 +103,15 @@ func compare(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	all := scenarios(o.keys)
+	all := scenarios(o.keyCount)
 	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && filter.MatchString(s.name) })
 	chosen := slices.DeleteFunc(all, func(s *scenario) bool {
 		return !filter.MatchString(s.name) && (s.kind != fill || !scans) // a scan needs the keys
 	})
-	for _, o.members = range []int{3, 5} {
-		some := slices.DeleteFunc(slices.Clone(chosen), func(s *scenario) bool { return cmp.Or(s.members, 3) != o.members })
+	for _, o.memberCount = range []int{3, 5} {
+		some := slices.DeleteFunc(slices.Clone(chosen), func(s *scenario) bool {
+			return cmp.Or(s.memberCount, 3) != o.memberCount
+		})
 		if err == nil && len(some) > 0 {
 			err = startAndMeasure(ctx, o, some)
 		}
@@ -125,7 +127,7 @@ func compare(ctx context.Context, o options) (err error) {
 
 // otherSide returns the name of the side that we compare ourselves with.
 func (o options) otherSide() string {
-	if o.baseline != "" {
+	if o.baselinePath != "" {
 		return "baseline"
 	}
 	return "etcd"
@@ -133,7 +135,7 @@ func (o options) otherSide() string {
 
 // startAndMeasure runs scenarios on two new clusters.
 func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
-	o.dir = filepath.Join(o.dir, fmt.Sprint(o.members))
+	o.dir = filepath.Join(o.dir, fmt.Sprint(o.memberCount))
 	if err := os.Mkdir(o.dir, 0o700); err != nil {
 		return err
 	}
@@ -144,22 +146,22 @@ func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
 		return fmt.Errorf("start epaxos: %w", err)
 	}
 	var theirs *cluster
-	if o.baseline == "" {
+	if o.baselinePath == "" {
 		theirs, err = startEtcd(ctx, &servers, o)
 	} else {
-		o.epaxos, o.port = o.baseline, o.port+o.members
+		o.epaxosPath, o.basePort = o.baselinePath, o.basePort+o.memberCount
 		theirs, err = startEpaxos(ctx, &servers, o, o.otherSide())
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", o.otherSide(), err)
 	}
-	theirs.index = 1
+	theirs.resultIndex = 1
 	return measureAll(ctx, o, chosen, ours, theirs)
 }
 
 // measureAll runs all scenarios on both sides.
 func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs *cluster) error {
-	for round := range o.rounds {
+	for round := range o.roundCount {
 		for i, s := range chosen {
 			if s.firstRoundOnly && round > 0 {
 				continue
@@ -171,16 +173,16 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 			var running sync.WaitGroup
 			var errs [2]error
 			for _, side := range sides {
-				fmt.Fprintf(os.Stderr, "round %d of %d: %s, %s\n", round+1, o.rounds, s.name, side.name)
+				fmt.Fprintf(os.Stderr, "round %d of %d: %s, %s\n", round+1, o.roundCount, s.name, side.name)
 				running.Go(func() {
-					m, err := s.measure(ctx, side, o.length/time.Duration(o.rounds), int64(round))
+					m, err := s.measure(ctx, side, o.duration/time.Duration(o.roundCount), int64(round))
 					if err != nil {
-						errs[side.index] = fmt.Errorf("%s, %s: %w", side.name, s.name, err)
+						errs[side.resultIndex] = fmt.Errorf("%s, %s: %w", side.name, s.name, err)
 						return
 					}
-					s.results[side.index] = append(s.results[side.index], m)
+					s.results[side.resultIndex] = append(s.results[side.resultIndex], m)
 				})
-				if !o.together {
+				if !o.loadBothAtOnce {
 					running.Wait()
 				}
 			}
@@ -195,11 +197,11 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 
 // describeSetup returns what is required to compare the table with another one.
 func describeSetup(ctx context.Context, o options) (string, error) {
-	other := "The baseline is " + o.baseline
-	if o.baseline == "" {
-		version, err := exec.CommandContext(ctx, o.etcd, "--version").Output()
+	other := "The baseline is " + o.baselinePath
+	if o.baselinePath == "" {
+		version, err := exec.CommandContext(ctx, o.etcdPath, "--version").Output()
 		if err != nil {
-			return "", fmt.Errorf("%s --version: %w", o.etcd, err)
+			return "", fmt.Errorf("%s --version: %w", o.etcdPath, err)
 		}
 		etcd, _, _ := strings.Cut(strings.TrimPrefix(string(version), "etcd Version: "), "\n")
 		other = "epaxos uses mutual TLS, etcd " + etcd + " has no TLS"

@@ -52,13 +52,13 @@ func (p *processes) stop() {
 
 // usage contains the resources that all members of a cluster have used since they were started.
 type usage struct {
-	cpu     float64
-	memory  float64 // resident bytes at this moment
-	written float64 // bytes that anybody has written to the disk
+	cpuSeconds    float64
+	residentBytes float64 // resident bytes at this moment
+	writtenBytes  float64 // bytes that anybody has written to the disk
 }
 
 func (u usage) since(before usage) usage {
-	return usage{u.cpu - before.cpu, u.memory, u.written - before.written}
+	return usage{u.cpuSeconds - before.cpuSeconds, u.residentBytes, u.writtenBytes - before.writtenBytes}
 }
 
 // usage reads /proc, which is only available on Linux.
@@ -75,17 +75,16 @@ func (c *cluster) usage() (usage, error) {
 			return sum, fmt.Errorf("/proc/%d/stat has only %d fields", pid, len(fields))
 		}
 		const ticks = 100 // per second, for each architecture
-		sum.cpu += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
-		sum.memory += parseNumber(readField(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
+		sum.cpuSeconds += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
+		sum.residentBytes += parseNumber(readField(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
 	}
-	sum.written = diskWrites(c.dir)
+	sum.writtenBytes = diskBytesWritten(c.dir)
 	return sum, nil
 }
 
-// diskWrites returns the number of bytes that the disk of a directory has written since the machine was started. We
-// can't use write_bytes in /proc/PID/io: since Linux 6.16, a small write to ext4 may count there as hundreds of
-// KiB.
-func diskWrites(dir string) float64 {
+// diskBytesWritten returns the number of bytes that the disk of a directory has written since the machine was started.
+// We can't use write_bytes in /proc/PID/io: since Linux 6.16, a small write to ext4 may count there as hundreds of KiB.
+func diskBytesWritten(dir string) float64 {
 	var stat unix.Stat_t
 	if err := unix.Stat(dir, &stat); err != nil {
 		return math.NaN()

@@ -17,17 +17,17 @@ var columns = []struct {
 	{"per second", func(m measurement) float64 { return m.operations() / m.seconds }},
 	{"p50 ms", func(m measurement) float64 { return m.orNaN(m.latency.P50) }},
 	{"p99 ms", func(m measurement) float64 { return m.orNaN(m.latency.P99) }},
-	{"CPU s per 1,000", func(m measurement) float64 { return m.used.cpu / m.operations() * 1000 }},
-	{"% of a core", func(m measurement) float64 { return m.used.cpu / m.seconds / m.members * 100 }},
-	{"memory MiB", func(m measurement) float64 { return m.used.memory / m.members / (1 << 20) }},
-	{"KiB written", func(m measurement) float64 { return m.used.written / m.members / m.operations() / 1024 }},
+	{"CPU s per 1,000", func(m measurement) float64 { return m.usage.cpuSeconds / m.operations() * 1000 }},
+	{"% of a core", func(m measurement) float64 { return m.usage.cpuSeconds / m.seconds / m.memberCount * 100 }},
+	{"memory MiB", func(m measurement) float64 { return m.usage.residentBytes / m.memberCount / (1 << 20) }},
+	{"KiB written", func(m measurement) float64 { return m.usage.writtenBytes / m.memberCount / m.operations() / 1024 }},
 }
 
-func (m measurement) operations() float64 { return m.orNaN(float64(m.count)) }
+func (m measurement) operations() float64 { return m.orNaN(float64(m.succeededCount)) }
 
 // orNaN returns value, or NaN if no operation succeeded.
 func (m measurement) orNaN(value float64) float64 {
-	if m.count == 0 {
+	if m.succeededCount == 0 {
 		return math.NaN()
 	}
 	return value
@@ -48,15 +48,15 @@ func printTable(to io.Writer, scenarios []*scenario, other string) {
 		for _, column := range columns {
 			ours, theirs := median(s.results[0], column.of), median(s.results[1], column.of)
 			for i, value := range []float64{ours, theirs, ours / theirs} {
-				lines[i] = append(lines[i], format(value))
+				lines[i] = append(lines[i], formatNumber(value))
 			}
 		}
 		rows = append(rows, lines...)
 		for i, side := range s.results {
 			for _, m := range side {
-				if m.failed > 0 {
+				if m.failedCount > 0 {
 					failures = append(failures, fmt.Sprintf("%s, %s: %d operations failed; the first one: %s",
-						lines[i][1], s.name, m.failed, m.failure))
+						lines[i][1], s.name, m.failedCount, m.firstFailure))
 				}
 			}
 		}
@@ -98,8 +98,8 @@ func median(side []measurement, of func(measurement) float64) float64 {
 	return (values[(n-1)/2] + values[n/2]) / 2
 }
 
-// format shows three digits.
-func format(value float64) string {
+// formatNumber shows three digits.
+func formatNumber(value float64) string {
 	switch {
 	case math.IsNaN(value) || math.IsInf(value, 0):
 		return "-"

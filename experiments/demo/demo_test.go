@@ -23,8 +23,8 @@ import (
 
 func defaultOptions() Options {
 	return Options{
-		Replicas: ReplicasDefault, Duration: DurationDefault, Clients: ClientsDefault,
-		Writes: WritesDefault, RTT: RTTDefault, Seed: 1, Out: io.Discard,
+		ReplicaCount: ReplicasDefault, Duration: DurationDefault, ClientsPerRegion: ClientsDefault,
+		WritePercent: WritePercentDefault, RTTProfile: RTTDefault, Seed: 1, Out: io.Discard,
 	}
 }
 
@@ -54,19 +54,19 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		change func(o *Options)
 		why    string
 	}{
-		{"four replicas", func(o *Options) { o.Replicas = 4 }, "use 3, 5 or 7"},
+		{"four replicas", func(o *Options) { o.ReplicaCount = 4 }, "use 3, 5 or 7"},
 		{"no time", func(o *Options) { o.Duration = 0 }, "duration 0s"},
-		{"no clients", func(o *Options) { o.Clients = 0 }, "0 clients"},
-		{"crowd", func(o *Options) { o.Clients = clientsMax + 1 }, "between 1 and 1000"},
-		{"conflict", func(o *Options) { o.Conflict = 101 }, "conflict 101: need a percentage"},
-		{"writes", func(o *Options) { o.Writes = -1 }, "writes -1: need a percentage"},
+		{"no clients", func(o *Options) { o.ClientsPerRegion = 0 }, "0 clients"},
+		{"crowd", func(o *Options) { o.ClientsPerRegion = clientsMax + 1 }, "between 1 and 1000"},
+		{"conflict", func(o *Options) { o.ConflictPercent = 101 }, "conflict 101: need a percentage"},
+		{"writes", func(o *Options) { o.WritePercent = -1 }, "writes -1: need a percentage"},
 		{
 			"kill of an unknown replica", func(o *Options) { o.Kill = &Kill{Replica: 6} },
 			"kill 6@0s: there are replicas 1 to 5",
 		},
 		{"kill after the end", func(o *Options) { o.Kill = &Kill{1, o.Duration} }, "over after 15s"},
-		{"no such table", func(o *Options) { o.RTT = "wan4" }, "wan3, wan5, wan7, none, or a file"},
-		{"small table", func(o *Options) { o.RTT = writeProfile(t, 3, 1) }, "take 5 sites"},
+		{"no such table", func(o *Options) { o.RTTProfile = "wan4" }, "wan3, wan5, wan7, none, or a file"},
+		{"small table", func(o *Options) { o.RTTProfile = writeProfile(t, 3, 1) }, "take 5 sites"},
 	} {
 		o := defaultOptions()
 		c.change(&o)
@@ -101,7 +101,7 @@ func TestProfileTakesSitesFromOneTable(t *testing.T) {
 		{"wan5", 3, "VA CA OR"}, {"wan5", 5, "VA CA OR JP EU"}, {"wan5", 7, "VA CA OR JP EU SP SG"},
 		{"wan3", 3, "VA CA OR"}, {"wan7", 7, "VA CA OR JP EU SP SG"}, {writeProfile(t, 7, 1), 5, "A B C D E"},
 	} {
-		o := Options{RTT: c.rtt, Replicas: c.replicas}
+		o := Options{RTTProfile: c.rtt, ReplicaCount: c.replicas}
 		p, err := o.profile()
 		if err != nil || strings.Join(p.Sites, " ") != c.sites || p.Name != c.rtt {
 			t.Errorf("%s, %d replicas: %+v, %v", c.rtt, c.replicas, p, err)
@@ -123,17 +123,17 @@ func TestClientsAreNextToTheirReplica(t *testing.T) {
 // sampleReport returns a report with a killed replica and an undecided check.
 func sampleReport() *Report {
 	r := &Report{
-		Replicas: 3, Throughput: 35, CPUMicrosPerOp: 12.25, Linearizable: new(true), SuspicionMS: 1000,
-		Settings: Settings{RTT: "wan3", DurationMS: 2000, Clients: 10, Writes: 50, Kill: "2@1s", Verify: true, Seed: 1},
+		ReplicaCount: 3, Throughput: 35, CPUMicrosPerOp: 12.25, Linearizable: new(true), SuspectTimeoutMS: 1000,
+		Settings: Settings{RTTProfile: "wan3", DurationMS: 2000, ClientsPerRegion: 10, WritePercent: 50, Kill: "2@1s", Verify: true, Seed: 1},
 		Version:  "v1",
 	}
-	r.add(Region{
-		Name: "VA", Replica: 1, Ops: 50, P50MS: 60.125, P99MS: 80, FastPath: new(0.875), NearestQuorumRTTMS: new(59.9),
+	r.addRegion(Region{
+		Name: "VA", Replica: 1, Ops: 50, P50MS: 60.125, P99MS: 80, FastPathShare: new(0.875), NearestQuorumRTTMS: new(59.9),
 		MaxGapMS: 61, MaxGapAtMS: 100,
 	})
-	r.add(Region{Name: "CA", Replica: 2, Killed: true, Ops: 5, Errors: 4, MaxGapMS: 1500, MaxGapAtMS: 1000})
-	r.add(Region{
-		Name: "OR", Replica: 3, Ops: 15, P50MS: 21.1, FastPath: new(1.0), NearestQuorumRTTMS: new(21.1), MaxGapMS: 30,
+	r.addRegion(Region{Name: "CA", Replica: 2, Killed: true, Ops: 5, Errors: 4, MaxGapMS: 1500, MaxGapAtMS: 1000})
+	r.addRegion(Region{
+		Name: "OR", Replica: 3, Ops: 15, P50MS: 21.1, FastPathShare: new(1.0), NearestQuorumRTTMS: new(21.1), MaxGapMS: 30,
 	})
 	return r
 }
@@ -225,7 +225,7 @@ func runDemo(t *testing.T, o Options) *Report {
 	t.Setenv("TMPDIR", dir)
 	var out bytes.Buffer
 	o.Out = &out
-	o.JSON = filepath.Join(t.TempDir(), "report.json")
+	o.JSONPath = filepath.Join(t.TempDir(), "report.json")
 	report, err := Run(t.Context(), o)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -233,7 +233,7 @@ func runDemo(t *testing.T, o Options) *Report {
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
 		t.Errorf("left behind: %v, %v", entries, err)
 	}
-	if _, err := os.Stat(o.JSON); err != nil {
+	if _, err := os.Stat(o.JSONPath); err != nil {
 		t.Error(err)
 	}
 	if !strings.Contains(out.String(), "region") {
@@ -244,7 +244,7 @@ func runDemo(t *testing.T, o Options) *Report {
 
 func TestRunWithoutEmulator(t *testing.T) {
 	o := defaultOptions()
-	o.Replicas, o.Duration, o.Clients, o.RTT, o.Verify, o.Conflict = 3, 500*time.Millisecond, 4, RTTNone, true, 20
+	o.ReplicaCount, o.Duration, o.ClientsPerRegion, o.RTTProfile, o.Verify, o.ConflictPercent = 3, 500*time.Millisecond, 4, RTTNone, true, 20
 	report := runDemo(t, o)
 	if *report.Linearizable != true || *report.StateEqual != true || report.HistoryOps < report.TotalOps {
 		t.Errorf("%+v", report)
@@ -260,7 +260,7 @@ func TestRunWithoutEmulator(t *testing.T) {
 func TestRunWithKill(t *testing.T) {
 	longtest.Only(t, "waits for a suspicion")
 	o := defaultOptions()
-	o.Replicas, o.Duration, o.Clients, o.RTT, o.Verify, o.Conflict = 3, 3*time.Second, 4, writeProfile(t, 3, 20), true, 30
+	o.ReplicaCount, o.Duration, o.ClientsPerRegion, o.RTTProfile, o.Verify, o.ConflictPercent = 3, 3*time.Second, 4, writeProfile(t, 3, 20), true, 30
 	o.Kill = &Kill{Replica: 2, At: 200 * time.Millisecond}
 	report := runDemo(t, o)
 	for i, row := range report.Regions {
@@ -273,13 +273,13 @@ func TestRunWithKill(t *testing.T) {
 // TestFailedRunWritesReport checks that a failed run still writes a report.
 func TestFailedRunWritesReport(t *testing.T) {
 	o := defaultOptions()
-	o.JSON = filepath.Join(t.TempDir(), "report.json")
+	o.JSONPath = filepath.Join(t.TempDir(), "report.json")
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
 	report, err := Run(t.Context(), o)
 	if err == nil || report == nil || report.Error == "" {
 		t.Fatalf("%+v, %v", report, err)
 	}
-	if _, err := os.Stat(o.JSON); err != nil {
+	if _, err := os.Stat(o.JSONPath); err != nil {
 		t.Error(err)
 	}
 }

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	ReplicasDefault = 5
-	DurationDefault = 15 * time.Second
-	ClientsDefault  = 10
-	WritesDefault   = 50
-	RTTDefault      = "wan5"
+	ReplicasDefault     = 5
+	DurationDefault     = 15 * time.Second
+	ClientsDefault      = 10
+	WritePercentDefault = 50
+	RTTDefault          = "wan5"
 
 	// RTTNone disables the network emulator.
 	RTTNone = "none"
@@ -30,20 +30,20 @@ const (
 
 // Options configures a run.
 type Options struct {
-	Replicas int           // 3, 5 or 7
-	Duration time.Duration // length of the measured window
-	Clients  int           // clients per region
-	Conflict float64       // percentage of operations that use one key shared by all regions
-	Writes   float64       // percentage of puts; the other operations are gets
-	RTT      string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
-	Kill     *Kill         // the replica to crash, or nil
-	Verify   bool          // check that the history is linearizable and that all replicas have the same state
-	Keep     bool          // keep the cluster running after the report, until the context ends
-	JSON     string        // file for the report, if not empty
-	Trace    string        // file for all messages and records of the replicas, if not empty
-	Seed     uint64        // seed for the operations and the emulated network
-	Version  string        // version of the program; part of the report
-	Out      io.Writer     // receives progress and tables
+	ReplicaCount     int           // 3, 5 or 7
+	Duration         time.Duration // length of the measured window
+	ClientsPerRegion int           // clients per region
+	ConflictPercent  float64       // percentage of operations that use one key shared by all regions
+	WritePercent     float64       // percentage of puts; the other operations are gets
+	RTTProfile       string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
+	Kill             *Kill         // the replica to crash, or nil
+	Verify           bool          // check that the history is linearizable and that all replicas have the same state
+	KeepRunning      bool          // keep the cluster running after the report, until the context ends
+	JSONPath         string        // file for the report, if not empty
+	TracePath        string        // file for all messages and records of the replicas, if not empty
+	Seed             uint64        // seed for the operations and the emulated network
+	Version          string        // version of the program; part of the report
+	Out              io.Writer     // receives progress and tables
 }
 
 // Kill specifies which replica crashes, and when.
@@ -76,18 +76,18 @@ func ParseKill(text string) (Kill, error) {
 // Validate returns an error if the options are invalid.
 func (o *Options) Validate() error {
 	switch {
-	case !slices.Contains([]int{3, 5, 7}, o.Replicas):
-		return fmt.Errorf("%d replicas: use 3, 5 or 7", o.Replicas)
+	case !slices.Contains([]int{3, 5, 7}, o.ReplicaCount):
+		return fmt.Errorf("%d replicas: use 3, 5 or 7", o.ReplicaCount)
 	case o.Duration < 100*time.Millisecond || o.Duration > durationMax:
 		return fmt.Errorf("duration %v: must be between 100ms and %v", o.Duration, durationMax)
-	case o.Clients < 1 || o.Clients > clientsMax:
-		return fmt.Errorf("%d clients per region: must be between 1 and %d", o.Clients, clientsMax)
-	case !isPercentage(o.Conflict):
-		return fmt.Errorf("conflict %v: need a percentage, 0 to 100", o.Conflict)
-	case !isPercentage(o.Writes):
-		return fmt.Errorf("writes %v: need a percentage, 0 to 100", o.Writes)
-	case o.Kill != nil && int(o.Kill.Replica) > o.Replicas:
-		return fmt.Errorf("kill %v: there are replicas 1 to %d", o.Kill, o.Replicas)
+	case o.ClientsPerRegion < 1 || o.ClientsPerRegion > clientsMax:
+		return fmt.Errorf("%d clients per region: must be between 1 and %d", o.ClientsPerRegion, clientsMax)
+	case !isPercentage(o.ConflictPercent):
+		return fmt.Errorf("conflict %v: need a percentage, 0 to 100", o.ConflictPercent)
+	case !isPercentage(o.WritePercent):
+		return fmt.Errorf("writes %v: need a percentage, 0 to 100", o.WritePercent)
+	case o.Kill != nil && int(o.Kill.Replica) > o.ReplicaCount:
+		return fmt.Errorf("kill %v: there are replicas 1 to %d", o.Kill, o.ReplicaCount)
 	case o.Kill != nil && o.Kill.At >= o.Duration:
 		return fmt.Errorf("kill %v: the run is over after %v", o.Kill, o.Duration)
 	}
@@ -102,24 +102,24 @@ func (o *Options) profile() (*wan.Profile, error) {
 	var p wan.Profile
 	var err error
 	switch {
-	case o.RTT == RTTNone:
+	case o.RTTProfile == RTTNone:
 		return nil, nil
-	case slices.Contains(wan.Names(), o.RTT):
+	case slices.Contains(wan.Names(), o.RTTProfile):
 		// All named tables begin with the same sites.
 		p, err = wan.Named("wan7")
 	default:
-		p, err = wan.Load(o.RTT)
+		p, err = wan.Load(o.RTTProfile)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("round trips %q: there is no such file: use %s, %s, or a file with a table",
-				o.RTT, strings.Join(wan.Names(), ", "), RTTNone)
+				o.RTTProfile, strings.Join(wan.Names(), ", "), RTTNone)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	if p, err = p.Take(o.Replicas); err != nil {
+	if p, err = p.FirstSites(o.ReplicaCount); err != nil {
 		return nil, err
 	}
-	p.Name = o.RTT
+	p.Name = o.RTTProfile
 	return &p, nil
 }

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// Report is the result of a run. It is also written to Options.JSON.
+// Report is the result of a run. It is also written to Options.JSONPath.
 type Report struct {
-	Replicas int      `json:"replicas"`
-	Regions  []Region `json:"regions"` // one entry per site of the profile
+	ReplicaCount int      `json:"replicas"`
+	Regions      []Region `json:"regions"` // one entry per site of the profile
 
 	TotalOps   int     `json:"total_ops"`
 	Throughput float64 `json:"throughput"` // operations that started in the window, per second
@@ -26,13 +26,13 @@ type Report struct {
 	Linearizable *bool `json:"linearizable"`
 	StateEqual   *bool `json:"state_equal"`
 
-	Settings    Settings `json:"settings"`
-	SuspicionMS float64  `json:"suspicion_ms"` // how long a replica can be silent before it is suspected
-	HistoryOps  int      `json:"history_ops"`  // checked operations and keys
-	HistoryKeys int      `json:"history_keys"`
-	Version     string   `json:"version"`
-	Problems    []string `json:"problems,omitempty"` // each problem is a full sentence
-	Error       string   `json:"error,omitempty"`    // why the run failed
+	Settings         Settings `json:"settings"`
+	SuspectTimeoutMS float64  `json:"suspicion_ms"` // how long a replica can be silent before it is suspected
+	HistoryOps       int      `json:"history_ops"`  // checked operations and keys
+	HistoryKeys      int      `json:"history_keys"`
+	Version          string   `json:"version"`
+	Problems         []string `json:"problems,omitempty"` // each problem is a full sentence
+	Error            string   `json:"error,omitempty"`    // why the run failed
 }
 
 // Region contains the measurements of one region's clients and replica. It includes all operations that were started
@@ -44,8 +44,8 @@ type Region struct {
 	Ops     int     `json:"ops"` // successful operations
 	P50MS   float64 `json:"p50_ms"`
 	P99MS   float64 `json:"p99_ms"`
-	// FastPath is the share of puts that were committed on the fast path, or null if there were none.
-	FastPath           *float64 `json:"fast_path"`
+	// FastPathShare is the share of puts that were committed on the fast path, or null if there were none.
+	FastPathShare      *float64 `json:"fast_path"`
 	NearestQuorumRTTMS *float64 `json:"nearest_quorum_rtt_ms"` // null without a profile
 	Errors             int      `json:"errors"`                // operations without a definite result
 	MaxGapMS           float64  `json:"max_gap_ms"`            // longest time in the window without a successful operation
@@ -54,24 +54,24 @@ type Region struct {
 
 // Settings contains the options of a run.
 type Settings struct {
-	RTT        string  `json:"rtt"`
-	DurationMS float64 `json:"duration_ms"`
-	Clients    int     `json:"clients"` // clients per region
-	Conflict   float64 `json:"conflict"`
-	Writes     float64 `json:"writes"`
-	Kill       string  `json:"kill,omitempty"`
-	Verify     bool    `json:"verify"`
-	Seed       uint64  `json:"seed"`
+	RTTProfile       string  `json:"rtt"`
+	DurationMS       float64 `json:"duration_ms"`
+	ClientsPerRegion int     `json:"clients"` // clients per region
+	ConflictPercent  float64 `json:"conflict"`
+	WritePercent     float64 `json:"writes"`
+	Kill             string  `json:"kill,omitempty"`
+	Verify           bool    `json:"verify"`
+	Seed             uint64  `json:"seed"`
 }
 
 // report returns the measurements so far.
 func (r *run) report() *Report {
 	o := &r.options
 	report := &Report{
-		Replicas: o.Replicas, Version: o.Version, Regions: []Region{},
+		ReplicaCount: o.ReplicaCount, Version: o.Version, Regions: []Region{},
 		Settings: Settings{
-			RTT: o.RTT, DurationMS: millis(o.Duration), Clients: o.Clients,
-			Conflict: o.Conflict, Writes: o.Writes, Verify: o.Verify, Seed: o.Seed,
+			RTTProfile: o.RTTProfile, DurationMS: millis(o.Duration), ClientsPerRegion: o.ClientsPerRegion,
+			ConflictPercent: o.ConflictPercent, WritePercent: o.WritePercent, Verify: o.Verify, Seed: o.Seed,
 		},
 	}
 	if o.Kill != nil {
@@ -80,19 +80,19 @@ func (r *run) report() *Report {
 	if r.cluster == nil {
 		return report
 	}
-	report.SuspicionMS = millis(r.cluster.SuspectTimeout)
-	for i := range o.Replicas {
-		report.add(r.region(i))
+	report.SuspectTimeoutMS = millis(r.cluster.SuspectTimeout)
+	for i := range o.ReplicaCount {
+		report.addRegion(r.regionReport(i))
 	}
 	report.Throughput = float64(report.TotalOps) / o.Duration.Seconds()
 	if report.TotalOps > 0 {
-		report.CPUMicrosPerOp = float64(r.cpu) / float64(time.Microsecond) / float64(report.TotalOps)
+		report.CPUMicrosPerOp = float64(r.cpuTime) / float64(time.Microsecond) / float64(report.TotalOps)
 	}
 	return report
 }
 
-// region returns the measurements of one region. If the run failed before anything was measured, they are zero.
-func (r *run) region(i int) Region {
+// regionReport returns the measurements of one region. If the run failed before anything was measured, they are zero.
+func (r *run) regionReport(i int) Region {
 	kill := r.options.Kill
 	row := Region{
 		Name: r.cluster.Region(i), Replica: i + 1, Killed: kill != nil && int(kill.Replica) == i+1,
@@ -103,9 +103,9 @@ func (r *run) region(i int) Region {
 	p := &r.outcome.Regions[i]
 	latency := p.Summary()
 	row.Ops, row.Errors, row.P50MS, row.P99MS = p.Answered, p.Errors(), latency.P50, latency.P99
-	row.MaxGapMS, row.MaxGapAtMS = millis(p.Gap), millis(p.GapAt)
+	row.MaxGapMS, row.MaxGapAtMS = millis(p.LongestGap), millis(p.LongestGapAt)
 	if p.Commands > 0 {
-		row.FastPath = new(float64(p.Fast) / float64(p.Commands))
+		row.FastPathShare = new(float64(p.FastCommands) / float64(p.Commands))
 	}
 	if r.cluster.Profile != nil {
 		quorum := r.cluster.Replicas[i].Status().FastQuorum
@@ -116,8 +116,8 @@ func (r *run) region(i int) Region {
 	return row
 }
 
-// add adds a region to the report and its totals.
-func (r *Report) add(row Region) {
+// addRegion adds a region to the report and its totals.
+func (r *Report) addRegion(row Region) {
 	r.Regions = append(r.Regions, row)
 	r.TotalOps += row.Ops
 	if !row.Killed {

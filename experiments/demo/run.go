@@ -39,46 +39,46 @@ var ErrFailed = errors.New("the demonstration failed")
 // run is the state of a run.
 type run struct {
 	options      Options
-	origin       time.Time
+	startedAt    time.Time
 	tracer       *tracer // nil without a trace
 	cluster      *loopback.Cluster
 	clients      []*clients.Client // one client per region
 	recorder     *history.Recorder // nil without verification
 	pageListener net.Listener      // serves the live page
 	outcome      *bench.Outcome    // nil until the load has ended
-	cpu          time.Duration     // processor time since the end of the warm-up
+	cpuTime      time.Duration     // processor time since the end of the warm-up
 }
 
-// Run runs a cluster. Progress and tables are written to Options.Out and the report to Options.JSON. The report is
+// Run runs a cluster. Progress and tables are written to Options.Out and the report to Options.JSONPath. The report is
 // also returned. If the error is ErrFailed, the report is complete. With other errors, it contains the measurements
 // so far. If the options are invalid, the report is nil.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	r := &run{options: o, origin: time.Now()}
+	r := &run{options: o, startedAt: time.Now()}
 	if o.Verify {
 		r.recorder = &history.Recorder{}
 	}
-	report, err := r.run(ctx)
+	report, err := r.runPhases(ctx)
 	if err != nil {
 		report.Error = err.Error()
 	}
-	if o.JSON != "" {
-		err = errors.Join(err, report.write(o.JSON))
+	if o.JSONPath != "" {
+		err = errors.Join(err, report.write(o.JSONPath))
 	}
-	if o.Keep && r.cluster != nil && ctx.Err() == nil {
+	if o.KeepRunning && r.cluster != nil && ctx.Err() == nil {
 		r.keepRunning(ctx)
 	}
 	return report, errors.Join(err, r.close())
 }
 
-func (r *run) clock() time.Duration { return time.Since(r.origin) }
+func (r *run) elapsed() time.Duration { return time.Since(r.startedAt) }
 
 func (r *run) printf(format string, args ...any) { fmt.Fprintf(r.options.Out, format, args...) }
 
-// run executes all phases. It always returns a report.
-func (r *run) run(ctx context.Context) (*Report, error) {
+// runPhases executes all phases. It always returns a report.
+func (r *run) runPhases(ctx context.Context) (*Report, error) {
 	err := r.start(ctx)
 	if err == nil {
 		err = r.measure(ctx)
@@ -101,13 +101,13 @@ func (r *run) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if o.Trace != "" {
-		if r.tracer, err = newTracer(o.Trace, r.clock); err != nil {
+	if o.TracePath != "" {
+		if r.tracer, err = newTracer(o.TracePath, r.elapsed); err != nil {
 			return err
 		}
 	}
 	r.cluster, err = loopback.New(loopback.Options{
-		Replicas: o.Replicas, Profile: profile, Seed: o.Seed,
+		ReplicaCount: o.ReplicaCount, Profile: profile, Seed: o.Seed,
 		Configure: func(c *server.Config) {
 			if r.tracer != nil {
 				c.Trace = r.tracer.writeLine
@@ -121,9 +121,9 @@ func (r *run) start(ctx context.Context) error {
 		return err
 	}
 	r.printIntro()
-	regions := []int{0, 1, 2, 3, 4, 5, 6}[:o.Replicas]
+	regions := []int{0, 1, 2, 3, 4, 5, 6}[:o.ReplicaCount]
 	r.clients, err = r.cluster.DialAll(ctx, regions,
-		clients.WithTimeout(operationTimeout), clients.WithInFlight(max(o.Clients, 16)))
+		clients.WithTimeout(operationTimeout), clients.WithInFlight(max(o.ClientsPerRegion, 16)))
 	return err
 }
 
@@ -150,9 +150,9 @@ func (r *run) printIntro() {
 	if r.cluster.Profile != nil {
 		network = fmt.Sprintf("round trips of %s", r.cluster.Profile.Name)
 	}
-	r.printf("%d replicas and %d clients for each; %s\n", r.options.Replicas, r.options.Clients, network)
+	r.printf("%d replicas and %d clients for each; %s\n", r.options.ReplicaCount, r.options.ClientsPerRegion, network)
 	r.printf("%v %% puts, %v %% of the operations on one shared key; seed %d\n",
-		r.options.Writes, r.options.Conflict, r.options.Seed)
+		r.options.WritePercent, r.options.ConflictPercent, r.options.Seed)
 	r.printf("watch it at http://%s\n", r.pageListener.Addr())
 }
 
@@ -173,7 +173,7 @@ func (r *run) measure(ctx context.Context) error {
 	var before atomic.Int64
 	time.AfterFunc(warmUp, func() { before.Store(int64(loopback.CPUTime())) })
 	r.outcome = bench.Run(ctx, r.benchConfig(ctx))
-	r.cpu = loopback.CPUTime() - time.Duration(before.Load())
+	r.cpuTime = loopback.CPUTime() - time.Duration(before.Load())
 	killing.Wait()
 	if ctx.Err() != nil {
 		return fmt.Errorf("interrupted: %w", ctx.Err())
@@ -183,9 +183,10 @@ func (r *run) measure(ctx context.Context) error {
 
 func (r *run) benchConfig(ctx context.Context) bench.Config {
 	o := &r.options
-	load := workload.Load{Clients: o.Clients}
+	load := workload.Load{ClientCount: o.ClientsPerRegion}
 	spec := &workload.Spec{
-		Load: load, Conflict: o.Conflict, Writes: o.Writes, ValueBytes: valueBytes, OwnKeys: keysPerClient * o.Clients,
+		Load: load, ConflictPercent: o.ConflictPercent, WritePercent: o.WritePercent,
+		ValueBytes: valueBytes, OwnKeyCount: keysPerClient * o.ClientsPerRegion,
 	}
 	config := bench.Config{
 		Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.printProgress,
@@ -200,7 +201,7 @@ func (r *run) benchConfig(ctx context.Context) bench.Config {
 		}
 		config.Regions = append(config.Regions, bench.Region{
 			Name: r.cluster.Region(i), Targets: []bench.Target{target},
-			Source: workload.NewSource(spec, i, workload.Streams{Arrivals: stream(1), Keys: stream(2)}),
+			Source: workload.NewSource(spec, i, workload.RandomStreams{Arrivals: stream(1), Keys: stream(2)}),
 		})
 	}
 	return config
@@ -219,7 +220,7 @@ func (r *run) keepRunning(ctx context.Context) {
 	for i, addr := range r.cluster.Layout.Addrs {
 		r.printf("  %-4s %s\n", r.cluster.Region(i), addr)
 	}
-	r.printf("for example:\n  epaxos put colour blue --profile %s\n", r.cluster.Layout.Profile)
+	r.printf("for example:\n  epaxos put colour blue --profile %s\n", r.cluster.Layout.ProfilePath)
 	<-ctx.Done()
 }
 

@@ -20,7 +20,7 @@ func (r *Report) print(out io.Writer) {
 		}
 		fmt.Fprintf(table, "%s\t%s\t%d\t%.1f\t%.1f\t%s\t%s\t%d\t%.1f\t%.1f\t\n",
 			row.Name, replica, row.Ops, row.P50MS, row.P99MS,
-			formatOptional(row.FastPath, 100, "%.1f %%"), formatOptional(row.NearestQuorumRTTMS, 1, "%.1f"),
+			formatOptional(row.FastPathShare, 100, "%.1f %%"), formatOptional(row.NearestQuorumRTTMS, 1, "%.1f"),
 			row.Errors, row.MaxGapMS, row.MaxGapAtMS/1000)
 	}
 	table.Flush() // the terminal may be closed
@@ -30,7 +30,7 @@ func (r *Report) print(out io.Writer) {
 		formatCheck(r.Linearizable, r.Settings.Verify), formatCheck(r.StateEqual, r.Settings.Verify))
 	if r.Settings.Kill != "" {
 		fmt.Fprintf(out, "kill %s: replicas are suspected after %.0f ms; the longest gap in other regions was %.1f ms\n",
-			r.Settings.Kill, r.SuspicionMS, r.MaxGapMS)
+			r.Settings.Kill, r.SuspectTimeoutMS, r.MaxGapMS)
 	}
 }
 

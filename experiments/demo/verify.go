@@ -21,10 +21,10 @@ type recordingTarget struct {
 }
 
 func (t *recordingTarget) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
-	o := history.Operation{Client: t.region, Op: *op, Call: t.run.clock()}
+	o := history.Operation{Client: t.region, Op: *op, Call: t.run.elapsed()}
 	t.target.Start(ctx, op, func(a bench.Answer) {
-		o.Return, o.Outcome, o.Result = t.run.clock(), wire.Outcome(a.Outcome), a.Result
-		if a.Cause != "" && a.Outcome == clients.Applied {
+		o.Return, o.Outcome, o.Result = t.run.elapsed(), wire.Outcome(a.Outcome), a.Result
+		if a.FailureCause != "" && a.Outcome == clients.Applied {
 			o.Outcome = wire.OutcomeUnknown // it was applied, but its result was lost
 		}
 		t.run.recorder.Add(o)
@@ -47,15 +47,15 @@ func (r *run) verify(ctx context.Context, report *Report) {
 		report.addProblem("the history cannot be checked: %v", err)
 		return
 	}
-	report.HistoryOps, report.HistoryKeys = found.Operations, found.Keys
+	report.HistoryOps, report.HistoryKeys = found.OperationCount, found.KeyCount
 	switch found.Verdict {
 	case history.Linearizable:
 		report.Linearizable = new(true)
 	case history.Illegal:
 		report.Linearizable = new(false)
-		report.addProblem("the history of key %q is not linearizable: %s", found.Key, found.Detail)
+		report.addProblem("the history of key %q is not linearizable: %s", found.FailedKey, found.Detail)
 	case history.Undecided:
-		report.addProblem("the history of key %q could not be checked in %v", found.Key, verifyTimeout)
+		report.addProblem("the history of key %q could not be checked in %v", found.FailedKey, verifyTimeout)
 	}
 }
 

@@ -32,10 +32,10 @@ type run struct {
 	clients []*clients.Client // one client per region; nil for regions without load
 	probes  []*probe          // one probe per replica
 
-	mu      sync.Mutex // guards the fields below, and the meter
-	meter   *measure.Meter
-	origin  time.Time // start of the meter's clock; constant while there is load
-	regions []*region // nil before the load starts, and for sites without clients
+	mu        sync.Mutex // guards the fields below, and the meter
+	meter     *measure.Meter
+	startedAt time.Time // start of the meter's clock; constant while there is load
+	regions   []*region // nil before the load starts, and for sites without clients
 }
 
 // Run executes a point. In real time, it takes the warm-up, the measured time and at most measure.DrainTimeout. Other
@@ -78,11 +78,11 @@ func (r *run) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	p := r.point
-	n := p.Replicas
+	n := p.ReplicaCount
 	for column := range n {
 		r.probes = append(r.probes, &probe{run: r, column: column})
 	}
-	options := loopback.Options{Replicas: n, Profile: &p.Profile, Seed: p.StreamSeed(), Configure: r.configureReplica}
+	options := loopback.Options{ReplicaCount: n, Profile: &p.Profile, Seed: p.StreamSeed(), Configure: r.configureReplica}
 	if p.Protocol.Family == "epaxos" {
 		options.F, options.E = &p.Protocol.F, &p.Protocol.E
 	}
@@ -99,7 +99,7 @@ func (r *run) start(ctx context.Context) error {
 	if p.Protocol.Family != "epaxos" { // only homes need sessions
 		dial = append(dial, clients.WithoutSession())
 	}
-	if p.Protocol.Family != "epaxos" || p.Fault.Slow == 0 {
+	if p.Protocol.Family != "epaxos" || p.Fault.SlowReplica == 0 {
 		// Clients must not switch to another replica, because we want to measure replicas, and not failover in clients.
 		dial = append(dial, clients.WithPolicy(clients.Policy{
 			Margin: time.Hour, SuspectAfter: time.Hour, StallAfter: time.Hour, HedgeAfter: time.Hour,
@@ -114,16 +114,16 @@ func (r *run) configureReplica(c *server.Config) {
 	r.point.Tuning.Apply(&c.Limits, &c.Timing.Core)
 	c.ClientRequests = inFlightMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
-	adapt(c, r.probes[c.Replica-1].adapt(c.Limits, c.Timing.Core))
+	adapt(c, r.probes[c.Replica-1].configAdapter(c.Limits, c.Timing.Core))
 }
 
 // configureLinks sets the jitter and loss of the links between replicas.
 func (r *run) configureLinks() error {
 	e := &r.point.Emulation
-	for a := range r.point.Replicas {
+	for a := range r.point.ReplicaCount {
 		for b := range a {
 			oneWay := float64(r.point.Profile.OneWay(a, b))
-			link := wan.Link{Loss: e.Loss / 100, Jitter: time.Duration(e.Jitter / 100 * oneWay)}
+			link := wan.Link{Loss: e.LossPercent / 100, Jitter: time.Duration(e.JitterPercent / 100 * oneWay)}
 			if err := r.cluster.Emulator.SetLink(a, b, link); err != nil {
 				return err
 			}
@@ -133,7 +133,7 @@ func (r *run) configureLinks() error {
 }
 
 // now returns the time on the meter's clock.
-func (r *run) now() time.Duration { return time.Since(r.origin) }
+func (r *run) now() time.Duration { return time.Since(r.startedAt) }
 
 // measureCost waits until the measured time ends, and reads the counters at its start and end. If there is a crash in
 // the point, that site is stopped.
@@ -144,7 +144,7 @@ func (r *run) measureCost(ctx context.Context) (measure.Cost, error) {
 		return measure.Cost{}, err
 	}
 	before := r.usage(nil)
-	if p.Fault.Crash != 0 {
+	if p.Fault.CrashedReplica != 0 {
 		if err := r.sleepUntil(ctx, r.meter.CrashAt()); err != nil {
 			return measure.Cost{}, err
 		}
@@ -152,28 +152,28 @@ func (r *run) measureCost(ctx context.Context) (measure.Cost, error) {
 		if err := r.crashSite(); err != nil {
 			return measure.Cost{}, err
 		}
-		before.last = last
+		before.lastStatuses = last
 	}
 	if err := r.sleepUntil(ctx, end); err != nil {
 		return measure.Cost{}, err
 	}
-	after := r.usage(before.last)
+	after := r.usage(before.lastStatuses)
 	return measure.Cost{
-		Bytes: after.bytes - before.bytes, Syncs: after.groups - before.groups, CPU: after.cpu - before.cpu,
+		Bytes: after.bytes - before.bytes, Syncs: after.groupCount - before.groupCount, CPU: after.cpuTime - before.cpuTime,
 	}, nil
 }
 
 // resourceUsage contains the resources used since the start.
 type resourceUsage struct {
-	bytes, groups uint64
-	cpu           time.Duration
-	last          []server.Status // the last status of the replicas before the crash
+	bytes, groupCount uint64
+	cpuTime           time.Duration
+	lastStatuses      []server.Status // the last status of the replicas before the crash
 }
 
 func (r *run) usage(last []server.Status) resourceUsage {
-	s := resourceUsage{cpu: loopback.CPUTime()}
+	s := resourceUsage{cpuTime: loopback.CPUTime()}
 	for _, status := range r.statuses(last) {
-		s.groups += status.Groups
+		s.groupCount += status.Groups
 		for _, peer := range status.Peers {
 			s.bytes += peer.SentBytes
 		}
@@ -199,9 +199,9 @@ func (r *run) statuses(last []server.Status) []server.Status {
 
 // crashSite stops the replica and the clients of a site.
 func (r *run) crashSite() error {
-	column := r.point.Fault.Crash - 1
+	column := r.point.Fault.CrashedReplica - 1
 	if column < 0 {
-		column = r.point.Succession()[0]
+		column = r.point.LeaderOrder()[0]
 		for i, p := range r.probes {
 			if p.isLeader.Load() {
 				column = i

@@ -24,8 +24,8 @@ func shortPoint(t *testing.T, protocol string) measure.Point {
 	protocols, err := measure.ParseProtocols(protocol, 3)
 	require.NoError(t, err)
 	return measure.Point{
-		Experiment: "tiny", Protocol: protocols[0], Replicas: 3, Profile: wan.Uniform(3, 4), Seed: 1,
-		Workload: workload.Spec{Load: workload.Load{Clients: 2}, Conflict: 20, Keys: 100, Writes: 80, ValueBytes: 16},
+		Experiment: "tiny", Protocol: protocols[0], ReplicaCount: 3, Profile: wan.Uniform(3, 4), Seed: 1,
+		Workload: workload.Spec{Load: workload.Load{ClientCount: 2}, ConflictPercent: 20, SharedKeyCount: 100, WritePercent: 80, ValueBytes: 16},
 		Warmup:   300 * time.Millisecond, Duration: 700 * time.Millisecond,
 	}
 }
@@ -45,13 +45,13 @@ func TestEveryProtocolAnswersAllRequests(t *testing.T) {
 					len(r.Regions))
 			}
 			// A request must have been chosen before the client receives a response.
-			if r.Commit.P50 <= 0 || r.Commit.P50 > r.Execution.P50 || r.Commit.Max > r.Execution.Max {
-				t.Errorf("chosen %+v, answered %+v", r.Commit, r.Execution)
+			if r.CommitLatency.P50 <= 0 || r.CommitLatency.P50 > r.ExecLatency.P50 || r.CommitLatency.Max > r.ExecLatency.Max {
+				t.Errorf("chosen %+v, answered %+v", r.CommitLatency, r.ExecLatency)
 			}
-			if r.Messages <= 0 || r.Bytes <= 0 || r.Syncs <= 0 || r.CPU == nil || r.Wall == nil || *r.Wall <= 0 {
+			if r.MessagesPerCommand <= 0 || r.BytesPerCommand <= 0 || r.SyncsPerCommand <= 0 || r.CPUMicrosPerCommand == nil || r.WallS == nil || *r.WallS <= 0 {
 				t.Errorf("costs are missing: %+v", r)
 			}
-			if r.SyncMS != nil || r.CPUMicros != nil || r.SyncBytes != nil {
+			if r.SyncMS != nil || r.CPUMicrosPerMessage != nil || r.SavedBytesPerCommand != nil {
 				t.Error("the result contains parameters of virtual time")
 			}
 		})
@@ -80,7 +80,7 @@ func TestOtherSitesSurviveLeaderCrash(t *testing.T) {
 	longtest.Only(t, "waits for an election")
 	t.Parallel()
 	p := shortPoint(t, "multipaxos")
-	p.Fault.Crash, p.Duration = -1, 2400*time.Millisecond
+	p.Fault.CrashedReplica, p.Duration = -1, 2400*time.Millisecond
 	r, err := Run(t.Context(), p)
 	require.NoError(t, err)
 	if !strings.HasSuffix(r.Fault, "stops") || len(r.TimeLine) != 3 || r.Unanswered != 0 || r.Answered == 0 {

@@ -21,8 +21,8 @@ type region struct {
 	column int
 
 	// The state of an open loop. Only its goroutine uses it.
-	arrivals int
-	due      time.Duration // when the current request is due
+	arrivalCount int
+	dueAt        time.Duration // when the current request is due
 
 	// Guarded by run.mu.
 	stopped bool
@@ -46,9 +46,10 @@ func (r *run) prepareLoad(ctx context.Context) bench.Config {
 	defer r.mu.Unlock()
 	p := r.point
 	config := bench.Config{
-		Load: p.Workload.Load, Warmup: p.Warmup, Duration: p.Duration, Drain: measure.DrainTimeout, OperationContext: ctx,
+		Load: p.Workload.Load, Warmup: p.Warmup, Duration: p.Duration,
+		DrainTimeout: measure.DrainTimeout, OperationContext: ctx,
 	}
-	r.regions = make([]*region, p.Replicas)
+	r.regions = make([]*region, p.ReplicaCount)
 	for _, column := range p.Regions() {
 		g := &region{
 			Source: p.Source(column), run: r, column: column,
@@ -57,19 +58,19 @@ func (r *run) prepareLoad(ctx context.Context) bench.Config {
 		r.regions[column] = g
 		config.Regions = append(config.Regions, bench.Region{Source: g, Targets: []bench.Target{g}})
 	}
-	r.origin = time.Now()
-	config.Start = r.origin
+	r.startedAt = time.Now()
+	config.StartAt = r.startedAt
 	return config
 }
 
 // NextInterval implements bench.Source. It skips the arrivals for which the point sends no request.
 func (g *region) NextInterval() time.Duration {
-	previous := g.due
+	previous := g.dueAt
 	for {
-		g.due += g.Source.NextInterval()
-		g.arrivals++
-		if g.run.point.SendsArrival(g.due, g.column, g.arrivals) {
-			return g.due - previous
+		g.dueAt += g.Source.NextInterval()
+		g.arrivalCount++
+		if g.run.point.SendsArrival(g.dueAt, g.column, g.arrivalCount) {
+			return g.dueAt - previous
 		}
 	}
 }
@@ -78,28 +79,28 @@ func (g *region) NextInterval() time.Duration {
 func (g *region) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
 	ctx, cancel := context.WithCancel(ctx)
 	c := &call{payload: wire.AppendOp(nil, op), cancel: cancel}
-	if !g.run.begin(g, c) {
+	if !g.run.beginCall(g, c) {
 		cancel()
-		done(bench.Answer{Cause: "the site has stopped"})
+		done(bench.Answer{FailureCause: "the site has stopped"})
 		return
 	}
 	g.run.clients[g.column].Raw().Start(ctx, clients.Request{
 		Payload: c.payload,
 		Done: func(reply clients.Reply, err error) {
 			cancel()
-			g.run.end(g, c, reply, err)
+			g.run.endCall(g, c, reply, err)
 			var answer bench.Answer
 			if err != nil {
-				answer.Cause = "failed"
+				answer.FailureCause = "failed"
 			}
 			done(answer)
 		},
 	})
 }
 
-// begin records the start of a request. It returns false if the site has stopped. In an open loop, latency counts from
-// when the request was due, even if it is sent later.
-func (r *run) begin(g *region, c *call) bool {
+// beginCall records the start of a request. It returns false if the site has stopped. In an open loop, latency counts
+// from when the request was due, even if it is sent later.
+func (r *run) beginCall(g *region, c *call) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if g.stopped {
@@ -107,15 +108,15 @@ func (r *run) begin(g *region, c *call) bool {
 	}
 	at := r.now()
 	if r.point.Workload.Load.IsOpen() {
-		at = g.due
+		at = g.dueAt
 	}
 	c.Call = r.meter.Begin(at, g.column)
 	g.waiting[string(c.payload)] = append(g.waiting[string(c.payload)], c)
 	return true
 }
 
-// end records the result of a request.
-func (r *run) end(g *region, c *call, reply clients.Reply, err error) {
+// endCall records the result of a request.
+func (r *run) endCall(g *region, c *call, reply clients.Reply, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()

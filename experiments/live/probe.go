@@ -22,8 +22,8 @@ type probe struct {
 	isLeader atomic.Bool
 }
 
-// adapt makes a replica run the protocol of the point, and attaches the probe.
-func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.Config) {
+// configAdapter makes a replica run the protocol of the point, and attaches the probe.
+func (p *probe) configAdapter(limits epaxos.Limits, timing epaxos.Timing) func(*replica.Config) {
 	return func(c *replica.Config) {
 		if p.run.point.Protocol.Family == "epaxos" {
 			p.attachEPaxos(c, epaxos.Config{Rand: newRand(), Limits: limits, Timing: timing})
@@ -81,7 +81,7 @@ func (c *probedCore) Propose(
 // Ready records sent messages and decisions. If there is a slow replica in the point, this is where it is delayed.
 func (c *probedCore) Ready() epaxos.Ready {
 	p := c.probe
-	if fault := &p.run.point.Fault; fault.Slow == p.column+1 {
+	if fault := &p.run.point.Fault; fault.SlowReplica == p.column+1 {
 		time.Sleep(fault.SlowBy)
 	}
 	ready := c.Core.Ready()
@@ -106,7 +106,7 @@ type paxosOrder struct {
 func (o *paxosOrder) Pop() *graph.Vertex {
 	p := o.probe
 	for _, c := range p.chosen {
-		p.run.recordCommit(p.column, c.Proposals, measure.Commit{Fast: c.Fast, Deps: -1})
+		p.run.recordCommit(p.column, c.Proposals, measure.Commit{Fast: c.Fast, UnexecutedDepCount: -1})
 	}
 	p.chosen = p.chosen[:0]
 	return o.Order.Pop()

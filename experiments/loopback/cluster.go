@@ -23,11 +23,11 @@ const listenAddr = "127.0.0.1:0"
 
 // Options configures a cluster.
 type Options struct {
-	Replicas  int
-	Profile   *wan.Profile         // round trips, with one site for each replica; nil disables the emulation
-	Seed      uint64               // seed for the emulated network
-	F, E      *int                 // nil selects the default
-	Configure func(*server.Config) // can change the configuration of a replica before it starts; may be nil
+	ReplicaCount int
+	Profile      *wan.Profile         // round trips, with one site for each replica; nil disables the emulation
+	Seed         uint64               // seed for the emulated network
+	F, E         *int                 // nil selects the default
+	Configure    func(*server.Config) // can change the configuration of a replica before it starts; may be nil
 }
 
 // Cluster contains the replicas and the network between them. Its methods are safe for concurrent use.
@@ -42,14 +42,14 @@ type Cluster struct {
 	clientProfile profile.Profile
 	options       Options
 
-	mu     sync.Mutex
-	killed int // index of the killed replica, or -1
+	mu          sync.Mutex
+	killedIndex int // index of the killed replica, or -1
 }
 
 // New creates directories and starts the replicas, without waiting until they are connected. Use Close to stop the
 // replicas and remove the directories.
 func New(o Options) (*Cluster, error) {
-	c := &Cluster{killed: -1, Profile: o.Profile, options: o}
+	c := &Cluster{killedIndex: -1, Profile: o.Profile, options: o}
 	var err error
 	if c.Profile != nil {
 		if c.Emulator, err = wan.New(WithClientSites(c.Profile), o.Seed); err != nil {
@@ -59,7 +59,7 @@ func New(o Options) (*Cluster, error) {
 	if c.dir, err = os.MkdirTemp("", "epaxos-loopback-*"); err != nil {
 		return nil, fmt.Errorf("make a directory for the replicas: %w", err)
 	}
-	if err := c.open(o.Replicas); err != nil {
+	if err := c.open(o.ReplicaCount); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
@@ -99,16 +99,16 @@ func (c *Cluster) open(replicas int) error {
 	}
 	var err error
 	c.Layout, err = bootstrap.Init(bootstrap.Options{
-		Dir: filepath.Join(c.dir, "cluster"), Replicas: replicas, Addrs: addrs, Names: names,
+		Dir: filepath.Join(c.dir, "cluster"), ReplicaCount: replicas, Addrs: addrs, Names: names,
 		F: c.options.F, E: c.options.E,
 	})
 	if err != nil {
 		return err
 	}
-	if c.clientProfile, err = profile.Load(c.Layout.Profile); err != nil {
+	if c.clientProfile, err = profile.Load(c.Layout.ProfilePath); err != nil {
 		return err
 	}
-	for _, path := range c.Layout.Configs {
+	for _, path := range c.Layout.ConfigPaths {
 		config, err := server.Load(path)
 		if err != nil {
 			return err
@@ -256,7 +256,7 @@ func Poll(ctx context.Context, failure string, check func() (bool, error)) error
 func (c *Cluster) Kill(id epaxos.ReplicaID) error {
 	i := int(id) - 1
 	c.mu.Lock()
-	c.killed = i
+	c.killedIndex = i
 	c.mu.Unlock()
 	if c.Emulator != nil {
 		if err := c.Emulator.SetDown(i, true); err != nil {
@@ -273,7 +273,7 @@ func (c *Cluster) Alive() []*server.Server {
 	defer c.mu.Unlock()
 	var alive []*server.Server
 	for i, replica := range c.Replicas {
-		if i != c.killed {
+		if i != c.killedIndex {
 			alive = append(alive, replica)
 		}
 	}

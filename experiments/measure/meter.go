@@ -8,36 +8,36 @@ import (
 // Meter measures a run. It only counts requests and messages that were sent in the measured time. All times are
 // relative to the start of the warm-up. A Meter is not safe for concurrent use.
 type Meter struct {
-	point         *Point
-	from, to      time.Duration
-	crashAt       time.Duration
-	crashedColumn int // column of the crashed site, or -1
+	point                  *Point
+	windowStart, windowEnd time.Duration
+	crashAt                time.Duration
+	crashedColumn          int // column of the crashed site, or -1
 
 	regions           []regionMeter
-	commits           int // responses whose commit was measured
+	commitCount       int // responses whose commit was measured
 	fastCommits       int
 	depsSum           int
 	waitingCommits    int // responses that had to wait for dependencies
 	depsMax           int
 	epaxosCommits     int
-	components        int // components that the first replica has executed
+	componentCount    int // components that the first replica has executed
 	componentSizeSum  int
-	componentMax      int
-	messages          int
-	bytes             int
-	syncs             int
+	componentSizeMax  int
+	messageCount      int
+	frameBytes        int
+	syncCount         int
 	syncBytes         int
 	messagesByReplica []int // messages sent and received, by replica
-	responses         int   // responses in the measured time
+	responseCount     int   // responses in the measured time
 	buckets           [][]bucket
 }
 
 // regionMeter contains the measurements of one region's clients.
 type regionMeter struct {
-	begun, unanswered, refused int
-	commit, execution          []time.Duration
-	lastResponse               time.Duration
-	longestGap                 time.Duration // longest time between responses
+	begun, unanswered, refused          int
+	commitLatencies, executionLatencies []time.Duration
+	lastResponseAt                      time.Duration
+	longestGap                          time.Duration // longest time between responses
 }
 
 // Call is a request in progress.
@@ -49,8 +49,8 @@ type Call struct {
 
 // Commit describes how a request was committed.
 type Commit struct {
-	Fast bool // decided by a fast quorum
-	Deps int  // interfering instances that were not executed at that time; -1 for other protocols
+	Fast               bool // decided by a fast quorum
+	UnexecutedDepCount int  // interfering instances that were not executed at that time; -1 for other protocols
 }
 
 // bucket is one interval of a time line.
@@ -65,11 +65,12 @@ const BucketWidth = 250 * time.Millisecond
 // NewMeter returns a meter for one run.
 func NewMeter(p *Point) *Meter {
 	m := &Meter{
-		point: p, from: p.Warmup, to: p.Warmup + p.Duration, crashAt: p.Warmup + p.Duration/3, crashedColumn: -1,
-		regions: make([]regionMeter, p.Replicas), messagesByReplica: make([]int, p.Replicas),
+		point: p, windowStart: p.Warmup, windowEnd: p.Warmup + p.Duration,
+		crashAt: p.Warmup + p.Duration/3, crashedColumn: -1,
+		regions: make([]regionMeter, p.ReplicaCount), messagesByReplica: make([]int, p.ReplicaCount),
 	}
-	if p.Fault.Crash != 0 || p.Moving {
-		m.buckets = make([][]bucket, p.Replicas)
+	if p.Fault.CrashedReplica != 0 || p.MovingDemand {
+		m.buckets = make([][]bucket, p.ReplicaCount)
 		for i := range m.buckets {
 			m.buckets[i] = make([]bucket, (p.Duration+BucketWidth-1)/BucketWidth)
 		}
@@ -77,7 +78,7 @@ func NewMeter(p *Point) *Meter {
 	return m
 }
 
-func (m *Meter) inWindow(now time.Duration) bool { return now >= m.from && now < m.to }
+func (m *Meter) inWindow(now time.Duration) bool { return now >= m.windowStart && now < m.windowEnd }
 
 // Begin records that a request is sent.
 func (m *Meter) Begin(now time.Duration, column int) Call {
@@ -108,16 +109,16 @@ func (m *Meter) RecordCommit(now time.Duration, c *Call, commit Commit) {
 		return
 	}
 	r := &m.regions[c.Column]
-	r.commit = append(r.commit, now-c.SentAt)
-	m.commits++
+	r.commitLatencies = append(r.commitLatencies, now-c.SentAt)
+	m.commitCount++
 	if commit.Fast {
 		m.fastCommits++
 	}
-	if commit.Deps >= 0 {
+	if commit.UnexecutedDepCount >= 0 {
 		m.epaxosCommits++
-		m.depsSum += commit.Deps
-		m.depsMax = max(m.depsMax, commit.Deps)
-		if commit.Deps > 0 {
+		m.depsSum += commit.UnexecutedDepCount
+		m.depsMax = max(m.depsMax, commit.UnexecutedDepCount)
+		if commit.UnexecutedDepCount > 0 {
 			m.waitingCommits++
 		}
 	}
@@ -127,16 +128,16 @@ func (m *Meter) RecordCommit(now time.Duration, c *Call, commit Commit) {
 func (m *Meter) RecordResponse(now time.Duration, c *Call) {
 	r := &m.regions[c.Column]
 	if c.Measured {
-		r.execution = append(r.execution, now-c.SentAt)
+		r.executionLatencies = append(r.executionLatencies, now-c.SentAt)
 	}
 	if !m.inWindow(now) {
 		return
 	}
-	m.responses++
-	r.longestGap = max(r.longestGap, now-max(r.lastResponse, m.from))
-	r.lastResponse = now
+	m.responseCount++
+	r.longestGap = max(r.longestGap, now-max(r.lastResponseAt, m.windowStart))
+	r.lastResponseAt = now
 	if m.buckets != nil {
-		b := &m.buckets[c.Column][(now-m.from)/BucketWidth]
+		b := &m.buckets[c.Column][(now-m.windowStart)/BucketWidth]
 		b.count++
 		b.latencies = append(b.latencies, now-c.SentAt)
 	}
@@ -148,15 +149,15 @@ func (m *Meter) CountComponent(column, size int) {
 	if column != 0 {
 		return
 	}
-	m.components++
+	m.componentCount++
 	m.componentSizeSum += size
-	m.componentMax = max(m.componentMax, size)
+	m.componentSizeMax = max(m.componentSizeMax, size)
 }
 
 // CountMessage counts a protocol message.
 func (m *Meter) CountMessage(now time.Duration, from, to int) {
 	if m.inWindow(now) {
-		m.messages++
+		m.messageCount++
 		m.messagesByReplica[from]++
 		m.messagesByReplica[to]++
 	}
@@ -165,14 +166,14 @@ func (m *Meter) CountMessage(now time.Duration, from, to int) {
 // CountFrame counts the bytes of a frame between replicas.
 func (m *Meter) CountFrame(now time.Duration, bytes int) {
 	if m.inWindow(now) {
-		m.bytes += bytes
+		m.frameBytes += bytes
 	}
 }
 
 // CountSync counts a sync and the bytes that it saves.
 func (m *Meter) CountSync(now time.Duration, bytes int) {
 	if m.inWindow(now) {
-		m.syncs++
+		m.syncCount++
 		m.syncBytes += bytes
 	}
 }
@@ -188,10 +189,10 @@ func (m *Meter) Finish() {
 	for i := range m.regions {
 		r := &m.regions[i]
 		if r.begun > 0 && i != m.crashedColumn {
-			r.longestGap = max(r.longestGap, m.to-max(r.lastResponse, m.from))
+			r.longestGap = max(r.longestGap, m.windowEnd-max(r.lastResponseAt, m.windowStart))
 		}
-		r.unanswered = r.begun - len(r.execution) - r.refused
-		slices.Sort(r.commit)
-		slices.Sort(r.execution)
+		r.unanswered = r.begun - len(r.executionLatencies) - r.refused
+		slices.Sort(r.commitLatencies)
+		slices.Sort(r.executionLatencies)
 	}
 }

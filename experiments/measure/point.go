@@ -13,10 +13,10 @@ import (
 
 // Emulation describes the emulated network and machines.
 type Emulation struct {
-	Jitter float64       // maximum additional delay of a frame, in percent of the one-way delay
-	Loss   float64       // percentage of frames that are lost and sent again, which delays later ones
-	Sync   time.Duration // duration of a disk sync
-	CPU    time.Duration // processor time for each message sent or received; 0 means infinitely fast
+	JitterPercent float64       // maximum additional delay of a frame, in percent of the one-way delay
+	LossPercent   float64       // percentage of frames that are lost and sent again, which delays later ones
+	SyncTime      time.Duration // duration of a disk sync
+	CPUPerMessage time.Duration // processor time for each message sent or received; 0 means infinitely fast
 }
 
 // Tuning changes settings of EPaxos*. Use zero values for the defaults.
@@ -45,27 +45,27 @@ func (t Tuning) Apply(limits *epaxos.Limits, timing *epaxos.Timing) {
 
 // Fault describes the failures of a run. The zero value means none.
 type Fault struct {
-	Crash  int           // replica whose site fails, including its clients, counted from 1; -1 is the leader, 0 is none
-	Slow   int           // replica whose turns take longer, counted from 1
-	SlowBy time.Duration // additional time of each turn
+	CrashedReplica int           // fails with its site's clients; counted from 1; -1 is the leader, 0 is none
+	SlowReplica    int           // replica whose turns take longer, counted from 1
+	SlowBy         time.Duration // additional time of each turn
 }
 
 // Point contains all parameters of a run.
 type Point struct {
-	Experiment string
-	Protocol   Protocol
-	Replicas   int
-	Profile    wan.Profile // one site for each replica
-	Workload   workload.Spec
-	Active     []int // regions with clients, counted from 0; nil means all
-	Moving     bool  // one region after the other has most of the load
-	Emulation  Emulation
-	Tuning     Tuning
-	Fault      Fault
-	Warmup     time.Duration
-	Duration   time.Duration
-	Seed       uint64
-	Repeat     int // number of this repetition, from 0; it changes the seed
+	Experiment    string
+	Protocol      Protocol
+	ReplicaCount  int
+	Profile       wan.Profile // one site for each replica
+	Workload      workload.Spec
+	ActiveRegions []int // regions with clients, counted from 0; nil means all
+	MovingDemand  bool  // one region after the other has most of the load
+	Emulation     Emulation
+	Tuning        Tuning
+	Fault         Fault
+	Warmup        time.Duration
+	Duration      time.Duration
+	Seed          uint64
+	Repetition    int // number of this repetition, from 0; it changes the seed
 }
 
 // DrainTimeout is how long a run waits for responses after the measured time.
@@ -73,17 +73,19 @@ const DrainTimeout = 20 * time.Second
 
 func (p *Point) Validate() error {
 	switch {
-	case p.Replicas < 3 || p.Replicas > epaxos.VotersMax || len(p.Profile.Sites) != p.Replicas:
-		return fmt.Errorf("%d replicas at %d sites: need at least 3, and a site for each", p.Replicas, len(p.Profile.Sites))
-	case p.Duration <= 0 || p.Warmup < 0 || p.Emulation.Sync < 0 || p.Emulation.CPU < 0:
+	case p.ReplicaCount < 3 || p.ReplicaCount > epaxos.VotersMax || len(p.Profile.Sites) != p.ReplicaCount:
+		return fmt.Errorf("%d replicas at %d sites: need at least 3, and a site for each",
+			p.ReplicaCount, len(p.Profile.Sites))
+	case p.Duration <= 0 || p.Warmup < 0 || p.Emulation.SyncTime < 0 || p.Emulation.CPUPerMessage < 0:
 		return fmt.Errorf("times must not be negative, and the duration positive")
-	case p.Emulation.Loss < 0 || p.Emulation.Loss > 50 || p.Emulation.Jitter < 0 || p.Emulation.Jitter > 1000:
-		return fmt.Errorf("loss of %v %% and jitter of %v %%: need at most 50 and 1000", p.Emulation.Loss,
-			p.Emulation.Jitter)
-	case p.Protocol.Leader != "" && !slices.Contains(p.Profile.Sites, p.Protocol.Leader):
-		return fmt.Errorf("leader %s is at none of the sites %v", p.Protocol.Leader, p.Profile.Sites)
-	case p.Fault.Crash > p.Replicas || p.Fault.Slow > p.Replicas:
-		return fmt.Errorf("replica %d does not exist", max(p.Fault.Crash, p.Fault.Slow))
+	case p.Emulation.LossPercent < 0 || p.Emulation.LossPercent > 50 ||
+		p.Emulation.JitterPercent < 0 || p.Emulation.JitterPercent > 1000:
+		return fmt.Errorf("loss of %v %% and jitter of %v %%: need at most 50 and 1000", p.Emulation.LossPercent,
+			p.Emulation.JitterPercent)
+	case p.Protocol.LeaderSite != "" && !slices.Contains(p.Profile.Sites, p.Protocol.LeaderSite):
+		return fmt.Errorf("leader %s is at none of the sites %v", p.Protocol.LeaderSite, p.Profile.Sites)
+	case p.Fault.CrashedReplica > p.ReplicaCount || p.Fault.SlowReplica > p.ReplicaCount:
+		return fmt.Errorf("replica %d does not exist", max(p.Fault.CrashedReplica, p.Fault.SlowReplica))
 	}
 	if err := p.Workload.Validate(); err != nil {
 		return err
@@ -94,36 +96,36 @@ func (p *Point) Validate() error {
 // Source returns the requests of a region, counted from 0. We use the same requests in virtual time and on real
 // replicas.
 func (p *Point) Source(region int) *workload.Source {
-	return workload.NewSource(&p.Workload, region, workload.Streams{
+	return workload.NewSource(&p.Workload, region, workload.RandomStreams{
 		Arrivals: NewStream(p.StreamSeed(), streamArrivals, region), Keys: NewStream(p.StreamSeed(), streamKeys, region),
 	})
 }
 
 // Regions returns the columns of all regions with clients.
 func (p *Point) Regions() []int {
-	if p.Active != nil {
-		return p.Active
+	if p.ActiveRegions != nil {
+		return p.ActiveRegions
 	}
-	all := make([]int, p.Replicas)
+	all := make([]int, p.ReplicaCount)
 	for i := range all {
 		all[i] = i
 	}
 	return all
 }
 
-// Succession returns the replicas in the order in which they lead. A requested leader is the first one. The others are
+// LeaderOrder returns the replicas in the order in which they lead. A requested leader is the first one. The others are
 // ordered by the mean latency that we would expect for clients: the round trip to the leader, and the leader's phase 2.
-func (p *Point) Succession() []int {
-	order := make([]int, p.Replicas)
-	cost := make([]float64, p.Replicas)
-	quorum := p.Protocol.Quorums(p.Replicas).Accept
+func (p *Point) LeaderOrder() []int {
+	order := make([]int, p.ReplicaCount)
+	cost := make([]float64, p.ReplicaCount)
+	quorum := p.Protocol.Quorums(p.ReplicaCount).Accept
 	for i := range order {
 		order[i] = i
 		for _, region := range p.Regions() {
 			cost[i] += p.Profile.RTT[region][i]
 		}
 		cost[i] = cost[i]/float64(len(p.Regions())) + p.Profile.NearestQuorumRTT(i, quorum)
-		if p.Profile.Sites[i] == p.Protocol.Leader {
+		if p.Profile.Sites[i] == p.Protocol.LeaderSite {
 			cost[i] = -1
 		}
 	}
@@ -144,7 +146,7 @@ const (
 
 // SendsArrival reports whether a region sends a request of an open loop. number counts its arrivals.
 func (p *Point) SendsArrival(at time.Duration, region, number int) bool {
-	return !p.Moving || number%MoveOffPeakFactor == 0 || int(max(at-p.Warmup, 0)/MovePeriod)%p.Replicas == region
+	return !p.MovingDemand || number%MoveOffPeakFactor == 0 || int(max(at-p.Warmup, 0)/MovePeriod)%p.ReplicaCount == region
 }
 
 // We use a separate random stream for each purpose, so that a change in one of them does not affect the rest.
@@ -163,4 +165,4 @@ func NewStream(seed uint64, purpose, index int) *rand.Rand {
 
 // StreamSeed returns the seed of a repetition. It does not depend on the protocol, because we want to use the same
 // requests for all protocols.
-func (p *Point) StreamSeed() uint64 { return p.Seed + uint64(p.Repeat)*1_000_003 }
+func (p *Point) StreamSeed() uint64 { return p.Seed + uint64(p.Repetition)*1_000_003 }

@@ -56,7 +56,7 @@ func (g *probedGraph) Commit(id epaxos.InstanceID, command *epaxos.Command, deps
 	g.Graph.Commit(id, command, deps)
 	if led, ok := g.probe.led[id]; ok {
 		delete(g.probe.led, id)
-		g.probe.OnCommit(led.Proposals, Commit{Fast: led.Fast, Deps: g.unexecutedDeps(id, command, deps)})
+		g.probe.OnCommit(led.Proposals, Commit{Fast: led.Fast, UnexecutedDepCount: g.unexecutedDeps(id, command, deps)})
 	}
 }
 

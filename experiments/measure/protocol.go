@@ -12,11 +12,11 @@ import (
 
 // Protocol is a protocol with its parameters.
 type Protocol struct {
-	Name   string // the name as in a list of protocols, including parameters
-	Family string // epaxos, basicpaxos, multipaxos, flexiblepaxos, fastpaxos
-	F, E   int    // only for EPaxos*
-	Accept int    // phase-2 quorum of Flexible Paxos
-	Leader string // site of the first leader; empty selects the best one
+	Name         string // the name as in a list of protocols, including parameters
+	Family       string // epaxos, basicpaxos, multipaxos, flexiblepaxos, fastpaxos
+	F, E         int    // only for EPaxos*
+	AcceptQuorum int    // phase-2 quorum of Flexible Paxos
+	LeaderSite   string // site of the first leader; empty selects the best one
 }
 
 // Families returns the names of the protocols, in the order of tables.
@@ -52,7 +52,7 @@ func ParseProtocols(list string, n int) ([]Protocol, error) {
 
 func protocolFromMatch(m []string, n int) (Protocol, error) {
 	number := func(text string) int { v, _ := strconv.Atoi(text); return v }
-	p := Protocol{Name: m[1], Family: m[1], Leader: m[6]}
+	p := Protocol{Name: m[1], Family: m[1], LeaderSite: m[6]}
 	switch {
 	case m[2] != "" && p.Family != "epaxos", m[4] != "" && p.Family != "flexiblepaxos", m[5] != "",
 		m[6] != "" && (p.Family == "epaxos" || p.Family == "basicpaxos"):
@@ -69,20 +69,20 @@ func protocolFromMatch(m []string, n int) (Protocol, error) {
 		members.F, members.E = p.F, p.E
 		return p, members.Validate()
 	case "flexiblepaxos":
-		p.Accept = max(2, n/2)
+		p.AcceptQuorum = max(2, n/2)
 		if m[4] != "" {
-			p.Accept = number(m[4])
-			p.Name = fmt.Sprintf("flexiblepaxos-q%d", p.Accept)
+			p.AcceptQuorum = number(m[4])
+			p.Name = fmt.Sprintf("flexiblepaxos-q%d", p.AcceptQuorum)
 		}
-		if p.Accept < 1 || p.Accept > n {
-			return p, fmt.Errorf("quorums of %d are impossible with %d replicas", p.Accept, n)
+		if p.AcceptQuorum < 1 || p.AcceptQuorum > n {
+			return p, fmt.Errorf("quorums of %d are impossible with %d replicas", p.AcceptQuorum, n)
 		}
 	case "basicpaxos", "multipaxos", "fastpaxos":
 	default:
 		return p, fmt.Errorf("unknown: use one of %v", Families())
 	}
-	if p.Leader != "" {
-		p.Name += "@" + p.Leader
+	if p.LeaderSite != "" {
+		p.Name += "@" + p.LeaderSite
 	}
 	return p, nil
 }
@@ -112,7 +112,7 @@ func (p Protocol) Quorums(n int) paxos.Quorums {
 	case "epaxos":
 		return paxos.Quorums{Prepare: n - p.F, Accept: n - p.F, Fast: n - p.E}
 	case "flexiblepaxos":
-		return paxos.Flexible(n, p.Accept)
+		return paxos.Flexible(n, p.AcceptQuorum)
 	case "fastpaxos":
 		return paxos.FastQuorums(n)
 	default:
@@ -123,9 +123,9 @@ func (p Protocol) Quorums(n int) paxos.Quorums {
 // PaxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller must
 // set ID, StartNumber and Rand.
 func (p *Point) PaxosConfig() paxos.Config {
-	members := NewMembership(p.Replicas)
+	members := NewMembership(p.ReplicaCount)
 	config := paxos.Config{
-		Kind: paxos.KindMulti, Quorums: p.Protocol.Quorums(p.Replicas),
+		Kind: paxos.KindMulti, Quorums: p.Protocol.Quorums(p.ReplicaCount),
 		Limits: paxos.DefaultLimits(), Timing: paxos.DefaultTiming(),
 	}
 	switch p.Protocol.Family {
@@ -134,8 +134,8 @@ func (p *Point) PaxosConfig() paxos.Config {
 	case "fastpaxos":
 		config.Kind = paxos.KindFast
 	}
-	for _, column := range p.Succession() {
-		config.Succession = append(config.Succession, members.Voters[column])
+	for _, column := range p.LeaderOrder() {
+		config.LeaderOrder = append(config.LeaderOrder, members.Voters[column])
 	}
 	return config
 }

@@ -8,68 +8,68 @@ import (
 // Result contains the measurements of one run and all its parameters. In virtual time, runs of the same Point always
 // have identical results.
 type Result struct {
-	Experiment string   `json:"experiment"`
-	Mode       string   `json:"mode"` // sim is virtual time, real is real replicas
-	Protocol   string   `json:"protocol"`
-	Family     string   `json:"family"`
-	Replicas   int      `json:"replicas"`
-	F          int      `json:"f"`
-	E          int      `json:"e"`
-	Prepare    int      `json:"prepare_quorum"`
-	Accept     int      `json:"accept_quorum"`
-	Fast       int      `json:"fast_quorum"`
-	Leader     string   `json:"leader"`
-	Profile    string   `json:"profile"`
-	Sites      string   `json:"sites"`
-	Clients    string   `json:"client_regions"`
-	Load       string   `json:"load"`
-	Conflict   float64  `json:"conflict_percent"`
-	Zipf       float64  `json:"zipf"`
-	Keys       int      `json:"zipf_keys"`
-	Writes     float64  `json:"writes_percent"`
-	Adds       float64  `json:"adds_percent"`
-	Txns       float64  `json:"txns_percent"`
-	Reads      string   `json:"reads"` // how gets are served: as commands, or with a consistency level of the client
-	ValueBytes int      `json:"value_bytes"`
-	WarmupS    float64  `json:"warmup_s"`
-	DurationS  float64  `json:"duration_s"`
-	Seed       uint64   `json:"seed"`
-	Repeat     int      `json:"repeat"`
-	SyncMS     *float64 `json:"sync_ms"`            // only in virtual time
-	CPUMicros  *float64 `json:"cpu_per_message_us"` // only in virtual time
-	Jitter     float64  `json:"jitter_percent"`
-	Loss       float64  `json:"loss_percent"`
-	Window     int      `json:"epaxos_key_window"`
-	Gather     int      `json:"epaxos_gather"`
-	FastWaitMS float64  `json:"epaxos_fast_path_wait_ms"`
-	NoHomes    bool     `json:"epaxos_no_homes"`
-	Fault      string   `json:"fault"`
+	Experiment          string   `json:"experiment"`
+	Mode                string   `json:"mode"` // sim is virtual time, real is real replicas
+	Protocol            string   `json:"protocol"`
+	Family              string   `json:"family"`
+	ReplicaCount        int      `json:"replicas"`
+	F                   int      `json:"f"`
+	E                   int      `json:"e"`
+	PrepareQuorum       int      `json:"prepare_quorum"`
+	AcceptQuorum        int      `json:"accept_quorum"`
+	FastQuorum          int      `json:"fast_quorum"`
+	Leader              string   `json:"leader"`
+	Profile             string   `json:"profile"`
+	Sites               string   `json:"sites"`
+	ClientRegions       string   `json:"client_regions"`
+	Load                string   `json:"load"`
+	ConflictPercent     float64  `json:"conflict_percent"`
+	Zipf                float64  `json:"zipf"`
+	KeyCount            int      `json:"zipf_keys"`
+	WritePercent        float64  `json:"writes_percent"`
+	AddPercent          float64  `json:"adds_percent"`
+	TxnPercent          float64  `json:"txns_percent"`
+	ReadMode            string   `json:"reads"` // whether gets are commands, or their consistency level
+	ValueBytes          int      `json:"value_bytes"`
+	WarmupS             float64  `json:"warmup_s"`
+	DurationS           float64  `json:"duration_s"`
+	Seed                uint64   `json:"seed"`
+	Repetition          int      `json:"repeat"`
+	SyncMS              *float64 `json:"sync_ms"`            // only in virtual time
+	CPUMicrosPerMessage *float64 `json:"cpu_per_message_us"` // only in virtual time
+	JitterPercent       float64  `json:"jitter_percent"`
+	LossPercent         float64  `json:"loss_percent"`
+	InFlightPerKey      int      `json:"epaxos_key_window"`
+	BatchSize           int      `json:"epaxos_gather"`
+	FastWaitMS          float64  `json:"epaxos_fast_path_wait_ms"`
+	NoHomes             bool     `json:"epaxos_no_homes"`
+	Fault               string   `json:"fault"`
 
-	Begun           int        `json:"begun"`
-	Answered        int        `json:"answered"`
-	Refused         int        `json:"refused"`
-	Unanswered      int        `json:"unanswered"`
-	Commit          Latency    `json:"commit_ms"`
-	Execution       Latency    `json:"execution_ms"`
-	Throughput      float64    `json:"answers_per_s"`
-	FastShare       *float64   `json:"fast_path_share"` // nil if the protocol has no fast path
-	Deps            *float64   `json:"unexecuted_dependencies_mean"`
-	DepsMax         *int       `json:"unexecuted_dependencies_max"`
-	WaitingShare    *float64   `json:"share_that_waits"`
-	ComponentMean   *float64   `json:"component_mean"`
-	ComponentMax    *int       `json:"component_max"`
-	Messages        float64    `json:"messages_per_command"`
-	Bytes           float64    `json:"bytes_per_command"`
-	Syncs           float64    `json:"syncs_per_command"`
-	SyncBytes       *float64   `json:"saved_bytes_per_command"` // only in virtual time
-	BusiestMessages float64    `json:"busiest_replica_messages_per_command"`
-	Regions         []Region   `json:"regions"`
-	CommitCDF       []float64  `json:"commit_cdf_ms"`    // latencies at the Quantiles
-	ExecCDF         []float64  `json:"execution_cdf_ms"` // latencies at the Quantiles
-	CrashS          float64    `json:"crash_s"`
-	TimeLine        []TimeLine `json:"time_line,omitempty"`
-	CPU             *float64   `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
-	Wall            *float64   `json:"wall_s"`             // only on real replicas
+	Begun                int        `json:"begun"`
+	Answered             int        `json:"answered"`
+	Refused              int        `json:"refused"`
+	Unanswered           int        `json:"unanswered"`
+	CommitLatency        Latency    `json:"commit_ms"`
+	ExecLatency          Latency    `json:"execution_ms"`
+	Throughput           float64    `json:"answers_per_s"`
+	FastShare            *float64   `json:"fast_path_share"` // nil if the protocol has no fast path
+	DepsMean             *float64   `json:"unexecuted_dependencies_mean"`
+	DepsMax              *int       `json:"unexecuted_dependencies_max"`
+	WaitingShare         *float64   `json:"share_that_waits"`
+	ComponentSizeMean    *float64   `json:"component_mean"`
+	ComponentSizeMax     *int       `json:"component_max"`
+	MessagesPerCommand   float64    `json:"messages_per_command"`
+	BytesPerCommand      float64    `json:"bytes_per_command"`
+	SyncsPerCommand      float64    `json:"syncs_per_command"`
+	SavedBytesPerCommand *float64   `json:"saved_bytes_per_command"` // only in virtual time
+	BusiestMessages      float64    `json:"busiest_replica_messages_per_command"`
+	Regions              []Region   `json:"regions"`
+	CommitCDF            []float64  `json:"commit_cdf_ms"`    // latencies at the Quantiles
+	ExecCDF              []float64  `json:"execution_cdf_ms"` // latencies at the Quantiles
+	CrashAtS             float64    `json:"crash_s"`
+	TimeLine             []TimeLine `json:"time_line,omitempty"`
+	CPUMicrosPerCommand  *float64   `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
+	WallS                *float64   `json:"wall_s"`             // only on real replicas
 
 	point Point
 }
@@ -89,17 +89,17 @@ type Latency struct {
 
 // Region contains the measurements of one site's clients.
 type Region struct {
-	Site       string  `json:"site"`
-	Begun      int     `json:"begun"`
-	Answered   int     `json:"answered"`
-	Refused    int     `json:"refused"`
-	Unanswered int     `json:"unanswered"`
-	Commit     Latency `json:"commit_ms"`
-	Execution  Latency `json:"execution_ms"`
-	GapMS      float64 `json:"longest_gap_ms"` // longest time between two responses
+	Site          string  `json:"site"`
+	Begun         int     `json:"begun"`
+	Answered      int     `json:"answered"`
+	Refused       int     `json:"refused"`
+	Unanswered    int     `json:"unanswered"`
+	CommitLatency Latency `json:"commit_ms"`
+	ExecLatency   Latency `json:"execution_ms"`
+	LongestGapMS  float64 `json:"longest_gap_ms"` // longest time between two responses
 }
 
-// TimeLine is the time line of a region, in intervals of TimeLineStep.
+// TimeLine is the time line of a region, in intervals of TimeLineStepSeconds.
 type TimeLine struct {
 	Site   string    `json:"site"`
 	Counts []int     `json:"answers"`
@@ -107,8 +107,8 @@ type TimeLine struct {
 	Max    []float64 `json:"max_ms"` // -1 if there was no response
 }
 
-// TimeLineStep is the length of an interval in seconds.
-const TimeLineStep = float64(BucketWidth) / float64(time.Second)
+// TimeLineStepSeconds is the length of an interval in seconds.
+const TimeLineStepSeconds = float64(BucketWidth) / float64(time.Second)
 
 // Quantiles are the points of the distributions in a Result. There are more of them near the tail, where they are
 // needed.

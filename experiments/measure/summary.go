@@ -14,24 +14,25 @@ func (m *Meter) Result() Result {
 	var commits, executions []time.Duration
 	for i := range m.regions {
 		region := &m.regions[i]
-		commits = append(commits, region.commit...)
-		executions = append(executions, region.execution...)
+		commits = append(commits, region.commitLatencies...)
+		executions = append(executions, region.executionLatencies...)
 		r.Begun += region.begun
-		r.Answered += len(region.execution)
+		r.Answered += len(region.executionLatencies)
 		r.Refused += region.refused
 		r.Unanswered += region.unanswered
 		if region.begun == 0 {
 			continue
 		}
 		r.Regions = append(r.Regions, Region{
-			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.execution), Refused: region.refused,
-			Unanswered: region.unanswered, Commit: Summarize(region.commit), Execution: Summarize(region.execution),
-			GapMS: Millis(region.longestGap),
+			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.executionLatencies), Refused: region.refused,
+			Unanswered:    region.unanswered,
+			CommitLatency: Summarize(region.commitLatencies), ExecLatency: Summarize(region.executionLatencies),
+			LongestGapMS: Millis(region.longestGap),
 		})
 	}
 	slices.Sort(commits)
 	slices.Sort(executions)
-	r.Commit, r.Execution = Summarize(commits), Summarize(executions)
+	r.CommitLatency, r.ExecLatency = Summarize(commits), Summarize(executions)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
@@ -39,7 +40,7 @@ func (m *Meter) Result() Result {
 	m.fillCosts(&r)
 	if m.crashedColumn >= 0 {
 		r.Fault = fmt.Sprintf("site %s stops", p.Profile.Sites[m.crashedColumn])
-		r.CrashS = (m.crashAt - m.from).Seconds()
+		r.CrashAtS = (m.crashAt - m.windowStart).Seconds()
 	}
 	r.TimeLine = m.timeLine()
 	return r
@@ -48,56 +49,57 @@ func (m *Meter) Result() Result {
 // fillCosts computes the cost of a command.
 func (m *Meter) fillCosts(r *Result) {
 	p := m.point
-	done := float64(m.responses)
+	done := float64(m.responseCount)
 	r.Throughput = Ratio(done, p.Duration.Seconds())
-	r.Messages, r.Bytes = Ratio(float64(m.messages), done), Ratio(float64(m.bytes), done)
-	r.Syncs, r.SyncBytes = Ratio(float64(m.syncs), done), new(Ratio(float64(m.syncBytes), done))
+	r.MessagesPerCommand, r.BytesPerCommand = Ratio(float64(m.messageCount), done), Ratio(float64(m.frameBytes), done)
+	r.SyncsPerCommand, r.SavedBytesPerCommand = Ratio(float64(m.syncCount), done), new(Ratio(float64(m.syncBytes), done))
 	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
 	if p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos" {
-		r.FastShare = new(Ratio(float64(m.fastCommits), float64(m.commits)))
+		r.FastShare = new(Ratio(float64(m.fastCommits), float64(m.commitCount)))
 	}
 	if p.Protocol.Family == "epaxos" {
-		r.Deps = new(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
+		r.DepsMean = new(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
 		r.DepsMax = new(m.depsMax)
 		r.WaitingShare = new(Ratio(float64(m.waitingCommits), float64(m.epaxosCommits)))
-		r.ComponentMean = new(Ratio(float64(m.componentSizeSum), float64(m.components)))
-		r.ComponentMax = new(m.componentMax)
+		r.ComponentSizeMean = new(Ratio(float64(m.componentSizeSum), float64(m.componentCount)))
+		r.ComponentSizeMax = new(m.componentSizeMax)
 	}
 }
 
 // newResult returns a Result with the parameters of a Point.
 func newResult(p *Point) Result {
-	q := p.Protocol.Quorums(p.Replicas)
+	q := p.Protocol.Quorums(p.ReplicaCount)
 	w, e := &p.Workload, &p.Emulation
 	var clients []string
 	for _, i := range p.Regions() {
 		clients = append(clients, p.Profile.Sites[i])
 	}
 	r := Result{
-		Experiment: p.Experiment, Mode: "sim", Reads: "command", Protocol: p.Protocol.Name,
-		Family: p.Protocol.Family, Replicas: p.Replicas,
-		F: p.Protocol.F, E: p.Protocol.E, Prepare: q.Prepare, Accept: q.Accept, Fast: q.Fast,
-		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), Clients: strings.Join(clients, " "),
-		Load: w.Load.String(), Conflict: w.Conflict, Zipf: w.Zipf, Writes: w.Writes, Adds: w.Adds, Txns: w.Txns,
+		Experiment: p.Experiment, Mode: "sim", ReadMode: "command", Protocol: p.Protocol.Name,
+		Family: p.Protocol.Family, ReplicaCount: p.ReplicaCount,
+		F: p.Protocol.F, E: p.Protocol.E, PrepareQuorum: q.Prepare, AcceptQuorum: q.Accept, FastQuorum: q.Fast,
+		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), ClientRegions: strings.Join(clients, " "),
+		Load: w.Load.String(), ConflictPercent: w.ConflictPercent, Zipf: w.ZipfExponent,
+		WritePercent: w.WritePercent, AddPercent: w.AddPercent, TxnPercent: w.TxnPercent,
 		ValueBytes: w.ValueBytes,
-		WarmupS:    p.Warmup.Seconds(), DurationS: p.Duration.Seconds(), Seed: p.Seed, Repeat: p.Repeat,
-		SyncMS: new(Millis(e.Sync)), CPUMicros: new(float64(e.CPU) / float64(time.Microsecond)),
-		Jitter: e.Jitter, Loss: e.Loss,
+		WarmupS:    p.Warmup.Seconds(), DurationS: p.Duration.Seconds(), Seed: p.Seed, Repetition: p.Repetition,
+		SyncMS: new(Millis(e.SyncTime)), CPUMicrosPerMessage: new(float64(e.CPUPerMessage) / float64(time.Microsecond)),
+		JitterPercent: e.JitterPercent, LossPercent: e.LossPercent,
 		point: *p,
 	}
-	r.Window, r.Gather, r.NoHomes = p.Tuning.Window, p.Tuning.Gather, p.Tuning.NoHomes
+	r.InFlightPerKey, r.BatchSize, r.NoHomes = p.Tuning.Window, p.Tuning.Gather, p.Tuning.NoHomes
 	r.FastWaitMS = Millis(p.Tuning.FastPathWait)
 	if p.Protocol.Family != "epaxos" {
-		r.F = p.Replicas - max(q.Prepare, q.Accept)
+		r.F = p.ReplicaCount - max(q.Prepare, q.Accept)
 	}
-	if w.Zipf > 0 {
-		r.Keys = w.Keys
+	if w.ZipfExponent > 0 {
+		r.KeyCount = w.SharedKeyCount
 	}
 	if p.Protocol.HasLeader() {
-		r.Leader = p.Profile.Sites[p.Succession()[0]]
+		r.Leader = p.Profile.Sites[p.LeaderOrder()[0]]
 	}
-	if p.Fault.Slow > 0 {
-		r.Fault = fmt.Sprintf("each turn of %s takes %v longer", p.Profile.Sites[p.Fault.Slow-1], p.Fault.SlowBy)
+	if p.Fault.SlowReplica > 0 {
+		r.Fault = fmt.Sprintf("each turn of %s takes %v longer", p.Profile.Sites[p.Fault.SlowReplica-1], p.Fault.SlowBy)
 	}
 	return r
 }
@@ -113,11 +115,11 @@ type Cost struct {
 // RealResult returns the Result of a run on real replicas.
 func (m *Meter) RealResult(c Cost) Result {
 	r := m.Result()
-	done := float64(m.responses)
-	r.Mode, r.SyncMS, r.CPUMicros, r.SyncBytes = "real", nil, nil, nil
-	r.Bytes, r.Syncs = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
-	r.CPU = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
-	r.Wall = new(Round(c.Wall.Seconds()))
+	done := float64(m.responseCount)
+	r.Mode, r.SyncMS, r.CPUMicrosPerMessage, r.SavedBytesPerCommand = "real", nil, nil, nil
+	r.BytesPerCommand, r.SyncsPerCommand = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
+	r.CPUMicrosPerCommand = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
+	r.WallS = new(Round(c.Wall.Seconds()))
 	return r
 }
 

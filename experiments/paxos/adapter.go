@@ -20,13 +20,13 @@ import (
 type Adapter struct {
 	config           Config
 	core             Core
-	saved            []Record // records from before the restart, until Restored
+	restoredRecords  []Record // records from before the restart, until Restored
 	startNumber      uint32   // number of this start, after Restored
 	startNumberSaved bool     // Ready has returned the record with startNumber
 	hasProposed      bool     // this start may have created command IDs, so its number must be saved
 
 	executedCount epaxos.Slot                // number of commands that the log has executed
-	fast          map[epaxos.ProposalID]bool // unexecuted commands that a fast quorum decided, by first proposal
+	decidedFast   map[epaxos.ProposalID]bool // unexecuted commands that a fast quorum decided, by first proposal
 	chosen        []Chosen                   // decisions from the last Ready
 	stats         epaxos.Stats
 
@@ -44,7 +44,7 @@ func NewAdapter(config Config, m epaxos.Membership) (*Adapter, error) {
 	if _, err := New(config); err != nil {
 		return nil, err
 	}
-	return &Adapter{config: config, fast: map[epaxos.ProposalID]bool{}}, nil
+	return &Adapter{config: config, decidedFast: map[epaxos.ProposalID]bool{}}, nil
 }
 
 // Restore replays a saved record.
@@ -61,7 +61,7 @@ func (a *Adapter) Restore(r epaxos.Record) error {
 	case startNumber:
 		a.startNumber = max(a.startNumber, uint32(saved))
 	case Record:
-		a.saved = append(a.saved, saved)
+		a.restoredRecords = append(a.restoredRecords, saved)
 	default:
 		return fmt.Errorf("paxos record: it contains a message of type %T", saved)
 	}
@@ -77,11 +77,11 @@ func (a *Adapter) Restored(now time.Duration) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range a.saved {
+	for _, r := range a.restoredRecords {
 		core.Restore(r)
 	}
 	core.Restored(now)
-	a.core, a.saved = core, nil
+	a.core, a.restoredRecords = core, nil
 	return nil
 }
 
@@ -160,7 +160,7 @@ func (a *Adapter) Ready() epaxos.Ready {
 	a.chosen = r.Chosen
 	for _, c := range r.Chosen {
 		if c.Fast {
-			a.fast[c.Proposals[0]] = true
+			a.decidedFast[c.Proposals[0]] = true
 		}
 	}
 	for i := range r.Execute {
@@ -198,8 +198,8 @@ func (a *Adapter) countCommit(proposals []epaxos.ProposalID) (fast bool) {
 	if len(proposals) == 0 {
 		return false
 	}
-	fast = a.fast[proposals[0]]
-	delete(a.fast, proposals[0])
+	fast = a.decidedFast[proposals[0]]
+	delete(a.decidedFast, proposals[0])
 	a.stats.Led++
 	if fast {
 		a.stats.FastCommits++

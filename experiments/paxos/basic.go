@@ -9,24 +9,24 @@ import (
 // basicPaxos implements Basic Paxos, in which every replica can propose.
 type basicPaxos struct {
 	replicatedLog
-	attempt      attempt
-	backoffUntil time.Duration // do not begin an attempt earlier
-	rejections   int           // consecutive attempts that were rejected
+	attempt        attempt
+	backoffUntil   time.Duration // do not begin an attempt earlier
+	rejectionCount int           // consecutive attempts that were rejected
 }
 
 // attempt is the proposal of this replica. There can only be one at a time.
 type attempt struct {
-	phase   int // 1 or 2; 0 if there is no attempt
-	slot    *slot
-	ballot  Ballot
-	replies columnSet
-	highest Round // highest round of the votes reported
-	entry   Entry // the value of that vote, or our own commands
-	sentAt  time.Duration
+	phase        int // 1 or 2; 0 if there is no attempt
+	slot         *slot
+	ballot       Ballot
+	replies      columnSet
+	highestRound Round // highest round of the votes reported
+	entry        Entry // the value of that vote, or our own commands
+	sentAt       time.Duration
 }
 
-// backoffDoublings limits the exponential backoff after rejected attempts.
-const backoffDoublings = 5
+// backoffDoublingsMax limits the exponential backoff after rejected attempts.
+const backoffDoublingsMax = 5
 
 // attemptCommandsMax is the maximum number of commands in one attempt. It is high because there is only one attempt at
 // a time.
@@ -54,7 +54,7 @@ func (p *basicPaxos) Suspect(now time.Duration, id epaxos.ReplicaID, suspected b
 func (p *basicPaxos) IsLeader() bool { return false }
 
 func (p *basicPaxos) Ready() Ready {
-	p.pack()
+	p.packBatch()
 	p.beginAttempt()
 	return p.takeReady()
 }
@@ -107,7 +107,7 @@ func (p *basicPaxos) beginAttempt() {
 		return
 	}
 	a := &p.attempt
-	s := p.slot(p.decided + 1)
+	s := p.slot(p.decidedUpTo + 1)
 	*a = attempt{phase: 1, slot: s, ballot: Ballot{Number: s.promised.Number + 1, Replica: p.config.ID}, sentAt: p.now}
 	for _, c := range own[:min(len(own), attemptCommandsMax)] {
 		if !c.finished {
@@ -117,7 +117,7 @@ func (p *basicPaxos) beginAttempt() {
 	p.stats.Attempts++
 	p.promise(s, a.ballot)
 	if s.voted {
-		a.highest, a.entry = s.round, s.entry
+		a.highestRound, a.entry = s.round, s.entry
 	}
 	p.broadcastPhase()
 	p.countPromise(p.column)
@@ -167,8 +167,8 @@ func (p *basicPaxos) onPromise(from int, m Promise) {
 		return
 	}
 	for _, r := range m.Reports {
-		if r.Slot == m.From && a.highest.Compare(r.Round) < 0 {
-			a.highest, a.entry = r.Round, r.Entry
+		if r.Slot == m.From && a.highestRound.Compare(r.Round) < 0 {
+			a.highestRound, a.entry = r.Round, r.Entry
 		}
 	}
 	p.countPromise(from)
@@ -220,7 +220,7 @@ func (p *basicPaxos) countAccepted(column int) {
 	}
 	round, s, entry := Round{a.ballot, true}, a.slot, a.entry
 	p.broadcast(Decide{Slot: s.number, Round: round})
-	p.attempt, p.rejections = attempt{}, 0
+	p.attempt, p.rejectionCount = attempt{}, 0
 	p.decide(s, entry, false)
 	p.beginAttempt()
 }
@@ -248,8 +248,8 @@ func (p *basicPaxos) abortIfPreempted(s *slot) {
 func (p *basicPaxos) backOff() {
 	p.stats.Refusals++
 	p.attempt = attempt{}
-	limit := p.config.Timing.Backoff << min(p.rejections, backoffDoublings)
-	p.rejections++
+	limit := p.config.Timing.Backoff << min(p.rejectionCount, backoffDoublingsMax)
+	p.rejectionCount++
 	p.backoffUntil = p.now + time.Duration(p.config.Rand.Int64N(int64(limit)))
 }
 
@@ -260,8 +260,8 @@ func (p *basicPaxos) restartIfDecided() {
 		p.attempt = attempt{}
 	}
 	if p.attempt.phase == 0 {
-		if p.rejections > 0 {
-			p.rejections, p.backoffUntil = 0, p.now+time.Duration(p.config.Rand.Int64N(int64(p.config.Timing.Backoff)))
+		if p.rejectionCount > 0 {
+			p.rejectionCount, p.backoffUntil = 0, p.now+time.Duration(p.config.Rand.Int64N(int64(p.config.Timing.Backoff)))
 		}
 		p.beginAttempt()
 	}

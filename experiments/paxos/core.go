@@ -68,7 +68,7 @@ type Config struct {
 	ID                 epaxos.ReplicaID
 	Membership         epaxos.Membership  // F and E are ignored
 	StartNumber        uint32             // number of this start of the replica; it must be unique
-	Succession         []epaxos.ReplicaID // order in which replicas become leader; for Multi and Fast
+	LeaderOrder        []epaxos.ReplicaID // order in which replicas become leader; for Multi and Fast
 	Quorums            Quorums
 	Rand               *rand.Rand // randomizes timeouts
 	Limits             Limits
@@ -78,28 +78,28 @@ type Config struct {
 
 // Limits bounds the work in progress. All values must be at least 1.
 type Limits struct {
-	InFlight int // slots that a leader has proposed but not decided
-	Pack     int // requests of one turn in one command, and commands in one slot
-	Queue    int // our own requests that have not been executed; we reject more
+	InFlight  int // slots that a leader has proposed but not decided
+	BatchSize int // requests of one turn in one command, and commands in one slot
+	Queue     int // our own requests that have not been executed; we reject more
 }
 
 // DefaultLimits returns the same values as epaxos.DefaultLimits.
-func DefaultLimits() Limits { return Limits{InFlight: 1024, Pack: 32, Queue: 16384} }
+func DefaultLimits() Limits { return Limits{InFlight: 1024, BatchSize: 32, Queue: 16384} }
 
 // Timing contains timeouts. They affect progress but not safety.
 type Timing struct {
-	Resend      time.Duration // time until we repeat an unanswered message
-	Fetch       time.Duration // time between requests for missing decisions
-	Stagger     time.Duration // additional delay of each next replica in the succession before it becomes a candidate
-	Gossip      time.Duration // time between heartbeats
-	Backoff     time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
-	VoteTimeout time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
+	Resend          time.Duration // time until we repeat an unanswered message
+	Fetch           time.Duration // time between requests for missing decisions
+	ElectionStagger time.Duration // additional delay of each next replica in the succession before it becomes a candidate
+	Gossip          time.Duration // time between heartbeats
+	Backoff         time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
+	VoteTimeout     time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
 }
 
 // DefaultTiming returns the same values as epaxos.DefaultTiming, where they exist.
 func DefaultTiming() Timing {
 	return Timing{
-		Resend: 700 * time.Millisecond, Fetch: 400 * time.Millisecond, Stagger: 700 * time.Millisecond,
+		Resend: 700 * time.Millisecond, Fetch: 400 * time.Millisecond, ElectionStagger: 700 * time.Millisecond,
 		Gossip: 250 * time.Millisecond, Backoff: 100 * time.Millisecond, VoteTimeout: 400 * time.Millisecond,
 	}
 }
@@ -184,17 +184,17 @@ func (c *Config) validate() error {
 	if c.Kind == KindFast && (2*q.Fast+q.Prepare <= 2*n || 2*q.Fast+q.Accept <= 2*n) {
 		return fmt.Errorf("paxos: quorums %+v of %d replicas: two fast quorums and a classic one must intersect", q, n)
 	}
-	if c.Kind != KindBasic && len(c.Succession) != n {
-		return fmt.Errorf("paxos: the succession %v must contain each of the %d replicas", c.Succession, n)
+	if c.Kind != KindBasic && len(c.LeaderOrder) != n {
+		return fmt.Errorf("paxos: the succession %v must contain each of the %d replicas", c.LeaderOrder, n)
 	}
 	for _, id := range c.Membership.Voters {
 		if c.Kind != KindBasic && c.rank(id) < 0 {
-			return fmt.Errorf("paxos: the succession %v does not contain replica %d", c.Succession, id)
+			return fmt.Errorf("paxos: the succession %v does not contain replica %d", c.LeaderOrder, id)
 		}
 	}
 	l, t := c.Limits, c.Timing
-	if min(l.InFlight, l.Pack, l.Queue) < 1 ||
-		min(t.Resend, t.Fetch, t.Stagger, t.Gossip, t.Backoff, t.VoteTimeout) <= 0 {
+	if min(l.InFlight, l.BatchSize, l.Queue) < 1 ||
+		min(t.Resend, t.Fetch, t.ElectionStagger, t.Gossip, t.Backoff, t.VoteTimeout) <= 0 {
 		return fmt.Errorf("paxos: limits %+v and timing %+v must be positive", l, t)
 	}
 	return nil
@@ -202,7 +202,7 @@ func (c *Config) validate() error {
 
 // rank returns the position of a replica in the succession, or -1.
 func (c *Config) rank(id epaxos.ReplicaID) int {
-	for i, other := range c.Succession {
+	for i, other := range c.LeaderOrder {
 		if other == id {
 			return i
 		}

@@ -6,16 +6,16 @@ import "time"
 
 // maybeStartElection becomes a candidate if all earlier replicas in the succession seem to have failed.
 func (m *multiPaxos) maybeStartElection() {
-	if m.leading || m.candidate {
-		if m.candidate && m.now-m.leaderChangedAt >= 4*m.config.Timing.Resend {
+	if m.leading || m.isCandidate {
+		if m.isCandidate && m.now-m.leaderChangedAt >= 4*m.config.Timing.Resend {
 			m.startElection() // a replica must have promised a higher ballot, and its refusal was lost
 		}
 		return
 	}
-	if m.leader != m.column && !m.suspected[m.leader] {
+	if m.leaderColumn != m.column && !m.suspected[m.leaderColumn] {
 		return
 	}
-	wait := time.Duration(m.livePredecessors()) * m.config.Timing.Stagger
+	wait := time.Duration(m.livePredecessors()) * m.config.Timing.ElectionStagger
 	if m.now-m.leaderChangedAt >= wait {
 		m.startElection()
 	}
@@ -24,12 +24,12 @@ func (m *multiPaxos) maybeStartElection() {
 // livePredecessors returns the number of live replicas that come before this one in the succession.
 func (m *multiPaxos) livePredecessors() int {
 	before := 0
-	for _, id := range m.config.Succession {
+	for _, id := range m.config.LeaderOrder {
 		column, _ := m.config.Membership.Column(id)
 		switch {
 		case column == m.column:
 			return before
-		case column != m.leader && !m.suspected[column]:
+		case column != m.leaderColumn && !m.suspected[column]:
 			before++
 		}
 	}
@@ -38,10 +38,10 @@ func (m *multiPaxos) livePredecessors() int {
 
 func (m *multiPaxos) startElection() {
 	m.stats.Elections++
-	m.candidate, m.leading = true, false
+	m.isCandidate, m.leading = true, false
 	m.ballot = Ballot{Number: m.promised.Number + 1, Replica: m.config.ID}
 	m.promise(m.ballot)
-	m.firstSlot, m.sentAt, m.leaderChangedAt = m.decided+1, m.now, m.now
+	m.firstSlot, m.prepareSentAt, m.leaderChangedAt = m.decidedUpTo+1, m.now, m.now
 	m.promises, m.reports = 0, nil
 	m.broadcast(Prepare{Ballot: m.ballot, From: m.firstSlot})
 	m.countPromise(m.column, m.reportsFrom(m.firstSlot))
@@ -50,7 +50,7 @@ func (m *multiPaxos) startElection() {
 // promise promises a ballot for the whole log.
 func (m *multiPaxos) promise(ballot Ballot) {
 	m.promised = ballot
-	m.leader, _ = m.config.Membership.Column(ballot.Replica)
+	m.leaderColumn, _ = m.config.Membership.Column(ballot.Replica)
 	m.save(Record{Promised: ballot}, true)
 }
 
@@ -68,7 +68,7 @@ func (m *multiPaxos) refuseOrFollow(from int, ballot Ballot) bool {
 
 // becomeFollower promises a higher ballot, and ends our own term or candidacy.
 func (m *multiPaxos) becomeFollower(ballot Ballot) {
-	m.leading, m.candidate = false, false
+	m.leading, m.isCandidate = false, false
 	m.leaderChangedAt = m.now
 	m.clearProposals()
 	m.promise(ballot)
@@ -82,12 +82,12 @@ func (m *multiPaxos) clearProposals() {
 	for _, s := range m.proposedSlots {
 		s.inFlight = false
 	}
-	m.queue, m.proposedSlots, m.inFlight = nil, nil, 0
+	m.queue, m.proposedSlots, m.inFlightCount = nil, nil, 0
 	m.enqueued = map[CommandID]struct{}{}
 }
 
 func (m *multiPaxos) onRefusal(msg Refusal) {
-	if (m.leading || m.candidate) && m.ballot.Less(msg.Promised) {
+	if (m.leading || m.isCandidate) && m.ballot.Less(msg.Promised) {
 		m.stats.Refusals++
 		m.becomeFollower(msg.Promised)
 	}
@@ -102,10 +102,10 @@ func (m *multiPaxos) onHeartbeat(from int, msg Heartbeat) {
 		m.openFast(msg)
 		return
 	}
-	if m.elected == msg.Ballot {
+	if m.electedBallot == msg.Ballot {
 		return
 	}
-	m.elected = msg.Ballot
+	m.electedBallot = msg.Ballot
 	for _, c := range m.unfinished() {
 		if !c.finished {
 			m.submit(c)
@@ -132,7 +132,7 @@ func (m *multiPaxos) onPrepare(from int, msg Prepare) {
 }
 
 func (m *multiPaxos) onPromise(from int, msg Promise) {
-	if m.candidate && msg.Ballot == m.ballot && msg.From == m.firstSlot && !m.promises.has(from) {
+	if m.isCandidate && msg.Ballot == m.ballot && msg.From == m.firstSlot && !m.promises.has(from) {
 		m.countPromise(from, msg.Reports)
 	}
 }
@@ -140,7 +140,7 @@ func (m *multiPaxos) onPromise(from int, msg Promise) {
 func (m *multiPaxos) countPromise(column int, reports []Report) {
 	m.promises.add(column)
 	for _, r := range reports {
-		m.reports = append(m.reports, report{column, r})
+		m.reports = append(m.reports, receivedReport{column, r})
 	}
 	if m.promises.count() >= m.config.Quorums.Prepare {
 		m.becomeLeader()
@@ -150,9 +150,9 @@ func (m *multiPaxos) countPromise(column int, reports []Report) {
 // becomeLeader begins the term. All values that may have been decided must be proposed again, and gaps are filled with
 // no-ops.
 func (m *multiPaxos) becomeLeader() {
-	m.candidate, m.leading = false, true
+	m.isCandidate, m.leading = false, true
 	m.clearProposals()
-	bySlot := make([][]report, 0)
+	bySlot := make([][]receivedReport, 0)
 	for _, r := range m.reports {
 		if r.Slot < m.firstSlot || r.Slot >= m.firstSlot+slotsAheadMax {
 			continue
@@ -180,7 +180,7 @@ func (m *multiPaxos) becomeLeader() {
 	}
 	m.gossipedAt = m.now
 	h := m.heartbeat()
-	h.Decided = m.decided
+	h.Decided = m.decidedUpTo
 	m.broadcast(h)
 	for _, c := range m.unfinished() {
 		if !c.finished {
@@ -192,7 +192,7 @@ func (m *multiPaxos) becomeLeader() {
 // chooseValue returns the value that may have been decided with a lower ballot. This is the value of the highest round.
 // If that was a fast round, it is the value that a fast quorum may have voted for. If there is no such value, we are
 // free to choose any.
-func (m *multiPaxos) chooseValue(reports []report) Entry {
+func (m *multiPaxos) chooseValue(reports []receivedReport) Entry {
 	var highest Round
 	for _, r := range reports {
 		if r.Round.Compare(highest) > 0 {
@@ -211,6 +211,6 @@ func (m *multiPaxos) chooseValue(reports []report) Entry {
 	case highest.Classic:
 		return candidates[0]
 	default:
-		return chooseFastValue(candidates, m.promises.count(), m.config.Quorums.Fast, m.n)
+		return chooseFastValue(candidates, m.promises.count(), m.config.Quorums.Fast, m.replicaCount)
 	}
 }

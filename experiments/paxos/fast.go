@@ -6,21 +6,21 @@ import "time"
 
 // fastState is the additional state of Fast Paxos.
 type fastState struct {
-	open      bool // whether we may vote in the fast round of the promised ballot
-	firstSlot Slot // the first slot of the fast round
-	nextFree  Slot // the lowest slot that may still be free for our vote
-	values    map[CommandID]Value
-	voted     map[CommandID]Slot // our votes with this ballot for commands that are not executed
-	waiting   []Value            // commands that wait for a fast round
-	lost      []Value            // commands that we voted for but that lost their slot
-	active    []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
+	open        bool // whether we may vote in the fast round of the promised ballot
+	firstSlot   Slot // the first slot of the fast round
+	nextFree    Slot // the lowest slot that may still be free for our vote
+	values      map[CommandID]Value
+	votedSlots  map[CommandID]Slot // our votes with this ballot for commands that are not executed
+	waiting     []Value            // commands that wait for a fast round
+	displaced   []Value            // commands that we voted for but that lost their slot
+	activeSlots []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
 }
 
 // voteTally contains the votes of one fast round for a slot.
 type voteTally struct {
 	ballot       Ballot
 	voters       columnSet
-	ids          []CommandID // the command that each voter chose, by column
+	votedFor     []CommandID // the command that each voter chose, by column
 	fillSent     bool
 	waitingSince time.Duration // time of the first vote or of the last retry
 }
@@ -29,7 +29,7 @@ type voteTally struct {
 const waitingMax = 4096
 
 func newFastState() *fastState {
-	return &fastState{nextFree: 1, values: map[CommandID]Value{}, voted: map[CommandID]Slot{}}
+	return &fastState{nextFree: 1, values: map[CommandID]Value{}, votedSlots: map[CommandID]Slot{}}
 }
 
 func (m *multiPaxos) stepFast(from int, message Message) {
@@ -59,10 +59,10 @@ func (m *multiPaxos) openFast(h Heartbeat) {
 		return
 	}
 	f.open, f.firstSlot, f.nextFree = true, h.Fast, h.Fast
-	f.voted = map[CommandID]Slot{}
+	f.votedSlots = map[CommandID]Slot{}
 	for number := f.firstSlot; number <= Slot(len(m.slots)); number++ {
 		if s := m.findSlot(number); s.voted && !s.decided && s.round == m.fastRound() {
-			f.voted[s.entry.id()] = number // this vote is from before a restart
+			f.votedSlots[s.entry.id()] = number // this vote is from before a restart
 		}
 	}
 	waiting := f.waiting
@@ -99,7 +99,7 @@ func (m *multiPaxos) onPropose(v Value) {
 		}
 		return
 	}
-	if number, voted := f.voted[v.ID]; voted {
+	if number, voted := f.votedSlots[v.ID]; voted {
 		m.broadcast(Vote{Ballot: m.promised, Slot: number, ID: v.ID}) // a replica may have missed our vote
 		return
 	}
@@ -125,7 +125,7 @@ func (m *multiPaxos) mayVoteFast(s *slot) bool {
 
 func (m *multiPaxos) voteFast(s *slot, entry Entry) {
 	if len(entry) > 0 {
-		m.fast.voted[entry.id()] = s.number
+		m.fast.votedSlots[entry.id()] = s.number
 	}
 	m.vote(s, m.fastRound(), entry)
 	m.broadcast(Vote{Ballot: m.promised, Slot: s.number, ID: entry.id()})
@@ -147,12 +147,12 @@ func (m *multiPaxos) onVote(from int, msg Vote) {
 func (m *multiPaxos) countFastVote(s *slot, column int, id CommandID) {
 	tally := s.fastVotes
 	if tally == nil || tally.ballot != m.promised {
-		tally = &voteTally{ballot: m.promised, ids: make([]CommandID, m.n), waitingSince: m.now}
+		tally = &voteTally{ballot: m.promised, votedFor: make([]CommandID, m.replicaCount), waitingSince: m.now}
 		s.fastVotes = tally
-		m.fast.active = append(m.fast.active, s)
+		m.fast.activeSlots = append(m.fast.activeSlots, s)
 	}
 	tally.voters.add(column)
-	tally.ids[column] = id
+	tally.votedFor[column] = id
 	if _, done := m.executed[id]; done && m.leading && !tally.fillSent {
 		tally.fillSent = true
 		m.broadcastFill(s) // the others may not have voted for this slot, which blocks the log
@@ -175,7 +175,7 @@ func (m *multiPaxos) checkFastQuorum(s *slot) {
 		return
 	}
 	missing := 0
-	for column := range m.n {
+	for column := range m.replicaCount {
 		if !tally.voters.has(column) && !m.suspected[column] {
 			missing++
 		}
@@ -187,13 +187,13 @@ func (m *multiPaxos) checkFastQuorum(s *slot) {
 
 // mostVoted returns the command with the most votes and their number.
 func (t *voteTally) mostVoted() (id CommandID, maxVotes int) {
-	for column, candidate := range t.ids {
+	for column, candidate := range t.votedFor {
 		if !t.voters.has(column) {
 			continue
 		}
 		count := 0
-		for other := range t.ids {
-			if t.voters.has(other) && t.ids[other] == candidate {
+		for other := range t.votedFor {
+			if t.voters.has(other) && t.votedFor[other] == candidate {
 				count++
 			}
 		}
@@ -213,8 +213,8 @@ func (m *multiPaxos) entryOrFetch(id CommandID, s *slot) (Entry, bool) {
 	if v, known := m.fast.values[id]; known {
 		return Entry{v}, true
 	}
-	for column := range m.n {
-		if column != m.column && s.fastVotes.voters.has(column) && s.fastVotes.ids[column] == id {
+	for column := range m.replicaCount {
+		if column != m.column && s.fastVotes.voters.has(column) && s.fastVotes.votedFor[column] == id {
 			m.send(column, FetchCommand{ID: id})
 		}
 	}
@@ -223,11 +223,11 @@ func (m *multiPaxos) entryOrFetch(id CommandID, s *slot) (Entry, bool) {
 
 // resumeSlotsWaitingFor continues with slots that were waiting for the content of a command.
 func (m *multiPaxos) resumeSlotsWaitingFor(v Value) {
-	for _, s := range m.fast.active {
+	for _, s := range m.fast.activeSlots {
 		if s.decided || s.fastVotes == nil {
 			continue
 		}
-		for column, id := range s.fastVotes.ids {
+		for column, id := range s.fastVotes.votedFor {
 			if s.fastVotes.voters.has(column) && id == v.ID {
 				m.checkFastQuorum(s)
 				break
@@ -257,10 +257,10 @@ func (m *multiPaxos) recoverCollision(s *slot) {
 func (m *multiPaxos) recoveryValue(s *slot) (merged Entry, known bool) {
 	tally := s.fastVotes
 	id, maxVotes := tally.mostVoted()
-	if maxVotes >= m.config.Quorums.Fast+tally.voters.count()-m.n {
+	if maxVotes >= m.config.Quorums.Fast+tally.voters.count()-m.replicaCount {
 		return m.entryOrFetch(id, s)
 	}
-	for column, id := range tally.ids {
+	for column, id := range tally.votedFor {
 		if _, done := m.executed[id]; done || !tally.voters.has(column) || id == (CommandID{}) || merged.contains(id) {
 			continue
 		}
@@ -299,20 +299,20 @@ func (m *multiPaxos) releaseFastVote(s *slot, entry Entry) {
 		return
 	}
 	id := s.entry.id()
-	if m.fast.voted[id] == s.number {
-		delete(m.fast.voted, id)
+	if m.fast.votedSlots[id] == s.number {
+		delete(m.fast.votedSlots, id)
 	}
 	if _, done := m.executed[id]; !done {
-		m.fast.lost = append(m.fast.lost, s.entry[0])
+		m.fast.displaced = append(m.fast.displaced, s.entry[0])
 	}
 }
 
-// proposeLost votes again for the commands that have lost their slot.
-func (m *multiPaxos) proposeLost() {
-	lost := m.fast.lost
-	m.fast.lost = nil
+// proposeDisplaced votes again for the commands that have lost their slot.
+func (m *multiPaxos) proposeDisplaced() {
+	lost := m.fast.displaced
+	m.fast.displaced = nil
 	for _, v := range lost {
-		if _, voted := m.fast.voted[v.ID]; !voted && m.fast.open {
+		if _, voted := m.fast.votedSlots[v.ID]; !voted && m.fast.open {
 			m.onPropose(v)
 		}
 	}
@@ -349,7 +349,7 @@ func (m *multiPaxos) voteNoOpsUpTo(to Slot) {
 
 // recoverTimedOutSlots handles slots that have waited too long for votes.
 func (m *multiPaxos) recoverTimedOutSlots() {
-	for _, s := range m.fast.active {
+	for _, s := range m.fast.activeSlots {
 		if s.decided || s.fastVotes.ballot != m.promised || m.now-s.fastVotes.waitingSince < m.config.Timing.VoteTimeout {
 			continue
 		}
@@ -361,7 +361,7 @@ func (m *multiPaxos) recoverTimedOutSlots() {
 
 // recheckFastQuorums checks all undecided slots again, because we expect fewer votes now.
 func (m *multiPaxos) recheckFastQuorums() {
-	for _, s := range m.fast.active {
+	for _, s := range m.fast.activeSlots {
 		m.checkFastQuorum(s)
 	}
 }

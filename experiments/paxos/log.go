@@ -10,27 +10,27 @@ import (
 
 // replicatedLog is the part that all cores share: the acceptor's and learner's view of the log, and our own requests.
 type replicatedLog struct {
-	config Config
-	column int
-	n      int
-	now    time.Duration
-	ready  Ready
-	stats  Stats
+	config       Config
+	column       int
+	replicaCount int
+	now          time.Duration
+	ready        Ready
+	stats        Stats
 
-	slots       []*slot // all known slots, by number, from 1
-	decided     Slot    // all slots up to this one are decided and returned for execution
-	peerDecided Slot    // some replica knows the decisions of all slots up to this one
-	progress    []Slot  // by column: the last decided slot that each replica reported
-	fetchedAt   time.Duration
-	gossipedAt  time.Duration
-	executed    map[CommandID]struct{}
-	suspected   []bool
+	slots           []*slot // all known slots, by number, from 1
+	decidedUpTo     Slot    // all slots up to this one are decided and returned for execution
+	peerDecidedUpTo Slot    // some replica knows the decisions of all slots up to this one
+	decidedByColumn []Slot  // by column: the last decided slot that each replica reported
+	fetchedAt       time.Duration
+	gossipedAt      time.Duration
+	executed        map[CommandID]struct{}
+	suspected       []bool
 
 	batch             []request
 	lastCommandNumber uint64
-	own               []*command // commands that are not executed, ordered by number; may include finished ones
+	ownCommands       []*command // commands that are not executed, ordered by number; may include finished ones
 	ownByID           map[CommandID]*command
-	queued            int // requests in batch and own
+	queuedCount       int // requests in batch and ownCommands
 }
 
 type slot struct {
@@ -67,7 +67,7 @@ func newReplicatedLog(config Config) replicatedLog {
 	column, _ := config.Membership.Column(config.ID)
 	n := config.Membership.N()
 	return replicatedLog{
-		config: config, column: column, n: n, suspected: make([]bool, n), progress: make([]Slot, n),
+		config: config, column: column, replicaCount: n, suspected: make([]bool, n), decidedByColumn: make([]Slot, n),
 		executed: map[CommandID]struct{}{}, ownByID: map[CommandID]*command{},
 	}
 }
@@ -76,7 +76,7 @@ func (l *replicatedLog) advanceClock(now time.Duration) { l.now = max(l.now, now
 
 func (l *replicatedLog) Stats() Stats {
 	stats := l.stats
-	stats.Queued = l.queued
+	stats.Queued = l.queuedCount
 	return stats
 }
 
@@ -84,17 +84,17 @@ func (l *replicatedLog) Stats() Stats {
 func (l *replicatedLog) Cancel(id epaxos.ProposalID) bool {
 	before := len(l.batch)
 	l.batch = slices.DeleteFunc(l.batch, func(r request) bool { return r.id == id })
-	l.queued -= before - len(l.batch)
+	l.queuedCount -= before - len(l.batch)
 	return len(l.batch) < before
 }
 
 // Propose adds a request to the batch of this turn.
 func (l *replicatedLog) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
 	l.advanceClock(now)
-	if l.queued >= l.config.Limits.Queue {
+	if l.queuedCount >= l.config.Limits.Queue {
 		return ErrOverloaded
 	}
-	l.queued++
+	l.queuedCount++
 	l.batch = append(l.batch, request{id: id, request: r, footprint: f})
 	return nil
 }
@@ -112,8 +112,8 @@ func (l *replicatedLog) takeReady() Ready {
 	return ready
 }
 
-// pack combines the requests of the turn into commands.
-func (l *replicatedLog) pack() []*command {
+// packBatch combines the requests of the turn into commands.
+func (l *replicatedLog) packBatch() []*command {
 	var commands []*command
 	for len(l.batch) > 0 {
 		count := l.nextCommandSize()
@@ -134,7 +134,7 @@ func (l *replicatedLog) pack() []*command {
 			}
 		}
 		l.batch = l.batch[count:]
-		l.own = append(l.own, c)
+		l.ownCommands = append(l.ownCommands, c)
 		l.ownByID[c.value.ID] = c
 		commands = append(commands, c)
 	}
@@ -145,7 +145,7 @@ func (l *replicatedLog) pack() []*command {
 // nextCommandSize returns the number of requests in the next command.
 func (l *replicatedLog) nextCommandSize() int {
 	count := 0
-	for count < min(len(l.batch), l.config.Limits.Pack) && !l.batch[count].needsOwnCommand() {
+	for count < min(len(l.batch), l.config.Limits.BatchSize) && !l.batch[count].needsOwnCommand() {
 		count++
 	}
 	return max(count, 1)
@@ -157,11 +157,11 @@ func (r *request) needsOwnCommand() bool { return r.footprint.IsControl() }
 
 // unfinished removes finished commands from the front of the list and returns the rest.
 func (l *replicatedLog) unfinished() []*command {
-	for len(l.own) > 0 && l.own[0].finished {
-		l.own[0] = nil
-		l.own = l.own[1:]
+	for len(l.ownCommands) > 0 && l.ownCommands[0].finished {
+		l.ownCommands[0] = nil
+		l.ownCommands = l.ownCommands[1:]
 	}
-	return l.own
+	return l.ownCommands
 }
 
 // findSlot returns a known slot, or nil.
@@ -231,8 +231,8 @@ func (l *replicatedLog) decide(s *slot, entry Entry, fast bool) {
 // execute returns decided commands in log order. If a command was decided twice, only the first one counts. Since all
 // replicas have the same log, they agree on which one this is.
 func (l *replicatedLog) execute() {
-	for next := l.findSlot(l.decided + 1); next != nil && next.decided; next = l.findSlot(l.decided + 1) {
-		l.decided++
+	for next := l.findSlot(l.decidedUpTo + 1); next != nil && next.decided; next = l.findSlot(l.decidedUpTo + 1) {
+		l.decidedUpTo++
 		for _, v := range next.entry {
 			if _, duplicate := l.executed[v.ID]; duplicate {
 				continue
@@ -242,13 +242,13 @@ func (l *replicatedLog) execute() {
 			if c := l.ownByID[v.ID]; c != nil {
 				x.Proposals = c.proposals
 				c.finished = true
-				l.queued -= len(c.proposals)
+				l.queuedCount -= len(c.proposals)
 				delete(l.ownByID, v.ID)
 			}
 			l.ready.Execute = append(l.ready.Execute, x)
 		}
 	}
-	l.peerDecided = max(l.peerDecided, l.decided)
+	l.peerDecidedUpTo = max(l.peerDecidedUpTo, l.decidedUpTo)
 }
 
 func (l *replicatedLog) restore(r Record) {
@@ -264,7 +264,9 @@ func (l *replicatedLog) restore(r Record) {
 }
 
 // MissingSlots implements Core.
-func (l *replicatedLog) MissingSlots() int { return int(l.peerDecided - min(l.peerDecided, l.decided)) }
+func (l *replicatedLog) MissingSlots() int {
+	return int(l.peerDecidedUpTo - min(l.peerDecidedUpTo, l.decidedUpTo))
+}
 
 func (l *replicatedLog) send(to int, m Message) {
 	l.ready.Messages = append(l.ready.Messages, Envelope{
@@ -274,7 +276,7 @@ func (l *replicatedLog) send(to int, m Message) {
 
 func (l *replicatedLog) broadcast(m Message) {
 	same := false
-	for to := range l.n {
+	for to := range l.replicaCount {
 		if to != l.column {
 			l.send(to, m)
 			l.ready.Messages[len(l.ready.Messages)-1].SameAsPrevious = same
@@ -283,12 +285,12 @@ func (l *replicatedLog) broadcast(m Message) {
 	}
 }
 
-// fetchMax is the maximum number of slots in one Fetch.
-const fetchMax = 512
+// fetchSlotsMax is the maximum number of slots in one Fetch.
+const fetchSlotsMax = 512
 
 // onFetch sends the requested decisions.
 func (l *replicatedLog) onFetch(from int, m Fetch) {
-	if m.To < m.From || m.To-m.From >= fetchMax {
+	if m.To < m.From || m.To-m.From >= fetchSlotsMax {
 		return
 	}
 	for number := m.From; number <= m.To; number++ {
@@ -314,19 +316,19 @@ func (l *replicatedLog) onDecide(from int, m Decide) {
 
 // recordProgress records up to which slot all decisions are known to a replica.
 func (l *replicatedLog) recordProgress(column int, decided Slot) {
-	l.progress[column] = max(l.progress[column], decided)
-	l.peerDecided = max(l.peerDecided, decided)
+	l.decidedByColumn[column] = max(l.decidedByColumn[column], decided)
+	l.peerDecidedUpTo = max(l.peerDecidedUpTo, decided)
 }
 
 // catchUp requests missing decisions from a replica that has them. A crashed leader may have sent its last decisions to
 // a single replica, so it would take several times longer to find them if we just chose a random one.
 func (l *replicatedLog) catchUp() {
-	if l.decided >= l.peerDecided || l.now-l.fetchedAt < l.config.Timing.Fetch {
+	if l.decidedUpTo >= l.peerDecidedUpTo || l.now-l.fetchedAt < l.config.Timing.Fetch {
 		return
 	}
 	var sources []int
-	for column, decided := range l.progress {
-		if column != l.column && decided > l.decided && !l.suspected[column] {
+	for column, decided := range l.decidedByColumn {
+		if column != l.column && decided > l.decidedUpTo && !l.suspected[column] {
 			sources = append(sources, column)
 		}
 	}
@@ -334,8 +336,8 @@ func (l *replicatedLog) catchUp() {
 		return // the replicas that have it are unreachable, or send it to others
 	}
 	l.fetchedAt = l.now
-	to := min(l.peerDecided, l.decided+fetchMax)
-	l.send(sources[l.config.Rand.IntN(len(sources))], Fetch{From: l.decided + 1, To: to})
+	to := min(l.peerDecidedUpTo, l.decidedUpTo+fetchSlotsMax)
+	l.send(sources[l.config.Rand.IntN(len(sources))], Fetch{From: l.decidedUpTo + 1, To: to})
 }
 
 // gossip periodically sends our progress to the other replicas.
@@ -344,6 +346,6 @@ func (l *replicatedLog) gossip(h Heartbeat) {
 		return
 	}
 	l.gossipedAt = l.now
-	h.Decided = l.decided
+	h.Decided = l.decidedUpTo
 	l.broadcast(h)
 }

@@ -11,36 +11,36 @@ import (
 type multiPaxos struct {
 	replicatedLog
 	promised        Ballot        // the promise for the whole log
-	leader          int           // column of the owner of promised, initially of the first replica in the succession
+	leaderColumn    int           // column of the owner of promised, initially of the first replica in the succession
 	leaderChangedAt time.Duration // when the leader last changed or was last suspected
 
-	candidate bool // this replica is running phase 1
-	leading   bool
-	ballot    Ballot // ballot of our candidacy or term
-	firstSlot Slot   // first slot of our term
-	promises  columnSet
-	reports   []report
-	sentAt    time.Duration
+	isCandidate   bool // this replica is running phase 1
+	leading       bool
+	ballot        Ballot // ballot of our candidacy or term
+	firstSlot     Slot   // first slot of our term
+	promises      columnSet
+	reports       []receivedReport
+	prepareSentAt time.Duration
 
 	nextSlot      Slot // first slot that was not proposed in this term
 	queue         []Value
 	enqueued      map[CommandID]struct{} // commands that are in queue or were proposed in this term
-	inFlight      int                    // slots that we have proposed but not decided
-	elected       Ballot                 // ballot of the last leader known to be elected
+	inFlightCount int                    // slots that we have proposed but not decided
+	electedBallot Ballot                 // ballot of the last leader known to be elected
 	proposedSlots []*slot                // slots proposed in this term, ordered by number; may include decided ones
 
 	fast *fastState // nil without fast rounds
 }
 
-// report is a vote that a candidate received.
-type report struct {
+// receivedReport is a vote that a candidate received.
+type receivedReport struct {
 	column int
 	Report
 }
 
 func newMultiPaxos(config Config) *multiPaxos {
 	m := &multiPaxos{replicatedLog: newReplicatedLog(config), enqueued: map[CommandID]struct{}{}}
-	m.leader, _ = config.Membership.Column(config.Succession[0])
+	m.leaderColumn, _ = config.Membership.Column(config.LeaderOrder[0])
 	if config.Kind == KindFast {
 		m.fast = newFastState()
 	}
@@ -58,7 +58,7 @@ func (m *multiPaxos) Restore(r Record) {
 func (m *multiPaxos) Restored(now time.Duration) {
 	m.advanceClock(now)
 	if column, votes := m.config.Membership.Column(m.promised.Replica); votes {
-		m.leader = column
+		m.leaderColumn = column
 	}
 	m.leaderChangedAt = now
 	if m.fast != nil {
@@ -78,7 +78,7 @@ func (m *multiPaxos) Suspect(now time.Duration, id epaxos.ReplicaID, suspected b
 		return
 	}
 	m.suspected[column] = suspected
-	if suspected && column == m.leader {
+	if suspected && column == m.leaderColumn {
 		m.leaderChangedAt = m.now
 	}
 	m.maybeStartElection()
@@ -92,16 +92,16 @@ func (m *multiPaxos) IsLeader() bool { return m.leading }
 // HasReady also returns true if Ready has commands to propose. Otherwise, a forwarded command would wait for the next
 // event.
 func (m *multiPaxos) HasReady() bool {
-	return m.replicatedLog.HasReady() || m.leading && len(m.queue) > 0 && m.inFlight < m.config.Limits.InFlight ||
-		m.fast != nil && len(m.fast.lost) > 0
+	return m.replicatedLog.HasReady() || m.leading && len(m.queue) > 0 && m.inFlightCount < m.config.Limits.InFlight ||
+		m.fast != nil && len(m.fast.displaced) > 0
 }
 
 func (m *multiPaxos) Ready() Ready {
-	for _, c := range m.pack() {
+	for _, c := range m.packBatch() {
 		m.submit(c)
 	}
 	if m.fast != nil {
-		m.proposeLost()
+		m.proposeDisplaced()
 	}
 	m.proposeQueued()
 	return m.takeReady()
@@ -179,8 +179,8 @@ func (m *multiPaxos) submit(c *command) {
 		m.onPropose(c.value)
 	case m.leading:
 		m.enqueue([]Value{c.value})
-	case m.leader != m.column:
-		m.send(m.leader, Forward{Values: []Value{c.value}})
+	case m.leaderColumn != m.column:
+		m.send(m.leaderColumn, Forward{Values: []Value{c.value}})
 	}
 }
 
@@ -198,8 +198,8 @@ func (m *multiPaxos) enqueue(values []Value) {
 
 // proposeQueued assigns the next slots to waiting commands, using as few slots as possible.
 func (m *multiPaxos) proposeQueued() {
-	for m.leading && len(m.queue) > 0 && m.inFlight < m.config.Limits.InFlight {
-		count := min(len(m.queue), m.config.Limits.Pack)
+	for m.leading && len(m.queue) > 0 && m.inFlightCount < m.config.Limits.InFlight {
+		count := min(len(m.queue), m.config.Limits.BatchSize)
 		entry := Entry(m.queue[:count:count])
 		m.queue = m.queue[count:]
 		m.nextSlot++
@@ -216,7 +216,7 @@ func (m *multiPaxos) sendAccept(s *slot, entry Entry) {
 	s.votes, s.sentAt = 0, m.now
 	if !s.inFlight {
 		s.inFlight = true
-		m.inFlight++
+		m.inFlightCount++
 	}
 	m.proposedSlots = append(m.proposedSlots, s)
 	m.releaseFastVote(s, entry)
@@ -277,20 +277,20 @@ func (m *multiPaxos) releaseSlot(s *slot) {
 	}
 	if s.inFlight {
 		s.inFlight = false
-		m.inFlight--
+		m.inFlightCount--
 	}
 	for len(m.proposedSlots) > 0 && m.proposedSlots[0].decided {
 		m.proposedSlots = m.proposedSlots[1:]
 	}
-	for f := m.fast; f != nil && len(f.active) > 0 && f.active[0].decided; {
-		f.active = f.active[1:]
+	for f := m.fast; f != nil && len(f.activeSlots) > 0 && f.activeSlots[0].decided; {
+		f.activeSlots = f.activeSlots[1:]
 	}
 }
 
 // resend resends messages that did not get a response.
 func (m *multiPaxos) resend() {
-	if m.candidate && m.now-m.sentAt >= m.config.Timing.Resend {
-		m.sentAt = m.now
+	if m.isCandidate && m.now-m.prepareSentAt >= m.config.Timing.Resend {
+		m.prepareSentAt = m.now
 		m.broadcast(Prepare{Ballot: m.ballot, From: m.firstSlot})
 	}
 	if !m.leading {

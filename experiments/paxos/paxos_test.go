@@ -13,15 +13,15 @@ import (
 
 // cluster contains cores and the messages that have not been delivered yet.
 type cluster struct {
-	t        *testing.T
-	now      time.Duration
-	cores    []Core
-	down     []bool
-	waiting  []Envelope
-	log      [][]string // commands executed, by replica
-	chosen   map[epaxos.ProposalID]bool
-	fast     map[epaxos.ProposalID]bool
-	answered map[epaxos.ProposalID]bool
+	t           *testing.T
+	now         time.Duration
+	cores       []Core
+	down        []bool
+	undelivered []Envelope
+	executed    [][]string // commands executed, by replica
+	chosen      map[epaxos.ProposalID]bool
+	decidedFast map[epaxos.ProposalID]bool
+	answered    map[epaxos.ProposalID]bool
 }
 
 func config(kind Kind, q Quorums, id, n int) Config {
@@ -32,7 +32,7 @@ func config(kind Kind, q Quorums, id, n int) Config {
 		succession = append(succession, epaxos.ReplicaID(i+1))
 	}
 	return Config{
-		Kind: kind, ID: epaxos.ReplicaID(id), Membership: members, StartNumber: 1, Succession: succession, Quorums: q,
+		Kind: kind, ID: epaxos.ReplicaID(id), Membership: members, StartNumber: 1, LeaderOrder: succession, Quorums: q,
 		Rand: rand.New(rand.NewPCG(1, uint64(id))), Limits: DefaultLimits(), Timing: DefaultTiming(),
 	}
 }
@@ -40,8 +40,8 @@ func config(kind Kind, q Quorums, id, n int) Config {
 func newCluster(t *testing.T, kind Kind, q Quorums, n int) *cluster {
 	t.Helper()
 	c := &cluster{
-		t: t, down: make([]bool, n), log: make([][]string, n), chosen: map[epaxos.ProposalID]bool{},
-		fast: map[epaxos.ProposalID]bool{}, answered: map[epaxos.ProposalID]bool{},
+		t: t, down: make([]bool, n), executed: make([][]string, n), chosen: map[epaxos.ProposalID]bool{},
+		decidedFast: map[epaxos.ProposalID]bool{}, answered: map[epaxos.ProposalID]bool{},
 	}
 	for i := range n {
 		core, err := New(config(kind, q, i+1, n))
@@ -56,14 +56,14 @@ func newCluster(t *testing.T, kind Kind, q Quorums, n int) *cluster {
 
 func (c *cluster) flush(i int) {
 	ready := c.cores[i].Ready()
-	c.waiting = append(c.waiting, ready.Messages...)
+	c.undelivered = append(c.undelivered, ready.Messages...)
 	for _, chosen := range ready.Chosen {
 		for _, p := range chosen.Proposals {
-			c.chosen[p], c.fast[p] = true, chosen.Fast
+			c.chosen[p], c.decidedFast[p] = true, chosen.Fast
 		}
 	}
 	for _, x := range ready.Execute {
-		c.log[i] = append(c.log[i], string(x.Value.Command.Requests[0].Payload))
+		c.executed[i] = append(c.executed[i], string(x.Value.Command.Requests[0].Payload))
 		for _, p := range x.Proposals {
 			c.answered[p] = true
 		}
@@ -82,8 +82,8 @@ func (c *cluster) tick(d time.Duration) {
 
 // deliverRound delivers all waiting messages. Responses wait for the next round.
 func (c *cluster) deliverRound() {
-	now := c.waiting
-	c.waiting = nil
+	now := c.undelivered
+	c.undelivered = nil
 	for _, e := range now {
 		i := int(e.To) - 1
 		if !c.down[i] {
@@ -95,7 +95,7 @@ func (c *cluster) deliverRound() {
 
 func (c *cluster) deliverAll() {
 	for range 50 {
-		if len(c.waiting) == 0 {
+		if len(c.undelivered) == 0 {
 			return
 		}
 		c.deliverRound()
@@ -116,12 +116,12 @@ func (c *cluster) checkEqualLogs(commands int) {
 	for i := range c.cores {
 		switch {
 		case c.down[i]:
-		case len(c.log[i]) != commands:
-			c.t.Errorf("replica %d has executed %v, want %d commands", i+1, c.log[i], commands)
+		case len(c.executed[i]) != commands:
+			c.t.Errorf("replica %d has executed %v, want %d commands", i+1, c.executed[i], commands)
 		case first < 0:
 			first = i
-		case fmt.Sprint(c.log[i]) != fmt.Sprint(c.log[first]):
-			c.t.Errorf("replicas %d and %d have executed %v and %v", first+1, i+1, c.log[first], c.log[i])
+		case fmt.Sprint(c.executed[i]) != fmt.Sprint(c.executed[first]):
+			c.t.Errorf("replicas %d and %d have executed %v and %v", first+1, i+1, c.executed[first], c.executed[i])
 		}
 	}
 }
@@ -154,8 +154,8 @@ func TestMessageDelaysUntilCommit(t *testing.T) {
 			if delays != tc.want || !c.answered[1] {
 				t.Errorf("known after %d delays, want %d; answered: %v", delays, tc.want, c.answered[1])
 			}
-			if c.fast[1] != (tc.kind == KindFast) {
-				t.Errorf("fast: %v", c.fast[1])
+			if c.decidedFast[1] != (tc.kind == KindFast) {
+				t.Errorf("fast: %v", c.decidedFast[1])
 			}
 			c.deliverAll()
 			c.checkEqualLogs(1)
@@ -175,7 +175,7 @@ func TestCoordinatorResolvesCollision(t *testing.T) {
 	if !c.answered[1] || !c.answered[2] {
 		t.Fatalf("answered: %v", c.answered)
 	}
-	if c.fast[1] && c.fast[2] {
+	if c.decidedFast[1] && c.decidedFast[2] {
 		t.Error("both commands count as fast, though they collided")
 	}
 	if got := c.cores[0].Stats().Collisions; got == 0 {

@@ -13,12 +13,12 @@ import (
 
 // Chart is a line chart.
 type Chart struct {
-	Title  string
-	X, Y   string // axis labels with units
-	LogX   bool
-	LogY   bool
-	Series []Series
-	Marks  []Mark
+	Title          string
+	XLabel, YLabel string // axis labels with units
+	LogX           bool
+	LogY           bool
+	Series         []Series
+	Marks          []Mark
 
 	MaxX, MaxY float64 // larger values are not drawn; 0 means no limit
 }
@@ -40,24 +40,24 @@ const (
 	chartWidth, chartHeight = 760.0, 360.0
 	marginLeft, marginRight = 64.0, 28.0
 	marginTop, marginBottom = 14.0, 48.0
-	lineStyles              = 10
+	lineStyleCount          = 10
 	markersMax              = 24 // a line with more points has no markers
 )
 
 // scale maps values to positions.
 type scale struct {
-	low, high float64
-	log       bool
-	from, to  float64
-	ticks     []float64
+	low, high        float64
+	logarithmic      bool
+	startPos, endPos float64
+	ticks            []float64
 }
 
 func (s *scale) position(v float64) float64 {
 	low, high := s.low, s.high
-	if s.log {
+	if s.logarithmic {
 		v, low, high = math.Log10(max(v, s.low)), math.Log10(s.low), math.Log10(s.high)
 	}
-	return s.from + (v-low)/(high-low)*(s.to-s.from)
+	return s.startPos + (v-low)/(high-low)*(s.endPos-s.startPos)
 }
 
 // linearScale returns a scale with ticks at round numbers.
@@ -72,7 +72,7 @@ func linearScale(low, high, from, to float64) scale {
 			break
 		}
 	}
-	s := scale{low: math.Floor(low/step) * step, high: math.Ceil(high/step) * step, from: from, to: to}
+	s := scale{low: math.Floor(low/step) * step, high: math.Ceil(high/step) * step, startPos: from, endPos: to}
 	for i := 0; s.low+float64(i)*step <= s.high+step/2; i++ {
 		s.ticks = append(s.ticks, s.low+float64(i)*step)
 	}
@@ -84,7 +84,7 @@ func linearScale(low, high, from, to float64) scale {
 func logScale(low, high, from, to float64) scale {
 	low = max(low, 1e-6)
 	high = max(high, low*2)
-	s := scale{log: true, from: from, to: to}
+	s := scale{logarithmic: true, startPos: from, endPos: to}
 	factors := []float64{1, 2, 5}
 	if math.Log10(high/low) > 2.5 {
 		factors = factors[:1]
@@ -172,8 +172,8 @@ func (c *Chart) isVisible(s *Series, i int) bool {
 	return !math.IsNaN(s.Y[i]) && (!c.LogY || s.Y[i] > 0) && (!c.LogX || s.X[i] > 0)
 }
 
-// classes returns the CSS classes of the lines. We use the same style for a protocol family in all charts.
-func (c *Chart) classes() []int {
+// cssClasses returns the CSS classes of the lines. We use the same style for a protocol family in all charts.
+func (c *Chart) cssClasses() []int {
 	classes := make([]int, len(c.Series))
 	taken := map[int]bool{}
 	nextClass := len(measure.Families())
@@ -181,7 +181,7 @@ func (c *Chart) classes() []int {
 		family, _, _ := strings.Cut(strings.SplitN(c.Series[i].Name, "-", 2)[0], "@")
 		class := slices.Index(measure.Families(), family)
 		if class < 0 || taken[class] {
-			class = nextClass % lineStyles
+			class = nextClass % lineStyleCount
 			nextClass++
 		}
 		classes[i], taken[class] = class, true
@@ -194,7 +194,7 @@ func (c *Chart) SVG() string {
 	var b strings.Builder
 	x, y := c.scales()
 	fmt.Fprintf(&b, `<svg viewBox="0 0 %g %g" role="img" aria-label="%s">`, chartWidth, chartHeight,
-		html.EscapeString(c.Title+": "+c.Y+" over "+c.X))
+		html.EscapeString(c.Title+": "+c.YLabel+" over "+c.XLabel))
 	b.WriteString("\n")
 	for _, v := range y.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`, marginLeft,
@@ -209,10 +209,10 @@ func (c *Chart) SVG() string {
 			chartHeight-marginBottom+18, FormatNumber(v))
 	}
 	fmt.Fprintf(&b, "\n"+`<text class="axis" x="%g" y="%g" text-anchor="middle">%s</text>`,
-		(marginLeft+chartWidth-marginRight)/2, chartHeight-8, html.EscapeString(c.X))
+		(marginLeft+chartWidth-marginRight)/2, chartHeight-8, html.EscapeString(c.XLabel))
 	middle := (marginTop + chartHeight - marginBottom) / 2
 	fmt.Fprintf(&b, `<text class="axis" x="14" y="%g" text-anchor="middle" transform="rotate(-90 14 %g)">%s</text>`+"\n",
-		middle, middle, html.EscapeString(c.Y))
+		middle, middle, html.EscapeString(c.YLabel))
 	for _, m := range c.Marks {
 		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(m.X), x.position(m.X),
 			marginTop, chartHeight-marginBottom)
@@ -228,7 +228,7 @@ func (c *Chart) SVG() string {
 
 func (c *Chart) writeSeries(b *strings.Builder, index int, x, y *scale) {
 	s := &c.Series[index]
-	class := c.classes()[index]
+	class := c.cssClasses()[index]
 	var path strings.Builder
 	drawing := false
 	for i := range s.X {
@@ -259,7 +259,7 @@ func (c *Chart) writeSeries(b *strings.Builder, index int, x, y *scale) {
 
 func (c *Chart) legend() string {
 	var b strings.Builder
-	classes := c.classes()
+	classes := c.cssClasses()
 	b.WriteString(`<ul class="legend">`)
 	for i := range c.Series {
 		fmt.Fprintf(&b, `<li><svg viewBox="0 0 28 10" aria-hidden="true"><path class="line s%d" d="M1 5L27 5"/></svg>%s</li>`,

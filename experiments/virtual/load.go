@@ -23,27 +23,27 @@ type load struct {
 
 // region contains the clients of one site.
 type region struct {
-	column   int
-	source   *workload.Source
-	stopped  bool
-	arrivals int
-	session  epaxos.SessionID
-	sent     uint64 // number of requests
+	column       int
+	source       *workload.Source
+	stopped      bool
+	arrivalCount int
+	session      epaxos.SessionID
+	sentCount    uint64 // number of requests
 }
 
 // call is a request in progress.
 type call struct {
 	measure.Call
-	region    *region
-	host      int // column of the replica that it was sent to
-	committed bool
+	region     *region
+	hostColumn int // column of the replica that it was sent to
+	committed  bool
 }
 
 func newLoad(sim *simulation) (*load, error) {
-	l := &load{sim: sim, calls: map[epaxos.ProposalID]*call{}, regions: make([]*region, sim.point.Replicas)}
+	l := &load{sim: sim, calls: map[epaxos.ProposalID]*call{}, regions: make([]*region, sim.point.ReplicaCount)}
 	for _, column := range sim.point.Regions() {
-		if column < 0 || column >= sim.point.Replicas {
-			return nil, fmt.Errorf("region %d of %d", column+1, sim.point.Replicas)
+		if column < 0 || column >= sim.point.ReplicaCount {
+			return nil, fmt.Errorf("region %d of %d", column+1, sim.point.ReplicaCount)
 		}
 		l.regions[column] = &region{column: column, source: sim.point.Source(column)}
 	}
@@ -55,8 +55,8 @@ func (l *load) start() {
 	for _, r := range l.regions {
 		switch {
 		case r == nil:
-		case l.sim.point.Workload.Load.Clients > 0:
-			for range l.sim.point.Workload.Load.Clients {
+		case l.sim.point.Workload.Load.ClientCount > 0:
+			for range l.sim.point.Workload.Load.ClientCount {
 				l.sim.events.Add(r.source.StartDelay(), func() { l.sendRequest(r) })
 			}
 		default:
@@ -68,25 +68,25 @@ func (l *load) start() {
 // scheduleArrival schedules the next request of an open loop.
 func (l *load) scheduleArrival(r *region) {
 	l.sim.events.Add(l.sim.now+r.source.NextInterval(), func() {
-		if r.arrivals++; l.sim.point.SendsArrival(l.sim.now, r.column, r.arrivals) {
+		if r.arrivalCount++; l.sim.point.SendsArrival(l.sim.now, r.column, r.arrivalCount) {
 			l.sendRequest(r)
 		}
-		if !r.stopped && l.sim.now < l.end() {
+		if !r.stopped && l.sim.now < l.endsAt() {
 			l.scheduleArrival(r)
 		}
 	})
 }
 
-func (l *load) end() time.Duration { return l.sim.point.Warmup + l.sim.point.Duration }
+func (l *load) endsAt() time.Duration { return l.sim.point.Warmup + l.sim.point.Duration }
 
 // sendRequest sends a request, unless the run is already over.
 func (l *load) sendRequest(r *region) {
 	h := l.selectHost(r.column)
-	if r.stopped || l.sim.now >= l.end() || h.replica == nil {
+	if r.stopped || l.sim.now >= l.endsAt() || h.replica == nil {
 		return
 	}
 	l.lastID++
-	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, host: h.column}
+	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, hostColumn: h.column}
 	l.calls[l.lastID] = c
 	if c.Measured {
 		l.inFlight++
@@ -106,8 +106,8 @@ func (l *load) sendRequest(r *region) {
 // newRequest assigns a request ID, as clients do by default. Instead of making checkpoints, a region gets a new session
 // when it has used up the window of the previous one.
 func (l *load) newRequest(r *region, payload []byte) epaxos.Request {
-	number := r.sent%wire.SessionWindow + 1
-	r.sent++
+	number := r.sentCount%wire.SessionWindow + 1
+	r.sentCount++
 	if number == 1 {
 		binary.BigEndian.PutUint64(r.session[8:], uint64(l.lastID))
 		for _, e := range l.sim.nodes {
@@ -146,26 +146,26 @@ func (l *load) afterLinkDelay(from, to int, arrive func()) {
 // handleAnswer processes a result of the replica.
 func (l *load) handleAnswer(column int, a *answer) {
 	c := l.calls[a.proposal]
-	if c == nil || c.host != column {
+	if c == nil || c.hostColumn != column {
 		return
 	}
 	if !c.committed {
 		c.committed = true
-		l.sim.meter.RecordCommit(l.sim.now, &c.Call, measure.Commit{Fast: a.fast, Deps: a.deps})
+		l.sim.meter.RecordCommit(l.sim.now, &c.Call, measure.Commit{Fast: a.fast, UnexecutedDepCount: a.unexecutedDepCount})
 	}
 	if !a.executed {
 		return
 	}
 	delete(l.calls, a.proposal)
-	l.afterLinkDelay(column, c.region.column, func() { l.finish(c) })
+	l.afterLinkDelay(column, c.region.column, func() { l.finishCall(c) })
 }
 
-func (l *load) finish(c *call) {
+func (l *load) finishCall(c *call) {
 	l.sim.meter.RecordResponse(l.sim.now, &c.Call)
 	if c.Measured {
 		l.inFlight--
 	}
-	if l.sim.point.Workload.Load.Clients > 0 {
+	if l.sim.point.Workload.Load.ClientCount > 0 {
 		l.sendRequest(c.region)
 	}
 }
@@ -181,7 +181,7 @@ func (l *load) handleRefusal(id epaxos.ProposalID) {
 	if c.Measured {
 		l.inFlight--
 	}
-	if l.sim.point.Workload.Load.Clients > 0 {
+	if l.sim.point.Workload.Load.ClientCount > 0 {
 		l.sim.events.Add(l.sim.now+50*time.Millisecond, func() { l.sendRequest(c.region) })
 	}
 }

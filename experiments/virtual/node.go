@@ -42,9 +42,9 @@ func replicaID(column int) epaxos.ReplicaID { return epaxos.ReplicaID(column + 1
 func newEPaxosReplica(p *measure.Point, column int, random *rand.Rand, meter *measure.Meter) (*epaxosReplica, error) {
 	e := &epaxosReplica{id: replicaID(column), store: &logStore{Store: memstore.New(memstore.Options{})}}
 	members := wire.Members{
-		Epoch: 1, F: p.Protocol.F, E: p.Protocol.E, Format: wire.Format, NextReplica: replicaID(p.Replicas),
+		Epoch: 1, F: p.Protocol.F, E: p.Protocol.E, Format: wire.Format, NextReplica: replicaID(p.ReplicaCount),
 	}
-	for i := range p.Replicas {
+	for i := range p.ReplicaCount {
 		members.Voters = append(members.Voters, wire.Member{Replica: replicaID(i), Incarnation: 1})
 	}
 	defaults := serverDefaults()
@@ -91,21 +91,21 @@ func (e *epaxosReplica) save(now time.Duration) (turnOutput, error) {
 			e.scratch = wire.AppendMessage(e.scratch[:0], m.Message)
 			out.messages = append(out.messages, envelope{
 				to: int(m.To) - 1, message: m.Message, bytes: len(e.scratch),
-				early: early, background: measure.IsBackground(m.Message),
+				beforeSync: early, background: measure.IsBackground(m.Message),
 			})
 		}
 	}
 	add(e.node.BeforeSave(now), true)
 	messages, err := e.node.Save(now)
 	add(messages, false)
-	out.sync, out.bytes = e.store.savedBytes > 0, e.store.savedBytes
+	out.mustSync, out.savedBytes = e.store.savedBytes > 0, e.store.savedBytes
 	e.store.savedBytes = 0
 	return out, err
 }
 
 func (e *epaxosReplica) noteCommit(proposals []epaxos.ProposalID, commit measure.Commit) {
 	for _, id := range proposals {
-		e.answers = append(e.answers, answer{proposal: id, fast: commit.Fast, deps: commit.Deps})
+		e.answers = append(e.answers, answer{proposal: id, fast: commit.Fast, unexecutedDepCount: commit.UnexecutedDepCount})
 	}
 }
 

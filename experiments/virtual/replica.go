@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/paxos"
 )
 
-// protocol is one replica of a protocol: its core, and the code that executes its decisions.
-type protocol interface {
+// protocolReplica is one replica of a protocol: its core, and the code that executes its decisions.
+type protocolReplica interface {
 	propose(now time.Duration, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) error
 	step(now time.Duration, from int, message any)
 	tick(now time.Duration)
@@ -28,9 +28,9 @@ type protocol interface {
 
 // turnOutput is the output of a replica.
 type turnOutput struct {
-	sync     bool
-	bytes    int // size of the saved records
-	messages []envelope
+	mustSync   bool
+	savedBytes int // size of the saved records
+	messages   []envelope
 }
 
 // envelope is a message with its receiver.
@@ -38,16 +38,16 @@ type envelope struct {
 	to         int
 	message    any
 	bytes      int
-	early      bool // leaves before the sync (rule S9)
+	beforeSync bool // leaves before the sync (rule S9)
 	background bool // also sent when there is no work
 }
 
 // answer reports that a proposal was chosen or, later, executed.
 type answer struct {
-	proposal epaxos.ProposalID
-	executed bool
-	fast     bool
-	deps     int // interfering instances that were not executed when it was chosen; -1 for other protocols
+	proposal           epaxos.ProposalID
+	executed           bool
+	fast               bool
+	unexecutedDepCount int // interfering instances that were not executed when it was chosen; -1 for other protocols
 }
 
 // unlimitedCache is the size of a cache that holds the only copy of the applied state.
@@ -107,9 +107,9 @@ func (p *paxosReplica) save(time.Duration) (turnOutput, error) {
 	p.pending = p.core.Ready()
 	out := &p.out
 	out.messages = out.messages[:0]
-	out.sync, out.bytes = p.pending.MustSync, 0
+	out.mustSync, out.savedBytes = p.pending.MustSync, 0
 	for _, r := range p.pending.Records {
-		out.bytes += paxos.EncodedSize(r)
+		out.savedBytes += paxos.EncodedSize(r)
 	}
 	for _, m := range p.pending.Messages {
 		to, _ := p.members.Column(m.To)
@@ -125,7 +125,7 @@ func (p *paxosReplica) execute(time.Duration) ([]answer, error) {
 	var answers []answer
 	for _, c := range p.pending.Chosen {
 		for _, id := range c.Proposals {
-			answers = append(answers, answer{proposal: id, fast: c.Fast, deps: -1})
+			answers = append(answers, answer{proposal: id, fast: c.Fast, unexecutedDepCount: -1})
 		}
 	}
 	for _, x := range p.pending.Execute {

@@ -39,18 +39,18 @@ type simulation struct {
 // host is a replica with its emulated machine.
 type host struct {
 	column        int
-	replica       protocol // nil after a crash
+	replica       protocolReplica // nil after a crash
 	turnScheduled bool
-	inbox         []func(protocol)
-	lastHeard     []time.Duration
+	inbox         []func(protocolReplica)
+	lastHeardAt   []time.Duration
 	suspected     []bool
 }
 
 // link is one direction between two sites.
 type link struct {
-	rand        *rand.Rand
-	delay       time.Duration
-	lastArrival time.Duration // when the last frame arrives
+	rand          *rand.Rand
+	delay         time.Duration
+	lastArrivalAt time.Duration // when the last frame arrives
 }
 
 func newSimulation(p measure.Point) (*simulation, error) {
@@ -59,14 +59,14 @@ func newSimulation(p measure.Point) (*simulation, error) {
 	}
 	sim := &simulation{point: p}
 	sim.meter = measure.NewMeter(&sim.point)
-	for i := range p.Replicas {
-		row := make([]link, p.Replicas)
+	for i := range p.ReplicaCount {
+		row := make([]link, p.ReplicaCount)
 		for j := range row {
 			row[j] = link{rand: measure.NewStream(p.StreamSeed(), measure.StreamLink, i<<8|j), delay: p.Profile.OneWay(i, j)}
 		}
 		sim.links = append(sim.links, row)
 		sim.hosts = append(sim.hosts, &host{
-			column: i, lastHeard: make([]time.Duration, p.Replicas), suspected: make([]bool, p.Replicas),
+			column: i, lastHeardAt: make([]time.Duration, p.ReplicaCount), suspected: make([]bool, p.ReplicaCount),
 		})
 	}
 	var err error
@@ -84,7 +84,7 @@ func RunPoint(ctx context.Context, p measure.Point) (measure.Result, error) {
 		return measure.Result{}, err
 	}
 	sim.load.start()
-	if p.Fault.Crash != 0 {
+	if p.Fault.CrashedReplica != 0 {
 		sim.events.Add(sim.meter.CrashAt(), sim.crashSite)
 	}
 	err = sim.processEvents(ctx, p.Warmup+p.Duration+measure.DrainTimeout, func() bool {
@@ -103,7 +103,7 @@ func (sim *simulation) processEvents(ctx context.Context, until time.Duration, d
 		if steps%4096 == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		at, run := sim.events.Next(until)
+		at, run := sim.events.PopDue(until)
 		if run == nil {
 			break
 		}
@@ -136,7 +136,7 @@ func (sim *simulation) startReplicas() (err error) {
 	return nil
 }
 
-func (sim *simulation) newReplica(column int) (protocol, error) {
+func (sim *simulation) newReplica(column int) (protocolReplica, error) {
 	p := &sim.point
 	random := measure.NewStream(p.StreamSeed(), measure.StreamCore, 1<<8|column)
 	if p.Protocol.Family == "epaxos" {
@@ -145,7 +145,7 @@ func (sim *simulation) newReplica(column int) (protocol, error) {
 		return e, err
 	}
 	c := p.PaxosConfig()
-	c.ID, c.Membership, c.StartNumber, c.Rand = replicaID(column), measure.NewMembership(p.Replicas), 1, random
+	c.ID, c.Membership, c.StartNumber, c.Rand = replicaID(column), measure.NewMembership(p.ReplicaCount), 1, random
 	return newPaxosReplica(c)
 }
 
@@ -154,9 +154,9 @@ func (sim *simulation) tick(h *host) {
 	if h.replica == nil {
 		return
 	}
-	sim.enqueue(h, func(r protocol) {
-		for j := range h.lastHeard {
-			suspected := sim.now-h.lastHeard[j] >= SuspectTimeout()
+	sim.enqueue(h, func(r protocolReplica) {
+		for j := range h.lastHeardAt {
+			suspected := sim.now-h.lastHeardAt[j] >= SuspectTimeout()
 			if j != h.column && suspected != h.suspected[j] {
 				h.suspected[j] = suspected
 				r.suspect(sim.now, j, suspected)
@@ -175,24 +175,24 @@ func (sim *simulation) sendHeartbeats(h *host) {
 	}
 	for _, other := range sim.hosts {
 		if other != h {
-			sim.events.Add(sim.now+sim.links[h.column][other.column].delay, func() { other.lastHeard[h.column] = sim.now })
+			sim.events.Add(sim.now+sim.links[h.column][other.column].delay, func() { other.lastHeardAt[h.column] = sim.now })
 		}
 	}
 	sim.events.Add(sim.now+serverDefaults().Timing.Heartbeat, func() { sim.sendHeartbeats(h) })
 }
 
 // enqueue adds an input to the next turn of the replica.
-func (sim *simulation) enqueue(h *host, do func(protocol)) {
+func (sim *simulation) enqueue(h *host, do func(protocolReplica)) {
 	h.inbox = append(h.inbox, do)
 	if !h.turnScheduled {
 		// All inputs that arrive at the same instant belong to the turn.
 		h.turnScheduled = true
-		sim.events.Add(sim.now, func() { sim.turn(h) })
+		sim.events.Add(sim.now, func() { sim.runTurn(h) })
 	}
 }
 
-// turn processes all waiting inputs.
-func (sim *simulation) turn(h *host) {
+// runTurn processes all waiting inputs.
+func (sim *simulation) runTurn(h *host) {
 	if h.replica == nil {
 		return
 	}
@@ -212,18 +212,18 @@ func (sim *simulation) save(h *host, inputs int) {
 		return
 	}
 	e := &sim.point.Emulation
-	cost := time.Duration(inputs+len(out.messages)) * e.CPU
-	if out.sync {
-		cost += e.Sync
-		sim.meter.CountSync(sim.now, out.bytes)
+	cost := time.Duration(inputs+len(out.messages)) * e.CPUPerMessage
+	if out.mustSync {
+		cost += e.SyncTime
+		sim.meter.CountSync(sim.now, out.savedBytes)
 	}
-	if sim.point.Fault.Slow == h.column+1 && inputs+len(out.messages) > 0 {
+	if sim.point.Fault.SlowReplica == h.column+1 && inputs+len(out.messages) > 0 {
 		cost += sim.point.Fault.SlowBy
 	}
-	if out.sync && e.Sync > 0 {
-		out.messages = sim.sendEarly(h, out.messages, cost-e.Sync)
+	if out.mustSync && e.SyncTime > 0 {
+		out.messages = sim.sendEarly(h, out.messages, cost-e.SyncTime)
 	}
-	if e, ok := h.replica.(*epaxosReplica); ok && out.sync {
+	if e, ok := h.replica.(*epaxosReplica); ok && out.mustSync {
 		e.node.NoteStall(sim.now, cost)
 	}
 	if cost == 0 {
@@ -242,7 +242,7 @@ func (sim *simulation) sendEarly(h *host, messages []envelope, delay time.Durati
 	var early []envelope
 	rest = messages[:0]
 	for _, m := range messages {
-		if m.early {
+		if m.beforeSync {
 			early = append(early, m)
 		} else {
 			rest = append(rest, m)
@@ -273,7 +273,7 @@ func (sim *simulation) sendAndExecute(h *host, out turnOutput) {
 	case h.replica.busy():
 		sim.save(h, 0)
 	case len(h.inbox) > 0:
-		sim.events.Add(sim.now, func() { sim.turn(h) })
+		sim.events.Add(sim.now, func() { sim.runTurn(h) })
 	default:
 		h.turnScheduled = false
 	}
@@ -312,30 +312,30 @@ func (sim *simulation) send(from int, messages []envelope) {
 func (sim *simulation) transmit(from, to int, frame []any) {
 	l := &sim.links[from][to]
 	e := &sim.point.Emulation
-	extraDelay := time.Duration(l.rand.Float64() * e.Jitter / 100 * float64(l.delay))
-	for l.rand.Float64()*100 < e.Loss {
+	extraDelay := time.Duration(l.rand.Float64() * e.JitterPercent / 100 * float64(l.delay))
+	for l.rand.Float64()*100 < e.LossPercent {
 		extraDelay += 2*l.delay + 2*l.delay/8 // the sender detects the loss after 9/8 of a round trip
 	}
-	l.lastArrival = max(sim.now+l.delay+extraDelay, l.lastArrival)
-	sim.events.Add(l.lastArrival, func() { sim.deliver(from, to, frame) })
+	l.lastArrivalAt = max(sim.now+l.delay+extraDelay, l.lastArrivalAt)
+	sim.events.Add(l.lastArrivalAt, func() { sim.deliver(from, to, frame) })
 }
 
 func (sim *simulation) deliver(from, to int, frame []any) {
 	h := sim.hosts[to]
-	h.lastHeard[from] = sim.now
+	h.lastHeardAt[from] = sim.now
 	if h.replica == nil {
 		return
 	}
 	for _, message := range frame {
-		sim.enqueue(h, func(r protocol) { r.step(sim.now, from, message) })
+		sim.enqueue(h, func(r protocolReplica) { r.step(sim.now, from, message) })
 	}
 }
 
 // crashSite stops the site that the point's Fault specifies.
 func (sim *simulation) crashSite() {
-	target := sim.point.Fault.Crash - 1
-	if sim.point.Fault.Crash < 0 {
-		target = sim.point.Succession()[0]
+	target := sim.point.Fault.CrashedReplica - 1
+	if sim.point.Fault.CrashedReplica < 0 {
+		target = sim.point.LeaderOrder()[0]
 		for i, h := range sim.hosts {
 			if h.replica != nil && h.replica.isLeader() {
 				target = i
@@ -349,7 +349,7 @@ func (sim *simulation) crashSite() {
 
 // propose sends a request to the replica of its region.
 func (sim *simulation) propose(h *host, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) {
-	sim.enqueue(h, func(r protocol) {
+	sim.enqueue(h, func(r protocolReplica) {
 		if err := r.propose(sim.now, id, request, f); err != nil {
 			sim.load.handleRefusal(id)
 		}

@@ -10,25 +10,25 @@ import (
 	"time"
 )
 
-// datagramMax is the maximum UDP payload.
-const datagramMax = 65_507
+// datagramBytesMax is the maximum UDP payload.
+const datagramBytesMax = 65_507
 
-// payloadBytes is the size of pooled buffers. It is larger than any datagram that QUIC sends.
-const payloadBytes = 1500
+// pooledBufferBytes is the size of pooled buffers. It is larger than any datagram that QUIC sends.
+const pooledBufferBytes = 1500
 
-var bufferPool = sync.Pool{New: func() any { return new([payloadBytes]byte) }}
+var bufferPool = sync.Pool{New: func() any { return new([pooledBufferBytes]byte) }}
 
 // Conn is a UDP socket at a site. It implements net.PacketConn. Of the other methods of *net.UDPConn, it must only have
 // those for buffer sizes and the raw descriptor. If there were more, QUIC would use kernel offload and bypass the
 // emulator.
 type Conn struct {
-	em     *Emulator
-	site   int
-	socket *net.UDPConn
-	local  netip.AddrPort
-	now    func() time.Time
-	alarm  alarm         // set only while holding mu, and never after closing it
-	done   chan struct{} // closed when the delivery goroutine has ended
+	emulator  *Emulator
+	site      int
+	socket    *net.UDPConn
+	localAddr netip.AddrPort
+	now       func() time.Time
+	alarm     alarm         // set only while holding mu, and never after closing it
+	done      chan struct{} // closed when the delivery goroutine has ended
 
 	mu     sync.Mutex
 	queue  queue
@@ -39,13 +39,13 @@ var _ net.PacketConn = (*Conn)(nil)
 
 func newConn(em *Emulator, site int, socket *net.UDPConn, alarm alarm) *Conn {
 	return &Conn{
-		em:     em,
-		site:   site,
-		socket: socket,
-		local:  socket.LocalAddr().(*net.UDPAddr).AddrPort(),
-		now:    time.Now,
-		alarm:  alarm,
-		done:   make(chan struct{}),
+		emulator:  em,
+		site:      site,
+		socket:    socket,
+		localAddr: socket.LocalAddr().(*net.UDPAddr).AddrPort(),
+		now:       time.Now,
+		alarm:     alarm,
+		done:      make(chan struct{}),
 	}
 }
 
@@ -55,12 +55,12 @@ func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if !ok {
 		return 0, fmt.Errorf("wan: write to %v: need a UDP address", addr)
 	}
-	if len(p) > datagramMax {
+	if len(p) > datagramBytesMax {
 		return 0, fmt.Errorf("wan: write to %v: %w", addr, syscall.EMSGSIZE)
 	}
 	remote := udp.AddrPort()
-	to, d := c.em.route(c.site, remote)
-	for _, delay := range d.delays[:d.copies] {
+	to, d := c.emulator.route(c.site, remote)
+	for _, delay := range d.delays[:d.copyCount] {
 		var err error
 		if delay == 0 {
 			_, err = c.socket.WriteTo(p, addr)
@@ -83,11 +83,11 @@ func (c *Conn) enqueue(p []byte, remote netip.AddrPort, to int, due time.Time) e
 		putBuffer(payload)
 		return net.ErrClosed
 	}
-	first, ok := c.queue.push(packet{due: due, payload: payload, addr: remote, to: to})
+	first, ok := c.queue.push(packet{dueAt: due, payload: payload, addr: remote, toSite: to})
 	switch {
 	case !ok:
 		putBuffer(payload)
-		c.em.countOverflow()
+		c.emulator.countOverflow()
 	case first:
 		c.alarm.set(due.Sub(c.now()))
 	}
@@ -103,7 +103,7 @@ func (c *Conn) deliverLoop() {
 			if !ok {
 				break
 			}
-			if c.em.checkArrival(c.site, p.to) {
+			if c.emulator.checkArrival(c.site, p.toSite) {
 				// If the write fails, the datagram is lost. We can't report this, because WriteTo has already returned.
 				_, _ = c.socket.WriteToUDPAddrPort(p.payload, p.addr)
 			}
@@ -141,7 +141,7 @@ func (c *Conn) Close() error {
 	c.closed = true
 	c.queue = queue{}
 	c.mu.Unlock()
-	c.em.unregister(c.local)
+	c.emulator.unregister(c.localAddr)
 	err := errors.Join(c.alarm.close(), c.socket.Close())
 	<-c.done
 	return err
@@ -163,14 +163,14 @@ func (c *Conn) SetWriteBuffer(bytes int) error { return c.socket.SetWriteBuffer(
 func (c *Conn) SyscallConn() (syscall.RawConn, error) { return c.socket.SyscallConn() }
 
 func getBuffer(n int) []byte {
-	if n > payloadBytes {
+	if n > pooledBufferBytes {
 		return make([]byte, n)
 	}
-	return bufferPool.Get().(*[payloadBytes]byte)[:n]
+	return bufferPool.Get().(*[pooledBufferBytes]byte)[:n]
 }
 
 func putBuffer(payload []byte) {
-	if cap(payload) == payloadBytes {
-		bufferPool.Put((*[payloadBytes]byte)(payload[:payloadBytes]))
+	if cap(payload) == pooledBufferBytes {
+		bufferPool.Put((*[pooledBufferBytes]byte)(payload[:pooledBufferBytes]))
 	}
 }

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type fakeClock struct {
 	mu     sync.Mutex
 	now    time.Time
-	due    time.Time // zero if it is not set
+	dueAt  time.Time // zero if it is not set
 	wakes  chan struct{}
 	closed chan struct{}
 }
@@ -37,7 +37,7 @@ func (m *fakeClock) time() time.Time {
 func (m *fakeClock) set(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.due = m.now.Add(d)
+	m.dueAt = m.now.Add(d)
 	m.fire()
 }
 
@@ -49,8 +49,8 @@ func (m *fakeClock) advance(d time.Duration) {
 }
 
 func (m *fakeClock) fire() {
-	if !m.due.IsZero() && !m.due.After(m.now) {
-		m.due = time.Time{}
+	if !m.dueAt.IsZero() && !m.dueAt.After(m.now) {
+		m.dueAt = time.Time{}
 		select {
 		case m.wakes <- struct{}{}:
 		default:
@@ -80,7 +80,7 @@ func listenWithFakeClock(t *testing.T, em *Emulator, site int) (*Conn, *fakeCloc
 	clock := newFakeClock()
 	c := newConn(em, site, socket, clock)
 	c.now = clock.time
-	require.NoError(t, em.Register(c.local, site))
+	require.NoError(t, em.Register(c.localAddr, site))
 	go c.deliverLoop()
 	t.Cleanup(func() { c.Close() })
 	return c, clock
@@ -248,7 +248,7 @@ func TestTheSeedDeterminesLossAndJitter(t *testing.T) {
 		for range 2000 {
 			_, f := em.route(0, addr)
 			delay := f.delays[0]
-			if f.copies == 0 {
+			if f.copyCount == 0 {
 				lost++
 			} else if extra := delay - p.OneWay(0, 2); extra < 0 || extra >= 5*time.Millisecond {
 				t.Fatalf("jitter of %v", extra)
@@ -316,7 +316,7 @@ func TestInvalidArguments(t *testing.T) {
 	if err := c.Close(); err == nil {
 		t.Error("no error from closing twice")
 	}
-	if _, found := em.sites[c.local]; found {
+	if _, found := em.sites[c.localAddr]; found {
 		t.Error("the address of a closed connection is still known")
 	}
 }

@@ -47,8 +47,8 @@ type path struct {
 
 // delivery contains the delay of each copy of a datagram.
 type delivery struct {
-	copies int // 0 if the datagram is lost
-	delays [2]time.Duration
+	copyCount int // 0 if the datagram is lost
+	delays    [2]time.Duration
 }
 
 // New returns an emulator. It returns an error if the profile is invalid.
@@ -149,7 +149,7 @@ func (em *Emulator) Register(addr netip.AddrPort, site int) error {
 	}
 	em.mu.Lock()
 	defer em.mu.Unlock()
-	em.sites[canonical(addr)] = site
+	em.sites[canonicalAddr(addr)] = site
 	return nil
 }
 
@@ -173,7 +173,7 @@ func (em *Emulator) checkSites(a, b int) error {
 func (em *Emulator) unregister(addr netip.AddrPort) {
 	em.mu.Lock()
 	defer em.mu.Unlock()
-	delete(em.sites, canonical(addr))
+	delete(em.sites, canonicalAddr(addr))
 }
 
 // route determines the delivery of a datagram from a site to an address. If the address is unknown, -1 is returned as
@@ -182,9 +182,9 @@ func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
 	em.mu.Lock()
 	defer em.mu.Unlock()
 	em.stats.Sent++
-	to, found := em.sites[canonical(addr)]
+	to, found := em.sites[canonicalAddr(addr)]
 	if !found {
-		return -1, delivery{copies: 1}
+		return -1, delivery{copyCount: 1}
 	}
 	p := &em.paths[from][to]
 	if p.cut || em.down[from] || em.down[to] {
@@ -195,12 +195,12 @@ func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
 		em.stats.Lost++
 		return to, delivery{}
 	}
-	d.copies = 1
+	d.copyCount = 1
 	if p.link.Duplicate > 0 && p.random.Float64() < p.link.Duplicate {
 		em.stats.Duplicated++
-		d.copies = 2
+		d.copyCount = 2
 	}
-	for i := range d.copies {
+	for i := range d.copyCount {
 		d.delays[i] = p.delay
 		if p.link.Jitter > 0 {
 			d.delays[i] += time.Duration(p.random.Int64N(int64(p.link.Jitter)))
@@ -226,8 +226,8 @@ func (em *Emulator) countOverflow() {
 	em.stats.Overflowed++
 }
 
-// canonical returns the same value for all representations of an address.
-func canonical(addr netip.AddrPort) netip.AddrPort {
+// canonicalAddr returns the same value for all representations of an address.
+func canonicalAddr(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr().Unmap().WithZone(""), addr.Port())
 }
 
@@ -254,7 +254,7 @@ func (em *Emulator) Listen(site int, network, addr string) (*Conn, error) {
 		return nil, errors.Join(fmt.Errorf("wan: listen on %s: %w", addr, err), socket.Close())
 	}
 	conn := newConn(em, site, socket, alarm)
-	if err := em.Register(conn.local, site); err != nil {
+	if err := em.Register(conn.localAddr, site); err != nil {
 		return nil, errors.Join(err, alarm.close(), socket.Close())
 	}
 	go conn.deliverLoop()

@@ -16,8 +16,8 @@ const (
 	// SitesMax is the maximum number of sites in a profile.
 	SitesMax = 64
 	// rttMaxMillis is the maximum round trip. If a value is larger, it probably has the wrong unit.
-	rttMaxMillis   = 60_000
-	profileFileMax = 1 << 20
+	rttMaxMillis        = 60_000
+	profileFileBytesMax = 1 << 20
 )
 
 // Profile is a table of sites and the round trips between them.
@@ -63,7 +63,7 @@ func Named(name string) (Profile, error) {
 	if !found {
 		return Profile{}, fmt.Errorf("wan profile %q is unknown: use one of %v, or a file", name, Names())
 	}
-	p, err := aws.Take(n)
+	p, err := aws.FirstSites(n)
 	p.Name = name
 	return p, err
 }
@@ -79,7 +79,7 @@ func Load(path string) (Profile, error) {
 		return Profile{}, fmt.Errorf("load wan profile: %w", err)
 	}
 	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, profileFileMax+1))
+	content, err := io.ReadAll(io.LimitReader(f, profileFileBytesMax+1))
 	if err != nil {
 		return Profile{}, fmt.Errorf("load wan profile %s: %w", path, err)
 	}
@@ -93,8 +93,8 @@ func Load(path string) (Profile, error) {
 
 // Parse parses and validates a profile in the format of Load. Unknown fields are errors.
 func Parse(content []byte) (Profile, error) {
-	if len(content) > profileFileMax {
-		return Profile{}, fmt.Errorf("wan profile exceeds %d bytes", profileFileMax)
+	if len(content) > profileFileBytesMax {
+		return Profile{}, fmt.Errorf("wan profile exceeds %d bytes", profileFileBytesMax)
 	}
 	var file struct {
 		Sites []string    `json:"sites"`
@@ -148,8 +148,8 @@ func (p Profile) Validate() error {
 	return nil
 }
 
-// Take returns a copy with the first n sites.
-func (p Profile) Take(n int) (Profile, error) {
+// FirstSites returns a copy with the first n sites.
+func (p Profile) FirstSites(n int) (Profile, error) {
 	if n < 1 || n > len(p.Sites) {
 		return Profile{}, fmt.Errorf("cannot take %d sites of wan profile %q, which has %d", n, p.Name, len(p.Sites))
 	}

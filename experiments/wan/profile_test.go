@@ -50,8 +50,8 @@ func TestNearestQuorumRTT(t *testing.T) {
 	}
 }
 
-func TestTakeReturnsCopy(t *testing.T) {
-	p, err := aws.Take(3)
+func TestFirstSitesReturnsCopy(t *testing.T) {
+	p, err := aws.FirstSites(3)
 	require.NoError(t, err)
 	if got := strings.Join(p.Sites, " "); got != "VA CA OR" {
 		t.Errorf("took %s", got)
@@ -61,7 +61,7 @@ func TestTakeReturnsCopy(t *testing.T) {
 		t.Error("a change of the part changed the whole")
 	}
 	for _, n := range []int{0, 8} {
-		if _, err := aws.Take(n); err == nil {
+		if _, err := aws.FirstSites(n); err == nil {
 			t.Errorf("no error from taking %d of 7 sites", n)
 		}
 	}

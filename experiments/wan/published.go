@@ -30,8 +30,8 @@ var gcp = Profile{
 	},
 }
 
-// published contains the profiles for experiments.
-var published = []struct {
+// publishedProfiles contains the profiles for experiments.
+var publishedProfiles = []struct {
 	name  string
 	table *Profile
 	sites []string
@@ -50,7 +50,7 @@ var published = []struct {
 // PublishedNames returns the names of the profiles for Published.
 func PublishedNames() []string {
 	var names []string
-	for _, p := range published {
+	for _, p := range publishedProfiles {
 		names = append(names, p.name)
 	}
 	return names
@@ -58,7 +58,7 @@ func PublishedNames() []string {
 
 // Published returns a profile with published round trips.
 func Published(name string) (Profile, error) {
-	for _, p := range published {
+	for _, p := range publishedProfiles {
 		if p.name != name {
 			continue
 		}
@@ -66,15 +66,15 @@ func Published(name string) (Profile, error) {
 		for i, site := range p.sites {
 			at[i] = slices.Index(p.table.Sites, site)
 		}
-		taken := p.table.Pick(at)
+		taken := p.table.PickSites(at)
 		taken.Name = name
 		return taken, nil
 	}
 	return Profile{}, fmt.Errorf("wan profile %q is unknown: use one of %v, or a file", name, PublishedNames())
 }
 
-// Pick returns a copy with the given sites, in their order.
-func (p Profile) Pick(sites []int) Profile {
+// PickSites returns a copy with the given sites, in their order.
+func (p Profile) PickSites(sites []int) Profile {
 	picked := Profile{Name: p.Name}
 	for _, i := range sites {
 		picked.Sites = append(picked.Sites, p.Sites[i])

@@ -8,11 +8,11 @@ import (
 
 // packet is a datagram in flight.
 type packet struct {
-	due      time.Time
+	dueAt    time.Time
 	sequence uint64 // order of sending; breaks ties
 	payload  []byte
 	addr     netip.AddrPort
-	to       int
+	toSite   int
 }
 
 // queue contains the datagrams that a socket has in flight, ordered by their arrival time. It has no clock and is not
@@ -37,7 +37,7 @@ func (q *queue) push(p packet) (first, ok bool) {
 
 // popDue removes and returns the first packet if it is due.
 func (q *queue) popDue(now time.Time) (packet, bool) {
-	if len(q.packets) == 0 || q.packets[0].due.After(now) {
+	if len(q.packets) == 0 || q.packets[0].dueAt.After(now) {
 		return packet{}, false
 	}
 	p := heap.Pop(&q.packets).(packet)
@@ -50,7 +50,7 @@ func (q *queue) nextDue() (time.Time, bool) {
 	if len(q.packets) == 0 {
 		return time.Time{}, false
 	}
-	return q.packets[0].due, true
+	return q.packets[0].dueAt, true
 }
 
 // packetHeap implements heap.Interface.
@@ -58,8 +58,8 @@ type packetHeap []packet
 
 func (h packetHeap) Len() int { return len(h) }
 func (h packetHeap) Less(i, j int) bool {
-	if !h[i].due.Equal(h[j].due) {
-		return h[i].due.Before(h[j].due)
+	if !h[i].dueAt.Equal(h[j].dueAt) {
+		return h[i].dueAt.Before(h[j].dueAt)
 	}
 	return h[i].sequence < h[j].sequence
 }

@@ -8,8 +8,8 @@ import (
 
 // Load determines how many requests clients send. Exactly one field must be set.
 type Load struct {
-	Rate    float64 // requests per second in each region, as a Poisson process
-	Clients int     // clients per region; each sends its next request after the previous response
+	Rate        float64 // requests per second in each region, as a Poisson process
+	ClientCount int     // clients per region; each sends its next request after the previous response
 }
 
 // loadMax limits both values, to catch typing errors.
@@ -24,18 +24,18 @@ func ParseLoad(text string) (Load, error) {
 	case kind == "open":
 		return Load{Rate: v}, nil
 	case kind == "closed" && v == float64(int(v)):
-		return Load{Clients: int(v)}, nil
+		return Load{ClientCount: int(v)}, nil
 	}
 	return Load{}, fmt.Errorf("load %q: want open:RATE (requests per second in each region) or closed:CLIENTS", text)
 }
 
 // IsOpen reports whether clients send requests without waiting for earlier responses.
-func (l Load) IsOpen() bool { return l.Clients == 0 }
+func (l Load) IsOpen() bool { return l.ClientCount == 0 }
 
 // String returns the form that ParseLoad parses.
 func (l Load) String() string {
 	if l.IsOpen() {
 		return "open:" + strconv.FormatFloat(l.Rate, 'g', -1, 64)
 	}
-	return fmt.Sprintf("closed:%d", l.Clients)
+	return fmt.Sprintf("closed:%d", l.ClientCount)
 }

@@ -18,28 +18,28 @@ const (
 	// counterSuffix is appended to the keys of adds. They must be separate from other keys, because their values are
 	// numbers.
 	counterSuffix = "+"
-	// txnKeys is the number of keys that a transaction puts.
-	txnKeys = 2
+	// keysPerTxn is the number of keys that a transaction puts.
+	keysPerTxn = 2
 )
 
-// Streams contains the random streams of a Source. They are separate, so that additional draws from one of them do not
-// affect the other.
-type Streams struct{ Arrivals, Keys *rand.Rand }
+// RandomStreams contains the random streams of a Source. They are separate, so that additional draws from one of them
+// do not affect the other.
+type RandomStreams struct{ Arrivals, Keys *rand.Rand }
 
 // Source generates the requests of one region's clients. It is not safe for concurrent use.
 type Source struct {
 	spec     *Spec
 	region   int
-	streams  Streams
+	streams  RandomStreams
 	keyCDF   []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
 	sequence uint64
 }
 
 // NewSource returns the source of a region, counted from 0. The Spec must be valid.
-func NewSource(spec *Spec, region int, streams Streams) *Source {
+func NewSource(spec *Spec, region int, streams RandomStreams) *Source {
 	s := &Source{spec: spec, region: region, streams: streams}
 	if spec.sharesKeys() {
-		s.keyCDF = zipfCDF(spec.Zipf, spec.Keys)
+		s.keyCDF = zipfCDF(spec.ZipfExponent, spec.SharedKeyCount)
 	}
 	return s
 }
@@ -64,13 +64,13 @@ func (s *Source) NextOp() wire.Op {
 	key := s.nextKey()
 	kind := s.streams.Keys.Float64() * 100
 	switch w := s.spec; {
-	case kind < w.Writes:
+	case kind < w.WritePercent:
 		return s.put(key)
-	case kind < w.Writes+w.Adds:
+	case kind < w.WritePercent+w.AddPercent:
 		return wire.Op{Kind: wire.OpAdd, Key: append(key, counterSuffix...), Delta: 1}
-	case kind < w.Writes+w.Adds+w.Txns:
+	case kind < w.WritePercent+w.AddPercent+w.TxnPercent:
 		op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{s.put(key)}}
-		for len(op.Then) < txnKeys {
+		for len(op.Then) < keysPerTxn {
 			op.Then = append(op.Then, s.put(s.nextKey()))
 		}
 		return op
@@ -81,12 +81,12 @@ func (s *Source) NextOp() wire.Op {
 func (s *Source) nextKey() []byte {
 	r := s.streams.Keys
 	switch {
-	case s.keyCDF != nil && (s.spec.Conflict == 0 || r.Float64()*100 >= s.spec.Conflict):
+	case s.keyCDF != nil && (s.spec.ConflictPercent == 0 || r.Float64()*100 >= s.spec.ConflictPercent):
 		return fmt.Appendf(nil, "key %d", sort.SearchFloat64s(s.keyCDF, r.Float64()))
-	case s.keyCDF != nil || r.Float64()*100 < s.spec.Conflict:
+	case s.keyCDF != nil || r.Float64()*100 < s.spec.ConflictPercent:
 		return []byte(hotKey)
 	}
-	return fmt.Appendf(nil, "%d-%d", s.region+1, r.IntN(cmp.Or(s.spec.OwnKeys, ownKeysDefault)))
+	return fmt.Appendf(nil, "%d-%d", s.region+1, r.IntN(cmp.Or(s.spec.OwnKeyCount, ownKeysDefault)))
 }
 
 // put returns an operation with a value that is unique in the run.

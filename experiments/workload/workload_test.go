@@ -15,23 +15,23 @@ import (
 
 func newTestSource(spec *Spec, region int) *Source {
 	stream := func(which uint64) *rand.Rand { return rand.New(rand.NewPCG(uint64(region), which)) }
-	return NewSource(spec, region, Streams{Arrivals: stream(1), Keys: stream(2)})
+	return NewSource(spec, region, RandomStreams{Arrivals: stream(1), Keys: stream(2)})
 }
 
 func defaultSpec() Spec {
-	return Spec{Load: Load{Rate: 50}, Conflict: 20, Keys: 1000, Writes: 100, ValueBytes: 16}
+	return Spec{Load: Load{Rate: 50}, ConflictPercent: 20, SharedKeyCount: 1000, WritePercent: 100, ValueBytes: 16}
 }
 
-const draws = 20_000
+const drawCount = 20_000
 
 // shares returns the percentages of keys and operation kinds in the requests of a source.
 func shares(s *Source) (keys map[string]float64, kinds map[wire.OpKind]float64) {
 	keys, kinds = map[string]float64{}, map[wire.OpKind]float64{}
-	for range draws {
+	for range drawCount {
 		op := s.NextOp()
-		kinds[op.Kind] += 100.0 / draws
+		kinds[op.Kind] += 100.0 / drawCount
 		if op.Kind != wire.OpTxn {
-			keys[string(op.Key)] += 100.0 / draws
+			keys[string(op.Key)] += 100.0 / drawCount
 		}
 	}
 	return keys, kinds
@@ -60,21 +60,21 @@ func TestConflictRateIsShareOfHotKey(t *testing.T) {
 
 func TestKeysFollowZipf(t *testing.T) {
 	spec := defaultSpec()
-	spec.Conflict, spec.Zipf = 0, 1
+	spec.ConflictPercent, spec.ZipfExponent = 0, 1
 	keys, _ := shares(newTestSource(&spec, 0))
 	harmonic := 0.0
-	for i := 1; i <= spec.Keys; i++ {
+	for i := 1; i <= spec.SharedKeyCount; i++ {
 		harmonic += 1 / float64(i)
 	}
 	checkNear(t, "first key", keys["key 0"], 100/harmonic, 1)
 	checkNear(t, "second key", keys["key 1"], 50/harmonic, 1)
 
-	spec.Zipf, spec.Shared, spec.Keys = 0, true, 10
+	spec.ZipfExponent, spec.ShareAllKeys, spec.SharedKeyCount = 0, true, 10
 	keys, _ = shares(newTestSource(&spec, 0))
-	for i := range spec.Keys {
+	for i := range spec.SharedKeyCount {
 		checkNear(t, "a key of ten", keys[fmt.Sprintf("key %d", i)], 10, 1)
 	}
-	spec.Conflict = 40
+	spec.ConflictPercent = 40
 	keys, _ = shares(newTestSource(&spec, 0))
 	checkNear(t, "hot key with shared keys", keys[hotKey], 40, 1.5)
 	checkNear(t, "a shared key with a hot key", keys["key 3"], 6, 1)
@@ -82,7 +82,7 @@ func TestKeysFollowZipf(t *testing.T) {
 
 func TestOperationMix(t *testing.T) {
 	spec := defaultSpec()
-	spec.Writes, spec.Adds, spec.Txns = 40, 30, 10
+	spec.WritePercent, spec.AddPercent, spec.TxnPercent = 40, 30, 10
 	s := newTestSource(&spec, 2)
 	_, kinds := shares(s)
 	checkNear(t, "puts", kinds[wire.OpPut], 40, 1.5)
@@ -98,7 +98,7 @@ func TestOperationMix(t *testing.T) {
 				t.Fatalf("an add of %d to %q", op.Delta, op.Key)
 			}
 		case wire.OpTxn:
-			if len(op.Then) != txnKeys {
+			if len(op.Then) != keysPerTxn {
 				t.Fatalf("a transaction of %d operations", len(op.Then))
 			}
 		case wire.OpPut:
@@ -126,14 +126,14 @@ func TestSameStreamsSameRequests(t *testing.T) {
 	}
 	a.NextOp()
 	sum := 0.0
-	for range draws {
+	for range drawCount {
 		wait := a.NextInterval()
 		if wait != b.NextInterval() || wait < 0 {
 			t.Fatal("arrivals depend on the operations")
 		}
 		sum += wait.Seconds()
 	}
-	checkNear(t, "requests a second", draws/sum, 50, 1.5)
+	checkNear(t, "requests a second", drawCount/sum, 50, 1.5)
 	if s := a.StartDelay(); s < 0 || s.Seconds() > 1 {
 		t.Errorf("a client begins after %v", s)
 	}
@@ -156,15 +156,15 @@ func TestValidate(t *testing.T) {
 	spec := defaultSpec()
 	require.NoError(t, spec.Validate())
 	for name, spoil := range map[string]func(*Spec){
-		"conflict":    func(s *Spec) { s.Conflict = 101 },
-		"no number":   func(s *Spec) { s.Adds = math.NaN() },
-		"sum":         func(s *Spec) { s.Adds = 1 },
-		"negative":    func(s *Spec) { s.Writes = -1 },
-		"exponent":    func(s *Spec) { s.Zipf = 6 },
-		"no keys":     func(s *Spec) { s.Shared, s.Keys = true, 0 },
-		"many keys":   func(s *Spec) { s.Zipf, s.Keys = 1, keysMax+1 },
-		"value":       func(s *Spec) { s.ValueBytes = valueMax + 1 },
-		"two loads":   func(s *Spec) { s.Load.Clients = 1 },
+		"conflict":    func(s *Spec) { s.ConflictPercent = 101 },
+		"no number":   func(s *Spec) { s.AddPercent = math.NaN() },
+		"sum":         func(s *Spec) { s.AddPercent = 1 },
+		"negative":    func(s *Spec) { s.WritePercent = -1 },
+		"exponent":    func(s *Spec) { s.ZipfExponent = 6 },
+		"no keys":     func(s *Spec) { s.ShareAllKeys, s.SharedKeyCount = true, 0 },
+		"many keys":   func(s *Spec) { s.ZipfExponent, s.SharedKeyCount = 1, keysMax+1 },
+		"value":       func(s *Spec) { s.ValueBytes = valueBytesMax + 1 },
+		"two loads":   func(s *Spec) { s.Load.ClientCount = 1 },
 		"no load":     func(s *Spec) { s.Load = Load{} },
 		"minus a way": func(s *Spec) { s.Load.Rate = -1 },
 	} {

@@ -28,7 +28,7 @@ import (
 const (
 	magic         = "epaxos-snapshot 1"
 	partialSuffix = ".partial"
-	partMax       = wire.ClientFrameMax
+	partBytesMax  = wire.ClientFrameMax
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -38,29 +38,29 @@ var ErrDamaged = errors.New("not a sound snapshot")
 
 // Info describes the content of a snapshot.
 type Info struct {
-	Created time.Time // time by the clock of the client; zero in files of earlier versions
-	Cluster [16]byte
-	Members wire.Members // membership at the time of the snapshot
-	Parts   int
-	Keys    uint64 // number of keys of the state machine
-	Bytes   uint64 // size of these keys and their values
+	CreatedAt time.Time // time by the clock of the client; zero in files of earlier versions
+	Cluster   [16]byte
+	Members   wire.Members // membership at the time of the snapshot
+	PartCount int
+	KeyCount  uint64 // number of keys of the state machine
+	Bytes     uint64 // size of these keys and their values
 }
 
-// add adds the next part. Its keys must follow those of the previous parts.
-func (i *Info) add(p *wire.SnapshotPart, last []byte) (newest []byte, err error) {
-	if (i.Parts == 0) != (p.Header != nil) {
-		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.Parts+1)
+// addPart adds the next part. Its keys must follow those of the previous parts.
+func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err error) {
+	if (i.PartCount == 0) != (p.Header != nil) {
+		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.PartCount+1)
 	}
 	if p.Header != nil {
 		i.Cluster, i.Members = p.Header.Cluster, p.Header.Members
 	}
-	i.Parts++
+	i.PartCount++
 	for _, e := range p.Entries {
 		if len(e.Key) == 0 || bytes.Compare(last, e.Key) >= 0 {
 			return nil, fmt.Errorf("%w: the keys are not sorted", ErrDamaged)
 		}
 		if e.Key[0] == byte(epaxos.SpaceState) {
-			i.Keys++
+			i.KeyCount++
 			i.Bytes += uint64(len(e.Key) - 1 + len(e.Value))
 		}
 		last = e.Key
@@ -70,11 +70,11 @@ func (i *Info) add(p *wire.SnapshotPart, last []byte) (newest []byte, err error)
 
 // Writer writes a backup.
 type Writer struct {
-	out  *bufio.Writer
-	sum  hash.Hash
-	info Info
-	last []byte
-	done bool
+	out     *bufio.Writer
+	sum     hash.Hash
+	info    Info
+	lastKey []byte
+	done    bool
 }
 
 // NewWriter returns a Writer for a new backup.
@@ -93,7 +93,7 @@ func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 		err = fmt.Errorf("%w: a part after the last", ErrDamaged)
 	}
 	if err == nil {
-		w.last, err = w.info.add(&part, w.last)
+		w.lastKey, err = w.info.addPart(&part, w.lastKey)
 	}
 	if err != nil {
 		return part, err
@@ -112,7 +112,7 @@ func (w *Writer) Finish() error {
 		return fmt.Errorf("%w: the last part is missing", ErrDamaged)
 	}
 	end := binary.BigEndian.AppendUint32(nil, 0)
-	end = binary.BigEndian.AppendUint64(end, w.info.Keys)
+	end = binary.BigEndian.AppendUint64(end, w.info.KeyCount)
 	end = binary.BigEndian.AppendUint64(end, w.info.Bytes)
 	if _, err := w.out.Write(end); err != nil {
 		return err
@@ -207,7 +207,7 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	}
 	sum.Write(first)
 	if text := strings.TrimSpace(string(created)); text != "" {
-		if info.Created, err = time.Parse(time.RFC3339, text); err != nil {
+		if info.CreatedAt, err = time.Parse(time.RFC3339, text); err != nil {
 			return info, fmt.Errorf("%w: its time: %w", ErrDamaged, err)
 		}
 	}
@@ -226,9 +226,9 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 			err = errors.New("a part after the last")
 		}
 		if err != nil {
-			return info, fmt.Errorf("%w: part %d: %w", ErrDamaged, info.Parts+1, err)
+			return info, fmt.Errorf("%w: part %d: %w", ErrDamaged, info.PartCount+1, err)
 		}
-		if last, err = info.add(&part, last); err != nil {
+		if last, err = info.addPart(&part, last); err != nil {
 			return info, err
 		}
 		done = part.Last
@@ -257,9 +257,9 @@ func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	}
 	keys, size := binary.BigEndian.Uint64(counts[:8]), binary.BigEndian.Uint64(counts[8:])
 	switch {
-	case keys != info.Keys || size != info.Bytes:
+	case keys != info.KeyCount || size != info.Bytes:
 		return fmt.Errorf("%w: it contains %d keys and %d bytes, but should contain %d and %d", ErrDamaged,
-			info.Keys, info.Bytes, keys, size)
+			info.KeyCount, info.Bytes, keys, size)
 	case !bytes.Equal(got, want):
 		return fmt.Errorf("%w: the checksum is wrong", ErrDamaged)
 	}
@@ -279,8 +279,8 @@ func readPart(all io.Reader) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
 	}
-	if n > partMax {
-		return nil, fmt.Errorf("%w: it has a part of %d bytes, but the limit is %d", ErrDamaged, n, partMax)
+	if n > partBytesMax {
+		return nil, fmt.Errorf("%w: it has a part of %d bytes, but the limit is %d", ErrDamaged, n, partBytesMax)
 	}
 	body := make([]byte, n)
 	if err := errors.Join(readFull(all, body), readFull(all, sum[:])); err != nil {

@@ -35,7 +35,7 @@ func testSnapshot(tb testing.TB) []byte {
 			tb.Fatal(err)
 		}
 	}
-	if err := errors.Join(w.Finish(), file.Commit()); err != nil || w.info.Keys != 2 || w.info.Parts != 3 {
+	if err := errors.Join(w.Finish(), file.Commit()); err != nil || w.info.KeyCount != 2 || w.info.PartCount != 3 {
 		tb.Fatal(w.info, err)
 	}
 	content, err := os.ReadFile(path)
@@ -47,9 +47,9 @@ func testSnapshot(tb testing.TB) []byte {
 }
 
 // Read must detect each changed bit, and each missing part at the end.
-func TestDamage(t *testing.T) {
+func TestReadDetectsDamage(t *testing.T) {
 	content := testSnapshot(t)
-	if info, err := read(bytes.NewReader(content), nil); err != nil || info.Keys != 2 || info.Bytes != 3 {
+	if info, err := read(bytes.NewReader(content), nil); err != nil || info.KeyCount != 2 || info.Bytes != 3 {
 		t.Fatalf("%+v, %v", info, err)
 	}
 	for bit := range 8 * len(content) {
@@ -67,7 +67,7 @@ func TestDamage(t *testing.T) {
 }
 
 // Read must return the time of a backup. It is not included if an earlier version created the backup.
-func TestCreated(t *testing.T) {
+func TestReadReturnsCreationTime(t *testing.T) {
 	content := testSnapshot(t)
 	_, rest, _ := bytes.Cut(content[:len(content)-sha256.Size], []byte("\n"))
 	for first, want := range map[string]time.Time{
@@ -75,17 +75,17 @@ func TestCreated(t *testing.T) {
 	} {
 		file := append([]byte(first+"\n"), rest...)
 		sum := sha256.Sum256(file)
-		if info, err := read(bytes.NewReader(append(file, sum[:]...)), nil); err != nil || !info.Created.Equal(want) {
-			t.Errorf("%s: created %v, %v, want %v", first, info.Created, err, want)
+		if info, err := read(bytes.NewReader(append(file, sum[:]...)), nil); err != nil || !info.CreatedAt.Equal(want) {
+			t.Errorf("%s: created %v, %v, want %v", first, info.CreatedAt, err, want)
 		}
 	}
-	if info, err := read(bytes.NewReader(content), nil); err != nil || info.Created.IsZero() {
-		t.Errorf("a new backup was created %v, %v", info.Created, err)
+	if info, err := read(bytes.NewReader(content), nil); err != nil || info.CreatedAt.IsZero() {
+		t.Errorf("a new backup was created %v, %v", info.CreatedAt, err)
 	}
 }
 
 // The writer must reject parts that don't follow the previous ones.
-func TestParts(t *testing.T) {
+func TestWriterRejectsPartsOutOfOrder(t *testing.T) {
 	head := &wire.SnapshotHeader{Cluster: [16]byte{7}, Members: wire.Members{
 		Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5, Addr: "a:1"}},
 	}}
@@ -116,7 +116,7 @@ func TestParts(t *testing.T) {
 }
 
 // If a file is aborted, nothing must be left, and no file must ever be overwritten.
-func TestFile(t *testing.T) {
+func TestFileAbortsCleanlyAndNeverOverwrites(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "some")
 	file, err := Create(path)
 	require.NoError(t, err)

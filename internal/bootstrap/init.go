@@ -33,19 +33,19 @@ const (
 
 // Options configures a new cluster.
 type Options struct {
-	Dir      string   // must be empty or not exist
-	Replicas int      // optional if Addrs is set
-	Host     string   // host of all replicas; default HostDefault
-	BasePort int      // replica i uses port BasePort+i; default BasePortDefault
-	Addrs    []string // host:port of each replica; replaces Host and BasePort
-	Names    []string // region or site of each replica; optional
-	F        *int     // number of crashes that the cluster tolerates; default: the largest minority
-	E        *int     // number of crashes that it tolerates on the fast path; default: as many as F allows
+	Dir          string   // must be empty or not exist
+	ReplicaCount int      // optional if Addrs is set
+	Host         string   // host of all replicas; default HostDefault
+	BasePort     int      // replica i uses port BasePort+i; default BasePortDefault
+	Addrs        []string // host:port of each replica; replaces Host and BasePort
+	Names        []string // region or site of each replica; optional
+	F            *int     // number of crashes that the cluster tolerates; default: the largest minority
+	E            *int     // number of crashes that it tolerates on the fast path; default: as many as F allows
 	// Overrides changes the configuration of each replica before it is written. It can be nil.
 	Overrides func(*config.Config)
-	// Authority is only used by Restore. It is the directory of the old cluster, whose authority, ID and client
+	// OldClusterDir is only used by Restore. It is the directory of the old cluster, whose authority, ID and client
 	// certificates stay valid. If it is empty, a new cluster with a new authority is created.
-	Authority string
+	OldClusterDir string
 
 	// RaiseVersion is only used by Restore. It increases the version in a saved value, so that it is higher than all
 	// versions of the previous history. If it is called with nil, it returns the floor (rule X8 in docs/protocol.md). It
@@ -59,13 +59,13 @@ type Options struct {
 
 // Layout contains the paths of a new cluster. Slices are in the order of the replica IDs, which start with 1.
 type Layout struct {
-	Dir       string
-	Cluster   identity.ClusterID
-	Authority string // directory of the authority
-	Addrs     []string
-	Configs   []string    // configuration files
-	Profile   string      // client profile
-	Users     []wire.User // who has access after Restore, sorted by name
+	Dir          string
+	Cluster      identity.ClusterID
+	AuthorityDir string // directory of the authority
+	Addrs        []string
+	ConfigPaths  []string    // configuration files
+	ProfilePath  string      // client profile
+	Users        []wire.User // who has access after Restore, sorted by name
 }
 
 // Init creates a cluster in Options.Dir. When it returns, all files have been synced to disk. If an error is
@@ -87,9 +87,9 @@ func Init(o Options) (Layout, error) {
 	if err != nil {
 		return Layout{}, fmt.Errorf("make a cluster: %w", err)
 	}
-	cluster, err := o.build(building, addrs)
+	cluster, err := o.buildCluster(building, addrs)
 	if err == nil {
-		err = install(building, dir)
+		err = installDir(building, dir)
 	}
 	if err != nil {
 		return Layout{}, errors.Join(fmt.Errorf("make a cluster in %s: %w", dir, err), os.RemoveAll(building))
@@ -100,7 +100,7 @@ func Init(o Options) (Layout, error) {
 func (o *Options) addresses() ([]string, error) {
 	addrs := o.Addrs
 	if len(addrs) == 0 {
-		addrs = make([]string, max(o.Replicas, 0))
+		addrs = make([]string, max(o.ReplicaCount, 0))
 		base := o.BasePort
 		if base == 0 {
 			base = BasePortDefault
@@ -118,8 +118,8 @@ func (o *Options) addresses() ([]string, error) {
 		return nil, errors.New("a directory is required")
 	case n == 0 || n > epaxos.VotersMax:
 		return nil, fmt.Errorf("%d replicas: must be between 1 and %d", n, epaxos.VotersMax)
-	case o.Replicas != 0 && o.Replicas != n:
-		return nil, fmt.Errorf("%d addresses for %d replicas: set one address for each replica", n, o.Replicas)
+	case o.ReplicaCount != 0 && o.ReplicaCount != n:
+		return nil, fmt.Errorf("%d addresses for %d replicas: set one address for each replica", n, o.ReplicaCount)
 	case len(o.Names) != 0 && len(o.Names) != n:
 		return nil, fmt.Errorf("%d names for %d replicas: set a name for each replica, or none at all", len(o.Names), n)
 	}
@@ -146,7 +146,7 @@ func checkEmptyDir(dir string) (string, error) {
 	return filepath.EvalSymlinks(path)
 }
 
-func (o *Options) build(dir string, addrs []string) (*identity.Cluster, error) {
+func (o *Options) buildCluster(dir string, addrs []string) (*identity.Cluster, error) {
 	now := time.Now()
 	cluster, err := o.newIdentities(addrs, now)
 	if err != nil {
@@ -175,18 +175,18 @@ func (o *Options) newIdentities(addrs []string, now time.Time) (*identity.Cluste
 
 func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) error {
 	self := cluster.Members[i]
-	home := filepath.Join(dir, replicaDir(self.Replica))
-	if err := cluster.Replicas[i].WriteFiles(filepath.Join(home, tlsDir)); err != nil {
+	nodeDir := filepath.Join(dir, replicaDir(self.Replica))
+	if err := cluster.Replicas[i].WriteFiles(filepath.Join(nodeDir, tlsDir)); err != nil {
 		return err
 	}
-	c := replicaConfig(home)
+	c := replicaConfig(nodeDir)
 	c.Cluster, c.History = config.ClusterID(cluster.ID), cluster.History
-	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, o.name(i)
+	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, o.replicaName(i)
 	c.Listen, c.Format = listenAddr(self.Addr), int(wire.Format)
 	for j, m := range cluster.Members {
 		c.Members = append(c.Members, config.Member{
 			ID: m.Replica, Addr: m.Addr, Fingerprint: config.Fingerprint(m.Fingerprint),
-			Incarnation: m.Incarnation, Name: o.name(j),
+			Incarnation: m.Incarnation, Name: o.replicaName(j),
 		})
 	}
 	if o.F != nil {
@@ -198,7 +198,7 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 	if o.Overrides != nil {
 		o.Overrides(&c)
 	}
-	if err := createReplica(home, c); err != nil || o.fillStore == nil {
+	if err := createReplica(nodeDir, c); err != nil || o.fillStore == nil {
 		return err
 	}
 	return o.fillStore(c)
@@ -215,7 +215,7 @@ func listenAddr(addr string) string {
 	return ":" + port
 }
 
-func (o *Options) name(i int) string {
+func (o *Options) replicaName(i int) string {
 	if len(o.Names) == 0 {
 		return ""
 	}
@@ -239,12 +239,12 @@ func writeClient(
 	if err != nil {
 		return "", err
 	}
-	home := filepath.Join(dir, user)
-	if err := credential.WriteFiles(home); err != nil {
+	nodeDir := filepath.Join(dir, user)
+	if err := credential.WriteFiles(nodeDir); err != nil {
 		return "", err
 	}
-	profile.CA = filepath.Join(home, identity.AuthorityCertificateFile)
-	profile.Cert, profile.Key = filepath.Join(home, identity.CertificateFile), filepath.Join(home, identity.KeyFile)
+	profile.CA = filepath.Join(nodeDir, identity.AuthorityCertificateFile)
+	profile.Cert, profile.Key = filepath.Join(nodeDir, identity.CertificateFile), filepath.Join(nodeDir, identity.KeyFile)
 	file = filepath.Join(dir, user+".yaml")
 	return file, config.WriteProfile(file, profile)
 }
@@ -274,8 +274,8 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 // ReplaceRevoked replaces the key and the certificate that NewUser has created, if the certificate became valid before
 // notBefore. The new one becomes valid at notBefore.
 func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err error) {
-	home := filepath.Join(dir, user)
-	old, err := identity.LoadCredential(home)
+	nodeDir := filepath.Join(dir, user)
+	old, err := identity.LoadCredential(nodeDir)
 	if err != nil || !old.Certificate.NotBefore.Before(notBefore) {
 		return false, err
 	}
@@ -288,30 +288,30 @@ func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err e
 		return false, err
 	}
 	for _, name := range []string{identity.KeyFile, identity.CertificateFile, identity.AuthorityCertificateFile} {
-		if err := os.Remove(filepath.Join(home, name)); err != nil {
+		if err := os.Remove(filepath.Join(nodeDir, name)); err != nil {
 			return false, err
 		}
 	}
-	return true, credential.WriteFiles(home)
+	return true, credential.WriteFiles(nodeDir)
 }
 
 func layout(dir string, cluster *identity.Cluster) Layout {
 	l := Layout{
 		Dir: dir, Cluster: cluster.ID,
-		Authority: filepath.Join(dir, authorityDir), Profile: filepath.Join(dir, profileFile),
+		AuthorityDir: filepath.Join(dir, authorityDir), ProfilePath: filepath.Join(dir, profileFile),
 	}
 	for _, m := range cluster.Members {
 		l.Addrs = append(l.Addrs, m.Addr)
-		l.Configs = append(l.Configs, filepath.Join(dir, replicaDir(m.Replica), configFile))
+		l.ConfigPaths = append(l.ConfigPaths, filepath.Join(dir, replicaDir(m.Replica), configFile))
 	}
 	return l
 }
 
 func replicaDir(id epaxos.ReplicaID) string { return fmt.Sprintf("n%d", id) }
 
-// install renames the finished directory. If another process has created the directory in the meantime, it is not
+// installDir renames the finished directory. If another process has created the directory in the meantime, it is not
 // changed, and an error is returned.
-func install(building, dir string) error {
+func installDir(building, dir string) error {
 	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("replace the empty directory: %w; choose one that does not exist", err)
 	}

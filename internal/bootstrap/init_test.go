@@ -32,7 +32,7 @@ func TestListenAddr(t *testing.T) {
 func TestInit(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "below", "cluster")
 	made, err := Init(Options{
-		Dir: dir, Replicas: 3, Names: []string{"a", "b", "c"},
+		Dir: dir, ReplicaCount: 3, Names: []string{"a", "b", "c"},
 		Overrides: func(c *config.Config) { c.Limits.Queue = 7 },
 	})
 	require.NoError(t, err)
@@ -40,7 +40,7 @@ func TestInit(t *testing.T) {
 	moved := filepath.Join(t.TempDir(), "moved")
 	require.NoError(t, os.Rename(made.Dir, moved))
 	incarnations := map[uint64]bool{}
-	for i, path := range made.Configs {
+	for i, path := range made.ConfigPaths {
 		path = filepath.Join(moved, strings.TrimPrefix(path, made.Dir))
 		c, err := config.Load(config.Source{File: path})
 		require.NoError(t, err)
@@ -103,20 +103,20 @@ func TestInitRefused(t *testing.T) {
 		options Options
 		why     string
 	}{
-		{"no directory", Options{Replicas: 3, Dir: ""}, "a directory is required"},
+		{"no directory", Options{ReplicaCount: 3, Dir: ""}, "a directory is required"},
 		{"no replicas", Options{Dir: "c"}, "0 replicas"},
-		{"negative", Options{Dir: "c", Replicas: -1}, "0 replicas"},
-		{"too many", Options{Dir: "c", Replicas: 1000}, "1000 replicas"},
-		{"addresses missing", Options{Dir: "c", Replicas: 3, Addrs: []string{"a:1"}}, "1 addresses for 3"},
-		{"names missing", Options{Dir: "c", Replicas: 3, Names: []string{"a"}}, "1 names for 3"},
+		{"negative", Options{Dir: "c", ReplicaCount: -1}, "0 replicas"},
+		{"too many", Options{Dir: "c", ReplicaCount: 1000}, "1000 replicas"},
+		{"addresses missing", Options{Dir: "c", ReplicaCount: 3, Addrs: []string{"a:1"}}, "1 addresses for 3"},
+		{"names missing", Options{Dir: "c", ReplicaCount: 3, Names: []string{"a"}}, "1 names for 3"},
 		{"same address", Options{Dir: "c", Addrs: []string{"a:1", "a:1"}}, "same address"},
 		{"no port", Options{Dir: "c", Addrs: []string{"a"}}, "host:port"},
-		{"port beyond", Options{Dir: "c", Replicas: 3, BasePort: 65534}, "port"},
-		{"f", Options{Dir: "c", Replicas: 3, F: new(2)}, "at most 1"},
-		{"e", Options{Dir: "c", Replicas: 3, E: new(2)}, "at most 1"},
-		{"wildcard", Options{Dir: "c", Replicas: 3, Host: "0.0.0.0"}, "has no host"},
-		{"full", Options{Dir: "full", Replicas: 3}, "never overwritten"},
-		{"file", Options{Dir: "file", Replicas: 3}, "already exists"},
+		{"port beyond", Options{Dir: "c", ReplicaCount: 3, BasePort: 65534}, "port"},
+		{"f", Options{Dir: "c", ReplicaCount: 3, F: new(2)}, "at most 1"},
+		{"e", Options{Dir: "c", ReplicaCount: 3, E: new(2)}, "at most 1"},
+		{"wildcard", Options{Dir: "c", ReplicaCount: 3, Host: "0.0.0.0"}, "has no host"},
+		{"full", Options{Dir: "full", ReplicaCount: 3}, "never overwritten"},
+		{"file", Options{Dir: "file", ReplicaCount: 3}, "already exists"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
@@ -147,12 +147,12 @@ func TestInitEmptyDirectory(t *testing.T) {
 	link := filepath.Join(base, "link")
 	target := filepath.Join(base, "target")
 	require.NoError(t, errors.Join(os.Mkdir(target, 0o700), os.Symlink(target, link)))
-	_, err := Init(Options{Dir: link, Replicas: 1})
+	_, err := Init(Options{Dir: link, ReplicaCount: 1})
 	require.NoError(t, err)
 	if _, err := config.Load(config.Source{File: filepath.Join(target, "n1", "config.yaml")}); err != nil {
 		t.Error(err)
 	}
-	if _, err := Init(Options{Dir: link, Replicas: 1}); err == nil {
+	if _, err := Init(Options{Dir: link, ReplicaCount: 1}); err == nil {
 		t.Error("a cluster was overwritten")
 	}
 }
@@ -160,9 +160,9 @@ func TestInitEmptyDirectory(t *testing.T) {
 // Profiles must be rejected if their files do not belong together.
 func TestProfileRefused(t *testing.T) {
 	dir := t.TempDir()
-	one, err := Init(Options{Dir: filepath.Join(dir, "one"), Replicas: 1})
+	one, err := Init(Options{Dir: filepath.Join(dir, "one"), ReplicaCount: 1})
 	require.NoError(t, err)
-	two, err := Init(Options{Dir: filepath.Join(dir, "two"), Replicas: 1})
+	two, err := Init(Options{Dir: filepath.Join(dir, "two"), ReplicaCount: 1})
 	require.NoError(t, err)
 	if _, err := profile.Load(filepath.Join(dir, "none.yaml")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no profile: %v", err)
@@ -173,11 +173,11 @@ func TestProfileRefused(t *testing.T) {
 		require.NoError(t, errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(from))))
 	}
 	swap(filepath.Join(two.Dir, "client"))
-	if _, err := profile.Load(one.Profile); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
+	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
 		t.Errorf("another cluster's certificate: %v", err)
 	}
 	swap(filepath.Join(one.Dir, "n1", "tls"))
-	if _, err := profile.Load(one.Profile); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
+	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
 		t.Errorf("a replica's certificate: %v", err)
 	}
 }
@@ -185,12 +185,12 @@ func TestProfileRefused(t *testing.T) {
 // After a restore, the IDs of replicas that had been added before are free again, but their directories may still
 // exist.
 func TestJoinAfterRestore(t *testing.T) {
-	made, err := Init(Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 1})
+	made, err := Init(Options{Dir: filepath.Join(t.TempDir(), "cluster"), ReplicaCount: 1})
 	require.NoError(t, err)
-	first, err := config.Load(config.Source{File: made.Configs[0]})
+	first, err := config.Load(config.Source{File: made.ConfigPaths[0]})
 	require.NoError(t, err)
 	j := JoinOptions{
-		Dir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
+		ClusterDir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
 		Members: clients.Members{History: first.History, NextReplica: 2, Voters: []clients.Member{{
 			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Fingerprint: first.Members[0].Fingerprint.String(),
 		}}},

@@ -33,14 +33,14 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 	if err != nil {
 		return Layout{}, info, err
 	}
-	if o.Authority != "" {
-		authority, err := identity.LoadAuthority(filepath.Join(o.Authority, authorityDir))
+	if o.OldClusterDir != "" {
+		authority, err := identity.LoadAuthority(filepath.Join(o.OldClusterDir, authorityDir))
 		if err != nil {
 			return Layout{}, info, fmt.Errorf("%w: %w", ErrAuthority, err)
 		}
 		if o.authority = authority; authority.Cluster != info.Cluster {
 			return Layout{}, info, fmt.Errorf("the authority in %s belongs to cluster %s, but the snapshot to cluster %x: "+
-				"use the directory that init created for the latter", o.Authority, authority.Cluster, info.Cluster)
+				"use the directory that init created for the latter", o.OldClusterDir, authority.Cluster, info.Cluster)
 		}
 	}
 	o.previousHistory = info.Members.History
@@ -88,7 +88,7 @@ func (o *Options) readUsers(snapshot string) (backup.Info, map[string]wire.User,
 // With a new authority, the first user becomes an administrator again, because nobody else has a certificate.
 func (o *Options) isRestored(key string) bool {
 	name, user := strings.CutPrefix(key, wire.UserPrefix)
-	return user && (o.Authority != "" || name != wire.FirstUser)
+	return user && (o.OldClusterDir != "" || name != wire.FirstUser)
 }
 
 // restoreState writes the state of a snapshot to an empty data directory.

@@ -75,7 +75,7 @@ type Limits struct {
 	Homes          int   `mapstructure:"homes"`             // contended keys with a home; 0 disables homes
 	Watches        int   `mapstructure:"watches"`           // watches at this replica
 	ExpiryBytes    Bytes `mapstructure:"expiry_bytes"`      // timers of the keys with a TTL
-	Memory         Bytes `mapstructure:"memory"`            // memory of the process; 0 is three quarters of the available memory
+	Memory         Bytes `mapstructure:"memory"`            // process memory; 0 is three quarters of what is available
 }
 
 // Watch configures watches.

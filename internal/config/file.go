@@ -165,7 +165,7 @@ func (f *parsedFile) parseScalar(node *yaml.Node, key string, kind *kind) (strin
 		return "", false
 	case kind == kindDuration && (tag == tagInt || tag == tagFloat):
 		// kind.validate reports the missing unit.
-	case !slices.Contains(kind.tags, tag):
+	case !slices.Contains(kind.yamlTags, tag):
 		hint := ""
 		if kind == kindName || kind == kindPath {
 			hint = ": put quotes around it"

@@ -13,10 +13,10 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// yamlFactor is the memory that the YAML parser requires for each byte. It is large, because its nodes, events and
+// yamlAllocFactor is the memory that the YAML parser requires for each byte. It is large, because its nodes, events and
 // tokens are ten times as large as our values. This is not a problem, since Load rejects files above fileBytesMax,
 // and operators write these files.
-const yamlFactor = 1024
+const yamlAllocFactor = 1024
 
 // yamlSeeds contains files that use features of YAML which are not needed for a configuration.
 var yamlSeeds = []string{
@@ -34,7 +34,7 @@ func FuzzLoad(f *testing.F) {
 		f.Add([]byte(validConfig + seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		hostile.CheckAllocations(t, yamlFactor, len(data), func() { _, _ = parseFile("fuzz.yaml", data, keys) })
+		hostile.CheckAllocations(t, yamlAllocFactor, len(data), func() { _, _ = parseFile("fuzz.yaml", data, keys) })
 		in, err := parseFile("fuzz.yaml", data, keys)
 		if err != nil {
 			checkErrorNamesFile(t, err)

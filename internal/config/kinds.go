@@ -19,7 +19,7 @@ import (
 // kind is the type of a setting.
 type kind struct {
 	name         string
-	tags         []string                   // allowed YAML types
+	yamlTags     []string                   // allowed YAML types
 	validate     func(text string) error    // validates a text from any source
 	itemKeys     *[]Key                     // if set, the YAML value is a list of groups with these keys
 	isScalarList bool                       // the YAML value is a list of texts
@@ -44,28 +44,28 @@ var (
 )
 
 var (
-	kindCluster     = &kind{name: "32 hex digits", tags: hexTags, validate: validateText[ClusterID]}
-	kindHistory     = &kind{name: "16 hex digits", tags: hexTags, validate: validateText[epaxos.History]}
-	kindFingerprint = &kind{name: "64 hex digits", tags: hexTags, validate: validateText[Fingerprint]}
-	kindReplica     = &kind{name: "id", tags: intTags, validate: validatorOf(parseReplica)}
-	kindIncarnation = &kind{name: "number", tags: stringOrIntTags, validate: validatorOf(parseIncarnation),
+	kindCluster     = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
+	kindHistory     = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.History]}
+	kindFingerprint = &kind{name: "64 hex digits", yamlTags: hexTags, validate: validateText[Fingerprint]}
+	kindReplica     = &kind{name: "id", yamlTags: intTags, validate: validatorOf(parseReplica)}
+	kindIncarnation = &kind{name: "number", yamlTags: stringOrIntTags, validate: validatorOf(parseIncarnation),
 		formatter: func(v any) string { return fmt.Sprintf("%#x", v) }}
-	kindCount  = &kind{name: "count", tags: intTags, validate: validatorOf(parseCount)}
+	kindCount  = &kind{name: "count", yamlTags: intTags, validate: validatorOf(parseCount)}
 	kindQuorum = &kind{
-		name: "count or auto", tags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum,
+		name: "count or auto", yamlTags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum,
 	}
-	kindName     = &kind{name: "text", tags: stringTags, validate: validatePrintable}
-	kindPath     = &kind{name: "path", tags: stringTags, validate: validatePrintable, isPath: true}
-	kindAddress  = &kind{name: "host:port", tags: stringTags, validate: validateAddress}
-	kindAdmin    = &kind{name: "host:port, auto or off", tags: stringTags, validate: validateAdminAddress}
-	kindDuration = &kind{name: "duration", tags: stringTags, validate: validatorOf(parseDuration)}
-	kindBytes    = &kind{name: "bytes", tags: stringOrIntTags, validate: validatorOf(ParseBytes)}
-	kindLevel    = &kind{name: "level", tags: stringTags, validate: validatorOf(parseLevel),
+	kindName     = &kind{name: "text", yamlTags: stringTags, validate: validatePrintable}
+	kindPath     = &kind{name: "path", yamlTags: stringTags, validate: validatePrintable, isPath: true}
+	kindAddress  = &kind{name: "host:port", yamlTags: stringTags, validate: validateAddress}
+	kindAdmin    = &kind{name: "host:port, auto or off", yamlTags: stringTags, validate: validateAdminAddress}
+	kindDuration = &kind{name: "duration", yamlTags: stringTags, validate: validatorOf(parseDuration)}
+	kindBytes    = &kind{name: "bytes", yamlTags: stringOrIntTags, validate: validatorOf(ParseBytes)}
+	kindLevel    = &kind{name: "level", yamlTags: stringTags, validate: validatorOf(parseLevel),
 		formatter: func(v any) string { return strings.ToLower(fmt.Sprint(v)) }}
-	kindBool      = &kind{name: "true or false", tags: []string{tagBool}, validate: validatorOf(parseBool)}
-	kindLogFormat = &kind{name: "text or json", tags: stringTags, validate: validateLogFormat}
+	kindBool      = &kind{name: "true or false", yamlTags: []string{tagBool}, validate: validatorOf(parseBool)}
+	kindLogFormat = &kind{name: "text or json", yamlTags: stringTags, validate: validateLogFormat}
 	kindMembers   = &kind{name: "members", itemKeys: &memberKeys, validate: validatorOf(parseMembers)}
-	kindAddresses = &kind{name: "list of host:port", tags: stringTags, isScalarList: true, validate: validateAddress}
+	kindAddresses = &kind{name: "list of host:port", yamlTags: stringTags, isScalarList: true, validate: validateAddress}
 )
 
 func validatorOf[T any](parse func(string) (T, error)) func(string) error {

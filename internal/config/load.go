@@ -89,8 +89,8 @@ func Load(source Source) (Config, error) {
 }
 
 func (source Source) load(in *parsedFile, c *Config) error {
-	l := loader{v: newViper(keys), locations: map[string]string{}, problems: in.problems}
-	if err := l.v.MergeConfigMap(in.settings); err != nil {
+	l := loader{viper: newViper(keys), locations: map[string]string{}, problems: in.problems}
+	if err := l.viper.MergeConfigMap(in.settings); err != nil {
 		return fmt.Errorf("merge %s: %w", in.name, err)
 	}
 	for key, location := range in.locations {
@@ -106,15 +106,15 @@ func (source Source) load(in *parsedFile, c *Config) error {
 	if len(l.problems) > 0 {
 		return &Error{Problems: l.problems}
 	}
-	if err := decode(l.v, c); err != nil {
+	if err := decode(l.viper, c); err != nil {
 		return err
 	}
-	return l.errorWithLocations(c.check())
+	return l.errorWithLocations(c.problems())
 }
 
 // loader merges the sources in viper, and records the source of each key.
 type loader struct {
-	v         *viper.Viper
+	viper     *viper.Viper
 	locations map[string]string
 	problems  []Problem
 }
@@ -147,7 +147,7 @@ func (l *loader) mergeEnv(lookup func(string) (string, bool)) error {
 			l.problems = append(l.problems, Problem{Location: location, Key: k.Name, Text: err.Error()})
 			continue
 		}
-		if err := l.v.MergeConfigMap(nestedMap(k.Name, text)); err != nil {
+		if err := l.viper.MergeConfigMap(nestedMap(k.Name, text)); err != nil {
 			return fmt.Errorf("merge %s: %w", location, err)
 		}
 	}
@@ -164,7 +164,7 @@ func (l *loader) mergeFlags(flags *pflag.FlagSet) error {
 			continue // ignore its default, so that we notice missing required keys
 		}
 		l.locations[k.Name] = "flag --" + k.Flag()
-		if err := l.v.BindPFlag(k.Name, flag); err != nil {
+		if err := l.viper.BindPFlag(k.Name, flag); err != nil {
 			return fmt.Errorf("bind flag --%s: %w", k.Flag(), err)
 		}
 	}

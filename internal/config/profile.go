@@ -29,7 +29,7 @@ func LoadProfile(path string) (Profile, error) {
 }
 
 func (f *parsedFile) profile() (Profile, error) {
-	l := loader{v: newViper(profileKeys), locations: f.locations, problems: f.problems}
+	l := loader{viper: newViper(profileKeys), locations: f.locations, problems: f.problems}
 	for _, k := range profileKeys {
 		if _, given := f.locations[k.Name]; !given && k.Required {
 			l.problems = append(l.problems, Problem{Location: f.name, Key: k.Name, Text: "is not set"})
@@ -38,14 +38,14 @@ func (f *parsedFile) profile() (Profile, error) {
 	if len(l.problems) > 0 {
 		return Profile{}, &Error{Problems: l.problems}
 	}
-	if err := l.v.MergeConfigMap(f.settings); err != nil {
+	if err := l.viper.MergeConfigMap(f.settings); err != nil {
 		return Profile{}, fmt.Errorf("merge %s: %w", f.name, err)
 	}
 	var p Profile
-	if err := decode(l.v, &p); err != nil {
+	if err := decode(l.viper, &p); err != nil {
 		return Profile{}, err
 	}
-	if err := l.errorWithLocations(p.check()); err != nil {
+	if err := l.errorWithLocations(p.problems()); err != nil {
 		return Profile{}, err
 	}
 	return p, nil
@@ -64,13 +64,13 @@ func WriteProfile(path string, p Profile) error {
 
 // Validate returns all problems as an *Error, or nil.
 func (p Profile) Validate() error {
-	if problems := p.check(); len(problems) > 0 {
+	if problems := p.problems(); len(problems) > 0 {
 		return &Error{Problems: problems}
 	}
 	return nil
 }
 
-func (p Profile) check() []Problem {
+func (p Profile) problems() []Problem {
 	ch := &checker{}
 	ch.require(p.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
 	ch.require(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")

@@ -25,7 +25,7 @@ const (
 
 // Validate returns all problems as an *Error, or nil.
 func (c Config) Validate() error {
-	if problems := c.check(); len(problems) > 0 {
+	if problems := c.problems(); len(problems) > 0 {
 		return &Error{Problems: problems}
 	}
 	return nil
@@ -73,7 +73,7 @@ func (ch *checker) requireBetween(key string, value, low, high int) {
 	ch.require(low <= value && value <= high, key, "%d is invalid: must be between %d and %d", value, low, high)
 }
 
-func (c Config) check() []Problem {
+func (c Config) problems() []Problem {
 	ch := &checker{}
 	c.checkIdentity(ch)
 	c.checkMembers(ch)
@@ -197,7 +197,7 @@ const (
 	maintenancePeriodMax = 365 * 24 * time.Hour
 	evictAfterMin        = 10 * time.Second
 	evictBytesMin        = 64 * MiB // a few seconds of log must not remove a replica
-	formatMax            = 1 << 16  // above all known levels
+	formatLevelMax       = 1 << 16  // above all known levels
 )
 
 // checkMaintenance checks settings that can be disabled with zero.
@@ -208,8 +208,8 @@ func (c Config) checkMaintenance(ch *checker) {
 	}
 	checkPeriod("storage.scrub_period", c.Storage.ScrubPeriod)
 	checkPeriod("storage.compare_period", c.Storage.ComparePeriod)
-	ch.requireBetween("format", c.Format, 1, formatMax)
-	ch.requireBetween("format_max", c.FormatMax, 0, formatMax)
+	ch.requireBetween("format", c.Format, 1, formatLevelMax)
+	ch.requireBetween("format_max", c.FormatMax, 0, formatLevelMax)
 	after := c.Eviction.EvictAfter
 	ch.require(after == 0 || after >= max(evictAfterMin, 3*c.Timing.Suspect), "membership.evict_after",
 		"%v is too short: must be 0s or at least %v, so that a restart does not remove a replica", after,

@@ -28,9 +28,9 @@ func Write(path string, c Config) error {
 // writer formats a struct in the order of a table.
 type writer struct {
 	strings.Builder
-	dir   string
-	value reflect.Value
-	group string
+	dir          string
+	value        reflect.Value
+	currentGroup string
 }
 
 func (w *writer) writeLine(format string, args ...any) { fmt.Fprintf(&w.Builder, format+"\n", args...) }
@@ -41,13 +41,13 @@ func (w *writer) writeKeys(table []Key) {
 		if !grouped {
 			group, name = "", k.Name
 		}
-		if group != w.group || !grouped {
+		if group != w.currentGroup || !grouped {
 			w.writeLine("")
 		}
-		if group != w.group && grouped {
+		if group != w.currentGroup && grouped {
 			w.writeLine("%s%s:", w.commentPrefix(w.allDefault(group, table)), group)
 		}
-		w.group = group
+		w.currentGroup = group
 		w.writeKey(k, name, grouped && w.allDefault(group, table))
 	}
 }
@@ -56,7 +56,7 @@ func (w *writer) writeKeys(table []Key) {
 func (w *writer) writeKey(k Key, name string, hidden bool) {
 	value := fieldByKey(w.value, k.Name)
 	indent := ""
-	if w.group != "" {
+	if w.currentGroup != "" {
 		indent = "  "
 	}
 	if hidden {

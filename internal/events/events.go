@@ -6,8 +6,8 @@ import "time"
 // Queue contains functions to be called at given times. If several functions have the same time, they are called in
 // the order in which they were added. We can't use container/heap, because it would allocate memory for each event.
 type Queue struct {
-	heap  []event
-	added uint64
+	heap       []event
+	addedCount uint64
 }
 
 type event struct {
@@ -23,8 +23,8 @@ func (q *Queue) before(i, j int) bool {
 
 // Add adds a function.
 func (q *Queue) Add(at time.Duration, run func()) {
-	q.added++
-	q.heap = append(q.heap, event{at: at, seq: q.added, run: run})
+	q.addedCount++
+	q.heap = append(q.heap, event{at: at, seq: q.addedCount, run: run})
 	for i := len(q.heap) - 1; i > 0; {
 		up := (i - 1) / 2
 		if !q.before(i, up) {
@@ -35,8 +35,8 @@ func (q *Queue) Add(at time.Duration, run func()) {
 	}
 }
 
-// Next removes the next function if its time has come, and returns it with its time. Otherwise, it returns nil.
-func (q *Queue) Next(now time.Duration) (at time.Duration, run func()) {
+// PopDue removes the next function if its time has come, and returns it with its time. Otherwise, it returns nil.
+func (q *Queue) PopDue(now time.Duration) (at time.Duration, run func()) {
 	if len(q.heap) == 0 || q.heap[0].at > now {
 		return 0, nil
 	}

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// ForeignHost reports whether the Host of a request is a name other than localhost. With DNS rebinding, a web page can
-// reach loopback under its own name, and read the response.
-func ForeignHost(r *http.Request) bool {
+// HasForeignHost reports whether the Host of a request is a name other than localhost. With DNS rebinding, a web page
+// can reach loopback under its own name, and read the response.
+func HasForeignHost(r *http.Request) bool {
 	host := (&url.URL{Host: r.Host}).Hostname()
 	return host != "" && !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil
 }

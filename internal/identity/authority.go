@@ -43,10 +43,10 @@ type Credential struct {
 	files       Files // where it was loaded from; may be empty
 	keyExposed  bool  // other users of this machine can read the key
 
-	mu        sync.Mutex
-	newest    *x509.Certificate // Certificate, or a renewed one with the same key
-	modTime   time.Time         // when the file of newest was written
-	reloadErr error             // why the certificate in the file is not used
+	mu         sync.Mutex
+	newestCert *x509.Certificate // Certificate, or a renewed one with the same key
+	modTime    time.Time         // when the file of newestCert was written
+	reloadErr  error             // why the certificate in the file is not used
 }
 
 // NewAuthority creates the authority of a cluster. It is valid for 20 years.
@@ -78,7 +78,7 @@ func (a *Authority) IssueReplica(id epaxos.ReplicaID, now time.Time) (*Credentia
 	name := Name{Cluster: a.Cluster, Replica: id}
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: fmt.Sprintf("epaxos replica %d", id)},
-		DNSNames:    []string{replicaDNS(a.Cluster, id), ServerName(a.Cluster)},
+		DNSNames:    []string{replicaServerName(a.Cluster, id), ServerName(a.Cluster)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	return a.issue(name, template, now)

@@ -43,7 +43,7 @@ func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.Hist
 	}
 	cluster := &Cluster{ID: a.Cluster, History: history, Authority: a}
 	for i, addr := range addrs {
-		if err := cluster.add(epaxos.ReplicaID(i+1), addr, now); err != nil {
+		if err := cluster.addReplica(epaxos.ReplicaID(i+1), addr, now); err != nil {
 			return nil, err
 		}
 	}
@@ -53,7 +53,7 @@ func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.Hist
 	return cluster, nil
 }
 
-func (c *Cluster) add(id epaxos.ReplicaID, addr string, now time.Time) error {
+func (c *Cluster) addReplica(id epaxos.ReplicaID, addr string, now time.Time) error {
 	credential, err := c.Authority.IssueReplica(id, now)
 	if err != nil {
 		return err

@@ -20,9 +20,9 @@ const (
 )
 
 const (
-	pemCertificate = "CERTIFICATE"
-	pemKey         = "PRIVATE KEY"
-	pemFileMax     = 1 << 20
+	pemCertificate  = "CERTIFICATE"
+	pemKey          = "PRIVATE KEY"
+	pemFileBytesMax = 1 << 20
 )
 
 // WriteFiles writes ca.pem and ca-key.pem to dir, which is created if it doesn't exist. A file is never overwritten.
@@ -105,7 +105,7 @@ func LoadFiles(files Files) (*Credential, error) {
 	if err := cert.CheckSignatureFrom(authority); err != nil {
 		return nil, fmt.Errorf("load %s: it was not issued by the authority in %s: %w", files.Cert, files.CA, err)
 	}
-	c := &Credential{Name: name, Certificate: cert, newest: cert, authority: authority, key: key, files: files}
+	c := &Credential{Name: name, Certificate: cert, newestCert: cert, authority: authority, key: key, files: files}
 	if info, err := os.Stat(files.Key); err == nil && info.Mode()&0o004 != 0 {
 		c.keyExposed = true
 	}
@@ -228,8 +228,8 @@ func readPEM(path, kind string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
-	if info.Size() > pemFileMax {
-		return nil, fmt.Errorf("read %s: the file has %d bytes, but the limit is %d", path, info.Size(), pemFileMax)
+	if info.Size() > pemFileBytesMax {
+		return nil, fmt.Errorf("read %s: the file has %d bytes, but the limit is %d", path, info.Size(), pemFileBytesMax)
 	}
 	content, err := os.ReadFile(path)
 	if err != nil {

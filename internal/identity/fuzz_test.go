@@ -58,8 +58,8 @@ func FuzzIDs(f *testing.F) {
 	})
 }
 
-// golden returns a stored credential, to make failures reproducible.
-func golden(f *testing.F) Files {
+// goldenFiles returns a stored credential, to make failures reproducible.
+func goldenFiles(f *testing.F) Files {
 	f.Helper()
 	dir := filepath.Join("testdata", "replica")
 	if os.Getenv("UPDATE_GOLDEN") != "" {
@@ -83,7 +83,7 @@ func content(f *testing.F, path string) []byte {
 
 // A certificate must only be accepted for a member if it contains that member's key, regardless of who has signed it.
 func FuzzCertificate(f *testing.F) {
-	block, _ := pem.Decode(content(f, golden(f).Cert))
+	block, _ := pem.Decode(content(f, goldenFiles(f).Cert))
 	cert, err := x509.ParseCertificate(block.Bytes)
 	require.NoError(f, err)
 	name, err := NameOf(cert)
@@ -113,7 +113,7 @@ func FuzzCertificate(f *testing.F) {
 // LoadFiles must return a valid credential if the files belong together. Otherwise, the error must contain the name of
 // a file.
 func FuzzLoadFiles(f *testing.F) {
-	files := golden(f)
+	files := goldenFiles(f)
 	ca, cert, key := content(f, files.CA), content(f, files.Cert), content(f, files.Key)
 	f.Add(ca, cert, key)
 	f.Add(cert, cert, key)

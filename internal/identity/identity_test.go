@@ -24,7 +24,7 @@ func newCluster(t *testing.T, addrs ...string) *Cluster {
 	return c
 }
 
-func (c *Cluster) table(t *testing.T) *Members {
+func (c *Cluster) membership(t *testing.T) *Members {
 	t.Helper()
 	m, err := NewMembers(c.ID, c.Members)
 	require.NoError(t, err)
@@ -124,7 +124,7 @@ func TestTheServerReportsWhomItRefused(t *testing.T) {
 	c, foreign := newCluster(t, "a:1", "b:1"), newCluster(t, "a:1", "b:1")
 	caller := foreign.Replicas[0].PeerConfig(foreign.Members[1])
 	caller.RootCAs = c.Replicas[0].roots()
-	caller.ServerName = replicaDNS(c.ID, 2)
+	caller.ServerName = replicaServerName(c.ID, 2)
 	caller.VerifyConnection = nil
 	var reported error
 	_, serverErr := handshake(caller, c.Replicas[1].ServerConfig(func(_ net.Addr, err error) { reported = err }))
@@ -183,7 +183,7 @@ func TestAClientCertificateCannotServe(t *testing.T) {
 // afterwards.
 func TestVerifyRejectsNonMembers(t *testing.T) {
 	c := newCluster(t, "a:1", "b:1", "c:1")
-	first := c.table(t)
+	first := c.membership(t)
 	next, err := NewMembers(c.ID, c.Members[1:])
 	require.NoError(t, err)
 	fifth := next.InEpoch(5, 4)

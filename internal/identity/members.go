@@ -12,20 +12,20 @@ import (
 
 // Member is a voter or learner. It only contains what the transport needs.
 type Member struct {
-	Replica     epaxos.ReplicaID
-	Fingerprint Fingerprint // hash of the only key that this replica may use
-	Incarnation uint64      // checked by the server when it receives a hello
-	Addr        string      // host:port
-	OtherAddr   string      // used if the replica is not at Addr; may be empty
+	Replica      epaxos.ReplicaID
+	Fingerprint  Fingerprint // hash of the only key that this replica may use
+	Incarnation  uint64      // checked by the server when it receives a hello
+	Addr         string      // host:port
+	FallbackAddr string      // used if the replica is not at Addr; may be empty
 }
 
 // Members determines the replica that a key belongs to. It is immutable, so a new one must be created for each
 // membership change. A nil *Members has no cluster and no members.
 type Members struct {
-	cluster ClusterID
-	epoch   epaxos.Epoch
-	next    epaxos.ReplicaID // lower IDs were used before; 0 if unknown
-	members []Member         // sorted by replica ID
+	cluster       ClusterID
+	epoch         epaxos.Epoch
+	nextReplicaID epaxos.ReplicaID // lower IDs were used before; 0 if unknown
+	members       []Member         // sorted by replica ID
 }
 
 // These errors are returned for a certificate of this cluster if its key does not belong to a member.
@@ -63,7 +63,7 @@ func NewMembers(cluster ClusterID, members []Member) (*Members, error) {
 // InEpoch returns a copy of the membership with its epoch. All replica IDs below next have been used before, so that
 // we can send a removed replica the reason for the rejection. If next is 0, this is unknown.
 func (m *Members) InEpoch(epoch epaxos.Epoch, next epaxos.ReplicaID) *Members {
-	return &Members{cluster: m.cluster, epoch: epoch, next: next, members: m.members}
+	return &Members{cluster: m.cluster, epoch: epoch, nextReplicaID: next, members: m.members}
 }
 
 // Cluster returns the ID of the cluster.
@@ -93,7 +93,7 @@ func (m *Members) All() []Member {
 // MayBeFormer reports whether a replica that is not a member may have been one before.
 func (m *Members) MayBeFormer(id epaxos.ReplicaID) bool {
 	_, found := m.Lookup(id)
-	return !found && (m.next == 0 || id < m.next)
+	return !found && (m.nextReplicaID == 0 || id < m.nextReplicaID)
 }
 
 // Lookup returns the member with a replica ID.
@@ -130,7 +130,7 @@ func (m *Members) Verify(cert *x509.Certificate) (Member, error) {
 	if !found {
 		return Member{}, m.nonMemberError(name.Replica)
 	}
-	if err := member.check(cert); err != nil {
+	if err := member.checkKey(cert); err != nil {
 		return Member{}, err
 	}
 	return member, nil
@@ -152,7 +152,7 @@ func (u unknownMemberError) Is(target error) bool {
 // nonMemberError returns the reason why a replica is not a member.
 func (m *Members) nonMemberError(id epaxos.ReplicaID) error {
 	switch {
-	case id < m.next:
+	case id < m.nextReplicaID:
 		return unknownMemberError{
 			fmt.Sprintf("replica %d was removed: it is no longer a member in epoch %d", id, m.epoch), true,
 		}
@@ -166,8 +166,8 @@ func (m *Members) nonMemberError(id epaxos.ReplicaID) error {
 	}
 }
 
-// check returns an error if a certificate with the member's ID doesn't have the member's key.
-func (m Member) check(cert *x509.Certificate) error {
+// checkKey returns an error if a certificate with the member's ID doesn't have the member's key.
+func (m Member) checkKey(cert *x509.Certificate) error {
 	if got := Fingerprint(PublicKeyFingerprint(cert)); got != m.Fingerprint {
 		return unknownMemberError{reason: fmt.Sprintf("replica %d uses key %s, but according to the membership it has key %s",
 			m.Replica, got, m.Fingerprint)}

@@ -22,11 +22,11 @@ const (
 )
 
 const (
-	uriScheme      = "epaxos"
-	clientNameMax  = 64
-	dnsSuffix      = "epaxos.internal"
-	segmentReplica = "replica"
-	segmentClient  = "client"
+	uriScheme          = "epaxos"
+	clientNameBytesMax = 64
+	dnsSuffix          = "epaxos.internal"
+	segmentReplica     = "replica"
+	segmentClient      = "client"
 )
 
 // ClusterID identifies a cluster. It doesn't need to be kept secret.
@@ -120,8 +120,8 @@ func (n Name) validate() error {
 	switch {
 	case (n.Replica != 0) == (n.Client != ""):
 		return fmt.Errorf("name: either a replica ID, starting at 1, or the name of a client is required")
-	case len(n.Client) > clientNameMax:
-		return fmt.Errorf("name: client name of %d bytes: the limit is %d", len(n.Client), clientNameMax)
+	case len(n.Client) > clientNameBytesMax:
+		return fmt.Errorf("name: client name of %d bytes: the limit is %d", len(n.Client), clientNameBytesMax)
 	case strings.ContainsFunc(n.Client, notNameRune):
 		return fmt.Errorf("name: client name %q: only letters, digits, '-', '_' and '.' are allowed", n.Client)
 	}
@@ -184,7 +184,7 @@ func parseName(uri *url.URL) (Name, error) {
 // must use this name for all addresses.
 func ServerName(cluster ClusterID) string { return cluster.String() + "." + dnsSuffix }
 
-// replicaDNS returns the TLS server name of a single replica. Its peers use it.
-func replicaDNS(cluster ClusterID, id epaxos.ReplicaID) string {
+// replicaServerName returns the TLS server name of a single replica. Its peers use it.
+func replicaServerName(cluster ClusterID, id epaxos.ReplicaID) string {
 	return fmt.Sprintf("replica-%d.%s", id, ServerName(cluster))
 }

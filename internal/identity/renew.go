@@ -57,20 +57,20 @@ func (c *Credential) certificate() *x509.Certificate {
 	}
 	info, err := os.Stat(c.files.Cert)
 	if err != nil || info.ModTime().Equal(c.modTime) {
-		return c.newest
+		return c.newestCert
 	}
 	c.modTime = info.ModTime()
 	renewed, err := readCertificate(c.files.Cert)
 	if err == nil {
-		err = c.replaces(renewed)
+		err = c.checkRenewal(renewed)
 	}
 	if c.reloadErr = err; err == nil {
-		c.newest = renewed
+		c.newestCert = renewed
 	}
-	return c.newest
+	return c.newestCert
 }
 
-func (c *Credential) replaces(renewed *x509.Certificate) error {
+func (c *Credential) checkRenewal(renewed *x509.Certificate) error {
 	name, err := NameOf(renewed)
 	switch {
 	case err != nil:

@@ -46,7 +46,7 @@ func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
 func (c *Credential) PeerConfig(to Member) *tls.Config {
 	config := c.baseConfig()
 	config.NextProtos = []string{PeerProtocol}
-	config.ServerName = replicaDNS(c.Name.Cluster, to.Replica)
+	config.ServerName = replicaServerName(c.Name.Cluster, to.Replica)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if state.NegotiatedProtocol != PeerProtocol {
 			return fmt.Errorf("replica %d does not support the protocol %s", to.Replica, PeerProtocol)
@@ -60,7 +60,7 @@ func (c *Credential) PeerConfig(to Member) *tls.Config {
 			return fmt.Errorf("replica %d responded instead of replica %d: correct the address of one of them",
 				name.Replica, to.Replica)
 		}
-		return to.check(leaf)
+		return to.checkKey(leaf)
 	}
 	return config
 }

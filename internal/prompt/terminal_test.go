@@ -59,7 +59,7 @@ func readAllLines(t *testing.T, lines LineReader) (all []string) {
 	}
 }
 
-func TestPlain(t *testing.T) {
+func TestPlainReader(t *testing.T) {
 	got := readAllLines(t, NewPlainReader(strings.NewReader("get a\r\n\n"+strings.Repeat("x", 5000)+"\nlast")))
 	if want := []string{"get a", "", strings.Repeat("x", 5000), "last", "^D"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)

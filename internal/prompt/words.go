@@ -15,7 +15,7 @@ var errUnclosedQuote = errors.New("a quote is not closed")
 // escape sequences of Go such as "\n" and "\xff", and a backslash escapes the next character. If a word begins with
 // #, the rest of the line is a comment.
 func Split(line string) ([]string, error) {
-	words, last, err := scan(line)
+	words, last, err := scanWords(line)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ type Word struct {
 // latter is empty after a space. It returns false if there is nothing to be completed, because the cursor is in a
 // comment or Split would return an error.
 func SplitAtCursor(before string) ([]string, Word, bool) {
-	words, last, err := scan(before)
+	words, last, err := scanWords(before)
 	if err != nil && !errors.Is(err, errUnclosedQuote) || last.Start < 0 {
 		return nil, Word{}, false
 	}
@@ -47,8 +47,8 @@ func SplitAtCursor(before string) ([]string, Word, bool) {
 	return words, last, true
 }
 
-// scan returns the complete words and the last one. The last word has a negative Start in a comment.
-func scan(line string) ([]string, Word, error) {
+// scanWords returns the complete words and the last one. The last word has a negative Start in a comment.
+func scanWords(line string) ([]string, Word, error) {
 	var words []string
 	var word strings.Builder
 	last := Word{}

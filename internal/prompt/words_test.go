@@ -41,7 +41,7 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-func TestCursor(t *testing.T) {
+func TestSplitAtCursor(t *testing.T) {
 	for _, c := range []struct {
 		before string
 		words  []string

@@ -5,18 +5,18 @@ package share
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {
-	total float64
-	spent map[string]float64
+	totalSpent float64
+	spent      map[string]float64
 }
 
 // Allows reports whether another request of a user may be served in this turn.
-func (b *Budget) Allows(user string) bool { return b.total < 1 || b.spent[user] < 1./16 }
+func (b *Budget) Allows(user string) bool { return b.totalSpent < 1 || b.spent[user] < 1./16 }
 
 // Spend records work that was done for a user.
 func (b *Budget) Spend(user string, fraction float64) {
 	if b.spent == nil {
 		b.spent = map[string]float64{}
 	}
-	b.total += fraction
+	b.totalSpent += fraction
 	b.spent[user] += fraction
 }

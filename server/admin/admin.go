@@ -72,7 +72,7 @@ func Handler(s *server.Server, o Options) http.Handler {
 	}
 	mux.Handle("GET /", httpguard.Throttle(detailsHandler(s)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if httpguard.ForeignHost(r) {
+		if httpguard.HasForeignHost(r) {
 			http.Error(w, "this Host is not allowed: use localhost or an IP address", http.StatusForbidden)
 			return
 		}

@@ -23,7 +23,7 @@ func BenchmarkSave(b *testing.B) {
 				batch.Writes = append(batch.Writes, storage.Write{Key: make([]byte, 16), Value: make([]byte, 64)})
 			}
 			var n uint64
-			cpu := processTime(b)
+			cpu := cpuMicros(b)
 			for b.Loop() {
 				for i := range batch.Writes {
 					n++
@@ -33,7 +33,7 @@ func BenchmarkSave(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric((processTime(b)-cpu)/float64(n), "cpu-µs/record")
+			b.ReportMetric((cpuMicros(b)-cpu)/float64(n), "cpu-µs/record")
 			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(n), "µs/record")
 		})
 	}
@@ -45,14 +45,14 @@ func BenchmarkSaveGroup(b *testing.B) {
 		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
 			s := benchStore(b)
 			batch := storage.Batch{Group: make([]byte, size)}
-			cpu, n := processTime(b), 0
+			cpu, n := cpuMicros(b), 0
 			for b.Loop() {
 				n++
 				if err := s.Save(batch); err != nil {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric((processTime(b)-cpu)/float64(n), "cpu-µs/group")
+			b.ReportMetric((cpuMicros(b)-cpu)/float64(n), "cpu-µs/group")
 		})
 	}
 }
@@ -63,7 +63,7 @@ func BenchmarkSaveState(b *testing.B) {
 		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
 			s := benchStore(b)
 			batch := storage.Batch{Group: make([]byte, 10*size), Writes: make([]storage.Write, 10)}
-			cpu, n := processTime(b), 0
+			cpu, n := cpuMicros(b), 0
 			for b.Loop() {
 				for i := range batch.Writes {
 					n++
@@ -74,7 +74,7 @@ func BenchmarkSaveState(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric((processTime(b)-cpu)/float64(n), "cpu-µs/value")
+			b.ReportMetric((cpuMicros(b)-cpu)/float64(n), "cpu-µs/value")
 		})
 	}
 }
@@ -157,8 +157,8 @@ func BenchmarkGroups(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*groups), "ns/group")
 }
 
-// processTime returns the CPU time of the process in microseconds.
-func processTime(b *testing.B) float64 {
+// cpuMicros returns the CPU time of the process in microseconds.
+func cpuMicros(b *testing.B) float64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)
@@ -169,7 +169,7 @@ func processTime(b *testing.B) float64 {
 // BenchmarkScrub verifies a store with 100,000 keys and 2000 groups. BenchmarkOpen opens it, which includes verifying
 // its tables and logs.
 func BenchmarkScrub(b *testing.B) {
-	s := benchFilled(b)
+	s := filledBenchStore(b)
 	b.SetBytes(int64(s.Usage().DiskBytes))
 	for b.Loop() {
 		if err := scrubAll(s, 1<<20); err != nil {
@@ -179,7 +179,7 @@ func BenchmarkScrub(b *testing.B) {
 }
 
 func BenchmarkOpen(b *testing.B) {
-	s := benchFilled(b)
+	s := filledBenchStore(b)
 	size := int64(s.Usage().DiskBytes)
 	o := testOptions(s.Dir())
 	o.MemTableBytes = storage.MemTableBytesDefault
@@ -200,7 +200,7 @@ func BenchmarkOpen(b *testing.B) {
 	}
 }
 
-func benchFilled(b *testing.B) *diskstore.Store {
+func filledBenchStore(b *testing.B) *diskstore.Store {
 	s := benchStore(b)
 	benchFill(b, s)
 	return s
@@ -223,7 +223,7 @@ func benchFill(b *testing.B, s *diskstore.Store) {
 // BenchmarkChanges reads a held state with 100,000 keys that have all been overwritten since. BenchmarkStage stages as
 // many keys in chunks of 256 KiB, like a state transfer.
 func BenchmarkChanges(b *testing.B) {
-	s := benchFilled(b)
+	s := filledBenchStore(b)
 	if err := s.Save(storage.Batch{Hold: storage.HoldThis}); err != nil {
 		b.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 	var newest []byte // the last visited key; its older versions follow
 	reader := valueReader{log: s.values.log}
 	defer reader.close()
-	err = walk(it, first, func(item *badger.Item, stored []byte) error {
+	err = walkItems(it, first, func(item *badger.Item, stored []byte) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}

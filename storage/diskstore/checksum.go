@@ -14,16 +14,16 @@ import (
 
 // summary describes one entry of a state, or the sum of several. That of a missing key is zero.
 type summary struct {
-	checksum   uint64
-	largeBytes uint64 // space in the value log
+	checksum      uint64
+	valueLogBytes uint64 // space in the value log
 }
 
 func (s summary) plus(o summary) summary {
-	return summary{s.checksum + o.checksum, s.largeBytes + o.largeBytes}
+	return summary{s.checksum + o.checksum, s.valueLogBytes + o.valueLogBytes}
 }
 
 func (s summary) minus(o summary) summary {
-	return summary{s.checksum - o.checksum, s.largeBytes - o.largeBytes}
+	return summary{s.checksum - o.checksum, s.valueLogBytes - o.valueLogBytes}
 }
 
 // summarize returns the summary of a value, or of the value that a pointer refers to.
@@ -33,8 +33,9 @@ func summarize(storedKey, value []byte, isPointer bool) summary {
 	}
 	p := parsePointer(value)
 	return summary{
-		checksum:   storage.EntryHashFromCRC(storedKey[2:], int(p.length), crc32.Checksum(storedKey, castagnoli), p.checksum),
-		largeBytes: uint64(entryBytes(storedKey, int(p.length))),
+		checksum: storage.EntryHashFromCRC(
+			storedKey[2:], int(p.length), crc32.Checksum(storedKey, castagnoli), p.checksum),
+		valueLogBytes: uint64(entryBytes(storedKey, int(p.length))),
 	}
 }
 
@@ -67,10 +68,10 @@ func (c *summaryCache) find(storedKey []byte) (slot *summarySlot, tag uint64) {
 	return &c.slots[maphash.Bytes(c.slotSeed, storedKey)%uint64(len(c.slots))], maphash.Bytes(c.tagSeed, storedKey)
 }
 
-// load returns what Badger stores for a key of the state, and caches its summary.
-func (s *Store) load(storedKey []byte) (stored []byte, found bool, err error) {
+// loadStored returns what Badger stores for a key of the state, and caches its summary.
+func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
 	var entry summary
-	if stored, found, err = s.read(storedKey); found {
+	if stored, found, err = s.readNewest(storedKey); found {
 		entry, err = summarizeStored(storedKey, stored)
 	}
 	if err != nil {
@@ -90,7 +91,7 @@ func (s *Store) updateSummaries(total summary, generation byte, writes []storedW
 		key = appendStateKey(key[:0], generation, w.Key)
 		slot, tag := s.summaries.find(key)
 		if slot.tag != tag {
-			if _, _, err := s.load(key); err != nil {
+			if _, _, err := s.loadStored(key); err != nil {
 				return total, err
 			}
 		}
@@ -115,9 +116,9 @@ func (c checksums) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.state), c.held)
 }
 
-// parseRecord splits a record of the log. A record of format 1 has no checksums.
-func parseRecord(tag uint64, body []byte) (group []byte, c *checksums, err error) {
-	if tag&tagChecksums == 0 {
+// parseGroupRecord splits a record of the log. A record of format 1 has no checksums.
+func parseGroupRecord(tag uint64, body []byte) (group []byte, c *checksums, err error) {
+	if tag&tagHasChecksums == 0 {
 		return body, nil, nil
 	}
 	end := len(body) - checksumsBytes
@@ -137,18 +138,18 @@ func (s *Store) verifyChecksums() (err error) {
 		return err
 	}
 	s.retention.RestoreChecksum(found.state)
-	if s.meta.held > 0 {
-		if found.held, err = s.computeChecksum(s.meta.held); err != nil {
+	if s.meta.heldGroup > 0 {
+		if found.held, err = s.computeChecksum(s.meta.heldGroup); err != nil {
 			return err
 		}
 	}
 	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
-		_, saved, err := parseRecord(tag, body)
+		_, saved, err := parseGroupRecord(tag, body)
 		switch {
 		case saved == nil:
 			return err
-		case s.meta.held > 0 && found.held != saved.held:
-			return checksumError(s.meta.held, found.held, saved.held)
+		case s.meta.heldGroup > 0 && found.held != saved.held:
+			return checksumError(s.meta.heldGroup, found.held, saved.held)
 		case found.state != saved.state:
 			return checksumError(last, found.state, saved.state)
 		}
@@ -161,8 +162,8 @@ func checksumError(group, found, saved uint64) error {
 		storage.ErrDamaged, group, found, saved)
 }
 
-// yieldKeys is the number of keys after which computeChecksum lets other goroutines run.
-const yieldKeys = 256
+// keysPerYield is the number of keys after which computeChecksum lets other goroutines run.
+const keysPerYield = 256
 
 // computeChecksum reads all keys of the state at a group. It does not read the value log.
 func (s *Store) computeChecksum(group uint64) (checksum uint64, err error) {
@@ -174,10 +175,10 @@ func (s *Store) computeChecksum(group uint64) (checksum uint64, err error) {
 	}
 	defer it.Close()
 	keys := 0
-	err = walk(it, prefix, func(item *badger.Item, stored []byte) error {
+	err = walkItems(it, prefix, func(item *badger.Item, stored []byte) error {
 		entry, err := summarizeStored(item.Key(), stored)
 		checksum += entry.checksum
-		if keys++; err != nil || keys%yieldKeys != 0 {
+		if keys++; err != nil || keys%keysPerYield != 0 {
 			return err
 		}
 		runtime.Gosched()

@@ -31,7 +31,7 @@ func mustOpen(t *testing.T, o Options) *Store {
 func TestChecksumDependsOnlyOnTheState(t *testing.T) {
 	b, m := testStore(t, 0), memstore.New(memstore.Options{})
 	b.summaries = newSummaryCache(3)
-	sizes := []int{0, 1, largeBytesMin - 1, largeBytesMin, len(zeros) + 1}
+	sizes := []int{0, 1, largeValueBytesMin - 1, largeValueBytesMin, len(zeros) + 1}
 	for round := range 10 {
 		var writes []storage.Write
 		for i := range 6 {
@@ -90,7 +90,7 @@ func TestOpenFormat1(t *testing.T) {
 	log, err := segment.Create(logOptions(o))
 	must(t, err)
 	_, err = log.Append(1, []byte("old"))
-	must(t, err, log.Close(), writeFileDurably(o.Dir, identityName, encodeIdentity(o.Identity, true, 1)))
+	must(t, err, log.Close(), writeFileDurably(o.Dir, identityFileName, encodeIdentity(o.Identity, true, 1)))
 
 	b = mustOpen(t, o)
 	must(t, b.Save(storage.Batch{Group: []byte("new")}), b.Close())
@@ -100,7 +100,7 @@ func TestOpenFormat1(t *testing.T) {
 	if groups != "oldnew" || b.Checksum() != want {
 		t.Errorf("got groups %q and checksum %x, want oldnew and %x", groups, b.Checksum(), want)
 	}
-	identity, err := os.ReadFile(filepath.Join(o.Dir, identityName))
+	identity, err := os.ReadFile(filepath.Join(o.Dir, identityFileName))
 	if !bytes.Equal(identity, encodeIdentity(o.Identity, true, formatVersion)) {
 		t.Errorf("the format was not raised: %q, %v", identity, err)
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// collectedPrefix records that the part of the value log before first is no longer needed for the states from a group
-// on.
+// collectedPrefix records that the part of the value log before firstKept is no longer needed for the states from a
+// group on.
 type collectedPrefix struct {
-	first uint64
-	group uint64
+	firstKept  uint64
+	sinceGroup uint64
 }
 
 // collectBytesMin is the minimum amount of the value log that is read with each change of the state if there is too
@@ -25,13 +25,14 @@ const collectBytesMin = 256 << 10
 // its version. If eager is set, a ninth of garbage is enough, and the steps are larger.
 func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	v := &s.values
-	for len(v.collected) > 0 && v.collected[0].first <= s.meta.values.first { // no earlier state needs the old values
-		if err := v.log.Drop(v.collected[0].first); err != nil {
+	for len(v.collected) > 0 && v.collected[0].firstKept <= s.meta.values.firstRecord {
+		// No earlier state needs the old values.
+		if err := v.log.Drop(v.collected[0].firstKept); err != nil {
 			return err
 		}
 		v.collected = v.collected[1:]
 	}
-	live := s.meta.values.live + s.staged.total.largeBytes
+	live := s.meta.values.liveBytes + s.staged.total.valueLogBytes
 	tolerated := live
 	if eager {
 		tolerated, written = live/8, max(written, int(s.opts.MemTableBytes/2))

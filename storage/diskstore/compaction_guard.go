@@ -35,8 +35,8 @@ const (
 // compactionGuard is a logger for Badger that admits one compaction at a time, and makes the store fail unless the
 // compaction commits every table that it has built.
 type compactionGuard struct {
-	*badgerLog
-	path string
+	*badgerLogger
+	manifestPath string
 
 	unverified atomic.Bool // a compaction is running, and we have not seen its commit
 
@@ -48,18 +48,18 @@ type compactionGuard struct {
 
 // compaction is a running compaction.
 type compaction struct {
-	compactor   int
+	compactorID int
 	tablesBuilt int              // tables with keys
 	inputs      *badger.Iterator // Badger does not delete the tables of an open iterator
 
-	manifest     *os.File
-	manifestInfo os.FileInfo // the manifest when we last read it
-	offset       int64       // position of the next unread record
-	tables       tableSet    // the tables that exist after the records read so far
+	manifest       *os.File
+	manifestInfo   os.FileInfo // the manifest when we last read it
+	manifestOffset int64       // position of the next unread record
+	tables         tableSet    // the tables that exist after the records read so far
 }
 
-func newCompactionGuard(dir string, log *badgerLog) *compactionGuard {
-	g := &compactionGuard{badgerLog: log, path: filepath.Join(dir, badger.ManifestFilename)}
+func newCompactionGuard(dir string, log *badgerLogger) *compactionGuard {
+	g := &compactionGuard{badgerLogger: log, manifestPath: filepath.Join(dir, badger.ManifestFilename)}
 	g.ended.L = &g.mu
 	return g
 }
@@ -71,13 +71,13 @@ func (g *compactionGuard) setDB(db *badger.DB) {
 	g.db = db
 }
 
-// check must be called after a lookup or the creation of an iterator, before the result is used. Badger writes the
-// manifest before it replaces tables, so if check returns nil, the read has seen all keys.
-func (g *compactionGuard) check() error {
+// checkNoTableLost must be called after a lookup or the creation of an iterator, before the result is used. Badger
+// writes the manifest before it replaces tables, so if this returns nil, the read has seen all keys.
+func (g *compactionGuard) checkNoTableLost() error {
 	if g.unverified.Load() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.verify()
+		g.verifyCommit()
 	}
 	return g.err()
 }
@@ -100,7 +100,7 @@ func (g *compactionGuard) Debugf(format string, args ...any) {
 func (g *compactionGuard) admit(compactor int, keys uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for g.err() != nil || g.running == nil || g.running.compactor != compactor {
+	for g.err() != nil || g.running == nil || g.running.compactorID != compactor {
 		if g.err() != nil || g.running != nil {
 			g.ended.Wait()
 		} else if err := g.begin(compactor); err != nil {
@@ -113,11 +113,11 @@ func (g *compactionGuard) admit(compactor int, keys uint64) {
 }
 
 func (g *compactionGuard) begin(compactor int) (err error) {
-	c := &compaction{compactor: compactor, offset: manifestHeaderBytes, tables: tableSet{}}
-	if c.manifest, err = os.Open(g.path); err != nil {
+	c := &compaction{compactorID: compactor, manifestOffset: manifestHeaderBytes, tables: tableSet{}}
+	if c.manifest, err = os.Open(g.manifestPath); err != nil {
 		return err
 	}
-	records, err := c.read()
+	records, err := c.readNewRecords()
 	if err != nil {
 		return errors.Join(err, c.manifest.Close())
 	}
@@ -135,10 +135,10 @@ func (g *compactionGuard) finish(compactor int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := g.running
-	if c == nil || c.compactor != compactor {
+	if c == nil || c.compactorID != compactor {
 		return // it has built nothing
 	}
-	if g.verify(); g.unverified.Load() {
+	if g.verifyCommit(); g.unverified.Load() {
 		g.fail("a compaction is missing from the manifest") // unless verify has given another reason
 		return
 	}
@@ -150,12 +150,12 @@ func (g *compactionGuard) finish(compactor int) {
 	g.ended.Broadcast()
 }
 
-// verify looks for the commit of the running compaction. mu must be held.
-func (g *compactionGuard) verify() {
+// verifyCommit looks for the commit of the running compaction. mu must be held.
+func (g *compactionGuard) verifyCommit() {
 	if !g.unverified.Load() || g.err() != nil {
 		return
 	}
-	switch created, committed, err := g.running.findCommit(g.path); {
+	switch created, committed, err := g.running.findCommit(g.manifestPath); {
 	case err != nil:
 		g.Errorf("verify a compaction: %v", err)
 	case committed && created < g.running.tablesBuilt:
@@ -173,10 +173,10 @@ func (c *compaction) findCommit(path string) (created int, committed bool, err e
 		return 0, false, err
 	}
 	replaced := !os.SameFile(now, c.manifestInfo)
-	if !replaced && now.Size() == c.offset {
+	if !replaced && now.Size() == c.manifestOffset {
 		return 0, false, nil
 	}
-	records, err := c.read()
+	records, err := c.readNewRecords()
 	for _, r := range records {
 		if r.isCompaction() {
 			return c.tables.apply(r), true, nil
@@ -193,23 +193,23 @@ func (c *compaction) findCommit(path string) (created int, committed bool, err e
 	return c.tables.apply(records[0]), true, nil
 }
 
-// read returns the complete records that were appended since the last call.
-func (c *compaction) read() (records []manifestRecord, err error) {
+// readNewRecords returns the complete records that were appended since the last call.
+func (c *compaction) readNewRecords() (records []manifestRecord, err error) {
 	if c.manifestInfo, err = c.manifest.Stat(); err != nil {
 		return nil, err
 	}
-	data, err := io.ReadAll(io.NewSectionReader(c.manifest, c.offset, c.manifestInfo.Size()-c.offset))
+	data, err := io.ReadAll(io.NewSectionReader(c.manifest, c.manifestOffset, c.manifestInfo.Size()-c.manifestOffset))
 	if err != nil {
 		return nil, err
 	}
 	records, rest := parseManifestRecords(data)
-	c.offset += int64(len(data) - len(rest))
+	c.manifestOffset += int64(len(data) - len(rest))
 	return records, nil
 }
 
 // undoCompaction removes the last compaction from the manifest if all its inputs still exist. This restores what a
 // failed compaction has lost, and is harmless after any other. It must be called before Badger opens the directory.
-func undoCompaction(o Options, log *badgerLog) error {
+func undoCompaction(o Options, log *badgerLogger) error {
 	if _, err := readManifest(o, log); err != nil {
 		return err
 	}

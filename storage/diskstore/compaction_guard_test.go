@@ -68,7 +68,7 @@ func manifestChanges(ids ...int) (r manifestRecord) {
 // testGuard returns a guard for tables 1 and 2, and a function that appends to the manifest or replaces it.
 func testGuard(t *testing.T) (g *compactionGuard, commit func(r manifestRecord, replace bool)) {
 	dir := t.TempDir()
-	g = newCompactionGuard(dir, newBadgerLog(slog.New(slog.DiscardHandler)))
+	g = newCompactionGuard(dir, newBadgerLogger(slog.New(slog.DiscardHandler)))
 	commit = func(r manifestRecord, replace bool) {
 		if replace {
 			must(t, writeManifest(dir, make([]byte, manifestHeaderBytes), []manifestRecord{r}))
@@ -76,11 +76,11 @@ func testGuard(t *testing.T) (g *compactionGuard, commit func(r manifestRecord, 
 		}
 		record, err := r.encode()
 		must(t, err)
-		file, err := os.OpenFile(g.path, os.O_WRONLY|os.O_APPEND, 0)
+		file, err := os.OpenFile(g.manifestPath, os.O_WRONLY|os.O_APPEND, 0)
 		must(t, err)
 		defer file.Close()
 		for part := range slices.Chunk(record, 5) {
-			must(t, g.check()) // a reader may see a part of the record
+			must(t, g.checkNoTableLost()) // a reader may see a part of the record
 			_, err = file.Write(part)
 			must(t, err)
 		}
@@ -108,7 +108,7 @@ func TestGuardReadsTheManifest(t *testing.T) {
 		}
 		commit(manifestChanges(3), false)
 		commit(test.record, test.replace)
-		if err := g.check(); (err != nil) != test.lost {
+		if err := g.checkNoTableLost(); (err != nil) != test.lost {
 			t.Errorf("%s: check returns %v", name, err)
 		}
 	}
@@ -121,13 +121,13 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 		go g.admit(1, 1)
 		for compactor, r := range []manifestRecord{manifestChanges(3, -1), manifestChanges(4, -2)} {
 			synctest.Wait()
-			if c := g.running; c.compactor != compactor || c.tablesBuilt != 1 {
-				t.Fatalf("compactor %d has built %d tables, want compactor %d with 1", c.compactor, c.tablesBuilt, compactor)
+			if c := g.running; c.compactorID != compactor || c.tablesBuilt != 1 {
+				t.Fatalf("compactor %d has built %d tables, want compactor %d with 1", c.compactorID, c.tablesBuilt, compactor)
 			}
 			commit(r, false)
 			g.finish(compactor)
 		}
-		must(t, g.check())
+		must(t, g.checkNoTableLost())
 	})
 }
 
@@ -135,12 +135,12 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
 	o := storeWithTwoLevels(t)
 	b := mustOpen(t, o)
-	must(t, b.db.Flatten(1), b.Save(workloadBatch(preparedGroups+1)))
+	must(t, b.db.Flatten(1), b.Save(workloadBatch(preparedGroupCount+1)))
 	_ = b.fail(ErrStopped)
 	must(t, b.Close())
 	if _, err := Open(o); err == nil {
 		t.Fatal("the directory is open twice")
 	}
 	b.Abandon()
-	must(t, checkRestart(o, preparedGroups+1))
+	must(t, checkRestart(o, preparedGroupCount+1))
 }

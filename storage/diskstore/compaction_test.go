@@ -32,10 +32,10 @@ func compact(t *testing.T, b *Store) *Store {
 // countVersions counts the versions of all keys of the state, including deletions.
 func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
-	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
+	it, err := b.newIterator(b.readTxn, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
 	require.NoError(t, err)
 	defer it.Close()
-	err = walk(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
+	err = walkItems(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
 		versions++
 		if item.IsDeletedOrExpired() {
 			deletions++
@@ -217,10 +217,10 @@ func testStaleGenerations(t *testing.T, reopened bool) {
 		}
 		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
 	}
-	if _, found := b.garbage.first(); found {
+	if _, found := b.staleGenerations.first(); found {
 		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
 	}
-	if generation, found := b.garbage.first(); found {
+	if generation, found := b.staleGenerations.first(); found {
 		t.Fatalf("generation %d should have no keys", generation)
 	}
 	want := map[string]string{}

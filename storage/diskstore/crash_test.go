@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	killedDirEnv = "STORAGE_TEST_KILLED_DIR"
-	killedGroups = 600
+	killedDirEnv     = "STORAGE_TEST_KILLED_DIR"
+	killedGroupCount = 600
 )
 
 // TestKilledProcess runs in the process that TestKillLosesNoGroup kills. It saves groups, and prints a line for each
@@ -29,8 +29,8 @@ func TestKilledProcess(t *testing.T) {
 	}
 	s, err := diskstore.Open(damageOptions(dir))
 	require.NoError(t, err)
-	for number := int(s.LastGroup()) + 1; number <= killedGroups; number++ {
-		require.NoError(t, s.Save(historyBatch(number)))
+	for number := int(s.LastGroup()) + 1; number <= killedGroupCount; number++ {
+		require.NoError(t, s.Save(numberedBatch(number)))
 		fmt.Printf("saved %d\n", number)
 	}
 }
@@ -46,7 +46,7 @@ func TestKillLosesNoGroup(t *testing.T) {
 		if s.LastGroup() < uint64(acked) {
 			t.Fatalf("group %d was acknowledged, the log ends at %d", acked, s.LastGroup())
 		}
-		require.NoError(t, newHistory(int(s.LastGroup())).check(s))
+		require.NoError(t, newExpectedContent(int(s.LastGroup())).check(s))
 		// The next process must continue with the directory of the killed one, and not after a clean close.
 		dir = copyDir(t, dir)
 		require.NoError(t, s.Close())

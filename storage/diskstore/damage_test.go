@@ -20,29 +20,29 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-const damageMemTable = 1 << 20 // the minimum, so that a few groups fill several tables
+const damageMemTableBytes = 1 << 20 // the minimum, so that a few groups fill several tables
 
 func damageOptions(dir string) diskstore.Options {
 	o := testOptions(dir)
-	o.MemTableBytes = damageMemTable
+	o.MemTableBytes = damageMemTableBytes
 	return o
 }
 
-// history is the expected content of a store after some groups. Their numbers determine it.
-type history struct {
-	batches []storage.Batch
-	state   map[string]string
-	dropped int
+// expectedContent is the expected content of a store after some groups. Their numbers determine it.
+type expectedContent struct {
+	batches           []storage.Batch
+	state             map[string]string
+	droppedGroupCount int
 }
 
-const historyKeys = 200
+const numberedKeyCount = 200
 
-func newHistory(groups int) history {
-	h := history{state: map[string]string{}}
+func newExpectedContent(groups int) expectedContent {
+	h := expectedContent{state: map[string]string{}}
 	for number := 1; number <= groups; number++ {
-		b := historyBatch(number)
+		b := numberedBatch(number)
 		h.batches = append(h.batches, b)
-		h.dropped += b.DropGroups
+		h.droppedGroupCount += b.DropGroups
 		for _, w := range b.Writes {
 			if w.Delete {
 				delete(h.state, string(w.Key))
@@ -61,18 +61,18 @@ var randomBytes = func() []byte {
 	return b
 }()
 
-// historyBatch sets three keys. Some values are large enough to be stored in the value log. It sometimes deletes a
+// numberedBatch sets three keys. Some values are large enough to be stored in the value log. It sometimes deletes a
 // key, or many old groups.
-func historyBatch(number int) storage.Batch {
+func numberedBatch(number int) storage.Batch {
 	r := rand.New(rand.NewPCG(uint64(number), 1))
 	at := r.IntN(4096)
 	b := storage.Batch{Group: randomBytes[at : at+r.IntN(6000)]}
 	value := fmt.Appendf(nil, "%d-%s", number, randomBytes[at:at+number*37%3000])
 	for _, i := range [...]int{1, 7, 13} {
-		b.Writes = append(b.Writes, storage.Write{Key: historyKey(number * i), Value: value})
+		b.Writes = append(b.Writes, storage.Write{Key: numberedKey(number * i), Value: value})
 	}
 	if number%11 == 0 {
-		b.Writes = append(b.Writes, storage.Write{Key: historyKey(number * 3), Delete: true})
+		b.Writes = append(b.Writes, storage.Write{Key: numberedKey(number * 3), Delete: true})
 	}
 	if number%60 == 0 {
 		b.DropGroups = 15
@@ -80,18 +80,18 @@ func historyBatch(number int) storage.Batch {
 	return b
 }
 
-func historyKey(i int) []byte { return fmt.Appendf(nil, "key-%04d", i%historyKeys) }
+func numberedKey(i int) []byte { return fmt.Appendf(nil, "key-%04d", i%numberedKeyCount) }
 
-func (h history) save(t *testing.T, s storage.Store) {
+func (h expectedContent) save(t *testing.T, s storage.Store) {
 	t.Helper()
 	for _, b := range h.batches {
 		require.NoError(t, s.Save(b))
 	}
 }
 
-// write saves the history in a new directory. It returns a copy as it would remain if the process were killed after
-// the last acknowledgement, with tables and an unflushed log.
-func (h history) write(t *testing.T) (dir string) {
+// writeKilledDir saves the history in a new directory. It returns a copy as it would remain if the process were killed
+// after the last acknowledgement, with tables and an unflushed log.
+func (h expectedContent) writeKilledDir(t *testing.T) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
 	h.save(t, createStore(t, damageOptions(dir)))
@@ -99,8 +99,8 @@ func (h history) write(t *testing.T) (dir string) {
 }
 
 // check reads all data and compares it with the history. Errors of the store are returned.
-func (h history) check(s storage.Store) error {
-	next := h.dropped
+func (h expectedContent) check(s storage.Store) error {
+	next := h.droppedGroupCount
 	var wrong error
 	err := s.Groups(func(number uint64, group []byte) error {
 		if wrong == nil && (number != uint64(next)+1 || !bytes.Equal(group, h.batches[next].Group)) {
@@ -118,9 +118,9 @@ func (h history) check(s storage.Store) error {
 	return h.checkState(s)
 }
 
-func (h history) checkState(s storage.Store) error {
-	for i := range historyKeys {
-		key := historyKey(i)
+func (h expectedContent) checkState(s storage.Store) error {
+	for i := range numberedKeyCount {
+		key := numberedKey(i)
 		got, found, err := s.Get(key)
 		if err != nil {
 			return err
@@ -144,10 +144,10 @@ func (h history) checkState(s storage.Store) error {
 
 // damage is one way to damage a file.
 type damage struct {
-	file   string
-	kind   string // flip, cut, append or remove
-	offset int64
-	data   int64 // size of the file without the zeros at its end
+	file      string
+	kind      string // flip, cut, append or remove
+	offset    int64
+	usedBytes int64 // size of the file without the zeros at its end
 }
 
 func (d damage) String() string { return fmt.Sprintf("%s %s %d", d.kind, d.file, d.offset) }
@@ -215,7 +215,7 @@ func (d damage) mustBeDetected() bool {
 		return true
 	case ".mem":
 		// The first 8 bytes contain the ID of the encryption key, and the next 12 a salt.
-		flippedData := d.kind == "flip" && (d.offset < 8 || d.offset >= 20) && d.offset < d.data
+		flippedData := d.kind == "flip" && (d.offset < 8 || d.offset >= 20) && d.offset < d.usedBytes
 		return d.kind == "remove" || d.kind == "cut" || flippedData
 	}
 	return d.file == "MANIFEST" || d.file == "identity" || (d.file == "mark" && d.kind == "remove")
@@ -223,7 +223,7 @@ func (d damage) mustBeDetected() bool {
 
 // Damage must either be detected or be harmless. It must never change data or lose acknowledged groups.
 func TestDamageIsDetectedOrHarmless(t *testing.T) {
-	acked := newHistory(560)
+	acked := newExpectedContent(560)
 	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
 	acked.save(t, s)
 	for deadline := time.Now().Add(time.Minute); !s.HasTables(); time.Sleep(time.Millisecond) {
@@ -251,7 +251,7 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	}
 }
 
-func openAndCheck(dir string, want history) error {
+func openAndCheck(dir string, want expectedContent) error {
 	s, err := diskstore.Open(damageOptions(dir))
 	if err != nil {
 		return err
@@ -260,8 +260,8 @@ func openAndCheck(dir string, want history) error {
 }
 
 func TestUndamagedIsIntact(t *testing.T) {
-	acked := newHistory(560)
-	dir := acked.write(t)
+	acked := newExpectedContent(560)
+	dir := acked.writeKilledDir(t)
 	for range 2 { // after a crash, and after a close
 		require.NoError(t, openAndCheck(dir, acked))
 	}

@@ -26,25 +26,25 @@ func TestFullDisk(t *testing.T) {
 	if saved < 100 {
 		t.Fatalf("only %d groups fit", saved)
 	}
-	if err := newHistory(saved).check(s); err != nil {
+	if err := newExpectedContent(saved).check(s); err != nil {
 		t.Fatalf("the full store: %v", err)
 	}
 	if u := s.Usage(); u.FreeBytes > 16<<20 || u.DiskBytes < 4<<20 {
 		t.Errorf("the usage of a full disk of 16 MiB is %+v", u)
 	}
 	require.NoError(t, unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=64m"))
-	if err := s.Save(historyBatch(saved + 1)); err != nil {
+	if err := s.Save(numberedBatch(saved + 1)); err != nil {
 		t.Fatalf("after making space: %v", err)
 	}
 	require.NoError(t, s.Close())
-	if err := newHistory(saved + 1).check(openStore(t, o)); err != nil {
+	if err := newExpectedContent(saved + 1).check(openStore(t, o)); err != nil {
 		t.Fatalf("after reopening: %v", err)
 	}
 }
 
 func saveUntilError(s storage.Store, saved int) (int, error) {
 	for {
-		if err := s.Save(historyBatch(saved + 1)); err != nil {
+		if err := s.Save(numberedBatch(saved + 1)); err != nil {
 			return saved, err
 		}
 		saved++

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-const lockName = "lock"
+const lockFileName = "lock"
 
 // listDir returns the names of all files in a directory, sorted. lost+found is ignored, as well as temporary files
 // that we have left behind.
@@ -23,7 +23,7 @@ func listDir(dir string) ([]string, error) {
 	var names []string
 	for _, e := range entries {
 		switch e.Name() {
-		case "lost+found", identityName + ".tmp", retiredName + ".tmp":
+		case "lost+found", identityFileName + ".tmp", retiredFileName + ".tmp":
 		default:
 			names = append(names, e.Name())
 		}
@@ -63,7 +63,7 @@ func syncDir(dir string) error {
 // lockDir locks the directory until the file is closed. It must precede any access to other files, although Badger has
 // a lock of its own.
 func lockDir(dir string) (*os.File, error) {
-	file, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the lock: %w", err)
 	}

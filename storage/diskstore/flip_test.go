@@ -51,8 +51,8 @@ func flippableFiles(t *testing.T, dir string) (files []flippableFile) {
 }
 
 type flippableFile struct {
-	name       string
-	size, data int64
+	name            string
+	size, usedBytes int64
 }
 
 // randomFlips chooses one bit per seed for each kind of file. Most of them are not among the zeros at the end.
@@ -66,9 +66,9 @@ func randomFlips(stream uint64, files []flippableFile) (all []bitFlip) {
 		for _, name := range slices.Sorted(maps.Keys(kinds)) {
 			f := kinds[name][r.IntN(len(kinds[name]))]
 			if r.IntN(4) == 0 {
-				f.data = f.size
+				f.usedBytes = f.size
 			}
-			all = append(all, bitFlip{file: f.name, offset: r.Int64N(f.data), bit: r.IntN(8)})
+			all = append(all, bitFlip{file: f.name, offset: r.Int64N(f.usedBytes), bit: r.IntN(8)})
 		}
 	}
 	return all
@@ -131,7 +131,7 @@ func TestFlippedBits(t *testing.T) {
 			for _, f := range randomFlips(5, files) {
 				damaged := copyDir(t, d.dir)
 				require.NoError(t, f.apply(damaged))
-				f.classify(t, damaged, d.want)
+				f.classify(t, damaged, d.checkContent)
 				table[fmt.Sprintf("%-12s %s", fileKind(f.file), f.outcome)]++
 				if f.outcome == harmless {
 					t.Logf("harmless: bit %d of byte %d of %s", f.bit, f.offset, f.file)
@@ -159,16 +159,16 @@ func fileKind(file string) string {
 }
 
 type flipDirectory struct {
-	name string
-	dir  string
-	want func(storage.Store) error
+	name         string
+	dir          string
+	checkContent func(storage.Store) error
 }
 
 // flipDirectories returns the directory of a replica that was killed, and that of one that was closed.
 func flipDirectories(t *testing.T) []flipDirectory {
 	t.Helper()
-	acked := newHistory(560)
-	killed := acked.write(t)
+	acked := newExpectedContent(560)
+	killed := acked.writeKilledDir(t)
 	closed := copyDir(t, killed)
 	require.NoError(t, openStore(t, damageOptions(closed)).Close())
 	two, want := dirWithTwoLogs(t)
@@ -182,14 +182,14 @@ func flipDirectories(t *testing.T) []flipDirectory {
 // dirWithTwoLogs returns a directory in which the older of two memory tables was being flushed when the process was
 // killed. All groups of the older log had already been deleted. Thus, the log of groups has no gap that would reveal
 // that writes of the state are missing.
-func dirWithTwoLogs(t *testing.T) (dir string, want history) {
+func dirWithTwoLogs(t *testing.T) (dir string, want expectedContent) {
 	t.Helper()
 	const older, all = 40, 60
-	want = newHistory(all)
+	want = newExpectedContent(all)
 	for i := range want.batches {
 		want.batches[i].DropGroups = 0
 	}
-	want.batches[all-10].DropGroups, want.dropped = older+5, older+5
+	want.batches[all-10].DropGroups, want.droppedGroupCount = older+5, older+5
 	first := filepath.Join(t.TempDir(), "first")
 	s := createStore(t, damageOptions(first))
 	for _, b := range want.batches[:older] {
@@ -225,8 +225,8 @@ func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) error) {
 	t.Helper()
 	const groups = 40
-	want := newHistory(groups)
-	dir = want.write(t)
+	want := newExpectedContent(groups)
+	dir = want.writeKilledDir(t)
 	staged := largeBatch(groups).Writes
 	s := openStore(t, damageOptions(dir))
 	require.NoError(t, errors.Join(s.Stage(staged, []byte("all")), s.Close()))
@@ -257,7 +257,7 @@ func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) e
 // TestFlippedWhileRunning flips bits in the files of a running store. A scrub must find the same damage as Open, and
 // nothing after the bit has been restored.
 func TestFlippedWhileRunning(t *testing.T) {
-	acked := newHistory(60)
+	acked := newExpectedContent(60)
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
 	for _, b := range acked.batches[:40] {

@@ -18,10 +18,10 @@ const (
 )
 
 const (
-	prefixMeta   = 'm'
-	prefixState  = 's'
-	prefixStaged = 'n'
-	prefixLarge  = 'l'
+	prefixMeta    = 'm'
+	prefixState   = 's'
+	prefixStaged  = 'n'
+	prefixAttempt = 'l'
 
 	stateHeaderBytes = 4 + 1
 	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
@@ -43,7 +43,7 @@ func appendStateKey(b []byte, generation byte, key []byte) []byte {
 	return append(append(b, prefixState, generation), key...)
 }
 
-func stateChecksum(storedKey, value []byte) uint32 {
+func stateEntryCRC(storedKey, value []byte) uint32 {
 	return crc32.Update(crc32.Checksum(storedKey, castagnoli), castagnoli, value)
 }
 
@@ -53,7 +53,7 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 	if len(stored) < stateHeaderBytes {
 		return nil, false, fmt.Errorf("%w: the value of key %q is cut short", storage.ErrDamaged, storedKey[2:])
 	}
-	if binary.BigEndian.Uint32(stored) != stateChecksum(storedKey, stored[4:]) {
+	if binary.BigEndian.Uint32(stored) != stateEntryCRC(storedKey, stored[4:]) {
 		return nil, false, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
 	}
 	value = stored[stateHeaderBytes:]
@@ -71,29 +71,31 @@ const (
 
 // meta is the record that is required to read all other keys. It is written with each change of the state.
 type meta struct {
-	generation byte   // generation of the current state keys
-	first      uint64 // the oldest group that the log needs
-	applied    uint64 // the newest group that has changed the state
-	held       uint64 // the group whose state is held, or 0
-	values     valuesMeta
-	identity   Identity
+	generation   byte   // generation of the current state keys
+	firstGroup   uint64 // the oldest group that the log needs
+	appliedGroup uint64 // the newest group that has changed the state
+	heldGroup    uint64 // the group whose state is held, or 0
+	values       valuesMeta
+	identity     Identity
 }
 
 // valuesMeta describes the value log.
 type valuesMeta struct {
-	first uint64 // the oldest record that is needed
-	last  uint64 // the newest record
-	live  uint64 // bytes of the values in the current state, with their keys
+	firstRecord uint64 // the oldest record that is needed
+	lastRecord  uint64 // the newest record
+	liveBytes   uint64 // bytes of the values in the current state, with their keys
 }
 
 func newMeta(id Identity) meta {
-	return meta{generation: 1, first: 1, values: valuesMeta{first: 1}, identity: id}
+	return meta{generation: 1, firstGroup: 1, values: valuesMeta{firstRecord: 1}, identity: id}
 }
 
 func (m meta) encode() []byte {
 	b := make([]byte, 0, metaBytes)
 	b = append(b, metaVersion, m.generation)
-	for _, n := range [...]uint64{m.first, m.applied, m.held, m.values.first, m.values.last, m.values.live} {
+	for _, n := range [...]uint64{
+		m.firstGroup, m.appliedGroup, m.heldGroup, m.values.firstRecord, m.values.lastRecord, m.values.liveBytes,
+	} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	b = append(b, m.identity.Cluster[:]...)
@@ -111,7 +113,9 @@ func parseMeta(b []byte) (m meta, err error) {
 	}
 	m.generation = b[1]
 	b = b[2:]
-	for _, n := range [...]*uint64{&m.first, &m.applied, &m.held, &m.values.first, &m.values.last, &m.values.live} {
+	for _, n := range [...]*uint64{
+		&m.firstGroup, &m.appliedGroup, &m.heldGroup, &m.values.firstRecord, &m.values.lastRecord, &m.values.liveBytes,
+	} {
 		*n, b = binary.BigEndian.Uint64(b), b[8:]
 	}
 	copy(m.identity.Cluster[:], b)

@@ -56,11 +56,11 @@ func FuzzOpen(f *testing.F) {
 
 // killedStoreDir returns the directory of a killed store with a table and an unflushed log, and the data that it must
 // contain.
-func killedStoreDir(f *testing.F) (string, history) {
+func killedStoreDir(f *testing.F) (string, expectedContent) {
 	f.Helper()
 	o := damageOptions(filepath.Join(f.TempDir(), "data"))
 	require.NoError(f, diskstore.Create(o))
-	acked := newHistory(16)
+	acked := newExpectedContent(16)
 	var running *diskstore.Store
 	for i, b := range acked.batches {
 		if i%8 == 0 {

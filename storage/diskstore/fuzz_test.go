@@ -114,7 +114,7 @@ func FuzzState(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key, stored []byte, seal bool) {
 		storedKey := appendStateKey(nil, 1, key)
 		if seal {
-			stored = append(binary.BigEndian.AppendUint32(nil, stateChecksum(storedKey, stored)), stored...)
+			stored = append(binary.BigEndian.AppendUint32(nil, stateEntryCRC(storedKey, stored)), stored...)
 		}
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(key)+len(stored), func() { _, _, _ = parseStateValue(storedKey, stored) })
 		value, isPointer, err := parseStateValue(storedKey, stored)
@@ -179,7 +179,7 @@ func FuzzAttempt(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
 			b = bytes.Clone(b)
-			binary.BigEndian.PutUint32(b[len(b)-4:], stateChecksum([]byte{prefixLarge}, b[:len(b)-4]))
+			binary.BigEndian.PutUint32(b[len(b)-4:], stateEntryCRC([]byte{prefixAttempt}, b[:len(b)-4]))
 		}
 		a, err := parseAttempt(b)
 		wantDamageOrNil(t, err)
@@ -198,7 +198,7 @@ func FuzzStaged(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key, value []byte, seal bool) {
 		if seal && len(value) >= 4 {
 			value = bytes.Clone(value)
-			binary.BigEndian.PutUint32(value, stateChecksum(key, value[4:]))
+			binary.BigEndian.PutUint32(value, stateEntryCRC(key, value[4:]))
 		}
 		r, err := parseStaged(key, value)
 		wantDamageOrNil(t, err)

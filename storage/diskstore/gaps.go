@@ -15,12 +15,12 @@ import (
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without gaps.
 type gapCache struct {
-	mu         sync.Mutex
-	known      []gap       // gaps in the newest group, ascending and disjoint; replaced on each change, never modified
-	newest     uint64      // the group that is saved, or is being saved
-	recentPuts []recentPut // the latest puts, which correct gaps that were found in an earlier group
-	putsBytes  int         // size of recentPuts
-	since      uint64      // recentPuts contains the keys of all later groups
+	mu              sync.Mutex
+	known           []gap       // gaps in the newest group, ascending and disjoint; copied on write
+	newestGroup     uint64      // the group that is saved, or is being saved
+	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
+	recentPutsBytes int         // size of recentPuts
+	putsSinceGroup  uint64      // recentPuts contains the keys of all later groups
 }
 
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
@@ -33,9 +33,9 @@ type recentPut struct {
 
 const (
 	gapsMax = 1 << 10
-	// putsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
-	putsBytesMax   = 1 << 20
-	recentPutBytes = 32
+	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
+	recentPutsBytesMax = 1 << 20
+	recentPutBytes     = 32
 )
 
 // gapSkippedMin is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
@@ -61,25 +61,25 @@ func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.newest = group
+	g.newestGroup = group
 	if batch.Adopt {
-		g.known, g.recentPuts, g.putsBytes, g.since = nil, nil, 0, group
+		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
 	}
 	before := len(g.recentPuts)
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; !w.Delete {
 			g.recentPuts = append(g.recentPuts, recentPut{group, string(w.Key)})
-			g.putsBytes += recentPutBytes + len(w.Key)
+			g.recentPutsBytes += recentPutBytes + len(w.Key)
 		}
 	}
 	g.splitAt(g.recentPuts[before:])
-	if g.putsBytes <= putsBytesMax {
+	if g.recentPutsBytes <= recentPutsBytesMax {
 		return
 	}
-	for ; g.putsBytes > putsBytesMax/2; g.recentPuts = g.recentPuts[1:] {
-		g.since = g.recentPuts[0].group
-		g.putsBytes -= recentPutBytes + len(g.recentPuts[0].key)
+	for ; g.recentPutsBytes > recentPutsBytesMax/2; g.recentPuts = g.recentPuts[1:] {
+		g.putsSinceGroup = g.recentPuts[0].group
+		g.recentPutsBytes -= recentPutBytes + len(g.recentPuts[0].key)
 	}
 	g.recentPuts = slices.Clone(g.recentPuts)
 }
@@ -88,7 +88,7 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 func (g *gapCache) atGroup(group uint64) []gap {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if group != g.newest {
+	if group != g.newestGroup {
 		return nil
 	}
 	return g.known
@@ -98,7 +98,7 @@ func (g *gapCache) atGroup(group uint64) []gap {
 func (g *gapCache) addFound(group uint64, found []gap) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(found) == 0 || group < g.since {
+	if len(found) == 0 || group < g.putsSinceGroup {
 		return
 	}
 	for _, entry := range found {
@@ -166,13 +166,13 @@ type scanner struct {
 	knownGaps []gap
 	foundGaps []gap // gaps that this scan has found
 
-	position []byte // all keys before it are done
-	gapFrom  []byte // after the last key that exists
-	skipped  int    // entries since gapFrom
+	position     []byte // all keys before it are done
+	gapFrom      []byte // after the last key that exists
+	skippedCount int    // entries since gapFrom
 }
 
-// run visits the keys in [from, to), ascending.
-func (s *scanner) run(from, to []byte, visit storage.HeadVisitor) error {
+// visitRange visits the keys in [from, to), ascending.
+func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 	s.position, s.gapFrom = slices.Clone(from), slices.Clone(from)
 	for {
 		next, ended := skipGaps(s.knownGaps, s.position)
@@ -197,7 +197,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		key := item.Key()[len(s.prefix):]
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
-			s.skipped++
+			s.skippedCount++
 			versions++
 			needsSeek = versions >= seekVersionsMin
 			return nil
@@ -209,19 +209,19 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		next, none := skipGaps(s.knownGaps, s.position)
 		needsSeek = none || !bytes.Equal(next, s.position)
 		if item.IsDeletedOrExpired() {
-			s.skipped++
+			s.skippedCount++
 			return nil
 		}
 		s.recordGap(key, false)
-		s.gapFrom, s.skipped = append(s.gapFrom[:0], s.position...), 0
+		s.gapFrom, s.skippedCount = append(s.gapFrom[:0], s.position...), 0
 		storedKey, storedValue = item.Key(), stored
-		head, size, err := s.values.prefix(storedKey, stored, storage.HeadBytes)
+		head, size, err := s.values.valuePrefix(storedKey, stored, storage.HeadBytes)
 		if err != nil {
 			return err
 		}
 		return visit(key, head, size, load)
 	}
-	err = walk(s.it, slices.Concat(s.prefix, s.position), func(item *badger.Item, stored []byte) error {
+	err = walkItems(s.it, slices.Concat(s.prefix, s.position), func(item *badger.Item, stored []byte) error {
 		err := step(item, stored)
 		if needsSeek = needsSeek && err == nil; needsSeek {
 			err = errStop
@@ -238,7 +238,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 // recordGap remembers the gap before a key, or up to the end of the state, if the scan has skipped many entries in it.
 func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
-	if s.skipped >= gapSkippedMin && (ended || len(key) > 0) {
+	if s.skippedCount >= gapSkippedMin && (ended || len(key) > 0) {
 		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key)})
 	}
 }

@@ -161,7 +161,7 @@ func TestGapsKeepFewLongKeys(t *testing.T) {
 	for group := range uint64(1000) {
 		g.applyBatch(group+1, &batch)
 	}
-	if len(g.recentPuts)*4096 > putsBytesMax || g.since != g.recentPuts[0].group-1 {
-		t.Errorf("%d keys are kept since group %d", len(g.recentPuts), g.since)
+	if len(g.recentPuts)*4096 > recentPutsBytesMax || g.putsSinceGroup != g.recentPuts[0].group-1 {
+		t.Errorf("%d keys are kept since group %d", len(g.recentPuts), g.putsSinceGroup)
 	}
 }

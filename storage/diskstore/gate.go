@@ -9,17 +9,17 @@ import (
 // readerGate counts the goroutines that are reading, so that Close can wait for them. If a goroutine tried to read
 // after Badger has unmapped its files, the process would crash.
 type readerGate struct {
-	mu       sync.Mutex
-	closeErr error // the reason if the gate is closed
-	active   int
-	drained  chan struct{} // closed when the last goroutine leaves; nil if nothing waits for this
+	mu          sync.Mutex
+	closeErr    error // the reason if the gate is closed
+	readerCount int
+	drained     chan struct{} // closed when the last goroutine leaves; nil if nothing waits for this
 }
 
 func (g *readerGate) enter() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closeErr == nil {
-		g.active++
+		g.readerCount++
 	}
 	return storage.StoppedError(g.closeErr)
 }
@@ -27,7 +27,7 @@ func (g *readerGate) enter() error {
 func (g *readerGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.active--; g.active == 0 && g.drained != nil {
+	if g.readerCount--; g.readerCount == 0 && g.drained != nil {
 		close(g.drained)
 		g.drained = nil
 	}
@@ -49,7 +49,7 @@ func (g *readerGate) close(cause error) {
 // wait returns when all goroutines have stopped reading.
 func (g *readerGate) wait() {
 	g.mu.Lock()
-	if g.active == 0 {
+	if g.readerCount == 0 {
 		g.mu.Unlock()
 		return
 	}

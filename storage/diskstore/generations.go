@@ -17,7 +17,7 @@ const sweepKeysMax = 256
 // Badger would be able to drop a whole prefix, but it would block all writes in the meantime.
 type staleGenerations struct {
 	generations [256]bool
-	next        []byte // the stored key to continue from, or nil to begin with a generation
+	nextKey     []byte // the stored key to continue from, or nil to begin with a generation
 }
 
 func (g *staleGenerations) add(generation byte) { g.generations[generation] = true }
@@ -35,26 +35,26 @@ func (g *staleGenerations) first() (generation byte, found bool) {
 // sweepResult describes what a transaction deletes. It takes effect when the transaction is committed.
 type sweepResult struct {
 	generation byte
-	keys       int
-	next       []byte
+	keyCount   int
+	nextKey    []byte
 	done       bool // no keys of the generation remain
 }
 
 func (g *staleGenerations) applySweep(s sweepResult) {
-	if g.next = s.next; s.done {
+	if g.nextKey = s.nextKey; s.done {
 		g.generations[s.generation] = false
 	}
 }
 
-// sweep deletes old keys in a transaction, which is allowed to grow by this many bytes.
-func (s *Store) sweep(txn *badger.Txn, spare int) (result sweepResult, err error) {
-	generation, found := s.garbage.first()
-	result = sweepResult{generation: generation, next: s.garbage.next}
+// sweepStaleKeys deletes old keys in a transaction, which is allowed to grow by this many bytes.
+func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, err error) {
+	generation, found := s.staleGenerations.first()
+	result = sweepResult{generation: generation, nextKey: s.staleGenerations.nextKey}
 	if !found {
 		return sweepResult{}, nil
 	}
 	prefix := appendStateKey(nil, generation, nil)
-	from := result.next
+	from := result.nextKey
 	if !bytes.HasPrefix(from, prefix) {
 		from = prefix // it belongs to a later generation
 	}
@@ -73,16 +73,16 @@ func (s *Store) sweep(txn *badger.Txn, spare int) (result sweepResult, err error
 	}
 	switch {
 	case result.done:
-		result.next = nil
+		result.nextKey = nil
 	case len(keys) > 0:
-		result.next = append(keys[len(keys)-1], 0)
+		result.nextKey = append(keys[len(keys)-1], 0)
 	}
-	result.keys = len(keys)
+	result.keyCount = len(keys)
 	return result, err
 }
 
-// findGarbage finds the generations that have keys but are not used.
-func (s *Store) findGarbage() error {
+// findStaleGenerations finds the generations that have keys but are not used.
+func (s *Store) findStaleGenerations() error {
 	staged := s.staged.record
 	for from := []byte{prefixState}; from != nil; {
 		start := from
@@ -90,7 +90,7 @@ func (s *Store) findGarbage() error {
 		err := s.iterate([]byte{prefixState}, start, func(key, _ []byte) error {
 			generation := key[1]
 			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
-				s.garbage.add(generation)
+				s.staleGenerations.add(generation)
 			}
 			if generation < 255 {
 				from = appendStateKey(nil, generation+1, nil)
@@ -108,7 +108,7 @@ func (s *Store) findGarbage() error {
 func (s *Store) emptyGeneration() (byte, error) {
 	next := s.staged.record.generation
 	for range 256 {
-		if next++; next != s.meta.generation && !s.garbage.generations[next] {
+		if next++; next != s.meta.generation && !s.staleGenerations.generations[next] {
 			return next, nil
 		}
 	}
@@ -116,10 +116,10 @@ func (s *Store) emptyGeneration() (byte, error) {
 	if next++; next == s.meta.generation {
 		next++
 	}
-	for s.garbage.generations[next] {
+	for s.staleGenerations.generations[next] {
 		err := s.transact(nil, func(w *txnWriter) error {
-			swept, err := s.sweep(w.txn, s.BatchBytesMax()/2)
-			s.garbage.applySweep(swept)
+			swept, err := s.sweepStaleKeys(w.txn, s.BatchBytesMax()/2)
+			s.staleGenerations.applySweep(swept)
 			return err
 		})
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	identityName     = "identity"
+	identityFileName = "identity"
 	identityBytesMax = 4 << 10
 	identityMagic    = "epaxos-storage"
 )
@@ -80,13 +80,13 @@ func parseIdentity(b []byte) (id Identity, started hasStarted, err error) {
 	}
 	// To notice every change, we only accept exactly the bytes that we would write.
 	if n != 6 || !bytes.Equal(b, encodeIdentity(id, started, format)) {
-		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, identityName)
+		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, identityFileName)
 	}
 	return id, started, nil
 }
 
 func readIdentity(dir string) (Identity, hasStarted, error) {
-	file, err := os.Open(filepath.Join(dir, identityName))
+	file, err := os.Open(filepath.Join(dir, identityFileName))
 	if errors.Is(err, os.ErrNotExist) {
 		return Identity{}, false, missingIdentityError(dir)
 	}
@@ -108,13 +108,13 @@ func missingIdentityError(dir string) error {
 		return err
 	}
 	if len(names) > 0 {
-		return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, names[0], identityName)
+		return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, names[0], identityFileName)
 	}
 	return fmt.Errorf("%w: %s; create the replica first, or mount the disk that holds it", storage.ErrEmpty, dir)
 }
 
 func writeIdentity(dir string, id Identity, started hasStarted) error {
-	if err := writeFileDurably(dir, identityName, encodeIdentity(id, started, formatVersion)); err != nil {
+	if err := writeFileDurably(dir, identityFileName, encodeIdentity(id, started, formatVersion)); err != nil {
 		return fmt.Errorf("storage: write the identity of %s: %w", dir, err)
 	}
 	return nil
@@ -122,7 +122,7 @@ func writeIdentity(dir string, id Identity, started hasStarted) error {
 
 // upgradeIdentity raises the format of a directory, so that an older program refuses it instead of finding it damaged.
 func upgradeIdentity(dir string, id Identity) error {
-	b, err := os.ReadFile(filepath.Join(dir, identityName))
+	b, err := os.ReadFile(filepath.Join(dir, identityFileName))
 	if err != nil {
 		return fmt.Errorf("storage: read the identity of %s: %w", dir, err)
 	}

@@ -28,7 +28,7 @@ func TestGoldenBytes(t *testing.T) {
 	golden := stagedRecord{seq: 258, active: true, generation: 2, note: []byte("note")}
 	for name, test := range map[string]struct{ got, want string }{
 		"state key":   {fmt.Sprintf("%x", key), "73016b6579"},
-		"state value": {fmt.Sprintf("%08x", stateChecksum(key, []byte("value"))), "85e05eb4"},
+		"state value": {fmt.Sprintf("%08x", stateEntryCRC(key, []byte("value"))), "85e05eb4"},
 		"meta": {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), "0101000000000000000100000000000000000000000000000000" +
 			"000000000000000100000000000000000000000000000000" +
 			"000102030405060708090a0b0c0d0e0f0000000300000000000000072e01c6c6"},
@@ -45,7 +45,7 @@ func TestGoldenBytes(t *testing.T) {
 }
 
 func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
-	m := meta{generation: 2, first: 77, applied: 79, held: 78, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
+	m := meta{generation: 2, firstGroup: 77, appliedGroup: 79, heldGroup: 78, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
 	if got, err := parseMeta(m.encode()); err != nil || got != m {
 		t.Errorf("meta: got %+v, %v, want %+v", got, err, m)
 	}
@@ -66,7 +66,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	state := appendStateKey(nil, 1, []byte("key"))
 	stagedNote := stagedRecord{seq: 7, active: true, generation: 2, note: []byte("note")}
 	value := []byte("\x00value")
-	stored := append(binary.BigEndian.AppendUint32(nil, stateChecksum(state, value)), value...)
+	stored := append(binary.BigEndian.AppendUint32(nil, stateEntryCRC(state, value)), value...)
 	for name, record := range map[string]struct {
 		bytes []byte
 		parse func([]byte) error
@@ -116,7 +116,7 @@ func TestMarkSurvivesTornSlot(t *testing.T) {
 	}
 	require.NoError(t, m.close())
 	// If the newest slot is damaged, the mark before it must be used. If both slots are damaged, there is no mark.
-	path := filepath.Join(dir, markName)
+	path := filepath.Join(dir, markFileName)
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
 	newest := int(m.sequence%2) * markSlotSpacing
@@ -155,11 +155,11 @@ func TestMarkIsSyncedPeriodically(t *testing.T) {
 	for range markSyncEvery - 1 {
 		require.NoError(t, m.set(m.group+1))
 	}
-	if m.unsynced != markSyncEvery-1 {
-		t.Fatalf("%d moves are unsynced, want %d", m.unsynced, markSyncEvery-1)
+	if m.unsyncedCount != markSyncEvery-1 {
+		t.Fatalf("%d moves are unsynced, want %d", m.unsyncedCount, markSyncEvery-1)
 	}
-	if err := m.set(m.group + 1); err != nil || m.unsynced != 0 {
-		t.Fatalf("%d moves are unsynced after the sync, %v", m.unsynced, err)
+	if err := m.set(m.group + 1); err != nil || m.unsyncedCount != 0 {
+		t.Fatalf("%d moves are unsynced after the sync, %v", m.unsyncedCount, err)
 	}
 }
 
@@ -234,8 +234,8 @@ func TestMarkAheadOfTheLog(t *testing.T) {
 func TestFailureIsFinal(t *testing.T) {
 	for name, breakIt := range map[string]func(b *Store){
 		"the mark cannot be moved": func(b *Store) { _ = b.mark.file.Close() },
-		"badger reports a failure": func(b *Store) { b.badgerLog.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
-		"a compaction failed":      func(b *Store) { b.badgerLog.Warningf("While running doCompact: %v", os.ErrInvalid) },
+		"badger reports a failure": func(b *Store) { b.badgerLogger.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
+		"a compaction failed":      func(b *Store) { b.badgerLogger.Warningf("While running doCompact: %v", os.ErrInvalid) },
 		"the commit failed":        func(b *Store) { _ = b.db.Close() },
 		"free space is unknown":    func(b *Store) { b.freeBytes = func() (uint64, error) { return 0, os.ErrInvalid } },
 	} {
@@ -294,7 +294,7 @@ func TestNoSpaceIsNotFinal(t *testing.T) {
 // reason.
 func TestWarningsAreOnlyLogged(t *testing.T) {
 	var out bytes.Buffer
-	l := newBadgerLog(slog.New(slog.NewTextHandler(&out, nil)))
+	l := newBadgerLogger(slog.New(slog.NewTextHandler(&out, nil)))
 	l.Warningf("cache might be too small: %s\n", "metrics")
 	l.Infof("not shown")
 	if l.err() != nil {
@@ -325,14 +325,14 @@ func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
 // one.
 func TestNewestBadgerLogIsSynced(t *testing.T) {
 	b := testStore(t, 0)
-	first := b.wal.number
+	first := b.wal.fileNumber
 	var writes []storage.Write
 	for i := range byte(25) { // larger values would bypass the log of Badger
-		writes = append(writes, storage.Write{Key: []byte{i}, Value: make([]byte, largeBytesMin-1)})
+		writes = append(writes, storage.Write{Key: []byte{i}, Value: make([]byte, largeValueBytesMin-1)})
 	}
-	for b.wal.number < first+3 {
+	for b.wal.fileNumber < first+3 {
 		require.NoError(t, b.Save(storage.Batch{Group: []byte("group"), Writes: writes}))
-		logs, err := listLogs(b.opts.Dir)
+		logs, err := listMemTableLogs(b.opts.Dir)
 		require.NoError(t, err)
 		if newest := logs[len(logs)-1]; filepath.Base(b.wal.file.Name()) != newest {
 			t.Fatalf("synced %s instead of %s", b.wal.file.Name(), newest)

@@ -34,12 +34,12 @@ func (a commitAttempt) encode() []byte {
 	} else {
 		b = append(b, 0)
 	}
-	return binary.BigEndian.AppendUint32(b, stateChecksum([]byte{prefixLarge}, b))
+	return binary.BigEndian.AppendUint32(b, stateEntryCRC([]byte{prefixAttempt}, b))
 }
 
 func parseAttempt(b []byte) (a commitAttempt, err error) {
 	if len(b) != attemptBytes ||
-		binary.BigEndian.Uint32(b[attemptBytes-4:]) != stateChecksum([]byte{prefixLarge}, b[:attemptBytes-4]) {
+		binary.BigEndian.Uint32(b[attemptBytes-4:]) != stateEntryCRC([]byte{prefixAttempt}, b[:attemptBytes-4]) {
 		return a, fmt.Errorf("%w: the record of a large change does not fit its checksum", storage.ErrDamaged)
 	}
 	if b[10] > 1 {
@@ -51,14 +51,14 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 // applyLarge commits all but the last part of the writes, which is returned.
 func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
 	limit := s.BatchBytesMax()
-	if storage.BatchBytesOverhead+sizeOf(writes) <= limit {
+	if storage.BatchBytesOverhead+txnBytes(writes) <= limit {
 		return writes, nil
 	}
 	rest = writes
 	s.attempt = commitAttempt{group: number, step: s.attempt.step} // not undone, even if the one before was
 	version := versionOf(number, s.attempt.step)
 	err = s.transactAt(version, nil, func(w *txnWriter) error {
-		return w.txn.Set([]byte{prefixLarge}, s.attempt.encode())
+		return w.txn.Set([]byte{prefixAttempt}, s.attempt.encode())
 	})
 	for err == nil {
 		n := countFitting(rest, limit/2)
@@ -110,22 +110,22 @@ func countFitting(writes []storedWrite, bytesMax int) (n int) {
 
 // undoLarge undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
 func (s *Store) undoLarge() error {
-	value, found, err := s.read([]byte{prefixLarge})
+	value, found, err := s.readNewest([]byte{prefixAttempt})
 	if err != nil || !found {
 		return err
 	}
 	a, err := parseAttempt(value)
-	if err != nil || a.group <= s.meta.applied {
+	if err != nil || a.group <= s.meta.appliedGroup {
 		return err
 	}
 	if !a.undone {
 		version := versionOf(a.group, a.step)
 		a.step++
-		if err := s.undo(version); err != nil {
+		if err := s.undoVersion(version); err != nil {
 			return fmt.Errorf("undo an interrupted change of group %d: %w", a.group, err)
 		}
 		a.undone = true
-		err := s.transactAt(version+1, nil, func(w *txnWriter) error { return w.txn.Set([]byte{prefixLarge}, a.encode()) })
+		err := s.transactAt(version+1, nil, func(w *txnWriter) error { return w.txn.Set([]byte{prefixAttempt}, a.encode()) })
 		if err != nil {
 			return err
 		}
@@ -135,12 +135,12 @@ func (s *Store) undoLarge() error {
 	return nil
 }
 
-// undo sets all keys of the state that were written in this version back to their previous values, using the next
-// version.
-func (s *Store) undo(version uint64) error {
+// undoVersion sets all keys of the state that were written in this version back to their previous values, using the
+// next version.
+func (s *Store) undoVersion(version uint64) error {
 	before := s.db.NewTransactionAt(version-1, false)
 	defer before.Discard()
-	it, err := s.newIterator(s.reader, badger.IteratorOptions{
+	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{
 		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
 	})
 	if err != nil {
@@ -167,7 +167,7 @@ func (s *Store) undo(version uint64) error {
 		keys, size = nil, 0
 		return err
 	}
-	err = walk(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
+	err = walkItems(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
 		if item.Version() != version {
 			return nil
 		}

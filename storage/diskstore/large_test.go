@@ -15,20 +15,20 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-const largeKeys = 300
+const largeBatchKeyCount = 300
 
 // largeBatch returns a batch that requires about a dozen transactions. All of its values contain its number.
 func largeBatch(number int) storage.Batch {
 	b := storage.Batch{Group: []byte(strings.Repeat(fmt.Sprintf("%09d;", number), 17_000))}
-	for i := range largeKeys {
+	for i := range largeBatchKeyCount {
 		w := storage.Write{Key: fmt.Appendf(nil, "key-%03d", i), Value: fmt.Appendf(nil, "%d %s", number, randomBytes[:500])}
 		b.Writes = append(b.Writes, w)
 	}
 	return b
 }
 
-// wantLarge fails unless the state and the last group are those of this number.
-func wantLarge(t *testing.T, s storage.Store, number int) {
+// wantLargeBatch fails unless the state and the last group are those of this number.
+func wantLargeBatch(t *testing.T, s storage.Store, number int) {
 	t.Helper()
 	if got := s.LastGroup(); got != uint64(number) {
 		t.Fatalf("violation of durability: the last group is %d, want %d", got, number)
@@ -45,7 +45,7 @@ func wantLarge(t *testing.T, s storage.Store, number int) {
 		}
 		return nil
 	})
-	if err != nil || keys != largeKeys {
+	if err != nil || keys != largeBatchKeyCount {
 		t.Fatalf("violation of durability: not all of group %d, %d keys, %v", number, keys, err)
 	}
 }
@@ -85,7 +85,7 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 		s := openStore(t, damageOptions(dir))
 		crashedDir, stopped := stopAfter(t, s, dir, n, func() error { return s.Save(batch) })
 		if !stopped {
-			wantLarge(t, s, 4)
+			wantLargeBatch(t, s, 4)
 			if n < 5 {
 				t.Fatalf("the batch took %d steps", n)
 			}
@@ -93,14 +93,14 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 		}
 		interruptOpenAtEachStep(t, copyDir(t, crashedDir))
 		again := openStore(t, damageOptions(crashedDir))
-		wantLarge(t, again, 3)
-		if again.Held() != 0 || again.Usage().GroupFirst != 1 {
+		wantLargeBatch(t, again, 3)
+		if again.Held() != 0 || again.Usage().FirstGroup != 1 {
 			t.Fatalf("violation of durability: group %d is held, %+v", again.Held(), again.Usage())
 		}
 		// It must be possible to save the group again, and to read the state before it.
 		pinned := again.Pin()
 		require.NoError(t, again.Save(largeBatch(4)))
-		wantLarge(t, again, 4)
+		wantLargeBatch(t, again, 4)
 		past, err := again.At(pinned)
 		require.NoError(t, err)
 		if value, _, err := past.Get([]byte("key-007")); err != nil || !strings.HasPrefix(string(value), "3 ") {
@@ -142,7 +142,7 @@ func TestLargeSaveInterruptedTwice(t *testing.T) {
 			t.Fatal("the change was complete")
 		}
 		dir, s = crashedDir, openStore(t, damageOptions(crashedDir))
-		wantLarge(t, s, 1)
+		wantLargeBatch(t, s, 1)
 	}
 }
 
@@ -166,12 +166,12 @@ func interruptOpenAtEachStep(t *testing.T, interrupted string) {
 			t.Fatalf("violation of durability: %v", err)
 		}
 		if err == nil {
-			wantLarge(t, s, 3)
+			wantLargeBatch(t, s, 3)
 			closeAll(t, s)
 			return
 		}
 		again := openStore(t, damageOptions(dir))
-		wantLarge(t, again, 3)
+		wantLargeBatch(t, again, 3)
 		closeAll(t, again)
 	}
 }
@@ -194,7 +194,7 @@ func TestStagingInterruptedAtEachStep(t *testing.T) {
 				s.Stage(next.Writes, []byte("new")), s.Save(adopted))
 		})
 		if !stopped {
-			wantLarge(t, s, 2)
+			wantLargeBatch(t, s, 2)
 			return
 		}
 		again := openStore(t, damageOptions(crashedDir))
@@ -202,10 +202,10 @@ func TestStagingInterruptedAtEachStep(t *testing.T) {
 		if err != nil || again.LastGroup() == 2 && note != nil {
 			t.Fatalf("violation of durability: the note is %q, %v", note, err)
 		}
-		wantLarge(t, again, int(again.LastGroup()))
+		wantLargeBatch(t, again, int(again.LastGroup()))
 		if string(note) == "new" {
 			require.NoError(t, again.Save(storage.Batch{Group: largeBatch(2).Group, Adopt: true}))
-			wantLarge(t, again, 2)
+			wantLargeBatch(t, again, 2)
 		}
 		closeAll(t, again)
 	}
@@ -243,7 +243,7 @@ func TestKillInLargeSave(t *testing.T) {
 		if last != acked && last != acked+1 {
 			t.Fatalf("violation of durability: group %d was acknowledged, the log ends at %d", acked, last)
 		}
-		wantLarge(t, s, last)
+		wantLargeBatch(t, s, last)
 		dir = copyDir(t, dir)
 		require.NoError(t, s.Close())
 	}

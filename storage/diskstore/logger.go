@@ -7,19 +7,19 @@ import (
 	"sync/atomic"
 )
 
-// badgerLog forwards the messages of Badger to our logger, and remembers the first failure. After some failed syncs,
+// badgerLogger forwards the messages of Badger to our logger, and remembers the first failure. After some failed syncs,
 // Badger just logs an error and continues, or retries forever. In this case, we have to stop.
-type badgerLog struct {
+type badgerLogger struct {
 	log     *slog.Logger
 	failure atomic.Pointer[string]
 	failed  chan struct{} // closed with the first failure
 }
 
-func newBadgerLog(log *slog.Logger) *badgerLog {
-	return &badgerLog{log: log.With("library", "badger"), failed: make(chan struct{})}
+func newBadgerLogger(log *slog.Logger) *badgerLogger {
+	return &badgerLogger{log: log.With("library", "badger"), failed: make(chan struct{})}
 }
 
-func (l *badgerLog) Errorf(format string, args ...any) {
+func (l *badgerLogger) Errorf(format string, args ...any) {
 	text := formatMessage(format, args)
 	l.log.Error(text)
 	l.fail(text)
@@ -27,7 +27,7 @@ func (l *badgerLog) Errorf(format string, args ...any) {
 
 // Warningf treats a warning as a failure if it contains an error, because this is how Badger reports failed
 // compactions.
-func (l *badgerLog) Warningf(format string, args ...any) {
+func (l *badgerLogger) Warningf(format string, args ...any) {
 	text := formatMessage(format, args)
 	l.log.Warn(text)
 	for _, arg := range args {
@@ -37,17 +37,17 @@ func (l *badgerLog) Warningf(format string, args ...any) {
 	}
 }
 
-func (l *badgerLog) Infof(format string, args ...any)  { l.log.Debug(formatMessage(format, args)) }
-func (l *badgerLog) Debugf(format string, args ...any) {}
+func (l *badgerLogger) Infof(format string, args ...any)  { l.log.Debug(formatMessage(format, args)) }
+func (l *badgerLogger) Debugf(format string, args ...any) {}
 
-func (l *badgerLog) fail(text string) {
+func (l *badgerLogger) fail(text string) {
 	if l.failure.CompareAndSwap(nil, &text) {
 		close(l.failed)
 	}
 }
 
 // err returns the first failure, or nil.
-func (l *badgerLog) err() error {
+func (l *badgerLogger) err() error {
 	if text := l.failure.Load(); text != nil {
 		return fmt.Errorf("storage: badger reports: %s", *text)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	markName = "mark"
+	markFileName = "mark"
 	// markSyncEvery is the maximum number of groups that can be missing from the mark after a power failure. If it were
 	// synced with each group, Save would take twice as long.
 	markSyncEvery = 1024
@@ -27,15 +27,15 @@ const (
 // been lost. There are two slots, and the older one is always overwritten, so that the previous mark remains if a write
 // is interrupted.
 type durableMark struct {
-	file     *os.File
-	group    uint64
-	sequence uint64 // determines the next slot
-	unsynced int
+	file          *os.File
+	group         uint64
+	sequence      uint64 // determines the next slot
+	unsyncedCount int
 }
 
 // createMark creates or resets the mark of a directory without groups.
 func createMark(dir string) (*durableMark, error) {
-	file, err := os.OpenFile(filepath.Join(dir, markName), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	file, err := os.OpenFile(filepath.Join(dir, markFileName), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: create the mark: %w", err)
 	}
@@ -47,9 +47,9 @@ func createMark(dir string) (*durableMark, error) {
 }
 
 func openMark(dir string) (*durableMark, error) {
-	file, err := os.OpenFile(filepath.Join(dir, markName), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(dir, markFileName), os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markName)
+		return nil, fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markFileName)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the mark: %w", err)
@@ -85,7 +85,7 @@ func readMark(file io.ReaderAt) (number, sequence uint64, err error) {
 		valid = true
 	}
 	if !valid {
-		return 0, 0, fmt.Errorf("%w: neither slot of file %s fits its checksum", storage.ErrDamaged, markName)
+		return 0, 0, fmt.Errorf("%w: neither slot of file %s fits its checksum", storage.ErrDamaged, markFileName)
 	}
 	return number, sequence, nil
 }
@@ -102,7 +102,7 @@ func (m *durableMark) set(number uint64) error {
 		return fmt.Errorf("storage: move the mark to group %d: %w", number, err)
 	}
 	m.group, m.sequence = number, m.sequence+1
-	if m.unsynced++; m.unsynced < markSyncEvery {
+	if m.unsyncedCount++; m.unsyncedCount < markSyncEvery {
 		return nil
 	}
 	return m.sync()
@@ -112,7 +112,7 @@ func (m *durableMark) sync() error {
 	if err := m.file.Sync(); err != nil {
 		return fmt.Errorf("storage: sync the mark: %w", err)
 	}
-	m.unsynced = 0
+	m.unsyncedCount = 0
 	return nil
 }
 

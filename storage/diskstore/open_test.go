@@ -70,7 +70,7 @@ func TestCreateRequiresEmptyDirectory(t *testing.T) {
 	}
 }
 
-func TestForeignDirectory(t *testing.T) {
+func TestOpenRefusesForeignDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	require.NoError(t, createStore(t, testOptions(dir)).Close())
 	for name, change := range map[string]func(*diskstore.Identity){
@@ -88,7 +88,7 @@ func TestForeignDirectory(t *testing.T) {
 }
 
 // This test uses the identity of another replica, for example because files were copied by mistake.
-func TestMixedDirectories(t *testing.T) {
+func TestOpenRefusesMixedDirectories(t *testing.T) {
 	mine, theirs := filepath.Join(t.TempDir(), "mine"), filepath.Join(t.TempDir(), "theirs")
 	foreign := testOptions(theirs)
 	foreign.Identity.Replica = 4
@@ -97,7 +97,7 @@ func TestMixedDirectories(t *testing.T) {
 	wantError(t, openError(t, testOptions(theirs)), storage.ErrForeign, "replica 3", "replica 4")
 }
 
-func TestOtherFormat(t *testing.T) {
+func TestOpenRefusesOtherFormat(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	require.NoError(t, createStore(t, testOptions(dir)).Close())
 	path := filepath.Join(dir, "identity")
@@ -157,8 +157,8 @@ func TestFirstStartIsRepeated(t *testing.T) {
 
 // If the process crashes right after creating a log, the file is empty, and Badger would refuse to open it.
 func TestEmptyLogsAreMovedAside(t *testing.T) {
-	acked := newHistory(40)
-	dir := acked.write(t)
+	acked := newExpectedContent(40)
+	dir := acked.writeKilledDir(t)
 	for _, name := range []string{"00099.mem", "000099.vlog"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
@@ -178,7 +178,7 @@ func TestEmptyLogsAreMovedAside(t *testing.T) {
 
 // If a log with groups becomes empty, it must not be mistaken for such a crash.
 func TestEmptiedLogIsNoticed(t *testing.T) {
-	dir := newHistory(40).write(t)
+	dir := newExpectedContent(40).writeKilledDir(t)
 	logs, err := filepath.Glob(filepath.Join(dir, "*.mem"))
 	if err != nil || len(logs) != 1 {
 		t.Fatalf("logs: %v, %v; want one", logs, err)
@@ -189,7 +189,7 @@ func TestEmptiedLogIsNoticed(t *testing.T) {
 
 // Badger would crash if an unflushed log is larger than its memory tables.
 func TestLoweredMemTableAfterACrash(t *testing.T) {
-	acked := newHistory(210)
+	acked := newExpectedContent(210)
 	dir := filepath.Join(t.TempDir(), "data")
 	large := damageOptions(dir)
 	large.MemTableBytes = 8 << 20
@@ -206,7 +206,7 @@ func TestLoweredMemTableAfterACrash(t *testing.T) {
 			require.NoError(t, s.Close())
 		}
 	}
-	want := storage.BatchBytesMax(damageMemTable)
+	want := storage.BatchBytesMax(damageMemTableBytes)
 	if got := openStore(t, damageOptions(dir)).BatchBytesMax(); got != want {
 		t.Fatalf("once all is flushed batches may have %d bytes, want %d as configured", got, want)
 	}
@@ -243,7 +243,7 @@ func TestOverwritesAreReclaimed(t *testing.T) {
 	for written < 45<<20 {
 		b := storage.Batch{}
 		for i := range 30 {
-			b.Writes = append(b.Writes, storage.Write{Key: historyKey(i), Value: randomBytes[:4000]})
+			b.Writes = append(b.Writes, storage.Write{Key: numberedKey(i), Value: randomBytes[:4000]})
 		}
 		require.NoError(t, s.Save(b))
 		written += uint64(b.Bytes())

@@ -47,7 +47,7 @@ func manifestOf(t *testing.T, dir string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(dir, badger.ManifestFilename))
 	require.NoError(t, err)
-	names, err := listLogs(dir)
+	names, err := listMemTableLogs(dir)
 	require.NoError(t, err)
 	return append(content, strings.Join(names, " ")...)
 }
@@ -79,11 +79,11 @@ func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) disk
 	synced := r.IntN(4) == 0 // the mark moves only then
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		mapped := strings.HasSuffix(name, memtableSuffix) || strings.HasSuffix(name, ".vlog")
-		if !mapped && name != markName && filepath.Dir(name) == "." {
+		if !mapped && name != markFileName && filepath.Dir(name) == "." {
 			continue // synced by itself
 		}
 		old, existed := d[name]
-		if name == markName {
+		if name == markFileName {
 			torn[name] = bytes.Clone(d[name])
 			if synced {
 				torn[name] = bytes.Clone(after[name])
@@ -122,21 +122,21 @@ func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) disk
 
 // storeModel is what a store must contain.
 type storeModel struct {
-	first     uint64
-	groups    []string
-	state     map[string]string
-	held      uint64
-	heldState map[string]string // the held state
-	note      string
-	staged    map[string]string
+	firstGroup uint64
+	groups     []string
+	state      map[string]string
+	heldGroup  uint64
+	heldState  map[string]string // the held state
+	stagedNote string
+	staged     map[string]string
 }
 
 func (m storeModel) save(b storage.Batch) storeModel {
 	m.groups = append(slices.Clip(m.groups), string(b.Group))
-	m.first += uint64(b.DropGroups)
+	m.firstGroup += uint64(b.DropGroups)
 	m.state = maps.Clone(m.state)
 	if b.Adopt {
-		m.state, m.staged, m.note, m.held, m.heldState = maps.Clone(m.staged), nil, "", 0, nil
+		m.state, m.staged, m.stagedNote, m.heldGroup, m.heldState = maps.Clone(m.staged), nil, "", 0, nil
 	}
 	for _, w := range b.Writes {
 		if delete(m.state, string(w.Key)); !w.Delete {
@@ -145,9 +145,9 @@ func (m storeModel) save(b storage.Batch) storeModel {
 	}
 	switch b.Hold {
 	case storage.HoldThis:
-		m.held, m.heldState = uint64(len(m.groups)), m.state
+		m.heldGroup, m.heldState = uint64(len(m.groups)), m.state
 	case storage.HoldNone:
-		m.held, m.heldState = 0, nil
+		m.heldGroup, m.heldState = 0, nil
 	}
 	return m
 }
@@ -163,7 +163,7 @@ func stagedKeys(b *Store) (map[string]string, error) {
 }
 
 func (m storeModel) check(b *Store) error {
-	next := m.first
+	next := m.firstGroup
 	err := b.Groups(func(number uint64, group []byte) error {
 		if number != next || number > uint64(len(m.groups)) || string(group) != m.groups[number-1] {
 			return fmt.Errorf("group %d instead of %d, or it differs", number, next)
@@ -177,11 +177,11 @@ func (m storeModel) check(b *Store) error {
 	if err := m.checkState(b); err != nil {
 		return err
 	}
-	if b.Held() != m.held {
-		return fmt.Errorf("held %d, want %d", b.Held(), m.held)
+	if b.Held() != m.heldGroup {
+		return fmt.Errorf("held %d, want %d", b.Held(), m.heldGroup)
 	}
-	if m.held > 0 {
-		past, err := b.At(m.held)
+	if m.heldGroup > 0 {
+		past, err := b.At(m.heldGroup)
 		if err != nil {
 			return err
 		}
@@ -191,10 +191,10 @@ func (m storeModel) check(b *Store) error {
 		}
 	}
 	note, err := b.Staged()
-	if err != nil || string(note) != m.note {
-		return fmt.Errorf("note %q, want %q: %v", note, m.note, err)
+	if err != nil || string(note) != m.stagedNote {
+		return fmt.Errorf("note %q, want %q: %v", note, m.stagedNote, err)
 	}
-	if m.note != "" {
+	if m.stagedNote != "" {
 		staged, err := stagedKeys(b)
 		for k, v := range m.staged {
 			if staged[k] != v {
@@ -235,12 +235,12 @@ func randomBatch(r *rand.Rand, m storeModel) storage.Batch {
 		b.Writes = append(b.Writes, w)
 	}
 	if r.IntN(3) == 0 {
-		b.DropGroups = r.IntN(len(m.groups) - int(m.first) + 2)
+		b.DropGroups = r.IntN(len(m.groups) - int(m.firstGroup) + 2)
 	}
 	if r.IntN(3) == 0 {
 		b.Hold = storage.HoldAction(r.IntN(3))
 	}
-	b.Adopt = m.note != "" && r.IntN(3) == 0
+	b.Adopt = m.stagedNote != "" && r.IntN(3) == 0
 	return b
 }
 
@@ -248,14 +248,14 @@ func randomBatch(r *rand.Rand, m storeModel) storage.Batch {
 func (m storeModel) randomOp(r *rand.Rand, b *Store) (func() error, storeModel) {
 	switch r.IntN(8) {
 	case 0:
-		if m.note == "" {
+		if m.stagedNote == "" {
 			m.staged = nil
 		}
 		m.staged = maps.Clone(m.staged)
 		if m.staged == nil {
 			m.staged = map[string]string{}
 		}
-		m.note = fmt.Sprint("note ", r.Uint32())
+		m.stagedNote = fmt.Sprint("note ", r.Uint32())
 		var writes []storage.Write
 		for range r.IntN(60) {
 			key := fmt.Sprint("key ", r.IntN(1000))
@@ -265,10 +265,10 @@ func (m storeModel) randomOp(r *rand.Rand, b *Store) (func() error, storeModel) 
 				writes = append(writes, storage.Write{Key: []byte(key), Value: []byte(m.staged[key])})
 			}
 		}
-		note := []byte(m.note)
+		note := []byte(m.stagedNote)
 		return func() error { return b.Stage(writes, note) }, m
 	case 1:
-		m.staged, m.note = nil, ""
+		m.staged, m.stagedNote = nil, ""
 		return b.DropStaged, m
 	default:
 		batch := randomBatch(r, m)
@@ -288,7 +288,7 @@ func TestPowerFailures(t *testing.T) {
 func testPowerFailures(t *testing.T, r *rand.Rand) {
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
 	require.NoError(t, Create(o))
-	m := storeModel{first: 1, state: map[string]string{}}
+	m := storeModel{firstGroup: 1, state: map[string]string{}}
 	next := m
 	for round := range 30 {
 		b, err := Open(o)
@@ -301,7 +301,7 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 			}
 			m = next
 		}
-		if m.note != "" { // some of an interrupted staging may be there
+		if m.stagedNote != "" { // some of an interrupted staging may be there
 			m.staged, _ = stagedKeys(b)
 		}
 		opened := readDisk(t, o.Dir)

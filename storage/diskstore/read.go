@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// read returns a copy of the value of a key in Badger.
-func (s *Store) read(key []byte) (value []byte, found bool, err error) {
-	return s.readKey(s.reader, key)
+// readNewest returns a copy of the value of a key in Badger.
+func (s *Store) readNewest(key []byte) (value []byte, found bool, err error) {
+	return s.readKey(s.readTxn, key)
 }
 
 func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
@@ -23,7 +23,7 @@ func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 		value, err = item.ValueCopy(nil)
 		return err
 	})
-	if err := s.compactions.check(); err != nil {
+	if err := s.compactionGuard.checkNoTableLost(); err != nil {
 		return nil, false, err
 	}
 	if errors.Is(err, badger.ErrKeyNotFound) {
@@ -37,27 +37,27 @@ func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 
 // Get implements storage.Store.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
-	value, _, found, err = s.getPrefix(key, storage.ValueBytesMax)
+	value, _, found, err = s.getValuePrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
 // Head implements storage.HeadReader.
 func (s *Store) Head(key []byte) ([]byte, int, bool, error) {
-	return s.getPrefix(key, storage.HeadBytes)
+	return s.getValuePrefix(key, storage.HeadBytes)
 }
 
-func (s *Store) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
+func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, 0, false, err
 	}
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), s.meta.generation, key)
-	stored, found, err := s.load(storedKey)
+	stored, found, err := s.loadStored(storedKey)
 	if err != nil || !found {
 		return nil, 0, false, err
 	}
 	reader := valueReader{log: s.values.log}
 	defer reader.close()
-	value, size, err = reader.prefix(storedKey, stored, n)
+	value, size, err = reader.valuePrefix(storedKey, stored, n)
 	return value, size, err == nil, err
 }
 
@@ -72,7 +72,7 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 		return err
 	}
 	prefix := appendStateKey(nil, s.meta.generation, nil)
-	it, err := s.newIterator(s.reader, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	group := s.lastGroup.Load()
 	scan := scanner{it: it, prefix: prefix, knownGaps: s.gaps.atGroup(group), values: valueReader{log: s.values.log}}
 	defer scan.values.close()
-	err = scan.run(from, to, visit)
+	err = scan.visitRange(from, to, visit)
 	s.gaps.addFound(group, scan.foundGaps)
 	return err
 }
@@ -90,12 +90,12 @@ var errStop = errors.New("stop")
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := s.newIterator(s.reader, badger.IteratorOptions{Prefix: prefix})
+	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	return walk(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
+	return walkItems(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
 }
 
 func (s *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
@@ -106,16 +106,16 @@ func (s *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badg
 	if err != nil {
 		return nil, err
 	}
-	if err := s.compactions.check(); err != nil { // the iterator keeps the tables that it has now
+	if err := s.compactionGuard.checkNoTableLost(); err != nil { // the iterator keeps the tables that it has now
 		it.Close()
 		return nil, err
 	}
 	return it, nil
 }
 
-// walk visits items with their values, beginning with first. It recovers from panics of Badger, which mean that the
-// data is damaged, but not from a panic of visit.
-func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
+// walkItems visits items with their values, beginning with first. It recovers from panics of Badger, which mean that
+// the data is damaged, but not from a panic of visit.
+func walkItems(it *badger.Iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
 	advance := func() error { it.Seek(first); return nil }
 	next := func() error { it.Next(); return nil }
 	for {
@@ -153,8 +153,8 @@ func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	return translateLogError(s.log.ReadTagged(s.meta.first, func(number, tag uint64, body []byte) error {
-		group, _, err := parseRecord(tag, body)
+	return translateLogError(s.log.ReadTagged(s.meta.firstGroup, func(number, tag uint64, body []byte) error {
+		group, _, err := parseGroupRecord(tag, body)
 		if err != nil {
 			return err
 		}

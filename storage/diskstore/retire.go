@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	retiredName     = "condemned"
+	retiredFileName = "condemned"
 	retiredMagic    = "epaxos-condemned 1\n"
 	retiredBytesMax = 16 << 10
 )
@@ -30,7 +30,7 @@ func Retire(dir, reason string) error {
 	reason = reason[:min(len(reason), retiredBytesMax/8)]
 	b := fmt.Appendf(nil, "%sreason %q\n", retiredMagic, reason)
 	b = fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, castagnoli))
-	if err := writeFileDurably(dir, retiredName, b); err != nil {
+	if err := writeFileDurably(dir, retiredFileName, b); err != nil {
 		return fmt.Errorf("storage: condemn %s: %w; do not start this replica again", dir, err)
 	}
 	return nil
@@ -38,7 +38,7 @@ func Retire(dir, reason string) error {
 
 // Retired reports whether Retire was called for a directory, and returns the reason.
 func Retired(dir string) (reason string, retired bool, err error) {
-	file, err := os.Open(filepath.Join(dir, retiredName))
+	file, err := os.Open(filepath.Join(dir, retiredFileName))
 	if errors.Is(err, os.ErrNotExist) {
 		return "", false, nil
 	}

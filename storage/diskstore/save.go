@@ -19,7 +19,7 @@ func (s *Store) Save(batch storage.Batch) error {
 		return err
 	}
 	number := s.lastGroup.Load() + 1
-	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.first); err != nil {
+	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.firstGroup); err != nil {
 		return err
 	}
 	if batch.Adopt && !s.staged.record.active {
@@ -27,22 +27,22 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	reserve := s.opts.FreeReserveBytes
 	collected := s.values.collected
-	if batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].group) {
+	if batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
 		reserve /= 2 // otherwise a held state, or what remains of it, could keep the disk full forever
 	}
 	if err := s.requireSpaceAbove(reserve, batch.Bytes()); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.badgerLog.err(), s.runStepHook()); err != nil {
+	if err := cmp.Or(s.badgerLogger.err(), s.runStepHook()); err != nil {
 		return s.fail(err)
 	}
 	changes, c := batch.ChangesState(), preparedBatch{checksums: s.checksums}
 	err := s.log.Reserve(int64(len(batch.Group) + checksumsBytes))
 	if err == nil && changes {
-		c, err = s.prepare(&batch)
+		c, err = s.prepareBatch(&batch)
 	}
 	if err == nil {
-		err = s.appendGroup(logTag{s.meta.applied, changes}, batch.Group, c.checksums)
+		err = s.appendGroup(logTag{s.meta.appliedGroup, changes}, batch.Group, c.checksums)
 	}
 	if err = translateLogError(err); errors.Is(err, storage.ErrNoSpace) {
 		return err
@@ -52,9 +52,9 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	s.gaps.applyBatch(number, &batch)
 	if changes {
-		err := s.apply(number, &batch, c)
+		err := s.applyBatch(number, &batch, c)
 		if err == nil {
-			err = s.collectValues(number, batch.Bytes(), batch.Collect)
+			err = s.collectValues(number, batch.Bytes(), batch.CollectEagerly)
 		}
 		if err != nil {
 			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
@@ -66,7 +66,7 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	s.lastGroup.Store(number)
 	if batch.DropGroups > 0 {
-		if err := s.log.Drop(s.meta.first); err != nil {
+		if err := s.log.Drop(s.meta.firstGroup); err != nil {
 			return s.fail(fmt.Errorf("storage: delete old groups: %w", err))
 		}
 	}
@@ -74,17 +74,17 @@ func (s *Store) Save(batch storage.Batch) error {
 	return nil
 }
 
-// copyBytesMax is the size up to which copying a group is cheaper than another system call.
-const copyBytesMax = 64 << 10
+// groupCopyBytesMax is the size up to which copying a group is cheaper than another system call.
+const groupCopyBytesMax = 64 << 10
 
 // appendGroup makes a group and its checksums durable.
 func (s *Store) appendGroup(tag logTag, group []byte, c checksums) (err error) {
-	if len(group) > copyBytesMax {
+	if len(group) > groupCopyBytesMax {
 		_, err = s.log.Append(tag.encode(), group, c.append(nil))
 		return err
 	}
-	s.record = c.append(append(s.record[:0], group...))
-	_, err = s.log.Append(tag.encode(), s.record)
+	s.recordBuffer = c.append(append(s.recordBuffer[:0], group...))
+	_, err = s.log.Append(tag.encode(), s.recordBuffer)
 	return err
 }
 
@@ -96,10 +96,10 @@ type preparedBatch struct {
 	checksums  checksums
 }
 
-// prepare saves the large values of a batch, and computes the checksums.
-func (s *Store) prepare(batch *storage.Batch) (c preparedBatch, err error) {
+// prepareBatch saves the large values of a batch, and computes the checksums.
+func (s *Store) prepareBatch(batch *storage.Batch) (c preparedBatch, err error) {
 	c.generation, c.values, c.checksums = s.meta.generation, s.meta.values, s.checksums
-	total := summary{c.checksums.state, c.values.live}
+	total := summary{c.checksums.state, c.values.liveBytes}
 	if batch.Adopt {
 		c.generation, total = s.staged.record.generation, s.staged.total
 		clear(s.summaries.slots) // the numbers of generations are reused
@@ -108,16 +108,16 @@ func (s *Store) prepare(batch *storage.Batch) (c preparedBatch, err error) {
 		return c, err
 	}
 	total, err = s.updateSummaries(total, c.generation, c.writes)
-	c.checksums.state, c.values.live = total.checksum, total.largeBytes
+	c.checksums.state, c.values.liveBytes = total.checksum, total.valueLogBytes
 	if batch.Hold == storage.HoldThis {
 		c.checksums.held = total.checksum
 	}
-	c.values.last = s.values.log.Last()
+	c.values.lastRecord = s.values.log.Last()
 	for _, p := range s.values.collected {
-		if !s.retention.FloorReached(p.group) {
+		if !s.retention.FloorReached(p.sinceGroup) {
 			break
 		}
-		c.values.first = p.first
+		c.values.firstRecord = p.firstKept
 	}
 	return c, err
 }
@@ -125,21 +125,21 @@ func (s *Store) prepare(batch *storage.Batch) (c preparedBatch, err error) {
 // logTag is stored with each group in the log. It contains the previous group that changed the state, and whether
 // this one does.
 type logTag struct {
-	applied uint64
-	changes bool
+	appliedGroup uint64
+	changesState bool
 }
 
-// tagChecksums is set in the tag of a record that ends with checksums.
-const tagChecksums = 1 << 63
+// tagHasChecksums is set in the tag of a record that ends with checksums.
+const tagHasChecksums = 1 << 63
 
 func (t logTag) encode() uint64 {
-	if t.changes {
-		return tagChecksums | t.applied<<1 | 1
+	if t.changesState {
+		return tagHasChecksums | t.appliedGroup<<1 | 1
 	}
-	return tagChecksums | t.applied<<1
+	return tagHasChecksums | t.appliedGroup<<1
 }
 
-func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagChecksums) >> 1, tag&1 == 1} }
+func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagHasChecksums) >> 1, tag&1 == 1} }
 
 // requireSpace returns ErrNoSpace if there isn't enough space to write this much. The store can still be used.
 func (s *Store) requireSpace(bytes int) error {
@@ -165,7 +165,7 @@ func (s *Store) checkSpace(reserve uint64, bytes int) error {
 	if err != nil {
 		return err
 	}
-	s.usage.free.Store(free)
+	s.usage.freeBytes.Store(free)
 	if need := reserve + spaceFactor*uint64(bytes); free < need {
 		return fmt.Errorf("%w: %d MiB are free for %s, %d MiB must be; make room", storage.ErrNoSpace,
 			free>>20, s.opts.Dir, need>>20)
@@ -173,17 +173,17 @@ func (s *Store) checkSpace(reserve uint64, bytes int) error {
 	return nil
 }
 
-// apply commits the changes of a group to Badger. If they don't fit into one transaction, large.go describes how this
-// is done.
-func (s *Store) apply(number uint64, batch *storage.Batch, c preparedBatch) error {
+// applyBatch commits the changes of a group to Badger. If they don't fit into one transaction, large.go describes how
+// this is done.
+func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch) error {
 	writes, err := s.applyLarge(number, c.generation, c.writes)
 	if err != nil {
 		return err
 	}
 	after, staged := s.meta, s.staged.record
-	after.first += uint64(batch.DropGroups)
-	after.applied, after.values = number, c.values
-	after.held = batch.Hold.HeldAfter(after.held, number, batch.Adopt)
+	after.firstGroup += uint64(batch.DropGroups)
+	after.appliedGroup, after.values = number, c.values
+	after.heldGroup = batch.Hold.HeldAfter(after.heldGroup, number, batch.Adopt)
 	if batch.Adopt {
 		after.generation, staged = c.generation, staged.deactivated()
 	}
@@ -200,20 +200,20 @@ func (s *Store) apply(number uint64, batch *storage.Batch, c preparedBatch) erro
 		if err := w.txn.Set([]byte{prefixMeta}, after.encode()); err != nil {
 			return err
 		}
-		swept, err = s.sweep(w.txn, s.BatchBytesMax()-storage.BatchBytesOverhead-sizeOf(writes))
+		swept, err = s.sweepStaleKeys(w.txn, s.BatchBytesMax()-storage.BatchBytesOverhead-txnBytes(writes))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	s.garbage.applySweep(swept)
+	s.staleGenerations.applySweep(swept)
 	if batch.Adopt {
-		s.garbage.add(s.meta.generation)
+		s.staleGenerations.add(s.meta.generation)
 		s.staged.set(staged)
 	}
 	s.meta, s.attempt = after, commitAttempt{}
 	s.checksums = c.checksums
-	s.firstGroup.Store(after.first)
+	s.firstGroup.Store(after.firstGroup)
 	return nil
 }
 
@@ -254,9 +254,9 @@ func (s *Store) commitSynced(txn *badger.Txn, version uint64) error {
 	}
 	select {
 	case err = <-committed:
-	case <-s.badgerLog.failed:
+	case <-s.badgerLogger.failed:
 	}
-	if err := errors.Join(err, s.badgerLog.err()); err != nil {
+	if err := errors.Join(err, s.badgerLogger.err()); err != nil {
 		return err
 	}
 	if err := s.wal.sync(); err != nil {
@@ -276,7 +276,7 @@ type txnWriter struct {
 
 // newWriter allocates buffers that are large enough from the beginning, because entries must not move.
 func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
-	if need := sizeOf(writes); cap(s.buffer) < need {
+	if need := txnBytes(writes); cap(s.buffer) < need {
 		s.buffer = make([]byte, 0, need)
 	}
 	if cap(s.entries) < len(writes) {
@@ -307,7 +307,7 @@ func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	}
 	w.buffer = append(append(w.buffer, 0, 0, 0, 0, kind), write.Value...)
 	end := len(w.buffer)
-	binary.BigEndian.PutUint32(w.buffer[keyEnd:], stateChecksum(w.buffer[start:keyEnd], w.buffer[keyEnd+4:]))
+	binary.BigEndian.PutUint32(w.buffer[keyEnd:], stateEntryCRC(w.buffer[start:keyEnd], w.buffer[keyEnd+4:]))
 	w.entries = append(w.entries, badger.Entry{Key: w.buffer[start:keyEnd:keyEnd], Value: w.buffer[keyEnd:end:end]})
 	return w.txn.SetEntry(&w.entries[len(w.entries)-1])
 }

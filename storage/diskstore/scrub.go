@@ -19,9 +19,9 @@ import (
 
 // scrubCursor is the position of a scrub. The zero value is the beginning.
 type scrubCursor struct {
-	stage scrubStage
-	table uint64           // tables up to this one are done
-	log   segment.Position // records before it are done
+	stage       scrubStage
+	lastTableID uint64           // tables up to this one are done
+	logPosition segment.Position // records before it are done
 }
 
 type scrubStage byte
@@ -45,8 +45,8 @@ func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.Scru
 	pinned, checksum := s.retention.PinWithChecksum() // otherwise compaction could remove what we are reading
 	defer s.Unpin(pinned)
 	at, _ := from.Cursor.(scrubCursor)
-	scrub := scrubber{store: s, cursor: at, last: pinned, checksum: checksum, budget: max(1, budget)}
-	for scrub.budget > 0 && scrub.cursor.stage < scrubDone && err == nil {
+	scrub := scrubber{store: s, cursor: at, pinnedGroup: pinned, checksum: checksum, bytesLeft: max(1, budget)}
+	for scrub.bytesLeft > 0 && scrub.cursor.stage < scrubDone && err == nil {
 		switch scrub.cursor.stage {
 		case scrubFiles:
 			err = scrub.checkFiles()
@@ -69,11 +69,11 @@ func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.Scru
 
 // scrubber is one call of Scrub.
 type scrubber struct {
-	store    *Store
-	cursor   scrubCursor
-	last     uint64 // the newest group, which is pinned
-	checksum uint64 // checksum of the state at that group
-	budget   int    // bytes still to be read
+	store       *Store
+	cursor      scrubCursor
+	pinnedGroup uint64 // the newest group, which is pinned
+	checksum    uint64 // checksum of the state at that group
+	bytesLeft   int    // bytes still to be read
 }
 
 func (s *scrubber) checkFiles() error {
@@ -107,10 +107,10 @@ func (s *scrubber) retryOnDamage(check func() error) error {
 func (s *scrubber) checkIdentity() error {
 	id, started, err := readIdentity(s.store.opts.Dir)
 	if errors.Is(err, storage.ErrFormat) { // Open has accepted the format, so the file has changed since
-		return fmt.Errorf("%w: the format in file %s has changed", storage.ErrDamaged, identityName)
+		return fmt.Errorf("%w: the format in file %s has changed", storage.ErrDamaged, identityFileName)
 	}
 	if err == nil && (id != s.store.opts.Identity || !bool(started)) {
-		err = fmt.Errorf("%w: file %s is of %v", storage.ErrDamaged, identityName, id)
+		err = fmt.Errorf("%w: file %s is of %v", storage.ErrDamaged, identityFileName, id)
 	}
 	return err
 }
@@ -118,17 +118,17 @@ func (s *scrubber) checkIdentity() error {
 // checkMark checks that the mark on disk is not older than the newest group. One of its slots may be written at the
 // same time.
 func (s *scrubber) checkMark() error {
-	file, err := os.Open(filepath.Join(s.store.opts.Dir, markName))
+	file, err := os.Open(filepath.Join(s.store.opts.Dir, markFileName))
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markName)
+		return fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markFileName)
 	}
 	if err != nil {
 		return fmt.Errorf("storage: open the mark: %w", err)
 	}
 	defer file.Close()
 	number, _, err := readMark(file)
-	if err == nil && number < s.last {
-		err = fmt.Errorf("%w: the mark is at group %d, but group %d is saved", storage.ErrDamaged, number, s.last)
+	if err == nil && number < s.pinnedGroup {
+		err = fmt.Errorf("%w: the mark is at group %d, but group %d is saved", storage.ErrDamaged, number, s.pinnedGroup)
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func (s *scrubber) checkKeyRegistry() error {
 // both before and after the manifest is read.
 func (s *scrubber) checkManifest() error {
 	before := s.tableIDs()
-	m, err := readManifest(s.store.opts, s.store.badgerLog)
+	m, err := readManifest(s.store.opts, s.store.badgerLogger)
 	if err != nil {
 		return err
 	}
@@ -171,18 +171,18 @@ func (s *scrubber) tableIDs() (ids []uint64) {
 // restart.
 func (s *scrubber) checkMemTableLogs() error {
 	last := s.store.committedVersion.Load()
-	if err := verifyLogHeaders(s.store.opts.Dir); err != nil {
+	if err := verifyBadgerLogHeaders(s.store.opts.Dir); err != nil {
 		return err
 	}
-	v, err := verifyLogs(s.store.opts.Dir)
-	s.budget -= v.bytes
+	v, err := verifyMemTableLogs(s.store.opts.Dir)
+	s.bytesLeft -= v.bytes
 	switch {
 	case err != nil:
-	case v.files == 0:
+	case v.fileCount == 0:
 		err = fmt.Errorf("%w: the log of the memory table is missing", storage.ErrDamaged)
 	case v.tornLog != "":
 		err = fmt.Errorf("%w: log %s ends at a record that does not fit its checksum", storage.ErrDamaged, v.tornLog)
-	case v.last > 0 && v.last < last:
+	case v.lastVersion > 0 && v.lastVersion < last:
 		err = fmt.Errorf("%w: the newest log has lost its end", storage.ErrDamaged)
 	}
 	return err
@@ -191,7 +191,7 @@ func (s *scrubber) checkMemTableLogs() error {
 // checkNextTable verifies the next table, if there is one.
 func (s *scrubber) checkNextTable() error {
 	ids := s.tableIDs()
-	at, found := slices.BinarySearch(ids, s.cursor.table)
+	at, found := slices.BinarySearch(ids, s.cursor.lastTableID)
 	if found {
 		at++
 	}
@@ -200,14 +200,14 @@ func (s *scrubber) checkNextTable() error {
 		return nil
 	}
 	id := ids[at]
-	s.cursor.table = id
+	s.cursor.lastTableID = id
 	path := table.NewFilename(id, s.store.opts.Dir)
 	err := s.retryOnDamage(func() error {
 		if !slices.Contains(s.tableIDs(), id) {
 			return nil // compaction has replaced the table
 		}
 		data, err := verifyTable(path)
-		s.budget -= len(data)
+		s.bytesLeft -= len(data)
 		return err
 	})
 	if err != nil {
@@ -218,15 +218,16 @@ func (s *scrubber) checkNextTable() error {
 
 // checkLog verifies the next part of one of the logs.
 func (s *scrubber) checkLog(log *segment.Log) error {
-	next, done, err := log.Scrub(s.cursor.log, int64(s.budget), func(segment.Location, []byte) error { return nil })
+	next, done, err := log.Scrub(s.cursor.logPosition, int64(s.bytesLeft),
+		func(segment.Location, []byte) error { return nil })
 	if err != nil {
 		return translateLogError(err)
 	}
-	if s.cursor.log = next; done {
-		s.cursor.log = segment.Position{}
+	if s.cursor.logPosition = next; done {
+		s.cursor.logPosition = segment.Position{}
 		s.cursor.stage++
 	} else {
-		s.budget = 0
+		s.bytesLeft = 0
 	}
 	return nil
 }
@@ -234,15 +235,15 @@ func (s *scrubber) checkLog(log *segment.Log) error {
 // checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a
 // pin that lasts for hours could fill the disk.
 func (s *scrubber) checkState() error {
-	found, err := s.store.computeChecksum(s.last)
+	found, err := s.store.computeChecksum(s.pinnedGroup)
 	switch {
 	case errors.Is(err, storage.ErrGone): // another state was adopted, which the next step verifies
-		s.budget = 0
+		s.bytesLeft = 0
 		return nil
 	case err != nil:
 		return err
 	case found != s.checksum:
-		return checksumError(s.last, found, s.checksum)
+		return checksumError(s.pinnedGroup, found, s.checksum)
 	}
 	s.cursor = scrubCursor{stage: scrubDone}
 	return nil

@@ -38,7 +38,7 @@ func TestScrubWhileCompacting(t *testing.T) {
 			}
 		}
 	})
-	newHistory(1200).save(t, s)
+	newExpectedContent(1200).save(t, s)
 	close(stop)
 	scrubbing.Wait()
 	if passes == 0 {
@@ -52,10 +52,10 @@ func TestScrubMissesNoFile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			s := createStore(t, damageOptions(dir))
-			newHistory(20).save(t, s)
+			newExpectedContent(20).save(t, s)
 			require.NoError(t, s.Close())
 			s = openStore(t, damageOptions(dir))
-			newHistory(2).save(t, s)
+			newExpectedContent(2).save(t, s)
 			require.NoError(t, scrubAll(s, 1000))
 			files, err := filepath.Glob(filepath.Join(dir, name))
 			if err != nil || len(files) == 0 {

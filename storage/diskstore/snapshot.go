@@ -43,16 +43,16 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 
 // Get implements storage.Snapshot.
 func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
-	value, _, found, err = snap.getPrefix(key, storage.ValueBytesMax)
+	value, _, found, err = snap.getValuePrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
 // Head implements storage.HeadReader.
 func (snap *snapshot) Head(key []byte) ([]byte, int, bool, error) {
-	return snap.getPrefix(key, storage.HeadBytes)
+	return snap.getValuePrefix(key, storage.HeadBytes)
 }
 
-func (snap *snapshot) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
+func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
 	s := snap.store
 	if err := s.readers.enter(); err != nil {
 		return nil, 0, false, err
@@ -63,7 +63,7 @@ func (snap *snapshot) getPrefix(key []byte, n int) (value []byte, size int, foun
 	if err == nil && found {
 		reader := valueReader{log: s.values.log}
 		defer reader.close()
-		value, size, err = reader.prefix(storedKey, stored, n)
+		value, size, err = reader.valuePrefix(storedKey, stored, n)
 	}
 	// This must be checked after the read, because versions and values may be discarded while we are reading.
 	if err = cmp.Or(s.retention.CheckAvailable(snap.group), err); err != nil || !found {
@@ -91,7 +91,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	defer it.Close()
 	scan := scanner{it: it, prefix: prefix, knownGaps: snap.gaps, values: valueReader{log: s.values.log}}
 	defer scan.values.close()
-	err = scan.run(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}

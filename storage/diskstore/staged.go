@@ -46,7 +46,7 @@ func (r stagedRecord) encode() []byte {
 		b = append(b, 0)
 	}
 	b = append(append(b, r.generation), r.note...)
-	binary.BigEndian.PutUint32(b, stateChecksum(r.key(), b[4:]))
+	binary.BigEndian.PutUint32(b, stateEntryCRC(r.key(), b[4:]))
 	return b
 }
 
@@ -69,15 +69,15 @@ type stagedState struct {
 	record stagedRecord
 
 	// Only the goroutine that saves uses these.
-	total   summary // summary of the staged keys
-	highest []byte  // the greatest stored key of the staged state
+	total      summary // summary of the staged keys
+	highestKey []byte  // the greatest stored key of the staged state
 }
 
 // add accounts for a new staged key.
 func (s *stagedState) add(storedKey []byte, entry summary) {
 	s.total = s.total.plus(entry)
-	if bytes.Compare(storedKey, s.highest) > 0 {
-		s.highest = append(s.highest[:0], storedKey...)
+	if bytes.Compare(storedKey, s.highestKey) > 0 {
+		s.highestKey = append(s.highestKey[:0], storedKey...)
 	}
 }
 
@@ -86,7 +86,7 @@ func (s *stagedState) set(r stagedRecord) {
 	defer s.mu.Unlock()
 	s.record = r
 	if !r.active {
-		s.total, s.highest = summary{}, nil
+		s.total, s.highestKey = summary{}, nil
 	}
 }
 
@@ -181,8 +181,8 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 	var key []byte
 	fresh := make([]storage.Write, 0, len(writes))
 	for _, w := range lastWritePerKey(writes) {
-		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.staged.highest) <= 0 {
-			_, found, err := s.read(key)
+		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.staged.highestKey) <= 0 {
+			_, found, err := s.readNewest(key)
 			if err != nil {
 				return nil, err
 			}
@@ -245,7 +245,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	if after != nil {
 		first = append(append(first, after...), 0) // the next possible key
 	}
-	err = walk(it, first, func(item *badger.Item, stored []byte) error {
+	err = walkItems(it, first, func(item *badger.Item, stored []byte) error {
 		if err := s.readers.err(); err != nil {
 			return err
 		}
@@ -278,6 +278,6 @@ func (s *Store) DropStaged() error {
 		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
 	s.staged.set(old.deactivated())
-	s.garbage.add(old.generation)
+	s.staleGenerations.add(old.generation)
 	return nil
 }

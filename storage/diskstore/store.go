@@ -28,38 +28,38 @@ const logDirName = "log"
 
 // Store is the storage.Store of production. Use Open to create one.
 type Store struct {
-	opts      Options
-	log       *segment.Log
-	db        *badger.DB
-	wal       walSyncer // syncs the commits of db
-	badgerLog *badgerLog
-	lock      *os.File
-	mark      *durableMark
-	reader    *badger.Txn // reads the newest version, so it serves for the life of the store
+	opts         Options
+	log          *segment.Log
+	db           *badger.DB
+	wal          walSyncer // syncs the commits of db
+	badgerLogger *badgerLogger
+	lock         *os.File
+	mark         *durableMark
+	readTxn      *badger.Txn // reads the newest version, so it serves for the life of the store
 
-	compactions *compactionGuard
+	compactionGuard *compactionGuard
 
-	meta      meta
-	attempt   commitAttempt // the attempt with which the next group is committed
-	staged    stagedState
-	garbage   staleGenerations
-	values    valueLog
-	lastGroup atomic.Uint64
+	meta             meta
+	attempt          commitAttempt // the attempt with which the next group is committed
+	staged           stagedState
+	staleGenerations staleGenerations
+	values           valueLog
+	lastGroup        atomic.Uint64
 
 	checksums checksums // checksums of the newest group
 	summaries summaryCache
 
 	committedVersion atomic.Uint64 // the version of the newest durable transaction
-	firstGroup       atomic.Uint64 // meta.first, for any goroutine
+	firstGroup       atomic.Uint64 // copy of meta.firstGroup, for any goroutine
 	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
 	retention        retention.Tracker
 	gaps             gapCache
 	readers          readerGate // admits the goroutines that do not save
 
-	freeBytes func() (uint64, error) // tests replace it to simulate a full disk
-	buffer    []byte                 // keys and values of one Save
-	record    []byte                 // the log record of one Save
-	entries   []badger.Entry         // the entries of one transaction
+	freeBytes    func() (uint64, error) // tests replace it to simulate a full disk
+	buffer       []byte                 // keys and values of one Save
+	recordBuffer []byte                 // the log record of one Save
+	entries      []badger.Entry         // the entries of one transaction
 
 	usage usageCache
 
@@ -95,11 +95,11 @@ func Open(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		opts: o, lock: lock, badgerLog: newBadgerLog(o.Logger), wal: walSyncer{dir: o.Dir},
+		opts: o, lock: lock, badgerLogger: newBadgerLogger(o.Logger), wal: walSyncer{dir: o.Dir},
 		scrubRetries: scrubRetriesDefault,
 	}
 	s.freeBytes = func() (uint64, error) { return freeBytes(o.Dir) }
-	s.compactions = newCompactionGuard(o.Dir, s.badgerLog)
+	s.compactionGuard = newCompactionGuard(o.Dir, s.badgerLogger)
 	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
 	if err := s.start(); err != nil {
 		err = fmt.Errorf("open %s: %w", o.Dir, err)
@@ -135,19 +135,19 @@ func (s *Store) start() error {
 	if err := s.loadMeta(); err != nil {
 		return err
 	}
-	for _, step := range []func() error{s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findGarbage} {
+	for _, step := range []func() error{s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations} {
 		if err := step(); err != nil {
 			return err
 		}
 	}
-	s.retention.Restore(s.lastGroup.Load(), s.meta.held, s.meta.generation)
+	s.retention.Restore(s.lastGroup.Load(), s.meta.heldGroup, s.meta.generation)
 	if err := s.verifyChecksums(); err != nil {
 		return err
 	}
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
-	s.gaps.newest, s.gaps.since = s.lastGroup.Load(), s.lastGroup.Load()
+	s.gaps.newestGroup, s.gaps.putsSinceGroup = s.lastGroup.Load(), s.lastGroup.Load()
 	s.discardVersionsBefore(s.retention.Floor()) // before this, compaction discards nothing
 	return s.mark.set(s.lastGroup.Load())        // a crash may have come between the group and the mark
 }
@@ -161,15 +161,16 @@ func (s *Store) openLog() (err error) {
 		return err
 	}
 	known := s.mark.group
-	if s.log, err = segment.Open(logOptions(s.opts), s.meta.first, known); err != nil {
+	if s.log, err = segment.Open(logOptions(s.opts), s.meta.firstGroup, known); err != nil {
 		return translateLogError(err)
 	}
-	tag, last := parseLogTag(s.log.Tag()), s.log.Last()
+	tag, last := parseLogTag(s.log.LastTag()), s.log.Last()
 	switch {
-	case s.meta.applied < tag.applied || s.meta.applied > last || tag.changes && last == known && s.meta.applied < last:
+	case s.meta.appliedGroup < tag.appliedGroup || s.meta.appliedGroup > last ||
+		tag.changesState && last == known && s.meta.appliedGroup < last:
 		return fmt.Errorf("%w: the state is as of group %d, but the log ends at group %d, and says that group %d has "+
-			"changed the state", storage.ErrDamaged, s.meta.applied, last, tag.applied)
-	case tag.changes && s.meta.applied < last: // the process died within Save
+			"changed the state", storage.ErrDamaged, s.meta.appliedGroup, last, tag.appliedGroup)
+	case tag.changesState && s.meta.appliedGroup < last: // the process died within Save
 		if err := s.log.RemoveLast(); err != nil {
 			return fmt.Errorf("storage: remove group %d, whose changes are missing: %w", last, err)
 		}
@@ -204,15 +205,15 @@ func translateLogError(err error) error {
 
 func (s *Store) openBadger() error {
 	err := catchPanic("open the database", func() error {
-		db, err := badger.OpenManaged(badgerOptions(s.opts, s.compactions))
+		db, err := badger.OpenManaged(badgerOptions(s.opts, s.compactionGuard))
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
-			s.compactions.setDB(db)
+			s.compactionGuard.setDB(db)
 		}
 		return err
 	})
 	if err == nil {
-		err = s.badgerLog.err()
+		err = s.badgerLogger.err()
 	}
 	switch {
 	case err == nil:
@@ -223,7 +224,7 @@ func (s *Store) openBadger() error {
 	default:
 		return fmt.Errorf("%w: the database cannot be opened: %w", storage.ErrDamaged, err)
 	}
-	s.reader = s.db.NewTransactionAt(newestVersion, false)
+	s.readTxn = s.db.NewTransactionAt(newestVersion, false)
 	if s.keyRegistry, err = os.ReadFile(filepath.Join(s.opts.Dir, badger.KeyRegistryFileName)); err != nil {
 		return fmt.Errorf("storage: read the key registry: %w", err)
 	}
@@ -246,7 +247,8 @@ func (s *Store) initialize() error {
 		s.log, err = segment.Create(logOptions(s.opts))
 	}
 	if errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("%w: %w, but file %s says that the replica never started", storage.ErrDamaged, err, identityName)
+		return fmt.Errorf("%w: %w, but file %s says that the replica never started",
+			storage.ErrDamaged, err, identityFileName)
 	}
 	if err != nil {
 		return err
@@ -258,7 +260,7 @@ func (s *Store) initialize() error {
 }
 
 func (s *Store) loadMeta() error {
-	value, found, err := s.read([]byte{prefixMeta})
+	value, found, err := s.readNewest([]byte{prefixMeta})
 	if err != nil {
 		return err
 	}
@@ -268,7 +270,7 @@ func (s *Store) loadMeta() error {
 	if s.meta, err = parseMeta(value); err != nil {
 		return err
 	}
-	s.firstGroup.Store(s.meta.first)
+	s.firstGroup.Store(s.meta.firstGroup)
 	if s.meta.identity != s.opts.Identity {
 		return fmt.Errorf("%w: its database belongs to %v, but this is %v",
 			storage.ErrForeign, s.meta.identity, s.opts.Identity)
@@ -298,7 +300,7 @@ func (s *Store) Close() error {
 	if failed {
 		return s.release()
 	}
-	s.reader.Discard()
+	s.readTxn.Discard()
 	err := s.closeBadger()
 	if err == nil {
 		err = s.mark.set(s.lastGroup.Load())
@@ -308,14 +310,14 @@ func (s *Store) Close() error {
 
 // closeBadger returns as soon as Badger reports a failure, because a failed flush would be retried forever.
 func (s *Store) closeBadger() error {
-	s.compactions.setDB(nil)
+	s.compactionGuard.setDB(nil)
 	closed := make(chan error, 1)
 	go func() { closed <- catchPanic("close the database", s.db.Close) }()
 	select {
 	case err := <-closed:
-		return errors.Join(err, s.badgerLog.err())
-	case <-s.badgerLog.failed:
-		return s.badgerLog.err()
+		return errors.Join(err, s.badgerLogger.err())
+	case <-s.badgerLogger.failed:
+		return s.badgerLogger.err()
 	}
 }
 

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	testMemTable     = 2 << 20
-	testSaveBytesMax = 3 << 20
+	testMemTableBytes = 2 << 20
+	testSaveBytesMax  = 3 << 20
 )
 
 var testIdentity = diskstore.Identity{Cluster: [16]byte{0xc1, 15: 0x05}, Replica: 3, Incarnation: 7}
 
 func testOptions(dir string) diskstore.Options {
-	return diskstore.Options{Dir: dir, Identity: testIdentity, FreeReserveBytes: 1 << 20, MemTableBytes: testMemTable,
+	return diskstore.Options{Dir: dir, Identity: testIdentity, FreeReserveBytes: 1 << 20, MemTableBytes: testMemTableBytes,
 		SaveBytesMax: testSaveBytesMax}
 }
 
@@ -134,7 +134,7 @@ func TestStoreContract(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
 		dir := filepath.Join(t.TempDir(), "data")
 		return storetest.Factory{
-			BatchBytesMax: storage.BatchBytesMax(testMemTable),
+			BatchBytesMax: storage.BatchBytesMax(testMemTableBytes),
 			SaveBytesMax:  testSaveBytesMax,
 			Open:          func(t *testing.T) storage.Store { return createStore(t, testOptions(dir)) },
 			Reopen: func(t *testing.T, _ storage.Store) storage.Store {

@@ -30,16 +30,16 @@ import (
 const (
 	tracedDirEnv      = "STORAGE_TEST_TRACED_DIR"
 	tracedScenarioEnv = "STORAGE_TEST_TRACED_SCENARIO"
-	tracedSaves       = 14
+	tracedSaveCount   = 14
 )
 
-var everyCall = flag.Bool("every-call", false, "fail each of the first 20 calls of a kind, too")
+var everyCallFlag = flag.Bool("every-call", false, "fail each of the first 20 calls of a kind, too")
 
 // scenarios are what the process does while strace is attached. It is attached before Open only for "open".
 var scenarios = map[string]func(b *Store) error{
 	"open": checkWorkload,
 	"save": func(b *Store) error {
-		for range tracedSaves {
+		for range tracedSaveCount {
 			if err := b.Save(workloadBatch(b.LastGroup() + 1)); err != nil {
 				return err
 			}
@@ -61,8 +61,8 @@ var scenarios = map[string]func(b *Store) error{
 		select {
 		case err := <-done:
 			return err
-		case <-b.badgerLog.failed:
-			return b.badgerLog.err()
+		case <-b.badgerLogger.failed:
+			return b.badgerLogger.err()
 		}
 	},
 	"scrub": func(b *Store) (err error) {
@@ -176,14 +176,14 @@ func recordCalls(t *testing.T, o Options, scenario string) (calls []systemCall) 
 
 var fileNumber = regexp.MustCompile(`[0-9a-f]{5,}`)
 
-// kind returns the path without the number of the file.
-func (c systemCall) kind() string { return fileNumber.ReplaceAllString(c.path, "N") }
+// fileKind returns the path without the number of the file.
+func (c systemCall) fileKind() string { return fileNumber.ReplaceAllString(c.path, "N") }
 
 // Before Save or Stage returns, each file that it has written must be synced, and so must the name of this file.
 // Badger writes its log through a mapping, so we only see that the newest one is synced after our own files.
 func TestSyncPrecedesAcknowledgement(t *testing.T) {
 	o := storeWithTwoLevels(t)
-	for scenario, want := range map[string]int{"save": tracedSaves, "stage": 1} {
+	for scenario, want := range map[string]int{"save": tracedSaveCount, "stage": 1} {
 		calls := recordCalls(t, o, scenario)
 		acknowledges := func(c systemCall) bool { return c.name == "write" && strings.Contains(c.text, `"`+scenario+"d") }
 		saver := calls[slices.IndexFunc(calls, acknowledges)].thread
@@ -192,15 +192,15 @@ func TestSyncPrecedesAcknowledgement(t *testing.T) {
 		for _, c := range calls {
 			switch {
 			case strings.Contains(c.text, "O_CREAT"), strings.HasPrefix(c.name, "rename"):
-				if unnamed[c.path] = true; c.kind() == "N.mem" {
+				if unnamed[c.path] = true; c.fileKind() == "N.mem" {
 					newestLog, logSynced = c.path, false
 				}
-			case c.name == "pwrite64" && c.thread == saver && c.path != markName: // the mark may lag
+			case c.name == "pwrite64" && c.thread == saver && c.path != markFileName: // the mark may lag
 				unsynced[c.path], written[c.path], logSynced = true, true, false
 			case (c.name == "fsync" || c.name == "fdatasync") && strings.HasSuffix(c.text, "= 0"):
 				delete(unsynced, c.path)
 				maps.DeleteFunc(unnamed, func(path string, _ bool) bool { return filepath.Dir(path) == c.path })
-				if c.kind() == "N.mem" && c.path >= newestLog {
+				if c.fileKind() == "N.mem" && c.path >= newestLog {
 					written[c.path], logSynced = true, true
 				}
 			case acknowledges(c):
@@ -223,9 +223,9 @@ func TestSyncPrecedesAcknowledgement(t *testing.T) {
 
 // fault is one kind of call on one kind of file.
 type fault struct {
-	name    string
-	paths   map[string]bool
-	threads map[string]int
+	callName      string
+	paths         map[string]bool
+	callsByThread map[string]int
 }
 
 // faultsOf returns the kinds of calls that a scenario makes, so that new ones are tested without a change here.
@@ -235,11 +235,11 @@ func faultsOf(calls []systemCall) map[string]fault {
 		if c.path == "" && c.name != "msync" || c.name == "fcntl" || c.name == "epoll_ctl" { // these two are Go's poller
 			continue
 		}
-		key := c.name + " " + strings.ReplaceAll(cmp.Or(c.kind(), "mapping"), "/", "-")
-		if faults[key].name == "" {
+		key := c.name + " " + strings.ReplaceAll(cmp.Or(c.fileKind(), "mapping"), "/", "-")
+		if faults[key].callName == "" {
 			faults[key] = fault{c.name, map[string]bool{}, map[string]int{}}
 		}
-		if faults[key].threads[c.thread]++; c.path != "" {
+		if faults[key].callsByThread[c.thread]++; c.path != "" {
 			faults[key].paths[c.path] = true
 		}
 	}
@@ -249,13 +249,13 @@ func faultsOf(calls []systemCall) map[string]fault {
 // injections returns strace's expressions that fail the first call and the last one, and that fill the disk.
 func (f fault) injections() []string {
 	var all []string
-	last := slices.Max(slices.Collect(maps.Values(f.threads)))
+	last := slices.Max(slices.Collect(maps.Values(f.callsByThread)))
 	for n := 1; n <= last; n++ {
-		if n == 1 || n == last || *everyCall && n <= 20 {
+		if n == 1 || n == last || *everyCallFlag && n <= 20 {
 			all = append(all, fmt.Sprint("EIO:when=", n))
 		}
 	}
-	if strings.Contains(f.name, "write") || f.name == "ftruncate" {
+	if strings.Contains(f.callName, "write") || f.callName == "ftruncate" {
 		all = append(all, "ENOSPC")
 	}
 	return all
@@ -291,7 +291,7 @@ func TestFailedSystemCalls(t *testing.T) {
 
 // inject runs a scenario with the fault, and reports whether it has occurred.
 func (f fault) inject(t *testing.T, o Options, scenario, injection string) bool {
-	flags := []string{"-e", "trace=" + f.name, "-e", "inject=" + f.name + ":error=" + injection}
+	flags := []string{"-e", "trace=" + f.callName, "-e", "inject=" + f.callName + ":error=" + injection}
 	for path := range f.paths {
 		flags = append(flags, "-P", filepath.Join(o.Dir, path))
 	}
@@ -300,11 +300,11 @@ func (f fault) inject(t *testing.T, o Options, scenario, injection string) bool 
 	if strings.Contains(output, errWrongData.Error()) || strings.Contains(output, storage.ErrDamaged.Error()) {
 		t.Errorf("violation of integrity: %s", output)
 	}
-	if injected && f.name == "fdatasync" && injection == "EIO:when=1" && strings.Contains(output, "result: <nil>") {
+	if injected && f.callName == "fdatasync" && injection == "EIO:when=1" && strings.Contains(output, "result: <nil>") {
 		t.Errorf("violation of durability: the store continues after a failed sync (rule S7)")
 	}
-	err := checkRestart(o, uint64(preparedGroups+strings.Count(output, "saved\n")))
-	if errors.Is(err, storage.ErrDamaged) && scenario != "compact" && f.name == "fsync" && f.paths["MANIFEST"] {
+	err := checkRestart(o, uint64(preparedGroupCount+strings.Count(output, "saved\n")))
+	if errors.Is(err, storage.ErrDamaged) && scenario != "compact" && f.callName == "fsync" && f.paths["MANIFEST"] {
 		return injected // Badger deletes the flushed table that the manifest names, so this damage is real
 	}
 	if err != nil {

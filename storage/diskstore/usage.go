@@ -13,10 +13,10 @@ import (
 const usageMaxAge = time.Second
 
 type usageCache struct {
-	mu       sync.Mutex
-	measured time.Time
-	disk     uint64
-	free     atomic.Uint64 // each Save updates it, too
+	mu         sync.Mutex
+	measuredAt time.Time
+	diskBytes  uint64
+	freeBytes  atomic.Uint64 // each Save updates it, too
 }
 
 // Usage implements storage.Store. The disk usage and the free space may be up to a second old. If they cannot be
@@ -25,17 +25,17 @@ func (s *Store) Usage() storage.Usage {
 	u := &s.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if now := time.Now(); u.measured.IsZero() || now.Sub(u.measured) >= usageMaxAge {
-		u.measured = now
+	if now := time.Now(); u.measuredAt.IsZero() || now.Sub(u.measuredAt) >= usageMaxAge {
+		u.measuredAt = now
 		logs := [...]string{filepath.Join(s.opts.Dir, logDirName), filepath.Join(s.opts.Dir, valuesDirName)}
 		if disk, err := allocatedBytes(s.opts.Dir, logs[0], logs[1]); err == nil {
-			u.disk = disk
+			u.diskBytes = disk
 		}
 		if free, err := s.freeBytes(); err == nil {
-			u.free.Store(free)
+			u.freeBytes.Store(free)
 		}
 	}
 	return s.retention.FillUsage(storage.Usage{
-		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: s.firstGroup.Load(), GroupLast: s.lastGroup.Load(),
+		DiskBytes: u.diskBytes, FreeBytes: u.freeBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
 	})
 }

@@ -16,15 +16,15 @@ import (
 // valuesDirName is the directory with the value log.
 const valuesDirName = "values"
 
-// largeBytesMin is the size from which a value is stored in the value log.
-const largeBytesMin = 2 << 10
+// largeValueBytesMin is the size from which a value is stored in the value log.
+const largeValueBytesMin = 2 << 10
 
 // valueLog is the value log. It contains the large values of the state, to avoid that they are copied again and again
 // by Badger, which just contains pointers to them. A record of the value log consists of several values and their
 // keys.
 type valueLog struct {
-	log         *segment.Log
-	recordBytes int // a record does not grow beyond this size, unless a single value is larger
+	log            *segment.Log
+	recordBytesMax int // a record does not grow beyond this size, unless a single value is larger
 
 	collectFrom segment.Position  // where collectValues continues
 	collected   []collectedPrefix // prefixes whose segments are not deleted yet, ascending
@@ -63,9 +63,9 @@ func valueOptions(o Options) segment.Options {
 // openValues opens the value log of a replica that has started before.
 func (s *Store) openValues() (err error) {
 	v := &s.values
-	v.recordBytes = int(s.opts.MemTableBytes / 2)
+	v.recordBytesMax = int(s.opts.MemTableBytes / 2)
 	if v.log == nil { // otherwise it was created just now
-		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.first, s.meta.values.last); err != nil {
+		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)
 		}
 	}
@@ -77,7 +77,7 @@ func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + le
 
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
 func (s *Store) pointerOf(storedKey []byte) (p valuePointer, found bool, err error) {
-	stored, found, err := s.read(storedKey)
+	stored, found, err := s.readNewest(storedKey)
 	if !found {
 		return p, false, err
 	}
@@ -101,8 +101,8 @@ type storedWrite struct {
 	isPointer bool // Value is a pointer to the value
 }
 
-// sizeOf returns the space that is required for these writes in a transaction.
-func sizeOf(writes []storedWrite) (bytes int) {
+// txnBytes returns the space that is required for these writes in a transaction.
+func txnBytes(writes []storedWrite) (bytes int) {
 	for i := range writes {
 		bytes += writes[i].Bytes()
 	}
@@ -115,7 +115,7 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	var large []*storedWrite
 	all = make([]storedWrite, len(writes))
 	for i := range writes {
-		if all[i].Write = writes[i]; len(writes[i].Value) >= largeBytesMin {
+		if all[i].Write = writes[i]; len(writes[i].Value) >= largeValueBytesMin {
 			large = append(large, &all[i])
 		}
 	}
@@ -139,7 +139,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 	pointers := make([]valuePointer, 0, len(large))
 	for size := 0; n < len(large); n++ {
 		w := large[n]
-		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > v.recordBytes && n > 0 {
+		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > v.recordBytesMax && n > 0 {
 			break
 		}
 		header = binary.BigEndian.AppendUint16(header, uint16(2+len(w.Key)))
@@ -148,7 +148,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 		header = appendStateKey(header, generation, w.Key)
 		parts = append(parts, w.Value)
 		pointers = append(pointers, valuePointer{
-			length: uint32(len(w.Value)), checksum: stateChecksum(header[start:], w.Value),
+			length: uint32(len(w.Value)), checksum: stateEntryCRC(header[start:], w.Value),
 		})
 	}
 	binary.BigEndian.PutUint32(header, uint32(len(header)))
@@ -228,12 +228,12 @@ func (r *valueReader) read(from segment.Location) (err error) {
 
 // value returns the value of a key, given what is stored for it in Badger.
 func (r *valueReader) value(storedKey, stored []byte) ([]byte, error) {
-	value, _, err := r.prefix(storedKey, stored, storage.ValueBytesMax)
+	value, _, err := r.valuePrefix(storedKey, stored, storage.ValueBytesMax)
 	return value, err
 }
 
-// prefix returns at least the first n bytes of a value, or all of it, and its size.
-func (r *valueReader) prefix(storedKey, stored []byte, n int) (value []byte, size int, err error) {
+// valuePrefix returns at least the first n bytes of a value, or all of it, and its size.
+func (r *valueReader) valuePrefix(storedKey, stored []byte, n int) (value []byte, size int, err error) {
 	value, isPointer, err := parseStateValue(storedKey, stored)
 	if err != nil || !isPointer {
 		return value, len(value), err
@@ -257,7 +257,7 @@ func (r *valueReader) dereference(storedKey []byte, p valuePointer) ([]byte, err
 		return nil, fmt.Errorf("%w: the value of key %q is missing: %w", storage.ErrDamaged, storedKey[2:], err)
 	case err != nil:
 		return nil, fmt.Errorf("storage: read the value of key %q: %w", storedKey[2:], err)
-	case stateChecksum(storedKey, r.buffer) != p.checksum:
+	case stateEntryCRC(storedKey, r.buffer) != p.checksum:
 		return nil, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
 	}
 	return r.buffer, nil

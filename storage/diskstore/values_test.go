@@ -14,18 +14,18 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-// checkLive compares the size of all live values, which the store tracks, with the pointers in Badger.
-func checkLive(b *Store) error {
+// checkLiveBytes compares the size of all live values, which the store tracks, with the pointers in Badger.
+func checkLiveBytes(b *Store) error {
 	live := map[byte]uint64{}
 	err := b.iterate([]byte{prefixState}, []byte{prefixState}, func(key, stored []byte) error {
 		s, err := summarizeStored(key, stored)
-		live[key[1]] += s.largeBytes
+		live[key[1]] += s.valueLogBytes
 		return err
 	})
-	if got, want := b.meta.values.live, live[b.meta.generation]; err == nil && got != want {
+	if got, want := b.meta.values.liveBytes, live[b.meta.generation]; err == nil && got != want {
 		err = fmt.Errorf("the values of the state take %d bytes, want %d", got, want)
 	}
-	if got, want := b.staged.total.largeBytes, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
+	if got, want := b.staged.total.valueLogBytes, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
 		err = fmt.Errorf("the staged values take %d bytes, want %d", got, want)
 	}
 	return err
@@ -37,7 +37,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 9))
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
 	require.NoError(t, Create(o))
-	m := storeModel{first: 1, state: map[string]string{}}
+	m := storeModel{firstGroup: 1, state: map[string]string{}}
 	for round := range longtest.Scale(4, 12) {
 		b, err := Open(o)
 		require.NoError(t, err)
@@ -45,18 +45,18 @@ func TestValueLogStaysSmall(t *testing.T) {
 			action, after := m.randomOp(r, b)
 			require.NoError(t, action())
 			m = after
-			if err := checkLive(b); err != nil {
+			if err := checkLiveBytes(b); err != nil {
 				t.Fatalf("round %d: %v", round, err)
 			}
 		}
 		if err := m.check(b); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		live := int64(b.meta.values.live + b.staged.total.largeBytes)
-		if size, limit := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.held == 0 && size > limit {
+		live := int64(b.meta.values.liveBytes + b.staged.total.valueLogBytes)
+		if size, limit := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.heldGroup == 0 && size > limit {
 			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, limit)
 		}
-		t.Logf("round %d: %d of %d bytes are live, held %d of %d", round, live, b.values.log.Bytes(), m.held, len(m.groups))
+		t.Logf("round %d: %d of %d bytes are live, held %d of %d", round, live, b.values.log.Bytes(), m.heldGroup, len(m.groups))
 		require.NoError(t, b.Close())
 	}
 }
@@ -82,7 +82,7 @@ func TestCollectionRewritesLiveValues(t *testing.T) {
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{w}})
 			want[string(w.Key)] = string(w.Value)
 		}
-		require.NoError(t, checkLive(b))
+		require.NoError(t, checkLiveBytes(b))
 		wantChanges(t, b, 0, b.LastGroup(), want)
 	}
 	overwrite(300)
@@ -165,7 +165,7 @@ func TestScanStagedWhileAdopting(t *testing.T) {
 // value log.
 func TestCrashWhileCollecting(t *testing.T) {
 	b := testStore(t, 0)
-	m := storeModel{first: 1, state: map[string]string{}}
+	m := storeModel{firstGroup: 1, state: map[string]string{}}
 	save := func(batch storage.Batch) {
 		t.Helper()
 		mustSave(t, b, batch)
@@ -203,7 +203,7 @@ func TestCrashWhileCollecting(t *testing.T) {
 			}
 		}
 		mustSave(t, restarted, change) // and it must be able to continue
-		if err := errors.Join(after.checkState(restarted), checkLive(restarted), restarted.Close()); err != nil {
+		if err := errors.Join(after.checkState(restarted), checkLiveBytes(restarted), restarted.Close()); err != nil {
 			t.Fatalf("step %d: %v", at, err)
 		}
 	}
@@ -222,7 +222,7 @@ func TestCollectFreesDeletedValues(t *testing.T) {
 	mustSave(t, b, deletes)
 	before := b.values.log.Bytes()
 	for range 60 {
-		mustSave(t, b, storage.Batch{Collect: true})
+		mustSave(t, b, storage.Batch{CollectEagerly: true})
 	}
 	if size := b.values.log.Bytes(); size > before*9/10 {
 		t.Errorf("the value log still has %d of %d bytes", size, before)

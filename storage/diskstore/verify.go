@@ -29,13 +29,13 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 	if err := s.checkSpace(s.opts.FreeReserveBytes, 0); err != nil {
 		return err
 	}
-	if err := renameEmptyLogs(s.badgerLog.log.Warn, s.opts.Dir); err != nil || !started {
+	if err := renameEmptyLogs(s.badgerLogger.log.Warn, s.opts.Dir); err != nil || !started {
 		return err
 	}
-	if err := syncLogs(s.opts.Dir); err != nil {
+	if err := syncMemTableLogs(s.opts.Dir); err != nil {
 		return err
 	}
-	if _, err := verifyLogs(s.opts.Dir); err != nil {
+	if _, err := verifyMemTableLogs(s.opts.Dir); err != nil {
 		return err
 	}
 	need, err := requiredMemTableBytes(s.opts)
@@ -43,14 +43,14 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 		return err
 	}
 	if need > s.opts.MemTableBytes {
-		s.badgerLog.log.Warn("the memory tables are larger than configured until an old log is flushed",
+		s.badgerLogger.log.Warn("the memory tables are larger than configured until an old log is flushed",
 			"configured_bytes", s.opts.MemTableBytes, "bytes", need)
 		s.opts.MemTableBytes = need
 	}
-	if err := undoCompaction(s.opts, s.badgerLog); err != nil {
+	if err := undoCompaction(s.opts, s.badgerLogger); err != nil {
 		return err
 	}
-	flushed, err := verifyTables(s.opts, s.badgerLog)
+	flushed, err := verifyTables(s.opts, s.badgerLogger)
 	if err != nil {
 		return err
 	}

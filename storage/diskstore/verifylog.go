@@ -20,10 +20,10 @@ import (
 // missing records can be detected using the meta record. All older logs were synced before the newest one was
 // created, so it must be possible to read every record in them.
 
-// verifyLogs verifies the logs of the memory tables. Before a start, this must be done before Badger truncates them. It
-// can also be used while Badger is writing to the newest log.
-func verifyLogs(dir string) (v verifiedLogs, err error) {
-	names, err := listLogs(dir)
+// verifyMemTableLogs verifies the logs of the memory tables. Before a start, this must be done before Badger truncates
+// them. It can also be used while Badger is writing to the newest log.
+func verifyMemTableLogs(dir string) (v verifiedLogs, err error) {
+	names, err := listMemTableLogs(dir)
 	if err != nil {
 		return v, err
 	}
@@ -35,9 +35,9 @@ func verifyLogs(dir string) (v verifiedLogs, err error) {
 		if err != nil {
 			return v, fmt.Errorf("storage: verify the log of a memory table: %w", err)
 		}
-		log := scanLog(data)
-		v.files, v.bytes, v.last = v.files+1, v.bytes+log.bytes, max(v.last, log.last)
-		if v.tornLog != "" && (log.last > 0 || !log.intact) {
+		log := scanMemTableLog(data)
+		v.fileCount, v.bytes, v.lastVersion = v.fileCount+1, v.bytes+log.bytes, max(v.lastVersion, log.lastVersion)
+		if v.tornLog != "" && (log.lastVersion > 0 || !log.intact) {
 			return v, fmt.Errorf("%w: log %s ends at a record that does not fit its checksum, but %s follows",
 				storage.ErrDamaged, v.tornLog, name)
 		}
@@ -52,13 +52,13 @@ func verifyLogs(dir string) (v verifiedLogs, err error) {
 // the log of a memory table after its flush. After a crash, Badger would replay it, and a key could return whose
 // deletion has already been compacted away.
 func removeFlushedLogs(dir string, flushed uint64) error {
-	names, err := listLogs(dir)
+	names, err := listMemTableLogs(dir)
 	for i := 0; i < len(names) && err == nil; i++ {
 		path := filepath.Join(dir, names[i])
 		var data []byte
 		data, err = os.ReadFile(path)
 		// Groups ascend, except that the last version of one may follow an undone attempt of the next.
-		if last := scanLog(data).last; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
+		if last := scanMemTableLog(data).lastVersion; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
 			err = os.Remove(path)
 		}
 	}
@@ -83,15 +83,15 @@ func readUnlessTruncated(path string) ([]byte, error) {
 }
 
 type verifiedLogs struct {
-	last    uint64 // the highest version in the logs, 0 if they are empty
-	tornLog string // the newest log, if it ends at a record that cannot be read
-	files   int
-	bytes   int
+	lastVersion uint64 // the highest version in the logs, 0 if they are empty
+	tornLog     string // the newest log, if it ends at a record that cannot be read
+	fileCount   int
+	bytes       int
 }
 
-// verifyLogHeaders checks that no log claims to be encrypted, including the value log. Otherwise, Badger would refuse
-// to open it.
-func verifyLogHeaders(dir string) error {
+// verifyBadgerLogHeaders checks that no log claims to be encrypted, including the value log. Otherwise, Badger would
+// refuse to open it.
+func verifyBadgerLogHeaders(dir string) error {
 	return eachFile(dir, func(info os.FileInfo) error {
 		if name := info.Name(); !strings.HasSuffix(name, memtableSuffix) && !strings.HasSuffix(name, ".vlog") {
 			return nil
@@ -112,10 +112,10 @@ func verifyLogHeaders(dir string) error {
 	})
 }
 
-// syncLogs syncs the logs. If the process was killed, they may contain records that have not been synced, and we are
-// going to rely on what we read.
-func syncLogs(dir string) error {
-	names, err := listLogs(dir)
+// syncMemTableLogs syncs the logs. If the process was killed, they may contain records that have not been synced, and
+// we are going to rely on what we read.
+func syncMemTableLogs(dir string) error {
+	names, err := listMemTableLogs(dir)
 	for i := 0; i < len(names) && err == nil; i++ {
 		var file *os.File
 		if file, err = os.OpenFile(filepath.Join(dir, names[i]), os.O_RDWR, 0); err == nil {
@@ -131,8 +131,8 @@ func syncLogs(dir string) error {
 // memtableSuffix is the suffix of the logs of memory tables. Their names are increasing numbers.
 const memtableSuffix = ".mem"
 
-// listLogs returns the names of the logs of the memory tables, ascending.
-func listLogs(dir string) (names []string, err error) {
+// listMemTableLogs returns the names of the logs of the memory tables, ascending.
+func listMemTableLogs(dir string) (names []string, err error) {
 	err = eachFile(dir, func(info os.FileInfo) error {
 		if strings.HasSuffix(info.Name(), memtableSuffix) {
 			names = append(names, info.Name())
@@ -150,36 +150,36 @@ func listLogs(dir string) (names []string, err error) {
 
 // scannedLog describes the part of a log that Badger would read.
 type scannedLog struct {
-	last   uint64 // the highest version of a complete transaction
-	intact bool   // only zeros follow
-	bytes  int    // size of this part
+	lastVersion uint64 // the highest version of a complete transaction
+	intact      bool   // only zeros follow
+	bytes       int    // size of this part
 }
 
 const (
-	logHeaderBytes  = 20     // the ID of the encryption key, and a salt
-	logTransaction  = 1 << 7 // flag of the entry that completes a transaction
-	logVersionBytes = 8
+	badgerLogHeaderBytes = 20     // the ID of the encryption key, and a salt
+	endOfTxnFlag         = 1 << 7 // flag of the entry that completes a transaction
+	keyVersionBytes      = 8
 )
 
-// scanLog reads a log in the same way as Badger. It consists of transactions. All entries of a transaction have the
-// same version, which is contained in its last record.
-func scanLog(data []byte) (s scannedLog) {
-	if len(data) < logHeaderBytes {
+// scanMemTableLog reads a log in the same way as Badger. It consists of transactions. All entries of a transaction have
+// the same version, which is contained in its last record.
+func scanMemTableLog(data []byte) (s scannedLog) {
+	if len(data) < badgerLogHeaderBytes {
 		s.intact = true
 		return s
 	}
-	var open uint64               // version of the current transaction, or 0
-	rest := data[logHeaderBytes:] // after the last complete transaction
+	var open uint64                     // version of the current transaction, or 0
+	rest := data[badgerLogHeaderBytes:] // after the last complete transaction
 	for at := rest; ; {
-		e, n := parseLogEntry(at)
+		e, n := parseBadgerLogEntry(at)
 		at = at[n:]
 		switch version := e.version(); {
 		case n == 0 || open != 0 && open != version:
 			s.intact = onlyZeros(rest)
 			s.bytes = len(data) - len(rest)
 			return s
-		case e.meta&logTransaction > 0:
-			s.last = max(s.last, version)
+		case e.meta&endOfTxnFlag > 0:
+			s.lastVersion = max(s.lastVersion, version)
 			open, rest = 0, at
 		default:
 			open = version
@@ -187,27 +187,27 @@ func scanLog(data []byte) (s scannedLog) {
 	}
 }
 
-type logEntry struct {
+type badgerLogEntry struct {
 	meta       byte
 	key, value []byte
 }
 
 // version returns the version of an entry, or 0 if it has none. It is in the last bytes of the key. In the last record
 // of a transaction, it is the value.
-func (e logEntry) version() uint64 {
+func (e badgerLogEntry) version() uint64 {
 	switch {
-	case len(e.key) < logVersionBytes:
+	case len(e.key) < keyVersionBytes:
 		return 0
-	case e.meta&logTransaction > 0:
+	case e.meta&endOfTxnFlag > 0:
 		version, _ := strconv.ParseUint(string(e.value), 10, 64)
 		return version
 	}
-	return ^binary.BigEndian.Uint64(e.key[len(e.key)-logVersionBytes:])
+	return ^binary.BigEndian.Uint64(e.key[len(e.key)-keyVersionBytes:])
 }
 
-// parseLogEntry reads an entry and returns its size n, or 0 if it isn't valid. An entry consists of two bytes of
+// parseBadgerLogEntry reads an entry and returns its size n, or 0 if it isn't valid. An entry consists of two bytes of
 // flags, the lengths of key and value, the time of its expiry, the key, the value and a checksum.
-func parseLogEntry(b []byte) (e logEntry, n int) {
+func parseBadgerLogEntry(b []byte) (e badgerLogEntry, n int) {
 	if len(b) < 2 {
 		return e, 0
 	}
@@ -223,7 +223,7 @@ func parseLogEntry(b []byte) (e logEntry, n int) {
 		at += size
 	}
 	key, value := fields[0], fields[1]
-	if key < logVersionBytes || key > 1<<16 || value > uint64(len(b)) || uint64(at)+key+value+4 > uint64(len(b)) {
+	if key < keyVersionBytes || key > 1<<16 || value > uint64(len(b)) || uint64(at)+key+value+4 > uint64(len(b)) {
 		return e, 0
 	}
 	end := at + int(key+value)

@@ -14,17 +14,17 @@ import (
 // walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log,
 // which we don't use, and it never syncs its directory.
 type walSyncer struct {
-	dir    string
-	number int      // number of the log that Badger writes to
-	file   *os.File // the log with that number
+	dir        string
+	fileNumber int      // number of the log that Badger writes to
+	file       *os.File // the log with that number
 }
 
 // sync makes a commit durable and must be called after each of them. Before Badger writes a transaction, it creates the
 // next log, whose number is higher by one. Thus, the whole commit is in the newest log.
 func (w *walSyncer) sync() error {
-	next := w.number + 1
+	next := w.fileNumber + 1
 	if w.file == nil {
-		names, err := listLogs(w.dir)
+		names, err := listMemTableLogs(w.dir)
 		if err != nil {
 			return err
 		}
@@ -38,7 +38,7 @@ func (w *walSyncer) sync() error {
 		if err := w.close(); err != nil {
 			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
 		}
-		w.number, w.file = next, file
+		w.fileNumber, w.file = next, file
 		useSmallPages(file)
 		if err := syncDir(w.dir); err != nil { // a log without a name would be lost
 			return err

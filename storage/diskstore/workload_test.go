@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// preparedGroups is the number of groups that storeWithTwoLevels saves.
-const preparedGroups = 2
+// preparedGroupCount is the number of groups that storeWithTwoLevels saves.
+const preparedGroupCount = 2
 
 // workloadBatch returns the batch of a group. A dozen of them fill a memory table and segments of both logs, and start
 // the collection of values.
@@ -22,13 +22,13 @@ func workloadBatch(number uint64) storage.Batch {
 	fill := bytes.Repeat([]byte{byte(number)}, 700<<10)
 	b := storage.Batch{Group: fill[:100<<10], Writes: []storage.Write{
 		{Key: []byte("large"), Value: fill},
-		{Key: fmt.Append(nil, "kept", number), Value: fill[:largeBytesMin]},
+		{Key: fmt.Append(nil, "kept", number), Value: fill[:largeValueBytesMin]},
 		{Key: fmt.Append(nil, number-1), Delete: true},
 	}}
 	for i := range uint64(60) {
-		b.Writes = append(b.Writes, storage.Write{Key: fmt.Append(nil, number+i), Value: fill[:largeBytesMin-1]})
+		b.Writes = append(b.Writes, storage.Write{Key: fmt.Append(nil, number+i), Value: fill[:largeValueBytesMin-1]})
 	}
-	if number > preparedGroups {
+	if number > preparedGroupCount {
 		b.DropGroups = 1
 	}
 	return b

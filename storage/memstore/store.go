@@ -28,18 +28,18 @@ type Options struct {
 //
 // Unless storage.Store says otherwise, only one goroutine may use a Store.
 type Store struct {
-	opts        Options
-	unsynced    []storage.Batch // batches that are written but not synced
-	damaged     map[uint64]bool
-	injectedErr error // returned by the next Save
-	stopErr     error
+	opts          Options
+	unsynced      []storage.Batch // batches that are written but not synced
+	damagedGroups map[uint64]bool
+	injectedErr   error // returned by the next Save
+	stopErr       error
 
 	mu            sync.Mutex // protects what other goroutines read; the goroutine that saves only locks it to write
-	first         uint64     // the oldest group kept
-	groups        [][]byte   // group n is at n-first
+	firstGroup    uint64     // the oldest group kept
+	groups        [][]byte   // group n is at index n-firstGroup
 	keys          []string   // keys of state, ascending
 	state         map[string][]byte
-	full          bool
+	diskFull      bool
 	sharedStopErr error // stopErr, for other goroutines
 	retention     retention.Tracker
 	oldValues     []oldValue
@@ -56,7 +56,7 @@ func New(o Options) *Store {
 	if o.SaveBytesMax == 0 {
 		o.SaveBytesMax = storage.SaveBytesMax
 	}
-	return &Store{opts: o, first: 1, state: map[string][]byte{}, damaged: map[uint64]bool{}}
+	return &Store{opts: o, firstGroup: 1, state: map[string][]byte{}, damagedGroups: map[uint64]bool{}}
 }
 
 // BatchBytesMax returns the size up to which a store on disk would save a batch in one transaction.
@@ -101,7 +101,7 @@ func (s *Store) canAdopt() bool {
 }
 
 func (s *Store) checkSpace() error {
-	if s.full {
+	if s.diskFull {
 		return fmt.Errorf("%w: the simulated disk is full", storage.ErrNoSpace)
 	}
 	return nil
@@ -129,7 +129,7 @@ func (s *Store) applyUnsynced() {
 	defer s.mu.Unlock()
 	for _, batch := range s.unsynced {
 		s.groups = append(s.groups[batch.DropGroups:], batch.Group)
-		s.first += uint64(batch.DropGroups)
+		s.firstGroup += uint64(batch.DropGroups)
 		number := s.lastGroup()
 		if batch.Adopt {
 			s.keys, s.state = s.staged.keys, s.staged.state
@@ -199,8 +199,8 @@ func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 		return err
 	}
 	for i, group := range s.groups {
-		number := s.first + uint64(i)
-		if s.damaged[number] {
+		number := s.firstGroup + uint64(i)
+		if s.damagedGroups[number] {
 			return fmt.Errorf("%w: group %d does not fit its checksum", storage.ErrDamaged, number)
 		}
 		if err := visit(number, bytes.Clone(group)); err != nil {
@@ -217,14 +217,14 @@ func (s *Store) LastGroup() uint64 {
 	return s.lastGroup()
 }
 
-func (s *Store) lastGroup() uint64 { return s.first + uint64(len(s.groups)) - 1 }
+func (s *Store) lastGroup() uint64 { return s.firstGroup + uint64(len(s.groups)) - 1 }
 
 // Usage implements storage.Store. Sizes do not include any overhead, and the free space is either unlimited or 0.
 func (s *Store) Usage() storage.Usage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u := storage.Usage{GroupFirst: s.first, GroupLast: s.lastGroup(), FreeBytes: math.MaxUint64}
-	if s.full {
+	u := storage.Usage{FirstGroup: s.firstGroup, LastGroup: s.lastGroup(), FreeBytes: math.MaxUint64}
+	if s.diskFull {
 		u.FreeBytes = 0
 	}
 	for _, group := range s.groups {
@@ -250,14 +250,14 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 		s.applyUnsynced()
 	}
 	successor := &Store{
-		opts: s.opts, first: s.first, groups: s.groups, keys: s.keys, state: s.state,
-		damaged: s.damaged, full: s.full, staged: s.staged, oldValues: s.oldValues,
+		opts: s.opts, firstGroup: s.firstGroup, groups: s.groups, keys: s.keys, state: s.state,
+		damagedGroups: s.damagedGroups, diskFull: s.diskFull, staged: s.staged, oldValues: s.oldValues,
 	}
 	successor.restart(s.retention.Held())
 	_ = s.fail(storage.ErrClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.groups, s.keys, s.state, s.damaged, s.unsynced = nil, nil, nil, map[uint64]bool{}, nil
+	s.groups, s.keys, s.state, s.damagedGroups, s.unsynced = nil, nil, nil, map[uint64]bool{}, nil
 	s.staged, s.oldValues = nil, nil
 	return successor
 }
@@ -265,7 +265,7 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 // Clone returns a copy of the durable data, like a backup of the disk.
 func (s *Store) Clone() *Store {
 	c := New(s.opts)
-	c.full, c.first = s.full, s.first
+	c.diskFull, c.firstGroup = s.diskFull, s.firstGroup
 	c.keys = slices.Clone(s.keys)
 	c.groups = slices.Clone(s.groups) // groups and values are never modified
 	for _, key := range s.keys {
@@ -276,9 +276,9 @@ func (s *Store) Clone() *Store {
 	if s.staged != nil {
 		c.staged = s.staged.clone()
 	}
-	for number := s.first; number <= s.LastGroup(); number++ {
-		if s.damaged[number] {
-			c.damaged[number] = true
+	for number := s.firstGroup; number <= s.LastGroup(); number++ {
+		if s.damagedGroups[number] {
+			c.damagedGroups[number] = true
 		}
 	}
 	return c
@@ -297,10 +297,10 @@ func (s *Store) FailNextSave(err error) {
 func (s *Store) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.full = full
+	s.diskFull = full
 }
 
 // Corrupt damages a group, so that Groups returns ErrDamaged when it reaches it. The damage remains after a Crash.
-func (s *Store) Corrupt(number uint64) { s.damaged[number] = true }
+func (s *Store) Corrupt(number uint64) { s.damagedGroups[number] = true }
 
 func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }

@@ -246,15 +246,15 @@ func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.Scru
 		return from, false, storage.StoppedError(s.sharedStopErr)
 	}
 	group, _ := from.Cursor.(uint64)
-	group = max(group, s.first)
+	group = max(group, s.firstGroup)
 	for budget = max(1, budget); budget > 0; {
 		if group > s.lastGroup() {
 			return storage.ScrubPosition{}, true, nil
 		}
-		if s.damaged[group] {
+		if s.damagedGroups[group] {
 			return from, false, fmt.Errorf("scrub: %w: group %d does not fit its checksum", storage.ErrDamaged, group)
 		}
-		budget -= 1 + len(s.groups[group-s.first])
+		budget -= 1 + len(s.groups[group-s.firstGroup])
 		group++
 	}
 	return storage.ScrubPosition{Cursor: group}, false, nil

@@ -20,7 +20,7 @@ func BenchmarkAppend(b *testing.B) {
 			dir := b.TempDir()
 			l := create(b, segment.Options{Dir: filepath.Join(dir, "log")})
 			defer closeLog(b, l)
-			write := rawFile(b, filepath.Join(dir, "raw"))
+			write := rawFileWriter(b, filepath.Join(dir, "raw"))
 			body := make([]byte, size)
 			var appended, raw []time.Duration
 			for b.Loop() {
@@ -51,7 +51,7 @@ func quantile(all []time.Duration, part float64) float64 {
 	return float64(all[int(part*float64(len(all)))].Nanoseconds()) / 1000
 }
 
-func rawFile(b *testing.B, path string) func([]byte) {
+func rawFileWriter(b *testing.B, path string) func([]byte) {
 	file, err := os.Create(path)
 	if err != nil {
 		b.Fatal(err)

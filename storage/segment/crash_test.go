@@ -124,8 +124,8 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 			require.NoError(t, l.RemoveLast())
 			bodies = bodies[:len(bodies)-1]
 		}
-		if n := len(bodies); l.Last() != uint64(n) || n > 0 && l.Tag() != uint64(len(bodies[n-1])) {
-			t.Fatalf("step %d: last record %d with tag %d instead of %d", step, l.Last(), l.Tag(), n)
+		if n := len(bodies); l.Last() != uint64(n) || n > 0 && l.LastTag() != uint64(len(bodies[n-1])) {
+			t.Fatalf("step %d: last record %d with tag %d instead of %d", step, l.Last(), l.LastTag(), n)
 		}
 		next := max(first, 1)
 		if err := l.Read(first, func(number uint64, body []byte) error {
@@ -168,8 +168,8 @@ func TestInterruptedCreate(t *testing.T) {
 			left.restore(t, o.Dir)
 		}
 		l := create(t, o)
-		appendTo(t, l, 30)
+		appendUpTo(t, l, 30)
 		closeLog(t, l)
-		mustCheck(t, open(t, o, 1, 30), 1, 30)
+		mustCheckRecords(t, open(t, o, 1, 30), 1, 30)
 	}
 }

@@ -25,9 +25,9 @@ func TestDamageIsDetected(t *testing.T) {
 		o := options(t)
 		o.Identity, o.SegmentBytes = []byte{byte(i)}, 24<<10
 		l := create(t, o)
-		appendTo(t, l, 130)
+		appendUpTo(t, l, 130)
 		require.NoError(t, l.Drop(first))
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 		closeLog(t, l)
 		logs[i] = captureImage(t, o.Dir)
 	}

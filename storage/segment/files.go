@@ -11,9 +11,9 @@ import (
 
 // segment describes one file.
 type segment struct {
-	sequence uint64 // the number in its file name
-	first    uint64 // number of the first record, or 0 if the file contains no valid header at its beginning
-	size     int64
+	sequence    uint64 // the number in its file name
+	firstRecord uint64 // number of the first record, or 0 if the file contains no valid header at its beginning
+	size        int64
 }
 
 func (l *Log) path(sequence uint64) string {
@@ -106,19 +106,19 @@ func (l *Log) rotate(size int64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.file, s.first = s.file, l.end.number
+	l.file, s.firstRecord = s.file, l.end.number
 	l.end.sequence, l.end.offset = s.sequence, 0
 	l.segments = append(l.segments, s.segment)
 	return nil
 }
 
-// unusedMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as many new
-// ones are needed soon.
-const unusedMax = 4
+// unusedSegmentsMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as
+// many new ones are needed soon.
+const unusedSegmentsMax = 4
 
-// discard deletes segments, but keeps some of them for reuse.
-func (l *Log) discard(segments []segment) error {
-	limit := unusedMax
+// discardSegments deletes segments, but keeps some of them for reuse.
+func (l *Log) discardSegments(segments []segment) error {
+	limit := unusedSegmentsMax
 	if l.options.Sparse {
 		limit = 1 // new ones are almost as good
 	}

@@ -38,25 +38,25 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("a record larger than the disk: %v", err)
 	}
 	last := l.Last()
-	mustCheck(t, l, 1, last)
+	mustCheckRecords(t, l, 1, last)
 	closeLog(t, l)
 	l = open(t, o, 1, last)
-	mustCheck(t, l, 1, last)
+	mustCheckRecords(t, l, 1, last)
 	full()
 
 	if err := l.Drop(last); err != nil { // now there is room
 		t.Fatal(err)
 	}
 	last = l.Last() + 20
-	appendTo(t, l, last)
+	appendUpTo(t, l, last)
 	full()
 	require.NoError(t, unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=4m"))
 	last = l.Last() + 100
-	appendTo(t, l, last)
+	appendUpTo(t, l, last)
 	first := l.First()
-	mustCheck(t, l, first, last)
+	mustCheckRecords(t, l, first, last)
 	closeLog(t, l)
-	mustCheck(t, open(t, o, first, last), first, last)
+	mustCheckRecords(t, open(t, o, first, last), first, last)
 }
 
 // TestFullDiskWithinAppend uses a sparse copy of a log, so the disk can be full even though the segment is long enough.
@@ -91,7 +91,7 @@ func testFullDiskWithinAppend(t *testing.T, sparse bool) {
 	}
 	if sparse {
 		require.NoError(t, os.Remove(filepath.Join(mount, "other")))
-		appendTo(t, l, 10)
-		mustCheck(t, l, 1, 10)
+		appendUpTo(t, l, 10)
+		mustCheckRecords(t, l, 1, 10)
 	}
 }

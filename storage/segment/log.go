@@ -30,8 +30,8 @@ type Options struct {
 // Log is an open log. Append, Drop and Close must not be called concurrently. The other methods can be called from
 // any goroutine at any time before Close.
 type Log struct {
-	options  Options
-	identity uint64 // the checksum of Options.Identity
+	options     Options
+	identitySum uint64 // the checksum of Options.Identity
 
 	file       *os.File          // the last segment
 	lastOffset int64             // where the last record is in this file
@@ -47,7 +47,7 @@ type Log struct {
 
 // Append writes a record after the last one and returns its number. The record is durable when Append returns.
 //
-// The tag is stored with the record, see Tag.
+// The tag is stored with the record, see LastTag.
 //
 // If the disk is full, an error that wraps ENOSPC (or EDQUOT) is returned before anything is written, and Append can
 // be called again. After any other error, we don't know whether the record is durable, and the log can no longer be
@@ -58,9 +58,9 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 	}
 	h := header{number: l.end.number, tag: tag, previousSum: l.end.previousSum}
 	for _, part := range body {
-		h.length += int64(len(part))
+		h.bodyLength += int64(len(part))
 	}
-	if err := l.Reserve(h.length); err != nil {
+	if err := l.Reserve(h.bodyLength); err != nil {
 		return 0, err
 	}
 	err := l.writeBody(body)
@@ -90,7 +90,7 @@ func (l *Log) Reserve(length int64) error {
 	if length > MaxBodyBytes {
 		return fmt.Errorf("segment: a record of %d bytes is larger than %d", length, MaxBodyBytes)
 	}
-	size := header{length: length}.size()
+	size := header{bodyLength: length}.size()
 	tail := l.segments[len(l.segments)-1]
 	if l.spare == nil && l.end.offset+size > tail.size/2 {
 		l.prepareSpare()
@@ -115,7 +115,7 @@ func (l *Log) writeBody(body [][]byte) error {
 // writeHeader makes a record durable. The header must be written last, so that a crash of the process does not leave a
 // partial record.
 func (l *Log) writeHeader(h *header, body [][]byte) error {
-	if _, err := l.file.WriteAt(h.encode(l.identity, body), l.end.offset); err != nil {
+	if _, err := l.file.WriteAt(h.encode(l.identitySum, body), l.end.offset); err != nil {
 		return err
 	}
 	return SyncData(l.file)
@@ -164,20 +164,20 @@ func (l *Log) Drop(first uint64) error {
 	first = min(first, l.Last())
 	l.mu.Lock()
 	n := 0
-	for n+1 < len(l.segments) && l.segments[n+1].first <= first {
+	for n+1 < len(l.segments) && l.segments[n+1].firstRecord <= first {
 		n++
 	}
 	dropped := l.segments[:n]
 	l.segments = slices.Clone(l.segments[n:])
 	l.mu.Unlock()
-	return l.discard(dropped)
+	return l.discardSegments(dropped)
 }
 
 // First returns the number of the oldest record that can be read, or 1 if there is none.
 func (l *Log) First() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.segments[0].first
+	return l.segments[0].firstRecord
 }
 
 // Last returns the number of the newest record, or 0 if there is none.
@@ -187,8 +187,8 @@ func (l *Log) Last() uint64 {
 	return l.end.number - 1
 }
 
-// Tag returns the tag of the newest record, or 0 if there is none. It must not be called concurrently with Append.
-func (l *Log) Tag() uint64 { return l.lastTag }
+// LastTag returns the tag of the newest record, or 0 if there is none. It must not be called concurrently with Append.
+func (l *Log) LastTag() uint64 { return l.lastTag }
 
 // Bytes returns the size of the segments in use.
 func (l *Log) Bytes() int64 {

@@ -56,7 +56,7 @@ func closeLog(t testing.TB, l *segment.Log) {
 	require.NoError(t, l.Close())
 }
 
-func appendTo(t testing.TB, l *segment.Log, last uint64) {
+func appendUpTo(t testing.TB, l *segment.Log, last uint64) {
 	t.Helper()
 	for l.Last() < last {
 		b := body(l.Last() + 1)
@@ -86,7 +86,7 @@ func checkRecords(l *segment.Log, from, last uint64) error {
 	return err
 }
 
-func mustCheck(t testing.TB, l *segment.Log, from, last uint64) {
+func mustCheckRecords(t testing.TB, l *segment.Log, from, last uint64) {
 	t.Helper()
 	require.NoError(t, checkRecords(l, from, last))
 }
@@ -94,23 +94,23 @@ func mustCheck(t testing.TB, l *segment.Log, from, last uint64) {
 func TestAppendDropAndReopen(t *testing.T) {
 	o := options(t)
 	l := create(t, o)
-	mustCheck(t, l, 1, 0)
+	mustCheckRecords(t, l, 1, 0)
 	first := uint64(1)
 	for last := uint64(0); last < 1000; last += 50 {
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 		if last > 100 {
 			first = last - 100
 			require.NoError(t, l.Drop(first))
 		}
-		if l.First() > first || l.Last() != last || last > 0 && l.Tag() != last-1 {
-			t.Fatalf("first %d, last %d, tag %d", l.First(), l.Last(), l.Tag())
+		if l.First() > first || l.Last() != last || last > 0 && l.LastTag() != last-1 {
+			t.Fatalf("first %d, last %d, tag %d", l.First(), l.Last(), l.LastTag())
 		}
-		mustCheck(t, l, first, last)
+		mustCheckRecords(t, l, first, last)
 		closeLog(t, l)
-		if l = open(t, o, first, last); l.First() > first || l.Last() != last || last > 0 && l.Tag() != last-1 {
-			t.Fatalf("first %d, last %d, tag %d after opening", l.First(), l.Last(), l.Tag())
+		if l = open(t, o, first, last); l.First() > first || l.Last() != last || last > 0 && l.LastTag() != last-1 {
+			t.Fatalf("first %d, last %d, tag %d after opening", l.First(), l.Last(), l.LastTag())
 		}
-		mustCheck(t, l, first, last)
+		mustCheckRecords(t, l, first, last)
 	}
 	files, err := filepath.Glob(filepath.Join(o.Dir, "*"))
 	if err != nil || len(files) > 20 {
@@ -133,7 +133,7 @@ func TestReadAtLocation(t *testing.T) {
 	l := create(t, o)
 	locations := map[uint64]segment.Location{}
 	for last := uint64(1); last <= 200; last++ {
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 		locations[last] = l.LastLocation()
 	}
 	wantBodies := func(first uint64) {
@@ -178,22 +178,22 @@ func TestRemoveLast(t *testing.T) {
 	o := options(t)
 	l := create(t, o)
 	for last := uint64(1); last <= 100; last++ {
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 		closeLog(t, l)
 		l = open(t, o, 1, last)
 		require.NoError(t, l.RemoveLast())
-		if l.Last() != last-1 || last > 1 && l.Tag() != last-2 {
-			t.Fatalf("last %d, tag %d after removing %d", l.Last(), l.Tag(), last)
+		if l.Last() != last-1 || last > 1 && l.LastTag() != last-2 {
+			t.Fatalf("last %d, tag %d after removing %d", l.Last(), l.LastTag(), last)
 		}
-		mustCheck(t, l, 1, last-1)
+		mustCheckRecords(t, l, 1, last-1)
 		if last%2 == 0 { // the removed one must also be gone after opening
 			closeLog(t, l)
 			l = open(t, o, 1, last-1)
-			mustCheck(t, l, 1, last-1)
+			mustCheckRecords(t, l, 1, last-1)
 		}
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 	}
-	mustCheck(t, l, 1, 100)
+	mustCheckRecords(t, l, 1, 100)
 	closeLog(t, l)
 }
 
@@ -234,7 +234,7 @@ func TestSegmentsBehindTheEnd(t *testing.T) {
 func TestScrub(t *testing.T) {
 	l := create(t, options(t))
 	defer closeLog(t, l)
-	appendTo(t, l, 300)
+	appendUpTo(t, l, 300)
 	var at segment.Position
 	for calls := 1; ; calls++ {
 		next, done, err := l.Scrub(at, 10<<10, func(segment.Location, []byte) error { return nil })
@@ -270,7 +270,7 @@ func TestConcurrentReads(t *testing.T) {
 		})
 	}
 	for last := uint64(1); last <= 300; last++ {
-		appendTo(t, l, last)
+		appendUpTo(t, l, last)
 		require.NoError(t, l.Drop(last-min(last, 5)))
 	}
 	done.Store(true)

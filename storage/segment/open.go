@@ -15,7 +15,7 @@ func newLog(o Options) *Log {
 	if o.SegmentBytes <= 0 {
 		o.SegmentBytes = 16 << 20
 	}
-	return &Log{options: o, identity: checksum64(0, o.Identity)}
+	return &Log{options: o, identitySum: checksum64(0, o.Identity)}
 }
 
 // Create creates an empty log, and the directory if it does not exist. Both are durable when it returns. It can be
@@ -66,13 +66,13 @@ func (l *Log) load(first, durable uint64) error {
 		return err
 	}
 	begin := tail
-	for ; begin > 0 && segments[begin].first > max(first, 1); begin-- {
+	for ; begin > 0 && segments[begin].firstRecord > max(first, 1); begin-- {
 		this, before := segments[begin], segments[begin-1]
-		if before.sequence+1 != this.sequence || before.first == 0 || before.first >= this.first {
+		if before.sequence+1 != this.sequence || before.firstRecord == 0 || before.firstRecord >= this.firstRecord {
 			return fmt.Errorf("%w: the segment before %s is missing or does not fit", ErrDamaged, l.path(this.sequence))
 		}
 	}
-	if oldest := segments[begin].first; first != 0 && oldest > first {
+	if oldest := segments[begin].firstRecord; first != 0 && oldest > first {
 		return fmt.Errorf("%w: it begins with record %d, but record %d was durable", ErrDamaged, oldest, first)
 	} else if oldest > 1 {
 		durable = max(durable, oldest) // Drop keeps the last record
@@ -91,7 +91,7 @@ func (l *Log) load(first, durable uint64) error {
 		return l.load(first, durable)
 	}
 	l.segments, l.unused = slices.Clone(segments[begin:tail+1]), nil
-	if err := l.discard(segments[:begin]); err != nil {
+	if err := l.discardSegments(segments[:begin]); err != nil {
 		return err
 	}
 	for _, s := range segments[tail+1:] { // the log reuses their names
@@ -131,16 +131,16 @@ func (l *Log) listSegments() (segments []segment, tail int, err error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		blank = blank && r.raw == [headerBytes]byte{}
-		segments = append(segments, segment{sequence, r.number, r.size})
-		if r.number > segments[tail].first {
+		blank = blank && r.rawHeader == [headerBytes]byte{}
+		segments = append(segments, segment{sequence, r.number, r.fileSize})
+		if r.number > segments[tail].firstRecord {
 			tail = len(segments) - 1
 		}
 	}
-	if len(segments) == 0 || segments[tail].first == 0 && !blank {
+	if len(segments) == 0 || segments[tail].firstRecord == 0 && !blank {
 		return nil, 0, fmt.Errorf("%w: %s contains no records of this log", ErrDamaged, l.options.Dir)
 	}
-	segments[tail].first = max(segments[tail].first, 1) // the log may be empty
+	segments[tail].firstRecord = max(segments[tail].firstRecord, 1) // the log may be empty
 	return segments, tail, nil
 }
 
@@ -148,7 +148,7 @@ func (l *Log) listSegments() (segments []segment, tail int, err error) {
 // record was still being written. If there is a record after it, even in another segment, the log is damaged.
 func (l *Log) findEnd(segments []segment) (torn bool, err error) {
 	l.lastTag = 0
-	begin := Position{number: segments[0].first, sequence: segments[0].sequence}
+	begin := Position{number: segments[0].firstRecord, sequence: segments[0].sequence}
 	l.end, _, err = l.readSegment(begin, math.MaxUint64, math.MaxInt64, func(r *reader) error {
 		l.lastOffset, l.lastTag = r.start, r.tag
 		return nil

@@ -58,10 +58,10 @@ func (p Position) SameSegment(other Position) bool { return p.sequence == other.
 func (l *Log) read(at Position, bytes int64, visit func(*reader) error) (Position, bool, error) {
 	s, end, last := l.locate(at.number)
 	if s.sequence != at.sequence {
-		if s.first != at.number {
+		if s.firstRecord != at.number {
 			at.previousSum = 0
 		}
-		at.number, at.sequence, at.offset = s.first, s.sequence, 0
+		at.number, at.sequence, at.offset = s.firstRecord, s.sequence, 0
 	}
 	next, intact, err := l.readSegment(at, end, bytes, visit)
 	if intact || err != nil {
@@ -80,8 +80,8 @@ func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 	defer l.mu.Unlock()
 	i := len(l.segments) - 1
 	end = l.end.number
-	for ; i > 0 && l.segments[i].first > number; i-- {
-		end = l.segments[i].first
+	for ; i > 0 && l.segments[i].firstRecord > number; i-- {
+		end = l.segments[i].firstRecord
 	}
 	return l.segments[i], end, l.end.number - 1
 }

@@ -32,7 +32,7 @@ func checksum64(from uint64, parts ...[]byte) uint64 {
 }
 
 type header struct {
-	length      int64
+	bodyLength  int64
 	number      uint64 // never 0
 	tag         uint64
 	previousSum uint64
@@ -41,13 +41,13 @@ type header struct {
 
 // size returns the number of bytes that the record uses, including the gap before the next one.
 func (h header) size() int64 {
-	return (headerBytes + h.length + alignment - 1) / alignment * alignment
+	return (headerBytes + h.bodyLength + alignment - 1) / alignment * alignment
 }
 
 // encode sets the sum and returns the header. identity is the sum of the log's identity.
 func (h *header) encode(identity uint64, body [][]byte) []byte {
 	b := make([]byte, headerBytes)
-	binary.LittleEndian.PutUint32(b[4:], uint32(h.length))
+	binary.LittleEndian.PutUint32(b[4:], uint32(h.bodyLength))
 	binary.LittleEndian.PutUint64(b[8:], h.number)
 	binary.LittleEndian.PutUint64(b[16:], h.tag)
 	binary.LittleEndian.PutUint64(b[24:], h.previousSum)
@@ -63,7 +63,7 @@ func decodeHeader(identity uint64, b []byte) header {
 		return header{}
 	}
 	return header{
-		length:      int64(binary.LittleEndian.Uint32(b[4:])),
+		bodyLength:  int64(binary.LittleEndian.Uint32(b[4:])),
 		number:      binary.LittleEndian.Uint64(b[8:]),
 		tag:         binary.LittleEndian.Uint64(b[16:]),
 		previousSum: binary.LittleEndian.Uint64(b[24:]),
@@ -73,14 +73,14 @@ func decodeHeader(identity uint64, b []byte) header {
 
 // reader reads the records of one segment, one after the other.
 type reader struct {
-	identity uint64
-	sequence uint64 // sequence number of the segment
-	file     *os.File
-	buffer   *bufio.Reader
-	size     int64
+	identitySum uint64
+	sequence    uint64 // sequence number of the segment
+	file        *os.File
+	buffer      *bufio.Reader
+	fileSize    int64
 
 	header        // header of the current record
-	raw           [headerBytes]byte
+	rawHeader     [headerBytes]byte
 	body          []byte
 	start, offset int64 // file offsets of the current record and the next one
 }
@@ -98,14 +98,14 @@ func (l *Log) openReader(sequence uint64, offset int64) (*reader, error) {
 		return nil, errors.Join(fmt.Errorf("segment: %w", err), file.Close())
 	}
 	return &reader{
-		identity: l.identity, sequence: sequence, file: file, buffer: bufio.NewReaderSize(file, bufferBytes),
-		size: size, offset: offset,
+		identitySum: l.identitySum, sequence: sequence, file: file, buffer: bufio.NewReaderSize(file, bufferBytes),
+		fileSize: size, offset: offset,
 	}, nil
 }
 
 func (r *reader) readHeader() error {
-	err := r.read(r.raw[:])
-	r.header = decodeHeader(r.identity, r.raw[:])
+	err := r.read(r.rawHeader[:])
+	r.header = decodeHeader(r.identitySum, r.rawHeader[:])
 	r.start, r.offset = r.offset, r.offset+r.header.size()
 	return err
 }
@@ -121,14 +121,14 @@ func (r *reader) next(p Position) (intact bool, err error) {
 	if err := r.readHeader(); err != nil {
 		return false, err
 	}
-	if !r.isNextRecord(p) || r.length > r.size-r.start-headerBytes {
+	if !r.isNextRecord(p) || r.bodyLength > r.fileSize-r.start-headerBytes {
 		return false, nil // we do not allocate more than the file has
 	}
 	size := int(r.offset - r.start - headerBytes) // includes the padding after the body
 	r.body = slices.Grow(r.body[:0], size)[:size]
 	err = r.read(r.body)
-	r.body = r.body[:r.length]
-	return checksum64(checksum64(r.identity, r.raw[4:32]), r.body) == r.sum, err
+	r.body = r.body[:r.bodyLength]
+	return checksum64(checksum64(r.identitySum, r.rawHeader[4:32]), r.body) == r.sum, err
 }
 
 // read fills b. Zeros are used after the end of the file.
@@ -145,7 +145,7 @@ func (r *reader) read(b []byte) error {
 // this number, or 0 if there is none. Each position that may be the beginning of a record is tried.
 func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 	b := make([]byte, bufferBytes)
-	for ; from < r.size; from += bufferBytes - headerBytes {
+	for ; from < r.fileSize; from += bufferBytes - headerBytes {
 		n, err := r.file.ReadAt(b, from)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, fmt.Errorf("segment: %w", err)
@@ -154,7 +154,7 @@ func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 			if binary.LittleEndian.Uint64(b[at+8:])-above-1 >= 1<<32 {
 				continue // not above, or too far: this saves us most of the checksums
 			}
-			if h := decodeHeader(r.identity, b[at:]); h.number != 0 {
+			if h := decodeHeader(r.identitySum, b[at:]); h.number != 0 {
 				return h.number, nil
 			}
 		}

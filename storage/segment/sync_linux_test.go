@@ -14,7 +14,7 @@ import (
 func TestOpenSyncs(t *testing.T) {
 	o := options(t)
 	l := create(t, o)
-	appendTo(t, l, 5)
+	appendUpTo(t, l, 5)
 	closeLog(t, l)
 	captureImage(t, o.Dir).restore(t, o.Dir) // does not sync
 	file, err := os.Open(filepath.Join(o.Dir, "0000000000000001.log"))

@@ -13,7 +13,7 @@ func testConcurrent(t *testing.T, f Factory) {
 		readers.Go(func() {
 			for last := uint64(0); ; {
 				now := s.LastGroup()
-				if now < last || s.Usage().GroupLast < now {
+				if now < last || s.Usage().LastGroup < now {
 					t.Errorf("the log shrank: %d, %d, %+v", last, now, s.Usage())
 				}
 				last = now

@@ -10,12 +10,12 @@ import (
 
 func saveAndDrop(t *testing.T, s storage.Store, drop int, group string, writes ...storage.Write) {
 	t.Helper()
-	last, first := s.LastGroup(), s.Usage().GroupFirst
+	last, first := s.LastGroup(), s.Usage().FirstGroup
 	if err := s.Save(storage.Batch{Group: []byte(group), Writes: writes, DropGroups: drop}); err != nil {
 		t.Fatalf("save and drop %d: %v", drop, err)
 	}
-	if u := s.Usage(); u.GroupFirst != first+uint64(drop) || s.LastGroup() != last+1 || u.GroupLast != last+1 {
-		t.Fatalf("groups %d to %d are kept, want %d to %d", u.GroupFirst, s.LastGroup(), first+uint64(drop), last+1)
+	if u := s.Usage(); u.FirstGroup != first+uint64(drop) || s.LastGroup() != last+1 || u.LastGroup != last+1 {
+		t.Fatalf("groups %d to %d are kept, want %d to %d", u.FirstGroup, s.LastGroup(), first+uint64(drop), last+1)
 	}
 }
 
@@ -42,8 +42,8 @@ func testDrop(t *testing.T, f Factory) {
 	wantValue(t, s, "k", "5")
 }
 
-// testDropSurvives drops groups, and closes or crashes the store repeatedly.
-func testDropSurvives(t *testing.T, f Factory, restart func(*testing.T, storage.Store) storage.Store) {
+// testDropSurvivesRestart drops groups, and closes or crashes the store repeatedly.
+func testDropSurvivesRestart(t *testing.T, f Factory, restart func(*testing.T, storage.Store) storage.Store) {
 	if restart == nil {
 		restart = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
 	}

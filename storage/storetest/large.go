@@ -67,8 +67,8 @@ func testLargeAdopt(t *testing.T, f Factory) {
 	m.check(t, s)
 }
 
-// testManyGroups drops more groups at once than one transaction can delete.
-func testManyGroups(t *testing.T, f Factory) {
+// testDropManyGroups drops more groups at once than one transaction can delete.
+func testDropManyGroups(t *testing.T, f Factory) {
 	s := open(t, f)
 	n := f.BatchBytesMax/storage.WriteBytesOverhead + 10
 	for i := range n {

@@ -14,12 +14,12 @@ import (
 
 // versionsModel is the expected content of a store.
 type versionsModel struct {
-	states    []map[string]string // the state at each group
-	staged    map[string]string   // nil if nothing is staged
-	pins      []uint64
-	snapshots []openSnapshot
-	held      uint64
-	adopted   uint64
+	states       []map[string]string // the state at each group
+	staged       map[string]string   // nil if nothing is staged
+	pins         []uint64
+	snapshots    []openSnapshot
+	heldGroup    uint64
+	adoptedGroup uint64
 }
 
 // openSnapshot is a state that the test reads.
@@ -28,13 +28,13 @@ type openSnapshot struct {
 	group uint64
 }
 
-func (m *versionsModel) last() uint64 { return uint64(len(m.states) - 1) }
+func (m *versionsModel) lastGroup() uint64 { return uint64(len(m.states) - 1) }
 
 func (m *versionsModel) save(b storage.Batch) {
-	state := maps.Clone(m.states[m.last()])
+	state := maps.Clone(m.states[m.lastGroup()])
 	if b.Adopt {
-		state, m.staged, m.held = m.staged, nil, 0
-		m.adopted = m.last() + 1
+		state, m.staged, m.heldGroup = m.staged, nil, 0
+		m.adoptedGroup = m.lastGroup() + 1
 	}
 	for _, w := range b.Writes {
 		if w.Delete {
@@ -46,21 +46,21 @@ func (m *versionsModel) save(b storage.Batch) {
 	m.states = append(m.states, state)
 	switch b.Hold {
 	case storage.HoldThis:
-		m.held = m.last()
+		m.heldGroup = m.lastGroup()
 	case storage.HoldNone:
-		m.held = 0
+		m.heldGroup = 0
 	}
 }
 
-// readable returns the groups with an available state.
-func (m *versionsModel) readable() []uint64 {
-	groups := []uint64{m.last()}
+// readableGroups returns the groups with an available state.
+func (m *versionsModel) readableGroups() []uint64 {
+	groups := []uint64{m.lastGroup()}
 	pinned := slices.Clone(m.pins)
 	for _, p := range m.snapshots {
 		pinned = append(pinned, p.group)
 	}
-	for _, group := range append(pinned, m.held) {
-		if group >= m.adopted && (group > 0 || slices.Contains(pinned, 0)) {
+	for _, group := range append(pinned, m.heldGroup) {
+		if group >= m.adoptedGroup && (group > 0 || slices.Contains(pinned, 0)) {
 			groups = append(groups, group)
 		}
 	}
@@ -72,19 +72,19 @@ func (m *versionsModel) readable() []uint64 {
 func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	t.Helper()
 	const wrong = "violation of durability: "
-	if s.Held() != m.held {
-		t.Fatalf(wrong+"group %d is held, want %d", s.Held(), m.held)
+	if s.Held() != m.heldGroup {
+		t.Fatalf(wrong+"group %d is held, want %d", s.Held(), m.heldGroup)
 	}
 	fresh := memstore.New(memstore.Options{})
-	for key, value := range m.states[m.last()] {
+	for key, value := range m.states[m.lastGroup()] {
 		save(t, fresh, "", set(key, value))
 	}
 	if s.Checksum() != fresh.Checksum() {
 		t.Fatalf(wrong+"the checksum is %x, want %x", s.Checksum(), fresh.Checksum())
 	}
-	for _, at := range m.readable() {
+	for _, at := range m.readableGroups() {
 		wantStrings(t, fmt.Sprint(wrong, "as of ", at), readChanges(t, s, 0, at), sortedPairs(m.states[at])...)
-		for _, since := range m.readable() {
+		for _, since := range m.readableGroups() {
 			if since == 0 || since > at {
 				continue
 			}
@@ -110,7 +110,7 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	} else {
 		wantStrings(t, wrong+"staged", readStaged(t, s), sortedPairs(m.staged)...)
 	}
-	wantStrings(t, wrong+"state", readState(t, s, "", ""), sortedPairs(m.states[m.last()])...)
+	wantStrings(t, wrong+"state", readState(t, s, "", ""), sortedPairs(m.states[m.lastGroup()])...)
 }
 
 // checkSnapshot compares an earlier state with the model.
@@ -129,7 +129,7 @@ func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 		}
 		err = failed
 	}
-	if p.group < m.adopted {
+	if p.group < m.adoptedGroup {
 		if !errors.Is(err, storage.ErrGone) {
 			t.Fatalf("as of %d, before another state was adopted: %v, want ErrGone", p.group, err)
 		}
@@ -157,7 +157,7 @@ func (m *versionsModel) openOrCloseSnapshot(t *testing.T, s storage.Store, r *ra
 		m.snapshots = slices.Delete(m.snapshots, i, i+1)
 		return
 	}
-	readable := m.readable()
+	readable := m.readableGroups()
 	group := readable[r.IntN(len(readable))]
 	p, err := s.At(group)
 	if err != nil {
@@ -239,8 +239,8 @@ func randomWrites(r *rand.Rand, n, deletions int) (writes []storage.Write) {
 	return writes
 }
 
-// testRandom compares the store with a sorted map, using random batches, crashes and restarts.
-func testRandom(t *testing.T, f Factory) {
+// testRandomBatches compares the store with a sorted map, using random batches, crashes and restarts.
+func testRandomBatches(t *testing.T, f Factory) {
 	r := rand.New(rand.NewPCG(20, 26))
 	s := open(t, f)
 	model := map[string]string{}

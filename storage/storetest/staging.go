@@ -79,7 +79,7 @@ func testStage(t *testing.T, f Factory) {
 	}
 }
 
-func testStageSurvives(t *testing.T, f Factory) {
+func testStageSurvivesRestart(t *testing.T, f Factory) {
 	s := open(t, f)
 	var want []string
 	for i := range 6 {
@@ -155,7 +155,7 @@ func testDropStaged(t *testing.T, f Factory) {
 	wantStrings(t, "state", readState(t, s, "", ""), "kept=")
 }
 
-func testNotStaged(t *testing.T, f Factory) {
+func testAdoptWithoutStage(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "1", set("a", "1"))
 	refused := func() {

@@ -50,8 +50,12 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"reading may be nested in reading", testNestedReads},
 		{"Usage reports the first and the last group", testUsage},
 		{"the oldest groups can be dropped", testDrop},
-		{"what was dropped stays dropped after a crash", func(t *testing.T, f Factory) { testDropSurvives(t, f, f.Crash) }},
-		{"what was dropped stays dropped after closing", func(t *testing.T, f Factory) { testDropSurvives(t, f, nil) }},
+		{"what was dropped stays dropped after a crash", func(t *testing.T, f Factory) {
+			testDropSurvivesRestart(t, f, f.Crash)
+		}},
+		{"what was dropped stays dropped after closing", func(t *testing.T, f Factory) {
+			testDropSurvivesRestart(t, f, nil)
+		}},
 		{"large groups can be dropped", testDropLarge},
 		{"a pinned state stays readable", testPin},
 		{"an earlier state is read as it was", testSnapshot},
@@ -61,18 +65,18 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"a discarded state returns ErrGone", testDiscardedStateIsGone},
 		{"changes are read while others are saved", testChangesConcurrently},
 		{"what is staged is hidden until it is adopted", testStage},
-		{"what is staged survives a crash", testStageSurvives},
+		{"what is staged survives a crash", testStageSurvivesRestart},
 		{"what is staged may be more than a transaction", testStageLarge},
 		{"what is dropped is not adopted", testDropStaged},
-		{"only what is staged can be adopted", testNotStaged},
+		{"only what is staged can be adopted", testAdoptWithoutStage},
 		{"random versions and staged states agree with a model", testRandomVersions},
 		{"a batch may be more than a transaction", testLargeBatch},
 		{"a batch that adopts may be more than a transaction", testLargeAdopt},
-		{"more groups than a transaction takes can be dropped", testManyGroups},
+		{"more groups than a transaction takes can be dropped", testDropManyGroups},
 		{"there is a limit to a batch", testBatchAboveSaveLimit},
 		{"a scrub comes to an end, and finds nothing wrong, while others are saved", testScrub},
 		{"LastGroup and Usage are for any goroutine", testConcurrent},
-		{"random batches and restarts agree with a model", testRandom},
+		{"random batches and restarts agree with a model", testRandomBatches},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) { test.run(t, newFactory(t)) })
@@ -117,7 +121,7 @@ func del(key string) storage.Write { return storage.Write{Key: []byte(key), Dele
 func readGroups(t *testing.T, s storage.Store) []string {
 	t.Helper()
 	var got []string
-	first := s.Usage().GroupFirst
+	first := s.Usage().FirstGroup
 	err := s.Groups(func(number uint64, group []byte) error {
 		if want := first + uint64(len(got)); number != want {
 			t.Fatalf("group %d was visited instead of %d", number, want)
@@ -457,8 +461,8 @@ func testUsage(t *testing.T, f Factory) {
 	save(t, s, "1", set("a", "1"))
 	save(t, s, "2")
 	u := s.Usage()
-	if u.GroupFirst != 1 || u.GroupLast != 2 {
-		t.Errorf("groups %d to %d, want 1 to 2", u.GroupFirst, u.GroupLast)
+	if u.FirstGroup != 1 || u.LastGroup != 2 {
+		t.Errorf("groups %d to %d, want 1 to 2", u.FirstGroup, u.LastGroup)
 	}
 	if u.DiskBytes == 0 || u.FreeBytes == 0 {
 		t.Errorf("%d bytes used, %d free: both should be positive", u.DiskBytes, u.FreeBytes)

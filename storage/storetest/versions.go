@@ -147,7 +147,7 @@ func testHold(t *testing.T, f Factory, restart func(*testing.T, storage.Store) s
 	want := func(group uint64, state ...string) {
 		t.Helper()
 		u := s.Usage()
-		if s.Held() != group || u.Held != group || (u.HeldBytes > 0) && u.Held == u.GroupLast {
+		if s.Held() != group || u.HeldGroup != group || (u.HeldBytes > 0) && u.HeldGroup == u.LastGroup {
 			t.Fatalf("group %d is held, want %d; %+v", s.Held(), group, u)
 		}
 		if group > 0 {

@@ -53,9 +53,9 @@ func run(t testing.TB, program string, args ...string) string {
 	return string(output)
 }
 
-// startCluster starts three replicas in this process. The client profile is in Layout.Profile.
+// startCluster starts three replicas in this process. The client profile is at Layout.ProfilePath.
 func startCluster(t testing.TB) *loopback.Cluster {
-	return startClusterWith(t, loopback.Options{Replicas: 3})
+	return startClusterWith(t, loopback.Options{ReplicaCount: 3})
 }
 
 func startClusterWith(t testing.TB, options loopback.Options) *loopback.Cluster {
@@ -117,6 +117,6 @@ func startAgent(t testing.TB, cluster *loopback.Cluster, protocol string, flags 
 	program, err := buildProgram()
 	check(t, err)
 	addr := freeAddr(t)
-	args := append([]string{"agent", "--profile", cluster.Layout.Profile, protocol, addr}, flags...)
+	args := append([]string{"agent", "--profile", cluster.Layout.ProfilePath, protocol, addr}, flags...)
 	return startProcess(t, addr, program, args...)
 }

@@ -31,7 +31,7 @@ func consulClient(t *testing.T, agent process) *api.Client {
 }
 
 func goClient(t *testing.T, cluster *loopback.Cluster) *clients.Client {
-	client, err := profile.Dial(t.Context(), cluster.Layout.Profile)
+	client, err := profile.Dial(t.Context(), cluster.Layout.ProfilePath)
 	check(t, err)
 	t.Cleanup(func() { client.Close() })
 	return client
@@ -126,7 +126,7 @@ func TestConsulKVTools(t *testing.T) {
 	program, err := buildProgram()
 	check(t, err)
 	const addr = "127.0.0.1:8500" // the suite has no setting for it
-	startProcess(t, addr, program, "agent", "--profile", startCluster(t).Layout.Profile, "--http", addr)
+	startProcess(t, addr, program, "agent", "--profile", startCluster(t).Layout.ProfilePath, "--http", addr)
 	t.Log(run(t, "go", "test", "-count=1", "github.com/kvtools/consul"))
 }
 

@@ -80,9 +80,9 @@ func TestRedisConnections(t *testing.T) {
 // replica, so that they cannot choose different ones.
 func TestRedisOverhead(t *testing.T) {
 	skipUnlessLong(t)
-	ctx, cluster := t.Context(), startClusterWith(t, loopback.Options{Replicas: 1})
+	ctx, cluster := t.Context(), startClusterWith(t, loopback.Options{ReplicaCount: 1})
 	indirect := dialRedis(t, startAgent(t, cluster, "--redis").addr, 3)
-	direct, err := profile.Dial(ctx, cluster.Layout.Profile)
+	direct, err := profile.Dial(ctx, cluster.Layout.ProfilePath)
 	check(t, err)
 	defer direct.Close()
 	value := make([]byte, 64)

@@ -27,7 +27,7 @@ func TestRedisRegions(t *testing.T) {
 	ctx := t.Context()
 	world, err := wan.Named("wan5")
 	check(t, err)
-	cluster := startClusterWith(t, loopback.Options{Replicas: 5, Profile: &world})
+	cluster := startClusterWith(t, loopback.Options{ReplicaCount: 5, Profile: &world})
 	var regions []*goredis.Client
 	for i := range 5 {
 		addr, client := serveRedis(t, cluster, clients.WithPacketConn(func() (net.PacketConn, error) {

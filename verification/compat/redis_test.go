@@ -22,7 +22,7 @@ import (
 
 // serveRedis runs an agent in this process, and returns its address and its client.
 func serveRedis(t *testing.T, cluster *loopback.Cluster, options ...clients.Option) (string, *clients.Client) {
-	users, err := agent.Connect(t.Context(), cluster.Layout.Profile, nil, options...)
+	users, err := agent.Connect(t.Context(), cluster.Layout.ProfilePath, nil, options...)
 	check(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)

@@ -36,14 +36,14 @@ func (v Verdict) String() string {
 
 // Report is a verdict with its explanation.
 type Report struct {
-	Verdict    Verdict
-	Operations int // number of operations that were checked
-	Keys       int
-	Key        string // the first key that is illegal or undecided
+	Verdict        Verdict
+	OperationCount int // number of operations that were checked
+	KeyCount       int
+	FailedKey      string // the first key that is illegal or undecided
 	// Detail explains the problem with that key and lists some of its operations.
 	Detail string
 
-	failed *segment // the segment that is illegal or undecided, if we had to search
+	failedSegment *segment // the segment that is illegal or undecided, if we had to search
 }
 
 // Check determines whether operations are linearizable. If this takes longer than limit, Undecided is returned. An
@@ -54,11 +54,11 @@ func Check(operations []Operation, limit time.Duration) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	report := Report{Verdict: Linearizable, Operations: len(operations), Keys: len(keys)}
+	report := Report{Verdict: Linearizable, OperationCount: len(operations), KeyCount: len(keys)}
 	for _, k := range keys {
 		verdict, detail, failed := k.check(deadline)
 		if verdict == Illegal || verdict == Undecided && report.Verdict == Linearizable {
-			report.Verdict, report.Key, report.Detail, report.failed = verdict, k.name(), detail, failed
+			report.Verdict, report.FailedKey, report.Detail, report.failedSegment = verdict, k.name(), detail, failed
 		}
 		if verdict == Illegal {
 			break
@@ -194,7 +194,7 @@ func (p *segment) history() []porcupine.Operation {
 			position = i + 1
 		}
 		history[i] = porcupine.Operation{
-			ClientId: o.Client, Input: step{o, position}, Call: int64(o.Call), Return: int64(o.Return),
+			ClientId: o.Client, Input: orderedOp{o, position}, Call: int64(o.Call), Return: int64(o.Return),
 		}
 	}
 	return history
@@ -203,13 +203,13 @@ func (p *segment) history() []porcupine.Operation {
 // Visualize writes an HTML page that shows the operations of the key in the report and the longest valid partial
 // orders of them. This takes at most about as long as limit. If the history is linearizable, nothing is written.
 func (r Report) Visualize(path string, limit time.Duration) error {
-	if r.failed == nil {
+	if r.failedSegment == nil {
 		return nil
 	}
-	m := r.failed.model()
-	_, info := porcupine.CheckOperationsVerbose(m, r.failed.finiteHistory(), limit)
+	m := r.failedSegment.model()
+	_, info := porcupine.CheckOperationsVerbose(m, r.failedSegment.finiteHistory(), limit)
 	if err := porcupine.VisualizePath(m, info, path); err != nil {
-		return fmt.Errorf("draw the history of %q: %w", r.Key, err)
+		return fmt.Errorf("draw the history of %q: %w", r.FailedKey, err)
 	}
 	return nil
 }

@@ -13,31 +13,31 @@ func (o *precedenceGraph) describeCycle() string {
 		if len(component) < 2 {
 			continue
 		}
-		if c := o.shortestCycle(component); shortest == nil || len(c) < len(shortest) {
+		if c := o.findShortCycle(component); shortest == nil || len(c) < len(shortest) {
 			shortest = c
 		}
 	}
 	if shortest == nil {
 		return ""
 	}
-	return o.explain(shortest)
+	return o.explainCycle(shortest)
 }
 
 // components returns the strongly connected components, using Tarjan's algorithm. We can't use recursion, because
 // long histories would overflow the stack.
 func (o *precedenceGraph) components() [][]int {
 	const unseen = 0
-	index, low := make([]int, o.nodes), make([]int, o.nodes)
-	onStack := make([]bool, o.nodes)
+	index, low := make([]int, o.nodeCount), make([]int, o.nodeCount)
+	onStack := make([]bool, o.nodeCount)
 	var stack []int
 	var all [][]int
-	type step struct{ node, edge int }
+	type orderedOp struct{ node, edge int }
 	count := 0
-	for root := range o.nodes {
+	for root := range o.nodeCount {
 		if index[root] != unseen {
 			continue
 		}
-		path := []step{{root, 0}}
+		path := []orderedOp{{root, 0}}
 		for len(path) > 0 {
 			at := &path[len(path)-1]
 			if at.edge == 0 && index[at.node] == unseen {
@@ -49,7 +49,7 @@ func (o *precedenceGraph) components() [][]int {
 				to := o.edges[at.node][at.edge].to
 				at.edge++
 				if index[to] == unseen {
-					path = append(path, step{to, 0})
+					path = append(path, orderedOp{to, 0})
 				} else if onStack[to] {
 					low[at.node] = min(low[at.node], index[to])
 				}
@@ -77,11 +77,11 @@ func (o *precedenceGraph) components() [][]int {
 // cycleStartsMax limits the number of nodes of a component from which we search for a short cycle.
 const cycleStartsMax = 64
 
-// shortestCycle returns a cycle of the component with few operations, starting with an operation.
-func (o *precedenceGraph) shortestCycle(component []int) []int {
+// findShortCycle returns a cycle of the component with few operations, starting with an operation.
+func (o *precedenceGraph) findShortCycle(component []int) []int {
 	s := cycleSearch{
-		precedenceGraph: o, inComponent: make([]bool, o.nodes), predecessor: make([]int, o.nodes),
-		visitedIn: make([]int, o.nodes),
+		precedenceGraph: o, inComponent: make([]bool, o.nodeCount), predecessor: make([]int, o.nodeCount),
+		visitedIn: make([]int, o.nodeCount),
 	}
 	for _, node := range component {
 		s.inComponent[node] = true
@@ -106,13 +106,13 @@ type cycleSearch struct {
 	inComponent []bool
 	predecessor []int
 	visitedIn   []int // number of the last search that visited the node
-	generation  int
+	searchID    int
 }
 
 // cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil.
 // Only operations count as steps, instants do not.
 func (s *cycleSearch) cycleThrough(from, limit int) []int {
-	s.generation++
+	s.searchID++
 	level, next := []int{from}, []int(nil)
 	for depth := 1; len(level) > 0 && depth <= limit; depth++ {
 		for i := 0; i < len(level); i++ {
@@ -120,10 +120,10 @@ func (s *cycleSearch) cycleThrough(from, limit int) []int {
 				if e.to == from {
 					return s.path(from, level[i])
 				}
-				if s.visitedIn[e.to] == s.generation || !s.inComponent[e.to] {
+				if s.visitedIn[e.to] == s.searchID || !s.inComponent[e.to] {
 					continue
 				}
-				s.visitedIn[e.to], s.predecessor[e.to] = s.generation, level[i]
+				s.visitedIn[e.to], s.predecessor[e.to] = s.searchID, level[i]
 				if e.to < len(s.operations) {
 					next = append(next, e.to)
 				} else {
@@ -157,15 +157,15 @@ func (o *precedenceGraph) countOperations(cycle []int) int {
 	return count
 }
 
-// explain lists the operations of a cycle, one on each line, with the reason for their order.
-func (o *precedenceGraph) explain(cycle []int) string {
+// explainCycle lists the operations of a cycle, one on each line, with the reason for their order.
+func (o *precedenceGraph) explainCycle(cycle []int) string {
 	var text strings.Builder
 	text.WriteString("each of these operations must precede the next, and the last must precede the first\n")
 	for i, node := range cycle {
 		to := cycle[(i+1)%len(cycle)]
 		e := o.edgeBetween(node, to)
 		if node < len(o.operations) || e.kind != edgeRealTime {
-			fmt.Fprintf(&text, "  %s\n", o.describe(node))
+			fmt.Fprintf(&text, "  %s\n", o.describeNode(node))
 		}
 		if node >= len(o.operations) && e.kind == edgeRealTime {
 			continue // one of a chain of instants

@@ -22,17 +22,17 @@ func (o *precedenceGraph) addConditions(node int, compares []wire.Compare) {
 
 // addVersionRead records that an operation read a version without its value. Version 0 means that the key was absent.
 func (t *timeline) addVersionRead(node int, version uint64) {
-	t.reads = append(t.reads, event{node: node, version: version, absent: version == 0})
+	t.reads = append(t.reads, versionAccess{node: node, version: version, absent: version == 0})
 }
 
 // addValueRead records that an operation read a version with its value.
 func (t *timeline) addValueRead(node int, version uint64, value []byte) {
-	t.reads = append(t.reads, event{node: node, version: version, value: string(value), hasValue: true})
+	t.reads = append(t.reads, versionAccess{node: node, version: version, value: string(value), hasValue: true})
 }
 
 // addWrite records that an operation wrote a value.
 func (t *timeline) addWrite(node int, version uint64, value []byte) {
-	t.writes = append(t.writes, event{node: node, version: version, value: string(value), hasValue: true})
+	t.writes = append(t.writes, versionAccess{node: node, version: version, value: string(value), hasValue: true})
 }
 
 func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
@@ -47,18 +47,18 @@ func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 	case op.Kind == wire.OpDelete || op.Kind == wire.OpTake || op.Kind == wire.OpSwap:
 		t.addReplacement(node, op, r)
 	case op.Kind == wire.OpAppend && ok:
-		t.writes = append(t.writes, event{node: node, version: r.Version, suffix: string(op.Value)})
+		t.writes = append(t.writes, versionAccess{node: node, version: r.Version, suffix: string(op.Value)})
 	case op.Kind == wire.OpCompareAndSet && ok:
 		t.addWrite(node, r.Version, op.Value)
 		if c := op.Compares[0]; c.Target == wire.CompareVersion && c.Relation == wire.Equal {
 			t.addVersionRead(node, c.Version)
 		}
 	case op.Kind == wire.OpIncrement && ok:
-		t.writes = append(t.writes, event{
+		t.writes = append(t.writes, versionAccess{
 			node: node, version: r.Version, value: string(r.Value), hasValue: true, delta: op.Delta, isIncrement: true,
 		})
 	case op.Kind == wire.OpAdd && ok:
-		t.unknownWrites++
+		t.unknownWriteCount++
 	case op.Kind == wire.OpAdd: // not a number, so the result has no version
 	case op.Kind == wire.OpIncrement || op.Kind == wire.OpAppend || r.Status == wire.OpResultTooLarge || !r.Found:
 		t.addVersionRead(node, r.Version)
@@ -73,7 +73,7 @@ func (t *timeline) addReplacement(node int, op *wire.Op, r *wire.Result) {
 	case op.Kind == wire.OpSwap:
 		t.addWrite(node, r.Version, op.Value)
 	case r.Found:
-		t.writes = append(t.writes, event{node: node, version: r.Version, absent: true})
+		t.writes = append(t.writes, versionAccess{node: node, version: r.Version, absent: true})
 	}
 	t.maybeDeleted = t.maybeDeleted || op.Kind != wire.OpSwap
 	switch {
@@ -137,7 +137,7 @@ func (o *precedenceGraph) applySpans() {
 			switch t := o.keys[name]; {
 			case s.deletes:
 				t.maybeDeleted = true
-				t.unknownWrites++
+				t.unknownWriteCount++
 			case !seen[name]:
 				t.addVersionRead(s.node, 0)
 			}
@@ -167,12 +167,12 @@ func (o *precedenceGraph) addUnknown(node int, op *Operation) {
 		case wire.OpGet:
 		case wire.OpDelete, wire.OpTake:
 			t.maybeDeleted = true
-			t.unknownWrites++
+			t.unknownWriteCount++
 		case wire.OpPut, wire.OpCompareAndSet, wire.OpSwap:
-			t.unknownWrites++
+			t.unknownWriteCount++
 			t.unknownPuts[string(ops[i].Value)] = append(t.unknownPuts[string(ops[i].Value)], node)
 		default:
-			t.unknownWrites++
+			t.unknownWriteCount++
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (g keyGroup) model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return make(groupState, len(g)) },
 		Step: func(before, input, _ any) (bool, any) {
-			operation := input.(step)
+			operation := input.(orderedOp)
 			want, after := g.apply(before.(groupState), &operation.Op)
 			if operation.Outcome == wire.OutcomeUnknown {
 				return true, after

@@ -43,7 +43,7 @@ func TestCorrectTransactionsAreLinearizable(t *testing.T) {
 	for _, seed := range seeds(6, 30) {
 		operations := generateHistory(t, seed, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
 		report := mustCheck(t, operations)
-		if report.Verdict != Linearizable || report.Keys != 1 {
+		if report.Verdict != Linearizable || report.KeyCount != 1 {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
 	}
@@ -53,7 +53,7 @@ func TestCorrectTransactionsAreLinearizable(t *testing.T) {
 // remains valid.
 func TestPlantedViolationsOfTransactions(t *testing.T) {
 	txn := func(h []Operation, from int, succeeded bool) int {
-		return find(h, from, func(o *Operation) bool {
+		return findOperation(h, from, func(o *Operation) bool {
 			return o.Op.Kind == wire.OpTxn && len(o.Op.Compares) > 0 && o.Result.Succeeded == succeeded
 		})
 	}
@@ -73,7 +73,7 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 		},
 		"a torn read": func(h []Operation) {
 			read := func(o *Operation) bool { return len(o.Op.Compares) == 0 && o.Op.Kind == wire.OpTxn }
-			early, late := find(h, 100, read), find(h, 200, read)
+			early, late := findOperation(h, 100, read), findOperation(h, 200, read)
 			results := slices.Clone(h[late].Result.Results)
 			results[1] = h[early].Result.Results[1]
 			h[late].Result.Results = results
@@ -83,8 +83,8 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 			history := generateHistory(t, 3, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
 			damage(history)
 			report := mustCheck(t, history)
-			if report.Verdict != Illegal || report.Key != "a+b+c" || !strings.Contains(report.Detail, "transaction") {
-				t.Fatalf("%v of %q: %s", report.Verdict, report.Key, report.Detail)
+			if report.Verdict != Illegal || report.FailedKey != "a+b+c" || !strings.Contains(report.Detail, "transaction") {
+				t.Fatalf("%v of %q: %s", report.Verdict, report.FailedKey, report.Detail)
 			}
 			path := filepath.Join(t.TempDir(), "history.html")
 			require.NoError(t, report.Visualize(path, time.Minute))
@@ -128,7 +128,7 @@ func TestTransactionsConnectKeys(t *testing.T) {
 	if got := strings.Join(names, " "); got != "a+b+c+d+e:4 alone:1 f+g:1" {
 		t.Error(got)
 	}
-	if report := mustCheck(t, h); report.Verdict != Linearizable || report.Keys != 3 {
+	if report := mustCheck(t, h); report.Verdict != Linearizable || report.KeyCount != 3 {
 		t.Errorf("%+v", report)
 	}
 }

@@ -185,7 +185,7 @@ func randomRangeOp(random *rand.Rand, i int) wire.Op {
 func TestCorrectRangesAreLinearizable(t *testing.T) {
 	for _, seed := range seeds(10, 50) {
 		history := generateHistory(t, seed, 4, 100, randomRangeOp)
-		if report := mustCheck(t, history); report.Verdict != Linearizable || report.Keys != 1 {
+		if report := mustCheck(t, history); report.Verdict != Linearizable || report.KeyCount != 1 {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
 		if report, err := CheckOrder(history); err != nil || report.Verdict != Linearizable {
@@ -203,7 +203,7 @@ func TestCorrectRangesAreLinearizable(t *testing.T) {
 func TestPlantedViolationsOfRanges(t *testing.T) {
 	good := generateHistory(t, 7, 4, 100, randomRangeOp)
 	page := func(from int, pairs int) int {
-		return find(good, from, func(o *Operation) bool { return o.Op.Kind == wire.OpRange && len(o.Result.Pairs) >= pairs })
+		return findOperation(good, from, func(o *Operation) bool { return o.Op.Kind == wire.OpRange && len(o.Result.Pairs) >= pairs })
 	}
 	for name, damage := range map[string]func(h []Operation){
 		"key left out": func(h []Operation) {
@@ -221,7 +221,7 @@ func TestPlantedViolationsOfRanges(t *testing.T) {
 			r.Pairs[0].Version += 1000
 		},
 		"count of deleted": func(h []Operation) {
-			h[find(good, 40, func(o *Operation) bool { return o.Op.Kind == wire.OpDeleteRange })].Result.Count += 9
+			h[findOperation(good, 40, func(o *Operation) bool { return o.Op.Kind == wire.OpDeleteRange })].Result.Count += 9
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -237,7 +237,7 @@ func TestPlantedViolationsOfRanges(t *testing.T) {
 // TestEmptyRange reads a range without any known key.
 func TestEmptyRange(t *testing.T) {
 	o := Operation{Op: wire.Op{Kind: wire.OpRange}, Outcome: wire.OutcomeApplied, Result: wire.Result{Status: wire.OpOK}}
-	if report := mustCheck(t, []Operation{o}); report.Verdict != Linearizable || report.Keys != 0 {
+	if report := mustCheck(t, []Operation{o}); report.Verdict != Linearizable || report.KeyCount != 0 {
 		t.Errorf("%+v", report)
 	}
 }
@@ -252,7 +252,7 @@ func mustCheck(t *testing.T, operations []Operation) Report {
 func TestHotKeyIsCheckable(t *testing.T) {
 	operations := generateHistory(t, 1, 50, 20_000, randomGetOrPut)
 	report := mustCheck(t, operations)
-	if report.Verdict != Linearizable || report.Operations != len(operations) || report.Keys != 1 {
+	if report.Verdict != Linearizable || report.OperationCount != len(operations) || report.KeyCount != 1 {
 		t.Errorf("%+v", report)
 	}
 }
@@ -269,9 +269,9 @@ func TestModelAgreesWithStateMachine(t *testing.T) {
 func TestPlantedViolations(t *testing.T) {
 	good := generateHistory(t, 7, 20, 6000, randomGetOrPut)
 	// The corrupted operations must be far apart in time, so that they are not concurrent.
-	put := find(good, 2000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
-	later := find(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
-	get := find(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpGet })
+	put := findOperation(good, 2000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
+	later := findOperation(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
+	get := findOperation(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpGet })
 	for _, c := range []struct {
 		name   string
 		damage func(h []Operation)
@@ -280,7 +280,7 @@ func TestPlantedViolations(t *testing.T) {
 			h[get].Result.Version, h[get].Result.Value = h[put].Result.Version, h[put].Op.Value
 		}},
 		{"read from the future", func(h []Operation) {
-			early := find(h, 1000, func(o *Operation) bool { return o.Op.Kind == wire.OpGet })
+			early := findOperation(h, 1000, func(o *Operation) bool { return o.Op.Kind == wire.OpGet })
 			h[early].Result.Version, h[early].Result.Value = h[later].Result.Version, h[later].Op.Value
 		}},
 		{"read of nothing", func(h []Operation) { h[get].Result = wire.Result{Status: wire.OpOK} }},
@@ -299,14 +299,14 @@ func TestPlantedViolations(t *testing.T) {
 			history := slices.Clone(good)
 			c.damage(history)
 			report := mustCheck(t, history)
-			if report.Verdict != Illegal || report.Key != "hot" || report.Detail == "" {
+			if report.Verdict != Illegal || report.FailedKey != "hot" || report.Detail == "" {
 				t.Errorf("%v: %s", report.Verdict, report.Detail)
 			}
 		})
 	}
 }
 
-func find(operations []Operation, from int, want func(*Operation) bool) int {
+func findOperation(operations []Operation, from int, want func(*Operation) bool) int {
 	for i := from; ; i++ {
 		if o := &operations[i]; o.Outcome == wire.OutcomeApplied && want(o) {
 			return i
@@ -335,7 +335,7 @@ func (s *historyBuilder) get(value string, version uint64, call, end time.Durati
 	}
 }
 
-func (s *historyBuilder) unknown(value string, call time.Duration) {
+func (s *historyBuilder) unknownPut(value string, call time.Duration) {
 	s.add(wire.OpPut, value, call, call).Outcome = wire.OutcomeUnknown
 }
 
@@ -366,42 +366,42 @@ func TestShortHistories(t *testing.T) {
 			s.get("", 0, 3, 4)
 		}},
 		{"unknown write that was read", Linearizable, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.get("a", 1, 50, 51)
 		}},
 		{"unknown write that was not read", Linearizable, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.get("", 0, 50, 51)
 			s.put("b", 1, 52, 53)
 		}},
 		{"unknown write that explains a version", Linearizable, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.put("b", 2, 50, 51)
 		}},
 		{"unknown write that took effect late", Linearizable, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.put("b", 1, 50, 51)
 			s.get("a", 2, 60, 61)
 		}},
 		{"some of several unknown writes", Linearizable, func(s *historyBuilder) {
-			s.unknown("a", 40)
-			s.unknown("b", 30)
-			s.unknown("c", 0)
+			s.unknownPut("a", 40)
+			s.unknownPut("b", 30)
+			s.unknownPut("c", 0)
 			s.put("d", 2, 10, 20)
 			s.get("a", 3, 50, 51)
 			s.put("e", 5, 60, 61)
 		}},
 		{"unknown write that was read, and later not", Illegal, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.get("a", 1, 10, 11)
 			s.get("", 0, 20, 21)
 		}},
 		{"unknown write that began too late", Illegal, func(s *historyBuilder) {
 			s.put("b", 2, 10, 20)
-			s.unknown("a", 30)
+			s.unknownPut("a", 30)
 		}},
 		{"unknown write that took effect twice", Illegal, func(s *historyBuilder) {
-			s.unknown("a", 0)
+			s.unknownPut("a", 0)
 			s.put("b", 2, 10, 11)
 			s.get("a", 3, 20, 21)
 		}},
@@ -462,7 +462,7 @@ func TestVersionOrderAgreesWithSearch(t *testing.T) {
 
 func TestTimeoutIsUndecided(t *testing.T) {
 	report, err := Check(generateHistory(t, 1, 3, 10, randomGetOrPut), 0)
-	if err != nil || report.Verdict != Undecided || report.Key != "hot" {
+	if err != nil || report.Verdict != Undecided || report.FailedKey != "hot" {
 		t.Errorf("%+v, %v", report, err)
 	}
 }

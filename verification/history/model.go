@@ -29,8 +29,8 @@ func (s keyState) visibleVersion() uint64 {
 	return s.version
 }
 
-// step is an operation with its position in the order, or 0 if this is unknown.
-type step struct {
+// orderedOp is an operation with its position in the order, or 0 if this is unknown.
+type orderedOp struct {
 	*Operation
 	position int
 }
@@ -46,7 +46,7 @@ func keyModel(initial keyState) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return searchState{keyState: initial} },
 		Step: func(before, input, _ any) (bool, any) {
-			now, operation := before.(searchState), input.(step)
+			now, operation := before.(searchState), input.(orderedOp)
 			if operation.position > 0 {
 				if operation.position != now.lastPosition+1 {
 					return false, nil
@@ -67,7 +67,7 @@ func keyModel(initial keyState) porcupine.Model {
 }
 
 // describeInput formats an operation for Visualize. The result is part of the input, because the model needs it.
-func describeInput(input, _ any) string { return describe(input.(step).Operation) }
+func describeInput(input, _ any) string { return describe(input.(orderedOp).Operation) }
 
 func (s keyState) String() string {
 	switch {

@@ -33,7 +33,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 		if err := operations[i].validate(); err != nil {
 			return Report{}, fmt.Errorf("operation %d of the history, %s: %w", i, describe(&operations[i]), err)
 		}
-		o.add(&operations[i])
+		o.addOperation(&operations[i])
 	}
 	o.applySpans()
 	names := make([]string, 0, len(o.keys))
@@ -41,10 +41,10 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	report := Report{Verdict: Linearizable, Operations: len(operations), Keys: len(names)}
+	report := Report{Verdict: Linearizable, OperationCount: len(operations), KeyCount: len(names)}
 	for _, name := range names {
 		if detail := o.keys[name].addEdges(&o); detail != "" {
-			report.Verdict, report.Key, report.Detail = Illegal, name, detail
+			report.Verdict, report.FailedKey, report.Detail = Illegal, name, detail
 			return report, nil
 		}
 	}
@@ -58,7 +58,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 // precedenceGraph orders operations. An edge means that one operation must come before another.
 type precedenceGraph struct {
 	operations       []*Operation // node i is operation i; higher nodes are unknown writers and instants
-	nodes            int
+	nodeCount        int
 	spans            []span // results of operations on ranges
 	edges            [][]edge
 	keys             map[string]*timeline
@@ -84,16 +84,16 @@ const (
 
 // timeline is the history of one key.
 type timeline struct {
-	name          string
-	maybeDeleted  bool // if set, a read that finds the key absent has no known position
-	writes        []event
-	reads         []event
-	unknownPuts   map[string][]int // operations of unknown outcome, by the value that they put
-	unknownWrites int              // number of writes that may not have happened, or whose version is unknown
+	key               string
+	maybeDeleted      bool // if set, a read that finds the key absent has no known position
+	writes            []versionAccess
+	reads             []versionAccess
+	unknownPuts       map[string][]int // operations of unknown outcome, by the value that they put
+	unknownWriteCount int              // number of writes that may not have happened, or whose version is unknown
 }
 
-// event is a version that was written or read by an operation.
-type event struct {
+// versionAccess is a version that was written or read by an operation.
+type versionAccess struct {
 	node        int
 	version     uint64
 	value       string
@@ -106,8 +106,8 @@ type event struct {
 
 func (o *precedenceGraph) addNode() int {
 	o.edges = append(o.edges, nil)
-	o.nodes++
-	return o.nodes - 1
+	o.nodeCount++
+	return o.nodeCount - 1
 }
 
 func (o *precedenceGraph) addEdge(from int, e edge) {
@@ -119,14 +119,14 @@ func (o *precedenceGraph) addEdge(from int, e edge) {
 func (o *precedenceGraph) timeline(name []byte) *timeline {
 	t := o.keys[string(name)]
 	if t == nil {
-		t = &timeline{name: string(name), unknownPuts: map[string][]int{}}
-		o.keys[t.name] = t
+		t = &timeline{key: string(name), unknownPuts: map[string][]int{}}
+		o.keys[t.key] = t
 	}
 	return t
 }
 
-// add records the effects of an operation on each of its keys.
-func (o *precedenceGraph) add(op *Operation) {
+// addOperation records the effects of an operation on each of its keys.
+func (o *precedenceGraph) addOperation(op *Operation) {
 	if op.Outcome == wire.OutcomeNotApplied {
 		return
 	}
@@ -180,15 +180,15 @@ func (t *timeline) addEdges(o *precedenceGraph) string {
 		}
 		if before != nil {
 			if before.writer >= 0 {
-				o.addEdge(before.writer, edge{v.writer, edgeWriteWrite, t.name, before.number})
+				o.addEdge(before.writer, edge{v.writer, edgeWriteWrite, t.key, before.number})
 			}
 			for _, reader := range before.readers {
-				o.addEdge(reader, edge{v.writer, edgeReadWrite, t.name, before.number})
+				o.addEdge(reader, edge{v.writer, edgeReadWrite, t.key, before.number})
 			}
 		}
 		for _, reader := range v.readers {
 			if v.writer >= 0 {
-				o.addEdge(v.writer, edge{reader, edgeWriteRead, t.name, v.number})
+				o.addEdge(v.writer, edge{reader, edgeWriteRead, t.key, v.number})
 			}
 		}
 		before = v
@@ -210,7 +210,7 @@ func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 	for _, e := range t.writes {
 		v := at(e.version)
 		if v.writer >= 0 {
-			return nil, fmt.Sprintf("lost update: both wrote version %d of %q\n%s", e.version, t.name,
+			return nil, fmt.Sprintf("lost update: both wrote version %d of %q\n%s", e.version, t.key,
 				o.formatNodes(v.writer, e.node))
 		}
 		v.writer, v.value, v.hasValue, v.absent = e.node, e.value, e.hasValue, e.absent
@@ -223,18 +223,18 @@ func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 		v.readers = append(v.readers, e.node)
 		switch {
 		case v.absent:
-			return nil, fmt.Sprintf("version %d of %q is a delete, and is read\n%s", e.version, t.name,
+			return nil, fmt.Sprintf("version %d of %q is a delete, and is read\n%s", e.version, t.key,
 				o.formatNodes(v.writer, e.node))
 		case !e.hasValue:
 		case !v.hasValue:
 			v.value, v.hasValue = e.value, true
 			if writers := t.unknownPuts[e.value]; v.writer < 0 && len(writers) == 1 {
 				v.writer = writers[0]
-				t.unknownWrites--
+				t.unknownWriteCount--
 				delete(t.unknownPuts, e.value) // there is only one such write, so it has only one version
 			}
 		case v.value != e.value:
-			return nil, fmt.Sprintf("version %d of %q was %.24q and is read as %.24q\n%s", e.version, t.name,
+			return nil, fmt.Sprintf("version %d of %q was %.24q and is read as %.24q\n%s", e.version, t.key,
 				v.value, e.value, o.formatNodes(max(v.writer, v.readers[0]), e.node))
 		}
 	}
@@ -253,7 +253,7 @@ func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph
 		}
 		if e.suffix != "" && before != nil && (before.hasValue || before.absent) && versions[e.version].hasValue {
 			if got := versions[e.version].value; got != before.value+e.suffix {
-				return fmt.Sprintf("version %d of %q is %.24q, but after appending %.24q it is %.48q\n%s", e.version-1, t.name,
+				return fmt.Sprintf("version %d of %q is %.24q, but after appending %.24q it is %.48q\n%s", e.version-1, t.key,
 					before.value, e.suffix, got, o.formatNodes(e.node))
 			}
 		}
@@ -265,12 +265,12 @@ func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph
 			number, err := strconv.ParseInt(before.value, 10, 64)
 			if err != nil {
 				return fmt.Sprintf("version %d of %q is %.24q, which is not a number, but an increment succeeded\n%s",
-					e.version-1, t.name, before.value, o.formatNodes(e.node))
+					e.version-1, t.key, before.value, o.formatNodes(e.node))
 			}
 			base = number
 		}
 		if want := strconv.FormatInt(base+e.delta, 10); want != e.value {
-			return fmt.Sprintf("version %d of %q is %d, but after adding %d it is %s\n%s", e.version-1, t.name, base, e.delta,
+			return fmt.Sprintf("version %d of %q is %d, but after adding %d it is %s\n%s", e.version-1, t.key, base, e.delta,
 				e.value, o.formatNodes(e.node))
 		}
 	}
@@ -298,9 +298,9 @@ func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceG
 	if o.allowVersionGaps {
 		return all, ""
 	}
-	if missing := highest.number - min(highest.number, written); missing > uint64(t.unknownWrites) {
-		return nil, fmt.Sprintf("%q reached version %d, with %d known and at most %d other writes\n%s", t.name,
-			highest.number, written, t.unknownWrites, o.formatNodes(append([]int{highest.writer}, highest.readers...)...))
+	if missing := highest.number - min(highest.number, written); missing > uint64(t.unknownWriteCount) {
+		return nil, fmt.Sprintf("%q reached version %d, with %d known and at most %d other writes\n%s", t.key,
+			highest.number, written, t.unknownWriteCount, o.formatNodes(append([]int{highest.writer}, highest.readers...)...))
 	}
 	return all, ""
 }
@@ -341,13 +341,13 @@ func (o *precedenceGraph) formatNodes(nodes ...int) string {
 	text := ""
 	for _, node := range nodes {
 		if node >= 0 && node < len(o.operations) {
-			text += "  " + o.describe(node) + "\n"
+			text += "  " + o.describeNode(node) + "\n"
 		}
 	}
 	return text
 }
 
-func (o *precedenceGraph) describe(node int) string {
+func (o *precedenceGraph) describeNode(node int) string {
 	if node >= len(o.operations) {
 		return "an operation whose outcome is unknown"
 	}

@@ -328,7 +328,7 @@ func TestCheckOrderHandlesHighConcurrency(t *testing.T) {
 	history := generateHistory(t, 1, 500, 20_000, randomMultiKeyOp)
 	report, err := CheckOrder(history)
 	require.NoError(t, err)
-	if report.Verdict != Linearizable || report.Operations != len(history) {
+	if report.Verdict != Linearizable || report.OperationCount != len(history) {
 		t.Errorf("%+v", report)
 	}
 	stale := slices.IndexFunc(history[18_000:], func(o Operation) bool {

@@ -43,13 +43,13 @@ func CheckAPI(resolve Resolver) (findings []string, err error) {
 func unstableIn(object types.Object) string {
 	a := apiWalker{seen: map[types.Type]bool{}}
 	a.visitDeclaration(object)
-	return a.found
+	return a.unstableType
 }
 
 // apiWalker looks for an unstable type in the visible part of an exported declaration.
 type apiWalker struct {
-	seen  map[types.Type]bool
-	found string
+	seen         map[types.Type]bool
+	unstableType string
 }
 
 func (a *apiWalker) visitDeclaration(object types.Object) {
@@ -79,8 +79,8 @@ func (a *apiWalker) visit(t types.Type) {
 	case *types.Alias:
 		a.visit(types.Unalias(t))
 	case *types.Named:
-		if p := t.Obj().Pkg(); p != nil && unstable(p.Path()) {
-			a.found = p.Name() + "." + t.Obj().Name()
+		if p := t.Obj().Pkg(); p != nil && isUnstable(p.Path()) {
+			a.unstableType = p.Name() + "." + t.Obj().Name()
 		}
 		for argument := range t.TypeArgs().Types() {
 			a.visit(argument)
@@ -112,8 +112,8 @@ func (a *apiWalker) visit(t types.Type) {
 	}
 }
 
-// unstable reports whether a package may change at any time.
-func unstable(path string) bool {
+// isUnstable reports whether a package may change at any time.
+func isUnstable(path string) bool {
 	dir, ours := strings.CutPrefix(path, Module+"/")
 	return ours && (strings.Contains(dir, "internal/") || strings.HasPrefix(dir, "storage/") || slices.Contains(
 		[]string{"deps", "execution/graph", "execution/state", "replica", "storage", "transport"}, dir))

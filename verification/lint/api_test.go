@@ -17,7 +17,7 @@ func TestAPI(t *testing.T) {
 	for i, one := range apiPackages {
 		packages[i] = "./" + one.folder
 	}
-	resolve, err := Exports(root(t), packages...)
+	resolve, err := NewResolver(root(t), packages...)
 	require.NoError(t, err)
 	findings, err := CheckAPI(resolve)
 	require.NoError(t, err)
@@ -26,8 +26,9 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// TestPlantedAPI checks that an unstable type is found wherever it is visible in a declaration, and nowhere else.
-func TestPlantedAPI(t *testing.T) {
+// TestUnstableTypesAreFound checks that an unstable type is found wherever it is visible in a declaration, and nowhere
+// else.
+func TestUnstableTypesAreFound(t *testing.T) {
 	wire := types.NewPackage(Module+"/internal/wire", "wire")
 	op := types.NewTypeName(token.NoPos, wire, "Op", nil)
 	types.NewNamed(op, types.NewStruct(nil, nil), nil)
@@ -64,6 +65,6 @@ type Own wire.Op
 	}
 }
 
-type singleImporter struct{ p *types.Package }
+type singleImporter struct{ pkg *types.Package }
 
-func (o singleImporter) Import(string) (*types.Package, error) { return o.p, nil }
+func (o singleImporter) Import(string) (*types.Package, error) { return o.pkg, nil }

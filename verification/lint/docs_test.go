@@ -23,7 +23,7 @@ var (
 // TestDocsNameExistingCode checks the Go files, identifiers and campaigns in the documents that describe the code.
 // Decision records and the changelog describe the past.
 func TestDocsNameExistingCode(t *testing.T) {
-	sources, err := Read(root(t))
+	sources, err := ReadSources(root(t))
 	require.NoError(t, err)
 	texts, known := map[string]string{}, map[string]bool{}
 	for _, source := range sources {

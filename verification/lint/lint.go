@@ -36,9 +36,9 @@ type Source struct {
 	Text string
 }
 
-// Read returns all text files of the module at root. It skips nested modules, testdata, and hidden directories except
-// .ci.
-func Read(root string) ([]Source, error) {
+// ReadSources returns all text files of the module at root. It skips nested modules, testdata, and hidden directories
+// except .ci.
+func ReadSources(root string) ([]Source, error) {
 	var sources []Source
 	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -80,9 +80,9 @@ func isText(base string) bool {
 }
 
 // Check applies all rules to the sources and returns the findings, ordered by file and line. It uses resolve to find
-// the types of imported packages; see Exports.
+// the types of imported packages; see NewResolver.
 func Check(sources []Source, resolve Resolver) []Finding {
-	c := &checker{fset: token.NewFileSet(), rules: definedRules(sources)}
+	c := &checker{fset: token.NewFileSet(), ruleIDs: definedRules(sources)}
 	for _, source := range sources {
 		c.checkText(source)
 		if path.Ext(source.Name) == ".go" {
@@ -97,42 +97,42 @@ func Check(sources []Source, resolve Resolver) []Finding {
 }
 
 type checker struct {
-	fset     *token.FileSet
-	rules    map[string]bool // IDs of the rules that docs/protocol.md defines
-	pure     []goFile
-	findings []Finding
+	fset      *token.FileSet
+	ruleIDs   map[string]bool // IDs of the rules that docs/protocol.md defines
+	pureFiles []goFile
+	findings  []Finding
 }
 
 type goFile struct {
 	Source
 	syntax *ast.File
 	dir    string
-	test   bool
+	isTest bool
 }
 
 func (c *checker) checkGoFile(source Source) {
 	syntax, err := parser.ParseFile(c.fset, source.Name, source.Text, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
-		c.add(source.Name, 1, "syntax", "%v", err)
+		c.addFinding(source.Name, 1, "syntax", "%v", err)
 		return
 	}
 	f := goFile{
 		Source: source, syntax: syntax,
-		dir: path.Dir(source.Name), test: strings.HasSuffix(source.Name, "_test.go"),
+		dir: path.Dir(source.Name), isTest: strings.HasSuffix(source.Name, "_test.go"),
 	}
 	c.checkCitations(f)
-	if slices.Contains(purePackages, f.dir) && !f.test {
-		c.pure = append(c.pure, f)
+	if slices.Contains(purePackages, f.dir) && !f.isTest {
+		c.pureFiles = append(c.pureFiles, f)
 		c.checkPurity(f)
 	}
 }
 
-func (c *checker) add(file string, line int, rule, format string, args ...any) {
+func (c *checker) addFinding(file string, line int, rule, format string, args ...any) {
 	c.findings = append(c.findings, Finding{File: file, Line: line, Rule: rule, Advice: fmt.Sprintf(format, args...)})
 }
 
-func (c *checker) addAt(f goFile, node ast.Node, rule, format string, args ...any) {
-	c.add(f.Name, c.line(node.Pos()), rule, format, args...)
+func (c *checker) addFindingAt(f goFile, node ast.Node, rule, format string, args ...any) {
+	c.addFinding(f.Name, c.line(node.Pos()), rule, format, args...)
 }
 
 func (c *checker) line(pos token.Pos) int { return c.fset.Position(pos).Line }

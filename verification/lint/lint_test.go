@@ -25,14 +25,14 @@ func resolver(t *testing.T) Resolver {
 	for i, dir := range purePackages {
 		packages[i] = "./" + dir
 	}
-	resolve, err := Exports(root(t), packages...)
+	resolve, err := NewResolver(root(t), packages...)
 	require.NoError(t, err)
 	return resolve
 }
 
 // TestModule checks this module.
 func TestModule(t *testing.T) {
-	sources, err := Read(root(t))
+	sources, err := ReadSources(root(t))
 	require.NoError(t, err)
 	for _, finding := range Check(sources, resolver(t)) {
 		t.Error(finding)
@@ -57,16 +57,16 @@ func TestPlantedFaults(t *testing.T) {
 				t.Fatalf("got %d findings, want 1: %v", len(findings), findings)
 			}
 			got := findings[0].String()
-			if !strings.HasPrefix(got, test.want) || !strings.Contains(got, test.instead) {
-				t.Errorf("got %q, want %q and %q in it", got, test.want, test.instead)
+			if !strings.HasPrefix(got, test.want) || !strings.Contains(got, test.advice) {
+				t.Errorf("got %q, want %q and %q in it", got, test.want, test.advice)
 			}
 		})
 	}
 }
 
 type lintCase struct {
-	name, want, instead string
-	sources             []Source
+	name, want, advice string
+	sources            []Source
 }
 
 // file returns a Go file with one import on line 3 and declarations from line 5 on.
@@ -129,7 +129,7 @@ var lintCases = []lintCase{
 		withFile(file("deps/x.go", "", "// See docs/protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
 }
 
-// TestReadLeavesNestedModulesOut checks that Read skips a nested module.
+// TestReadLeavesNestedModulesOut checks that ReadSources skips a nested module.
 func TestReadLeavesNestedModulesOut(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"go.mod", "a/a.go", "docs/examples/embed/go.mod", "docs/examples/embed/main.go", "a/testdata/x.go", ".ci/run", ".git/x.go"} {
@@ -137,7 +137,7 @@ func TestReadLeavesNestedModulesOut(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte("package a\n"), 0o600))
 	}
-	sources, err := Read(dir)
+	sources, err := ReadSources(dir)
 	require.NoError(t, err)
 	var names []string
 	for _, source := range sources {

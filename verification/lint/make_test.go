@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestTargetsMustTest checks that a make target fails if it skips all the tests that it selects.
-func TestTargetsMustTest(t *testing.T) {
+// TestMakeTargetFailsIfAllTestsSkip checks that a make target fails if it skips all the tests that it selects.
+func TestMakeTargetFailsIfAllTestsSkip(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)
 	for line := range strings.Lines(string(makefile)) {

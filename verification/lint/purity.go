@@ -58,8 +58,8 @@ var partlyPurePackages = []struct {
 		"only one goroutine uses this state: locks are not needed here"},
 }
 
-// printers are functions of fmt that use the standard input or output.
-var printers = []string{"Print", "Printf", "Println", "Scan", "Scanf", "Scanln"}
+// stdioFuncs are functions of fmt that use the standard input or output.
+var stdioFuncs = []string{"Print", "Printf", "Println", "Scan", "Scanf", "Scanln"}
 
 func (c *checker) checkPurity(f goFile) {
 	aliases := map[string]string{}
@@ -68,11 +68,11 @@ func (c *checker) checkPurity(f goFile) {
 		aliases[localName(spec, imported)] = imported
 		for _, ban := range impureImports {
 			if imported == ban.path || strings.HasSuffix(ban.path, "/") && strings.HasPrefix(imported, ban.path) {
-				c.addAt(f, spec, "purity", "%s imports %s: %s", f.dir, imported, ban.why)
+				c.addFindingAt(f, spec, "purity", "%s imports %s: %s", f.dir, imported, ban.why)
 			}
 		}
 		if spec.Name != nil && spec.Name.Name == "." {
-			c.addAt(f, spec, "purity", "a dot import hides which names of %s are used: import it with a name", imported)
+			c.addFindingAt(f, spec, "purity", "a dot import hides which names of %s are used: import it with a name", imported)
 		}
 	}
 	ast.Inspect(f.syntax, func(node ast.Node) bool {
@@ -80,16 +80,16 @@ func (c *checker) checkPurity(f goFile) {
 		case *ast.SelectorExpr:
 			c.checkSelector(f, n, aliases)
 		case *ast.GoStmt:
-			c.addAt(f, n, "purity", "goroutines are not allowed here: return what to do, and let the caller do it")
+			c.addFindingAt(f, n, "purity", "goroutines are not allowed here: return what to do, and let the caller do it")
 		case *ast.SelectStmt:
-			c.addAt(f, n, "purity", "select is not allowed here: inputs are arguments")
+			c.addFindingAt(f, n, "purity", "select is not allowed here: inputs are arguments")
 		case *ast.SendStmt:
-			c.addAt(f, n, "purity", "channels are not allowed here: outputs are results")
+			c.addFindingAt(f, n, "purity", "channels are not allowed here: outputs are results")
 		case *ast.ChanType:
-			c.addAt(f, n, "purity", "channels are not allowed here: inputs are arguments, outputs are results")
+			c.addFindingAt(f, n, "purity", "channels are not allowed here: inputs are arguments, outputs are results")
 		case *ast.UnaryExpr:
 			if n.Op == token.ARROW {
-				c.addAt(f, n, "purity", "channels are not allowed here: inputs are arguments")
+				c.addFindingAt(f, n, "purity", "channels are not allowed here: inputs are arguments")
 			}
 		}
 		return true
@@ -114,15 +114,15 @@ func (c *checker) checkSelector(f goFile, n *ast.SelectorExpr, aliases map[strin
 		return
 	}
 	imported := aliases[ident.Name]
-	if imported == "fmt" && slices.Contains(printers, n.Sel.Name) {
-		c.addAt(f, n, "purity", "fmt.%s uses the standard output: return the text", n.Sel.Name)
+	if imported == "fmt" && slices.Contains(stdioFuncs, n.Sel.Name) {
+		c.addFindingAt(f, n, "purity", "fmt.%s uses the standard output: return the text", n.Sel.Name)
 	}
 	for _, p := range partlyPurePackages {
 		if imported != p.path {
 			continue
 		}
 		if !slices.Contains(p.names, n.Sel.Name) || p.only != "" && p.only != f.dir {
-			c.addAt(f, n, "purity", "%s.%s: %s", ident.Name, n.Sel.Name, p.reason)
+			c.addFindingAt(f, n, "purity", "%s.%s: %s", ident.Name, n.Sel.Name, p.reason)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (c *checker) checkMapOrder(resolve Resolver) {
 	for _, dir := range purePackages {
 		var files []*ast.File
 		var sources []goFile
-		for _, f := range c.pure {
+		for _, f := range c.pureFiles {
 			if f.dir == dir {
 				files, sources = append(files, f.syntax), append(sources, f)
 			}
@@ -161,25 +161,25 @@ func (c *checker) checkRangeLoops(f goFile, info *types.Info) {
 		}
 		typ := info.Types[n.X].Type
 		if typ == nil || typ == types.Typ[types.Invalid] {
-			c.addAt(f, n, "map order", "the type of the range expression is unknown: check that the package compiles")
+			c.addFindingAt(f, n, "map order", "the type of the range expression is unknown: check that the package compiles")
 			return true
 		}
-		if !rangesMap(typ) || c.hasOrderedDirective(f, n) {
+		if !isMapType(typ) || c.hasOrderedDirective(f, n) {
 			return true
 		}
-		c.addAt(f, n, "map order", "the order of a map is random: use a sorted slice, or put %q "+
+		c.addFindingAt(f, n, "map order", "the order of a map is random: use a sorted slice, or put %q "+
 			"and the reason why the order does not matter on the previous line", strings.TrimSpace(orderedDirective))
 		return true
 	})
 	// There is the same problem with the functions of package maps.
 	for _, spec := range f.syntax.Imports {
 		if spec.Path.Value == `"maps"` {
-			c.addAt(f, spec, "map order", "iterators of package maps have a random order: use a sorted slice")
+			c.addFindingAt(f, spec, "map order", "iterators of package maps have a random order: use a sorted slice")
 		}
 	}
 }
 
-func rangesMap(typ types.Type) bool {
+func isMapType(typ types.Type) bool {
 	if parameter, ok := typ.(*types.TypeParam); ok {
 		typ = parameter.Constraint()
 	}

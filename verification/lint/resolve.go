@@ -15,9 +15,9 @@ import (
 // Resolver returns the types of an imported package.
 type Resolver = types.Importer
 
-// Exports returns a Resolver for all packages that the given packages import. It runs the go command in the module at
-// root. If the packages are in the build cache, this takes at most a second.
-func Exports(root string, packages ...string) (Resolver, error) {
+// NewResolver returns a Resolver for all packages that the given packages import. It runs the go command in the module
+// at root. If the packages are in the build cache, this takes at most a second.
+func NewResolver(root string, packages ...string) (Resolver, error) {
 	args := append([]string{"list", "-export", "-deps", "-e", "-f", "{{.ImportPath}}\t{{.Export}}"}, packages...)
 	cmd := exec.Command("go", args...)
 	cmd.Dir = root

@@ -7,9 +7,9 @@ import (
 
 // The words are split, so that this file does not violate its own rule.
 var (
-	futureWorkPattern = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`)
-	conflictPattern   = regexp.MustCompile(`^(<<<<<<<|>>>>>>>) `)
-	homePath          = regexp.MustCompile(`(^|[^\w.$}])/(ro` + `ot|home/\w+|Users/\w+|wo` + `rk)/|C:\\` + `Users`)
+	futureWorkPattern  = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`)
+	conflictPattern    = regexp.MustCompile(`^(<<<<<<<|>>>>>>>) `)
+	machinePathPattern = regexp.MustCompile(`(^|[^\w.$}])/(ro` + `ot|home/\w+|Users/\w+|wo` + `rk)/|C:\\` + `Users`)
 	// The protocol defines a rule by a bold ID at the start of a paragraph or list entry.
 	ruleDefinition = regexp.MustCompile(`(?m)^(?:[-*] )?\*\*([A-Z][0-9]+)\b`)
 	ruleCitation   = regexp.MustCompile(
@@ -23,14 +23,14 @@ const protocolFile = "docs/protocol.md"
 func (c *checker) checkText(source Source) {
 	for i, line := range strings.Split(source.Text, "\n") {
 		if conflictPattern.MatchString(line) {
-			c.add(source.Name, i+1, "conflict", "a merge conflict was committed: resolve it")
+			c.addFinding(source.Name, i+1, "conflict", "a merge conflict was committed: resolve it")
 		}
 		if word := futureWorkPattern.FindString(line); word != "" {
-			c.add(source.Name, i+1, "leftover",
+			c.addFinding(source.Name, i+1, "leftover",
 				"%s: do it now, or list it as missing in the README", word)
 		}
-		if homePath.MatchString(line) {
-			c.add(source.Name, i+1, "machine path",
+		if machinePathPattern.MatchString(line) {
+			c.addFinding(source.Name, i+1, "machine path",
 				"the path only exists on one machine: use a relative path or a setting")
 		}
 	}
@@ -53,14 +53,14 @@ func definedRules(sources []Source) map[string]bool {
 
 // checkCitations checks that cited rules exist.
 func (c *checker) checkCitations(f goFile) {
-	if c.rules == nil {
+	if c.ruleIDs == nil {
 		return
 	}
 	for _, group := range f.syntax.Comments {
 		for _, match := range ruleCitation.FindAllStringSubmatch(group.Text(), -1) {
 			for _, id := range ruleID.FindAllString(match[1], -1) {
-				if !c.rules[id] {
-					c.addAt(f, group, "citation",
+				if !c.ruleIDs[id] {
+					c.addFindingAt(f, group, "citation",
 						"rule %s is not in %s: cite an existing rule, or add it there", id, protocolFile)
 				}
 			}

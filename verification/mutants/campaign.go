@@ -14,12 +14,12 @@ import (
 
 // campaign tests some planted bugs.
 type campaign struct {
-	options  options
-	root     string
-	out      io.Writer
-	mu       sync.Mutex // protects out and results while mutants run
-	results  []result
-	controls int // detectors that found nothing in the unchanged code
+	options            options
+	root               string
+	out                io.Writer
+	mu                 sync.Mutex // protects out and results while mutants run
+	results            []result
+	passedControlCount int // detectors that found nothing in the unchanged code
 }
 
 // result is the outcome of a planted bug, by one detector.
@@ -53,7 +53,7 @@ func (c *campaign) runMutant(m mutant) (err error) {
 	if err != nil {
 		return err
 	}
-	runner, err := newTestRunner(c.root, changed, c.options.budget)
+	runner, err := newTestRunner(c.root, changed, c.options.cpuLimit)
 	if err != nil {
 		return err
 	}
@@ -74,19 +74,19 @@ func (c *campaign) runMutant(m mutant) (err error) {
 		}
 		killed = true
 		r.detector, r.violation = d, o.violation
-		c.add(r)
-		if !c.options.every {
+		c.addResult(r)
+		if !c.options.allDetectors {
 			return nil
 		}
 		r = result{mutant: m}
 	}
 	if !killed {
-		c.add(r)
+		c.addResult(r)
 	}
 	return nil
 }
 
-func (c *campaign) add(r result) {
+func (c *campaign) addResult(r result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.results = append(c.results, r)
@@ -110,18 +110,18 @@ func (c *campaign) runControls() (err error) {
 			continue
 		}
 		d := r.detector
-		if r.violation.seeds > 0 && d.runs > 0 {
-			d.runs = r.violation.seeds
+		if r.violation.seedCount > 0 && d.runCount > 0 {
+			d.runCount = r.violation.seedCount
 		}
 		before, known := longest[d.String()]
 		if !known {
 			names = append(names, d.String())
 		}
-		if !known || before.runs < d.runs {
+		if !known || before.runCount < d.runCount {
 			longest[d.String()] = d
 		}
 	}
-	runner, err := newTestRunner(c.root, nil, 10*c.options.budget)
+	runner, err := newTestRunner(c.root, nil, 10*c.options.cpuLimit)
 	if err != nil {
 		return err
 	}
@@ -138,9 +138,9 @@ func (c *campaign) runControls() (err error) {
 		case o.failure != "":
 			return fmt.Errorf("control: %s fails on the product as it is: %s", name, o.failure)
 		}
-		c.controls++
+		c.passedControlCount++
 		fmt.Fprintf(c.out, "%-32s %6.2f s  silent on %d runs of %s\n", "(control)", o.cpuTime.Seconds(),
-			longest[name].runs, name)
+			longest[name].runCount, name)
 	}
 	return nil
 }
@@ -151,11 +151,11 @@ func (c *campaign) printTable() {
 		{"mutant", "rule", "what is left out", "killed by", "checker", "after", "seconds"},
 	}
 	for _, r := range c.results {
-		row := []string{r.mutant.name, r.mutant.rule, r.mutant.fault, "none", "", "", ""}
+		row := []string{r.mutant.name, r.mutant.rule, r.mutant.description, "none", "", "", ""}
 		switch {
 		case r.violation != nil:
 			row[3], row[4], row[5] = r.detector.String(), r.violation.invariant, r.violation.searchLength()
-		case r.mutant.equivalent != "":
+		case r.mutant.equivalenceReason != "":
 			row[3] = "none (equivalent)"
 		}
 		row[6] = fmt.Sprintf("%.2f", r.cpuTime.Seconds())
@@ -191,8 +191,8 @@ func (c *campaign) summarize() error {
 		case r.violation != nil:
 			killed[r.mutant.name] = true
 			spent = append(spent, r.cpuTime)
-		case r.mutant.equivalent != "":
-			fmt.Fprintf(c.out, "\n%s cannot be noticed: %s\n", r.mutant.name, r.mutant.equivalent)
+		case r.mutant.equivalenceReason != "":
+			fmt.Fprintf(c.out, "\n%s cannot be noticed: %s\n", r.mutant.name, r.mutant.equivalenceReason)
 		default:
 			survivors = append(survivors, r.mutant.name)
 		}
@@ -200,7 +200,8 @@ func (c *campaign) summarize() error {
 	if len(spent) > 0 {
 		slices.Sort(spent)
 		fmt.Fprintf(c.out, "\n%d killed, half of them within %.2f s of processor time, all within %.1f s; "+
-			"%d controls silent\n", len(killed), spent[len(spent)/2].Seconds(), spent[len(spent)-1].Seconds(), c.controls)
+			"%d controls silent\n",
+			len(killed), spent[len(spent)/2].Seconds(), spent[len(spent)-1].Seconds(), c.passedControlCount)
 	}
 	if len(survivors) > 0 {
 		return fmt.Errorf("no detector has found: %s", strings.Join(survivors, ", "))

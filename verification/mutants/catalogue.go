@@ -11,14 +11,14 @@ import (
 
 // mutant is a planted bug.
 type mutant struct {
-	name       string
-	rule       string // the violated rule of docs/protocol.md
-	fault      string // a description in one sentence
-	source     string // an implementation or paper with this bug
-	equivalent string // the reason if no detector can find the bug
-	short      bool   // part of the selection for every change
-	detectors  []detector
-	edits      []edit
+	name              string
+	rule              string // the violated rule of docs/protocol.md
+	description       string // a description in one sentence
+	knownFrom         string // an implementation or paper with this bug
+	equivalenceReason string // the reason if no detector can find the bug
+	inShortSet        bool   // part of the selection for every change
+	detectors         []detector
+	edits             []edit
 }
 
 // edit replaces lines in a file.
@@ -80,7 +80,7 @@ func parseMutant(text string) (mutant, error) {
 		}
 		m.edits = append(m.edits, edit{file, old, replacement})
 	}
-	if m.rule == "" || m.fault == "" || m.source == "" || len(m.detectors) == 0 {
+	if m.rule == "" || m.description == "" || m.knownFrom == "" || len(m.detectors) == 0 {
 		return m, fmt.Errorf("rule, fault, source and at least one detector are required")
 	}
 	return m, nil
@@ -92,13 +92,13 @@ func (m *mutant) parseField(line string) error {
 	case "rule":
 		m.rule = value
 	case "fault":
-		m.fault = value
+		m.description = value
 	case "source":
-		m.source = value
+		m.knownFrom = value
 	case "equivalent":
-		m.equivalent = value
+		m.equivalenceReason = value
 	case "short":
-		m.short = value == "yes"
+		m.inShortSet = value == "yes"
 	case "detector":
 		d, err := parseDetector(value)
 		if err != nil {

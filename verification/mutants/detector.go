@@ -20,7 +20,7 @@ type detector struct {
 	dir, test string
 	flags     []string
 	runsFlag  string // the last flag if it has a number, which limits the search
-	runs      int
+	runCount  int
 }
 
 func parseDetector(text string) (detector, error) {
@@ -31,7 +31,7 @@ func parseDetector(text string) (detector, error) {
 	d := detector{dir: words[0], test: words[1], flags: words[2:]}
 	name, value, _ := strings.Cut(words[len(words)-1], "=")
 	if runs, err := strconv.Atoi(value); err == nil && len(d.flags) > 0 {
-		d.flags, d.runsFlag, d.runs = d.flags[:len(d.flags)-1], name, runs
+		d.flags, d.runsFlag, d.runCount = d.flags[:len(d.flags)-1], name, runs
 	}
 	return d, nil
 }
@@ -46,7 +46,7 @@ func (d detector) arguments() []string {
 	test, subtests, _ := strings.Cut(d.test, "/")
 	arguments := append([]string{"-test.run=^" + test + "$/" + subtests}, d.flags...)
 	if d.runsFlag != "" {
-		arguments = append(arguments, fmt.Sprintf("%s=%d", d.runsFlag, d.runs))
+		arguments = append(arguments, fmt.Sprintf("%s=%d", d.runsFlag, d.runCount))
 	}
 	return arguments
 }
@@ -54,7 +54,7 @@ func (d detector) arguments() []string {
 // violation is a violated invariant that a detector found.
 type violation struct {
 	invariant string
-	seeds     int    // number of seeds or states; 0 if the detector has none
+	seedCount int    // number of seeds or states; 0 if the detector has none
 	script    string // the script that has found it, if any
 	message   string // the message of the check
 }
@@ -81,7 +81,7 @@ func parseViolation(output string) *violation {
 		found = statesPattern.FindStringSubmatch(output[match[1]:])
 	}
 	if found != nil {
-		k.seeds, _ = strconv.Atoi(found[1]) // digits only
+		k.seedCount, _ = strconv.Atoi(found[1]) // digits only
 	}
 	if found := scriptPattern.FindStringSubmatch(output); found != nil {
 		k.script = found[1]
@@ -94,8 +94,8 @@ func (k *violation) searchLength() string {
 	switch {
 	case k.script != "":
 		return k.script
-	case k.seeds > 0:
-		return strconv.Itoa(k.seeds)
+	case k.seedCount > 0:
+		return strconv.Itoa(k.seedCount)
 	default:
 		return ""
 	}
@@ -103,11 +103,11 @@ func (k *violation) searchLength() string {
 
 // testRunner builds and runs the tests of one version of the code.
 type testRunner struct {
-	root    string // root directory of the module
-	tempDir string // directory for its files
-	overlay string // -overlay file for the go command; empty for the unchanged code
-	budget  time.Duration
-	built   map[string]string // test binaries by directory
+	root        string // root directory of the module
+	tempDir     string // directory for its files
+	overlayPath string // -overlay file for the go command; empty for the unchanged code
+	cpuLimit    time.Duration
+	binaries    map[string]string // test binaries by directory
 }
 
 // newTestRunner creates an overlay with the changed files.
@@ -116,7 +116,7 @@ func newTestRunner(root string, changed map[string][]byte, budget time.Duration)
 	if err != nil {
 		return nil, err
 	}
-	runner := &testRunner{root: root, tempDir: dir, budget: budget, built: map[string]string{}}
+	runner := &testRunner{root: root, tempDir: dir, cpuLimit: budget, binaries: map[string]string{}}
 	if len(changed) == 0 {
 		return runner, nil
 	}
@@ -131,28 +131,28 @@ func newTestRunner(root string, changed map[string][]byte, budget time.Duration)
 	if err != nil {
 		return nil, err
 	}
-	runner.overlay = filepath.Join(dir, "overlay.json")
-	return runner, os.WriteFile(runner.overlay, overlay, 0o600)
+	runner.overlayPath = filepath.Join(dir, "overlay.json")
+	return runner, os.WriteFile(runner.overlayPath, overlay, 0o600)
 }
 
 func (runner *testRunner) close() error { return os.RemoveAll(runner.tempDir) }
 
 // build builds the tests of a package. This is done only once.
 func (runner *testRunner) build(dir string) (string, error) {
-	if path, done := runner.built[dir]; done {
+	if path, done := runner.binaries[dir]; done {
 		return path, nil
 	}
 	path := filepath.Join(runner.tempDir, strings.ReplaceAll(dir, "/", "-")+".test")
 	arguments := []string{"test", "-c", "-vet=off", "-gcflags=./...=-dwarf=false", "-ldflags=-s -w", "-o", path}
-	if runner.overlay != "" {
-		arguments = append(arguments, "-overlay", runner.overlay)
+	if runner.overlayPath != "" {
+		arguments = append(arguments, "-overlay", runner.overlayPath)
 	}
 	command := exec.Command("go", append(arguments, "./"+dir)...)
 	command.Dir, command.Env = runner.root, append(os.Environ(), "GOGC=800") // most of a campaign is spent compiling
 	if output, err := command.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w\n%s", dir, err, output)
 	}
-	runner.built[dir] = path
+	runner.binaries[dir] = path
 	return path, nil
 }
 
@@ -175,9 +175,9 @@ func (runner *testRunner) run(d detector) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), wallClockFactor*runner.budget)
+	ctx, cancel := context.WithTimeout(context.Background(), wallClockFactor*runner.cpuLimit)
 	defer cancel()
-	seconds := strconv.Itoa(max(1, int(runner.budget.Seconds())))
+	seconds := strconv.Itoa(max(1, int(runner.cpuLimit.Seconds())))
 	arguments := append([]string{"-c", cpuLimitScript, seconds, binary, "-test.timeout=0"}, d.arguments()...)
 	command := exec.CommandContext(ctx, "sh", arguments...)
 	command.Dir = filepath.Join(runner.root, filepath.FromSlash(d.dir))
@@ -196,7 +196,7 @@ func (runner *testRunner) run(d detector) (outcome, error) {
 	if o.violation = parseViolation(output.String()); o.violation == nil {
 		o.failure = tail(output.String(), 3)
 		if ctx.Err() != nil || strings.Contains(output.String(), "SIGXCPU") {
-			o.failure = fmt.Sprintf("not done after %v", runner.budget)
+			o.failure = fmt.Sprintf("not done after %v", runner.cpuLimit)
 		}
 	}
 	return o, nil

@@ -13,20 +13,20 @@ import (
 
 // options contains the flags.
 type options struct {
-	match   *regexp.Regexp
-	short   bool
-	every   bool
-	verbose bool
-	budget  time.Duration
+	namePattern  *regexp.Regexp
+	short        bool
+	allDetectors bool
+	verbose      bool
+	cpuLimit     time.Duration
 }
 
 func main() {
 	o := options{}
 	pattern := flag.String("run", "", "only mutants whose name matches this regular expression")
 	flag.BoolVar(&o.short, "short", false, "only the few that are marked short")
-	flag.BoolVar(&o.every, "every", false, "run all detectors of a mutant, even after one has found it")
+	flag.BoolVar(&o.allDetectors, "every", false, "run all detectors of a mutant, even after one has found it")
 	flag.BoolVar(&o.verbose, "v", false, "print each violation")
-	flag.DurationVar(&o.budget, "budget", time.Minute, "the processor time that one detector may take")
+	flag.DurationVar(&o.cpuLimit, "budget", time.Minute, "the processor time that one detector may take")
 	flag.Parse()
 	if err := run(o, *pattern); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
@@ -35,7 +35,7 @@ func main() {
 }
 
 func run(o options, pattern string) (err error) {
-	if o.match, err = regexp.Compile(pattern); err != nil {
+	if o.namePattern, err = regexp.Compile(pattern); err != nil {
 		return fmt.Errorf("read -run: %w", err)
 	}
 	root, err := moduleRoot()
@@ -47,7 +47,9 @@ func run(o options, pattern string) (err error) {
 		return err
 	}
 	c := campaign{options: o, root: root, out: os.Stdout}
-	all = slices.DeleteFunc(all, func(m mutant) bool { return !o.match.MatchString(m.name) || o.short && !m.short })
+	all = slices.DeleteFunc(all, func(m mutant) bool {
+		return !o.namePattern.MatchString(m.name) || o.short && !m.inShortSet
+	})
 	if len(all) == 0 {
 		return fmt.Errorf("no mutant matches %q", pattern)
 	}

@@ -78,7 +78,7 @@ func TestCatalogue(t *testing.T) {
 
 // testNames returns the set of all tests, as "directory name".
 func testNames(t *testing.T, root string) map[string]bool {
-	sources, err := lint.Read(root)
+	sources, err := lint.ReadSources(root)
 	require.NoError(t, err)
 	names, declaration := map[string]bool{}, regexp.MustCompile(`func (Test\w+)\(`)
 	for _, source := range sources {
@@ -190,7 +190,7 @@ func TestParseViolation(t *testing.T) {
 		{"seed 5: violation of order\n", "", 0},
 	} {
 		k := parseViolation(c.output)
-		if (k == nil) != (c.checker == "") || k != nil && (k.invariant != c.checker || k.seeds != c.seeds) {
+		if (k == nil) != (c.checker == "") || k != nil && (k.invariant != c.checker || k.seedCount != c.seeds) {
 			t.Errorf("%q: %+v", c.output, k)
 		}
 	}
@@ -201,12 +201,12 @@ func TestParseViolation(t *testing.T) {
 func TestSurvivorsFailTheCampaign(t *testing.T) {
 	var out bytes.Buffer
 	c := campaign{out: &out}
-	c.add(result{mutant: mutant{name: "A", rule: "A1"}, detector: detector{dir: "sim"}, violation: &violation{invariant: "once", seeds: 7}})
-	c.add(result{mutant: mutant{name: "B", equivalent: "the same"}})
+	c.addResult(result{mutant: mutant{name: "A", rule: "A1"}, detector: detector{dir: "sim"}, violation: &violation{invariant: "once", seedCount: 7}})
+	c.addResult(result{mutant: mutant{name: "B", equivalenceReason: "the same"}})
 	if err := c.summarize(); err != nil {
 		t.Error(err)
 	}
-	c.add(result{mutant: mutant{name: "C"}})
+	c.addResult(result{mutant: mutant{name: "C"}})
 	if err := c.summarize(); err == nil || !strings.HasSuffix(err.Error(), ": C") {
 		t.Errorf("verdict %v", err)
 	}

@@ -20,16 +20,16 @@ import (
 
 // writers puts 64-byte values on many keys as fast as possible, using two replicas.
 type writers struct {
-	done atomic.Int64
-	stop context.CancelFunc
-	all  sync.WaitGroup
+	putCount atomic.Int64
+	stop     context.CancelFunc
+	running  sync.WaitGroup
 }
 
 func startWriters(ctx context.Context, t *testing.T, client *clients.Client, load int) *writers {
 	w := &writers{}
 	ctx, w.stop = context.WithCancel(ctx)
 	for i := range load {
-		w.all.Go(func() {
+		w.running.Go(func() {
 			value := make([]byte, 64)
 			for ctx.Err() == nil {
 				put := wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "k%07d", rand.IntN(100_000)), Value: value}
@@ -38,26 +38,26 @@ func startWriters(ctx context.Context, t *testing.T, client *clients.Client, loa
 					t.Error(err)
 					return
 				}
-				w.done.Add(1)
+				w.putCount.Add(1)
 			}
 		})
 	}
 	return w
 }
 
-// await waits for n more puts and returns the rate per second.
-func (w *writers) await(ctx context.Context, n int64) (perSecond float64) {
-	began, before := time.Now(), w.done.Load()
-	for w.done.Load()-before < n && cluster.Sleep(ctx) {
+// awaitPuts waits for n more puts and returns the rate per second.
+func (w *writers) awaitPuts(ctx context.Context, n int64) (perSecond float64) {
+	began, before := time.Now(), w.putCount.Load()
+	for w.putCount.Load()-before < n && cluster.Sleep(ctx) {
 	}
-	return float64(w.done.Load()-before) / time.Since(began).Seconds()
+	return float64(w.putCount.Load()-before) / time.Since(began).Seconds()
 }
 
 // TestCatchUp lets a replica miss many commands and restarts it under load. It reports how long it takes to catch up,
 // and how this affects the other replicas.
 func TestCatchUp(t *testing.T) {
 	commands := int64(10_000)
-	if *lifeFlag > 0 {
+	if *opsPerStepFlag > 0 {
 		commands = 1_000_000
 	} else {
 		longtest.Only(t, "writes 20,000 times")
@@ -69,15 +69,15 @@ func TestCatchUp(t *testing.T) {
 	require.NoError(t, err)
 	defer client.Close()
 	w := startWriters(ctx, t, client, 256)
-	w.await(ctx, commands/10)
-	healthy := w.await(ctx, commands/10)
+	w.awaitPuts(ctx, commands/10)
+	healthy := w.awaitPuts(ctx, commands/10)
 	require.NoError(t, c.Replica(3).Kill())
-	w.await(ctx, commands/10) // until the killed replica is suspected
-	began := w.done.Load()
-	absent := w.await(ctx, commands)
-	behindBy := w.done.Load() - began
+	w.awaitPuts(ctx, commands/10) // until the killed replica is suspected
+	began := w.putCount.Load()
+	absent := w.awaitPuts(ctx, commands)
+	behindBy := w.putCount.Load() - began
 
-	back, before := time.Now(), w.done.Load()
+	back, before := time.Now(), w.putCount.Load()
 	require.NoError(t, c.Replica(3).Start(ctx))
 	for {
 		all, err := c.Status(ctx)
@@ -90,12 +90,12 @@ func TestCatchUp(t *testing.T) {
 		}
 	}
 	took := time.Since(back)
-	during := float64(w.done.Load()-before) / took.Seconds()
-	after := w.await(ctx, commands/10)
+	during := float64(w.putCount.Load()-before) / took.Seconds()
+	after := w.awaitPuts(ctx, commands/10)
 	w.stop()
-	w.all.Wait()
+	w.running.Wait()
 	t.Logf("%d commands behind, and %d more in the meantime: caught up in %.1fs; puts per second: %.0f with all, %.0f without "+
-		"it, %.0f while it caught up, %.0f after", behindBy, w.done.Load()-before, took.Seconds(), healthy, absent, during,
+		"it, %.0f while it caught up, %.0f after", behindBy, w.putCount.Load()-before, took.Seconds(), healthy, absent, during,
 		after)
 	if _, err := c.AwaitConvergence(ctx); err != nil {
 		t.Error(err)

@@ -17,16 +17,16 @@ import (
 
 // codeBlock is a code block in a document.
 type codeBlock struct {
-	page string
-	line int // line of the opening fence
-	kind string
-	text []string
+	documentPath string
+	line         int // line of the opening fence
+	language     string
+	lines        []string
 }
 
-func (b *codeBlock) String() string { return fmt.Sprintf("%s:%d", b.page, b.line) }
+func (b *codeBlock) String() string { return fmt.Sprintf("%s:%d", b.documentPath, b.line) }
 
 // isConsole reports whether the block shows commands after $ with their output.
-func (b *codeBlock) isConsole() bool { return len(b.text) > 0 && strings.HasPrefix(b.text[0], "$ ") }
+func (b *codeBlock) isConsole() bool { return len(b.lines) > 0 && strings.HasPrefix(b.lines[0], "$ ") }
 
 const root = "../.."
 
@@ -54,13 +54,13 @@ func codeBlocks(t *testing.T, page string) (blocks []codeBlock) {
 		fence, isFence := strings.CutPrefix(strings.TrimSpace(line), "```")
 		switch {
 		case isFence && !inside:
-			blocks = append(blocks, codeBlock{page: filepath.Base(page), line: i + 1, kind: fence})
+			blocks = append(blocks, codeBlock{documentPath: filepath.Base(page), line: i + 1, language: fence})
 			inside = true
 		case isFence:
 			inside = false
 		case inside:
 			last := &blocks[len(blocks)-1]
-			last.text = append(last.text, line)
+			last.lines = append(last.lines, line)
 		}
 	}
 	if inside {
@@ -76,7 +76,7 @@ func TestDocumentedCommands(t *testing.T) {
 	checked := map[string]bool{}
 	for _, page := range documentPaths(t) {
 		for _, b := range codeBlocks(t, page) {
-			text := strings.ReplaceAll(strings.Join(b.text, "\n"), "\\\n", " ")
+			text := strings.ReplaceAll(strings.Join(b.lines, "\n"), "\\\n", " ")
 			for line := range strings.Lines(text) {
 				line = strings.TrimPrefix(commentPattern.ReplaceAllString(strings.TrimRight(line, "\n"), ""), "$ ")
 				if rest, ours := strings.CutPrefix(strings.TrimSpace(line), "epaxos "); ours {
@@ -253,11 +253,11 @@ func TestDocumentedGo(t *testing.T) {
 	var places []string
 	for _, page := range documentPaths(t) {
 		for _, b := range codeBlocks(t, page) {
-			if b.kind != "go" {
+			if b.language != "go" {
 				continue
 			}
 			file := filepath.Join(dir, fmt.Sprintf("%d.go", len(places)))
-			require.NoError(t, os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.text, "\n"))), 0o600))
+			require.NoError(t, os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.lines, "\n"))), 0o600))
 			packageDir, err := filepath.Abs(filepath.Join("documented", fmt.Sprint(len(places))))
 			require.NoError(t, err)
 			replace[filepath.Join(packageDir, "block.go")] = file

@@ -73,7 +73,7 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 		require.NoError(t, err)
 	}
 	c, err := cluster.New(ctx, cluster.Options{
-		Binary: binary, Dir: t.TempDir(), Replicas: len(profile.Sites), Profile: profile,
+		Binary: binary, Dir: t.TempDir(), ReplicaCount: len(profile.Sites), Profile: profile,
 	})
 	check(err)
 	defer func() { check(c.Close()) }()
@@ -84,7 +84,7 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 			client, err := c.Dial(ctx, r.ID)
 			check(err)
 			defer client.Close()
-			load.writers = append(load.writers, &homeWriter{client: client, site: r.ID, shared: shared})
+			load.writers = append(load.writers, &homeWriter{client: client, site: r.ID, usesSharedKey: shared})
 		}
 	}
 	stop := load.start(ctx)
@@ -109,26 +109,26 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 	for _, r := range c.Replicas {
 		result, err := load.writers[0].client.Get(ctx, "counter", clients.AtReplica(r.ID))
 		check(err)
-		if n, _ := result.Int(); n != load.increments.Load() {
-			t.Errorf("violation of once: replica %d has %d after %d increments", r.ID, n, load.increments.Load())
+		if n, _ := result.Int(); n != load.incrementCount.Load() {
+			t.Errorf("violation of once: replica %d has %d after %d increments", r.ID, n, load.incrementCount.Load())
 		}
 	}
 }
 
 // homeLoad has two clients at each site. One increments a shared counter, and the other one writes new keys.
 type homeLoad struct {
-	t          *testing.T
-	writers    []*homeWriter
-	increments atomic.Int64
-	home       atomic.Uint32 // the counter's home in the last result that had one
-	mu         sync.Mutex    // guards the latencies of the writers
+	t              *testing.T
+	writers        []*homeWriter
+	incrementCount atomic.Int64
+	home           atomic.Uint32 // the counter's home in the last result that had one
+	mu             sync.Mutex    // guards the latencies of the writers
 }
 
 type homeWriter struct {
-	client    *clients.Client
-	site      clients.ReplicaID
-	shared    bool
-	latencies []time.Duration // response times in the current phase
+	client        *clients.Client
+	site          clients.ReplicaID
+	usesSharedKey bool
+	latencies     []time.Duration // response times in the current phase
 }
 
 // start starts the clients. stop waits for their last results.
@@ -139,9 +139,9 @@ func (l *homeLoad) start(ctx context.Context) (stop func()) {
 		running.Go(func() {
 			for i := 0; !stopped.Load(); i++ {
 				key := fmt.Sprint(w.site, "/", i)
-				if w.shared {
+				if w.usesSharedKey {
 					key = "counter"
-					l.increments.Add(1)
+					l.incrementCount.Add(1)
 				}
 				began := time.Now()
 				result, err := w.client.Increment(ctx, key, 1)
@@ -183,7 +183,7 @@ func (l *homeLoad) tryFinishPhase(name string) bool {
 	for _, w := range l.writers {
 		slices.Sort(w.latencies)
 		at := func(percent int) int64 { return w.latencies[(len(w.latencies)*percent-1)/100].Milliseconds() }
-		cells[w.shared] = append(cells[w.shared], fmt.Sprintf("%d/%d/%d", at(50), at(99), at(100)))
+		cells[w.usesSharedKey] = append(cells[w.usesSharedKey], fmt.Sprintf("%d/%d/%d", at(50), at(99), at(100)))
 		w.latencies = nil
 	}
 	l.t.Logf("%-15s p50/p99/max ms by site: new keys %s; counter %s", name,

@@ -34,7 +34,7 @@ func TestLockEndsItsCommands(t *testing.T) {
 			}
 			require.NoError(t, holder.Process.Signal(signal))
 			got, err := c.Command(t.Context(), "lock", signal.String(), "--", "true")
-			if err != nil || got.Code != 0 {
+			if err != nil || got.ExitCode != 0 {
 				t.Fatalf("%+v, %v", got, err)
 			}
 			// The output ends when all processes of the command have exited.

@@ -16,7 +16,7 @@ func startCluster(tb testing.TB, replicas int, flags ...string) *cluster.Cluster
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
-	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: tb.TempDir(), Replicas: replicas, Flags: flags})
+	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: tb.TempDir(), ReplicaCount: replicas, Flags: flags})
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		if err := c.Close(); err != nil {
@@ -34,7 +34,7 @@ func TestExitCodes(t *testing.T) {
 	expect := func(code int, message string, args ...string) {
 		t.Helper()
 		got, err := c.Command(t.Context(), args...)
-		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, message) {
+		if err != nil || got.ExitCode != code || !strings.Contains(got.Stdout+got.Stderr, message) {
 			t.Errorf("%v: %+v, %v, want code %d and %q", args, got, err, code, message)
 		}
 	}
@@ -67,7 +67,7 @@ func TestExitCodes(t *testing.T) {
 		if err != nil || !strings.Contains(got.Stdout, "1 of 3 replicas respond") {
 			t.Fatalf("%+v, %v", got, err)
 		}
-		if got.Code == 4 && strings.Contains(got.Stdout, "no quorum") {
+		if got.ExitCode == 4 && strings.Contains(got.Stdout, "no quorum") {
 			break
 		}
 	}

@@ -34,11 +34,11 @@ func TestReadme(t *testing.T) {
 		if !b.isConsole() {
 			continue
 		}
-		for len(b.text) > 0 {
-			command := strings.TrimPrefix(b.text[0], "$ ")
-			end := 1 + slices.IndexFunc(append(b.text[1:], "$ "), func(s string) bool { return strings.HasPrefix(s, "$ ") })
-			want := b.text[1:end]
-			b.text = b.text[end:]
+		for len(b.lines) > 0 {
+			command := strings.TrimPrefix(b.lines[0], "$ ")
+			end := 1 + slices.IndexFunc(append(b.lines[1:], "$ "), func(s string) bool { return strings.HasPrefix(s, "$ ") })
+			want := b.lines[1:end]
+			b.lines = b.lines[end:]
 			commands++
 			d.expect(&b, command, want)
 		}
@@ -50,12 +50,12 @@ func TestReadme(t *testing.T) {
 
 // bashShell is a shell in its own directory, in which bin/epaxos is the production binary.
 type bashShell struct {
-	t        *testing.T
-	in       io.Writer
-	out      *bufio.Reader
-	errs     *strings.Builder
-	basePort int // corresponds to port 7400 in the README
-	replicas int // number of replicas created so far
+	t            *testing.T
+	in           io.Writer
+	out          *bufio.Reader
+	stderr       *strings.Builder
+	basePort     int // corresponds to port 7400 in the README
+	replicaCount int // number of replicas created so far
 }
 
 const endMark = "=== command ended with code "
@@ -69,8 +69,8 @@ func startBash(t *testing.T) *bashShell {
 	}
 	bash := exec.Command("bash", "--noprofile", "--norc")
 	bash.WaitDelay = time.Second // limits the wait for jobs that bash cannot stop
-	d := &bashShell{t: t, errs: &strings.Builder{}, basePort: freePorts(t, 6)}
-	bash.Dir, bash.Stderr = dir, d.errs
+	d := &bashShell{t: t, stderr: &strings.Builder{}, basePort: freePorts(t, 6)}
+	bash.Dir, bash.Stderr = dir, d.stderr
 	bash.Env = append(os.Environ(), "EPAXOS_HISTORY=")
 	in, err := bash.StdinPipe()
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func (d *bashShell) run(command string) ([]string, string) {
 	for {
 		line, err := d.out.ReadString('\n')
 		if err != nil {
-			d.t.Fatalf("%s: %v\n%s%s", command, err, strings.Join(lines, "\n"), d.errs)
+			d.t.Fatalf("%s: %v\n%s%s", command, err, strings.Join(lines, "\n"), d.stderr)
 		}
 		line = strings.TrimSuffix(line, "\n")
 		if code, ended := strings.CutPrefix(line, endMark); ended {
@@ -110,7 +110,7 @@ func (d *bashShell) run(command string) ([]string, string) {
 
 func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	d.t.Helper()
-	line := d.adapt(command)
+	line := d.adaptCommand(command)
 	// Lines after the prompt of `epaxos shell` are its input. There is no prompt here.
 	var typed []string
 	want = slices.DeleteFunc(slices.Clone(want), func(shown string) bool {
@@ -125,7 +125,7 @@ func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	}
 	got, code := d.run(line)
 	if code != "0" {
-		d.t.Errorf("%v: %s: code %s\n%s\n%s", b, command, code, strings.Join(got, "\n"), d.errs)
+		d.t.Errorf("%v: %s: code %s\n%s\n%s", b, command, code, strings.Join(got, "\n"), d.stderr)
 	}
 	if len(strings.Join(want, "")) == 0 {
 		return // the README does not show the output
@@ -137,7 +137,7 @@ func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	if !strings.Contains("\n"+strings.Join(z, "\n")+"\n", "\n"+strings.Join(a, "\n")+"\n") {
 		const report = "%v: %s\nprints\n%s\nwant\n%s\nWithout the parts that may differ, it prints\n%s\nwant\n%s\n%s"
 		d.t.Errorf(report, b, command,
-			strings.Join(got, "\n"), strings.Join(want, "\n"), strings.Join(z, "\n"), strings.Join(a, "\n"), d.errs)
+			strings.Join(got, "\n"), strings.Join(want, "\n"), strings.Join(z, "\n"), strings.Join(a, "\n"), d.stderr)
 	}
 }
 
@@ -147,8 +147,8 @@ var (
 	backgroundPattern = regexp.MustCompile(`(serve --config \S+) &`)
 )
 
-// adapt changes a command to make it fast and to avoid conflicts with other tests.
-func (d *bashShell) adapt(command string) string {
+// adaptCommand changes a command to make it fast and to avoid conflicts with other tests.
+func (d *bashShell) adaptCommand(command string) string {
 	command = commentPattern.ReplaceAllString(command, "")
 	if command == "go build -o bin/epaxos ./cmd/epaxos" || command == "go test ./..." {
 		return ":" // already done, or running now
@@ -167,12 +167,12 @@ func (d *bashShell) adapt(command string) string {
 		// The next command must not be run until the watch has started.
 		command += " until grep -q current changes; do sleep 0.05; done"
 	case strings.Contains(command, "epaxos init"):
-		d.replicas = 3
+		d.replicaCount = 3
 		command += fmt.Sprintf(" --base-port %d", d.basePort)
 	case strings.Contains(command, "member add"), strings.Contains(command, "member replace"):
 		// The command waits until the new replica has been started.
-		d.replicas++
-		config := fmt.Sprintf("cluster/n%d/config.yaml", d.replicas)
+		d.replicaCount++
+		config := fmt.Sprintf("cluster/n%d/config.yaml", d.replicaCount)
 		serve := fmt.Sprintf("until test -e %s; do sleep 0.05; done; bin/epaxos serve --config %s", config, config)
 		command = fmt.Sprintf("{ %s; } >>serve.log 2>&1 & %s", serve, command)
 	}

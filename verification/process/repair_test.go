@@ -64,14 +64,14 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	began, err := awaitGroups(ctx, c, 3, 0)
 	must(err)
 	_, err = awaitGroups(ctx, c, 3, began+20) // it has voted since the copy was made; otherwise, the copy would be complete
-	must(err, victim.Kill(), victim.CopyData("sound"), victim.Restore("old"))
+	must(err, victim.Kill(), victim.CopyData("sound"), victim.RestoreData("old"))
 	expectStartFailure := func(message string) {
 		t.Helper()
-		before, err := victim.Log()
-		must(err, victim.Launch())
+		before, err := victim.Output()
+		must(err, victim.StartMayExit())
 		code, err := victim.Wait(ctx)
 		must(err)
-		after, err := victim.Log()
+		after, err := victim.Output()
 		must(err)
 		if output := after[len(before):]; code != cluster.ExitRetired || !strings.Contains(output, message) ||
 			!strings.Contains(output, "epaxos member replace") {
@@ -95,5 +95,5 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	if unknown, refused := load.Unknown(), load.Refused(); unknown+refused > 0 {
 		t.Errorf("violation of progress: %d requests failed, and the outcome of %d is unknown", refused, unknown)
 	}
-	t.Logf("%s; %d operations on %d keys: %v", load.Describe(), report.Operations, report.Keys, report.Verdict)
+	t.Logf("%s; %d operations on %d keys: %v", load.Describe(), report.OperationCount, report.KeyCount, report.Verdict)
 }

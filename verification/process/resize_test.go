@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/verification/process/validate"
 )
 
-var lifeFlag = flag.Int("life", 0, "operations between two membership changes; 0 runs a shorter test")
+var opsPerStepFlag = flag.Int("life", 0, "operations between two membership changes; 0 runs a shorter test")
 
 // resizeRun is a cluster with membership changes under load.
 type resizeRun struct {
@@ -33,8 +33,8 @@ type resizeRun struct {
 // may fail, no acknowledged data may be lost, and clients must follow the changes.
 func TestResizeUnderLoad(t *testing.T) {
 	voters, between := 5, 200
-	if *lifeFlag > 0 {
-		voters, between = 7, *lifeFlag
+	if *opsPerStepFlag > 0 {
+		voters, between = 7, *opsPerStepFlag
 	} else {
 		longtest.Only(t, "starts seven processes under load")
 	}
@@ -82,7 +82,7 @@ func (l *resizeRun) step(ctx context.Context, what string, do func() error) {
 	if err := l.load.Await(ctx, l.operationsPerStep); err != nil {
 		l.t.Fatalf("%s: %v", what, err)
 	}
-	pause, at := l.load.LongestPause(began)
+	pause, at := l.load.LongestOperation(began)
 	l.t.Logf("%-20s took %6.2fs, %6d operations, longest pause %4d ms, after %5.2fs; so far %d unknown, "+
 		"%d not applied", what, took.Seconds(), l.load.Completed()-completed, pause.Milliseconds(), (at - began).Seconds(),
 		l.load.Unknown(), l.load.Refused())
@@ -92,7 +92,7 @@ func (l *resizeRun) step(ctx context.Context, what string, do func() error) {
 func (l *resizeRun) remove(ctx context.Context, id int) error {
 	r := l.cluster.Replicas[id-1]
 	r.AllowExit()
-	if result, err := l.cluster.Command(ctx, "member", "remove", fmt.Sprint(id)); err != nil || result.Code != 0 {
+	if result, err := l.cluster.Command(ctx, "member", "remove", fmt.Sprint(id)); err != nil || result.ExitCode != 0 {
 		return errors.Join(err, result.Err())
 	}
 	code, err := r.Wait(ctx)
@@ -131,6 +131,6 @@ func (l *resizeRun) checkFinalState(ctx context.Context, voters int) {
 	if err != nil {
 		l.t.Error(err)
 	}
-	l.t.Logf("%s; %d operations on %d keys: %v; %d keys equal on all replicas", l.load.Describe(), report.Operations,
-		report.Keys, report.Verdict, len(state))
+	l.t.Logf("%s; %d operations on %d keys: %v; %d keys equal on all replicas", l.load.Describe(), report.OperationCount,
+		report.KeyCount, report.Verdict, len(state))
 }

@@ -36,12 +36,12 @@ var (
 
 // scenario is an entry of the table.
 type scenario struct {
-	replicas int
-	failure  failure.Failure
-	traffic  traffic.Profile
-	wan      string   // a named network profile that replaces the default of the failure
-	settings settings // flags of the replicas; may be empty
-	short    bool     // also runs without -robustness
+	replicaCount int
+	failure      failure.Failure
+	traffic      traffic.Profile
+	wanProfile   string   // a named network profile that replaces the default of the failure
+	settings     settings // flags of the replicas; may be empty
+	inShortSet   bool     // also runs without -robustness
 }
 
 // settings are additional flags of serve.
@@ -61,12 +61,12 @@ var (
 		"--limits-in-flight=3", "--limits-in-flight-per-key=1", "--limits-queue=4", "--limits-peer-queue-bytes=1MiB",
 	}}
 	// With e=0, all replicas are required for the fast path, and the simpler recovery rules are used.
-	unanimous = settings{"e=0", []string{"--e=0"}}
+	unanimousFastPath = settings{"e=0", []string{"--e=0"}}
 )
 
 func (s scenario) name() string {
-	name := fmt.Sprintf("n=%d/%s/%s", s.replicas, s.failure.Name, s.traffic.Name)
-	for _, variant := range []string{s.wan, s.settings.name} {
+	name := fmt.Sprintf("n=%d/%s/%s", s.replicaCount, s.failure.Name, s.traffic.Name)
+	for _, variant := range []string{s.wanProfile, s.settings.name} {
 		if variant != "" {
 			name += "/" + variant
 		}
@@ -78,15 +78,15 @@ func (s scenario) name() string {
 // with other loads, settings and distances.
 func allScenarios() []scenario {
 	short := []scenario{
-		{replicas: 3, failure: failure.ByName("kill-all"), traffic: traffic.Mixed},
-		{replicas: 3, failure: failure.ByName("rolling-restart"), traffic: traffic.Cold},
-		{replicas: 3, failure: failure.ByName("isolate-one"), traffic: traffic.Hot},
-		{replicas: 3, failure: failure.ByName("old-copy"), traffic: traffic.Mixed},
-		{replicas: 3, failure: failure.ByName("disk-full"), traffic: traffic.Mixed},
-		{replicas: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed},
+		{replicaCount: 3, failure: failure.ByName("kill-all"), traffic: traffic.Mixed},
+		{replicaCount: 3, failure: failure.ByName("rolling-restart"), traffic: traffic.Cold},
+		{replicaCount: 3, failure: failure.ByName("isolate-one"), traffic: traffic.Hot},
+		{replicaCount: 3, failure: failure.ByName("old-copy"), traffic: traffic.Mixed},
+		{replicaCount: 3, failure: failure.ByName("disk-full"), traffic: traffic.Mixed},
+		{replicaCount: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed},
 	}
 	for i := range short {
-		short[i].short = true
+		short[i].inShortSet = true
 	}
 	all := short
 	add := func(s scenario) {
@@ -95,27 +95,27 @@ func allScenarios() []scenario {
 		}
 	}
 	for _, f := range failure.All() {
-		add(scenario{replicas: 3, failure: f, traffic: traffic.Mixed})
-		add(scenario{replicas: 5, failure: f, traffic: traffic.Hot})
+		add(scenario{replicaCount: 3, failure: f, traffic: traffic.Mixed})
+		add(scenario{replicaCount: 5, failure: f, traffic: traffic.Hot})
 	}
 	for _, p := range []traffic.Profile{traffic.Cold, traffic.Large} {
 		for _, name := range []string{"kill-minority", "kill-all", "chaos", "disk-full"} {
-			add(scenario{replicas: 3, failure: failure.ByName(name), traffic: p})
+			add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: p})
 		}
 	}
 	for _, name := range []string{"kill-while-starting", "stutter", "flapping", "chaos"} {
-		add(scenario{replicas: 3, failure: failure.ByName(name), traffic: traffic.Hot, settings: shortTimeouts})
-		add(scenario{replicas: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: shortTimeouts})
+		add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: traffic.Hot, settings: shortTimeouts})
+		add(scenario{replicaCount: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: shortTimeouts})
 	}
 	for _, name := range []string{"kill-minority", "pause-minority", "chaos"} {
-		add(scenario{replicas: 3, failure: failure.ByName(name), traffic: traffic.Mixed, settings: smallQueues})
-		add(scenario{replicas: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: unanimous})
+		add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: traffic.Mixed, settings: smallQueues})
+		add(scenario{replicaCount: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: unanimousFastPath})
 	}
-	add(scenario{replicas: 3, failure: failure.ByName("long-absence"), traffic: traffic.Large})
+	add(scenario{replicaCount: 3, failure: failure.ByName("long-absence"), traffic: traffic.Large})
 	// With long round trips, faults are more likely to happen in the middle of a command.
-	add(scenario{replicas: 3, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wan: "wan3"})
-	add(scenario{replicas: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wan: "wan5"})
-	add(scenario{replicas: 5, failure: failure.Chaos, traffic: traffic.Mixed, wan: "wan5"})
+	add(scenario{replicaCount: 3, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wanProfile: "wan3"})
+	add(scenario{replicaCount: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wanProfile: "wan5"})
+	add(scenario{replicaCount: 5, failure: failure.Chaos, traffic: traffic.Mixed, wanProfile: "wan5"})
 	return all
 }
 
@@ -145,9 +145,9 @@ func selectScenarios(all []scenario) []scenario {
 	case *robustnessFlag:
 		return all
 	case testing.Short(): // only one, for the race detector
-		return keep(func(s scenario) bool { return s.short })[:1]
+		return keep(func(s scenario) bool { return s.inShortSet })[:1]
 	default:
-		return keep(func(s scenario) bool { return s.short })
+		return keep(func(s scenario) bool { return s.inShortSet })
 	}
 }
 
@@ -157,7 +157,7 @@ func (s scenario) run(t *testing.T) {
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
-	r := &scenarioRun{scenario: s, dir: dir, faults: failure.Faults{}}
+	r := &scenarioRun{scenario: s, dir: dir, faults: failure.FaultCounts{}}
 	err = r.execute(ctx)
 	t.Log(r.summary())
 	if skipped := errors.Is(err, cluster.ErrCannotMount); skipped || err == nil {
@@ -192,8 +192,8 @@ func TestChecksDetectViolations(t *testing.T) {
 	} {
 		t.Run(c.failure.Name, func(t *testing.T) {
 			t.Parallel()
-			s := scenario{replicas: 3, failure: c.failure, traffic: traffic.Mixed}
-			r := &scenarioRun{scenario: s, dir: t.TempDir(), faults: failure.Faults{}}
+			s := scenario{replicaCount: 3, failure: c.failure, traffic: traffic.Mixed}
+			r := &scenarioRun{scenario: s, dir: t.TempDir(), faults: failure.FaultCounts{}}
 			ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 			defer cancel()
 			err := r.execute(ctx)
@@ -216,16 +216,16 @@ func TestChecksDetectViolations(t *testing.T) {
 // scenarioRun is a scenario in progress.
 type scenarioRun struct {
 	scenario
-	dir     string
-	cluster *cluster.Cluster
-	load    *traffic.Load
-	faults  failure.Faults
-	before  int // operations completed before and during the failure
-	during  int
-	history []history.Operation
-	verdict history.Report
-	state   cluster.State
-	status  []cluster.ReplicaStatus
+	dir           string
+	cluster       *cluster.Cluster
+	load          *traffic.Load
+	faults        failure.FaultCounts
+	opCountBefore int // operations completed before and during the failure
+	opCountDuring int
+	history       []history.Operation
+	verdict       history.Report
+	state         cluster.State
+	status        []cluster.ReplicaStatus
 }
 
 // execute creates the cluster, injects the failure and checks the results.
@@ -269,8 +269,8 @@ func (r *scenarioRun) execute(ctx context.Context) (err error) {
 // This is the minimum number of operations before and after the failure. Even slow machines complete many more in
 // time, but an idle cluster would fail.
 const (
-	operationsBefore = 100
-	operationsAfter  = 100
+	operationsBeforeMin = 100
+	operationsAfterMin  = 100
 )
 
 // injectFailure injects the failure. The cluster must execute operations both before and after it.
@@ -278,18 +278,18 @@ func (r *scenarioRun) injectFailure(ctx context.Context) error {
 	env := &failure.Env{
 		Cluster: r.cluster, Load: r.load, Random: rand.New(rand.NewPCG(r.seed(), 0)), Faults: r.faults,
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsBefore), env.AwaitAllServing(ctx)); err != nil {
+	if err := errors.Join(r.load.Await(ctx, operationsBeforeMin), env.AwaitAllServing(ctx)); err != nil {
 		return fmt.Errorf("before the failure: %w", err)
 	}
-	r.before = r.load.Completed()
+	r.opCountBefore = r.load.Completed()
 	if err := r.failure.Inject(ctx, env); err != nil {
 		return fmt.Errorf("%s: %w", r.failure.Name, err)
 	}
-	r.during = r.load.Completed() - r.before
+	r.opCountDuring = r.load.Completed() - r.opCountBefore
 	if err := r.faults.Check(); err != nil {
 		return err
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsAfter), env.AwaitAllServing(ctx)); err != nil {
+	if err := errors.Join(r.load.Await(ctx, operationsAfterMin), env.AwaitAllServing(ctx)); err != nil {
 		return fmt.Errorf("after the failure: %w", err)
 	}
 	return nil
@@ -313,17 +313,17 @@ func (r *scenarioRun) checkFinalState(ctx context.Context) error {
 
 func (r *scenarioRun) options() cluster.Options {
 	o := cluster.Options{
-		Binary: binary, Dir: r.dir, Replicas: r.replicas, Flags: r.settings.flags,
-		OwnDisks: r.failure.OwnDisks, Seed: r.seed(),
+		Binary: binary, Dir: r.dir, ReplicaCount: r.replicaCount, Flags: r.settings.flags,
+		OwnDisks: r.failure.NeedsOwnDisks, Seed: r.seed(),
 	}
-	if r.wan != "" {
-		profile, err := wan.Named(r.wan)
+	if r.wanProfile != "" {
+		profile, err := wan.Named(r.wanProfile)
 		if err != nil {
 			panic(err)
 		}
 		o.Profile = &profile
-	} else if r.failure.Network {
-		o.Profile = cluster.UniformProfile(r.replicas, siteRTT)
+	} else if r.failure.NeedsNetwork {
+		o.Profile = cluster.UniformProfile(r.replicaCount, siteRTT)
 	}
 	return o
 }
@@ -351,6 +351,6 @@ func (r *scenarioRun) summary() string {
 	}
 	return fmt.Sprintf("%s\n%d operations before, %d during, %d after; %s\nreplicas since their last start: %d fast, %d slow, "+
 		"%d recoveries, %d no-ops; %d operations on %d keys: %v; %d keys equal on all replicas",
-		text, r.before, r.during, r.load.Completed()-r.before-r.during, r.load.Describe(), fast, slow, recoveries, noOps,
-		r.verdict.Operations, r.verdict.Keys, r.verdict.Verdict, len(r.state))
+		text, r.opCountBefore, r.opCountDuring, r.load.Completed()-r.opCountBefore-r.opCountDuring, r.load.Describe(), fast, slow, recoveries, noOps,
+		r.verdict.OperationCount, r.verdict.KeyCount, r.verdict.Verdict, len(r.state))
 }

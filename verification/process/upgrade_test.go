@@ -34,7 +34,7 @@ func TestRollingUpgrade(t *testing.T) {
 	expect := func(code int, message string, args ...string) {
 		t.Helper()
 		got, err := c.Command(ctx, args...)
-		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, message) {
+		if err != nil || got.ExitCode != code || !strings.Contains(got.Stdout+got.Stderr, message) {
 			t.Fatalf("%v: %+v, %v, want code %d and %q", args, got, err, code, message)
 		}
 	}
@@ -60,9 +60,9 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	expect(1, "replica 3 does not respond", "member", "raise-format")
 	expect(0, fmt.Sprintf("format level %d from epoch 2 on", wire.Format+1), "member", "raise-format", "--force")
-	require.NoError(t, last.Launch())
+	require.NoError(t, last.StartMayExit())
 	for {
-		log, err := last.Log()
+		log, err := last.Output()
 		require.NoError(t, err)
 		if strings.Contains(log, fmt.Sprintf("supports format levels 1 to 1, and the cluster is at level %d", wire.Format+1)) {
 			break
@@ -87,9 +87,9 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Fatal(code, err)
 	}
 	last.SetFlags()
-	require.NoError(t, last.Launch())
+	require.NoError(t, last.StartMayExit())
 	code, err := last.Wait(ctx)
-	log, readErr := last.Log()
+	log, readErr := last.Output()
 	if err != nil || readErr != nil || code != 1 ||
 		!strings.Contains(log, fmt.Sprintf("is at format level %d, but this version supports 1 to 1", wire.Format+1)) {
 		t.Errorf("an outdated program exited with code %d, %v:\n%s", code, errors.Join(err, readErr), log)

@@ -60,10 +60,10 @@ func (b baseline) protocol(n int) *baselineProtocol {
 		faultsTolerated: n - max(q.Prepare, q.Accept),
 		newCore: func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error) {
 			seat, err := paxos.NewAdapter(paxos.Config{
-				Kind: b.kind, ID: id, Quorums: q, Rand: r, Succession: m.Voters, AllowUnsafeQuorums: b.skipQuorumCheck,
-				Limits: paxos.Limits{InFlight: s.limits.InFlight, Pack: s.limits.Pack, Queue: s.limits.Queue},
+				Kind: b.kind, ID: id, Quorums: q, Rand: r, LeaderOrder: m.Voters, AllowUnsafeQuorums: b.skipQuorumCheck,
+				Limits: paxos.Limits{InFlight: s.limits.InFlight, BatchSize: s.limits.Pack, Queue: s.limits.Queue},
 				Timing: paxos.Timing{
-					Resend: s.timing.Resend, Fetch: s.timing.Fetch, Stagger: s.timing.Stagger, Gossip: s.timing.Gossip,
+					Resend: s.timing.Resend, Fetch: s.timing.Fetch, ElectionStagger: s.timing.Stagger, Gossip: s.timing.Gossip,
 					Backoff: s.timing.Fetch, VoteTimeout: s.timing.Resend,
 				},
 			}, m)

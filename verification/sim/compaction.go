@@ -167,7 +167,7 @@ func (c *checker) checkCompacted(host int) *Violation {
 	w, usage := h.core.Watermarks(), h.disk.Store.Usage()
 	setting := c.sim.setup.compaction
 	most := uint64(setting.GroupsMin + 2*setting.SegmentGroups + 2)
-	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.HighestSlots()) || kept > most {
+	if kept := usage.LastGroup + 1 - usage.FirstGroup; !w.Truncated.Equal(h.core.HighestSlots()) || kept > most {
 		return violationf("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.replicaID(host),
 			w.Truncated, h.core.HighestSlots(), kept, most)
 	}

@@ -138,13 +138,13 @@ func (sim *simulator) crashReplica(fault *activeFault) {
 func (sim *simulator) corruptLog(fault *activeFault) {
 	h := sim.hosts[fault.HostA]
 	usage := h.disk.Store.Usage()
-	if usage.GroupLast < usage.GroupFirst || usage.GroupLast == 0 {
+	if usage.LastGroup < usage.FirstGroup || usage.LastGroup == 0 {
 		return
 	}
 	sim.crash(fault.HostA, crashOptions{downtime: fault.Duration})
 	h.corruptFault = fault
-	groups := usage.GroupLast - usage.GroupFirst + 1
-	h.disk.Store.Corrupt(usage.GroupFirst + uint64(fault.Intensity*float64(groups)))
+	groups := usage.LastGroup - usage.FirstGroup + 1
+	h.disk.Store.Corrupt(usage.FirstGroup + uint64(fault.Intensity*float64(groups)))
 }
 
 func (sim *simulator) endFault(fault *activeFault) {

@@ -90,7 +90,7 @@ func checkLinearizablePerKey(operations []history.Operation) *Violation {
 		case err != nil:
 			return violationf("integrity", "invalid history of a key: %v", err)
 		case report.Verdict == history.Illegal:
-			return violationf("linearizability", "key %q: %s", report.Key, report.Detail)
+			return violationf("linearizability", "key %q: %s", report.FailedKey, report.Detail)
 		}
 	}
 	return nil

@@ -160,7 +160,7 @@ func (s *setup) drawExecution(o *Options) {
 	switch {
 	case o.protocol != nil:
 	case o.Seed%11 < 3:
-		s.budgets, s.paddingBytes = state.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
+		s.budgets, s.paddingBytes = state.Budgets{PerCommand: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
 		if o.Seed%11 == 0 && !o.CountingWorkload {
 			s.recordedResultBytes = 1500
 		}

@@ -76,7 +76,7 @@ func (sim *simulator) schedule(d time.Duration, run func()) {
 // runUntil processes events until a time or the first violation.
 func (sim *simulator) runUntil(end time.Duration) {
 	for sim.err == nil {
-		at, run := sim.queue.Next(end)
+		at, run := sim.queue.PopDue(end)
 		if run == nil {
 			break
 		}

@@ -14,12 +14,12 @@ import (
 // can still be read. A compaction may already have deleted values that were replaced before the floor. Thus, the floor
 // never decreases, and only states above it can be held or pinned.
 type Tracker struct {
-	mu        sync.Mutex
-	last      uint64 // the newest group
-	checksum  uint64 // checksum of the newest state
-	held      uint64 // the group whose state is held durably, or 0
-	heldBytes uint64 // bytes saved since the held group
-	adopted   uint64 // the group that has replaced the whole state; earlier states are no longer available
+	mu           sync.Mutex
+	lastGroup    uint64 // the newest group
+	checksum     uint64 // checksum of the newest state
+	heldGroup    uint64 // the group whose state is held durably, or 0
+	heldBytes    uint64 // bytes saved since the held group
+	adoptedGroup uint64 // the group that has replaced the whole state; earlier states are no longer available
 	// generation is the current generation of the state keys. Goroutines that do not save also use it.
 	generation byte
 	floor      uint64
@@ -33,7 +33,7 @@ type pinCount struct {
 
 // Restore initializes the tracker after a start. States before the held one may be gone.
 func (t *Tracker) Restore(last, held uint64, generation byte) {
-	t.last, t.held, t.generation = last, held, generation
+	t.lastGroup, t.heldGroup, t.generation = last, held, generation
 	t.raiseFloor()
 }
 
@@ -44,7 +44,7 @@ func (t *Tracker) RestoreChecksum(checksum uint64) { t.checksum = checksum }
 func (t *Tracker) Held() (group uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.held
+	return t.heldGroup
 }
 
 // Floor returns the oldest group whose state can be read.
@@ -59,7 +59,7 @@ func (t *Tracker) Floor() (group uint64) {
 func (t *Tracker) WhileAvailable(since, at uint64, f func(generation byte) error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.check(since, at); err != nil {
+	if err := t.checkChangesAvailable(since, at); err != nil {
 		return err
 	}
 	return f(t.generation)
@@ -69,26 +69,26 @@ func (t *Tracker) WhileAvailable(since, at uint64, f func(generation byte) error
 func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, checksum uint64) (floor uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.last, t.generation, t.checksum = number, generation, checksum
-	t.held = batch.Hold.HeldAfter(t.held, number, batch.Adopt)
+	t.lastGroup, t.generation, t.checksum = number, generation, checksum
+	t.heldGroup = batch.Hold.HeldAfter(t.heldGroup, number, batch.Adopt)
 	t.heldBytes += uint64(batch.Bytes())
-	if t.held == 0 || t.held == number {
+	if t.heldGroup == 0 || t.heldGroup == number {
 		t.heldBytes = 0
 	}
 	if batch.Adopt {
-		t.adopted = number
+		t.adoptedGroup = number
 	}
 	return t.raiseFloor()
 }
 
 // raiseFloor raises the floor to the oldest state that is held or pinned.
 func (t *Tracker) raiseFloor() uint64 {
-	to := t.last
-	if t.held > 0 {
-		to = min(to, t.held)
+	to := t.lastGroup
+	if t.heldGroup > 0 {
+		to = min(to, t.heldGroup)
 	}
 	for _, p := range t.pins {
-		if p.group >= t.adopted {
+		if p.group >= t.adoptedGroup {
 			to = min(to, p.group)
 			break
 		}
@@ -114,18 +114,18 @@ func (t *Tracker) Pin() (group uint64) {
 func (t *Tracker) PinWithChecksum() (group, checksum uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := len(t.pins); n == 0 || t.pins[n-1].group != t.last {
-		t.pins = append(t.pins, pinCount{group: t.last})
+	if n := len(t.pins); n == 0 || t.pins[n-1].group != t.lastGroup {
+		t.pins = append(t.pins, pinCount{group: t.lastGroup})
 	}
 	t.pins[len(t.pins)-1].count++
-	return t.last, t.checksum
+	return t.lastGroup, t.checksum
 }
 
 // PinAt pins the state of an earlier group, provided that it can still be read.
 func (t *Tracker) PinAt(group uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.check(0, group); err != nil {
+	if err := t.checkChangesAvailable(0, group); err != nil {
 		return err
 	}
 	at, found := t.findPin(group)
@@ -148,7 +148,7 @@ func (t *Tracker) findPin(group uint64) (at int, found bool) {
 func (t *Tracker) CheckAvailable(group uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.check(0, group)
+	return t.checkChangesAvailable(0, group)
 }
 
 // Unpin removes one pin of a group, and returns the new floor.
@@ -165,12 +165,12 @@ func (t *Tracker) Unpin(group uint64) (floor uint64) {
 	return t.raiseFloor()
 }
 
-// check returns an error if the changes between two groups are not available. mu must be held.
-func (t *Tracker) check(since, at uint64) error {
+// checkChangesAvailable returns an error if the changes between two groups are not available. mu must be held.
+func (t *Tracker) checkChangesAvailable(since, at uint64) error {
 	switch {
-	case at > t.last:
-		return fmt.Errorf("%w: group %d does not exist yet, the newest is %d", storage.ErrGone, at, t.last)
-	case at < t.floor || at < t.adopted:
+	case at > t.lastGroup:
+		return fmt.Errorf("%w: group %d does not exist yet, the newest is %d", storage.ErrGone, at, t.lastGroup)
+	case at < t.floor || at < t.adoptedGroup:
 		return fmt.Errorf("%w: group %d is no longer available, the oldest is %d", storage.ErrGone, at, t.floor)
 	case since > at:
 		return fmt.Errorf("%w: changes since group %d as of group %d", storage.ErrGone, since, at)
@@ -185,6 +185,6 @@ func (t *Tracker) check(since, at uint64) error {
 func (t *Tracker) FillUsage(u storage.Usage) storage.Usage {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	u.Held, u.HeldBytes = t.held, t.heldBytes
+	u.HeldGroup, u.HeldBytes = t.heldGroup, t.heldBytes
 	return u
 }

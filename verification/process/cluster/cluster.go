@@ -26,9 +26,9 @@ import (
 
 // Options configures a cluster.
 type Options struct {
-	Binary   string // path of the production binary
-	Dir      string // directory for all files of the cluster; must exist
-	Replicas int
+	Binary       string // path of the production binary
+	Dir          string // directory for all files of the cluster; must exist
+	ReplicaCount int
 	// Profile is the network between replicas and to their clients, with one site for each replica. If it is nil, nothing
 	// is emulated. Seed seeds its random generators.
 	Profile *wan.Profile
@@ -54,24 +54,24 @@ type Cluster struct {
 // New creates the directories and the network of a cluster, but does not start the replicas. Close must be called at
 // the end, even after errors.
 func New(ctx context.Context, o Options) (*Cluster, error) {
-	c := &Cluster{options: o, crashes: make(chan error, o.Replicas)}
+	c := &Cluster{options: o, crashes: make(chan error, o.ReplicaCount)}
 	c.profilePath = filepath.Join(o.Dir, "cluster", "client.yaml")
 	args := []string{"init", "--dir", filepath.Join(o.Dir, "cluster")}
-	for range o.Replicas {
+	for range o.ReplicaCount {
 		addr, err := freeAddr()
 		if err != nil {
 			return nil, err
 		}
 		args = append(args, "--addr", addr)
 	}
-	if result, err := c.Command(ctx, args...); err != nil || result.Code != 0 {
+	if result, err := c.Command(ctx, args...); err != nil || result.ExitCode != 0 {
 		return nil, fmt.Errorf("create a cluster: %w", errors.Join(err, result.Err()))
 	}
 	var err error
 	if c.ClientProfile, err = profile.Load(c.profilePath); err != nil {
 		return nil, err
 	}
-	for i := range o.Replicas {
+	for i := range o.ReplicaCount {
 		r, err := c.newReplica(epaxos.ReplicaID(i + 1))
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -86,8 +86,8 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 
 func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	dir := filepath.Join(c.options.Dir, "cluster", fmt.Sprintf("n%d", id))
-	r := &Replica{ID: id, cluster: c, config: filepath.Join(dir, "config.yaml")}
-	settings, err := config.Load(config.Source{File: r.config})
+	r := &Replica{ID: id, cluster: c, configPath: filepath.Join(dir, "config.yaml")}
+	settings, err := config.Load(config.Source{File: r.configPath})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 			return nil, err
 		}
 		c.disks = append(c.disks, disk)
-		r.Disk, r.flags = disk, append(r.flags, "--storage-reserve-bytes", fmt.Sprint(diskReserve))
+		r.Disk, r.flags = disk, append(r.flags, "--storage-reserve-bytes", fmt.Sprint(diskReserveBytes))
 	}
 	return r, nil
 }
@@ -152,7 +152,7 @@ func (c *Cluster) Close() error {
 		if r.Running() {
 			errs = append(errs, r.Kill())
 		}
-		r.closeLog()
+		r.closeOutput()
 	}
 	if c.Network != nil {
 		errs = append(errs, c.Network.close())
@@ -167,7 +167,7 @@ func (c *Cluster) Close() error {
 func (c *Cluster) SaveDisks() error {
 	var errs []error
 	for i, disk := range c.disks {
-		errs = append(errs, disk.save(filepath.Join(c.options.Dir, fmt.Sprintf("disk-%d", i+1))))
+		errs = append(errs, disk.copyTo(filepath.Join(c.options.Dir, fmt.Sprintf("disk-%d", i+1))))
 	}
 	return errors.Join(errs...)
 }

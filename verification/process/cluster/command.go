@@ -21,16 +21,16 @@ const ExitRetired = 6
 
 // CommandResult is the result of a command.
 type CommandResult struct {
-	Code           int
+	ExitCode       int
 	Stdout, Stderr string
 }
 
 // Err returns an error if the exit code is not 0.
 func (r CommandResult) Err() error {
-	if r.Code == 0 {
+	if r.ExitCode == 0 {
 		return nil
 	}
-	return fmt.Errorf("exit code %d: %s%s", r.Code, r.Stdout, r.Stderr)
+	return fmt.Errorf("exit code %d: %s%s", r.ExitCode, r.Stdout, r.Stderr)
 }
 
 // Command runs the binary with the profile of the cluster's clients. It only returns an error if the binary cannot be

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-// CopyData saves a copy of the data directory, which Restore can use. The replica must not be running.
+// CopyData saves a copy of the data directory, which RestoreData can use. The replica must not be running.
 func (r *Replica) CopyData(name string) error {
 	if err := os.CopyFS(r.copyPath(name), os.DirFS(r.DataDir)); err != nil {
 		return fmt.Errorf("copy the data directory of replica %d: %w", r.ID, err)
@@ -18,8 +18,8 @@ func (r *Replica) CopyData(name string) error {
 	return nil
 }
 
-// Restore replaces the data directory with a copy.
-func (r *Replica) Restore(name string) error {
+// RestoreData replaces the data directory with a copy.
+func (r *Replica) RestoreData(name string) error {
 	err := errors.Join(r.Wipe(), os.Remove(r.DataDir), os.CopyFS(r.DataDir, os.DirFS(r.copyPath(name))))
 	if err != nil {
 		return fmt.Errorf("restore %q as the data directory of replica %d: %w", name, r.ID, err)

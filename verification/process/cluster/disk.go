@@ -15,10 +15,10 @@ type Disk struct{ dir string }
 var ErrCannotMount = errors.New("separate file systems for replicas require the permission to mount them")
 
 const (
-	diskBytes   = 512 << 20
-	diskReserve = 128 << 20 // four memtables, which is the minimum that a replica accepts
-	ballastStep = 4 << 20
-	ballastName = "ballast"
+	diskBytes        = 512 << 20
+	diskReserveBytes = 128 << 20 // four memtables, which is the minimum that a replica accepts
+	ballastStepBytes = 4 << 20
+	ballastName      = "ballast"
 )
 
 // mountDisk mounts a new file system on a data directory and copies its content.
@@ -39,19 +39,19 @@ func mountDisk(dir string) (*Disk, error) {
 
 // Fill writes a file until there is less free space than required by a replica.
 func (d *Disk) Fill() error {
-	file, err := os.OpenFile(d.ballast(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	file, err := os.OpenFile(d.ballastPath(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("fill a disk: %w", err)
 	}
 	defer file.Close() // the content does not matter
-	block := make([]byte, ballastStep)
+	block := make([]byte, ballastStepBytes)
 	rand.Read(block) // it never fails
 	for {
 		free, err := freeBytes(d.dir)
 		if err != nil {
 			return err
 		}
-		if free < diskReserve/2 {
+		if free < diskReserveBytes/2 {
 			return nil
 		}
 		if _, err := file.Write(block); err != nil {
@@ -62,17 +62,17 @@ func (d *Disk) Fill() error {
 
 // RemoveBallast deletes the file that Fill wrote.
 func (d *Disk) RemoveBallast() error {
-	if err := os.Remove(d.ballast()); err != nil {
+	if err := os.Remove(d.ballastPath()); err != nil {
 		return fmt.Errorf("empty a disk: %w", err)
 	}
 	return nil
 }
 
-// ballast returns the path of the file that fills the disk.
-func (d *Disk) ballast() string { return filepath.Join(d.dir, ballastName) }
+// ballastPath returns the path of the file that fills the disk.
+func (d *Disk) ballastPath() string { return filepath.Join(d.dir, ballastName) }
 
-func (d *Disk) save(to string) error {
-	if err := os.Remove(d.ballast()); err != nil && !errors.Is(err, os.ErrNotExist) {
+func (d *Disk) copyTo(to string) error {
+	if err := os.Remove(d.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("save a disk: %w", err)
 	}
 	if err := os.CopyFS(to, os.DirFS(d.dir)); err != nil {

@@ -38,8 +38,8 @@ type Network struct {
 	detached   atomic.Pointer[netip.AddrPort] // the replica whose datagrams the relays drop, or nil
 }
 
-// datagramMax is larger than any datagram that QUIC sends.
-const datagramMax = 2048
+// datagramBytesMax is larger than any datagram that QUIC sends.
+const datagramBytesMax = 2048
 
 // UniformProfile returns a profile of n sites with the same round trip between all of them.
 func UniformProfile(n int, rtt time.Duration) *wan.Profile {
@@ -105,7 +105,7 @@ func (n *Network) startRelay(i, j int) (addr string, err error) {
 
 // relay forwards the datagrams of one sender until from is closed.
 func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
-	buffer := make([]byte, datagramMax)
+	buffer := make([]byte, datagramBytesMax)
 	destination := net.UDPAddrFromAddrPort(receiver)
 	for {
 		size, source, err := from.ReadFrom(buffer)

@@ -24,12 +24,12 @@ type Replica struct {
 	LogFile string // output of all processes
 	Disk    *Disk  // its own file system, or nil
 
-	cluster  *Cluster
-	config   string
-	settings config.Config
-	flags    []string
-	log      *os.File
-	process  *process // the current or last process; nil before the first
+	cluster    *Cluster
+	configPath string
+	settings   config.Config
+	flags      []string
+	outputFile *os.File
+	process    *process // the current or last process; nil before the first
 }
 
 // process is one run of a replica.
@@ -53,24 +53,24 @@ func (r *Replica) Running() bool {
 	}
 }
 
-// Launch starts a process that is allowed to exit by itself, for example because its directory is corrupt. Otherwise,
-// use Start.
-func (r *Replica) Launch() error {
+// StartMayExit starts a process that is allowed to exit by itself, for example because its directory is corrupt.
+// Otherwise, use Start.
+func (r *Replica) StartMayExit() error {
 	if r.Running() {
 		return fmt.Errorf("replica %d is already running", r.ID)
 	}
-	if r.log == nil {
+	if r.outputFile == nil {
 		file, err := os.OpenFile(r.LogFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			return fmt.Errorf("open the log of a replica: %w", err)
 		}
-		r.log = file
+		r.outputFile = file
 	}
 	p := &process{listening: make(chan struct{}), exited: make(chan struct{})}
 	p.mayExit.Store(true)
-	p.cmd = exec.Command(r.cluster.options.Binary, append([]string{"serve", "--config", r.config}, r.flags...)...)
-	p.cmd.Stderr = r.log
-	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.log}
+	p.cmd = exec.Command(r.cluster.options.Binary, append([]string{"serve", "--config", r.configPath}, r.flags...)...)
+	p.cmd.Stderr = r.outputFile
+	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.outputFile}
 	if err := p.cmd.Start(); err != nil {
 		return fmt.Errorf("start replica %d: %w", r.ID, err)
 	}
@@ -81,7 +81,7 @@ func (r *Replica) Launch() error {
 
 // Start starts the replica and returns when it listens. It must not exit by itself after that.
 func (r *Replica) Start(ctx context.Context) error {
-	if err := r.Launch(); err != nil {
+	if err := r.StartMayExit(); err != nil {
 		return err
 	}
 	p := r.process
@@ -211,8 +211,8 @@ func isStopped(pid int) bool {
 	return found && len(state) > 0 && state[0] == 'T'
 }
 
-// Log returns the output of all processes so far.
-func (r *Replica) Log() (string, error) {
+// Output returns the output of all processes so far.
+func (r *Replica) Output() (string, error) {
 	text, err := os.ReadFile(r.LogFile)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
@@ -220,9 +220,9 @@ func (r *Replica) Log() (string, error) {
 	return string(text), err
 }
 
-func (r *Replica) closeLog() {
-	if r.log != nil {
-		r.log.Close() // the processes that wrote it have exited
+func (r *Replica) closeOutput() {
+	if r.outputFile != nil {
+		r.outputFile.Close() // the processes that wrote it have exited
 	}
 }
 

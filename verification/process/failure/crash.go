@@ -31,7 +31,7 @@ func (e *Env) killAndRestart(ctx context.Context, victims ...*cluster.Replica) e
 		}
 		e.Faults["kills"]++
 	}
-	err := errors.Join(e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx),
+	err := errors.Join(e.awaitSuspicion(ctx, e.otherReplicas(victims...), victims), e.awaitProgress(ctx),
 		e.awaitFailover(ctx, victims))
 	if err != nil {
 		return err

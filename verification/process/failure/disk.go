@@ -15,7 +15,7 @@ import (
 // These failures fill, lose, replace and corrupt the data of a replica. If promises have been lost, the replica must
 // report this and must not take part. Otherwise, it must continue.
 var diskFailures = []Failure{
-	{Name: "disk-full", OwnDisks: true, Inject: diskFull},
+	{Name: "disk-full", NeedsOwnDisks: true, Inject: diskFull},
 	{Name: "old-copy", Inject: restoreOldCopies},
 	{Name: "wiped", Inject: wipeData},
 	{Name: "bit-flip", Inject: corruptFiles("bits flipped", flipBit)},
@@ -30,7 +30,7 @@ func diskFull(ctx context.Context, e *Env) error {
 				return err
 			}
 		}
-		if err := e.awaitFull(ctx, victims); err != nil {
+		if err := e.awaitDiskFull(ctx, victims); err != nil {
 			return err
 		}
 		e.Faults["disks filled"] += len(victims)
@@ -51,8 +51,8 @@ func diskFull(ctx context.Context, e *Env) error {
 	return nil
 }
 
-// awaitFull waits until the replicas report that they reject writes.
-func (e *Env) awaitFull(ctx context.Context, victims []*cluster.Replica) error {
+// awaitDiskFull waits until the replicas report that they reject writes.
+func (e *Env) awaitDiskFull(ctx context.Context, victims []*cluster.Replica) error {
 	for _, r := range victims {
 		for {
 			status, err := e.Load.Status(ctx, r.ID)
@@ -70,11 +70,11 @@ func (e *Env) awaitFull(ctx context.Context, victims []*cluster.Replica) error {
 
 // expectStartFailure starts a replica that must exit by itself with the given message.
 func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, message string) error {
-	before, err := r.Log()
+	before, err := r.Output()
 	if err != nil {
 		return err
 	}
-	if err := r.Launch(); err != nil {
+	if err := r.StartMayExit(); err != nil {
 		return err
 	}
 	code, err := r.Wait(ctx)
@@ -82,7 +82,7 @@ func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, messag
 		return fmt.Errorf("violation of durability: replica %d takes part with a directory that it must reject: %w",
 			r.ID, errors.Join(err, r.Kill()))
 	}
-	after, err := r.Log()
+	after, err := r.Output()
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func restoreOldCopies(ctx context.Context, e *Env) error {
 	}
 	return e.withReplacedData(ctx, r, func() error {
 		for _, name := range names {
-			if err := r.Restore(name); err != nil {
+			if err := r.RestoreData(name); err != nil {
 				return err
 			}
 			e.Faults["old copies"]++
@@ -164,7 +164,7 @@ func (e *Env) withReplacedData(ctx context.Context, r *cluster.Replica, do func(
 			return err
 		}
 	}
-	if err := r.Restore("present"); err != nil {
+	if err := r.RestoreData("present"); err != nil {
 		return err
 	}
 	if err := r.Start(ctx); err != nil {
@@ -203,7 +203,7 @@ func corruptFiles(name string, damage func(e *Env, path string) error) func(cont
 			if !refused {
 				continue
 			}
-			if err := errors.Join(e.awaitProgress(ctx), r.Restore(intact), r.Start(ctx)); err != nil {
+			if err := errors.Join(e.awaitProgress(ctx), r.RestoreData(intact), r.Start(ctx)); err != nil {
 				return err
 			}
 			if err := e.awaitServing(ctx, r); err != nil {
@@ -271,11 +271,11 @@ const operationsUntilAccepted = 25
 
 // startCorrupted starts a replica with a corrupt directory.
 func (e *Env) startCorrupted(ctx context.Context, r *cluster.Replica, path string) (refused bool, err error) {
-	before, err := r.Log()
+	before, err := r.Output()
 	if err != nil {
 		return false, err
 	}
-	if err := r.Launch(); err != nil {
+	if err := r.StartMayExit(); err != nil {
 		return false, err
 	}
 	for served := e.Load.Served(r.ID); r.Running(); {
@@ -292,7 +292,7 @@ func (e *Env) startCorrupted(ctx context.Context, r *cluster.Replica, path strin
 	if err != nil {
 		return false, err
 	}
-	after, err := r.Log()
+	after, err := r.Output()
 	if err != nil {
 		return false, err
 	}

@@ -23,8 +23,9 @@ import (
 // Failure is one kind of failure.
 type Failure struct {
 	Name string
-	// Network requires an emulated network between replicas. OwnDisks requires a separate file system for each replica.
-	Network, OwnDisks bool
+	// NeedsNetwork requires an emulated network between replicas. NeedsOwnDisks requires a separate file system for each
+	// replica.
+	NeedsNetwork, NeedsOwnDisks bool
 	// Inject causes the failure and repairs it. If it returns nil, all replicas are running with their own directories,
 	// and the network works.
 	Inject func(ctx context.Context, e *Env) error
@@ -35,14 +36,14 @@ type Env struct {
 	Cluster *cluster.Cluster
 	Load    *traffic.Load
 	Random  *rand.Rand
-	Faults  Faults
+	Faults  FaultCounts
 }
 
-// Faults counts the injected faults by name.
-type Faults map[string]int
+// FaultCounts counts the injected faults by name.
+type FaultCounts map[string]int
 
 // String lists the faults in alphabetical order.
-func (f Faults) String() string {
+func (f FaultCounts) String() string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		all = append(all, fmt.Sprintf("%d %s", f[name], name))
@@ -51,7 +52,7 @@ func (f Faults) String() string {
 }
 
 // Check returns an error if there were no faults, or if one of the kinds did not occur.
-func (f Faults) Check() error {
+func (f FaultCounts) Check() error {
 	if len(f) == 0 || slices.Contains(slices.Collect(maps.Values(f)), 0) {
 		return fmt.Errorf("some faults did not occur: %v", map[string]int(f))
 	}
@@ -124,8 +125,8 @@ func suspects(status *server.Status, failed []*cluster.Replica) bool {
 	return true
 }
 
-// others returns all other replicas.
-func (e *Env) others(excluded ...*cluster.Replica) []*cluster.Replica {
+// otherReplicas returns all other replicas.
+func (e *Env) otherReplicas(excluded ...*cluster.Replica) []*cluster.Replica {
 	return slices.DeleteFunc(slices.Clone(e.Cluster.Replicas), func(r *cluster.Replica) bool {
 		return slices.Contains(excluded, r)
 	})
@@ -166,7 +167,7 @@ func ByName(name string) Failure {
 }
 
 // Chaos causes several random failures, one after the other.
-var Chaos = Failure{Name: "chaos", Network: true, Inject: func(ctx context.Context, e *Env) error {
+var Chaos = Failure{Name: "chaos", NeedsNetwork: true, Inject: func(ctx context.Context, e *Env) error {
 	candidates := slices.Concat(crashFailures, pauseFailures, networkFailures)
 	for range 5 {
 		drawn := candidates[e.Random.IntN(len(candidates))]
@@ -199,7 +200,7 @@ var Rollback = Failure{Name: "rollback", Inject: func(ctx context.Context, e *En
 		return err
 	}
 	for _, r := range e.Cluster.Replicas {
-		if err := r.Restore("old"); err != nil {
+		if err := r.RestoreData("old"); err != nil {
 			return err
 		}
 		e.Faults["old copies"]++

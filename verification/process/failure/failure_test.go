@@ -4,12 +4,12 @@ import "testing"
 
 func TestFaultsCheck(t *testing.T) {
 	for name, c := range map[string]struct {
-		faults Faults
+		faults FaultCounts
 		passes bool
 	}{
-		"nothing":       {Faults{}, false},
-		"half of it":    {Faults{"kills": 2, "datagrams cut": 0}, false},
-		"all of it":     {Faults{"kills": 2, "datagrams cut": 50}, true},
+		"nothing":       {FaultCounts{}, false},
+		"half of it":    {FaultCounts{"kills": 2, "datagrams cut": 0}, false},
+		"all of it":     {FaultCounts{"kills": 2, "datagrams cut": 50}, true},
 		"never counted": {nil, false},
 	} {
 		if err := c.faults.Check(); (err == nil) != c.passes {

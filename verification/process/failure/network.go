@@ -12,33 +12,33 @@ import (
 
 // networkFailures affect the paths between replicas, below QUIC.
 var networkFailures = []Failure{
-	{Name: "loss", Network: true, Inject: degradeLinks(wan.Link{Loss: 0.05}, lost)},
-	{Name: "duplicates", Network: true, Inject: degradeLinks(wan.Link{Duplicate: 0.3}, duplicated)},
-	{Name: "bad-links", Network: true, Inject: degradeLinks(
+	{Name: "loss", NeedsNetwork: true, Inject: degradeLinks(wan.Link{Loss: 0.05}, lost)},
+	{Name: "duplicates", NeedsNetwork: true, Inject: degradeLinks(wan.Link{Duplicate: 0.3}, duplicated)},
+	{Name: "bad-links", NeedsNetwork: true, Inject: degradeLinks(
 		wan.Link{Loss: 0.02, Duplicate: 0.1, Jitter: 20 * time.Millisecond}, lost, duplicated)},
-	{Name: "isolate-one", Network: true, Inject: func(ctx context.Context, e *Env) error {
+	{Name: "isolate-one", NeedsNetwork: true, Inject: func(ctx context.Context, e *Env) error {
 		return e.isolateAndHeal(ctx, e.randomReplica())
 	}},
-	{Name: "isolate-minority", Network: true, Inject: func(ctx context.Context, e *Env) error {
+	{Name: "isolate-minority", NeedsNetwork: true, Inject: func(ctx context.Context, e *Env) error {
 		return e.isolateAndHeal(ctx, e.randomMinority()...)
 	}},
-	{Name: "split-all", Network: true, Inject: splitAll},
-	{Name: "cut-pair", Network: true, Inject: cutPair},
-	{Name: "deaf", Network: true, Inject: dropIncoming},
-	{Name: "mute", Network: true, Inject: dropOutgoing},
-	{Name: "flapping", Network: true, Inject: flapLinks},
+	{Name: "split-all", NeedsNetwork: true, Inject: splitAll},
+	{Name: "cut-pair", NeedsNetwork: true, Inject: cutPair},
+	{Name: "deaf", NeedsNetwork: true, Inject: dropIncoming},
+	{Name: "mute", NeedsNetwork: true, Inject: dropOutgoing},
+	{Name: "flapping", NeedsNetwork: true, Inject: flapLinks},
 }
 
-// counter is one of the emulator's counters.
-type counter struct {
+// datagramCounter is one of the emulator's counters.
+type datagramCounter struct {
 	name string
 	read func(s wan.Stats) uint64
 }
 
 var (
-	lost       = counter{"datagrams lost", func(s wan.Stats) uint64 { return s.Lost }}
-	duplicated = counter{"datagrams duplicated", func(s wan.Stats) uint64 { return s.Duplicated }}
-	dropped    = counter{"datagrams cut", func(s wan.Stats) uint64 { return s.Cut }}
+	lost       = datagramCounter{"datagrams lost", func(s wan.Stats) uint64 { return s.Lost }}
+	duplicated = datagramCounter{"datagrams duplicated", func(s wan.Stats) uint64 { return s.Duplicated }}
+	dropped    = datagramCounter{"datagrams cut", func(s wan.Stats) uint64 { return s.Cut }}
 )
 
 // affectedDatagramsMin is the number of datagrams that a failure must affect.
@@ -46,7 +46,7 @@ const affectedDatagramsMin = 50
 
 // awaitAffectedDatagrams waits until each counter has increased by affectedDatagramsMin, and records the number of
 // affected datagrams.
-func (e *Env) awaitAffectedDatagrams(ctx context.Context, before wan.Stats, counters ...counter) error {
+func (e *Env) awaitAffectedDatagrams(ctx context.Context, before wan.Stats, counters ...datagramCounter) error {
 	for _, c := range counters {
 		began := c.read(before)
 		for c.read(e.Cluster.Network.Stats()) < began+affectedDatagramsMin {
@@ -68,7 +68,7 @@ func (e *Env) healNetwork(ctx context.Context, injectErr error) error {
 }
 
 // degradeLinks changes the quality of all links for a while.
-func degradeLinks(link wan.Link, counters ...counter) func(context.Context, *Env) error {
+func degradeLinks(link wan.Link, counters ...datagramCounter) func(context.Context, *Env) error {
 	return func(ctx context.Context, e *Env) error {
 		before := e.Cluster.Network.Stats()
 		if err := e.Cluster.Network.SetLinks(link); err != nil {
@@ -93,7 +93,7 @@ func (e *Env) isolateAndHeal(ctx context.Context, victims ...*cluster.Replica) e
 		e.Faults["replicas isolated"]++
 	}
 	return e.healNetwork(ctx, errors.Join(
-		e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx),
+		e.awaitSuspicion(ctx, e.otherReplicas(victims...), victims), e.awaitProgress(ctx),
 		e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
@@ -108,7 +108,7 @@ func splitAll(ctx context.Context, e *Env) error {
 	}
 	var suspicionErr error
 	for _, r := range e.Cluster.Replicas {
-		suspicionErr = errors.Join(suspicionErr, e.awaitSuspicion(ctx, []*cluster.Replica{r}, e.others(r)))
+		suspicionErr = errors.Join(suspicionErr, e.awaitSuspicion(ctx, []*cluster.Replica{r}, e.otherReplicas(r)))
 	}
 	return e.healNetwork(ctx, errors.Join(suspicionErr, e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
@@ -138,7 +138,7 @@ func cutPair(ctx context.Context, e *Env) error {
 // continue.
 func dropOutgoing(ctx context.Context, e *Env) error {
 	before, r := e.Cluster.Network.Stats(), e.randomReplica()
-	others := e.others(r)
+	others := e.otherReplicas(r)
 	for _, other := range others {
 		if err := e.Cluster.Network.CutOneWay(site(r), site(other), true); err != nil {
 			return err
@@ -153,7 +153,7 @@ func dropOutgoing(ctx context.Context, e *Env) error {
 // dropIncoming drops all messages to a replica, which can still send. The other replicas must continue.
 func dropIncoming(ctx context.Context, e *Env) error {
 	before, r := e.Cluster.Network.Stats(), e.randomReplica()
-	others := e.others(r)
+	others := e.otherReplicas(r)
 	for _, other := range others {
 		if err := e.Cluster.Network.CutOneWay(site(other), site(r), true); err != nil {
 			return err

@@ -31,7 +31,7 @@ func (e *Env) pauseAndResume(ctx context.Context, victims ...*cluster.Replica) e
 		errs = append(errs, r.Pause(ctx))
 		e.Faults["pauses"]++
 	}
-	if others := e.others(victims...); len(others) > 0 && errors.Join(errs...) == nil {
+	if others := e.otherReplicas(victims...); len(others) > 0 && errors.Join(errs...) == nil {
 		errs = append(errs, e.awaitSuspicion(ctx, others, victims), e.awaitProgress(ctx), e.awaitFailover(ctx, victims))
 	}
 	for _, r := range victims {

@@ -26,24 +26,25 @@ const operationTimeout = 5 * time.Second
 
 // Load is a running load. Except for Stop and ReadAtEachReplica, its methods are safe for concurrent use.
 type Load struct {
-	profile       Profile
-	began         time.Time
-	recorder      history.Recorder
-	clients       []*clients.Client // one for each site
-	served        []atomic.Int64    // successful operations, by the replica that led them
-	roamingServed []atomic.Int64    // successful operations of the roaming workers, by site
-	unknown       atomic.Int64
-	refused       atomic.Int64 // number of operations that were not applied
-	violation     atomic.Pointer[error]
-	stop          context.CancelFunc
-	workers       sync.WaitGroup
+	profile         Profile
+	startedAt       time.Time
+	recorder        history.Recorder
+	clients         []*clients.Client // one for each site
+	servedByReplica []atomic.Int64    // successful operations, by the replica that led them
+	roamingServed   []atomic.Int64    // successful operations of the roaming workers, by site
+	unknownCount    atomic.Int64
+	refusedCount    atomic.Int64 // number of operations that were not applied
+	violation       atomic.Pointer[error]
+	stop            context.CancelFunc
+	workers         sync.WaitGroup
 }
 
 // Start connects the clients of all sites and starts the workers.
 func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Load, error) {
 	n := len(c.Replicas)
 	l := &Load{
-		profile: p, began: time.Now(), served: make([]atomic.Int64, epaxos.VotersMax), roamingServed: make([]atomic.Int64, n),
+		profile: p, startedAt: time.Now(),
+		servedByReplica: make([]atomic.Int64, epaxos.VotersMax), roamingServed: make([]atomic.Int64, n),
 	}
 	ctx, l.stop = context.WithCancel(ctx)
 	for _, r := range c.Replicas {
@@ -55,12 +56,12 @@ func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Lo
 	}
 	number := 0
 	for i, client := range l.clients {
-		for j := range p.Pinned + p.Roaming {
+		for j := range p.PinnedWorkers + p.RoamingWorkers {
 			w := &worker{
 				load: l, client: client, number: number, site: i, versions: map[string]uint64{},
 				random: rand.New(rand.NewPCG(seed, uint64(number))),
 			}
-			if j < p.Pinned {
+			if j < p.PinnedWorkers {
 				w.replica = epaxos.ReplicaID(i + 1)
 			}
 			number++
@@ -73,20 +74,20 @@ func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Lo
 // Completed returns the number of successful operations.
 func (l *Load) Completed() int {
 	sum := 0
-	for i := range l.served {
-		sum += int(l.served[i].Load())
+	for i := range l.servedByReplica {
+		sum += int(l.servedByReplica[i].Load())
 	}
 	return sum
 }
 
 // Served returns the number of successful operations that a replica led.
-func (l *Load) Served(id epaxos.ReplicaID) int { return int(l.served[id-1].Load()) }
+func (l *Load) Served(id epaxos.ReplicaID) int { return int(l.servedByReplica[id-1].Load()) }
 
 // Unknown returns the number of operations with an unknown outcome.
-func (l *Load) Unknown() int { return int(l.unknown.Load()) }
+func (l *Load) Unknown() int { return int(l.unknownCount.Load()) }
 
 // Refused returns the number of operations that were not applied.
-func (l *Load) Refused() int { return int(l.refused.Load()) }
+func (l *Load) Refused() int { return int(l.refusedCount.Load()) }
 
 // Await waits until n more operations have succeeded.
 func (l *Load) Await(ctx context.Context, n int) error {
@@ -140,9 +141,9 @@ func (l *Load) Close() error {
 	return errors.Join(errs...)
 }
 
-// LongestPause returns the duration and the start of the longest operation that started after since. Times are those of
-// Elapsed.
-func (l *Load) LongestPause(since time.Duration) (pause, at time.Duration) {
+// LongestOperation returns the duration and the start of the longest operation that started after since. Times are
+// those of Elapsed.
+func (l *Load) LongestOperation(since time.Duration) (pause, at time.Duration) {
 	for _, o := range l.Operations() {
 		if took := o.Return - o.Call; o.Call >= since && took > pause {
 			pause, at = took, o.Call
@@ -152,7 +153,7 @@ func (l *Load) LongestPause(since time.Duration) (pause, at time.Duration) {
 }
 
 // Elapsed returns the time since the start of the load, as used in the history.
-func (l *Load) Elapsed() time.Duration { return time.Since(l.began) }
+func (l *Load) Elapsed() time.Duration { return time.Since(l.startedAt) }
 
 // Operations returns the history so far.
 func (l *Load) Operations() []history.Operation { return l.recorder.Operations() }
@@ -306,22 +307,22 @@ func (w *worker) uniqueValue() []byte {
 // execute executes an operation. Unless it was not applied, it is added to the history.
 func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	l := w.load
-	o := history.Operation{Client: w.number, Op: *op, Call: time.Since(l.began)}
+	o := history.Operation{Client: w.number, Op: *op, Call: time.Since(l.startedAt)}
 	result, leader, err := w.send(ctx, op)
-	o.Return, o.Outcome, o.Result = time.Since(l.began), wire.OutcomeUnknown, result
+	o.Return, o.Outcome, o.Result = time.Since(l.startedAt), wire.OutcomeUnknown, result
 	switch {
 	case err == nil:
 		o.Outcome = wire.OutcomeApplied
-		l.served[leader-1].Add(1)
+		l.servedByReplica[leader-1].Add(1)
 		if w.replica == 0 {
 			l.roamingServed[w.site].Add(1)
 		}
 		w.recordVersions(op, &result)
 	case clients.OutcomeOf(err) == clients.NotApplied:
-		l.refused.Add(1)
+		l.refusedCount.Add(1)
 		return l.recordUnexpected(err)
 	default: // also if it was applied, because we do not know the result
-		l.unknown.Add(1)
+		l.unknownCount.Add(1)
 	}
 	l.recorder.Add(o)
 	return l.recordUnexpected(err)
@@ -374,8 +375,8 @@ func (w *worker) recordVersions(op *wire.Op, result *wire.Result) {
 // Describe summarizes the load on one line.
 func (l *Load) Describe() string {
 	var served []string
-	for i := range l.served {
-		if n := l.served[i].Load(); n > 0 || i < len(l.roamingServed) {
+	for i := range l.servedByReplica {
+		if n := l.servedByReplica[i].Load(); n > 0 || i < len(l.roamingServed) {
 			served = append(served, fmt.Sprint(n))
 		}
 	}

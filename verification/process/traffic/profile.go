@@ -13,18 +13,18 @@ import (
 // Profile defines a load.
 type Profile struct {
 	Name string
-	// For each replica, there are Pinned workers that only use this replica, even if it fails. There are also Roaming
+	// For each replica, there are pinned workers that only use this replica, even if it fails. There are also roaming
 	// workers at its site, which switch to other replicas if that is better.
-	Pinned, Roaming int
-	Mix             []Share
-	ValueBytes      int // maximum size of values
+	PinnedWorkers, RoamingWorkers int
+	Mix                           []WeightedFamily
+	ValueBytes                    int // maximum size of values
 	// Timeout limits an operation; 0 means operationTimeout. If no operation is allowed to fail, the timeout must be long,
 	// because a busy machine can be slow.
 	Timeout time.Duration
 }
 
-// Share is a family of operations with its weight.
-type Share struct {
+// WeightedFamily is a family of operations with its weight.
+type WeightedFamily struct {
 	Family Family
 	Weight int
 }
@@ -87,18 +87,18 @@ var (
 )
 
 var (
-	Mixed = Profile{Name: "mixed", Pinned: 2, Roaming: 3, ValueBytes: 64, Mix: []Share{
+	Mixed = Profile{Name: "mixed", PinnedWorkers: 2, RoamingWorkers: 3, ValueBytes: 64, Mix: []WeightedFamily{
 		{coldRegister, 35}, {hotRegister, 20}, {counter, 15}, {compareAndSet, 10}, {scratch, 8}, {account, 12},
 	}}
-	Hot = Profile{Name: "hot", Pinned: 2, Roaming: 4, ValueBytes: 16, Mix: []Share{
+	Hot = Profile{Name: "hot", PinnedWorkers: 2, RoamingWorkers: 4, ValueBytes: 16, Mix: []WeightedFamily{
 		{hotRegister, 55}, {counter, 25}, {compareAndSet, 10}, {account, 10},
 	}}
-	Cold = Profile{Name: "cold", Pinned: 4, Roaming: 4, ValueBytes: 256, Mix: []Share{
+	Cold = Profile{Name: "cold", PinnedWorkers: 4, RoamingWorkers: 4, ValueBytes: 256, Mix: []WeightedFamily{
 		{coldRegister, 90}, {scratch, 10},
 	}}
 	// RoamingOnly only has roaming workers, so it can be used if replicas are removed.
-	RoamingOnly = Profile{Name: "followers", Roaming: 5, ValueBytes: 64, Mix: Mixed.Mix, Timeout: time.Minute}
-	Large       = Profile{Name: "large", Pinned: 1, Roaming: 2, ValueBytes: 64 << 10, Mix: []Share{
+	RoamingOnly = Profile{Name: "followers", RoamingWorkers: 5, ValueBytes: 64, Mix: Mixed.Mix, Timeout: time.Minute}
+	Large       = Profile{Name: "large", PinnedWorkers: 1, RoamingWorkers: 2, ValueBytes: 64 << 10, Mix: []WeightedFamily{
 		{coldRegister, 60}, {hotRegister, 20}, {scratch, 20},
 	}}
 )

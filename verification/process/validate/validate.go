@@ -51,9 +51,9 @@ func verdictError(report history.Report, err error) error {
 	case err != nil:
 		return fmt.Errorf("the history cannot be checked: %w", err)
 	case report.Verdict == history.Undecided:
-		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.Key, searchTimeout, report.Detail)
+		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.FailedKey, searchTimeout, report.Detail)
 	case report.Verdict == history.Illegal:
-		return fmt.Errorf("violation of linearizability: %q: %s", report.Key, report.Detail)
+		return fmt.Errorf("violation of linearizability: %q: %s", report.FailedKey, report.Detail)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ var crashMessages = []string{"panic:", "fatal error:", "SIGSEGV", "SIGBUS", "gor
 // Logs checks that no replica has crashed because of a bug.
 func Logs(c *cluster.Cluster) error {
 	for _, r := range c.Replicas {
-		text, err := r.Log()
+		text, err := r.Output()
 		if err != nil {
 			return err
 		}

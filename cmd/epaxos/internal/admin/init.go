@@ -32,7 +32,7 @@ at the given address. Existing files are never overwritten.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.Dir, "dir", "", "`directory` to create (required)")
-	flags.IntVar(&o.Replicas, "replicas", 3, "`number` of replicas")
+	flags.IntVar(&o.ReplicaCount, "replicas", 3, "`number` of replicas")
 	flags.StringVar(&o.Host, "host", bootstrap.HostDefault, "without --addr, `host` of all replicas")
 	flags.IntVar(&o.BasePort, "base-port", bootstrap.BasePortDefault, "without --addr, replica N listens on UDP `port`+N")
 	flags.StringArrayVar(&o.Addrs, "addr", nil, "`host:port` of a replica; repeat it for each replica")
@@ -44,7 +44,7 @@ at the given address. Existing files are never overwritten.`,
 	cmd.MarkFlagsMutuallyExclusive("addr", "base-port")
 	cmd.RunE = cli.RunFunc(func(context.Context, []string) error {
 		if len(o.Addrs) > 0 && !flags.Changed("replicas") {
-			o.Replicas = len(o.Addrs)
+			o.ReplicaCount = len(o.Addrs)
 		}
 		var err error
 		if o.F, err = parseQuorumFlag("f", f); err != nil {
@@ -92,13 +92,13 @@ func printNextSteps(env *cli.Env, dir string, layout bootstrap.Layout) {
 		return filepath.Join(dir, inside)
 	}
 	fmt.Fprintf(env.Stdout, "created cluster %s with %d replicas in %s\n\nStart each replica:\n",
-		layout.Cluster, len(layout.Configs), dir)
-	for _, config := range layout.Configs {
+		layout.Cluster, len(layout.ConfigPaths), dir)
+	for _, config := range layout.ConfigPaths {
 		fmt.Fprintf(env.Stdout, "  epaxos serve --config %s\n", path(config))
 	}
-	fmt.Fprintf(env.Stdout, "\nThen use the cluster:\n  epaxos put colour blue --profile %s\n", path(layout.Profile))
+	fmt.Fprintf(env.Stdout, "\nThen use the cluster:\n  epaxos put colour blue --profile %s\n", path(layout.ProfilePath))
 	fmt.Fprintf(env.Stdout, "\nKeep %s in a safe place, away from the replicas: its key can sign certificates.\n",
-		path(layout.Authority))
+		path(layout.AuthorityDir))
 }
 
 // markRequired marks a flag as required. It panics if there is no such flag.

@@ -127,7 +127,7 @@ func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 		role = clients.RoleVoter
 	}
 	a.progressf("replica %d is a %s in epoch %d; start it:\n  epaxos serve --config %s", id, role, a.members.Epoch,
-		a.joinResult.Config)
+		a.joinResult.ConfigPath)
 	if a.noWait {
 		if !final {
 			a.progressf("when it has caught up, make it a voter:\n  epaxos member promote %d", id)
@@ -178,7 +178,8 @@ func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 		a.clusterDir, why = filepath.Dir(a.Profile), "the profile "+a.Profile
 	}
 	joined, err := bootstrap.Join(bootstrap.JoinOptions{
-		Dir: a.clusterDir, Out: a.outDir, Cluster: identity.ClusterID(a.Cluster), Members: a.members, Addr: a.addr,
+		ClusterDir: a.clusterDir, ReplicaDir: a.outDir, Cluster: identity.ClusterID(a.Cluster),
+		Members: a.members, Addr: a.addr,
 		Name: a.name,
 	})
 	if errors.Is(err, fs.ErrNotExist) {

@@ -158,7 +158,7 @@ Users get the rights that they had at the time of the backup. The command lists 
 	flags.StringSliceVar(&o.Addrs, "addr", nil,
 		"`host:port` of one replica, once for each, or separated by commas (required)")
 	flags.StringSliceVar(&o.Names, "name", nil, "`site` or region of one replica, once for each")
-	flags.StringVar(&o.Authority, "cluster-dir", "",
+	flags.StringVar(&o.OldClusterDir, "cluster-dir", "",
 		"`directory` that init created for the cluster, which contains its authority (default: that of $"+cli.ProfileEnv+")")
 	flags.BoolVar(&newAuthority, "new-authority", false,
 		"create a cluster with a new authority; existing client certificates will not be valid")
@@ -166,12 +166,12 @@ Users get the rights that they had at the time of the backup. The command lists 
 	markRequired(cmd, "addr")
 	cmd.MarkFlagsMutuallyExclusive("cluster-dir", "new-authority")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		if o.Authority == "" && !newAuthority {
+		if o.OldClusterDir == "" && !newAuthority {
 			profile, _ := env.LookupEnv(cli.ProfileEnv)
 			if profile == "" {
 				return cli.UsageErrorf("set --cluster-dir to the directory that init created, or use --new-authority if it is lost")
 			}
-			o.Authority = filepath.Dir(profile)
+			o.OldClusterDir = filepath.Dir(profile)
 		}
 		ctx, stop := cli.CancelOnSignal(ctx)
 		defer stop()
@@ -189,7 +189,7 @@ Users get the rights that they had at the time of the backup. The command lists 
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(env.Stdout, "restored %d keys, %s, of cluster %x\n", info.Keys, formatBytes(info.Bytes), info.Cluster)
+		fmt.Fprintf(env.Stdout, "restored %d keys, %s, of cluster %x\n", info.KeyCount, formatBytes(info.Bytes), info.Cluster)
 		printNextSteps(env, o.Dir, layout)
 		return printRestoredUsers(env, layout.Users)
 	})
@@ -222,9 +222,10 @@ type backupJSON struct {
 
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	s := backupJSON{
-		File: file, Created: info.Created, Cluster: hex.EncodeToString(info.Cluster[:]),
+		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
 		History: info.Members.History, Epoch: uint64(info.Members.Epoch),
-		Voters: len(info.Members.Voters), Format: info.Members.Format, Parts: info.Parts, Keys: info.Keys, Bytes: info.Bytes,
+		Voters: len(info.Members.Voters), Format: info.Members.Format,
+		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes,
 	}
 	if output == cli.FormatJSON {
 		return cli.PrintJSON(env.Stdout, s)

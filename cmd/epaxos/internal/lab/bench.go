@@ -100,13 +100,13 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.StringVar(&b.loadFlag, "load", "closed:16",
 		"load in each region: closed:CLIENTS or open:RATE (operations per second)")
 	flags.StringVar(&b.targetReplicas, "at", "nearest", "replicas to use: nearest, each, or a list of IDs or names")
-	flags.Float64Var(&b.spec.Conflict, "conflict", 0, "percentage of operations on one key that all regions share")
-	flags.Float64Var(&b.spec.Zipf, "zipf", 0, "use shared keys with a Zipf distribution of this exponent")
-	flags.BoolVar(&b.spec.Shared, "uniform", false, "use shared keys with a uniform distribution")
-	flags.IntVar(&b.spec.Keys, "keys", benchKeyCount, "number of keys for --zipf and --uniform")
-	flags.Float64Var(&b.spec.Writes, "writes", 100, "percentage of puts; the rest are gets")
-	flags.Float64Var(&b.spec.Adds, "adds", 0, "percentage of adds to counters")
-	flags.Float64Var(&b.spec.Txns, "txns", 0, "percentage of transactions with two puts")
+	flags.Float64Var(&b.spec.ConflictPercent, "conflict", 0, "percentage of operations on one key that all regions share")
+	flags.Float64Var(&b.spec.ZipfExponent, "zipf", 0, "use shared keys with a Zipf distribution of this exponent")
+	flags.BoolVar(&b.spec.ShareAllKeys, "uniform", false, "use shared keys with a uniform distribution")
+	flags.IntVar(&b.spec.SharedKeyCount, "keys", benchKeyCount, "number of keys for --zipf and --uniform")
+	flags.Float64Var(&b.spec.WritePercent, "writes", 100, "percentage of puts; the rest are gets")
+	flags.Float64Var(&b.spec.AddPercent, "adds", 0, "percentage of adds to counters")
+	flags.Float64Var(&b.spec.TxnPercent, "txns", 0, "percentage of transactions with two puts")
 	flags.IntVar(&b.spec.ValueBytes, "value", benchValueBytes, "size of a value in bytes")
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
 	flags.BoolVar(&b.noSession, "no-session", false,
@@ -164,7 +164,7 @@ func (b *benchmark) run(ctx context.Context) error {
 	if err := b.findRegions(ctx, access); err != nil {
 		return err
 	}
-	config := bench.Config{Load: b.spec.Load, Warmup: b.warmup, Duration: b.duration, Drain: b.Timeout}
+	config := bench.Config{Load: b.spec.Load, Warmup: b.warmup, Duration: b.duration, DrainTimeout: b.Timeout}
 	for i := range b.regions {
 		region, err := b.connect(ctx, access, i)
 		if err != nil {
@@ -284,10 +284,10 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 		return rand.New(rand.NewPCG(b.seed, uint64(index)<<8|purpose))
 	}
 	region := bench.Region{Name: r.name, Source: workload.NewSource(&b.spec, index,
-		workload.Streams{Arrivals: stream(1), Keys: stream(2)})}
+		workload.RandomStreams{Arrivals: stream(1), Keys: stream(2)})}
 	inFlight := benchInFlightMax
 	if !b.spec.Load.IsOpen() {
-		inFlight = b.spec.Load.Clients
+		inFlight = b.spec.Load.ClientCount
 	}
 	var pinOptions []clients.Option
 	if r.addr != "" {

@@ -41,8 +41,9 @@ func (b *benchmark) describeWorkload() string {
 		share float64
 		name  string
 	}{
-		{s.Writes, fmt.Sprintf("puts of %d bytes", max(s.ValueBytes, 16))}, {s.Adds, "adds"}, {s.Txns, "transactions"},
-		{100 - s.Writes - s.Adds - s.Txns, b.consistency + " gets"},
+		{s.WritePercent, fmt.Sprintf("puts of %d bytes", max(s.ValueBytes, 16))},
+		{s.AddPercent, "adds"}, {s.TxnPercent, "transactions"},
+		{100 - s.WritePercent - s.AddPercent - s.TxnPercent, b.consistency + " gets"},
 	} {
 		if p.share > 0 {
 			parts = append(parts, fmt.Sprintf("%g %% %s", p.share, p.name))
@@ -50,12 +51,12 @@ func (b *benchmark) describeWorkload() string {
 	}
 	text := strings.Join(parts, ", ")
 	switch {
-	case s.Zipf > 0:
-		text += fmt.Sprintf("; %d shared keys, zipf %g", s.Keys, s.Zipf)
-	case s.Shared:
-		text += fmt.Sprintf("; %d shared keys, uniform", s.Keys)
+	case s.ZipfExponent > 0:
+		text += fmt.Sprintf("; %d shared keys, zipf %g", s.SharedKeyCount, s.ZipfExponent)
+	case s.ShareAllKeys:
+		text += fmt.Sprintf("; %d shared keys, uniform", s.SharedKeyCount)
 	}
-	return text + fmt.Sprintf("; %g %% on one key", s.Conflict)
+	return text + fmt.Sprintf("; %g %% on one key", s.ConflictPercent)
 }
 
 // printProgress prints the progress of one second.
@@ -77,8 +78,8 @@ func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.
 		}
 	}
 	if b.outDir != "" {
-		options := experiments.Options{Name: "bench", Out: b.outDir, Version: version.String()}
-		if err := options.Write(b.htmlReport(o, &result), []measure.Result{result}, wall); err != nil {
+		options := experiments.Options{Name: "bench", OutDir: b.outDir, Version: version.String()}
+		if err := options.WriteFiles(b.htmlReport(o, &result), []measure.Result{result}, wall); err != nil {
 			return err
 		}
 	}
@@ -91,7 +92,7 @@ func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.
 	switch {
 	case err != nil:
 		return err
-	case o.Measured <= 0:
+	case o.MeasuredTime <= 0:
 		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("interrupted during the warm-up: there are no results")}
 	case o.Total.Begun > 0 && o.Total.Answered == 0:
 		return &cli.ExitError{Code: cli.ExitUnavailable, Err: fmt.Errorf("all operations failed: see the causes above")}
@@ -126,15 +127,17 @@ func (b *benchmark) result(o *bench.Outcome, wall time.Duration) measure.Result 
 		at = append(at, r.name)
 	}
 	r := measure.Result{
-		Experiment: "bench", Mode: "bench", Protocol: "epaxos", Family: "epaxos", Replicas: n,
-		F: b.status.Members.F, E: b.status.Members.E, Prepare: b.status.SlowQuorum, Accept: b.status.SlowQuorum,
-		Fast: b.status.FastQuorum, Profile: "cluster", Sites: strings.Join(sites, " "), Clients: strings.Join(at, " "),
-		Load: s.Load.String(), Conflict: s.Conflict, Zipf: s.Zipf, Writes: s.Writes, Adds: s.Adds, Txns: s.Txns,
-		Reads: b.consistency, ValueBytes: max(s.ValueBytes, 16), WarmupS: b.warmup.Seconds(), Seed: b.seed,
-		Wall: new(wall.Seconds()),
+		Experiment: "bench", Mode: "bench", Protocol: "epaxos", Family: "epaxos", ReplicaCount: n,
+		F: b.status.Members.F, E: b.status.Members.E, PrepareQuorum: b.status.SlowQuorum, AcceptQuorum: b.status.SlowQuorum,
+		FastQuorum: b.status.FastQuorum, Profile: "cluster",
+		Sites: strings.Join(sites, " "), ClientRegions: strings.Join(at, " "),
+		Load: s.Load.String(), ConflictPercent: s.ConflictPercent, Zipf: s.ZipfExponent,
+		WritePercent: s.WritePercent, AddPercent: s.AddPercent, TxnPercent: s.TxnPercent,
+		ReadMode: b.consistency, ValueBytes: max(s.ValueBytes, 16), WarmupS: b.warmup.Seconds(), Seed: b.seed,
+		WallS: new(wall.Seconds()),
 	}
-	if s.Zipf > 0 || s.Shared {
-		r.Keys = s.Keys
+	if s.ZipfExponent > 0 || s.ShareAllKeys {
+		r.KeyCount = s.SharedKeyCount
 	}
 	o.FillResult(&r)
 	return r
@@ -144,7 +147,7 @@ func (b *benchmark) result(o *bench.Outcome, wall time.Duration) measure.Result 
 func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error {
 	out := b.Env.Stdout
 	if o.Interrupted {
-		fmt.Fprintf(out, "interrupted after %.1fs of the measurement\n", o.Measured.Seconds())
+		fmt.Fprintf(out, "interrupted after %.1fs of the measurement\n", o.MeasuredTime.Seconds())
 	}
 	t := cli.NewTable(out, "", "RESPONSES", "PER SECOND", "MEAN", "P50", "P90", "P99", "P99.9", "MAX", "FAST", "GAP",
 		"ERRORS")
@@ -152,10 +155,10 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 		l := p.Summary()
 		fast, gap, rate, errors := "-", "-", "-", "-"
 		if p.Commands > 0 {
-			fast = fmt.Sprintf("%.1f%%", 100*float64(p.Fast)/float64(p.Commands))
+			fast = fmt.Sprintf("%.1f%%", 100*float64(p.FastCommands)/float64(p.Commands))
 		}
 		if whole {
-			gap, rate, errors = cli.FormatMillis(p.Gap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
+			gap, rate, errors = cli.FormatMillis(p.LongestGap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
 		}
 		ms := func(v float64) string { return fmt.Sprintf("%.1fms", v) }
 		t.AddRow(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap,
@@ -167,9 +170,9 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 			line(&o.Regions[i], true)
 		}
 	}
-	if len(o.Kinds) > 1 {
+	if len(o.ByKind) > 1 {
 		for _, name := range bench.Kinds {
-			if kind, exists := o.Kinds[name]; exists {
+			if kind, exists := o.ByKind[name]; exists {
 				line(&kind, false)
 			}
 		}
@@ -260,20 +263,20 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 		Endpoints: b.initialEndpoints, TargetReplicas: b.targetReplicas,
 		Connections: b.connectionCount, UsesSessions: !b.noSession,
 		TimeoutSeconds: b.Timeout.Seconds(),
-		SharedKeys:     b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
+		SharedKeys:     b.spec.ShareAllKeys || b.spec.ZipfExponent > 0, Interrupted: o.Interrupted, Result: result,
 		LatencyByOperation: map[string]measure.Latency{}, AnsweredByOperation: map[string]int{}, SendDelay: o.SendDelay,
 		Failures: []benchFailureJSON{}, Seconds: []benchSecondJSON{}, UnknownOutcomes: benchUnknownJSON{
 			Operations: o.Total.Unknown, Applied: resolved.Applied, NotApplied: resolved.NotApplied, Unknown: resolved.Unknown,
 		},
 	}
-	for name, kind := range o.Kinds {
+	for name, kind := range o.ByKind {
 		d.LatencyByOperation[name], d.AnsweredByOperation[name] = kind.Summary(), kind.Answered
 	}
 	for _, f := range o.FailureList() {
 		d.Failures = append(d.Failures, benchFailureJSON{f.Cause, f.Outcome.String(), o.Failures[f]})
 	}
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-	for _, s := range o.Seconds {
+	for _, s := range o.PerSecond {
 		d.Seconds = append(d.Seconds, benchSecondJSON{
 			ElapsedSeconds: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, InFlight: s.InFlight,
 			P50: ms(s.P50), P99: ms(s.P99), Max: ms(s.Max),
@@ -291,7 +294,8 @@ func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Repor
 	regions := report.Section{Title: "By region", Note: "Response time in ms. " + note, Table: report.Table{
 		Header: []string{"region", "responses", "per second", "mean", "p50", "p90", "p99", "p99.9", "max", "errors"},
 	}}
-	tail := &report.Chart{Title: "Response time", X: "milliseconds", Y: "percentage that takes longer", LogX: true,
+	tail := &report.Chart{Title: "Response time", XLabel: "milliseconds", YLabel: "percentage that takes longer",
+		LogX: true,
 		LogY: true}
 	for _, p := range append([]bench.Stats{o.Total}, o.Regions...) {
 		l := p.Summary()
@@ -306,9 +310,9 @@ func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Repor
 	timeline := report.Section{Title: "Second by second", Note: note, Collapsed: true, Table: report.Table{
 		Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
 	}}
-	rate := &report.Chart{Title: "Responses per second", X: "seconds", Y: "responses per second"}
+	rate := &report.Chart{Title: "Responses per second", XLabel: "seconds", YLabel: "responses per second"}
 	answers := report.Series{Name: "responses"}
-	for _, s := range o.Seconds {
+	for _, s := range o.PerSecond {
 		at := fmt.Sprintf("%.1f", s.At.Seconds())
 		timeline.Table.Rows = append(timeline.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
 			strconv.Itoa(s.InFlight), cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max)})

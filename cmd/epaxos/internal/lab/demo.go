@@ -41,17 +41,17 @@ The exit code is 1 if an operation failed for another reason than --kill, or if
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&o.Replicas, "replicas", demo.ReplicasDefault, "number of replicas: 3, 5 or 7")
+	flags.IntVar(&o.ReplicaCount, "replicas", demo.ReplicasDefault, "number of replicas: 3, 5 or 7")
 	flags.DurationVar(&o.Duration, "duration", demo.DurationDefault, "length of the measurement")
-	flags.IntVar(&o.Clients, "clients", demo.ClientsDefault, "clients in each region")
-	flags.Float64Var(&o.Conflict, "conflict", 0, "percentage of operations on one key that all regions share")
-	flags.Float64Var(&o.Writes, "writes", demo.WritesDefault, "percentage of writes; the rest are reads")
-	flags.StringVar(&o.RTT, "rtt", demo.RTTDefault, "round-trip times: wan3, wan5, wan7, a file, or none")
+	flags.IntVar(&o.ClientsPerRegion, "clients", demo.ClientsDefault, "clients in each region")
+	flags.Float64Var(&o.ConflictPercent, "conflict", 0, "percentage of operations on one key that all regions share")
+	flags.Float64Var(&o.WritePercent, "writes", demo.WritePercentDefault, "percentage of writes; the rest are reads")
+	flags.StringVar(&o.RTTProfile, "rtt", demo.RTTDefault, "round-trip times: wan3, wan5, wan7, a file, or none")
 	flags.StringVar(&kill, "kill", "", "crash a replica, as REPLICA@TIME since the start of the measurement, such as 2@5s")
 	flags.BoolVar(&o.Verify, "verify", false, "check that all results are linearizable and that the replicas agree")
-	flags.StringVar(&o.JSON, "json", "", "write the report to this file, as JSON")
-	flags.StringVar(&o.Trace, "trace", "", "write every message and log record of the replicas to this file")
-	flags.BoolVar(&o.Keep, "keep", false, "keep the cluster running until interrupted")
+	flags.StringVar(&o.JSONPath, "json", "", "write the report to this file, as JSON")
+	flags.StringVar(&o.TracePath, "trace", "", "write every message and log record of the replicas to this file")
+	flags.BoolVar(&o.KeepRunning, "keep", false, "keep the cluster running until interrupted")
 	flags.Uint64Var(&o.Seed, "seed", 1, "seed for the random choices of the clients")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		if kill != "" {

@@ -74,8 +74,8 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 		if _, err := experiments.Run(ctx, o); err != nil {
 			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("experiment %s: %w", name, err)}
 		}
-		if o.Out != "" {
-			fmt.Fprintf(env.Stdout, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.Out)
+		if o.OutDir != "" {
+			fmt.Fprintf(env.Stdout, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.OutDir)
 		}
 		return nil
 	})
@@ -87,39 +87,41 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 		"list of epaxos, epaxos-f1e1, epaxos-all, basicpaxos, multipaxos, flexiblepaxos-q2, fastpaxos, and multipaxos@SITE")
 	flags.StringVar(&f.mode, "mode", "sim",
 		"sim for virtual time, real for real replicas with emulated distances, or both")
-	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.Replicas), "numbers of replicas, such as 3,5,7")
-	if len(o.Conflicts) > 0 {
-		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.Conflicts),
+	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.ReplicaCounts), "numbers of replicas, such as 3,5,7")
+	if len(o.ConflictPercents) > 0 {
+		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
 			"percentages of requests on one shared key, such as 0,2,100")
 	}
 	if o.Name == "conflict-rate" {
 		flags.StringVar(&f.zipf, "zipf", "", "use shared keys with these Zipf exponents, such as 0.5,0.99,1.2")
-		flags.IntVar(&o.Keys, "keys", o.Keys, "number of shared keys for --zipf")
+		flags.IntVar(&o.KeyCount, "keys", o.KeyCount, "number of shared keys for --zipf")
 	}
 	if o.Name == "scale" {
-		flags.StringVar(&f.clients, "clients", joinNumbers(o.Clients),
+		flags.StringVar(&f.clients, "clients", joinNumbers(o.ClientCounts),
 			"clients in each of the five regions, such as 1,100,2000, or none")
 	}
 	if o.Name == "slow-replica" {
 		flags.DurationVar(&o.SlowBy, "slow", o.SlowBy, "delay added to each turn of the slow replica")
 	}
-	flags.StringVar(&o.RTT, "rtt", o.RTT,
+	flags.StringVar(&o.RTTProfile, "rtt", o.RTTProfile,
 		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a file")
 	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
-	flags.Float64Var(&o.Writes, "writes", o.Writes, "percentage of puts; the rest are gets")
-	flags.Float64Var(&o.Adds, "adds", o.Adds, "percentage of adds to counters")
-	flags.Float64Var(&o.Txns, "txns", o.Txns, "percentage of transactions with two puts")
-	flags.IntVar(&o.Value, "value", o.Value, "size of a value in bytes")
+	flags.Float64Var(&o.WritePercent, "writes", o.WritePercent, "percentage of puts; the rest are gets")
+	flags.Float64Var(&o.AddPercent, "adds", o.AddPercent, "percentage of adds to counters")
+	flags.Float64Var(&o.TxnPercent, "txns", o.TxnPercent, "percentage of transactions with two puts")
+	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes")
 	flags.DurationVar(&o.Warmup, "warmup", o.Warmup, "time before the measurement")
 	flags.DurationVar(&o.Duration, "duration", o.Duration, "length of the measurement")
-	flags.IntVar(&o.Repeat, "repeat", o.Repeat,
+	flags.IntVar(&o.RepeatCount, "repeat", o.RepeatCount,
 		"runs of each measurement, with different seeds; above 1, tables show 95 % confidence intervals")
 	flags.Uint64Var(&o.Seed, "seed", o.Seed, "seed for all random choices")
-	flags.DurationVar(&o.Emulation.Sync, "sync", o.Emulation.Sync, "time of a disk sync")
-	flags.DurationVar(&o.Emulation.CPU, "cpu", o.Emulation.CPU, "CPU time per message, at both ends")
-	flags.Float64Var(&o.Emulation.Jitter, "jitter", o.Emulation.Jitter, "maximum extra delay of a frame, in percent")
+	flags.DurationVar(&o.Emulation.SyncTime, "sync", o.Emulation.SyncTime, "time of a disk sync")
+	flags.DurationVar(&o.Emulation.CPUPerMessage, "cpu", o.Emulation.CPUPerMessage, "CPU time per message, at both ends")
+	flags.Float64Var(&o.Emulation.JitterPercent, "jitter", o.Emulation.JitterPercent,
+		"maximum extra delay of a frame, in percent")
 	if o.Name != "loss" {
-		flags.Float64Var(&o.Emulation.Loss, "loss", o.Emulation.Loss, "percentage of frames that are lost and sent again")
+		flags.Float64Var(&o.Emulation.LossPercent, "loss", o.Emulation.LossPercent,
+			"percentage of frames that are lost and sent again")
 	}
 	flags.IntVar(&o.Tuning.Window, "epaxos-window", 0,
 		"EPaxos: commands in flight per key and replica; 0 is the default")
@@ -129,8 +131,8 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 		"EPaxos: requests for one key that are packed into one command; 0 is the default, 1 disables it")
 	flags.BoolVar(&o.Tuning.NoHomes, "epaxos-no-homes", false,
 		"EPaxos: every replica leads its own commands, even on contended keys")
-	flags.IntVar(&o.Workers, "workers", 0, "parallel runs; 0 is one per CPU")
-	flags.StringVar(&o.Out, "out", "", "write results.csv, results.json, report.html and run.json to this directory")
+	flags.IntVar(&o.WorkerCount, "workers", 0, "parallel runs; 0 is one per CPU")
+	flags.StringVar(&o.OutDir, "out", "", "write results.csv, results.json, report.html and run.json to this directory")
 }
 
 // applyMode applies --mode. Some flags are only available in virtual time.
@@ -139,7 +141,7 @@ func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options
 	case "sim":
 		return nil
 	case "both":
-		o.Real, o.Both = live.Run, true
+		o.RealRunner, o.BothModes = live.Run, true
 		return nil
 	case "real":
 	default:
@@ -150,13 +152,13 @@ func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options
 			return fmt.Errorf("--%s requires --mode sim", name)
 		}
 	}
-	o.Real, o.Emulation.Sync, o.Emulation.CPU = live.Run, 0, 0
+	o.RealRunner, o.Emulation.SyncTime, o.Emulation.CPUPerMessage = live.Run, 0, 0
 	return nil
 }
 
 func (f *experimentFlags) parseInto(o *experiments.Options) error {
-	if o.Repeat < 1 || o.Repeat > 1000 {
-		return fmt.Errorf("--repeat %d: must be 1 to 1000", o.Repeat)
+	if o.RepeatCount < 1 || o.RepeatCount > 1000 {
+		return fmt.Errorf("--repeat %d: must be 1 to 1000", o.RepeatCount)
 	}
 	numbers := func(flag, text string) ([]float64, error) {
 		if text == "" || text == "none" {
@@ -180,19 +182,19 @@ func (f *experimentFlags) parseInto(o *experiments.Options) error {
 		return ints, err
 	}
 	var err error
-	if o.Replicas, err = whole("replicas", f.replicas); err != nil {
+	if o.ReplicaCounts, err = whole("replicas", f.replicas); err != nil {
 		return err
 	}
-	if len(o.Replicas) == 0 {
+	if len(o.ReplicaCounts) == 0 {
 		return fmt.Errorf("--replicas: at least one number is required")
 	}
-	if o.Conflicts, err = numbers("conflicts", f.conflicts); err != nil {
+	if o.ConflictPercents, err = numbers("conflicts", f.conflicts); err != nil {
 		return err
 	}
-	if o.Zipf, err = numbers("zipf", f.zipf); err != nil {
+	if o.ZipfExponents, err = numbers("zipf", f.zipf); err != nil {
 		return err
 	}
-	o.Clients, err = whole("clients", f.clients)
+	o.ClientCounts, err = whole("clients", f.clients)
 	return err
 }
 

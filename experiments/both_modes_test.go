@@ -17,17 +17,17 @@ import (
 func TestBothModesRunEachPoint(t *testing.T) {
 	o, err := Defaults("family")
 	require.NoError(t, err)
-	o.Replicas, o.Protocols = []int{3}, "epaxos,multipaxos"
+	o.ReplicaCounts, o.Protocols = []int{3}, "epaxos,multipaxos"
 	o.Duration, o.Warmup = 300*time.Millisecond, 100*time.Millisecond
-	o.Both, o.Repeat = true, 2
+	o.BothModes, o.RepeatCount = true, 2
 	measured := 0
-	o.Real = func(ctx context.Context, p measure.Point) (measure.Result, error) {
+	o.RealRunner = func(ctx context.Context, p measure.Point) (measure.Result, error) {
 		measured++
-		if p.Emulation.Sync != 0 || p.Emulation.CPU != 0 || p.Emulation.Jitter != o.Emulation.Jitter {
+		if p.Emulation.SyncTime != 0 || p.Emulation.CPUPerMessage != 0 || p.Emulation.JitterPercent != o.Emulation.JitterPercent {
 			t.Errorf("played with %+v", p.Emulation)
 		}
 		r, err := virtual.RunPoint(ctx, p)
-		r.Mode, r.Execution.P50 = "real", 2*r.Execution.P50
+		r.Mode, r.ExecLatency.P50 = "real", 2*r.ExecLatency.P50
 		return r, err
 	}
 	points, err := o.points()

@@ -27,42 +27,42 @@ const (
 	leaseBytes   = 16
 )
 
-// errMalformedRecord is returned if the saved state contains a value that Machine did not write.
-var errMalformedRecord = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
+// errMalformedValue is returned if the saved state contains a value that Machine did not write.
+var errMalformedValue = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
 
-// record is the current state of a key.
-type record struct {
-	found   bool
-	version uint64 // 0 if the key never existed
-	value   []byte
-	size    int              // length of the value; only set by executor.getHead
-	lease   epaxos.SessionID // zero if the key has no lease
-	expiry  expiry
+// keyState is the current state of a key.
+type keyState struct {
+	found     bool
+	version   uint64 // 0 if the key never existed
+	value     []byte
+	valueSize int              // length of the value; only set by executor.getHead
+	lease     epaxos.SessionID // zero if the key has no lease
+	expiry    expiry
 }
 
-// parseRecord decodes a saved value. The result shares its memory.
-func parseRecord(saved []byte) (record, error) {
+// parseKeyState decodes a saved value. The result shares its memory.
+func parseKeyState(saved []byte) (keyState, error) {
 	if len(saved) < versionBytes {
-		return record{}, errMalformedRecord
+		return keyState{}, errMalformedValue
 	}
 	version, rest := binary.BigEndian.Uint64(saved), saved[versionBytes:]
-	rec := record{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
+	rec := keyState{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
 	if !rec.found {
 		if len(rest) > 0 || version&(leasedBit|expiryBit) != 0 {
-			return record{}, errMalformedRecord
+			return keyState{}, errMalformedValue
 		}
 		return rec, nil
 	}
 	if version&leasedBit != 0 {
 		if len(rest) < leaseBytes {
-			return record{}, errMalformedRecord
+			return keyState{}, errMalformedValue
 		}
 		rec.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
 	}
 	if version&expiryBit != 0 {
 		var ok bool
 		if rec.expiry, rest, ok = parseExpiry(rest); !ok {
-			return record{}, errMalformedRecord
+			return keyState{}, errMalformedValue
 		}
 	}
 	rec.value = rest
@@ -70,8 +70,8 @@ func parseRecord(saved []byte) (record, error) {
 }
 
 // encode encodes a key that exists.
-func (rec *record) encode() []byte {
-	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytes)
+func (rec *keyState) encode() []byte {
+	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytesMax)
 	if !rec.lease.IsZero() {
 		version, head = version|leasedBit, append(head, rec.lease[:]...)
 	}
@@ -85,7 +85,7 @@ func (rec *record) encode() []byte {
 // LeaseEnded implements execution.Leaser. When a lease ends, its keys are deleted in the same way as by a normal
 // delete.
 func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
-	rec, err := parseRecord(value)
+	rec, err := parseKeyState(value)
 	if err != nil || !rec.found || rec.lease != lease {
 		return nil, false, err
 	}
@@ -103,7 +103,7 @@ func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
 	if saved == nil {
 		return encodeTombstone(restoreVersionGap), nil
 	}
-	rec, err := parseRecord(saved)
+	rec, err := parseKeyState(saved)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func encodeTombstone(version uint64) []byte {
 }
 
 // visibleVersion returns the version that is visible to clients.
-func (rec *record) visibleVersion() uint64 {
+func (rec *keyState) visibleVersion() uint64 {
 	if !rec.found {
 		return 0
 	}
@@ -127,7 +127,7 @@ func (rec *record) visibleVersion() uint64 {
 }
 
 // result returns a result with the state of the key.
-func (rec record) result(status wire.OpStatus) wire.Result {
+func (rec keyState) result(status wire.OpStatus) wire.Result {
 	return wire.Result{
 		Status: status, Found: rec.found, Value: rec.value, Version: rec.visibleVersion(), Lease: rec.lease,
 		ExpiresAt: rec.expiry.deadline,
@@ -136,7 +136,7 @@ func (rec record) result(status wire.OpStatus) wire.Result {
 
 // satisfies reports whether a comparison is true. If the key does not exist, its version and its number are 0, and its
 // value is not equal to, less than or greater than any other.
-func (rec *record) satisfies(c *wire.Compare) bool {
+func (rec *keyState) satisfies(c *wire.Compare) bool {
 	order := cmp.Compare(rec.visibleVersion(), c.Version)
 	switch c.Target {
 	case wire.CompareValue:
@@ -161,7 +161,7 @@ func (rec *record) satisfies(c *wire.Compare) bool {
 }
 
 // addDelta returns the sum as a decimal number, modulo 2^64. It returns false if the key does not contain a number.
-func (rec *record) addDelta(delta int64) (sum []byte, ok bool) {
+func (rec *keyState) addDelta(delta int64) (sum []byte, ok bool) {
 	number, ok := rec.number()
 	if !ok {
 		return nil, false
@@ -170,7 +170,7 @@ func (rec *record) addDelta(delta int64) (sum []byte, ok bool) {
 }
 
 // number returns the decimal number in the key, or 0 if the key does not exist. It returns false if it is not a number.
-func (rec *record) number() (number int64, ok bool) {
+func (rec *keyState) number() (number int64, ok bool) {
 	if !rec.found {
 		return 0, true
 	}
@@ -194,9 +194,9 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 	if !valid {
 		return nil, false, fmt.Errorf("kv: invalid operand %x", operand)
 	}
-	var rec record
+	var rec keyState
 	if found {
-		if rec, err = parseRecord(value); err != nil {
+		if rec, err = parseKeyState(value); err != nil {
 			return nil, false, err
 		}
 	}
@@ -204,7 +204,7 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 	if !ok {
 		return nil, false, nil
 	}
-	after := record{found: true, version: rec.version + 1, value: sum, lease: rec.lease, expiry: rec.expiry}
+	after := keyState{found: true, version: rec.version + 1, value: sum, lease: rec.lease, expiry: rec.expiry}
 	after.expiry.merge(&wanted, after.version)
 	return after.encode(), true, nil
 }
@@ -213,6 +213,6 @@ const deltaBytes = 8
 
 // encodeAddOperand encodes the delta and the expiry of an addition.
 func encodeAddOperand(op *wire.Op) []byte {
-	wanted := expiry{ttl: op.Expiry.TTLMillis, deadline: op.Expiry.AtUnixMillis}
+	wanted := expiry{ttlMillis: op.Expiry.TTLMillis, deadline: op.Expiry.AtUnixMillis}
 	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
 }

@@ -14,7 +14,7 @@ import (
 // the results. The results of virtual time are returned first.
 func (o *Options) runBothModes(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
 	model, actual := *o, *o
-	model.Real, actual.Emulation = nil, networkOnly(o.Emulation)
+	model.RealRunner, actual.Emulation = nil, networkOnly(o.Emulation)
 	simulated, err := model.runAll(ctx, points)
 	if err != nil {
 		return report.Report{}, nil, err
@@ -37,7 +37,7 @@ func (o *Options) runBothModes(ctx context.Context, points []measure.Point) (rep
 
 // networkOnly returns the emulation that is needed for real replicas: the network, but not disks and processors.
 func networkOnly(e measure.Emulation) measure.Emulation {
-	e.Sync, e.CPU = 0, 0
+	e.SyncTime, e.CPUPerMessage = 0, 0
 	return e
 }
 
@@ -57,13 +57,13 @@ func modeComparison(simulated, measured []repetitions) report.Section {
 	}}
 	for i, model := range simulated {
 		actual := measured[i]
-		row := []string{runLabel(&model[0]), fmt.Sprint(model[0].Replicas), report.FormatNumber(model[0].Conflict)}
-		for _, m := range []metric{commitP50, execP50, siteP50} {
+		row := []string{runLabel(&model[0]), fmt.Sprint(model[0].ReplicaCount), report.FormatNumber(model[0].ConflictPercent)}
+		for _, m := range []metric{commitP50, execP50, meanSiteP50} {
 			v, _ := model.mean(m)
 			r, _ := actual.mean(m)
 			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
 		}
-		for _, m := range []metric{execP99, fastShare} {
+		for _, m := range []metric{execP99, fastPathPercent} {
 			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
@@ -89,11 +89,11 @@ func runLabel(r *measure.Result) string {
 	return name
 }
 
-// siteP50 is the mean of the sites' median response times.
-func siteP50(r *measure.Result) float64 {
+// meanSiteP50 is the mean of the sites' median response times.
+func meanSiteP50(r *measure.Result) float64 {
 	sum := 0.0
 	for i := range r.Regions {
-		sum += r.Regions[i].Execution.P50
+		sum += r.Regions[i].ExecLatency.P50
 	}
 	return sum / float64(len(r.Regions))
 }
