@@ -294,8 +294,8 @@ func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 	case n.config.IsAwaited != nil && !n.config.IsAwaited(answer.Proposal):
 		answer.Aborted = true
 	case len(r.Footprint) <= inlineReadKeysMax && !slices.ContainsFunc(r.Footprint, wide):
-		answer.Result,
-			err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budgetBytes, inlineReadBytesMax))
+		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload,
+			cmp.Or(r.budgetBytes, inlineReadBytesMax))
 		if !errors.Is(err, state.OverBudget) {
 			break
 		}

@@ -638,7 +638,8 @@ func (e *encoder) expiry(x *Expiry) {
 func (d *decoder) expiry() Expiry {
 	d.exactFields("expiry", 3)
 	return Expiry{
-		TTLMillis: d.uint("ttl", 0, TTLMillisMax), AtUnixMillis: d.uint("expires at", 0, math.MaxInt64), Keep: d.bool("keep ttl"),
+		TTLMillis: d.uint("ttl", 0, TTLMillisMax), AtUnixMillis: d.uint("expires at", 0, math.MaxInt64),
+		Keep: d.bool("keep ttl"),
 	}
 }
 

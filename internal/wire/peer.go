@@ -217,8 +217,8 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	length := uint64(binary.BigEndian.Uint32(f.lengthPrefix[:]))
 	if length > uint64(f.frameBytesMax) {
-		return nil,
-			fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrameTooLarge, length, f.frameBytesMax)
+		return nil, fmt.Errorf("%w: its header announces %d bytes, but the limit is %d",
+			ErrFrameTooLarge, length, f.frameBytesMax)
 	}
 	if err := f.fill(int(length)); err != nil {
 		return nil, fmt.Errorf("read a frame of %d bytes: %w", length, err)

@@ -85,7 +85,8 @@ func (h *host) isVoter() bool { return h.role() == replica.Voter }
 
 // pendingRequests returns the number of requests without a response.
 func (h *host) pendingRequests() int {
-	return len(h.requests) + len(h.pendingChanges) + len(h.sessionRequests) + len(h.snapshotRequests) + len(h.tenantRequests)
+	return len(h.requests) + len(h.pendingChanges) + len(h.sessionRequests) + len(h.snapshotRequests) +
+		len(h.tenantRequests)
 }
 
 // isCurrentVoter reports whether a host is up and a voter in the newest epoch.
@@ -145,8 +146,9 @@ func (sim *simulator) start(i int) {
 		},
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
 		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
-		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction, Transfer: sim.setup.transfer,
-		Watches: sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
+		Transfer: sim.setup.transfer,
+		Watches:  sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		RecordedResultBytes: sim.setup.recordedResultBytes,
 		ComparePeriod:       time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
@@ -241,7 +243,9 @@ func (sim *simulator) canRun(i, boot int, later func()) bool {
 }
 
 func (sim *simulator) scheduleTick(i, boot int) {
-	sim.schedule(randomDuration(sim.hosts[i].rand, sim.setup.tickIntervalMax/3, sim.setup.tickIntervalMax), func() { sim.tick(i, boot) })
+	sim.schedule(randomDuration(sim.hosts[i].rand, sim.setup.tickIntervalMax/3, sim.setup.tickIntervalMax), func() {
+		sim.tick(i, boot)
+	})
 }
 
 func (sim *simulator) tick(i, boot int) {

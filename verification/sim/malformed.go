@@ -18,8 +18,8 @@ const framesPerMalformed = 64
 // injectMalformed delivers malformed copies of the messages of a frame.
 func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
-	if sim.options.Seed%4 != 0 || h.rand.IntN(framesPerMalformed) > 0 || !h.node.ProbationOver() || h.node.DiskFull() != nil ||
-		!sim.isCurrentVoter(to) {
+	if sim.options.Seed%4 != 0 || h.rand.IntN(framesPerMalformed) > 0 || !h.node.ProbationOver() ||
+		h.node.DiskFull() != nil || !sim.isCurrentVoter(to) {
 		return
 	}
 	if sim.options.protocol != nil {

@@ -138,7 +138,8 @@ func (sim *simulator) onReconfigureAnswer(i int, c *pendingChange, a *replica.An
 	switch {
 	case result.RefusalReason != "":
 		sim.report.RefusedChanges++
-	case epoch == nil || !bytes.Equal(asked, reported) || !bytes.Equal(reported, wire.AppendMembers(nil, &epoch.wireMembers)):
+	case epoch == nil || !bytes.Equal(asked, reported) ||
+		!bytes.Equal(reported, wire.AppendMembers(nil, &epoch.wireMembers)):
 		sim.failf("agreement", "r%d answers that the next members are %+v, but the proposal was %+v", replicaOf(i),
 			result.Members, c.members)
 	}
@@ -174,7 +175,8 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 	case RemoveMember:
 		sim.removeMember(&next, i, change.rand)
 	case Evict:
-		next.Voters = slices.DeleteFunc(next.Voters, func(m wire.Member) bool { return hostOf(m.Replica) == change.fault.HostA })
+		next.Voters = slices.DeleteFunc(next.Voters,
+			func(m wire.Member) bool { return hostOf(m.Replica) == change.fault.HostA })
 		possible = len(next.Voters) < len(base.Voters)
 	case ReplaceMember:
 		possible = sim.addMachine(&next, &next.Voters)

@@ -69,7 +69,9 @@ func (o *orderChecker) forHost(host int) *hostOrder {
 }
 
 func newHostOrder() *hostOrder {
-	return &hostOrder{executed: map[epaxos.InstanceID]bool{}, keyAccesses: map[pointKey]*[epaxos.Everything]accessSetHash{}}
+	return &hostOrder{
+		executed: map[epaxos.InstanceID]bool{}, keyAccesses: map[pointKey]*[epaxos.Everything]accessSetHash{},
+	}
 }
 
 // onExecute checks the position of a command that a replica executes.
@@ -87,7 +89,9 @@ func (o *orderChecker) onExecute(host int, id epaxos.InstanceID, command *epaxos
 	first, seen := o.positions[id]
 	if !seen {
 		o.firstExecuted = append(o.firstExecuted, id)
-		o.positions[id] = orderPosition{host: host, interferingBefore: before, executed: h.sequence[:len(h.sequence):len(h.sequence)]}
+		o.positions[id] = orderPosition{
+			host: host, interferingBefore: before, executed: h.sequence[:len(h.sequence):len(h.sequence)],
+		}
 		return nil
 	}
 	if first.interferingBefore == before {

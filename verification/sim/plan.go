@@ -112,7 +112,8 @@ func drawPlan(o Options, s *setup) []Fault {
 		return plan
 	}
 	p := &planner{
-		rand: randomStream(o.Seed, streamEpochs, 1), replicaCount: s.hostCount, lostReplicasMax: s.members.F, faultsEndAt: o.FaultDuration,
+		rand: randomStream(o.Seed, streamEpochs, 1), replicaCount: s.hostCount, lostReplicasMax: s.members.F,
+		faultsEndAt: o.FaultDuration,
 	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	p.addMembershipChanges()
@@ -121,7 +122,8 @@ func drawPlan(o Options, s *setup) []Fault {
 
 func drawFirstEpoch(o Options, s *setup) []Fault {
 	p := &planner{
-		rand: randomStream(o.Seed, streamPlan, 0), replicaCount: o.Replicas, lostReplicasMax: s.members.F, faultsEndAt: o.FaultDuration,
+		rand: randomStream(o.Seed, streamPlan, 0), replicaCount: o.Replicas, lostReplicasMax: s.members.F,
+		faultsEndAt: o.FaultDuration,
 	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	if s.profile == profileRecovery && o.Replicas > 1 {
@@ -187,7 +189,8 @@ func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	r := p.rand
 	f := Fault{
 		Kind: kind, At: at, Duration: randomDuration(r, 200*time.Millisecond, 3*time.Second), HostA: int(r.Uint32()),
-		HostB: int(r.Uint32()), HostMask: r.Uint64(), MessageType: 1 + r.IntN(int(protocolTypeCount)-1), Intensity: r.Float64(),
+		HostB: int(r.Uint32()), HostMask: r.Uint64(), MessageType: 1 + r.IntN(int(protocolTypeCount)-1),
+		Intensity: r.Float64(),
 	}
 	p.normalizeTargets(&f)
 	if kind <= FailedSync && f.Intensity < 0.3 {

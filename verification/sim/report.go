@@ -145,14 +145,15 @@ func (r Report) String() string {
 		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
-		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests, r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
+		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
+		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.WatchReconnects, r.WatchResyncs, r.WatchEvents, r.DeniedRequests, r.LeasedKeysDeleted,
 		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
 		s.Forwarded, s.ForwardTimeouts,
 		r.DeferredRequests, r.Crashes, r.LostReplicas, r.LostFrames,
-		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.UnknownPeerHellos, r.AbortedRequests,
-		r.RefusedChanges, r.RetiredReplicas)
+		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.UnknownPeerHellos,
+		r.AbortedRequests, r.RefusedChanges, r.RetiredReplicas)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

@@ -70,7 +70,9 @@ func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request)
 		switch {
 		case err != nil:
 		case op.Kind.Opens() && session == nil:
-			s.byID[request.Session] = &modelSession{floor: 1, mustExpire: op.TTLMillis <= shortTTLMillisMax, outcomes: map[uint64]outcome{}}
+			s.byID[request.Session] = &modelSession{
+				floor: 1, mustExpire: op.TTLMillis <= shortTTLMillisMax, outcomes: map[uint64]outcome{},
+			}
 			s.opened = append(s.opened, request.Session)
 		case session != nil && !session.ended:
 			session.apply(&op)

@@ -139,7 +139,8 @@ func (o *Options) drawSetup() setup {
 		s.tombstonesMax = 1 + int(o.Seed/4%8)
 	}
 	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
-	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0 // a collection changes versions
+	// A collection changes versions.
+	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
 	s.drawExecution(o)
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true

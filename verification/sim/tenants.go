@@ -199,7 +199,9 @@ func (t *tenantWorkload) randomPrefix() string {
 
 // put writes a key, usually with the lease. Some puts use the lease as their session, and are repeated much later.
 func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.SessionID) {
-	op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, t.randomPrefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial)}
+	op := wire.Op{
+		Kind: wire.OpPut, Key: fmt.Append(nil, t.randomPrefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial),
+	}
 	if t.rand.IntN(4) > 0 {
 		op.Lease = lease
 	}
@@ -267,5 +269,7 @@ func (t *tenantWorkload) addToCounter(i int, key []byte, times int) {
 		return
 	}
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAdd, Key: key, Delta: 1})
-	t.propose(i, epaxos.Request{Payload: payload}, t.footprint(payload), func(*replica.Answer) { t.addToCounter(i, key, times-1) })
+	t.propose(i, epaxos.Request{Payload: payload}, t.footprint(payload), func(*replica.Answer) {
+		t.addToCounter(i, key, times-1)
+	})
 }

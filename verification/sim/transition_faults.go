@@ -12,8 +12,8 @@ import (
 
 // changeWeights are the relative frequencies of membership changes.
 var changeWeights = [faultKindCount]int{
-	AddVoter: 2, AddLearner: 3, PromoteLearner: 3, RemoveMember: 3, ReplaceMember: 2, ChangeQuorums: 2, ConcurrentChanges: 4,
-	ConsecutiveChanges: 3, Evict: 2,
+	AddVoter: 2, AddLearner: 3, PromoteLearner: 3, RemoveMember: 3, ReplaceMember: 2, ChangeQuorums: 2,
+	ConcurrentChanges: 4, ConsecutiveChanges: 3, Evict: 2,
 }
 
 func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
@@ -32,7 +32,8 @@ func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
 var transitionKinds = []FaultKind{
 	CrashAtEpochSwitch, CrashAtEpochSwitch, CrashAtEpochSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource,
 	LostMessageType, LostMessageType, WipeDisk, Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay,
-	StarPartition, Pause, ClockJump, WrongSuspicion, FrameLoss, SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
+	StarPartition, Pause, ClockJump, WrongSuspicion, FrameLoss, SelectiveDelay, Duplication, CrashAgain, SlowSync,
+	FullDisk,
 }
 
 // crashesReplica reports whether a fault has to wait for the right moment to crash a replica. If so, Duration is the
@@ -126,7 +127,8 @@ func (sim *simulator) crashAll(fault *activeFault) {
 	sim.markTriggered(fault)
 	for i, h := range sim.hosts {
 		if h.node != nil {
-			sim.crash(i, crashOptions{keepUnsynced: fault.HostMask>>i&1 == 1, downtime: fault.Duration * time.Duration(1+i%4) / 4})
+			sim.crash(i,
+				crashOptions{keepUnsynced: fault.HostMask>>i&1 == 1, downtime: fault.Duration * time.Duration(1+i%4) / 4})
 		}
 	}
 }

@@ -400,7 +400,8 @@ func (w *watcher) checkState(i int) {
 		if !same {
 			w.sim.failf("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
 				"and %d adds, but "+
-				"%d and %d are executed", replicaOf(i), w.number, key, p.lastOverwrite+1, len(p.includedAdds), at.lastOverwrite+1, len(at.includedAdds))
+				"%d and %d are executed", replicaOf(i), w.number, key, p.lastOverwrite+1, len(p.includedAdds),
+				at.lastOverwrite+1, len(at.includedAdds))
 		}
 	}
 	w.readingState = false
