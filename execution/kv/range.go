@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// deleteOverheadBytes counts towards wire.GrowthBytesMax for each deleted key of a range, in addition to twice its length.
-// It covers the tombstone and the overhead of two writes.
+// deleteOverheadBytes counts towards wire.GrowthBytesMax for each deleted key of a range, in addition to twice its
+// length. It covers the tombstone and the overhead of two writes.
 const deleteOverheadBytes = versionBytes + 2*128
 
 // scanKeyBytes is the length for which a key counts once more towards wire.ScanKeysMax. A page of long keys thus ends
