@@ -198,10 +198,10 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 				t.Errorf("%s: %s is accepted", k.Name, value)
 				continue
 			}
-			told := slices.ContainsFunc(strings.Split(beyond[k.Name].says, "|"), func(says string) bool {
+			explained := slices.ContainsFunc(strings.Split(beyond[k.Name].says, "|"), func(says string) bool {
 				return strings.Contains(err.Error(), says)
 			})
-			if !told || !strings.Contains(err.Error(), "environment "+k.Env()+": "+k.Name+": ") {
+			if !explained || !strings.Contains(err.Error(), "environment "+k.Env()+": "+k.Name+": ") {
 				t.Errorf("%s: %.80s: the error is %v, want one that says %s", k.Name, value, err, beyond[k.Name].says)
 			}
 		}
