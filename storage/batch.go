@@ -93,7 +93,7 @@ func (b *Batch) ChangesState() bool {
 	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.CollectEagerly
 }
 
-// Clone copies a batch, because the caller may reuse its slices.
+// Clone returns a deep copy of the batch, which stays valid if the caller reuses its slices.
 func (b Batch) Clone() Batch {
 	c := b
 	c.Group, c.Writes = bytes.Clone(b.Group), slices.Clone(b.Writes)
@@ -104,7 +104,8 @@ func (b Batch) Clone() Batch {
 	return c
 }
 
-// HeldAfter returns the held group after a batch.
+// HeldAfter returns the group whose state is held after a batch with this action, or 0. held is the group that was held
+// before, number is the group of the batch, and adopt is Batch.Adopt.
 func (a HoldAction) HeldAfter(held, number uint64, adopt bool) uint64 {
 	switch {
 	case a == HoldThis:

@@ -92,7 +92,7 @@ func (c *column) markExecutedUpTo(slot epaxos.Slot) {
 	c.knownUpTo = max(c.knownUpTo, slot)
 }
 
-// highestAwaited returns the highest unknown slot that a vertex is waiting for.
+// highestAwaited returns the highest slot up to which a vertex waits for the column to be known, or 0.
 func (c *column) highestAwaited() epaxos.Slot {
 	var highest epaxos.Slot
 	for i := range c.gapWaiters {

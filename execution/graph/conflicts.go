@@ -52,8 +52,8 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	return true
 }
 
-// wideConflictsExecuted has to check all pending commands, because those that interfere with a range cannot be found by
-// key.
+// wideConflictsExecuted is ConflictsExecuted for a footprint with a range or everything. It checks all pending commands
+// up to the vector, because those that interfere cannot be found by key.
 func (g *Graph) wideConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		c := &g.columns[i]

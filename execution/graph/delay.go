@@ -25,7 +25,7 @@ type Wait struct {
 
 const longestWaitsMax = 4
 
-// beginWait records that a command waits for an instance now. d may be nil.
+// beginWait records that a command waits for blocker from now on. It returns d, or a new Delay if d is nil.
 func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	if d == nil {
 		d = &Delay{}
@@ -37,7 +37,7 @@ func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	return d
 }
 
-// endWait records that a command no longer waits. d may be nil.
+// endWait ends the current wait, keeps it if it is among the longest, and returns d, which may be nil.
 func (d *Delay) endWait(now time.Duration) *Delay {
 	if d == nil || d.CurrentBlocker.IsZero() {
 		return d
@@ -60,8 +60,8 @@ func (d *Delay) endWait(now time.Duration) *Delay {
 	return d
 }
 
-// inheritCause corrects what a command has waited for, when it no longer has to wait for the command in front of it. If
-// that one was delayed itself for most of this time, the same instance has delayed both.
+// inheritCause is called when a command stops waiting for another one, whose delay is front. If the latest wait of
+// front lasted more than half as long as the current wait of d, its instance becomes the blocker of d.
 func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 	if front == nil {
 		return
@@ -75,7 +75,7 @@ func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 	}
 }
 
-// SetTime sets the time for Delay. It must not decrease.
+// SetTime sets the clock by which waits are measured, see Delay. The time must not decrease.
 func (g *Graph) SetTime(now time.Duration) { g.now = now }
 
 // Delay returns what has delayed a committed command until now. It returns nil if the command did not have to wait or

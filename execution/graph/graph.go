@@ -148,12 +148,13 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	v.deps, v.state = deps, queued
 	v.resolvedCount++
 	g.pendingCount++
-	// Its waiters are not woken yet, because they must wait until it has been executed.
+	// The waiters of v are not woken yet, because they must wait until v has been ordered.
 	g.enqueue(v)
 }
 
 const (
-	// severalUsers names the queue that users have in common. It is not a valid user name.
+	// severalUsers names the search queue for commands without a single user, and for all commands above fairBacklogMax.
+	// It is not a valid user name.
 	severalUsers = "*"
 	// fairBacklogMax is the number of pending commands up to which users take turns. Each command that is overtaken is a
 	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them.
@@ -349,7 +350,8 @@ func (g *Graph) addVertex(v *vertex) {
 	g.advanceColumn(c)
 }
 
-// commitNoop removes a no-op from the order. It has no dependencies, and there are no instances that depend on it.
+// commitNoop marks a no-op as executed at once, since it has no dependencies. If the instance already has a vertex,
+// known, it is removed and its waiters are woken.
 func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 	c := &g.columns[column]
 	c.set(id.Slot, executedVertex)
@@ -391,7 +393,7 @@ func (g *Graph) addToIndex(v *vertex) {
 	}
 }
 
-// removeFromIndex removes a vertex from these lists.
+// removeFromIndex removes a vertex from the lists in which searches find dependencies.
 func (g *Graph) removeFromIndex(v *vertex) {
 	if v.wide {
 		g.wideCount--

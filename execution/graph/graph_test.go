@@ -9,8 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// graphTest tests a graph. It records the executed commands, with components in brackets. Most of these tests are
-// scripts in testdata, except for those with generated numbers.
+// graphTest drives a graph in tests with generated instances. Most other tests are scripts in testdata.
 type graphTest struct {
 	t     *testing.T
 	graph *Graph

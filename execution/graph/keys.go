@@ -50,7 +50,7 @@ func (t *keyTable) add(v *vertex, access *epaxos.Access) *keyEntry {
 	return k
 }
 
-// find returns the key of an access, or nil if it isn't accessed by an unexecuted vertex.
+// find returns the entry for the key of an access, or nil if no unexecuted vertex accesses the key.
 func (t *keyTable) find(access *epaxos.Access) *keyEntry {
 	if int(access.Space) >= len(t.spaces) {
 		return nil
@@ -176,7 +176,7 @@ func (l *slotList) indexAbove(slot epaxos.Slot) int {
 	return l.head + sort.Search(len(live), func(i int) bool { return live[i].id.Slot > slot })
 }
 
-// startSearch begins a new search.
+// startSearch assigns the list to a search, and marks all its vertices as unvisited.
 func (l *slotList) startSearch(searchID uint64) {
 	l.searchID, l.visitedEnd, l.prefixMinsBase, l.prefixMins = searchID, l.head, l.head, l.prefixMins[:0]
 }

@@ -236,7 +236,7 @@ func (h *decisionSet) mustWait(i int, known, in []bool) bool {
 	return false
 }
 
-// orderChecker adds the instances of a history to a graph in some order. The graph is checked after each step.
+// orderChecker adds the instances of a decisionSet to a graph in some order. The graph is checked after each step.
 type orderChecker struct {
 	*decisionSet
 	graph     *Graph
@@ -297,7 +297,7 @@ func (r *orderChecker) execute(t failer) {
 	}
 }
 
-// checkExecutedSet compares the graph with the expected result.
+// checkExecutedSet checks that the graph has executed exactly the instances that executable returns.
 func (r *orderChecker) checkExecutedSet(t failer) {
 	want := r.executable(r.known, r.committed)
 	pending := 0

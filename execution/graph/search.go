@@ -9,7 +9,7 @@ import (
 // searchFrame is a vertex on the depth-first path, and the current position in its dependencies.
 type searchFrame struct {
 	vertex    *vertex
-	keyIndex  int         // current element of v.keys
+	keyIndex  int         // current element of vertex.keys
 	listIndex int         // current list of that key
 	column    int         // after the keys, the current column of wide vertices
 	slot      epaxos.Slot // current slot in that column
@@ -78,9 +78,10 @@ func (g *Graph) visit(v *vertex) (stopped bool) {
 	return false
 }
 
-// latestBlockedDependency only checks the latest dependency in each list, and returns one that is blocked. If we always
-// started with the oldest dependency, thousands of vertices of a hot key could be waiting for the same instance. All of
-// them would be woken as soon as it is executed, just to find that they have to wait for the next one.
+// latestBlockedDependency returns a blocked dependency of v, or nil. It only checks the latest dependency in each list
+// of v's keys. If we always started with the oldest dependency, thousands of vertices of a hot key could be waiting for
+// the same instance. All of them would be woken as soon as it is executed, just to find that they have to wait for the
+// next one.
 func (g *Graph) latestBlockedDependency(v *vertex) *vertex {
 	for i, k := range v.keys {
 		for j := range k.lists {
@@ -120,8 +121,8 @@ func (g *Graph) nextDependency(f *searchFrame) *vertex {
 	return g.nextWideDependency(f)
 }
 
-// nextWideDependency checks the dependencies that cannot be found by key. These are the vertices with a wide footprint.
-// If v itself has a wide footprint, all vertices must be checked.
+// nextWideDependency is nextDependency for the dependencies that cannot be found by key: the wide vertices, or all
+// vertices if f.vertex is wide itself.
 func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 	v := f.vertex
 	for ; f.column < len(g.columns); f.column, f.slot = f.column+1, 0 {
@@ -224,7 +225,7 @@ func (g *Graph) blockStackOn(dependency *vertex) {
 	g.stack = g.stack[:0]
 }
 
-// wakeWaiters adds all vertices that are waiting for v to the queue.
+// wakeWaiters adds all vertices that are waiting for v to searchQueue.
 func (g *Graph) wakeWaiters(v *vertex) {
 	for _, w := range v.waiters {
 		if w.state == waiting && w.waitsFor == v {
@@ -245,7 +246,7 @@ type waitRoot struct {
 	resolvedCount int
 }
 
-// isMissing reports whether the vertex has been missing since root was created.
+// isMissing reports whether the vertex has been missing since r was created.
 func (r waitRoot) isMissing() bool {
 	return r.vertex != nil && r.vertex.resolvedCount == r.resolvedCount
 }
@@ -280,7 +281,8 @@ func (g *Graph) isBlocked(v *vertex) bool {
 	return false
 }
 
-// compressChain stores the end of the chain in all its vertices, so that it does not have to be followed again.
+// compressChain sets the root of all vertices in chainBuffer to end, so that the chain is not followed again. A zero
+// end marks them as not blocked in this search.
 func (g *Graph) compressChain(end waitRoot) {
 	for i, v := range g.chainBuffer {
 		v.root = end

@@ -31,7 +31,8 @@ func TestUsersTakeTurns(t *testing.T) {
 	}
 }
 
-// Rule X13.
+// With a backlog above fairBacklogMax, users must stop taking turns, so that the executed instances have few gaps (rule
+// X13).
 func TestLargeBacklogLeavesFewGaps(t *testing.T) {
 	const backlog = 20 * fairBacklogMax
 	g := New(threeVoters())

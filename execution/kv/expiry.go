@@ -14,7 +14,7 @@ type expiry struct {
 	stamp     uint64
 	ttlMillis uint64 // time to live in milliseconds; 0 if the key does not expire
 	deadline  uint64 // end of the TTL by the client's clock, see wire.Expiry
-	fromAdd   bool   // ttl is from an addition
+	fromAdd   bool   // ttlMillis is from an addition
 }
 
 // expiryBytesMax is the maximum size of an encoded expiry.
@@ -66,7 +66,7 @@ func (e *expiry) merge(other *expiry, version uint64) {
 	}
 }
 
-// setExpiry sets or removes the expiry of an existing key. The result contains the previous one.
+// setExpiry sets or removes the expiry of an existing key. The result contains the previous deadline.
 func (e *executor) setExpiry(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	result := wire.Result{
@@ -102,8 +102,8 @@ func (Machine) SetsTTL(payload []byte) bool {
 	return err == nil && maskTTLs(&op)
 }
 
-// RequestChecksum implements execution.Checksummer. A client that builds a request again gets other times from its
-// clock.
+// RequestChecksum implements execution.Checksummer. It ignores TTLs and deadlines, because a client that builds a
+// request again gets other times from its clock.
 func (Machine) RequestChecksum(payload []byte) uint32 {
 	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
 		payload = wire.AppendOp(nil, &op)

@@ -53,7 +53,8 @@ func grows(op wire.Op) bool {
 	}
 }
 
-// validate returns an error if an operation is invalid.
+// validate checks the kinds, keys, ranges, comparisons and size limits of an operation, or of all parts of a
+// transaction. Transactions must not be nested.
 func validate(op *wire.Op) error {
 	if op.Kind != wire.OpTxn {
 		return validateSingleOp(op)
@@ -142,7 +143,8 @@ func validateKey(key []byte) error {
 	return nil
 }
 
-// validateRange checks a range. An empty bound means that the range is not limited on that side.
+// validateRange rejects a range that is empty or has too long a bound. An empty bound means that the range is not
+// limited on that side.
 func validateRange(from, end []byte) error {
 	switch {
 	case max(len(from), len(end)) > wire.KeyMax:

@@ -69,7 +69,7 @@ func parseKeyState(saved []byte) (keyState, error) {
 	return rec, nil
 }
 
-// encode encodes a key that exists.
+// encode returns the saved value of a key that exists. It is the inverse of parseKeyState.
 func (rec *keyState) encode() []byte {
 	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytesMax)
 	if !rec.lease.IsZero() {
@@ -118,7 +118,7 @@ func encodeTombstone(version uint64) []byte {
 	return binary.BigEndian.AppendUint64(nil, version|deletedBit)
 }
 
-// visibleVersion returns the version that is visible to clients.
+// visibleVersion returns the version that clients see, which is 0 for a deleted key.
 func (rec *keyState) visibleVersion() uint64 {
 	if !rec.found {
 		return 0
@@ -160,7 +160,8 @@ func (rec *keyState) satisfies(c *wire.Compare) bool {
 	return c.Relation.Holds(order)
 }
 
-// addDelta returns the sum as a decimal number, modulo 2^64. It returns false if the key does not contain a number.
+// addDelta returns the number in the key plus delta, in decimal, modulo 2^64. It returns false if the key does not
+// contain a number.
 func (rec *keyState) addDelta(delta int64) (sum []byte, ok bool) {
 	number, ok := rec.number()
 	if !ok {

@@ -53,7 +53,7 @@ type executor struct {
 	// Limits for the whole request, including all operations of a transaction.
 	resultBytes    int // bytes of values and pairs
 	resultBytesMax int // limit of resultBytes
-	scanKeysLeft   int // keys of ranges that it can still read
+	scanKeysLeft   int // keys of ranges that the request can still read
 	grownBytes     int // bytes written that are not in the payload: at most wire.GrowthBytesMax
 }
 
@@ -66,7 +66,7 @@ func (e *executor) fail(err error) {
 func (e *executor) apply(op *wire.Op) wire.Result {
 	switch op.Kind {
 	case wire.OpGet:
-		if e.resultBytes+wire.ValueMax <= e.resultBytesMax { // it fits for sure
+		if e.resultBytes+wire.ValueMax <= e.resultBytesMax { // any value fits into the result
 			return e.get(op.Key).result(wire.OpOK)
 		}
 		return e.resultWithValue(op.Key, e.getHead(op.Key), wire.OpOK)
@@ -132,7 +132,7 @@ func (e *executor) resultWithValue(key []byte, rec keyState, status wire.OpStatu
 	}
 }
 
-// loadForCompare returns as much of a key as a comparison needs.
+// loadForCompare returns the state of a key. It reads the value only if the comparison needs it.
 func (e *executor) loadForCompare(key []byte, c *wire.Compare) keyState {
 	if c.Target == wire.CompareValue || c.Target == wire.CompareNumber {
 		return e.get(key)
@@ -217,7 +217,8 @@ func (e *executor) increment(op *wire.Op) wire.Result {
 	return result
 }
 
-// add must only return the part of the result that does not depend on the order of concurrent additions.
+// add merges the delta into a counter. The result has neither the sum nor the version, because they depend on the order
+// of concurrent additions.
 func (e *executor) add(op *wire.Op) wire.Result {
 	if !e.view.Merge(string(op.Key), encodeAddOperand(op)) {
 		return wire.Result{Status: wire.OpWrongType, Found: true}

@@ -328,7 +328,7 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 			if err := validate(&test.op); err == nil {
 				t.Error("valid")
 			}
-			// Some of these cannot even be encoded. The others must be rejected.
+			// This operation cannot be encoded. Footprint must reject all others.
 			if test.name == "compares another key" {
 				return
 			}

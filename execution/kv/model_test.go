@@ -195,7 +195,8 @@ func drawRequest(t *rapid.T) wire.Op {
 	return op
 }
 
-// For random requests, Machine and the model must return the same results. There are random turns in between.
+// For random requests, Machine and the model must return the same results. In between, writes are saved and tombstones
+// are collected at random.
 func TestKVAgreesWithAModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, model := newTestStore(), make(modelKV)

@@ -38,7 +38,8 @@ func (b Budgets) Of(c *epaxos.Command, i int) int {
 	return min(b.PerCommand/len(c.Requests)+b.PerRequest+4*len(r.Payload), b.Max)
 }
 
-// exceededResult returns the result of a request that needs more than its budget.
+// exceededResult returns the result of a request that needs more than its budget: Deferred with the budget of the next
+// attempt, or OverBudget if it needs more than Max.
 func (b Budgets) exceededResult(r *epaxos.Request, needs int) Result {
 	switch {
 	case needs > b.Max:
@@ -112,7 +113,7 @@ func (v *view) charge(bytes int) {
 	}
 }
 
-// chargeOutput charges a write or a result. No budget allows for one that the store could not save.
+// chargeOutput charges a write or a result. A key or value that is too large for the store exceeds every budget.
 func (v *view) chargeOutput(key string, value []byte) {
 	if len(key) > execution.KeyBytesMax || len(value) > execution.ValueBytesMax {
 		v.charge(execution.RequestBytesMax + 1)
@@ -130,7 +131,7 @@ type undoLog struct {
 	dirtyCountBefore, pendingBytesBefore, changeCountBefore int
 }
 
-// undoEntry is an entry before a write.
+// undoEntry holds what a cache entry contained before a write.
 type undoEntry struct {
 	entry        *cacheEntry
 	value        []byte

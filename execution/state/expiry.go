@@ -59,7 +59,7 @@ func (s *State) putTimer(t wire.Timer) {
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
-// use the state. user has sent the request that was executed last.
+// use the state. Its argument user is the sender of the request that was executed last.
 func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.onTimer = changed }
 
 // Timers visits the timers of all keys starting at from, in ascending order, until visit returns false.

@@ -198,8 +198,7 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 	return attached, o.view.close()
 }
 
-// keys returns the keys in the list of the session. The scan can be skipped if there are none, which is the case for
-// most sessions.
+// keys returns the keys in the list of the session. Most sessions have none, and then it skips the scan.
 func (o *sessionOperation) keys() ([]string, error) {
 	if o.session.KeyCount == 0 {
 		return nil, nil

@@ -56,7 +56,8 @@ func Query(
 	return s.Run(m, footprint, payload)
 }
 
-// inFootprint reports whether a key is included in a footprint. The last version of a deleted key belongs to that key.
+// inFootprint reports whether a key is included in a footprint. A tombstone counts as its key, and the tombstone floor
+// is in every footprint.
 func inFootprint(footprint epaxos.Footprint, space epaxos.Space, key string) bool {
 	if space == epaxos.SpaceTombstones {
 		if space = epaxos.SpaceState; key == floorKey {

@@ -308,7 +308,8 @@ func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, er
 	return r, err
 }
 
-// endsOrInspects reports whether an operation is allowed for a session that is not usable.
+// endsOrInspects reports whether an operation ends or inspects a session. Only these operations use the attached keys,
+// or are allowed for a session that is not usable.
 func endsOrInspects(kind wire.SessionOpKind) bool {
 	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
 }

@@ -184,7 +184,8 @@ func (s *State) valueOf(c *cacheEntry) ([]byte, error) {
 	return value, nil
 }
 
-// headOf cuts a value to the length that is the same on all replicas, whatever they have in memory.
+// headOf returns at most the first HeadBytes of a value. The result is the same on all replicas, however much of the
+// value they have cached.
 func headOf(value []byte) []byte { return value[:min(len(value), execution.HeadBytes)] }
 
 // Put sets a value. The caller must not modify the slice afterwards.

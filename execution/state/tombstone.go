@@ -15,7 +15,8 @@ import (
 // empty.
 const floorKey = ""
 
-// tombstoneOrFloor returns what a request sees of a key without a value: its tombstone, or the floor.
+// tombstoneOrFloor returns what a request sees of a key without a value: its tombstone or the floor, whichever is
+// greater.
 func (s *State) tombstoneOrFloor(key string) (value []byte, found bool, err error) {
 	tombstone, hasTombstone, err := s.tombstone(key)
 	if err != nil {
@@ -36,7 +37,8 @@ func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) 
 	return s.Get(epaxos.SpaceTombstones, key)
 }
 
-// DetectTombstones finds out whether there are any tombstones. If not, each write of a new key saves a lookup.
+// DetectTombstones sets noTombstones if the state has none. Accesses to missing keys then skip the lookup of a
+// tombstone.
 func (s *State) DetectTombstones() error {
 	s.noTombstones = true
 	return s.ScanTombstones("", "", func(string, []byte) bool {
@@ -106,19 +108,19 @@ func (s *State) ScanTombstones(from, to string, visit func(key string, tombstone
 	return s.Scan(epaxos.SpaceTombstones, max(from, floorKey+"\x00"), to, visit)
 }
 
-// CollectTombstones deletes the tombstones of the keys in [from, to) that are not above floor. Requests do not notice
-// this, because the actual floor must be at least as high (rule X9).
-func (s *State) CollectTombstones(from, to string, floor []byte) error {
-	raised, err := s.TombstoneFloor()
+// CollectTombstones deletes the tombstones of the keys in [from, to) that are at most upTo. It returns an error if upTo
+// is above TombstoneFloor. Requests thus already see the floor instead of these tombstones (rule X9).
+func (s *State) CollectTombstones(from, to string, upTo []byte) error {
+	floor, err := s.TombstoneFloor()
 	if err != nil {
 		return err
 	}
-	if bytes.Compare(floor, raised) > 0 {
-		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", floor, raised)
+	if bytes.Compare(upTo, floor) > 0 {
+		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", upTo, floor)
 	}
 	var keys []string
 	err = s.ScanTombstones(from, to, func(key string, tombstone []byte) bool {
-		if bytes.Compare(tombstone, floor) <= 0 {
+		if bytes.Compare(tombstone, upTo) <= 0 {
 			keys = append(keys, key)
 		}
 		return true

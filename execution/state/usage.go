@@ -82,7 +82,7 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 	return len(u.incomplete) == 0, err
 }
 
-// newUsage returns the counters for these users. It reuses the old ones.
+// newUsage returns the counters for these users. A prefix that has a counter in old keeps it.
 func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
 	u := usage{upToDate: true, byPrefix: map[string]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
 	for i := range users {

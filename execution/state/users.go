@@ -43,7 +43,7 @@ func (s *State) User(name string) (*wire.User, error) {
 	return u, nil
 }
 
-// Users returns all users, sorted by name.
+// Users returns all users that have rights, sorted by name.
 func (s *State) Users() (all []wire.User, err error) {
 	first := wire.User{Name: wire.FirstUser, Admin: true}
 	end := wire.PrefixEnd(wire.UserPrefix)
@@ -67,7 +67,7 @@ func (s *State) Users() (all []wire.User, err error) {
 }
 
 // SetUser changes the rights of a user. If nothing was changed, the reason is returned. u.NotBefore only counts for a
-// removal, and u.Generation is ignored.
+// removal, and u.RevocationCount is ignored.
 func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	all, err := s.Users()
 	if err != nil {

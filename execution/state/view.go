@@ -207,7 +207,7 @@ func (v *view) permitsScan(from, to string) bool {
 	return false
 }
 
-// accessKind is a kind of access.
+// accessKind says whether a request reads a key, writes it or merges into it.
 type accessKind uint8
 
 const (

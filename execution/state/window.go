@@ -147,7 +147,7 @@ func (w *recordWindow) applyWrite(rest string, value []byte, found bool) error {
 	}
 }
 
-// applyPack updates the numbers of a pack that starts at first. If it is empty, the pack was deleted.
+// applyPack updates the window after a write of the pack whose numbers start at first. An empty pack means a deletion.
 func (w *recordWindow) applyPack(first uint64, pack []byte) error {
 	for offset := range uint64(recordsPerPack) {
 		number := first + offset

@@ -12,7 +12,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// summary describes one entry of a state, or the sum of several. That of a missing key is zero.
+// summary is the checksum and the space in the value log of one key, or their sums over several keys. The summary of a
+// missing key is zero.
 type summary struct {
 	checksum      uint64
 	valueLogBytes uint64 // space in the value log

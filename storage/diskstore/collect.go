@@ -26,7 +26,7 @@ const collectBytesMin = 256 << 10
 func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	v := &s.values
 	for len(v.collected) > 0 && v.collected[0].firstKept <= s.meta.values.firstRecord {
-		// No earlier state needs the old values.
+		// No readable state needs the values before firstKept any more.
 		if err := v.log.Drop(v.collected[0].firstKept); err != nil {
 			return err
 		}

@@ -64,15 +64,17 @@ func newCompactionGuard(dir string, log *badgerLogger) *compactionGuard {
 	return g
 }
 
-// setDB must be called after Badger has opened, and with nil before it closes.
+// setDB sets the database whose tables the guard keeps during a compaction. It must be called after Badger has opened,
+// and with nil before it closes.
 func (g *compactionGuard) setDB(db *badger.DB) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.db = db
 }
 
-// checkNoTableLost must be called after a lookup or the creation of an iterator, before the result is used. Badger
-// writes the manifest before it replaces tables, so if this returns nil, the read has seen all keys.
+// checkNoTableLost returns an error if a compaction has lost a table, or Badger has failed otherwise. It must be called
+// after a lookup or the creation of an iterator, before the result is used. Badger writes the manifest before it
+// replaces tables, so if this returns nil, the read has seen all keys.
 func (g *compactionGuard) checkNoTableLost() error {
 	if g.unverified.Load() {
 		g.mu.Lock()
@@ -82,7 +84,7 @@ func (g *compactionGuard) checkNoTableLost() error {
 	return g.err()
 }
 
-// Debugf implements badger.Logger.
+// Debugf implements badger.Logger. It calls admit before each table of a compaction is written, and finish at its end.
 func (g *compactionGuard) Debugf(format string, args ...any) {
 	switch {
 	case strings.HasPrefix(format, tableBuiltFormat):
@@ -139,7 +141,7 @@ func (g *compactionGuard) finish(compactor int) {
 		return // it has built nothing
 	}
 	if g.verifyCommit(); g.unverified.Load() {
-		g.fail("a compaction is missing from the manifest") // unless verify has given another reason
+		g.fail("a compaction is missing from the manifest") // unless verifyCommit has given another reason
 		return
 	}
 	if c.inputs != nil {
@@ -150,7 +152,8 @@ func (g *compactionGuard) finish(compactor int) {
 	g.ended.Broadcast()
 }
 
-// verifyCommit looks for the commit of the running compaction. mu must be held.
+// verifyCommit looks for the commit of the running compaction in the manifest. It makes the store fail if the commit
+// lacks a table, and clears unverified if it is complete. mu must be held.
 func (g *compactionGuard) verifyCommit() {
 	if !g.unverified.Load() || g.err() != nil {
 		return
@@ -277,7 +280,7 @@ func (s tableSet) apply(records ...manifestRecord) (created int) {
 	return created
 }
 
-// readManifestRecords returns at least one record, or an error.
+// readManifestRecords reads a manifest file. It returns ErrDamaged if the file has no valid record.
 func readManifestRecords(path string) (header []byte, records []manifestRecord, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -289,7 +292,7 @@ func readManifestRecords(path string) (header []byte, records []manifestRecord, 
 	return data[:manifestHeaderBytes], records, nil
 }
 
-// parseManifestRecords stops at the first record that is incomplete.
+// parseManifestRecords decodes records up to the first incomplete or damaged one, with which rest begins.
 func parseManifestRecords(data []byte) (records []manifestRecord, rest []byte) {
 	for len(data) >= manifestRecordHeaderBytes {
 		end := manifestRecordHeaderBytes + uint64(binary.BigEndian.Uint32(data))
@@ -312,7 +315,7 @@ func (r manifestRecord) encode() ([]byte, error) {
 	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(body, castagnoli)), body...), err
 }
 
-// writeManifest replaces the manifest with a single record that has the effect of these.
+// writeManifest replaces the manifest with a single record that has the effect of all given records.
 func writeManifest(dir string, header []byte, records []manifestRecord) error {
 	tables := tableSet{}
 	tables.apply(records...)

@@ -125,8 +125,8 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 		_, _ = turn("last", storage.HoldKeep, none)
 		b = compact(t, b)
 	}
-	if crashedDir, deletions := countVersions(t, b); crashedDir >= kept || deletions > 0 {
-		t.Fatalf("%d versions are left of %d, %d of them deletions", crashedDir, kept, deletions)
+	if versions, deletions := countVersions(t, b); versions >= kept || deletions > 0 {
+		t.Fatalf("%d versions are left of %d, %d of them deletions", versions, kept, deletions)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestGenerationsWrapAround(t *testing.T) {
 	}
 }
 
-// If the process crashes during the first call to Stage, there are keys without a note.
+// If the process crashes during the first call to Stage, it leaves keys without a note, which must be discarded.
 func TestPartlyStagedKeysAreDiscarded(t *testing.T) {
 	b := testStore(t, 1)
 	overwrite(t, b, func(txn *badger.Txn) error {

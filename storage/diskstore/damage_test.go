@@ -28,7 +28,7 @@ func damageOptions(dir string) diskstore.Options {
 	return o
 }
 
-// expectedContent is the expected content of a store after some groups. Their numbers determine it.
+// expectedContent is the expected content of a store after some groups. The batches come from numberedBatch.
 type expectedContent struct {
 	batches           []storage.Batch
 	state             map[string]string
@@ -89,7 +89,7 @@ func (h expectedContent) save(t *testing.T, s storage.Store) {
 	}
 }
 
-// writeKilledDir saves the history in a new directory. It returns a copy as it would remain if the process were killed
+// writeKilledDir saves the batches in a new directory. It returns a copy as it would remain if the process were killed
 // after the last acknowledgement, with tables and an unflushed log.
 func (h expectedContent) writeKilledDir(t *testing.T) (dir string) {
 	t.Helper()
@@ -98,7 +98,7 @@ func (h expectedContent) writeKilledDir(t *testing.T) (dir string) {
 	return copyDir(t, dir)
 }
 
-// check reads all data and compares it with the history. Errors of the store are returned.
+// check reads all data and compares it with the expected content. Errors of the store are returned.
 func (h expectedContent) check(s storage.Store) error {
 	next := h.droppedGroupCount
 	var wrong error

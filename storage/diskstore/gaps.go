@@ -44,7 +44,7 @@ var gapSkippedMin = 64
 // seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
 const seekVersionsMin = 8
 
-// skipGaps returns the first place at or after this one that is not in a gap. If ended is true, no key follows.
+// skipGaps returns the first possible key at or after pos that is not in a gap. If ended is true, no key follows.
 func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
 	at := sort.Search(len(known), func(i int) bool { return known[i].from > string(pos) }) - 1
 	switch {
@@ -57,7 +57,8 @@ func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
 	}
 }
 
-// applyBatch updates the gaps before a group is saved.
+// applyBatch removes the keys that a batch puts from the gaps, and adds them to recentPuts. If the batch adopts another
+// state, all gaps are dropped. It must be called before the group becomes readable.
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -94,7 +95,8 @@ func (g *gapCache) atGroup(group uint64) []gap {
 	return g.known
 }
 
-// addFound adds gaps that a scan found in the state at a group.
+// addFound adds gaps that a scan found in the state at a group, without the keys that were put since. It ignores the
+// gaps if recentPuts does not reach back to that group.
 func (g *gapCache) addFound(group uint64, found []gap) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

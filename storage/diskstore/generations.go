@@ -32,7 +32,7 @@ func (g *staleGenerations) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweepResult describes what a transaction deletes. It takes effect when the transaction is committed.
+// sweepResult describes the stale keys that a transaction deletes. Pass it to applySweep when the transaction commits.
 type sweepResult struct {
 	generation byte
 	keyCount   int
@@ -46,7 +46,7 @@ func (g *staleGenerations) applySweep(s sweepResult) {
 	}
 }
 
-// sweepStaleKeys deletes old keys in a transaction, which is allowed to grow by this many bytes.
+// sweepStaleKeys deletes up to sweepKeysMax keys of a stale generation in txn, which may grow by spare bytes.
 func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, err error) {
 	generation, found := s.staleGenerations.first()
 	result = sweepResult{generation: generation, nextKey: s.staleGenerations.nextKey}
@@ -56,7 +56,7 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 	prefix := appendStateKey(nil, generation, nil)
 	from := result.nextKey
 	if !bytes.HasPrefix(from, prefix) {
-		from = prefix // it belongs to a later generation
+		from = prefix // nextKey is nil or belongs to another generation
 	}
 	result.done = true
 	var keys [][]byte
@@ -81,7 +81,7 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 	return result, err
 }
 
-// findStaleGenerations finds the generations that have keys but are not used.
+// findStaleGenerations adds to staleGenerations those that have keys but are neither current nor staged.
 func (s *Store) findStaleGenerations() error {
 	staged := s.staged.record
 	for from := []byte{prefixState}; from != nil; {
@@ -112,7 +112,7 @@ func (s *Store) emptyGeneration() (byte, error) {
 			return next, nil
 		}
 	}
-	// All other generations contain keys. This requires 255 transfers without a Save in between.
+	// All other generations contain keys, so we empty one now. This requires 255 transfers without a Save in between.
 	if next++; next == s.meta.generation {
 		next++
 	}

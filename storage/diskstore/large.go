@@ -48,7 +48,8 @@ func parseAttempt(b []byte) (a commitAttempt, err error) {
 	return commitAttempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
 }
 
-// applyLarge commits all but the last part of the writes, which is returned.
+// applyLarge commits the first parts of writes that do not fit into one transaction. It returns the rest, which the
+// caller must commit with the meta record.
 func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
 	limit := s.BatchBytesMax()
 	if storage.BatchBytesOverhead+txnBytes(writes) <= limit {
@@ -75,7 +76,7 @@ func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite)
 // lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
 // could apply the writes in any order.
 func lastWritePerKey(writes []storage.Write) []storage.Write {
-	sorted := true // then there are none
+	sorted := true // strictly ascending keys have no duplicates
 	for i := 1; i < len(writes) && sorted; i++ {
 		sorted = bytes.Compare(writes[i-1].Key, writes[i].Key) < 0
 	}

@@ -87,7 +87,8 @@ func TestOpenRefusesForeignDirectory(t *testing.T) {
 	openStore(t, testOptions(dir)) // the owner can still open it
 }
 
-// This test uses the identity of another replica, for example because files were copied by mistake.
+// Open must refuse a directory whose identity file and database belong to different replicas, for example because files
+// were copied by mistake.
 func TestOpenRefusesMixedDirectories(t *testing.T) {
 	mine, theirs := filepath.Join(t.TempDir(), "mine"), filepath.Join(t.TempDir(), "theirs")
 	foreign := testOptions(theirs)
@@ -134,7 +135,7 @@ func TestUnstartedIdentityWithLogIsDamage(t *testing.T) {
 }
 
 // After a crash during the first start, there is a database, but the replica was never started according to the
-// identity.
+// identity. Open must repeat the first start.
 func TestFirstStartIsRepeated(t *testing.T) {
 	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
 	require.NoError(t, diskstore.Create(testOptions(fresh)))
@@ -176,7 +177,7 @@ func TestEmptyLogsAreMovedAside(t *testing.T) {
 	}
 }
 
-// If a log with groups becomes empty, it must not be mistaken for such a crash.
+// If a log with groups becomes empty, it must not be mistaken for a log that was created right before a crash.
 func TestEmptiedLogIsNoticed(t *testing.T) {
 	dir := newExpectedContent(40).writeKilledDir(t)
 	logs, err := filepath.Glob(filepath.Join(dir, "*.mem"))
@@ -187,7 +188,8 @@ func TestEmptiedLogIsNoticed(t *testing.T) {
 	wantError(t, openError(t, damageOptions(dir)), storage.ErrDamaged)
 }
 
-// Badger would crash if an unflushed log is larger than its memory tables.
+// Open must succeed after MemTableBytes was lowered, although Badger would crash if an unflushed log is larger than its
+// memory tables.
 func TestLoweredMemTableAfterACrash(t *testing.T) {
 	acked := newExpectedContent(210)
 	dir := filepath.Join(t.TempDir(), "data")

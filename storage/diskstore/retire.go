@@ -53,7 +53,7 @@ func Retired(dir string) (reason string, retired bool, err error) {
 	return parseRetireReason(b), true, nil
 }
 
-// parseRetireReason returns the reason. The directory is retired even if it cannot be read.
+// parseRetireReason returns the reason in the file that Retire wrote, or a placeholder if the file is damaged.
 func parseRetireReason(b []byte) (reason string) {
 	const unreadable = "the reason cannot be read"
 	end := bytes.LastIndex(b, []byte("checksum "))

@@ -34,7 +34,7 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
 		t.Fatalf("cannot read the identity: %v, %v", id, err)
 	}
-	// The result must be the same if the reason is damaged.
+	// Open must also return ErrRetired if the reason is damaged.
 	path := filepath.Join(dir, "condemned")
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -42,7 +42,7 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(damaged), 0o600))
 		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
 	}
-	// It must also be the same if the identity or another file is missing.
+	// Open must also return ErrRetired if the identity or another file is missing.
 	require.NoError(t, os.Remove(filepath.Join(dir, "identity")))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired)
 }

@@ -158,8 +158,9 @@ func (s *Store) requireSpaceAbove(reserve uint64, bytes int) error {
 // Badger.
 const spaceFactor = 3
 
-// checkSpace returns an error before anything is written. Badger maps sparse files into memory, so on a full disk it
-// would be killed by SIGBUS instead of returning an error.
+// checkSpace returns ErrNoSpace if writing this many bytes could leave less than the reserve. It must precede the
+// write: Badger maps sparse files into memory, so on a full disk it would be killed by SIGBUS instead of returning an
+// error.
 func (s *Store) checkSpace(reserve uint64, bytes int) error {
 	free, err := s.freeBytes()
 	if err != nil {
@@ -242,8 +243,8 @@ func (s *Store) runStepHook() error {
 	return s.opts.stepHook()
 }
 
-// commitSynced returns when the transaction is durable, or as soon as Badger reports a failure in the background. If
-// its flushes fail, a commit would wait forever.
+// commitSynced commits a transaction in a version. It returns when the transaction is durable, or as soon as Badger
+// reports a failure in the background. If its flushes fail, a commit would wait forever.
 func (s *Store) commitSynced(txn *badger.Txn, version uint64) error {
 	committed := make(chan error, 1)
 	err := catchPanic("commit", func() error {
@@ -274,7 +275,8 @@ type txnWriter struct {
 	entries []badger.Entry
 }
 
-// newWriter allocates buffers that are large enough from the beginning, because entries must not move.
+// newWriter returns a writer for txn. Its buffers have room for all writes from the beginning, because entries must not
+// move.
 func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
 	if need := txnBytes(writes); cap(s.buffer) < need {
 		s.buffer = make([]byte, 0, need)

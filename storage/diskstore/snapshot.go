@@ -65,7 +65,7 @@ func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int,
 		defer reader.close()
 		value, size, err = reader.valuePrefix(storedKey, stored, n)
 	}
-	// This must be checked after the read, because versions and values may be discarded while we are reading.
+	// Availability must be checked after the read, because versions and values may be discarded while we are reading.
 	if err = cmp.Or(s.retention.CheckAvailable(snap.group), err); err != nil || !found {
 		return nil, 0, false, err
 	}

@@ -62,8 +62,8 @@ func parseStaged(key, value []byte) (r stagedRecord, err error) {
 	}, nil
 }
 
-// stagedState contains the newest record. Only the goroutine that saves changes it, which can thus read it without the
-// lock.
+// stagedState contains the newest stagedRecord, and a summary of the staged keys. Only the goroutine that saves changes
+// it, which can thus read it without the lock.
 type stagedState struct {
 	mu     sync.Mutex
 	record stagedRecord
@@ -96,7 +96,7 @@ func (s *stagedState) get() stagedRecord {
 	return s.record
 }
 
-// loadStaged reads the newest record and the staged keys.
+// loadStaged restores s.staged from the newest stagedRecord and the staged keys.
 func (s *Store) loadStaged() error {
 	r := stagedRecord{generation: s.meta.generation}
 	err := s.iterate([]byte{prefixStaged}, []byte{prefixStaged}, func(key, value []byte) (err error) {
@@ -200,7 +200,7 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 	return all, err
 }
 
-// writeStagedRecord replaces the record.
+// writeStagedRecord replaces the current stagedRecord with r in a transaction.
 func (s *Store) writeStagedRecord(txn *badger.Txn, r stagedRecord) error {
 	if err := txn.Delete(s.staged.record.key()); err != nil {
 		return err

@@ -112,8 +112,8 @@ func Open(o Options) (*Store, error) {
 }
 
 func (s *Store) start() error {
-	// This must be checked after locking the directory, because it may just have been started for the first time or
-	// retired by another process.
+	// Read the retirement and the identity again now that the directory is locked. Another process may just have retired
+	// the replica, or started it for the first time.
 	if err := checkNotRetired(s.opts.Dir); err != nil {
 		return err
 	}
@@ -152,7 +152,8 @@ func (s *Store) start() error {
 	return s.mark.set(s.lastGroup.Load())        // a crash may have come between the group and the mark
 }
 
-// openLog opens the log of a replica that has started before, and compares it with the state and the mark.
+// openLog opens the log of a replica that has started before, and compares it with the state and the mark. It removes
+// the last group if a crash has kept its changes from being committed.
 func (s *Store) openLog() (err error) {
 	if s.log != nil { // created just now
 		return nil
@@ -192,7 +193,7 @@ func logOptions(o Options) segment.Options {
 	}
 }
 
-// translateLogError translates an error of the log or the value log.
+// translateLogError wraps an error of package segment in storage.ErrDamaged or storage.ErrNoSpace, if one applies.
 func translateLogError(err error) error {
 	switch {
 	case errors.Is(err, segment.ErrDamaged):
@@ -308,7 +309,8 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.release())
 }
 
-// closeBadger returns as soon as Badger reports a failure, because a failed flush would be retried forever.
+// closeBadger closes the database. It returns as soon as Badger reports a failure, because a failed flush would be
+// retried forever.
 func (s *Store) closeBadger() error {
 	s.compactionGuard.setDB(nil)
 	closed := make(chan error, 1)

@@ -213,7 +213,7 @@ func (r *valueReader) close() {
 	}
 }
 
-// read fills the buffer.
+// read fills r.buffer from a location in the value log, and opens its segment if necessary.
 func (r *valueReader) read(from segment.Location) (err error) {
 	if r.file == nil || r.openSegment != from.Segment {
 		r.close()

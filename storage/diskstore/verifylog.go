@@ -37,11 +37,11 @@ func verifyMemTableLogs(dir string) (v verifiedLogs, err error) {
 		}
 		log := scanMemTableLog(data)
 		v.fileCount, v.bytes, v.lastVersion = v.fileCount+1, v.bytes+log.bytes, max(v.lastVersion, log.lastVersion)
-		if v.tornLog != "" && (log.lastVersion > 0 || !log.intact) {
+		if v.tornLog != "" && (log.lastVersion > 0 || !log.endsCleanly) {
 			return v, fmt.Errorf("%w: log %s ends at a record that does not fit its checksum, but %s follows",
 				storage.ErrDamaged, v.tornLog, name)
 		}
-		if !log.intact {
+		if !log.endsCleanly {
 			v.tornLog = name
 		}
 	}
@@ -112,8 +112,8 @@ func verifyBadgerLogHeaders(dir string) error {
 	})
 }
 
-// syncMemTableLogs syncs the logs. If the process was killed, they may contain records that have not been synced, and
-// we are going to rely on what we read.
+// syncMemTableLogs syncs the logs of the memory tables, and the directory. If the process was killed, they may contain
+// records that have not been synced, and we are going to rely on what we read.
 func syncMemTableLogs(dir string) error {
 	names, err := listMemTableLogs(dir)
 	for i := 0; i < len(names) && err == nil; i++ {
@@ -151,7 +151,7 @@ func listMemTableLogs(dir string) (names []string, err error) {
 // scannedLog describes the part of a log that Badger would read.
 type scannedLog struct {
 	lastVersion uint64 // the highest version of a complete transaction
-	intact      bool   // only zeros follow
+	endsCleanly bool   // only zeros follow the last complete transaction
 	bytes       int    // size of this part
 }
 
@@ -165,7 +165,7 @@ const (
 // the same version, which is contained in its last record.
 func scanMemTableLog(data []byte) (s scannedLog) {
 	if len(data) < badgerLogHeaderBytes {
-		s.intact = true
+		s.endsCleanly = true
 		return s
 	}
 	var open uint64                     // version of the current transaction, or 0
@@ -175,7 +175,7 @@ func scanMemTableLog(data []byte) (s scannedLog) {
 		at = at[n:]
 		switch version := e.version(); {
 		case n == 0 || open != 0 && open != version:
-			s.intact = onlyZeros(rest)
+			s.endsCleanly = onlyZeros(rest)
 			s.bytes = len(data) - len(rest)
 			return s
 		case e.meta&endOfTxnFlag > 0:

@@ -19,8 +19,8 @@ type walSyncer struct {
 	file       *os.File // the log with that number
 }
 
-// sync makes a commit durable and must be called after each of them. Before Badger writes a transaction, it creates the
-// next log, whose number is higher by one. Thus, the whole commit is in the newest log.
+// sync makes a commit durable and must be called after each of them. If a memory table is full, Badger creates the log
+// with the next number before it writes the transaction. Thus, the whole commit is in the newest log.
 func (w *walSyncer) sync() error {
 	next := w.fileNumber + 1
 	if w.file == nil {

@@ -32,7 +32,7 @@ func (l *Log) prepareSpare() {
 	sequence := l.segments[len(l.segments)-1].sequence + 1
 	var unused *segment
 	if last := len(l.unused) - 1; last >= 0 {
-		s := l.unused[last] // a copy, because discard may overwrite the element
+		s := l.unused[last] // a copy, because discardSegments may overwrite the element
 		unused, l.unused = &s, l.unused[:last]
 	}
 	l.spare = make(chan spareSegment, 1)
@@ -63,8 +63,8 @@ func (l *Log) makeSpare(sequence uint64, unused *segment) spareSegment {
 	return s
 }
 
-// preallocate appends zeros until the file has a size, or deletes it. It syncs often, so that there is no long queue on
-// the disk when Append needs to sync.
+// preallocate extends the file to size, by writing zeros unless sparse is set. It syncs often, so that there is no long
+// queue on the disk when Append needs to sync. On failure, it sets s.err and deletes the file.
 func (s *spareSegment) preallocate(size int64, sparse bool) {
 	if sparse && s.size < size {
 		s.err = s.file.Truncate(size)

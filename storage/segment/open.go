@@ -59,7 +59,8 @@ func Open(o Options, first, durable uint64) (*Log, error) {
 	return l, nil
 }
 
-// load reads the directory and sets the fields of the log.
+// load finds the segments and the end of the log, erases a torn last record, discards unused segments, and opens the
+// last one for appending. For first and durable, see Open.
 func (l *Log) load(first, durable uint64) error {
 	segments, tail, err := l.listSegments()
 	if err != nil {

@@ -42,8 +42,8 @@ func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte
 }
 
 // Scrub is like Read, but only reads about this many bytes. It returns where to continue and whether the end has been
-// reached. The data may come from the cache of the operating system instead of the disk. visit receives the beginning
-// of the body as well.
+// reached. The data may come from the cache of the operating system instead of the disk. visit receives the location of
+// each body instead of its number.
 func (l *Log) Scrub(from Position, bytes int64, visit func(at Location, body []byte) error) (Position, bool, error) {
 	return l.read(from, bytes, func(r *reader) error { return visit(Location{r.sequence, r.start + headerBytes}, r.body) })
 }
@@ -74,7 +74,7 @@ func (l *Log) read(at Position, bytes int64, visit func(*reader) error) (Positio
 }
 
 // locate returns the segment of a record, or the oldest one. It also returns the number after the last record of this
-// segment, and the number after the last record of the log.
+// segment, and the number of the last record of the log.
 func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +86,8 @@ func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 	return l.segments[i], end, l.end.number - 1
 }
 
-// readSegment reads up to the record end. If intact is false, the next record is missing or has been changed.
+// readSegment visits the records of one segment from at on, and stops before record number end or after about this many
+// bytes. If intact is false, the next record is missing or has been changed.
 func (l *Log) readSegment(
 	at Position, end uint64, bytes int64, visit func(*reader) error,
 ) (next Position, intact bool, err error) {

@@ -22,7 +22,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum64 continues a checksum of 64 bits.
+// checksum64 adds parts to the checksum from, whose upper half is a CRC-32C and whose lower half is a CRC-32 (IEEE).
 func checksum64(from uint64, parts ...[]byte) uint64 {
 	high, low := uint32(from>>32), uint32(from)
 	for _, part := range parts {
@@ -110,7 +110,7 @@ func (r *reader) readHeader() error {
 	return err
 }
 
-// isNextRecord reports whether the header belongs to the next record.
+// isNextRecord reports whether the header has the number and the previous sum that are expected at p.
 func (r *reader) isNextRecord(p Position) bool {
 	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0)
 }

@@ -181,7 +181,7 @@ func (t *Tracker) checkChangesAvailable(since, at uint64) error {
 	return nil
 }
 
-// FillUsage returns u with the fields about the held state.
+// FillUsage returns u with HeldGroup and HeldBytes set.
 func (t *Tracker) FillUsage(u storage.Usage) storage.Usage {
 	t.mu.Lock()
 	defer t.mu.Unlock()
