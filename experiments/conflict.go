@@ -128,7 +128,7 @@ func maxMinRatio(c *report.Chart) float64 {
 	return high / low
 }
 
-// pivotTable returns the table for such a chart, with a row for each protocol and a column for each value.
+// pivotTable returns the table for a metricChart, with a row for each protocol and a column for each value.
 func pivotTable(groups []repetitions, parameter string, value, m metric) report.Table {
 	t := report.Table{Header: []string{"protocol, by " + parameter}}
 	for _, protocol := range protocolsOf(groups) {

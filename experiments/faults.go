@@ -87,7 +87,8 @@ func gapTable(groups []repetitions) report.Table {
 	return t
 }
 
-// timeLineSection combines all regions whose site has not failed. Only the first repetition is shown.
+// timeLineSection charts the responses per second, or the slowest response if slowest is set, of all regions whose site
+// has not failed. Only the first repetition is shown.
 func timeLineSection(title, note string, groups []repetitions, slowest bool) report.Section {
 	chart := &report.Chart{Title: title, XLabel: "seconds", YLabel: "responses per second"}
 	if slowest {
@@ -229,7 +230,7 @@ type parameterSweep struct {
 	value        func(*measure.Result) string
 }
 
-// sweepReport has one table for each number of replicas.
+// sweepReport returns a table of latencies for each number of replicas, and a chart for each value of the parameter.
 func sweepReport(o *Options, results []measure.Result, p parameterSweep) report.Report {
 	title, name, value := p.title, p.parameter, p.value
 	groups := groupRepetitions(results)

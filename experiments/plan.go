@@ -66,7 +66,7 @@ func placements(full wan.Profile, n int) []wan.Profile {
 	return all
 }
 
-// placementSitesMax limits the number of placements.
+// placementSitesMax limits the sites of a profile, because the number of placements grows exponentially with them.
 const placementSitesMax = 16
 
 // predictions returns the predictions for n replicas, best first for each protocol.

@@ -43,7 +43,7 @@ func (o *Options) runAndReport(ctx context.Context, points []measure.Point) (rep
 	return findExperiment(o.Name).report(o, results), results, nil
 }
 
-// Validate returns an error if the options are invalid.
+// Validate returns an error if the experiment is unknown, has no points, or has an invalid one.
 func (o *Options) Validate() error {
 	_, err := o.points()
 	return err
@@ -72,7 +72,7 @@ func (o *Options) points() ([]measure.Point, error) {
 // Runner executes the run of one point.
 type Runner func(context.Context, measure.Point) (measure.Result, error)
 
-// runAll returns results in the order of the points.
+// runAll runs the points, concurrently in virtual time, and returns the results in the order of the points.
 func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -69,16 +69,17 @@ type Snapshot interface {
 	Get(key []byte) (value []byte, found bool, err error)
 	Scan(from, to []byte, visit func(key, value []byte) error) error
 	HeadReader
-	// Close must be called exactly once.
+	// Close releases the snapshot and its pin. It must be called exactly once.
 	Close()
 }
 
 // Staging receives the state of another replica. It is stored next to the current one until a Batch adopts it. A staged
 // state survives a restart.
 type Staging interface {
-	// Stage adds keys and values, and replaces the note, which may contain the position to continue from. Both are durable
-	// when Stage returns. After a crash within Stage, the old note is still there, and some of the writes may be as well,
-	// so they must be staged again. If a key is staged again, it must have the same value. Errors are final, as for Save.
+	// Stage adds keys and values, and replaces the note: opaque bytes of the caller, such as the position to continue
+	// from. Both are durable when Stage returns. After a crash within Stage, the old note is still there, and some of the
+	// writes may be as well, so they must be staged again. If a key is staged again, it must have the same value. Errors
+	// are final, as for Save.
 	Stage(writes []Write, note []byte) error
 	// Staged returns the newest note, or nil if nothing has been staged. It can be called from any goroutine.
 	Staged() (note []byte, err error)
@@ -138,9 +139,9 @@ var (
 	ErrBatchTooLarge = errors.New("storage: batch is too large")
 	ErrNoSpace       = errors.New("storage: free disk space is below the reserve")
 	// ErrDamaged means that data in the directory has been lost or changed. The replica must not vote with it. Call
-	// Retire, and replace the replica.
+	// diskstore.Retire, and replace the replica.
 	ErrDamaged = errors.New("storage: data directory is damaged")
-	// ErrRetired means that Retire was called for this directory.
+	// ErrRetired means that diskstore.Retire was called for this directory.
 	ErrRetired = errors.New("storage: data directory is condemned")
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = errors.New("storage: data directory belongs to another replica")
@@ -159,9 +160,9 @@ const HeadBytes = 64
 // HeadReader reads the beginnings of values, at a cost that does not depend on their size. A head is the whole value,
 // or at least its first HeadBytes bytes. size is the length of the whole value.
 type HeadReader interface {
-	// Head is like Get.
+	// Head is like Get, but returns the head of the value and its size.
 	Head(key []byte) (head []byte, size int, found bool, err error)
-	// ScanHeads is like Scan.
+	// ScanHeads is like Scan, but passes the head of each value and its size.
 	ScanHeads(from, to []byte, visit HeadVisitor) error
 }
 

@@ -34,7 +34,7 @@ func (o *Outcome) FillResult(r *measure.Result) {
 	}
 }
 
-// quantile returns 0 if nothing was measured.
+// quantile returns the value of h at q, which is between 0 and 1. It returns 0 if nothing was measured.
 func quantile(h *hdrhistogram.Histogram, q float64) int64 {
 	if h.TotalCount() == 0 {
 		return 0

@@ -42,7 +42,7 @@ type Stats struct {
 	Latency           *hdrhistogram.Histogram // response times in microseconds
 }
 
-// add adds the numbers of another part.
+// add merges the counts and latencies of other into p.
 func (p *Stats) add(other *Stats) {
 	p.Begun += other.Begun
 	p.Answered += other.Answered

@@ -148,7 +148,8 @@ func (r *recorder) updateGap(now time.Duration) {
 	r.lastResponseAt = max(r.lastResponseAt, now)
 }
 
-// takeRecent adds the measurements since the previous call.
+// takeRecent moves the latencies and errors since the previous call to its arguments, and adds the operations in flight
+// to s.
 func (r *recorder) takeRecent(latencies *hdrhistogram.Histogram, s *SecondStats) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -124,7 +124,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// runOpenLoop is the open loop of a region.
+// runOpenLoop starts each operation of a region when it is due, without waiting for responses.
 func (r *runner) runOpenLoop(ctx context.Context, g *region) {
 	end := r.Warmup + r.Duration
 	due := time.Duration(0)

@@ -143,7 +143,7 @@ func startEtcd(ctx context.Context, servers *processes, o options) (*cluster, er
 	return c, moveLeaderFirst(ctx, endpoints)
 }
 
-// moveLeaderFirst changes the order of the endpoints, to give a single client the shortest way.
+// moveLeaderFirst moves the endpoint of etcd's leader to the front, so that a single client connects to the leader.
 func moveLeaderFirst(ctx context.Context, endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	if err != nil {

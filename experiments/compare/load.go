@@ -131,7 +131,7 @@ func (l *load) recordFailure(err error) {
 	}
 }
 
-// prepare does the work that is not measured.
+// prepare does the unmeasured work before a scenario: it warms up with puts, or opens the watches.
 func (l *load) prepare(ctx context.Context, warmUp time.Duration) error {
 	switch l.kind {
 	case put:

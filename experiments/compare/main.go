@@ -195,7 +195,7 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 	return nil
 }
 
-// describeSetup returns what is required to compare the table with another one.
+// describeSetup describes the processor, the sync time of the disk, and the other side of the comparison.
 func describeSetup(ctx context.Context, o options) (string, error) {
 	other := "The baseline is " + o.baselinePath
 	if o.baselinePath == "" {

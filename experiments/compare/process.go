@@ -52,16 +52,16 @@ func (p *processes) stop() {
 
 // usage contains the resources that all members of a cluster have used since they were started.
 type usage struct {
-	cpuSeconds    float64
-	residentBytes float64 // resident bytes at this moment
-	writtenBytes  float64 // bytes that anybody has written to the disk
+	cpuSeconds         float64
+	residentBytes      float64 // resident bytes at this moment
+	deviceWrittenBytes float64 // bytes that any process has written to the members' block device
 }
 
 func (u usage) since(before usage) usage {
-	return usage{u.cpuSeconds - before.cpuSeconds, u.residentBytes, u.writtenBytes - before.writtenBytes}
+	return usage{u.cpuSeconds - before.cpuSeconds, u.residentBytes, u.deviceWrittenBytes - before.deviceWrittenBytes}
 }
 
-// usage reads /proc, which is only available on Linux.
+// usage returns the resources that the members have used so far. It reads /proc, which is only available on Linux.
 func (c *cluster) usage() (usage, error) {
 	var sum usage
 	for _, pid := range c.pids {
@@ -78,7 +78,7 @@ func (c *cluster) usage() (usage, error) {
 		sum.cpuSeconds += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
 		sum.residentBytes += parseNumber(readField(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
 	}
-	sum.writtenBytes = diskBytesWritten(c.dir)
+	sum.deviceWrittenBytes = diskBytesWritten(c.dir)
 	return sum, nil
 }
 

@@ -20,7 +20,9 @@ var columns = []struct {
 	{"CPU s per 1,000", func(m measurement) float64 { return m.usage.cpuSeconds / m.operations() * 1000 }},
 	{"% of a core", func(m measurement) float64 { return m.usage.cpuSeconds / m.seconds / m.memberCount * 100 }},
 	{"memory MiB", func(m measurement) float64 { return m.usage.residentBytes / m.memberCount / (1 << 20) }},
-	{"KiB written", func(m measurement) float64 { return m.usage.writtenBytes / m.memberCount / m.operations() / 1024 }},
+	{"KiB written", func(m measurement) float64 {
+		return m.usage.deviceWrittenBytes / m.memberCount / m.operations() / 1024
+	}},
 }
 
 func (m measurement) operations() float64 { return m.orNaN(float64(m.succeededCount)) }

@@ -73,7 +73,7 @@ func ParseKill(text string) (Kill, error) {
 	return Kill{Replica: epaxos.ReplicaID(replica), At: after}, nil
 }
 
-// Validate returns an error if the options are invalid.
+// Validate checks the ranges of the options, and that the profile of round trips can be loaded.
 func (o *Options) Validate() error {
 	switch {
 	case !slices.Contains([]int{3, 5, 7}, o.ReplicaCount):

@@ -36,7 +36,7 @@ const (
 // ErrFailed means that the run was completed but errors were found. They are in the report.
 var ErrFailed = errors.New("the demonstration failed")
 
-// run is the state of a run.
+// run holds the cluster, the clients and the measurements of one call of Run.
 type run struct {
 	options      Options
 	startedAt    time.Time
@@ -77,7 +77,7 @@ func (r *run) elapsed() time.Duration { return time.Since(r.startedAt) }
 
 func (r *run) printf(format string, args ...any) { fmt.Fprintf(r.options.Out, format, args...) }
 
-// runPhases executes all phases. It always returns a report.
+// runPhases starts the cluster, measures, verifies and prints the report. It always returns a report.
 func (r *run) runPhases(ctx context.Context) (*Report, error) {
 	err := r.start(ctx)
 	if err == nil {
@@ -156,7 +156,7 @@ func (r *run) printIntro() {
 	r.printf("watch it at http://%s\n", r.pageListener.Addr())
 }
 
-// measure runs the clients until all operations have ended. If this was requested, it also kills a replica.
+// measure runs the clients until all operations have ended. It also kills the replica in Options.Kill, if any.
 func (r *run) measure(ctx context.Context) error {
 	var killing sync.WaitGroup
 	var failed error

@@ -32,7 +32,7 @@ func (t *recordingTarget) Start(ctx context.Context, op *wire.Op, done func(benc
 	})
 }
 
-// verify checks the history and compares the replicas, provided that this was requested.
+// verify checks the history and compares the replicas, if Options.Verify is set.
 func (r *run) verify(ctx context.Context, report *Report) {
 	if r.recorder == nil {
 		return
@@ -87,8 +87,8 @@ func equalStates(ctx context.Context, replicas []*server.Server) *bool {
 	return equal
 }
 
-// sameProgress compares the published status. This is much cheaper than a digest, which reads the whole state of a
-// replica.
+// sameProgress reports whether all replicas have executed the same instances and have none pending, according to their
+// status. This is much cheaper than a digest, which reads the whole state of a replica.
 func sameProgress(replicas []*server.Server) bool {
 	first := replicas[0].StatusNow()
 	for _, replica := range replicas {

@@ -25,7 +25,7 @@ const (
 	inFlightMax = 1 << 16
 )
 
-// run is the state of one run.
+// run holds the cluster, the clients and the meter of one point.
 type run struct {
 	point   *measure.Point
 	cluster *loopback.Cluster
@@ -109,7 +109,7 @@ func (r *run) start(ctx context.Context) error {
 	return err
 }
 
-// configureReplica configures a replica.
+// configureReplica applies the tuning and the protocol of the point to a replica, and attaches its probe.
 func (r *run) configureReplica(c *server.Config) {
 	r.point.Tuning.Apply(&c.Limits, &c.Timing.Core)
 	c.ClientRequests = inFlightMax

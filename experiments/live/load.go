@@ -157,8 +157,8 @@ func (g *region) removeWaiting(c *call) {
 	}
 }
 
-// recordProposal finds the request for a proposal. If there are several requests with the same payload, it doesn't
-// matter which one we choose.
+// recordProposal links a proposal to the waiting request with its payload. If there are several requests with the same
+// payload, it doesn't matter which one we choose.
 func (r *run) recordProposal(column int, id epaxos.ProposalID, payload []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -193,7 +193,7 @@ func (r *run) recordCommit(column int, ids []epaxos.ProposalID, how measure.Comm
 	}
 }
 
-// region returns nil before the load starts, and for sites without clients.
+// region returns the clients of a site. It returns nil before the load starts, and for sites without clients.
 func (r *run) region(column int) *region {
 	if r.regions == nil {
 		return nil

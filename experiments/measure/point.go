@@ -144,7 +144,8 @@ const (
 	MoveOffPeakFactor = 40
 )
 
-// SendsArrival reports whether a region sends a request of an open loop. number counts its arrivals.
+// SendsArrival reports whether a region of an open loop sends its arrival with this number. With MovingDemand, regions
+// without the demand only send one in MoveOffPeakFactor.
 func (p *Point) SendsArrival(at time.Duration, region, number int) bool {
 	return !p.MovingDemand || number%MoveOffPeakFactor == 0 || int(max(at-p.Warmup, 0)/MovePeriod)%p.ReplicaCount == region
 }

@@ -46,7 +46,7 @@ func (m *Meter) Result() Result {
 	return r
 }
 
-// fillCosts computes the cost of a command.
+// fillCosts sets the throughput, the costs per command, and the statistics of the fast path and of dependencies.
 func (m *Meter) fillCosts(r *Result) {
 	p := m.point
 	done := float64(m.responseCount)

@@ -85,7 +85,7 @@ func (a *Adapter) Restored(now time.Duration) error {
 	return nil
 }
 
-// Propose proposes a request.
+// Propose passes a request to the core. It returns epaxos.ErrOverloaded if the queue is full.
 func (a *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
 	a.hasProposed = true
 	if err := a.core.Propose(now, id, r, f); err != nil {

@@ -50,7 +50,7 @@ func init() {
 		})
 }
 
-// encode panics if the type of v is not in the list, because this would be a bug.
+// encode returns the index of v's type in encodedTypes, followed by v in msgpack. It panics for other types.
 func encode(v any) []byte {
 	index, known := typeIndexes[reflect.TypeOf(v)]
 	if !known {

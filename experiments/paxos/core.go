@@ -90,7 +90,7 @@ func DefaultLimits() Limits { return Limits{InFlight: 1024, BatchSize: 32, Queue
 type Timing struct {
 	Resend          time.Duration // time until we repeat an unanswered message
 	Fetch           time.Duration // time between requests for missing decisions
-	ElectionStagger time.Duration // additional delay of each next replica in the succession before it becomes a candidate
+	ElectionStagger time.Duration // additional delay of each next replica in LeaderOrder before it becomes a candidate
 	Gossip          time.Duration // time between heartbeats
 	Backoff         time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
 	VoteTimeout     time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
@@ -200,7 +200,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// rank returns the position of a replica in the succession, or -1.
+// rank returns the position of a replica in LeaderOrder, or -1.
 func (c *Config) rank(id epaxos.ReplicaID) int {
 	for i, other := range c.LeaderOrder {
 		if other == id {

@@ -14,11 +14,11 @@
 //     accepted value, it completes that one first. If it sees a higher ballot, it waits for a random time.
 //     Replicas that write at the same time compete with each other.
 //   - Multi: a leader runs phase 1 once for all slots. Other replicas forward their requests to the leader, which
-//     sends them the decisions. If the leader is suspected, the next live replica in the succession replaces it.
+//     sends them the decisions. If the leader is suspected, the next live replica in LeaderOrder replaces it.
 //   - Flexible: like Multi, but phase-2 quorums are smaller than a majority, and phase-1 quorums are large enough to
 //     intersect each of them (Howard, Malkhi, Spiegelman, OPODIS 2016).
 //   - Fast: every replica sends its requests to all other replicas. They vote for a request in their next free slot
-//     of the fast round, and sends the vote to everyone. ⌈3n/4⌉ equal votes decide. If the votes differ, the
+//     of the fast round, and send the vote to everyone. ⌈3n/4⌉ equal votes decide. If the votes differ, the
 //     coordinator uses them as the promises for its classic round (coordinated recovery; Lamport, "Fast Paxos",
 //     Distributed Computing 2006). It proposes the value that may have been decided. If there is none, it proposes
 //     all values that have votes. A command that still lost its slot gets votes in a later one.

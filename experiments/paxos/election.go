@@ -4,7 +4,7 @@ import "time"
 
 // Leader election consists of suspicion, ballots, and phase 1 for the whole log.
 
-// maybeStartElection becomes a candidate if all earlier replicas in the succession seem to have failed.
+// maybeStartElection becomes a candidate if all earlier replicas in LeaderOrder seem to have failed.
 func (m *multiPaxos) maybeStartElection() {
 	if m.leading || m.isCandidate {
 		if m.isCandidate && m.now-m.leaderChangedAt >= 4*m.config.Timing.Resend {
@@ -21,7 +21,7 @@ func (m *multiPaxos) maybeStartElection() {
 	}
 }
 
-// livePredecessors returns the number of live replicas that come before this one in the succession.
+// livePredecessors returns the number of live replicas that come before this one in LeaderOrder.
 func (m *multiPaxos) livePredecessors() int {
 	before := 0
 	for _, id := range m.config.LeaderOrder {
@@ -54,7 +54,8 @@ func (m *multiPaxos) promise(ballot Ballot) {
 	m.save(Record{Promised: ballot}, true)
 }
 
-// refuseOrFollow reports whether a ballot is too low. Otherwise, the ballot is followed.
+// refuseOrFollow sends a Refusal and returns true if a ballot is below our promise. If it is above, we become a
+// follower of its owner.
 func (m *multiPaxos) refuseOrFollow(from int, ballot Ballot) bool {
 	if ballot.Less(m.promised) {
 		m.send(from, Refusal{Promised: m.promised})

@@ -271,7 +271,8 @@ func (m *multiPaxos) recoveryValue(s *slot) (merged Entry, known bool) {
 	return merged, true
 }
 
-// chooseFastValue chooses one of the values for which a phase-1 quorum has voted in the same fast round.
+// chooseFastValue chooses one of the values for which a phase-1 quorum has voted in the same fast round: the one that a
+// fast quorum may have decided, or else the command with the most votes.
 func chooseFastValue(candidates []Entry, quorum, fast, n int) Entry {
 	var best Entry
 	maxVotes := 0
@@ -347,7 +348,8 @@ func (m *multiPaxos) voteNoOpsUpTo(to Slot) {
 	}
 }
 
-// recoverTimedOutSlots handles slots that have waited too long for votes.
+// recoverTimedOutSlots requests the missing votes of slots that have waited for VoteTimeout, and starts their
+// coordinated recovery.
 func (m *multiPaxos) recoverTimedOutSlots() {
 	for _, s := range m.fast.activeSlots {
 		if s.decided || s.fastVotes.ballot != m.promised || m.now-s.fastVotes.waitingSince < m.config.Timing.VoteTimeout {
@@ -359,7 +361,8 @@ func (m *multiPaxos) recoverTimedOutSlots() {
 	}
 }
 
-// recheckFastQuorums checks all undecided slots again, because we expect fewer votes now.
+// recheckFastQuorums checks all undecided slots again, after a replica has become suspected and its vote is no longer
+// expected.
 func (m *multiPaxos) recheckFastQuorums() {
 	for _, s := range m.fast.activeSlots {
 		m.checkFastQuorum(s)

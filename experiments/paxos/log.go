@@ -228,8 +228,8 @@ func (l *replicatedLog) decide(s *slot, entry Entry, fast bool) {
 	l.execute()
 }
 
-// execute returns decided commands in log order. If a command was decided twice, only the first one counts. Since all
-// replicas have the same log, they agree on which one this is.
+// execute adds decided commands to Ready.Execute in log order. If a command was decided twice, only the first one
+// counts. Since all replicas have the same log, they agree on which one this is.
 func (l *replicatedLog) execute() {
 	for next := l.findSlot(l.decidedUpTo + 1); next != nil && next.decided; next = l.findSlot(l.decidedUpTo + 1) {
 		l.decidedUpTo++

@@ -11,7 +11,7 @@ import (
 type multiPaxos struct {
 	replicatedLog
 	promised        Ballot        // the promise for the whole log
-	leaderColumn    int           // column of the owner of promised, initially of the first replica in the succession
+	leaderColumn    int           // column of the owner of promised, initially of the first replica in LeaderOrder
 	leaderChangedAt time.Duration // when the leader last changed or was last suspected
 
 	isCandidate   bool // this replica is running phase 1

@@ -213,7 +213,7 @@ func TestCompetingProposersBothSucceed(t *testing.T) {
 	c.checkEqualLogs(2)
 }
 
-// TestNextReplicaReplacesSuspectedLeader checks that the next replica in the succession takes over when the leader is
+// TestNextReplicaReplacesSuspectedLeader checks that the next replica in LeaderOrder takes over when the leader is
 // suspected.
 func TestNextReplicaReplacesSuspectedLeader(t *testing.T) {
 	for _, kind := range []Kind{KindMulti, KindFast} {

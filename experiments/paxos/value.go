@@ -47,7 +47,7 @@ type Value struct {
 // Entry is the value of one slot. It contains commands to be executed in order. An empty entry is a no-op.
 type Entry []Value
 
-// equal compares command IDs.
+// equal reports whether two entries have the same command IDs in the same order.
 func (e Entry) equal(other Entry) bool {
 	if len(e) != len(other) {
 		return false

@@ -164,7 +164,8 @@ func (c *Chart) scales() (x, y scale) {
 	return linearScale(minX, maxX, marginLeft, chartWidth-marginRight), y
 }
 
-// isVisible reports whether a point is visible.
+// isVisible reports whether point i of a series can be drawn: it is a number, within MaxX and MaxY, and positive on a
+// logarithmic axis.
 func (c *Chart) isVisible(s *Series, i int) bool {
 	if c.MaxX > 0 && s.X[i] > c.MaxX || c.MaxY > 0 && s.Y[i] > c.MaxY {
 		return false

@@ -143,7 +143,8 @@ func (l *load) afterLinkDelay(from, to int, arrive func()) {
 	l.sim.events.Add(l.sim.now+l.sim.links[from][to].delay, arrive)
 }
 
-// handleAnswer processes a result of the replica.
+// handleAnswer records the commit of a request at the first answer of its replica. Once the request is executed, it
+// sends the response to the client.
 func (l *load) handleAnswer(column int, a *answer) {
 	c := l.calls[a.proposal]
 	if c == nil || c.hostColumn != column {

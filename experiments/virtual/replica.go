@@ -26,7 +26,7 @@ type protocolReplica interface {
 	isLeader() bool
 }
 
-// turnOutput is the output of a replica.
+// turnOutput is what a replica saves and sends in one turn.
 type turnOutput struct {
 	mustSync   bool
 	savedBytes int // size of the saved records
@@ -84,7 +84,8 @@ func newPaxosReplica(config paxos.Config) (*paxosReplica, error) {
 	}, nil
 }
 
-// propose omits the footprint, because it isn't needed for a log. Thus, it doesn't count as sent or saved.
+// propose passes a request to the core without its footprint, which a log does not need. Thus, the footprint doesn't
+// count as sent or saved.
 func (p *paxosReplica) propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, _ epaxos.Footprint) error {
 	return p.core.Propose(now, id, r, nil)
 }

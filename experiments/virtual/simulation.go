@@ -237,7 +237,7 @@ func (sim *simulation) save(h *host, inputs int) {
 	})
 }
 
-// sendEarly sends the messages that need not wait for the sync after a delay, and returns the others.
+// sendEarly schedules the messages that need not wait for the sync to leave after delay, and returns the others.
 func (sim *simulation) sendEarly(h *host, messages []envelope, delay time.Duration) (rest []envelope) {
 	var early []envelope
 	rest = messages[:0]
@@ -258,7 +258,7 @@ func (sim *simulation) sendEarly(h *host, messages []envelope, delay time.Durati
 	return rest
 }
 
-// sendAndExecute sends and executes after the delay.
+// sendAndExecute ends a turn: it sends the messages, executes the decisions, and starts the next turn if there is work.
 func (sim *simulation) sendAndExecute(h *host, out turnOutput) {
 	sim.send(h.column, out.messages)
 	answers, err := h.replica.execute(sim.now)
@@ -308,7 +308,8 @@ func (sim *simulation) send(from int, messages []envelope) {
 	}
 }
 
-// transmit delivers a frame. Frames on a link arrive in order.
+// transmit schedules the delivery of a frame after the link's delay, jitter and retransmissions. Frames on a link
+// arrive in order.
 func (sim *simulation) transmit(from, to int, frame []any) {
 	l := &sim.links[from][to]
 	e := &sim.point.Emulation
@@ -347,7 +348,7 @@ func (sim *simulation) crashSite() {
 	sim.load.stopRegion(target)
 }
 
-// propose sends a request to the replica of its region.
+// propose adds a request to the next turn of a host, and reports a refusal to the load.
 func (sim *simulation) propose(h *host, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) {
 	sim.enqueue(h, func(r protocolReplica) {
 		if err := r.propose(sim.now, id, request, f); err != nil {

@@ -209,7 +209,8 @@ func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
 	return to, d
 }
 
-// checkArrival is called at the end of the delay to check whether the datagram is lost because of a cut.
+// checkArrival reports whether a datagram arrives at the end of its delay. If the path is cut or a site is down by
+// then, it counts the datagram as cut.
 func (em *Emulator) checkArrival(from, to int) bool {
 	em.mu.Lock()
 	defer em.mu.Unlock()

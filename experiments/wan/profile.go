@@ -112,7 +112,8 @@ func Parse(content []byte) (Profile, error) {
 	return p, p.Validate()
 }
 
-// Validate returns an error if the profile is invalid.
+// Validate checks that the sites have distinct names, and that RTT is a symmetric matrix of plausible times with a
+// diagonal of zeros.
 func (p Profile) Validate() error {
 	n := len(p.Sites)
 	if n == 0 || n > SitesMax {

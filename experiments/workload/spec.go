@@ -32,7 +32,7 @@ const (
 	valueBytesMax = wire.ValueMax
 )
 
-// Validate returns an error if the Spec is invalid.
+// Validate checks the ranges of the percentages and sizes, and that the load has either a rate or clients.
 func (s *Spec) Validate() error {
 	for _, share := range []float64{
 		s.ConflictPercent, s.WritePercent, s.AddPercent, s.TxnPercent, s.WritePercent + s.AddPercent + s.TxnPercent,

@@ -46,7 +46,8 @@ type Info struct {
 	Bytes     uint64 // size of these keys and their values
 }
 
-// addPart adds the next part. Its keys must follow those of the previous parts.
+// addPart counts a part and its keys, which must ascend after last, the greatest key so far. It returns the new
+// greatest key.
 func (i *Info) addPart(p *wire.SnapshotPart, last []byte) (newest []byte, err error) {
 	if (i.PartCount == 0) != (p.Header != nil) {
 		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.PartCount+1)
@@ -86,7 +87,7 @@ func NewWriter(to io.Writer) *Writer {
 	return w
 }
 
-// Add writes an encoded part.
+// Add checks that an encoded part follows the previous ones, writes it, and returns it decoded.
 func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 	part, err = wire.DecodeSnapshotPart(body)
 	if err == nil && w.done {
@@ -106,7 +107,7 @@ func (w *Writer) Add(body []byte) (part wire.SnapshotPart, err error) {
 	return part, err
 }
 
-// Finish writes the end, which is required for a valid backup.
+// Finish writes the counts and the SHA-256 that end a valid backup, and flushes it.
 func (w *Writer) Finish() error {
 	if !w.done {
 		return fmt.Errorf("%w: the last part is missing", ErrDamaged)
@@ -132,7 +133,7 @@ type File struct {
 	path     string
 }
 
-// Create creates a file. It returns an error if the path exists.
+// Create creates a temporary file, which Commit moves to path. It returns an error if the path exists.
 func Create(path string) (*File, error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("save a snapshot: %s exists: existing files are never overwritten", path)
@@ -292,7 +293,7 @@ func readPart(all io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// readFull fills a buffer.
+// readFull is io.ReadFull, but reports an early end as ErrDamaged.
 func readFull(in io.Reader, into []byte) error {
 	_, err := io.ReadFull(in, into)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

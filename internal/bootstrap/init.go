@@ -82,7 +82,8 @@ func Init(o Options) (Layout, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return Layout{}, fmt.Errorf("make a cluster: %w", err)
 	}
-	// We can't use the system's temporary directory, because a rename is only atomic within a file system.
+	// Build the cluster next to dir, and not in the system's temporary directory, because a rename is only atomic within a
+	// file system.
 	building, err := os.MkdirTemp(filepath.Dir(dir), "."+filepath.Base(dir)+"-*")
 	if err != nil {
 		return Layout{}, fmt.Errorf("make a cluster: %w", err)
@@ -309,8 +310,8 @@ func layout(dir string, cluster *identity.Cluster) Layout {
 
 func replicaDir(id epaxos.ReplicaID) string { return fmt.Sprintf("n%d", id) }
 
-// installDir renames the finished directory. If another process has created the directory in the meantime, it is not
-// changed, and an error is returned.
+// installDir renames building to dir, which must be missing or empty. If another process has filled dir in the
+// meantime, it is not changed, and an error is returned.
 func installDir(building, dir string) error {
 	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("replace the empty directory: %w; choose one that does not exist", err)

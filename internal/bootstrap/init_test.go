@@ -36,7 +36,7 @@ func TestInit(t *testing.T) {
 		Overrides: func(c *config.Config) { c.Limits.Queue = 7 },
 	})
 	require.NoError(t, err)
-	// This must still work after the directory has been moved.
+	// The files must still load after the directory has been moved.
 	moved := filepath.Join(t.TempDir(), "moved")
 	require.NoError(t, os.Rename(made.Dir, moved))
 	incarnations := map[uint64]bool{}

@@ -51,7 +51,8 @@ func Join(j JoinOptions) (JoinResult, error) {
 	return joined, nil
 }
 
-// loadExisting looks for the result of an earlier call.
+// loadExisting returns the replica that an earlier Join has created in ReplicaDir, or a zero result if there is none.
+// It returns an error if the directory belongs to another replica.
 func (j *JoinOptions) loadExisting() (JoinResult, error) {
 	path := filepath.Join(j.ReplicaDir, configFile)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {

@@ -42,7 +42,7 @@ type Config struct {
 	Log             Log      `mapstructure:"log"`
 }
 
-// Member is an entry of members.
+// Member describes one replica in Config.Members.
 type Member struct {
 	ID          epaxos.ReplicaID `mapstructure:"id"`
 	Addr        string           `mapstructure:"addr"`        // host:port
@@ -212,7 +212,7 @@ func (c Config) Membership() epaxos.Membership {
 	return m
 }
 
-// Self returns the entry of this replica in members, or false if there is none.
+// Self returns the entry of this replica in Members, or false if there is none.
 func (c Config) Self() (Member, bool) {
 	for _, member := range c.Members {
 		if member.ID == c.Replica {

@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// fileBytesMax is much larger than any real configuration: 63 members take 10 KiB.
+// fileBytesMax limits the size of a configuration file. Real ones are much smaller: 63 members take 10 KiB.
 const fileBytesMax = 1 << 20
 
 // parsedFile is a parsed configuration: nested maps of texts for viper, and the location of each key.

@@ -43,7 +43,7 @@ func UnknownVariables(environ []string, others ...string) (names []string) {
 	return names
 }
 
-// Kind returns the name of the type.
+// Kind returns the name of the setting's type, such as "duration".
 func (k Key) Kind() string { return k.kind.name }
 
 // Keys returns all settings of a replica, in the order of the file.

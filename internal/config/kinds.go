@@ -75,7 +75,8 @@ func validatorOf[T any](parse func(string) (T, error)) func(string) error {
 	}
 }
 
-// validateText decodes into a new value, because several goroutines may read files at the same time.
+// validateText returns an error if text is not a valid T. It decodes into a new value, because several goroutines may
+// read files at the same time.
 func validateText[T any, P interface {
 	*T
 	UnmarshalText(text []byte) error
@@ -83,7 +84,8 @@ func validateText[T any, P interface {
 	return P(new(T)).UnmarshalText([]byte(text))
 }
 
-// parseUint rejects leading zeros, because 010 would be read as 8 by Go and YAML.
+// parseUint parses a decimal number of at most limit. It rejects leading zeros, because 010 would be read as 8 by Go
+// and YAML.
 func parseUint(text string, limit uint64) (uint64, error) {
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		return 0, fmt.Errorf("%q is not a whole number", text)
@@ -190,7 +192,7 @@ func validatePrintable(text string) error {
 	return nil
 }
 
-// validateAddress only checks the syntax. Names are resolved when we connect.
+// validateAddress checks that text has the form host:port. Names are resolved when we connect.
 func validateAddress(text string) error {
 	_, port, err := net.SplitHostPort(text)
 	if err != nil {

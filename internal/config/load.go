@@ -29,7 +29,7 @@ type Problem struct {
 	Text     string
 }
 
-// String returns one line: place, key and reason.
+// String returns one line: location, key and reason.
 func (p Problem) String() string {
 	if p.Location == "" {
 		return p.Key + ": " + p.Text
@@ -173,7 +173,7 @@ func (l *loader) mergeFlags(flags *pflag.FlagSet) error {
 
 func (l *loader) checkRequired(table []Key) {
 	for _, k := range table {
-		// Invalid values have already been reported.
+		// A key with an invalid value counts as given, so that it is not reported twice.
 		if _, given := l.locations[k.Name]; k.Required && !given {
 			text := fmt.Sprintf("is not set: set it in the file, with --%s or with %s", k.Flag(), k.Env())
 			l.problems = append(l.problems, Problem{Key: k.Name, Text: text})
@@ -181,7 +181,8 @@ func (l *loader) checkRequired(table []Key) {
 	}
 }
 
-// errorWithLocations sets the place of each problem. This is the place of its key, or of the group that contains it.
+// errorWithLocations returns the problems as an *Error, or nil if there are none. Each gets the location of its key, or
+// of the group that contains the key.
 func (l *loader) errorWithLocations(problems []Problem) error {
 	if len(problems) == 0 {
 		return nil

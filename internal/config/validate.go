@@ -200,7 +200,7 @@ const (
 	formatLevelMax       = 1 << 16  // above all known levels
 )
 
-// checkMaintenance checks settings that can be disabled with zero.
+// checkMaintenance checks the periods of scrubs and comparisons, the format levels, and the limits for eviction.
 func (c Config) checkMaintenance(ch *checker) {
 	checkPeriod := func(name string, period time.Duration) {
 		ch.require(period == 0 || maintenancePeriodMin <= period && period <= maintenancePeriodMax, name,

@@ -25,7 +25,7 @@ func Write(path string, c Config) error {
 	return w.createFile(path)
 }
 
-// writer formats a struct in the order of a table.
+// writer formats a Config or Profile as commented YAML, in the order of its keys.
 type writer struct {
 	strings.Builder
 	dir          string
@@ -130,7 +130,7 @@ func (k *kind) format(value reflect.Value) string {
 	return fmt.Sprint(value.Interface())
 }
 
-// fieldByKey returns the field for a key.
+// fieldByKey returns the field of a struct whose mapstructure tags match a dotted name, such as "limits.queue".
 func fieldByKey(value reflect.Value, name string) reflect.Value {
 	first, rest, inner := strings.Cut(name, ".")
 	for i := range value.NumField() {

@@ -21,7 +21,7 @@ func (q *Queue) before(i, j int) bool {
 	return x.at < y.at || x.at == y.at && x.seq < y.seq
 }
 
-// Add adds a function.
+// Add schedules run for the time at.
 func (q *Queue) Add(at time.Duration, run func()) {
 	q.addedCount++
 	q.heap = append(q.heap, event{at: at, seq: q.addedCount, run: run})

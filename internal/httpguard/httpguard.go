@@ -39,8 +39,8 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 	}
 }
 
-// Throttle lets a handler compute one response at a time, during a tenth of the time. It pauses for at most a second.
-// The computation ends with the first write, so a client that reads slowly delays nobody.
+// Throttle lets a handler compute one response at a time. After each, it pauses nine times as long as the computation
+// took, but at most a second. The computation ends with the first write, so a client that reads slowly delays nobody.
 func Throttle(h http.Handler) http.Handler {
 	busy := make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

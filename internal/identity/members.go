@@ -144,7 +144,7 @@ type unknownMemberError struct {
 
 func (u unknownMemberError) Error() string { return u.reason }
 
-// Is implements errors.Is for the errors above.
+// Is matches ErrUnknownMember, and also ErrFormerMember if the replica was removed.
 func (u unknownMemberError) Is(target error) bool {
 	return target == ErrUnknownMember || u.former && target == ErrFormerMember
 }

@@ -115,7 +115,7 @@ func (n Name) String() string {
 	return fmt.Sprintf("%s://%s/%s/%s", uriScheme, n.Cluster, segmentClient, n.Client)
 }
 
-// validate returns an error if the name is invalid.
+// validate checks that exactly one of Replica and Client is set, and the length and characters of Client.
 func (n Name) validate() error {
 	switch {
 	case (n.Replica != 0) == (n.Client != ""):

@@ -89,7 +89,8 @@ func readTail(path string) ([]byte, int64, error) {
 	return content, info.Size(), ignoreEOF(err)
 }
 
-// belongsInHistory reports whether a line belongs in the history.
+// belongsInHistory reports whether a line is printable, not empty, within historyLineBytesMax, and does not begin with
+// a space.
 func belongsInHistory(line string) bool {
 	return line != "" && len(line) <= historyLineBytesMax && line[0] != ' ' && utf8.ValidString(line) &&
 		!strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) && r != '\t' })
@@ -126,7 +127,7 @@ func (h *History) append(text string) error {
 	if err != nil {
 		return err
 	}
-	// If the file already existed, other users may be able to read it.
+	// Restrict the mode, because a file that already existed may be readable by other users.
 	err = file.Chmod(0o600)
 	if err == nil && text != "" {
 		_, err = file.WriteString(text)

@@ -65,8 +65,9 @@ func (p *Pool) Add(user string, n int) {
 	}
 }
 
-// excessOf returns the part of a holding that does not reduce the room of other users. Some resources are checked when
-// a request is proposed and added when it executes. A burst can thus exceed the capacity, and must not lock others out.
+// excessOf returns what a user holds beyond three quarters of the capacity. This part does not reduce the room of other
+// users. Some resources are checked when a request is proposed and added when it executes. A burst can thus exceed the
+// capacity, and must not lock others out.
 func (p *Pool) excessOf(user string, held int) int {
 	if user == "" {
 		return 0

@@ -88,7 +88,8 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 			if since == 0 || since > at {
 				continue
 			}
-			// A write may not change the value. To find out whether the changes are complete, we have to apply them.
+			// Changes also reports writes that kept the value, so we apply them to the older state instead of comparing them
+			// with a difference.
 			applied := maps.Clone(m.states[since])
 			err := s.Changes(since, at, nil, func(w storage.Write) error {
 				if w.Delete {

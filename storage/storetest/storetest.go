@@ -117,7 +117,7 @@ func set(key, value string) storage.Write {
 
 func del(key string) storage.Write { return storage.Write{Key: []byte(key), Delete: true} }
 
-// readGroups reads the log. It checks that the numbers of the groups go from Usage().GroupFirst to LastGroup.
+// readGroups reads the log. It checks that the numbers of the groups go from Usage().FirstGroup to LastGroup.
 func readGroups(t *testing.T, s storage.Store) []string {
 	t.Helper()
 	var got []string
@@ -262,7 +262,7 @@ func testVisitError(t *testing.T, f Factory) {
 	save(t, s, "the store goes on")
 }
 
-// randomString returns n bytes that differ from each of their parts.
+// randomString returns n pseudorandom bytes that the seed determines.
 func randomString(n, seed int) string {
 	b := make([]byte, n)
 	x := uint32(seed)*2654435761 + 1

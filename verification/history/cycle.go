@@ -31,13 +31,13 @@ func (o *precedenceGraph) components() [][]int {
 	onStack := make([]bool, o.nodeCount)
 	var stack []int
 	var all [][]int
-	type orderedOp struct{ node, edge int }
+	type searchFrame struct{ node, edge int }
 	count := 0
 	for root := range o.nodeCount {
 		if index[root] != unseen {
 			continue
 		}
-		path := []orderedOp{{root, 0}}
+		path := []searchFrame{{root, 0}}
 		for len(path) > 0 {
 			at := &path[len(path)-1]
 			if at.edge == 0 && index[at.node] == unseen {
@@ -49,7 +49,7 @@ func (o *precedenceGraph) components() [][]int {
 				to := o.edges[at.node][at.edge].to
 				at.edge++
 				if index[to] == unseen {
-					path = append(path, orderedOp{to, 0})
+					path = append(path, searchFrame{to, 0})
 				} else if onStack[to] {
 					low[at.node] = min(low[at.node], index[to])
 				}
@@ -110,7 +110,7 @@ type cycleSearch struct {
 }
 
 // cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil.
-// Only operations count as steps, instants do not.
+// Only operations count as steps, and not the instants of addRealTimeEdges.
 func (s *cycleSearch) cycleThrough(from, limit int) []int {
 	s.searchID++
 	level, next := []int{from}, []int(nil)

@@ -277,8 +277,8 @@ func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph
 	return ""
 }
 
-// checkVersionGaps checks that there are enough writes with an unknown version to explain the versions of an unknown
-// writer.
+// checkVersionGaps returns the versions in ascending order. Unless gaps are allowed, it describes a violation if more
+// versions lack a known writer than there are writes with an unknown version.
 func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceGraph) ([]version, string) {
 	all := make([]version, 0, len(versions))
 	for _, v := range versions {

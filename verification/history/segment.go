@@ -70,7 +70,7 @@ func assignVersions(operations []*Operation) ([]*Operation, bool) {
 		written[version] = true
 		versioned = append(versioned, o.appliedAs(version))
 	}
-	// This must be checked first, because a corrupt version may be too large to count up to.
+	// Count the missing versions before the loop, because a corrupt version may be too large to count up to.
 	if missing := highest - min(highest, uint64(len(written))); missing > uint64(len(unseen)) {
 		return nil, false
 	}

@@ -114,7 +114,7 @@ func (in *FuzzInput) Vector() epaxos.Dependencies {
 	return d
 }
 
-// Command returns a command with up to two accesses of each mode to only two keys, so most commands interfere.
+// Command returns a command with up to two accesses of any mode. There are only two keys, so most commands interfere.
 func (in *FuzzInput) Command() *epaxos.Command {
 	c := &epaxos.Command{Requests: []epaxos.Request{{Number: uint64(in.Byte())}}}
 	for range in.IntN(3) {
@@ -176,7 +176,8 @@ func (in *FuzzInput) Message() epaxos.Message {
 	}
 }
 
-// gossip usually returns consistent vectors, because almost all messages would otherwise be rejected.
+// gossip returns a Gossip message. Usually Stable <= Executed <= HighestSlots, because almost all messages would
+// otherwise be rejected.
 func (in *FuzzInput) gossip() epaxos.Message {
 	g := epaxos.Gossip{Epoch: 1, Executed: in.Vector(), HighestSlots: in.Vector(), Stable: in.Vector()}
 	if in.IntN(3) > 0 && len(g.Stable) == len(g.Executed) && len(g.Executed) == len(g.HighestSlots) {

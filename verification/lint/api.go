@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// apiPackages contains the packages that applications may import. If there are names, only these are used.
+// apiPackages contains the packages that applications may import. If names is set, CheckAPI only checks these
+// declarations.
 var apiPackages = []struct {
-	folder string
-	names  []string
+	dir   string
+	names []string
 }{
 	{"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
 	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil},
@@ -22,7 +23,7 @@ var apiPackages = []struct {
 // a type in an application, and we would no longer be able to change it.
 func CheckAPI(resolve Resolver) (findings []string, err error) {
 	for _, one := range apiPackages {
-		p, err := resolve.Import(Module + "/" + one.folder)
+		p, err := resolve.Import(Module + "/" + one.dir)
 		if err != nil {
 			return nil, err
 		}
@@ -32,7 +33,7 @@ func CheckAPI(resolve Resolver) (findings []string, err error) {
 				continue
 			}
 			if found := unstableIn(object); found != "" {
-				findings = append(findings, fmt.Sprintf("%s.%s mentions %s: use a type of its own", one.folder, name, found))
+				findings = append(findings, fmt.Sprintf("%s.%s mentions %s: use a type of its own", one.dir, name, found))
 			}
 		}
 	}

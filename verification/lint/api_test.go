@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestAPI checks the public packages of this module.
+// TestAPI checks that the public packages of this module expose no unstable type.
 func TestAPI(t *testing.T) {
 	packages := make([]string, len(apiPackages))
 	for i, one := range apiPackages {
-		packages[i] = "./" + one.folder
+		packages[i] = "./" + one.dir
 	}
 	resolve, err := NewResolver(root(t), packages...)
 	require.NoError(t, err)

@@ -30,7 +30,7 @@ func resolver(t *testing.T) Resolver {
 	return resolve
 }
 
-// TestModule checks this module.
+// TestModule checks that the sources of this module violate no rule.
 func TestModule(t *testing.T) {
 	sources, err := ReadSources(root(t))
 	require.NoError(t, err)
@@ -69,8 +69,8 @@ type lintCase struct {
 	sources            []Source
 }
 
-// file returns a Go file with one import on line 3 and declarations from line 5 on.
-func file(name, imported, declarations string) []Source {
+// goSource returns a Go file with one import on line 3 and declarations from line 5 on.
+func goSource(name, imported, declarations string) []Source {
 	if imported != "" {
 		imported = "import " + imported
 	}
@@ -82,51 +82,51 @@ func withFile(sources []Source, name, text string) []Source {
 }
 
 var lintCases = []lintCase{
-	{"os", "epaxos/x.go:3: purity", "use bytes", file("epaxos/x.go", `_ "os"`, "")},
-	{"os/exec", "deps/x.go:3: purity", "use bytes", file("deps/x.go", `_ "os/exec"`, "")},
-	{"net", "execution/x.go:3: purity", "transport", file("execution/x.go", `_ "net"`, "")},
-	{"io is pure", "", "", file("internal/wire/x.go", `_ "io"`, "")},
-	{"atomic", "epaxos/x.go:3: purity", "one goroutine", file("epaxos/x.go", `_ "sync/atomic"`, "")},
-	{"old rand", "epaxos/x.go:3: purity", "math/rand/v2", file("epaxos/x.go", `_ "math/rand"`, "")},
-	{"dot import", "epaxos/x.go:3: purity", "import it with a name", file("epaxos/x.go", `. "strings"`, "")},
-	{"clock", "epaxos/x.go:5: purity", "time must be an argument", file("epaxos/x.go", `"time"`, "var _ = time.Now()")},
-	{"renamed clock", "epaxos/x.go:5: purity", "time must be an argument", file("epaxos/x.go", `t "time"`, "var _ = t.After")},
-	{"duration", "", "", file("epaxos/x.go", `"time"`, "var _ time.Duration = time.Second")},
-	{"clock outside the pure packages", "", "", file("server/x.go", `"time"`, "var _ = time.Now()")},
-	{"clock in a test", "", "", file("epaxos/x_test.go", `"time"`, "var _ = time.Now()")},
-	{"global rand", "epaxos/x.go:5: purity", "*rand.Rand", file("epaxos/x.go", `"math/rand/v2"`, "var _ = rand.IntN(3)")},
-	{"seeded rand", "", "", file("epaxos/x.go", `"math/rand/v2"`, "func f(r *rand.Rand) int { return r.IntN(3) }")},
-	{"mutex", "execution/x.go:5: purity", "locks", file("execution/x.go", `"sync"`, "var _ sync.Mutex")},
-	{"pool in wire", "", "", file("internal/wire/x.go", `"sync"`, "var _ sync.Pool")},
-	{"pool in the core", "epaxos/x.go:5: purity", "locks", file("epaxos/x.go", `"sync"`, "var _ sync.Pool")},
-	{"goroutine", "epaxos/x.go:5: purity", "goroutines", file("epaxos/x.go", "", "func f() { go f() }")},
-	{"channel", "epaxos/x.go:5: purity", "channels", file("epaxos/x.go", "", "type c chan int")},
-	{"send", "epaxos/x.go:5: purity", "results", file("epaxos/x.go", "", "func f[T any](c T) { c <- 0 }")},
-	{"receive", "epaxos/x.go:5: purity", "arguments", file("epaxos/x.go", "", "func f[T any](c T) { <-c }")},
-	{"select", "epaxos/x.go:5: purity", "select", file("epaxos/x.go", "", "func f() { select {} }")},
-	{"print", "epaxos/x.go:5: purity", "return the text", file("epaxos/x.go", `"fmt"`, "func f() { fmt.Println() }")},
+	{"os", "epaxos/x.go:3: purity", "use bytes", goSource("epaxos/x.go", `_ "os"`, "")},
+	{"os/exec", "deps/x.go:3: purity", "use bytes", goSource("deps/x.go", `_ "os/exec"`, "")},
+	{"net", "execution/x.go:3: purity", "transport", goSource("execution/x.go", `_ "net"`, "")},
+	{"io is pure", "", "", goSource("internal/wire/x.go", `_ "io"`, "")},
+	{"atomic", "epaxos/x.go:3: purity", "one goroutine", goSource("epaxos/x.go", `_ "sync/atomic"`, "")},
+	{"old rand", "epaxos/x.go:3: purity", "math/rand/v2", goSource("epaxos/x.go", `_ "math/rand"`, "")},
+	{"dot import", "epaxos/x.go:3: purity", "import it with a name", goSource("epaxos/x.go", `. "strings"`, "")},
+	{"clock", "epaxos/x.go:5: purity", "time must be an argument", goSource("epaxos/x.go", `"time"`, "var _ = time.Now()")},
+	{"renamed clock", "epaxos/x.go:5: purity", "time must be an argument", goSource("epaxos/x.go", `t "time"`, "var _ = t.After")},
+	{"duration", "", "", goSource("epaxos/x.go", `"time"`, "var _ time.Duration = time.Second")},
+	{"clock outside the pure packages", "", "", goSource("server/x.go", `"time"`, "var _ = time.Now()")},
+	{"clock in a test", "", "", goSource("epaxos/x_test.go", `"time"`, "var _ = time.Now()")},
+	{"global rand", "epaxos/x.go:5: purity", "*rand.Rand", goSource("epaxos/x.go", `"math/rand/v2"`, "var _ = rand.IntN(3)")},
+	{"seeded rand", "", "", goSource("epaxos/x.go", `"math/rand/v2"`, "func f(r *rand.Rand) int { return r.IntN(3) }")},
+	{"mutex", "execution/x.go:5: purity", "locks", goSource("execution/x.go", `"sync"`, "var _ sync.Mutex")},
+	{"pool in wire", "", "", goSource("internal/wire/x.go", `"sync"`, "var _ sync.Pool")},
+	{"pool in the core", "epaxos/x.go:5: purity", "locks", goSource("epaxos/x.go", `"sync"`, "var _ sync.Pool")},
+	{"goroutine", "epaxos/x.go:5: purity", "goroutines", goSource("epaxos/x.go", "", "func f() { go f() }")},
+	{"channel", "epaxos/x.go:5: purity", "channels", goSource("epaxos/x.go", "", "type c chan int")},
+	{"send", "epaxos/x.go:5: purity", "results", goSource("epaxos/x.go", "", "func f[T any](c T) { c <- 0 }")},
+	{"receive", "epaxos/x.go:5: purity", "arguments", goSource("epaxos/x.go", "", "func f[T any](c T) { <-c }")},
+	{"select", "epaxos/x.go:5: purity", "select", goSource("epaxos/x.go", "", "func f() { select {} }")},
+	{"print", "epaxos/x.go:5: purity", "return the text", goSource("epaxos/x.go", `"fmt"`, "func f() { fmt.Println() }")},
 
-	{"range over map", "epaxos/x.go:6: map order", "sorted slice", file("epaxos/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
-	{"range over named map", "deps/x.go:7: map order", "sorted slice", file("deps/x.go", "", "type m map[int]int\nfunc f(v m) {\nfor range v {\n}\n}")},
+	{"range over map", "epaxos/x.go:6: map order", "sorted slice", goSource("epaxos/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
+	{"range over named map", "deps/x.go:7: map order", "sorted slice", goSource("deps/x.go", "", "type m map[int]int\nfunc f(v m) {\nfor range v {\n}\n}")},
 	{"range over imported map", "internal/wire/x.go:6: map order", "sorted slice",
-		file("internal/wire/x.go", `"unicode"`, "func f() {\nfor range unicode.Categories {\n}\n}")},
-	{"range over generic map", "epaxos/x.go:6: map order", "sorted slice", file("epaxos/x.go", "", "func f[M ~map[int]int](m M) {\nfor range m {\n}\n}")},
-	{"range over slice", "", "", file("epaxos/x.go", "", "func f(m []int) {\nfor range m {\n}\n}")},
-	{"excused range", "", "", file("epaxos/x.go", "", "func f(m map[int]int) {\n//lint:ordered the sum has no order\nfor range m {\n}\n}")},
-	{"excuse without reason", "epaxos/x.go:7: map order", "reason", file("epaxos/x.go", "", "func f(m map[int]int) {\n//lint:ordered \nfor range m {\n}\n}")},
-	{"maps.Keys", "epaxos/x.go:3: map order", "sorted slice", file("epaxos/x.go", `_ "maps"`, "")},
-	{"map order in the shell", "", "", file("server/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
+		goSource("internal/wire/x.go", `"unicode"`, "func f() {\nfor range unicode.Categories {\n}\n}")},
+	{"range over generic map", "epaxos/x.go:6: map order", "sorted slice", goSource("epaxos/x.go", "", "func f[M ~map[int]int](m M) {\nfor range m {\n}\n}")},
+	{"range over slice", "", "", goSource("epaxos/x.go", "", "func f(m []int) {\nfor range m {\n}\n}")},
+	{"excused range", "", "", goSource("epaxos/x.go", "", "func f(m map[int]int) {\n//lint:ordered the sum has no order\nfor range m {\n}\n}")},
+	{"excuse without reason", "epaxos/x.go:7: map order", "reason", goSource("epaxos/x.go", "", "func f(m map[int]int) {\n//lint:ordered \nfor range m {\n}\n}")},
+	{"maps.Keys", "epaxos/x.go:3: map order", "sorted slice", goSource("epaxos/x.go", `_ "maps"`, "")},
+	{"map order in the shell", "", "", goSource("server/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
 
 	{"merge conflict", "docs/x.md:1: conflict", "resolve", withFile(nil, "docs/x.md", strings.Repeat("<", 7)+" HEAD")},
-	{"leftover", "server/x.go:5: leftover", "README", file("server/x.go", "", "// TO"+"DO later")},
+	{"leftover", "server/x.go:5: leftover", "README", goSource("server/x.go", "", "// TO"+"DO later")},
 	{"leftover in a document", "docs/x.md:1: leftover", "README", []Source{{"docs/x.md", "FIX" + "ME"}}},
 	{"machine path", "docs/x.md:2: machine path", "relative", []Source{{"docs/x.md", "see\n/ho" + "me/me/epaxos"}}},
 	{"relative path", "", "", []Source{{"docs/x.md", "docs/work/x, ./home/x"}}},
-	{"broken syntax", "server/x.go:1: syntax", "expected", file("server/x.go", "", "func {")},
+	{"broken syntax", "server/x.go:1: syntax", "expected", goSource("server/x.go", "", "func {")},
 	{"cited rule that does not exist", "deps/x.go:5: citation", "rule D9",
-		withFile(file("deps/x.go", "", "// See docs/protocol.md, rules D1 and D9."), protocolFile, "**D1 prefix.** x\n\n**D2 row.** y\n")},
+		withFile(goSource("deps/x.go", "", "// See docs/protocol.md, rules D1 and D9."), protocolFile, "**D1 prefix.** x\n\n**D2 row.** y\n")},
 	{"cited rule", "", "",
-		withFile(file("deps/x.go", "", "// See docs/protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
+		withFile(goSource("deps/x.go", "", "// See docs/protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
 }
 
 // TestReadLeavesNestedModulesOut checks that ReadSources skips a nested module.

@@ -171,7 +171,7 @@ func (c *checker) checkRangeLoops(f goFile, info *types.Info) {
 			"and the reason why the order does not matter on the previous line", strings.TrimSpace(orderedDirective))
 		return true
 	})
-	// There is the same problem with the functions of package maps.
+	// Package maps is banned, because its iterators have a random order too.
 	for _, spec := range f.syntax.Imports {
 		if spec.Path.Value == `"maps"` {
 			c.addFindingAt(f, spec, "map order", "iterators of package maps have a random order: use a sorted slice")

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// campaign tests some planted bugs.
+// campaign runs the detectors of the selected mutants, and collects the results.
 type campaign struct {
 	options            options
 	root               string

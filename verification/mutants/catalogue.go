@@ -15,8 +15,8 @@ type mutant struct {
 	rule              string // the violated rule of docs/protocol.md
 	description       string // a description in one sentence
 	knownFrom         string // an implementation or paper with this bug
-	equivalenceReason string // the reason if no detector can find the bug
-	inShortSet        bool   // part of the selection for every change
+	equivalenceReason string // why the edits change no behavior that a detector could see; usually empty
+	inShortSet        bool   // also runs with -short
 	detectors         []detector
 	edits             []edit
 }

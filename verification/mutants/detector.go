@@ -36,7 +36,7 @@ func parseDetector(text string) (detector, error) {
 	return d, nil
 }
 
-// String omits the number of runs.
+// String returns the directory, the test and its flags, without the number of runs.
 func (d detector) String() string {
 	return strings.Join(append([]string{d.dir, d.test}, d.flags...), " ")
 }
@@ -89,7 +89,7 @@ func parseViolation(output string) *violation {
 	return k
 }
 
-// searchLength returns the length of the search for the table.
+// searchLength returns the script that found the violation, or else the number of seeds or states that it took.
 func (k *violation) searchLength() string {
 	switch {
 	case k.script != "":
@@ -110,7 +110,8 @@ type testRunner struct {
 	binaries    map[string]string // test binaries by directory
 }
 
-// newTestRunner creates an overlay with the changed files.
+// newTestRunner returns a runner that builds the module with the changed files, using an overlay in a temporary
+// directory.
 func newTestRunner(root string, changed map[string][]byte, budget time.Duration) (*testRunner, error) {
 	dir, err := os.MkdirTemp("", "mutant")
 	if err != nil {

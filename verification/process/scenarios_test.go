@@ -34,7 +34,7 @@ var (
 	reportFlag     = flag.String("report", os.TempDir(), "directory for reports of failed scenarios")
 )
 
-// scenario is an entry of the table.
+// scenario is a cluster, a load and a failure that TestScenarios runs together.
 type scenario struct {
 	replicaCount int
 	failure      failure.Failure

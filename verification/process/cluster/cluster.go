@@ -221,7 +221,8 @@ func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Cli
 	}
 	endpoints := []string{c.Replica(site).Addr} // the client receives the others from this replica
 	if c.Network != nil {
-		// We must specify all endpoints, because the addresses that it would receive belong to relays between replicas.
+		// We must specify all endpoints, because the addresses that replicas announce to the client belong to relays between
+		// replicas.
 		endpoints = c.ClientProfile.Endpoints
 		options = append(options, clients.WithPacketConn(c.Network.clientConn(int(site)-1)),
 			clients.WithPolicy(clients.Policy{Margin: siteMargin}))

@@ -171,7 +171,7 @@ func (n *Network) Isolate(site int, cut bool) error {
 // Detach disconnects the replica of a site from its peers until Heal. Clients can still reach all replicas.
 func (n *Network) Detach(site int) { n.detached.Store(&n.addrs[site]) }
 
-// Heal repairs the network.
+// Heal ends all cuts, loss, duplication and jitter, and reverses Detach.
 func (n *Network) Heal() error {
 	n.detached.Store(nil)
 	errs := []error{n.SetLinks(wan.Link{})}

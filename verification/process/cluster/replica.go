@@ -35,7 +35,7 @@ type Replica struct {
 // process is one run of a replica.
 type process struct {
 	cmd       *exec.Cmd
-	mayExit   atomic.Bool   // the process may exit
+	mayExit   atomic.Bool   // an exit is expected, and does not count as a crash
 	listening chan struct{} // closed when the process reports that it listens
 	exited    chan struct{} // closed when the process has exited
 }
@@ -106,7 +106,7 @@ func (r *Replica) ForbidExit() error {
 	return nil
 }
 
-// SetFlags sets additional flags of serve for the next processes.
+// SetFlags replaces the additional flags of serve for the next processes.
 func (r *Replica) SetFlags(flags ...string) { r.flags = flags }
 
 // AllowExit reverses ForbidExit, because another process is about to stop this one.

@@ -269,7 +269,8 @@ func truncateFile(e *Env, path string) error {
 // has been accepted. By then, all peers have sent what they remember of the replica.
 const operationsUntilAccepted = 25
 
-// startCorrupted starts a replica with a corrupt directory.
+// startCorrupted starts a replica whose file at path is corrupt. It waits until the replica serves operations, or exits
+// with advice for the operator, which it reports as refused.
 func (e *Env) startCorrupted(ctx context.Context, r *cluster.Replica, path string) (refused bool, err error) {
 	before, err := r.Output()
 	if err != nil {

@@ -31,7 +31,7 @@ type Failure struct {
 	Inject func(ctx context.Context, e *Env) error
 }
 
-// Env provides what a failure needs.
+// Env contains the cluster and the load that a failure acts on, and counts its faults.
 type Env struct {
 	Cluster *cluster.Cluster
 	Load    *traffic.Load
@@ -60,7 +60,7 @@ func (f FaultCounts) Check() error {
 }
 
 // operationsBetweenSteps is the number of operations that must succeed between two steps of a failure if there is a
-// quorum, at any replicas. This never happens if the cluster is idle.
+// quorum, at any replicas. A stalled cluster thus fails the test.
 const operationsBetweenSteps = 40
 
 // operationsPerReplica is the number of operations that each replica must execute after it has recovered.
@@ -125,7 +125,7 @@ func suspects(status *server.Status, failed []*cluster.Replica) bool {
 	return true
 }
 
-// otherReplicas returns all other replicas.
+// otherReplicas returns all replicas except the excluded ones.
 func (e *Env) otherReplicas(excluded ...*cluster.Replica) []*cluster.Replica {
 	return slices.DeleteFunc(slices.Clone(e.Cluster.Replicas), func(r *cluster.Replica) bool {
 		return slices.Contains(excluded, r)

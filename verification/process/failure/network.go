@@ -113,7 +113,7 @@ func splitAll(ctx context.Context, e *Env) error {
 	return e.healNetwork(ctx, errors.Join(suspicionErr, e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// randomPair returns two random replicas.
+// randomPair returns the sites of two different random replicas.
 func (e *Env) randomPair() (a, b int) {
 	drawn := e.Random.Perm(len(e.Cluster.Replicas))
 	return drawn[0], drawn[1]

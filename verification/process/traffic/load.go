@@ -296,7 +296,8 @@ func (w *worker) nextOp() wire.Op {
 	panic("the profile has no weights")
 }
 
-// uniqueValue returns a unique value.
+// uniqueValue returns a value that no other write uses: the number of the worker and a counter, padded to a random
+// length.
 func (w *worker) uniqueValue() []byte {
 	w.valueCount++
 	value := fmt.Appendf(nil, "%d.%d.", w.number, w.valueCount)
@@ -354,7 +355,7 @@ func (w *worker) send(ctx context.Context, op *wire.Op) (wire.Result, epaxos.Rep
 	return result, reply.Replica, nil
 }
 
-// recordVersions stores the versions in a result.
+// recordVersions remembers the version of each key in a result, for the worker's later comparisons.
 func (w *worker) recordVersions(op *wire.Op, result *wire.Result) {
 	if w.versions == nil {
 		return

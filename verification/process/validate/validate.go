@@ -58,7 +58,8 @@ func verdictError(report history.Report, err error) error {
 	return nil
 }
 
-// Statuses checks the status of all replicas when the cluster is idle.
+// Statuses checks that each replica of an idle cluster is admitted, accepts writes, and has received no malformed
+// message.
 func Statuses(all []cluster.ReplicaStatus) error {
 	for _, r := range all {
 		switch s := r.Status; {
