@@ -1,6 +1,6 @@
 //go:build !unix
 
-package listenAddr
+package loopback
 
 import "time"
 
