@@ -186,7 +186,7 @@ func modeIndex(mode epaxos.Mode) int {
 	return int(mode)
 }
 
-// mayReachKey reports whether there may be an entry that contains key or ends after it.
+// mayReachKey reports whether the chunk may have an entry that contains key or ends after it.
 func (c *chunk) mayReachKey(key string) bool { return c.unbounded || c.maxEnd >= key }
 
 // within reports whether all entries begin within the access, and thus overlap it.

@@ -123,7 +123,7 @@ func (s *spaceIndex) addRange(from, to string) *entry {
 	return e
 }
 
-// sortEntries sorts the keys. It is called when the first range is used.
+// sortEntries builds sortedKeys and sortedRanges, unless they exist. They are only needed once a range is used.
 func (s *spaceIndex) sortEntries() {
 	if s.sorted {
 		return

@@ -108,7 +108,8 @@ func (q *fairQueue) push(p *pendingCommand, limit Limit) {
 	q.users[at].push(p)
 }
 
-// head returns the next entry, or nil. It is the same until pop is called, unless it is cancelled.
+// head returns the oldest command of the user whose turn it is, or nil. The result only changes when that command is
+// popped or cancelled.
 func (q *fairQueue) head() *pendingCommand {
 	for len(q.users) > 0 {
 		if next := q.users[0].head(); next != nil {
@@ -135,7 +136,7 @@ type admission struct {
 	inFlightCount int
 	inFlightBytes int
 	keys          map[pointKey]*keyAdmission
-	queue         fairQueue                      // commands that wait for any of the limits
+	queue         fairQueue                      // commands that wait until hasRoom is true
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
 }
@@ -178,7 +179,8 @@ func (a *admission) hasRoom() bool {
 	return instances == 0 || instances < a.limits.InFlight && a.inFlightBytes < a.limits.InFlightBytes
 }
 
-// keyWindow is one of the limited places for instances on a key.
+// keyWindow is what a command needs on one key in order to be proposed: one of the Limits.InFlightPerKey places for
+// instances in flight.
 type keyWindow struct {
 	key  pointKey
 	mode Mode
@@ -215,7 +217,8 @@ func (f Footprint) windows() []keyWindow {
 }
 
 // acquireWindows takes the windows that a command still needs. If a window is full or other commands are already
-// waiting for it, acquire returns its key. The windows that have already been taken are kept.
+// waiting for it, acquireWindows returns the state of its key, and otherwise nil. The windows that have already been
+// taken are kept.
 func (a *admission) acquireWindows(p *pendingCommand) *keyAdmission {
 	for ; p.windowsAcquired < len(p.windows); p.windowsAcquired++ {
 		w := p.windows[p.windowsAcquired]
@@ -237,7 +240,8 @@ func (a *Access) needsWindow() bool {
 	return !a.Range && a.Mode != Everything && a.Space != SpaceSession
 }
 
-// markAdmitted updates the limits when a command leaves the queue and is about to be proposed.
+// markAdmitted updates the counters when a command leaves the queue and is about to be proposed. From then on, the
+// command cannot be cancelled.
 func (a *admission) markAdmitted(p *pendingCommand) {
 	a.inFlightBytes += p.command.Size()
 	a.queuedCount -= len(p.proposals)

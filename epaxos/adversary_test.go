@@ -33,7 +33,7 @@ func (a *adversary) hold(e epaxos.Envelope) {
 	a.heldMessages = append(a.heldMessages, e)
 }
 
-// runAdversary performs a few steps. The remaining messages are then delivered or lost.
+// runAdversary lets an adversary take a few random steps. The messages that it still holds are then delivered or lost.
 func (c *cluster) runAdversary() {
 	c.faults = faultConfig{
 		shortTimeouts: true, crashAfterFast: c.rand.IntN(3) == 0, duplicateRate: float64(c.rand.IntN(2)) * 0.1,

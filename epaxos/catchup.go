@@ -105,7 +105,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	for column, slot := range m.Stable {
 		r.stable[column] = max(r.stable[column], min(slot, r.executedDurably[column]))
 	}
-	p.behind = p.behind && p.executed.CoversAll(m.Executed) // otherwise it makes progress
+	p.behind = p.behind && p.executed.CoversAll(m.Executed) // a peer that makes progress gets a new behindSince
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)

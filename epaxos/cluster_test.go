@@ -54,10 +54,10 @@ type faultConfig struct {
 
 	typeDelays   map[string]time.Duration // additional delay by message type
 	delayedShare [10]float64              // by message type: share of (instance, sender, receiver) with a delay
-	delaySalt    uint64                   // selects the delayed ones
+	delaySalt    uint64                   // salt of the hash that selects the messages for delayedShare
 	distances    []time.Duration          // the delay of each replica; if set, delays do not vary
 
-	extraDelay func(e epaxos.Envelope) time.Duration // an additional delay that the schedule chooses
+	extraDelay func(e epaxos.Envelope) time.Duration // if set, returns an additional delay for a message
 }
 
 type host struct {
@@ -162,7 +162,7 @@ func (c *cluster) after(d time.Duration, run func()) {
 	heap.Push(&c.events, event{at: c.now + d, seq: c.eventSeq, run: run})
 }
 
-// runUntil advances the time.
+// runUntil runs all events that are due up to the given simulated time.
 func (c *cluster) runUntil(until time.Duration) {
 	for len(c.events) > 0 && c.events[0].at <= until {
 		f := heap.Pop(&c.events).(event)
@@ -349,7 +349,7 @@ func (c *cluster) send(e epaxos.Envelope) {
 	c.route(e)
 }
 
-// route delivers a message, unless the adversary decides about it.
+// route hands a message to the adversary if there is one, and otherwise schedules its delivery.
 func (c *cluster) route(e epaxos.Envelope) {
 	if c.adversary != nil {
 		c.adversary.hold(e)
@@ -437,8 +437,7 @@ func messageTypeIndex(m epaxos.Message) int {
 	}
 }
 
-// crash discards the records that were not synced, except for some of the latest ones, which may still have reached the
-// disk.
+// crash stops a replica. A random number of its oldest unsynced records reach the disk, and the rest are lost.
 func (c *cluster) crash(i int) {
 	s := c.hosts[i]
 	if s.replica == nil {

@@ -99,7 +99,7 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	return true
 }
 
-// sendDecision responds to any message about a committed instance.
+// sendDecision sends a Commit with the full value. This is the response to any request about a committed instance.
 func (r *Replica) sendDecision(to int, in *instance) {
 	r.send(to, Commit{ID: in.id, Ballot: in.accepted, Value: in.value(), Deps: in.deps})
 }

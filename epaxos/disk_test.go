@@ -34,7 +34,7 @@ func (d *disk) save(records []epaxos.Record, sync bool) string {
 	return d.sync(len(d.unsynced))
 }
 
-// crash discards the records that were not synced, except for the first ones.
+// crash keeps the given number of unsynced records, oldest first, and discards the rest.
 func (d *disk) crash(kept int) string {
 	failure := d.sync(kept)
 	d.unsynced = nil

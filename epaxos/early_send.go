@@ -23,7 +23,8 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	deps[r.column] = max(deps[r.column], r.lostSlot)
 }
 
-// recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on it wait for this.
+// recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
+// execute before that.
 func (r *Replica) recoverLostSlot() {
 	if r.lostSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
 		in := r.getOrCreate(r.members.ID(r.column, r.lostSlot), r.column)
@@ -32,9 +33,9 @@ func (r *Replica) recoverLostSlot() {
 	}
 }
 
-// notePeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has
-// executed them and did not know that they interfere. If the initial dependencies did not contain them from now on, no
-// command could take the fast path with this voter.
+// notePeerLostSlot detects the lost slot of a voter: its vote adds a slot of its own column that this replica has
+// executed and knows not to interfere. Later initial dependencies include that slot. Otherwise, no command could take
+// the fast path with this voter.
 func (r *Replica) notePeerLostSlot(in *instance, from int, deps Dependencies) {
 	if slot := deps[from]; in.column == r.column && !in.initialDeps.Covers(from, slot) &&
 		r.appliedPrefix.Covers(from, slot) {

@@ -67,7 +67,7 @@ func (a *admission) drain() []Unfinished {
 	for _, user := range a.queue.users {
 		waiting = append(waiting, user.entries...)
 	}
-	//lint:ordered they are sorted below
+	//lint:ordered the results are sorted below
 	for _, key := range a.keys {
 		for _, user := range key.queue.users {
 			waiting = append(waiting, user.entries...)

@@ -218,7 +218,7 @@ func (c *localGraph) computeStep(l localID, in inputID) int32 {
 	return int32(len(c.steps) - 1)
 }
 
-// possibleEvents returns what may still happen to each replica.
+// possibleEvents returns whether replicas may still crash or start a recovery, given the remaining budgets.
 func (x *exploration) possibleEvents(recoveries, crashes uint8) possibleEvents {
 	return possibleEvents{mayCrash: crashes > 0, mayRecover: recoveries > 0}
 }

@@ -255,7 +255,8 @@ func (p *replayer) apply(in *input) (possible bool) {
 	return p.finishTurn(malformed)
 }
 
-// finishTurn ends a turn in which no message may be called malformed.
+// finishTurn processes the output of the replica, and reports a violation if its count of malformed messages has
+// changed.
 func (p *replayer) finishTurn(malformed uint64) bool {
 	if p.replica.Stats().Malformed != malformed {
 		p.reportViolation(violation("integrity", "r%d calls a message of a correct replica malformed", p.column+1))

@@ -437,7 +437,7 @@ func removeInput(set []inputID, m inputID) []inputID {
 	return slices.Delete(set, at, at+1)
 }
 
-// allColumns stands for all columns.
+// allColumns makes dropObsolete check the messages of every replica.
 const allColumns = -1
 
 // dropObsolete drops messages that can no longer have an effect:

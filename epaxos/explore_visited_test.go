@@ -23,7 +23,7 @@ func (v *stateSet) hash(state []byte) [2]uint64 {
 	return [2]uint64{maphash.Bytes(v.seeds[0], state) | 1, maphash.Bytes(v.seeds[1], state)}
 }
 
-// add returns true if the state is new.
+// add inserts the hash of a state, and reports whether it is new.
 func (v *stateSet) add(state []byte) bool {
 	h := v.hash(state)
 	t := &v.tables[h[1]&255]

@@ -219,7 +219,8 @@ func (e *digest) round(o *round) {
 	}
 }
 
-// waiters can be derived from the rounds that are waiting, so they are only included in an unreduced digest.
+// waiters encodes the recoveries that wait for an instance. They follow from the rounds, so only an unreduced digest
+// includes them.
 func (e *digest) waiters(waiting []*instance) {
 	e.number(uint64(len(waiting)))
 	for _, in := range waiting {

@@ -12,8 +12,8 @@ import (
 // InternalProposal marks proposals that no client of this replica is waiting for.
 const InternalProposal ProposalID = 1 << 63
 
-// A command that was forwarded has a proposal of its own at the home, which contains the ID of the sender. A copy that
-// the sender leads later has one, too.
+// The home proposes a forwarded command under a new ProposalID, which consists of forwardedFlag, the ID of the sender
+// and a sequence number. So does the sender if it leads a copy later.
 const (
 	forwardedFlag             = InternalProposal | 1<<62
 	senderShift               = 30
@@ -39,7 +39,7 @@ func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
 type forwardTracker struct {
 	open         map[requestID]*openForward
 	awaitingHome []*openForward  // requests that this replica does not lead itself, oldest first
-	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded there
+	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded to that voter
 	sequence     uint64
 }
 
@@ -100,7 +100,7 @@ func (r *Replica) isHealthy(column int) bool {
 
 // forward sends a request to its home. It returns false if the request is large, or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
-	if transferTime(command) > 0 { // it would always seem to be late
+	if transferTime(command) > 0 { // a large command would always exceed the timeout for forwards
 		return false
 	}
 	name := requestIDOf(&command.Requests[0])
@@ -115,8 +115,8 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	return true
 }
 
-// onForward leads a command for another replica. If the queue is half full, it is dropped, and the sender leads it. The
-// other half is for the clients of this replica.
+// onForward leads a command for another replica. If the queue is half full, the command is dropped, and the sender
+// leads it after a timeout. The other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
 		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
@@ -240,7 +240,7 @@ func (w *forwardTracker) takeUnfinished(left []Unfinished) []Unfinished {
 		}
 	}
 	var sent []Unfinished
-	//lint:ordered they are sorted below
+	//lint:ordered the results are sorted below
 	for _, f := range w.open {
 		sent = append(sent, Unfinished{Command: f.command, Proposals: []ProposalID{f.proposal}})
 	}

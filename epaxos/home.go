@@ -53,7 +53,7 @@ type homeSelector struct {
 type keyUsage struct {
 	updatedAt        time.Duration
 	requestsByColumn []float64 // by column: requests received from clients
-	ledByColumn      []float64 // by column: commands that it has led
+	ledByColumn      []float64 // by column: commands on the key that this voter has led
 	conflicts        float64   // commands whose leader did not know a concurrent one
 	contended        bool
 	homeColumn       int // the column of the home, or -1
@@ -193,7 +193,7 @@ func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) 
 }
 
 // responseTime returns the mean response time of the recent requests if this column led all of them: the round trip to
-// the home, and one from there to its nearest fast quorum. It is infinite if they are not known.
+// the home, and one from there to its nearest fast quorum. It is infinite if these round trips are not known.
 func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
 	mean, total, prior := 0.0, sum(k.requestsByColumn), 0.0
 	if slices.Max(k.requestsByColumn) < localityFactor*(k.competingRequests()+1) {
@@ -234,7 +234,7 @@ func (h *homeSelector) dropUncontended(now time.Duration) {
 		return
 	}
 	h.sweptAt = now
-	//lint:ordered each for itself
+	//lint:ordered each entry is handled independently
 	for name, k := range h.keys {
 		if k.decay(now); k.competingRequests() < contentionEndThreshold && k.conflicts < contentionEndThreshold {
 			delete(h.keys, name)

@@ -72,7 +72,7 @@ func (r *Replica) suppressLargeResend(to int, m Message) bool {
 		return true
 	}
 	start := r.now
-	if n := len(p.largeInFlight); n > 0 { // it must wait for the previous ones
+	if n := len(p.largeInFlight); n > 0 { // the message queues behind the previous ones
 		start = min(max(start, p.largeInFlight[n-1].deadline), r.now+time.Minute)
 		p.largeInFlight = p.largeInFlight[n/largeMessagesMax:]
 	}
@@ -80,8 +80,8 @@ func (r *Replica) suppressLargeResend(to int, m Message) bool {
 	return false
 }
 
-// dropLargeSentBefore is called with the time of a Probe that a peer has returned. Messages usually arrive in order,
-// so all earlier ones have arrived or are lost.
+// dropLargeSentBefore forgets the large messages that were sent before a Probe which the peer has returned. Messages
+// usually arrive in order, so all earlier ones have arrived or are lost.
 func (p *peer) dropLargeSentBefore(probed time.Duration) {
 	p.largeInFlight = slices.DeleteFunc(p.largeInFlight, func(s sentLargeMessage) bool { return s.sentAt < probed })
 }

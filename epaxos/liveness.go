@@ -141,7 +141,7 @@ func (r *Replica) considerRecovery(in *instance) {
 	case !in.promised.IsZero() && in.promised.Replica != r.id:
 		delay += 2*r.timing.Stagger + transferTime(in.command) // another replica already recovers it
 	case in.column == r.column: // no delay: this replica must not continue at ballot 0 (rule S4)
-	case !leader.down && transferTime(in.command) > 0: // it may still be sending the command to others
+	case !leader.down && transferTime(in.command) > 0: // the leader may still be sending the command
 		delay += r.timing.Recover + transferTime(in.command)
 	case leader.suspected && rank == 0:
 		since = 0
@@ -161,8 +161,8 @@ func (r *Replica) considerRecovery(in *instance) {
 }
 
 // recoveryRank returns the position of this replica among those that are allowed to recover the instances of a leader,
-// and the column of the first one. They are ordered by column, starting with the one after the leader and skipping
-// suspected replicas.
+// and the column of the first one. They are ordered by column, starting after the leader and skipping suspected
+// replicas. For its own instances, a replica comes first.
 func (r *Replica) recoveryRank(leader int) (rank, first int) {
 	first = -1
 	for i := range r.peers {

@@ -2,7 +2,7 @@ package epaxos
 
 import "time"
 
-// Message is a protocol message. This file declares all types.
+// Message is a protocol message. This file and transfer.go declare all types.
 type Message interface{ message() }
 
 // Envelope is a message with its sender and receiver.
@@ -120,8 +120,8 @@ type ValidateReply struct {
 	Conflicts []Conflict
 }
 
-// Waiting announces that the recovery of ID waits for conflicting instances. Count is the number of replicas that have
-// pre-accepted ID with its initial dependencies. It stays valid at later ballots.
+// Waiting announces that the recovery of ID waits for conflicting instances. InitialVotes is the number of replicas
+// that have pre-accepted ID with its initial dependencies. It stays valid at later ballots.
 type Waiting struct {
 	ID           InstanceID
 	InitialVotes int

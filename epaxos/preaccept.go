@@ -7,7 +7,7 @@ package epaxos
 // without depending on each other.
 func (r *Replica) leadCommand(command *Command, proposals []ProposalID, limit Limit) {
 	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
-		r.lostInstance = r.members.ID(r.column, highest) // keep this fact, which the new instance would hide
+		r.lostInstance = r.members.ID(r.column, highest) // keep the evidence of data loss, which the new slot would hide
 	}
 	id := InstanceID{Epoch: r.members.Epoch, Replica: r.id, Slot: r.nextSlot}
 	r.nextSlot++

@@ -79,7 +79,7 @@ func (r *Replica) neededPeers() columnSet {
 	return needed
 }
 
-// resetSilence ends the silence of a peer.
+// resetSilence records that a message from a peer has arrived, which ends a suspicion that was due to its silence.
 func (r *Replica) resetSilence(column int) {
 	p := &r.peers[column].probes
 	p.waitTime, p.silent = 0, false

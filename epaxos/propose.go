@@ -119,7 +119,7 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 		}
 		key.queue.pop()
 		for _, w := range next.windows {
-			r.admission.enterWindow(w) // it shares an instance with the first command, which counts only once
+			r.admission.enterWindow(w) // leadGroup replaces the windows of all commands by those of the combined one
 		}
 		r.admission.markAdmitted(next)
 	}
@@ -275,8 +275,8 @@ func (r *Replica) advanceApplied(column int) {
 	}
 }
 
-// releaseCommand updates the limits after a command was executed, and proposes commands that have been waiting for its
-// keys.
+// releaseCommand updates the admission counters after a command was executed, and proposes commands that have been
+// waiting for its keys.
 func (r *Replica) releaseCommand(command *Command) {
 	a := &r.admission
 	a.inFlightCount--

@@ -47,7 +47,7 @@ func TestRandomSchedules(t *testing.T) {
 			if count == 0 {
 				count = longtest.Scale(80, 400)
 				if s.n >= 7 {
-					count /= 4 // they take long and seldom find more
+					count /= 4 // large clusters take long and seldom find more
 				}
 			}
 			for i := range count {
@@ -76,7 +76,7 @@ func randomRun(t *testing.T, seed uint64, m epaxos.Membership, tracing bool) (c 
 	return runSchedule((*cluster).runRandomSchedule, t, seed, m, tracing)
 }
 
-// runRandomSchedule runs a random kind of schedule.
+// runRandomSchedule picks one of the generators of workload and faults at random, and runs it.
 func (c *cluster) runRandomSchedule() {
 	switch c.rand.IntN(6) {
 	case 0:
@@ -93,7 +93,7 @@ func (c *cluster) runRandomSchedule() {
 	}
 }
 
-// runSchedule performs a run of a certain kind.
+// runSchedule is like randomRun, but the function kind generates the workload and the faults.
 func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Membership, tracing bool) (c *cluster) {
 	defer func() {
 		switch reason := recover(); {
@@ -124,7 +124,8 @@ func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Member
 	return c
 }
 
-// scheduleCommonFaults is a run with common faults: several commands and keys, lost and slow messages, and crashes.
+// scheduleCommonFaults sets up a run with common faults: several commands and keys, lost and slow messages, and
+// crashes.
 func (c *cluster) scheduleCommonFaults() {
 	c.faults = faultConfig{typeDelays: map[string]time.Duration{}, truncateOften: c.rand.IntN(2) == 0}
 	if c.rand.IntN(2) == 0 {
@@ -145,9 +146,9 @@ func (c *cluster) scheduleCommonFaults() {
 	c.scheduleWorkload(2 + c.rand.IntN(10))
 }
 
-// scheduleCompetingRecoveries is a run that makes recovery difficult. Up to four leaders propose interfering commands
-// at almost the same time, and only some of the replicas receive each command. Leaders crash during the protocol or
-// right after a commit on the fast path, so that several recoveries happen at the same time.
+// scheduleCompetingRecoveries sets up a run that makes recovery difficult. Up to four leaders propose interfering
+// commands at almost the same time, and only some of the replicas receive each command. Leaders crash during the
+// protocol or right after a commit on the fast path, so that several recoveries happen at the same time.
 func (c *cluster) scheduleCompetingRecoveries() {
 	n := c.members.N()
 	c.faults = faultConfig{

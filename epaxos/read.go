@@ -115,7 +115,7 @@ func (r *Replica) onReadReply(from int, m ReadReply) bool {
 	return true
 }
 
-// concludeReads returns the reads for which n-f replicas have responded.
+// concludeReads moves the reads for which n-f replicas have responded to Ready.Reads.
 func (r *Replica) concludeReads() {
 	open := r.reads.open[:0]
 	for _, q := range r.reads.open {

@@ -22,7 +22,7 @@ type readChecker struct {
 
 // readAttempt is one read. Its result must include all commands that any replica had executed before the read began.
 type readAttempt struct {
-	column         int
+	hostIndex      int
 	replica        *epaxos.Replica // a restart cancels the read
 	footprint      epaxos.Footprint
 	executedBefore []epaxos.InstanceID
@@ -44,7 +44,7 @@ func (r *readChecker) startRead() {
 		return
 	}
 	attempt := &readAttempt{
-		column: at, replica: s.replica,
+		hostIndex: at, replica: s.replica,
 		footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: string(rune('a' + r.rand.IntN(2)))}},
 	}
 	seen := map[epaxos.InstanceID]bool{}
@@ -84,7 +84,7 @@ func (r *readChecker) checkReadPoints(i int, points []epaxos.ReadPoint) {
 	s := r.cluster.hosts[i]
 	for id := epaxos.ProposalID(1); id <= r.lastProposal; id++ {
 		attempt := r.open[id]
-		if attempt == nil || attempt.column != i || attempt.replica != s.replica || attempt.readPoint == nil ||
+		if attempt == nil || attempt.hostIndex != i || attempt.replica != s.replica || attempt.readPoint == nil ||
 			!s.graph.ConflictsExecuted(attempt.footprint, attempt.readPoint) {
 			continue
 		}
@@ -108,7 +108,7 @@ func (r *readChecker) unservedReads() int {
 		}
 	}
 	for id := epaxos.ProposalID(1); id <= r.lastProposal; id++ {
-		if attempt := r.open[id]; attempt != nil && attempt.replica == r.cluster.hosts[attempt.column].replica {
+		if attempt := r.open[id]; attempt != nil && attempt.replica == r.cluster.hosts[attempt.hostIndex].replica {
 			left++
 		}
 	}

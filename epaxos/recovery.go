@@ -2,8 +2,8 @@ package epaxos
 
 // Recovery: Figure 3, lines 43-57 and 80 (docs/protocol.md, R). The steps after line 57 are in validate.go.
 
-// startRecovery starts an attempt to commit an instance of another leader. It uses a new ballot above the promise of
-// this replica, which must be saved before Recover is sent.
+// startRecovery starts an attempt to commit an instance that its leader has not finished at ballot 0. It uses a new
+// ballot above the promise of this replica, which must be saved before Recover is sent.
 func (r *Replica) startRecovery(in *instance) {
 	highest := in.promised
 	if highest.Less(in.highestRefusal) {
@@ -99,7 +99,8 @@ func (r *Replica) countRecoverReply(in *instance, from int, reply *RecoverReply)
 	}
 }
 
-// selectValue implements lines 51-57 and 80.
+// selectValue continues a recovery that has a quorum of replies: it commits, proposes or validates the value that
+// chooseValue returns (lines 51-57 and 80).
 func (r *Replica) selectValue(in *instance) {
 	round := in.round
 	choice := chooseValue(r.members, in.column, round.replies)

@@ -210,7 +210,7 @@ func (r *Replica) Restore(record Record) error {
 			record.ID, r.members.Epoch, r.members.Voters, ErrOtherMembers)
 	}
 	if r.isTruncated(record.ID) {
-		return nil // the same log group also contains a later record
+		return nil // its record was only kept because the log group also contains a later one
 	}
 	known := r.lookup(record.ID) != nil
 	in := r.getOrCreate(record.ID, column)
@@ -270,7 +270,7 @@ func (r *Replica) Step(now time.Duration, e Envelope) {
 	r.stats.Malformed++
 }
 
-// dispatch returns false if the message is invalid.
+// dispatch passes a message to its handler. Like the handlers, it returns false if the message is invalid.
 func (r *Replica) dispatch(from int, message Message) bool {
 	switch m := message.(type) {
 	case PreAccept:
@@ -482,7 +482,7 @@ func (in *instance) assertInvariants() {
 
 func (r *Replica) send(to int, m Message) {
 	if r.suppressLargeResend(to, m) {
-		m = Probe{Epoch: r.members.Epoch, SentAt: r.now} // the reply allows another copy
+		m = Probe{Epoch: r.members.Epoch, SentAt: r.now} // the reply shows when the message may be sent again
 	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }

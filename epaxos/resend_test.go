@@ -14,7 +14,7 @@ func TestResendsAreRateLimited(t *testing.T) {
 	l, footprint := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	l.propose(1, footprint)
 	l.Read(0, 2, epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}})
-	l.deliver(3, epaxos.PreAccept{ // and nothing else, so that it must be recovered
+	l.deliver(3, epaxos.PreAccept{ // no Commit follows, so the instance must be recovered
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1},
 		Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: []byte("3")}}, Footprint: footprint},
 		Initial: make(epaxos.Dependencies, 3),

@@ -163,7 +163,7 @@ func (s *script) roundTrip(args []string) error {
 	})
 }
 
-// takeEach removes the selected messages from the network and calls do with each of them.
+// takeEach removes the messages that match the filter in args from the network and calls do with each of them.
 func (s *script) takeEach(args []string, do func(epaxos.Envelope) error) error {
 	f, receivers, err := s.parseFilter(args)
 	if err != nil {
@@ -381,7 +381,7 @@ func ballotOf(m epaxos.Message) string {
 	}
 }
 
-// takeMessages removes the selected messages from the network.
+// takeMessages removes the messages that match the filter from the network, and returns them.
 func (p *scriptedCluster) takeMessages(f messageFilter) []epaxos.Envelope {
 	var taken []epaxos.Envelope
 	p.inFlight = slices.DeleteFunc(p.inFlight, func(e epaxos.Envelope) bool {

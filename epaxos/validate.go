@@ -98,7 +98,8 @@ func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
 	return true
 }
 
-// concludeValidation implements lines 63-68. It waits until all members of the quorum have responded.
+// concludeValidation acts once all members of the quorum have responded: it proposes the command or a no-op, or starts
+// to wait for the conflicting instances (lines 63-68).
 func (r *Replica) concludeValidation(in *instance) {
 	round := in.round
 	if !round.votes.contains(round.quorum) {
@@ -131,9 +132,9 @@ func (r *Replica) concludeValidation(in *instance) {
 	r.wakeWaiters(in)
 }
 
-// ruledOut implements lines 65-66. The proposal cannot have been committed if a conflicting instance is committed.
-// The second case applies if as few replicas as possible reported equal dependencies. A fast quorum would then have
-// to include the leader of the conflicting instance, which would therefore depend on this one.
+// ruledOut reports whether the proposal cannot have been committed (lines 65-66). The first case is that a conflicting
+// instance is committed. The second case applies if as few replicas as possible reported equal dependencies. A fast
+// quorum would then have to include the leader of the conflicting instance, which would therefore depend on this one.
 func (r *Replica) ruledOut(round *round) bool {
 	fewest := round.initialVotes == round.quorum.count()-r.members.E
 	outside := false
@@ -190,7 +191,8 @@ func (r *Replica) wakeWaiters(in *instance) {
 	}
 }
 
-// concludeAwaiting implements lines 69-79. It ends the wait if one of the conditions is true.
+// concludeAwaiting ends the wait of a recovery if possible (lines 69-79). It proposes a no-op if a conflicting instance
+// rules out the command, and the command if all conflicts have turned out to be harmless.
 func (r *Replica) concludeAwaiting(in *instance) {
 	round := in.round
 	if round.stage != awaitingConflicts || r.concludeFromLateReply(in) {

@@ -108,7 +108,7 @@ func (p *waitChecker) reasonToEnd(a attemptKey, highest, stable epaxos.Dependenc
 	for _, x := range p.conflicts[a] {
 		d, decided := p.decided[x]
 		if other, _ := p.members.Column(x.Replica); stable.Covers(other, x.Slot) {
-			continue // it does not conflict (rule K4)
+			continue // a stable instance is not a conflict (rule K4)
 		}
 		enough := p.waitingCounts[x] > p.members.N()-p.members.F-p.members.E || p.usesBaselineRules() && p.waitingCounts[x] > 0
 		switch {

@@ -59,7 +59,7 @@ func (r *Replica) RestoreTruncated(floor Dependencies) error {
 	return nil
 }
 
-// raiseWatermarks updates S and G (rule K5).
+// raiseWatermarks recomputes stable and truncated (S and G in rule K5), and notes which peers are behind.
 func (r *Replica) raiseWatermarks() {
 	w := &r.watermarks
 	for i := range r.peers {
@@ -87,7 +87,7 @@ func (r *Replica) raiseWatermarks() {
 	}
 }
 
-// truncate deletes instances up to G in small steps (rule K3).
+// truncate deletes instances up to the truncated watermark from the table and the index, in small steps (rule K3).
 func (r *Replica) truncate() {
 	w := &r.watermarks
 	left := truncateInstancesMax
@@ -202,7 +202,8 @@ func (r *Replica) Watermarks() Watermarks {
 	return w
 }
 
-// Truncated returns G without copying it. The result is valid until the next input and must not be changed.
+// Truncated returns the truncation vector G without copying it. The result is valid until the next input and must not
+// be changed.
 func (r *Replica) Truncated() Dependencies { return r.truncated }
 
 // RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns

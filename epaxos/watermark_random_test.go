@@ -14,7 +14,8 @@ import (
 // This file adds watermarks to random runs: replicas report what has been executed, delete it from memory and disk,
 // and restart from the state that was saved.
 
-// savedState is the saved state of a replica: the commands that it has executed, in order.
+// savedState is what a restart finds besides the records: the execution order, the executed marks and the truncation
+// vector, as of the last writeBack. It also collects the marks for the next writeBack.
 type savedState struct {
 	order           []epaxos.InstanceID
 	executedMarks   []epaxos.InstanceID // instances that are saved as executed, including no-ops
@@ -152,7 +153,7 @@ func (c *cluster) runTruncation() {
 	for _, kind := range []epaxos.Message{epaxos.PreAcceptReply{}, epaxos.Recover{}, epaxos.ValidateReply{}} {
 		c.faults.delayedShare[messageTypeIndex(kind)] = []float64{0, 0, 0.1}[c.rand.IntN(3)]
 	}
-	for i := range n { // some learn of the progress late
+	for i := range n { // some replicas receive gossip late
 		if c.rand.IntN(3) == 0 {
 			c.faults.typeDelays["epaxos.Gossip"+string(rune('1'+i))] = time.Duration(c.rand.IntN(3000)) * time.Millisecond
 		}
@@ -209,7 +210,7 @@ func (c *cluster) runLatePreAccept() {
 	c.runUntil(c.now + time.Duration(4+c.rand.IntN(4))*time.Second)
 }
 
-// TestRandomTruncation runs only schedules for watermarks.
+// TestRandomTruncation is like TestRandomSchedules, but only uses runTruncation.
 func TestRandomTruncation(t *testing.T) {
 	for _, s := range []quorumConfig{{2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {5, 2, 2}, {5, 2, 1}} {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {
