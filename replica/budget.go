@@ -37,7 +37,7 @@ func (n *Node) newBudget() turnBudget {
 
 func (b *turnBudget) exhausted() bool { return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 }
 
-// charge subtracts the size of the results.
+// charge subtracts the size of the results from bytesLeft.
 func (b *turnBudget) charge(answers []Answer) {
 	for i := range answers {
 		b.bytesLeft -= len(answers[i].Result)

@@ -98,7 +98,7 @@ func TestTurnsAreBounded(t *testing.T) {
 				t.Fatalf("violation of progress: the replica rests after %d of %d answers", answered, many)
 			}
 		}
-		if stale && turns < many/64 || answered < many { // commands with large results leave the turn
+		if stale && turns < many/64 || answered < many { // reads with large results run outside of the turn
 			t.Errorf("stale %t: %d answers in %d turns", stale, answered, turns)
 		}
 	}

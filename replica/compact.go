@@ -77,7 +77,7 @@ func (c *compactor) beginEpoch(m epaxos.Membership) {
 	}
 }
 
-// addRecord adds a record to the next group.
+// addRecord notes the slot of a record that the next group contains.
 func (c *compactor) addRecord(id epaxos.InstanceID) {
 	if column, votes := c.members.Column(id.Replica); votes {
 		c.pendingSlots[column] = max(c.pendingSlots[column], id.Slot)
@@ -103,7 +103,7 @@ func (c *compactor) addGroup(number uint64, bytes, dropped int) {
 	}
 }
 
-// endFlush ends a flush, after which no record is pending.
+// endFlush clears pendingSlots, because a flush has put all records into groups.
 func (c *compactor) endFlush() { clear(c.pendingSlots) }
 
 // dropGroups removes deleted groups. If only a part of a segment was deleted, the size of the rest is estimated.
@@ -135,7 +135,7 @@ func (c *compactor) obsoletePrefix(floor epaxos.Dependencies) (groups, bytes int
 	return groups, bytes
 }
 
-// worthTruncating reports whether it is worth deleting this much.
+// worthTruncating reports whether the obsolete groups reach one of the thresholds of CompactionConfig.
 func (c *compactor) worthTruncating(groups, bytes int) bool {
 	return groups >= c.config.GroupsMin || groups > 0 && bytes >= c.config.BytesMin
 }
@@ -165,7 +165,8 @@ func (c *compactor) planTruncation(e *epoch) error {
 		return nil
 	}
 	if len(e.executedAbovePrefix()) > executedAboveGapMax {
-		// Such a gap closes soon. This check comes first, because records would otherwise be rewritten again in each tick.
+		// Wait until the gap in the executed instances closes, since the group would have to list all those above it. This
+		// check comes first, because records would otherwise be rewritten again in each tick.
 		return nil
 	}
 	if strays {

@@ -20,10 +20,11 @@ type Comparison struct {
 	ReportedAt      time.Duration      // when this replica reported it
 	EqualVoters     []epaxos.ReplicaID // voters with the same checksum, including this one
 	DifferentVoters []epaxos.ReplicaID // voters with another checksum
-	InMajority      bool               // Equal is a majority of the voters
+	InMajority      bool               // EqualVoters are a majority of the voters
 }
 
-// stateComparer is the progress of the comparisons.
+// stateComparer holds the last checksum that this replica has reported, the last snapshot that it has proposed for a
+// comparison, and the latest result.
 type stateComparer struct {
 	reportedChecksum epaxos.Checksum
 	reportedAt       time.Duration

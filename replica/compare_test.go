@@ -65,8 +65,8 @@ func TestDivergedMinorityRetires(t *testing.T) {
 	}
 }
 
-// Replica 3 misses the second reports, and must not take the first ones for them. Snapshots that clients keep must not
-// prevent a comparison.
+// Replica 3 misses its peers' checksums for the second snapshot, and must not use those for the first one instead.
+// Snapshots that clients keep must not prevent a comparison.
 func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
 	c := newComparingCluster(t, "aaa")
 	for range snapshots.DefaultMax {

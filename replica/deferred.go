@@ -29,7 +29,7 @@ type deferredRequest struct {
 	request   epaxos.Request
 	footprint epaxos.Footprint
 	weight    int  // the bytes that it takes from budgetsInFlight
-	proposed  bool // the core has it
+	proposed  bool // it was passed to the core again
 }
 
 func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferredRequests {
@@ -60,7 +60,7 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 // beginEpoch drops the requests that other replicas have forwarded, because their senders propose them again (rule
 // N5). If this replica no longer votes, it aborts those that wait.
 func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
-	//lint:ordered each for itself
+	//lint:ordered each entry is handled independently
 	for id := range d.byProposal {
 		if id&internalProposal != 0 {
 			d.remove(id)
@@ -80,7 +80,7 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
 	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
 	r.request.BudgetBytes = uint64(budget)
-	if len(c.Requests) > 1 { // it must not interfere with the keys of the other requests
+	if len(c.Requests) > 1 { // the retry must not interfere with the keys of the other requests
 		r.footprint = d.footprintOf(&r.request)
 	}
 	// A scan also spends time on deleted keys, which no budget can count.
@@ -93,8 +93,8 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 
 // footprintOf returns the footprint of a deferred request.
 func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
-	if r.Session.IsZero() || r.Number != 0 { // otherwise it only uses the session, or it would not have shared a command
-		f, _ = d.machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
+	if r.Session.IsZero() || r.Number != 0 { // an operation on a session that shared a command uses no other keys
+		f, _ = d.machine.Footprint(r.Payload) // Footprint is pure, and has accepted this payload before
 	}
 	if !r.Session.IsZero() {
 		f = state.SessionFootprint(r, f)
@@ -132,8 +132,8 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	return answers
 }
 
-// refuseDeferred ends a deferred request. A home drops a forwarded one silently. Its sender then leads a copy (rule
-// N4), and responds when it refuses that.
+// refuseDeferred removes a deferred request and appends an answer with the reason. A home drops a forwarded request
+// silently. Its sender then leads a copy (rule N4), and answers the client when it refuses that copy.
 func (n *Node) refuseDeferred(r *deferredRequest, reason error, answers []Answer) []Answer {
 	n.deferred.remove(r.proposal)
 	if r.proposal&internalProposal == 0 {

@@ -20,7 +20,8 @@ import (
 
 const documentBytes = 8 << 10
 
-// newSmallBatchCluster returns a cluster with the key "document", whose store accepts 16 of these in one batch.
+// newSmallBatchCluster returns a cluster with the key "document", whose store accepts 16 values of that size in one
+// batch.
 func newSmallBatchCluster(t *testing.T, budgets state.Budgets, recordBytes int) *testCluster {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
@@ -75,7 +76,7 @@ func TestCycleLargerThanABatch(t *testing.T) {
 	}
 }
 
-// Rule X12: a scan may take much longer than its budget shows.
+// Rule X12: a deferred scan counts as the largest budget, because it may take much longer than its own budget shows.
 func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 	c := newSmallBatchCluster(t, state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}, 0)
 	inFlight := map[epaxos.InstanceID]bool{}

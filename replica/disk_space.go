@@ -29,7 +29,8 @@ const (
 	spaceCritical           // only administrators may propose, because every command needs space in the log
 )
 
-// measureStorage updates what checkStorage relies on. While disk space is short, it frees as much as it can.
+// measureStorage continues to measure the data of each user, and updates diskSpace. While space is short, it drops the
+// snapshots of users who are not administrators, and triggers garbage collection.
 func (n *Node) measureStorage() {
 	complete, err := n.state.MeasureUsage(n.config.TurnWork/4 + 1)
 	if err != nil {

@@ -78,7 +78,7 @@ func TestNearlyFullDisk(t *testing.T) {
 	}
 }
 
-// The client may lose the response to the write that reaches the quota.
+// The client may lose the response to the write that reaches the quota. Its retry must get the recorded result.
 func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})

@@ -104,7 +104,7 @@ func (n *Node) savedMembers() (wire.Members, error) {
 		return n.config.Members, nil
 	}
 	members, err := wire.DecodeMembers(body)
-	if err != nil { // the checksum is correct, so it was written like this
+	if err != nil { // the checksum was correct, so this is a wrong format and not damage
 		return members, fmt.Errorf("saved members: %w: %w", storage.ErrFormat, err)
 	}
 	n.hasState = true
@@ -223,9 +223,9 @@ func (n *Node) markEpochEnd() {
 	n.lastExecuted = n.graph.TakeExecuted()
 	n.addToJournal(n.lastExecuted)
 	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
-	n.unsaved.holdAction = storage.HoldThis // keep the state that we save with this (rule M9)
+	n.unsaved.holdAction = storage.HoldThis // the store must keep the state at the end of the epoch (rule M9)
 	n.unsaved.markDirty(n.now)
-	n.compactor.plan = nil // the next epoch does not need any of these records
+	n.compactor.plan = nil // the next epoch needs no record of this one, so plan again then
 }
 
 // endEpoch saves the executed commands together with the new members, and begins their epoch. If the disk is full, the

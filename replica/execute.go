@@ -22,7 +22,7 @@ type Answer struct {
 	// It never takes effect.
 	Aborted bool
 	// Unknown means that this replica missed the end of the epoch in which it proposed the request, and installed the
-	// state of a peer instead. The request may have taken effect.
+	// state of a peer instead, or that it has given up on a forwarded request. The request may have taken effect.
 	Unknown bool
 	// Cause is the reason for Aborted or Unknown if it is not the end of an epoch.
 	Cause error

@@ -41,7 +41,7 @@ func (c *testCluster) checkExpiresIn(key string, d time.Duration) {
 	}
 }
 
-// A key gets a TTL of 5 s. Something else happens 2 s later.
+// A key gets a TTL of 5 s. Each case applies an event 2 s later, and checks how long the key then lives.
 func TestExpiry(t *testing.T) {
 	do := func(op wire.Op) func(*testCluster) { return func(c *testCluster) { c.execute(2, op) } }
 	for _, test := range []struct {
@@ -131,7 +131,8 @@ func TestExpiryLimitsItsMemory(t *testing.T) {
 	c.execute(0, second)
 }
 
-// A client that repeats a request builds it again, with a later time in its expiry.
+// A client that repeats a request builds it again, with a later time in its expiry. It must still count as the same
+// request.
 func TestExpiryOfARepeatedRequest(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
 	session := c.openSession(0, time.Hour)

@@ -26,7 +26,7 @@ type ColumnLoss struct {
 	Replica epaxos.ReplicaID // the column
 	From    epaxos.Slot      // the first slot that is not executed
 	To      epaxos.Slot      // the last known slot; below From if nothing is missing
-	Missing int              // how many of them are not executed
+	Missing int              // how many slots in this range are not executed
 }
 
 // ErrNoSurvivor means that this directory cannot be used to continue a cluster.
@@ -34,7 +34,7 @@ var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory"
 
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
-	config.SaveBytes = storage.SaveBytesMax / 2 // Force saves everything at once
+	config.SaveBytes = storage.SaveBytesMax / 2 // ForceNewEpoch saves everything at once
 	n, err := New(config)
 	if err != nil {
 		return nil, err
@@ -50,9 +50,9 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.core == nil {
 		return s, nil
 	}
-	executed, above, tops := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()
+	executed, above, highestSlots := n.executedPrefix(), n.executedAbovePrefix(), n.core.HighestSlots()
 	for column, replica := range n.membership.Voters {
-		l := ColumnLoss{Replica: replica, From: executed[column] + 1, To: tops[column]}
+		l := ColumnLoss{Replica: replica, From: executed[column] + 1, To: highestSlots[column]}
 		if l.To >= l.From {
 			l.Missing = int(l.To - executed[column])
 		}
@@ -68,7 +68,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 
 // ForceNewEpoch ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that
 // have not been executed are lost. The new epoch has a new history, because clients may have seen results that no
-// longer exist. Force is atomic: if the replica crashes, either all of the changes are saved or none.
+// longer exist. The change is atomic: if the replica crashes, either all of the changes are saved or none.
 func (s *Survivor) ForceNewEpoch(history epaxos.History) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)

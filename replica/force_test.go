@@ -49,7 +49,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 		t.Fatalf("%+v, %v", members, err)
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
-	c.stores[1] = c.stores[1].Crash(false) // nothing of it was only in memory
+	c.stores[1] = c.stores[1].Crash(false) // the new epoch must survive a crash
 	c.configs[1].Store = c.stores[1]
 	c.start(1)
 	if m, role := c.nodes[1].Members(); m.Epoch != 2 || role != replica.Voter || !c.nodes[1].ProbationOver() {

@@ -54,7 +54,7 @@ type Node struct {
 	measuringUsage   bool              // state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
-	probationOver bool  // probation is over
+	probationOver bool  // a quorum has sent hellos that show no loss of data
 	fatalErr      error // why this replica must stop
 	diskFullErr   error // why it accepts no work at the moment
 	diskSpace     diskSpace
@@ -170,7 +170,8 @@ func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.Fra
 	}
 }
 
-// step processes one message.
+// step routes a message by its type and epoch: to the state transfer, the buffer for the next epoch, the previous
+// epoch, or the core.
 func (n *Node) step(p *peer, m epaxos.Message) {
 	e := epaxos.EpochOf(m)
 	switch m := m.(type) {
@@ -275,9 +276,9 @@ func (n *Node) Peers() []wire.Member {
 // PeersVersion returns how often the result of Peers has changed.
 func (n *Node) PeersVersion() int { return n.peers.version }
 
-// Suspect records that a member seems to have crashed, or to be alive again. This is not always forwarded to the core,
-// because it would start recoveries. On probation, it may use ballots that a lost disk has already used. After the end
-// of its epoch, it must not make any promises (rule M7).
+// Suspect records that a member seems to have crashed, or to be alive again. The core starts recoveries when it learns
+// of this, so it is not informed in two cases: on probation, when it could reuse ballots that the disk has lost, and
+// after the end of its epoch, when it must not make promises (rule M7).
 func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	n.advanceClock(now)
 	if p := n.peers.find(id); p != nil {

@@ -23,7 +23,7 @@ type peer struct {
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
 	logPosition     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
-	positionUnsaved bool          // position is newer than the one in our log
+	positionUnsaved bool          // logPosition is newer than the one in our log
 	helloAccepted   bool          // we have accepted its hello since this replica started
 
 	suspected bool
@@ -144,14 +144,15 @@ func (ps *peerSet) notePosition(id epaxos.ReplicaID, incarnation uint64, positio
 
 // takePositions returns the positions to be saved with the next group.
 func (ps *peerSet) takePositions() []wire.PeerPosition {
-	var heard []wire.PeerPosition
+	var positions []wire.PeerPosition
 	for _, p := range ps.all {
 		if p.positionUnsaved {
 			p.positionUnsaved = false
-			heard = append(heard, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition})
+			positions = append(positions,
+				wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition})
 		}
 	}
-	return heard
+	return positions
 }
 
 // ownRank returns the number of live voters before this one. Voters use it to take turns at work that only one of them

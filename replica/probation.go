@@ -137,7 +137,7 @@ func (e *epoch) checkSameMembers(h *wire.Hello) error {
 }
 
 // maybeEndProbation ends probation as soon as a quorum has sent its hellos, provided that none of them remembers more
-// of its log than the replica itself.
+// of this replica's log than the replica itself.
 func (n *Node) maybeEndProbation() {
 	hellos := 0
 	for _, p := range n.peers.all {
@@ -167,5 +167,5 @@ func (n *Node) forwardSuspicions() {
 	}
 }
 
-// ProbationOver reports whether probation is over.
+// ProbationOver reports whether a quorum has sent hellos since the start, none of which showed a loss of data.
 func (n *Node) ProbationOver() bool { return n.probationOver }

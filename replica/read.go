@@ -36,7 +36,7 @@ type Read struct {
 	Snapshot       epaxos.InstanceID // the snapshot to read with SnapshotConsistency
 	CheckAdminOnly bool              // only check that the user is an administrator
 
-	budgetBytes int // bytes above which a read that is a command leaves the turn; 0 for other reads
+	budgetBytes int // a read that is a command moves to another goroutine above this size; 0 for other reads
 }
 
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.

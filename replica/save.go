@@ -40,7 +40,7 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 	n.advanceClock(now)
 	p := &n.pendingReady
-	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // an earlier turn has unsynced records
+	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // MustSync: an earlier turn has unsynced records
 		return nil
 	}
 	p.EarlySlot = 0
@@ -192,7 +192,7 @@ func (n *Node) flush(withState bool) error {
 		}
 	}
 	n.compactor.endFlush()
-	u.dirty = len(u.executed) > 0 // marks that still wait keep their time
+	u.dirty = len(u.executed) > 0 // dirtySince stays as it is for marks that are still unsaved
 	return nil
 }
 

@@ -74,7 +74,7 @@ func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	turn(nil, nil)
 	c.stores[0].SetFull(true)
 	c.put(0, "c", "v")
-	turn([]epaxos.Slot{4, 4}, nil) // we only notice it now
+	turn([]epaxos.Slot{4, 4}, nil) // the node only notices the full disk in this Save
 	turn(nil, nil)
 	c.stores[0].SetFull(false)
 	turn(nil, nil)

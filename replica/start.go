@@ -143,7 +143,7 @@ func (n *Node) replayRecords() error {
 func scanGroups(store storage.Store, visit func(number uint64, bytes int, g *wire.Group) error) error {
 	return store.Groups(func(number uint64, body []byte) error {
 		group, err := wire.DecodeGroup(body)
-		if err != nil { // the checksum is correct, so it was written like this
+		if err != nil { // the checksum was correct, so this is a wrong format and not damage
 			return fmt.Errorf("log group %d: %w: %w", number, storage.ErrFormat, err)
 		}
 		if err := visit(number, len(body), &group); err != nil {

@@ -73,7 +73,8 @@ func (n *Node) Status() Status {
 // State returns the applied state, including writes that have not been saved yet.
 func (n *Node) State() *state.State { return n.state }
 
-// NoteStall records how long a sync took. The caller must call it after each sync. See epaxos.Replica.ReportStall.
+// NoteStall records how long the replica could not process inputs. The caller must call it after each sync. See
+// epaxos.Replica.ReportStall.
 func (n *Node) NoteStall(now, d time.Duration) {
 	n.advanceClock(now)
 	if n.core != nil {

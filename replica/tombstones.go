@@ -34,7 +34,8 @@ type tombstoneCollector struct {
 	proposals []epaxos.ProposalID // proposals of the last round
 }
 
-// collectTombstones executes the next step of a round.
+// collectTombstones scans the next part of the tombstones, and proposes to delete those up to the version floor. If a
+// whole round finds too many above the floor, it proposes to raise the floor.
 func (n *Node) collectTombstones() error {
 	c := &n.tombstoneCollector
 	if c.cursor == "" {

@@ -110,7 +110,7 @@ func (n *Node) transferring() bool {
 		n.stateSender.hasRequests()
 }
 
-// advanceTransfers executes the part of Save that concerns state transfers.
+// advanceTransfers saves a received chunk, and sends the chunks that peers have requested. Save calls it.
 func (n *Node) advanceTransfers() error {
 	if err := n.stateReceiver.saveChunk(n.now); err != nil {
 		return err

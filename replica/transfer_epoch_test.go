@@ -172,7 +172,7 @@ func TestPromotedLearnerGetsInitialState(t *testing.T) {
 	c.isolate(4)
 	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
 	c.putKeys(60, "beyond")
-	c.drop = func(e epaxos.Envelope) bool { // the others continue, and it does not learn of it
+	c.drop = func(e epaxos.Envelope) bool { // the others continue, unnoticed by the learner
 		_, transfer := e.Message.(epaxos.StateRequest)
 		_, answer := e.Message.(epaxos.StateChunk)
 		return (e.To == 4 || e.From == 4) && !transfer && !answer

@@ -301,7 +301,7 @@ func TestFullDiskDelaysInstall(t *testing.T) {
 	c.checkJoined()
 }
 
-// dropChunksAfter drops all chunks after the first ones.
+// dropChunksAfter returns a filter that counts the chunks in seen, and drops all but the first limit.
 func dropChunksAfter(seen *int, limit int) func(e epaxos.Envelope) bool {
 	return func(e epaxos.Envelope) bool {
 		if _, part := e.Message.(epaxos.StateChunk); part {

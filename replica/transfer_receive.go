@@ -48,7 +48,7 @@ type stateReceiver struct {
 	needsFullState bool             // a learner needs the full state
 
 	origin               *wire.Origin  // the origin of a learner's state
-	freshAsOf            time.Duration // when it requested that state
+	freshAsOf            time.Duration // when the learner requested its current state
 	installedOnProbation bool          // the newest group was installed on probation
 
 	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
@@ -81,7 +81,7 @@ func (r *stateReceiver) restoreTransfer() error {
 		return err
 	}
 	note, err := wire.DecodeStagingProgress(body)
-	if err != nil { // the checksum is correct, so it was written like this
+	if err != nil { // the checksum was correct, so this is a wrong format and not damage
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
 	r.hasStaged, r.stateChosen, r.source, r.staging = true, true, note.Origin.Replica, note
@@ -216,7 +216,7 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 		}
 		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch &&
 			now-r.progressAt >= catchUpTimeoutMax
-		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch { // our source may never see the end
+		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch { // our source may stay behind
 			w += 2
 		}
 		if p.Replica == r.failedSource {
@@ -331,8 +331,9 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 	r.awaitingChunk, r.answeredAt, r.chunk = false, now, &m
 }
 
-// onStateGone aborts a transfer whose source does not have the requested state. A learner then requests the full state
-// from the same source, because its own state is no longer kept there.
+// onStateGone aborts a transfer whose source does not have the requested state. A learner retries at once, and does not
+// avoid that source. If it had asked for changes, it now asks for the full state, because the source no longer keeps
+// the state on which the changes build.
 func (r *stateReceiver) onStateGone(now time.Duration, p *peer) {
 	learns := r.baseGroup > 0 || r.epoch.role == Learner && r.stateChosen
 	r.needsFullState = r.needsFullState || r.baseGroup > 0

@@ -157,7 +157,7 @@ func (s *stateSender) chooseState(a *recipient, r *epaxos.StateRequest) bool {
 	_, votes, _ := s.epoch.members.Find(a.replica)
 	switch {
 	case r.Epoch > s.epoch.members.Epoch, votes && r.Epoch == s.epoch.members.Epoch:
-		return false // it is ahead of us, or has already begun
+		return false // the recipient is ahead of us, or already votes in this epoch
 	case held > r.SinceGroup && (votes || r.SinceGroup > 0):
 		a.targetView = stateView{group: held, epoch: s.epoch.members.Epoch, isEpochStart: true}
 		if a.epochStartView.group == held {
@@ -180,7 +180,8 @@ func (s *stateSender) chooseState(a *recipient, r *epaxos.StateRequest) bool {
 	return true
 }
 
-// resume continues to send a state that was chosen before, possibly before this replica was restarted.
+// resume makes the state at the given group the target of a recipient again, even after a restart of this replica. It
+// returns false if that state is no longer available.
 func (s *stateSender) resume(a *recipient, at uint64) bool {
 	if a.targetView.group == at {
 		return true

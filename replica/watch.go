@@ -109,7 +109,7 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 }
 
 // EndWatch removes a poll after its timeout. It returns an empty result with a current token, or nil if this replica
-// doesn't know whether there were changes.
+// does not know whether there were changes.
 func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) { return n.watches.Expire(id) }
 
 // AbortWatches removes all polls, which causes the clients to continue at other replicas.

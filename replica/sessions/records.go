@@ -34,10 +34,10 @@ func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 		return nil
 	}
 	session, found, err := t.state.Session(r.Session)
-	if err != nil || !found || r.Number < session.Floor { // it gets no record
+	if err != nil || !found || r.Number < session.Floor { // such a request gets no record
 		return err
 	}
-	if retry, err := t.state.IsRecorded(r); err != nil || retry { // it has its record already
+	if retry, err := t.state.IsRecorded(r); err != nil || retry { // a retry has its record already
 		return err
 	}
 	u, err := t.state.User(r.User)

@@ -121,7 +121,7 @@ func (t *Tracker) Load(store storage.Store) error {
 	t.sessionPool, t.leasePool = share.NewPool(Max), share.NewPool(LeasesMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	t.recordedBytes = map[string]int{}
-	var last *sessionTimer // its records follow its own key
+	var last *sessionTimer // the records of a session follow its key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
 			err := t.updateSession(0, id, wire.SessionOpen)
@@ -179,7 +179,8 @@ func (t *Tracker) NoteExecuted(
 	return nil
 }
 
-// updateSession updates a session after an operation on it was executed.
+// updateSession creates, renews or deletes the timer of a session according to the applied state, after an operation of
+// the given kind.
 func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wire.SessionOpKind) error {
 	session, found, err := t.state.Session(id)
 	if err != nil {
@@ -224,7 +225,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 
 // Revoke lets all sessions of a user expire soon (rule U13).
 func (t *Tracker) Revoke(user string) {
-	//lint:ordered each for itself
+	//lint:ordered each entry is handled independently
 	for _, timer := range t.open {
 		if timer.user == user {
 			timer.ttl = min(timer.ttl, revokedTTL)
@@ -252,7 +253,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		return
 	}
 	if t.scannedAt == 0 {
-		//lint:ordered each for itself
+		//lint:ordered each entry is handled independently
 		for _, timer := range t.open {
 			t.renew(now, timer)
 		}
@@ -260,7 +261,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 	t.scannedAt, t.expiryNear = now, false
 	var silent []epaxos.SessionID
 	proposed := map[string]int{}
-	//lint:ordered they are sorted below
+	//lint:ordered the results are sorted below
 	for id, timer := range t.open {
 		if timer.retryAt > now {
 			proposed[timer.user]++

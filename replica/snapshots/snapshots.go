@@ -146,7 +146,7 @@ func (r *Registry) Admit(u *wire.User) error {
 func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, ttl uint64) {
 	s := snapshot{id: id, user: user}
 	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMillisMax)) * time.Millisecond
-	if n := len(r.pending); n > 0 && r.pending[n-1].id == id { // several in one command
+	if n := len(r.pending); n > 0 && r.pending[n-1].id == id { // one command has several snapshot requests
 		r.pending[n-1].ttl = max(r.pending[n-1].ttl, s.ttl)
 		return
 	}
@@ -218,7 +218,7 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 // replicas, because a snapshot interferes with every other command.
 func (r *Registry) PinPending(now time.Duration) {
 	for _, s := range r.pending {
-		if s.user.Admin { // otherwise any user could replace each report before it is compared
+		if s.user.Admin { // otherwise any user could replace each checksum before it is compared
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
 		if r.Admit(s.user) != nil { // many may have been proposed at the same time

@@ -78,8 +78,8 @@ func NewTimers(c Config) *Timers {
 // Len returns the number of timers.
 func (ts *Timers) Len() int { return len(ts.byKey) }
 
-// load starts some of the timers in the state. We don't know how long we were down, so they continue at their last
-// checkpoint (rule E4).
+// load starts up to timersLoadedPerTick more of the timers in the state. We don't know how long we were down, so they
+// continue at their last checkpoint (rule E4).
 func (ts *Timers) load(now time.Duration, applied *state.State) error {
 	if ts.loaded {
 		return nil
@@ -102,7 +102,7 @@ func (ts *Timers) load(now time.Duration, applied *state.State) error {
 // Update starts, changes or stops a timer.
 func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	if ts.byKey == nil {
-		return // load finds it
+		return // load has not begun, and finds the timer in the state
 	}
 	ends := now + time.Duration(to.RemainingMillis)*time.Millisecond
 	if old := ts.byKey[to.Key]; old != nil {
