@@ -12,13 +12,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// accessModel is a model of the rules T and U, on top of that of sessions. Like that one, it evaluates each request
-// when the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them,
-// too.
+// accessModel is a model of leases and users (rules T and U), on top of sessionModel. Like sessionModel, it evaluates
+// each request when the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers
+// check them, too.
 type accessModel struct {
 	sim              *simulator
 	rightsHistory    [][len(tenantNames)]userRights // the rights of all users at the start, and after each change
-	rightsIndexAfter map[epaxos.InstanceID]int      // index in rights after the command
+	rightsIndexAfter map[epaxos.InstanceID]int      // index in rightsHistory after the command
 	owners           map[epaxos.SessionID]*sessionOwnership
 	keys             map[string]leasedKey
 	takesEffect      map[requestPosition]bool   // whether the state machine gets the request
@@ -26,7 +26,7 @@ type accessModel struct {
 	clockSkewed      bool                       // some clock has been wrong
 }
 
-// userRights describes one user.
+// userRights contains what one user may read and write, and the revocations of the user.
 type userRights struct {
 	readMask, writeMask uint // a bit for each of tenantPrefixes; read includes write
 	notBefore           uint64
@@ -38,8 +38,8 @@ type sessionOwnership struct {
 	user              string
 	revocationsAtOpen int // the user's revocation count when the session was opened
 	ttl               time.Duration
-	renewedAt         time.Duration // no replica has executed its newest version earlier
-	attachedKeys      []string      // keys that were put with it
+	renewedAt         time.Duration // when the first replica executed its opening or last keep-alive
+	attachedKeys      []string      // keys that were put with this lease
 }
 
 type leasedKey struct {
@@ -125,8 +125,8 @@ func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status s
 	return state.Executed, false
 }
 
-// checkStatus checks that a request only succeeds if the rights have permitted it at some time from the change with
-// the index since, and that a read is only denied if they have not (rules U1 and U5). Writes are checked exactly when
+// checkStatus checks the status of an answer against rightsHistory[since:]. A request may only succeed if some of these
+// rights permit it, and a read may only be denied if some forbid it (rules U1 and U5). Writes are checked exactly when
 // they execute.
 func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, got state.Status) {
 	if got == state.Forbidden {
@@ -223,7 +223,7 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 		o.renewedAt = m.sim.now
 	case op.Kind == wire.SessionInspect &&
 		(tenantOf(request.User) < 0 || o.revocationsAtOpen == m.revocationCount(o.user)):
-		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool { // detached keys that it may read
+		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool { // detached and in the footprint
 			return m.keys[key].lease != id && v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}})
 		})
 	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):

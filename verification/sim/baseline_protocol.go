@@ -30,7 +30,8 @@ func payloadOf(m epaxos.Message) []byte {
 	return nil
 }
 
-// faultTypeOf returns the type of a message for faults.
+// faultTypeOf returns the type by which faults select a message. The messages of a baseline protocol are mapped to the
+// types of EPaxos*.
 func (sim *simulator) faultTypeOf(m epaxos.Message) messageType {
 	if body := payloadOf(m); sim.options.protocol != nil && len(body) > 0 {
 		return typePreAccept + messageType(body[0])%(protocolTypeCount-typePreAccept)
@@ -46,7 +47,7 @@ func (sim *simulator) injectCutOffMessages(from, to int, header wire.FrameHeader
 		if len(body) == 0 {
 			continue
 		}
-		carrier := m.(epaxos.PreAccept) // it has a body
+		carrier := m.(epaxos.PreAccept) // payloadOf has checked the type
 		carrier.Command = &epaxos.Command{Requests: []epaxos.Request{{Payload: body[:h.rand.IntN(len(body))]}}}
 		before := h.node.Status().Stats.Malformed
 		h.node.Deliver(sim.localTime(to), replicaOf(from), header, []epaxos.Message{carrier})

@@ -59,7 +59,7 @@ func (b baseline) protocol(n int) *baselineProtocol {
 	return &baselineProtocol{
 		faultsTolerated: n - max(q.Prepare, q.Accept),
 		newCore: func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error) {
-			seat, err := paxos.NewAdapter(paxos.Config{
+			baselineCore, err := paxos.NewAdapter(paxos.Config{
 				Kind: b.kind, ID: id, Quorums: q, Rand: r, LeaderOrder: m.Voters, AllowUnsafeQuorums: b.skipQuorumCheck,
 				Limits: paxos.Limits{InFlight: s.limits.InFlight, BatchSize: s.limits.Pack, Queue: s.limits.Queue},
 				Timing: paxos.Timing{
@@ -69,11 +69,11 @@ func (b baseline) protocol(n int) *baselineProtocol {
 			}, m)
 			switch {
 			case b.noRestore:
-				return noRestoreCore{seat}, err
+				return noRestoreCore{baselineCore}, err
 			case b.noSync:
-				return noSyncCore{seat}, err
+				return noSyncCore{baselineCore}, err
 			default:
-				return seat, err
+				return baselineCore, err
 			}
 		},
 	}
@@ -128,7 +128,7 @@ func TestBrokenBaselines(t *testing.T) {
 	for _, b := range []struct {
 		baseline
 		n     int
-		first uint64 // the seed that found it last time
+		first uint64 // the seed that last found the bug
 	}{
 		{baseline{name: "basic with small quorums", kind: paxos.KindBasic, quorums: small, skipQuorumCheck: true}, 5, 1},
 		{baseline{name: "multi with small quorums", kind: paxos.KindMulti, quorums: small, skipQuorumCheck: true}, 5, 9},

@@ -10,7 +10,8 @@ type boundsChecker struct {
 	componentSizeMax int // the largest component that the limits of all replicas so far allow
 }
 
-// hostBounds covers one replica from a restart or a new epoch until the next one.
+// hostBounds holds the limits of one replica and our count of its commands in flight. A restart or a new epoch resets
+// it.
 type hostBounds struct {
 	limits       epaxos.Limits
 	inFlight     map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
@@ -33,8 +34,9 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 	}
 }
 
-// onRecord processes a saved record. If it is the first record of an own instance to contain the command, it is a new
-// proposal. A replica can also learn a proposal that it lost in a crash (rule S9), but only from a recovery.
+// onRecord counts a new proposal as in flight and checks the limits. A new proposal is the first saved record of an own
+// instance to contain the command. A replica can also learn a proposal that it lost in a crash (rule S9), but only from
+// a recovery.
 func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	h := b.hosts[host]
 	own := r.ID.Replica == replicaOf(host) && r.Promised.IsZero()
@@ -61,7 +63,7 @@ func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	return nil
 }
 
-// onExecute processes an instance that a replica has executed, or skipped as a no-op.
+// onExecute stops counting an instance as in flight, because the replica has executed it or skipped it as a no-op.
 func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 	h := b.hosts[host]
 	command := h.inFlight[id]
@@ -100,7 +102,7 @@ func (b *boundsChecker) checkComponent(size int) *Violation {
 }
 
 // checkTurn checks the counters of a replica after a turn.
-func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, tops epaxos.Dependencies) *Violation {
+func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, highestSlots epaxos.Dependencies) *Violation {
 	h, id := b.hosts[host], replicaOf(host)
 	l := h.limits
 	// Requests are returned to the queue if their instance becomes a no-op, even if the queue is full.
@@ -118,10 +120,10 @@ func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, tops epaxos.Dependen
 	case s.Led < before.Led || s.Led < s.FastCommits+s.SlowCommits:
 		return violationf("boundedness", "r%d has led %d instances, decided %d fast and %d slowly; before %d",
 			id, s.Led, s.FastCommits, s.SlowCommits, before.Led)
-	case !tops.CoversAll(h.highestSlots):
-		return violationf("promise", "r%d knew of slots up to %v and now up to %v", id, h.highestSlots, tops)
+	case !highestSlots.CoversAll(h.highestSlots):
+		return violationf("promise", "r%d knew of slots up to %v and now up to %v", id, h.highestSlots, highestSlots)
 	}
-	h.highestSlots = tops
+	h.highestSlots = highestSlots
 	return nil
 }
 

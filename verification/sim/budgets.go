@@ -23,7 +23,7 @@ import (
 // smallBudgetMax is enough for the ordinary requests of a run with scaled-down budgets.
 const smallBudgetMax = 32 << 10
 
-// budgetOutcome is what its budget does to a request of a command.
+// budgetOutcome says whether a request stays within its budget, and if not, how it is stopped.
 type budgetOutcome uint8
 
 const (
@@ -58,7 +58,7 @@ func (c *client) maybeExceedBudget(i int) {
 	}
 }
 
-// budgetOutcomesOf returns the kind of each request of a command that is about to be executed.
+// budgetOutcomesOf predicts the budgetOutcome of each request of a command, with a dry run before its first execution.
 func (o *checkedOrder) budgetOutcomesOf(v *graph.Vertex) []budgetOutcome {
 	if known := o.sim.checker.budgetOutcomes[v.ID]; known != nil {
 		return known
@@ -73,7 +73,7 @@ func (o *checkedOrder) budgetOutcomesOf(v *graph.Vertex) []budgetOutcome {
 	results, err := st.Execute(machine, &graph.Vertex{ID: v.ID, Command: &command})
 	kinds := make([]budgetOutcome, len(command.Requests))
 	if err != nil {
-		return kinds // the replica reports it
+		return kinds // the replica meets the same error and reports it
 	}
 	for i, r := range results {
 		request := &command.Requests[i]
@@ -100,7 +100,7 @@ type dryRunMachine struct {
 
 func (m *dryRunMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	m.payloads = append(m.payloads, &payload[0])
-	return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+	return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
 }
 
 // stateReader reads an applied state as if it were saved.

@@ -111,12 +111,13 @@ func (c *checkedCore) Read(now time.Duration, id epaxos.ProposalID, footprint ep
 	c.Replica.Read(now, id, footprint)
 }
 
-// Propose implements replica.Core. A read that waits too long may become a command.
+// Propose implements replica.Core. If a read has waited too long and becomes a command, Propose marks its operation as
+// one.
 func (c *checkedCore) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
 	if o := c.sim.hosts[c.host].requests[id]; o != nil {
 		o.consistency = 0
 	}
-	return c.Replica.Propose(now, id, r, f) //nolint:wrapcheck // the node wants it as it is
+	return c.Replica.Propose(now, id, r, f) //nolint:wrapcheck // the node needs the original error
 }
 
 func (c *checkedCore) Ready() epaxos.Ready {

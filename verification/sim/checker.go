@@ -144,7 +144,8 @@ func (c *checker) onApply(host int, at requestPosition, payload, result []byte) 
 	}
 }
 
-// onSync checks a batch that is now durable.
+// onSync checks the records, executed marks, writes and truncation of a batch that is now durable, and updates our view
+// of the disk.
 func (c *checker) onSync(host int, batch storage.Batch) {
 	group, err := wire.DecodeGroup(batch.Group)
 	if err != nil {
@@ -164,7 +165,7 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 			continue
 		}
 		c.epoch(epoch).votes.onRecord(host, r)
-		if !known { // otherwise, compaction has saved it again
+		if !known { // otherwise, this is only a record that compaction has rewritten
 			c.sim.failOn(c.bounds.onRecord(host, r))
 		}
 	}
@@ -315,7 +316,8 @@ func (c *checker) restoreVoter(host int, log *hostEffects, state map[pointKey]st
 	}
 }
 
-// checkTurn checks a replica after a turn.
+// checkTurn checks after a turn that a replica observes probation and its limits, and that its decided prefix only
+// contains real decisions.
 func (c *checker) checkTurn(host int) {
 	h := c.sim.hosts[host]
 	c.checkProbation(host)
@@ -389,7 +391,7 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 	return v
 }
 
-// expectRequests determines what a command must do.
+// expectRequests predicts which requests of a command must reach the state machine, and which keys may expire.
 func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	if v.Command.Footprint.IsControl() {
 		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
@@ -432,13 +434,13 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 	due := len(o.expected) > 0 && bytes.Equal(o.expected[0].payload, payload)
 	if due && o.expected[0].overBudget {
 		o.expected = o.expected[1:]
-		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+		return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
 	}
 	if op, err := wire.DecodeOp(payload); !due && err == nil && op.ReadsOnly() {
-		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+		return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
 	}
 	if len(o.expected) > 0 {
-		view = o.sim.checker.keyHistories.recorder(o.expected[0].requestPosition, view)
+		view = o.sim.checker.keyHistories.withRecording(o.expected[0].requestPosition, view)
 	}
 	result, err := m.Machine.Apply(view, payload)
 	if err != nil {

@@ -425,7 +425,7 @@ func TestDetectsWrongSavedEffects(t *testing.T) {
 	})
 }
 
-// firstViolation returns the first violation.
+// firstViolation runs the steps in order until one returns a violation.
 func firstViolation(l *voteChecker, steps ...func() *Violation) *Violation {
 	for _, step := range steps {
 		if v := step(); v != nil {
@@ -568,20 +568,20 @@ func TestDetectsExceededLimits(t *testing.T) {
 		wantViolation(t, b.checkComponent(3), "boundedness", "3 instances")
 	})
 	t.Run("counters", func(t *testing.T) {
-		tops := epaxos.Dependencies{0, 0, 0}
+		highestSlots := epaxos.Dependencies{0, 0, 0}
 		for name, stats := range map[string]epaxos.Stats{
 			"in flight":             {InFlight: 3},
 			"queued":                {Queued: 6},
 			"bytes without flights": {InFlightBytes: 1},
 			"more decided than led": {Led: 1, FastCommits: 1, SlowCommits: 1},
 		} {
-			if v := started().checkTurn(0, stats, tops); v == nil || v.Invariant != "boundedness" {
+			if v := started().checkTurn(0, stats, highestSlots); v == nil || v.Invariant != "boundedness" {
 				t.Errorf("%s: %v", name, v)
 			}
 		}
 		b := started()
 		wantNoViolation(t, b.checkTurn(0, epaxos.Stats{Led: 1}, epaxos.Dependencies{1, 0, 0}))
-		wantViolation(t, b.checkTurn(0, epaxos.Stats{Led: 1}, tops), "promise")
+		wantViolation(t, b.checkTurn(0, epaxos.Stats{Led: 1}, highestSlots), "promise")
 	})
 	t.Run("at rest", func(t *testing.T) {
 		b := started()

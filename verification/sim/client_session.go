@@ -52,7 +52,7 @@ type sessionRequest struct {
 	onlyCheckpoint bool           // no other checkpoint was in flight
 }
 
-// newSession decides if a client uses sessions.
+// newSession gives a session to the first client, and to others with the probability sessionShare.
 func (c *client) newSession() {
 	r := randomStream(c.sim.options.Seed, streamSessions, c.number+1)
 	s := &clientSession{client: c, rand: r, windowSize: 4 + r.Uint64N(20), ttlMillis: uint64(time.Hour / time.Millisecond)}
@@ -165,7 +165,8 @@ func (s *clientSession) discard() {
 	s.id, s.nextNumber, s.floor, s.openCheckpoints = epaxos.SessionID{}, 0, 0, 0
 }
 
-// shutDown is the last step of a client. Half of the clients let their sessions expire.
+// shutDown ends the use of the session when its client is done. Half of the clients close it, and the others let it
+// expire.
 func (s *clientSession) shutDown() {
 	if s == nil || s.closed || s.id.IsZero() {
 		return
@@ -270,7 +271,7 @@ func (s *clientSession) maybeDuplicate(o *operation) {
 	})
 }
 
-// finish ends a request of the session.
+// finish removes a request from the open ones, may schedule a late duplicate, and lets the client continue.
 func (s *clientSession) finish(o *operation, rest time.Duration) {
 	o.id.done = true
 	s.openRequests = slices.DeleteFunc(s.openRequests, func(other *operation) bool { return other == o })

@@ -15,7 +15,7 @@ var (
 // disk is a store in memory that can be made to fail, or to crash its replica in the middle of a save.
 type disk struct {
 	*memstore.Store
-	fault      FaultKind // affects the next save if faulty is set
+	fault      FaultKind // affects the next save if faultArmed is set
 	faultArmed bool
 	saveCount  int                    // number of synced batches
 	pinCount   int                    // earlier states that the replica keeps
@@ -23,7 +23,8 @@ type disk struct {
 	crashAt    func(crashPoint) error // returns an error if the replica is to crash now
 }
 
-// crashPoint is a step of the change to a new epoch at which a replica may crash.
+// crashPoint is a moment at which a replica may crash: around the save that begins an epoch, or around the staging of a
+// chunk in a state transfer.
 type crashPoint uint8
 
 const (

@@ -64,7 +64,7 @@ func (e *effectsChecker) forHost(host int) *hostEffects {
 	return e.hosts[host]
 }
 
-// beginEpoch starts a new epoch.
+// beginEpoch resets the marks of a host for a new epoch, and keeps the effects of the earlier ones.
 func (e *effectsChecker) beginEpoch(host int, m epaxos.Membership, before *inheritedEffects) {
 	*e.forHost(host) = *newHostEffects(m, before)
 }
@@ -81,7 +81,7 @@ func newHostEffects(m epaxos.Membership, before *inheritedEffects) *hostEffects 
 	return h
 }
 
-// forNextEpoch returns what the next epoch inherits.
+// forNextEpoch returns the marked writes so far, with which the next epoch begins.
 func (h *hostEffects) forNextEpoch() *inheritedEffects {
 	return &inheritedEffects{writersByKey: h.writersByKey, rangeWrites: h.rangeWrites}
 }
@@ -92,7 +92,7 @@ type executedMark struct {
 	command *epaxos.Command
 }
 
-// onSave checks a durable batch.
+// onSave adds the marks of a durable batch, which must be new, and compares each affected key with other replicas.
 func (e *effectsChecker) onSave(
 	host int, marks []executedMark, writes []storage.Write, get func(pointKey) string,
 ) *Violation {
@@ -229,7 +229,8 @@ func sessionKeyOf(key pointKey) (pointKey, bool) {
 	return key, true
 }
 
-// requestKeysOf returns the keys of the requests whose records share one key.
+// requestKeysOf returns the footprint keys of the requests whose results are stored together under key, or nil if key
+// does not store results.
 func requestKeysOf(key, session pointKey) (records []pointKey) {
 	const mark, numbers = '\xfd', 16
 	rest := key.key[len(session.key):]

@@ -278,7 +278,7 @@ func (c *checker) checkInitialStateHeld(host int, batch *storage.Batch) *Violati
 func (c *checker) checkProbation(host int) {
 	members, role := c.sim.hosts[host].node.Members()
 	if role == replica.Removed {
-		return // it has no vote
+		return // a removed replica needs no hellos, because it never votes
 	}
 	if c.hellosFrom[host] == nil || !c.sim.hosts[host].node.ProbationOver() {
 		return
@@ -295,7 +295,8 @@ func (c *checker) checkProbation(host int) {
 	c.hellosFrom[host] = nil
 }
 
-// onEpochEndSaved checks a disk that has saved the end of an epoch after executing it.
+// onEpochEndSaved records what a host had executed when it saved the end of an epoch. For the first such host, it keeps
+// the state, and checks that it includes all answered instances.
 func (c *checker) onEpochEndSaved(host int, epoch *epochState, state []byte) {
 	h := c.effects.forHost(host)
 	epoch.finalPrefix[host] = h.executedPrefix.Clone()

@@ -76,7 +76,7 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.
 func (h *host) expiringKey() (key string) {
-	_ = h.disk.Store.Scan([]byte{byte(epaxos.SpaceTimers)}, nil, func(stored, _ []byte) error { // it cannot fail
+	_ = h.disk.Store.Scan([]byte{byte(epaxos.SpaceTimers)}, nil, func(stored, _ []byte) error { // never fails in memory
 		key = string(stored[1:])
 		return nil
 	})

@@ -57,7 +57,7 @@ func (sim *simulator) startFault(fault *activeFault) {
 	sim.applyFault(fault)
 	duration := fault.Duration
 	if fault.crashesReplica() {
-		duration += faultTriggerTimeout // For is the downtime after the crash
+		duration += faultTriggerTimeout // Duration is the downtime after the crash
 	}
 	sim.schedule(duration, func() {
 		if sim.faultsActive {

@@ -88,7 +88,7 @@ func (sim *simulator) checkEnd() {
 			sim.failOn(sim.checker.bounds.checkIdle(i, h.core.Stats()))
 			sim.failOn(sim.checker.checkCompacted(i))
 		}
-		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // expensive, so only once
+		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // slow: one host only
 			sim.failOn(sim.checker.checkIndexTruncation(i))
 		}
 		saved := h.disk.LastGroup()
@@ -120,7 +120,7 @@ func (sim *simulator) checkEnd() {
 
 func dumpState(d *disk) []byte {
 	var out []byte
-	//nolint:errcheck // the visitor returns none and a memory store has none of its own
+	//nolint:errcheck // neither the visitor nor a memory store returns an error
 	d.Store.Scan(nil, nil, func(key, value []byte) error {
 		out = fmt.Appendf(out, "%q=%q ", key, value)
 		return nil
@@ -141,7 +141,7 @@ func (c *checker) checkIdle(e epaxos.Envelope) {
 	newest := c.newestEpoch().members.Epoch
 	if !c.expectIdle || c.sim.options.protocol != nil || !c.isVoter(hostOf(e.From), newest) ||
 		!c.isVoter(hostOf(e.To), newest) {
-		return // a removed replica may not know it yet and get no replies
+		return // a replica that is unaware of its removal keeps sending requests
 	}
 	switch e.Message.(type) {
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate, epaxos.Waiting, epaxos.Fetch, epaxos.TryRecover:

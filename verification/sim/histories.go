@@ -10,7 +10,8 @@ import (
 	"github.com/epaxos/epaxos/verification/history"
 )
 
-// The limits of a search. If a history is longer, we only check the order that can be derived from the versions.
+// These limit the search for a linearization. If a history is longer, we only check the order that can be derived from
+// the versions.
 const (
 	searchOperationsMax = 300
 	searchUnknownMax    = 12

@@ -40,7 +40,7 @@ type host struct {
 
 	pausedUntil time.Duration
 	syncing     bool     // the turn waits for the disk
-	backlog     []func() // inputs during this time
+	backlog     []func() // inputs that arrive while it is syncing
 	turnDue     bool     // a turn of a slow replica is scheduled
 
 	crashFault     *activeFault  // crashes the replica at the right moment of a turn
@@ -138,8 +138,8 @@ func (sim *simulator) start(i int) {
 			order.state = state
 			order.Graph, order.epoch, order.expected, order.snapshot = graph, m.Epoch, nil, epaxos.InstanceID{}
 			if other := sim.options.protocol; other != nil {
-				seat, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
-				return seat, order, err
+				baselineCore, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
+				return baselineCore, order, err
 			}
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
@@ -268,8 +268,8 @@ func (sim *simulator) tick(i, boot int) {
 	sim.scheduleTick(i, boot)
 }
 
-// sendHellos sends a hello to each peer until the host is admitted. After that, it continues at random intervals, as if
-// connections were lost and created again.
+// sendHellos sends a hello to each peer until the probation of the host is over. After that, it continues at random
+// intervals, as if connections were lost and created again.
 func (sim *simulator) sendHellos(i, boot int) {
 	h := sim.hosts[i]
 	if !sim.canRun(i, boot, func() { sim.sendHellos(i, boot) }) {
@@ -308,8 +308,8 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 			return
 		}
 		target.lastHeardAt[from] = sim.localTime(to)
-		if greeted := sim.checker.hellosFrom[to]; greeted != nil {
-			greeted[from] = true
+		if hellos := sim.checker.hellosFrom[to]; hellos != nil {
+			hellos[from] = true
 		}
 		sim.checker.checkProbation(to)
 		sim.network.onConnect(from, to)
@@ -360,12 +360,12 @@ func (sim *simulator) deliverFrame(d delivery) {
 	}
 	now := sim.localTime(to)
 	h.lastHeardAt[from] = now
-	if h.node.DiskFull() == nil { // else the node drops them
+	if h.node.DiskFull() == nil { // otherwise the node drops the messages
 		sim.checker.onDeliver(from, messages)
 	}
 	h.node.Deliver(now, replicaOf(from), header, messages)
 	sim.injectMalformed(from, to, header, messages)
-	if h.rand.IntN(10) < 7 { // otherwise it shares a turn with the next input
+	if h.rand.IntN(10) < 7 { // otherwise the frame shares a turn with the next input
 		sim.turn(to)
 	}
 }

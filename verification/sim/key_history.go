@@ -81,8 +81,8 @@ func (v *recordingView) Merge(key string, operand []byte) bool {
 	return ok
 }
 
-// recorder returns a view that records the writes of a request if they are not known yet.
-func (l *keyHistories) recorder(at requestPosition, view execution.View) execution.View {
+// withRecording returns a view that records the writes of a request if they are not known yet.
+func (l *keyHistories) withRecording(at requestPosition, view execution.View) execution.View {
 	if l.recorded[at] {
 		return view
 	}

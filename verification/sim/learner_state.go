@@ -27,8 +27,9 @@ func (h *stateHash) remove(key []byte) {
 	delete(h.keys, string(key))
 }
 
-// checkLearnerState updates the hash of a state after a batch, or creates it again after a crash. Since this is
-// expensive, we only do it if the membership can change.
+// checkLearnerState updates the hash of a state after a batch, or creates it again after a crash. It remembers the
+// hashes of voters, and checks that any other state has one of them. Since this is expensive, we only do it if the
+// membership can change.
 func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Batch) {
 	if !c.sim.setup.changesMembers {
 		return
@@ -36,7 +37,7 @@ func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Bat
 	h, d := &c.diskStates[host], c.sim.hosts[host].disk
 	if h.keys == nil || batch == nil || batch.Adopt {
 		*h = stateHash{keys: map[string]uint64{}}
-		//nolint:errcheck // the visitor returns none and a memory store has none of its own
+		//nolint:errcheck // neither the visitor nor a memory store returns an error
 		d.Store.Scan(nil, nil, func(key, value []byte) error {
 			h.set(key, value)
 			return nil

@@ -20,7 +20,7 @@ type membershipChange struct {
 	fault        *activeFault
 	kind         FaultKind
 	rand         *rand.Rand
-	attemptsLeft int // how many remain
+	attemptsLeft int // remaining attempts to propose the change
 
 	invalid bool // the cluster must refuse it
 }
@@ -379,8 +379,8 @@ func (sim *simulator) unfinishedNonVoters() string {
 // removedGrace is how long a removed replica continues to run, as in the server.
 const removedGrace = 3 * time.Second
 
-// stopRemoved stops a removed replica for good when the other replicas no longer need it (rule M12). Some replicas
-// continue to run.
+// stopRemoved stops a removed replica for good when the other replicas no longer need it (rule M12). It reports whether
+// it has done so. Depending on the seed, some removed replicas keep running.
 func (sim *simulator) stopRemoved(i int) bool {
 	h := sim.hosts[i]
 	if h.node == nil || !h.node.MayRetire() {

@@ -63,7 +63,7 @@ func (c *checker) isTruncated(host int, id epaxos.InstanceID) bool {
 	return id.Slot > 0 && c.effects.forHost(host).truncated.Covers(column, id.Slot)
 }
 
-// onDeliver records the messages that a replica processes.
+// onDeliver passes the ValidateReply messages that reach a replica to the vote checker.
 func (c *checker) onDeliver(from int, messages []epaxos.Message) {
 	if c.sim.options.protocol != nil {
 		return

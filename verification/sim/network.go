@@ -51,7 +51,7 @@ func (n *network) init(sim *simulator) {
 // delivery is a frame or a hello in transit.
 type delivery struct {
 	from, to  int
-	message   epaxos.Message // only if it is alone in its frame
+	message   epaxos.Message // the message, if a fault selects it; it is then alone in its frame
 	frame     []byte         // nil for a hello
 	onArrival func()
 }

@@ -9,7 +9,7 @@ import (
 // networkEffect is what the current faults do to one delivery.
 type networkEffect struct {
 	lost, duplicated bool
-	queued           bool // until the next connection
+	queued           bool // the frame waits for the next connection
 	delay            time.Duration
 	reorderFault     *activeFault
 }
@@ -32,7 +32,7 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 		case Reordering:
 			f.reorderFault = fault
 			f.delay += time.Duration(chance * fault.Intensity * float64(400*time.Millisecond))
-			continue // it counts when a frame overtakes another one
+			continue // this fault only counts as triggered when a frame overtakes another one
 		case SlowLink:
 			if fault.HostA == d.from && fault.HostB == d.to {
 				f.delay += time.Duration((0.05 + fault.Intensity) * float64(2*time.Second))
@@ -61,7 +61,7 @@ func (fault *activeFault) cutsLink(from, to int) bool {
 		return from == fault.HostA && to == fault.HostB
 	case CutBothWays:
 		return from == fault.HostA && to == fault.HostB || from == fault.HostB && to == fault.HostA
-	case StarPartition: // A is connected to all others; replicas in the set are only connected to A
+	case StarPartition: // HostA is connected to all others; replicas in HostMask only to HostA
 		return from != fault.HostA && to != fault.HostA && (in(from) || in(to))
 	default:
 		return in(from) != in(to)

@@ -53,7 +53,7 @@ func drawMix(r *rand.Rand, s *setup) workloadMix {
 		m.sharedKeyCount = min(m.sharedKeyCount, 2)
 	}
 	m.weights = [actionCount]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
-	for range 3 { // so that runs differ
+	for range 3 { // favour some actions, so that runs differ
 		m.weights[r.IntN(int(actionCount))] += r.IntN(8)
 	}
 	if s.readShare > 0.5 {
@@ -84,7 +84,7 @@ func (c *client) randomKey() []byte {
 	return fmt.Appendf(nil, "own%d", c.number)
 }
 
-// distinctKeys returns distinct keys.
+// distinctKeys returns the keys of a transaction: a shared one and a few others, or sometimes many.
 func (c *client) distinctKeys() [][]byte {
 	count := 2 + c.rand.IntN(4)
 	if c.rand.Float64() < c.sim.mix.largeTxnRate {
@@ -236,7 +236,7 @@ func (c *client) deleteRange() wire.Op {
 	switch c.rand.IntN(6) {
 	case 0:
 		return op
-	case 1: // only if there are enough keys
+	case 1: // delete the range only if it has enough keys
 		return wire.Op{
 			Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpRange, Key: from, End: end}, op},
 			Compares: []wire.Compare{{

@@ -74,7 +74,8 @@ func newHostOrder() *hostOrder {
 	}
 }
 
-// onExecute checks the position of a command that a replica executes.
+// onExecute checks that a replica executes a command only once, and after the same interfering commands as the first
+// replica that executed it.
 func (o *orderChecker) onExecute(host int, id epaxos.InstanceID, command *epaxos.Command) *Violation {
 	h := o.forHost(host)
 	if h.executed[id] {

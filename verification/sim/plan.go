@@ -81,9 +81,9 @@ func (k FaultKind) String() string { return faultNames[k] }
 type Fault struct {
 	Kind         FaultKind
 	At, Duration time.Duration
-	HostA, HostB int     // replicas, by column
+	HostA, HostB int     // indices of the hosts that the fault targets
 	HostMask     uint64  // bit set of replicas
-	MessageType  int     // type of message
+	MessageType  int     // a messageType; some kinds use it as a random number
 	Intensity    float64 // strength of the fault, in [0, 1)
 }
 

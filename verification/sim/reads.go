@@ -37,7 +37,7 @@ func (sim *simulator) consistencyOf(o *operation) wire.Consistency {
 	}
 	switch {
 	case (draw&3 < 2 || !sim.setup.staleReads) && ranged:
-		return 0 // it needs a position in the order
+		return 0 // a linearizable read of a range must be a command
 	case draw&3 < 2 || !sim.setup.staleReads:
 		return wire.Linearizable
 	case draw&3 == 2:
@@ -216,7 +216,8 @@ func (c *client) mergeToken(token wire.ReadToken) {
 	c.token = wire.ReadToken{Epoch: own.Epoch, Deps: own.Deps}
 }
 
-// adoptToken sometimes merges the token of another client, with the versions that it has seen.
+// adoptToken sometimes merges the token of another client into that of c, together with the versions that the token
+// covers.
 func (c *client) adoptToken() {
 	if c.rand.IntN(20) > 0 {
 		return

@@ -33,7 +33,7 @@ type Report struct {
 	Crashes            int
 	LostReplicas       int // replicas that never returned
 	LostFrames         int
-	EpochsEnded        int // ended epochs
+	EpochsEnded        int // epochs that a Reconfigure has ended
 	StatesInstalled    int // states that replicas have installed from others
 	UnknownPeerHellos  int // hellos between replicas that do not know each other
 	AbortedRequests    int // requests that an epoch has left unfinished
@@ -48,7 +48,7 @@ type Report struct {
 	Faults             [faultKindCount]int // faults that had an effect, by kind
 	Finished           bool                // all requests have finished after the last fault, and all checks have passed
 	Stats              epaxos.Stats
-	SimulatedTime      time.Duration // simulated time
+	SimulatedTime      time.Duration // total duration of the runs on the simulated clock
 	Trace              []string      // the trace, with Options.Trace
 }
 

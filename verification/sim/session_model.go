@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// sessionModel is a model of the rules O. We use it to decide whether a request takes effect, and to check the
-// responses of replicas.
+// sessionModel is a model of exactly-once sessions (rules O). We use it to decide whether a request takes effect, and
+// to check the responses of replicas.
 //
 // We only need one model for all replicas, since the changes of a session are executed in the same order everywhere,
 // and so are its requests relative to these changes and to their own copies. When a request is executed for the first

@@ -63,10 +63,10 @@ type setup struct {
 
 	changesMembers      bool // the membership changes
 	watchConfig         replica.WatchConfig
-	tombstonesMax       int    // number of deleted keys that triggers a collection; 0 disables it
+	tombstonesMax       int    // number of deleted keys that triggers a collection; 0 is the default
 	withExpiry          bool   // some keys have a TTL
 	withTenants         bool   // there are users and leases
-	turnWork            uint64 // work of one turn; 0 is unlimited
+	turnWork            uint64 // limits the work of one turn; 0 is the default
 	saveBytes           int    // unsaved writes at which a replica saves, even within a component
 	recordedResultBytes int    // recorded results of a user; 0 is the default
 	budgets             state.Budgets
@@ -77,7 +77,7 @@ type setup struct {
 	clientCount    int
 	sharedKeyShare float64       // share of requests for shared keys
 	readShare      float64       // share of reads without an instance
-	staleReads     bool          // some of them may return old values
+	staleReads     bool          // reads without an instance may also be session reads or stale reads
 	sessionShare   float64       // share of clients with a session
 	thinkTime      time.Duration // longest pause of a client between two requests
 }
@@ -139,7 +139,7 @@ func (o *Options) drawSetup() setup {
 		s.tombstonesMax = 1 + int(o.Seed/4%8)
 	}
 	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
-	// A collection changes versions.
+	// Tenants exclude the collection of tombstones, which changes the versions that accessModel predicts.
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
 	s.drawExecution(o)
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
@@ -152,7 +152,7 @@ func (o *Options) drawSetup() setup {
 // drawExecution scales down the limits of execution, or makes the requests large enough for the real ones.
 func (s *setup) drawExecution(o *Options) {
 	if o.Seed%8 == 2 || o.Seed%7 == 0 {
-		s.turnWork = 1 // one command
+		s.turnWork = 1 // each turn executes one command
 	}
 	s.saveBytes, s.budgets = replica.SaveBytes, state.DefaultBudgets()
 	if o.Seed%7 < 2 {

@@ -118,7 +118,7 @@ func keptFaults(t *testing.T) []int {
 	return indices
 }
 
-// outcome is a failed run.
+// outcome holds the options, the report and the error of a failed run.
 type outcome struct {
 	options sim.Options
 	report  sim.Report

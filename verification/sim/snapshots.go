@@ -27,7 +27,8 @@ func (c *client) maybeSnapshot(i int) {
 	}
 }
 
-// answerSnapshot reads a snapshot that was created, and checks the result of the read.
+// answerSnapshot handles two kinds of answers. After the creation of a snapshot, it reads the snapshot at this replica
+// and the next one. After such a read, it checks the state.
 func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	h := sim.hosts[i]
 	switch {
@@ -41,7 +42,7 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 		}
 		sim.report.Snapshots++
 		sim.readSnapshot(i, snapshot.Instance)
-		sim.schedule(0, func() { // another replica may not have executed it yet
+		sim.schedule(0, func() { // also read at a replica that may not have executed the snapshot yet
 			if other := (i + 1) % len(sim.hosts); sim.acceptsRequests(other) {
 				sim.readSnapshot(other, snapshot.Instance)
 				sim.turn(other)
@@ -69,8 +70,8 @@ func (sim *simulator) readSnapshot(i int, snapshot epaxos.InstanceID) {
 	}
 }
 
-// checkChecksum checks that all replicas report the same checksum for a snapshot, whatever they have been through.
-// Otherwise a healthy replica could retire (rule Q9).
+// checkChecksum checks that all replicas report the same checksum for a snapshot, in spite of restarts and state
+// transfers. Otherwise a healthy replica could retire (rule Q9).
 func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
 	if first, known := c.checksums[m.Snapshot]; known && first != m.Sum {
 		return violationf("order", "another replica has checksum %016x at snapshot %v", first, m.Snapshot)
@@ -81,7 +82,7 @@ func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
 
 // stateFingerprint returns the fingerprint of a saved state of the state machine.
 func stateFingerprint(saved state.Reader) (state fingerprint) {
-	//nolint:errcheck // the visitor returns none and a memory store has none of its own
+	//nolint:errcheck // neither the visitor nor a memory store returns an error
 	saved.Scan([]byte{byte(epaxos.SpaceState)}, []byte{byte(epaxos.SpaceState) + 1}, func(key, value []byte) error {
 		state.addBytes(key[1:])
 		state.addBytes(value)

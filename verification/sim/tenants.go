@@ -25,7 +25,7 @@ const (
 
 var (
 	tenantNames    = [...]string{"ann", "bob"}
-	tenantQuotas   = [...]uint64{0, 100, 1 << 20} // two keys reach the second one
+	tenantQuotas   = [...]uint64{0, 100, 1 << 20} // two keys are enough to reach the quota of 100
 	tenantPrefixes = [...]string{tenantKeyPrefix + "\x80", tenantKeyPrefix + "\x81"}
 )
 
@@ -49,8 +49,8 @@ func (sim *simulator) startTenants() {
 	sim.schedule(0, t.run)
 }
 
-// run acts until all actions are used up. It slows down while requests are stuck, or most would meet a user without
-// rights or without a lease.
+// run sends two requests and schedules itself again, until tenantActionsLeft is used up. It slows down while earlier
+// requests are stuck, because most new ones would then come from a user without rights or without a lease.
 func (t *tenantWorkload) run() {
 	sim := t.sim
 	stuck := slices.ContainsFunc(sim.hosts, func(h *host) bool { return len(h.tenantRequests) > 0 })

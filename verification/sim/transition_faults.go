@@ -72,7 +72,7 @@ func (p *planner) addMembershipChanges() {
 	}
 }
 
-// armTransitionFaults makes the disk of a host check for faults at each moment of a change.
+// armTransitionFaults makes the disk of a host check at each crashPoint whether a transition fault crashes the replica.
 func (sim *simulator) armTransitionFaults(i int) {
 	h := sim.hosts[i]
 	h.disk.crashAt = func(at crashPoint) error {
@@ -95,9 +95,9 @@ func (sim *simulator) armTransitionFaults(i int) {
 // triggersAt reports whether a fault crashes this host at this moment.
 func (fault *activeFault) triggersAt(h *host, i int, at crashPoint) bool {
 	switch fault.Kind {
-	case CrashAtEpochSwitch: // of several replicas, but each only once
+	case CrashAtEpochSwitch: // crashes several replicas, but each only once
 		return at == crashPoint(fault.MessageType)%beforeStage && (fault.HostMask&^fault.crashedHosts)>>i&1 == 1
-	case CrashInstall: // of one replica
+	case CrashInstall: // crashes one replica
 		return at == crashPoint(fault.MessageType)%crashPointCount && fault.crashedHosts == 0 && !h.isVoter()
 	default:
 		return false

@@ -32,7 +32,7 @@ func (sim *simulator) turn(i int) {
 	sim.schedule(time.Duration((0.01+h.slowTurns.Intensity)*float64(300*time.Millisecond)), due)
 }
 
-// turnsMax is more than any input needs.
+// turnsMax limits the consecutive turns without an input. A replica that is still busy then is in a livelock.
 const turnsMax = 10000
 
 func (sim *simulator) runTurns(i int) {
@@ -63,7 +63,7 @@ func (sim *simulator) runTurn(i int) {
 		sim.onNodeError(i, err)
 		return
 	}
-	h.disk.faultArmed = false // it had nothing to save
+	h.disk.faultArmed = false // disarm the fault in case the turn had nothing to save
 	if h.fullDisk != nil && h.node.DiskFull() != nil {
 		sim.markTriggered(h.fullDisk)
 	}
@@ -233,7 +233,7 @@ func (sim *simulator) onNodeError(i int, err error) {
 // crashOptions describes a crash.
 type crashOptions struct {
 	keepUnsynced bool          // data that was written but not synced survives
-	downtime     time.Duration // downtime; negative if the replica never restarts
+	downtime     time.Duration // time until the restart; negative if the replica never restarts
 }
 
 // crash stops a replica. Any data that has not been synced is lost, except that the current save may already be on the

@@ -68,8 +68,8 @@ func (vc *voteChecker) votesAt(id epaxos.InstanceID, ballot epaxos.Ballot) *ball
 	return b
 }
 
-// onRecord processes a durable record. A saved vote must be counted even if it was not sent, since it can be reported
-// to a recovery.
+// onRecord counts the vote in a durable record. A saved vote must be counted even if it was not sent, since it can be
+// reported to a recovery.
 func (vc *voteChecker) onRecord(host int, r *epaxos.Record) {
 	switch r.Phase {
 	case epaxos.PreAccepted:
@@ -83,7 +83,7 @@ func (vc *voteChecker) onRecord(host int, r *epaxos.Record) {
 	}
 }
 
-// onSend processes a message that a replica sends.
+// onSend counts the vote or promise in a message that a replica sends, and checks its proposal.
 func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
@@ -143,8 +143,8 @@ func (vc *voteChecker) checkInitial(
 }
 
 // checkAccept implements rules A3, R3 and V1. Only one value can be proposed for a ballot. A recovery needs n-f
-// promises, and also n-f validations if any replica has not accepted the command. If a value has already been chosen,
-// it must be proposed again.
+// promises, and also n-f validations if it proposes a command that no replica has accepted at a lower ballot. If a
+// value has already been chosen, it must be proposed again.
 func (vc *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 	p := &proposal{ballot: m.Ballot, noOp: m.Value.Kind == epaxos.NoOp, command: m.Value.Command, deps: m.Deps}
 	votes := vc.votesAt(m.ID, m.Ballot)

@@ -201,7 +201,7 @@ func (w *watcher) handleResult(i int, body []byte) {
 	w.token = result.Token
 	switch {
 	case result.StateComplete:
-		w.checkState(i)
+		w.finishCurrentValues(i)
 	case w.readingState:
 		w.checkAbsentKeys(i)
 	case !result.More && !w.readingState:
@@ -274,7 +274,7 @@ func (w *watcher) begin(i int) {
 		}
 		history := w.sim.checker.keyHistories.keys[key]
 		p := history.positionOf(has)
-		// With a floor, we do not know the version of a key that only additions have changed (see apply).
+		// If tombstones are collected, we do not know the version of a key that only additions have changed (see apply).
 		known := neverDeleted(key) && w.sim.setup.tombstonesMax == 0
 		if _, version, _ := history.valueAt(&p); known && version < w.requiredVersions[key] {
 			w.sim.failf("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
@@ -288,7 +288,7 @@ func (w *watcher) begin(i int) {
 	w.begun = true
 }
 
-// apply checks one event.
+// apply checks an event against the history of its key, and advances the position of the watcher in this history.
 func (w *watcher) apply(i int, e *wire.WatchEvent) {
 	sim := w.sim
 	sim.report.WatchEvents++
@@ -376,8 +376,9 @@ func (w *watcher) checkComplete(i int) {
 	}
 }
 
-// checkState checks that all current values belong to the same point in time.
-func (w *watcher) checkState(i int) {
+// finishCurrentValues ends the phase in which a watcher receives the current values. It checks that for each key, the
+// watcher has received exactly the writes that the host has executed.
+func (w *watcher) finishCurrentValues(i int) {
 	has := w.sim.executedOnHost(i)
 	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {

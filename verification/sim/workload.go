@@ -14,11 +14,11 @@ import (
 // operation is one request of a client with its result.
 type operation struct {
 	client         *client
-	host           *host // where it waits; nil afterwards
+	host           *host // the host that has yet to answer; otherwise nil
 	op             wire.Op
 	payload        []byte
 	startedAt      time.Duration
-	footprint      epaxos.Footprint     // set only for a read without an instance
+	footprint      epaxos.Footprint     // the keys to read, if consistency is not 0; used by checkRead
 	executedBefore map[epaxos.Epoch]int // how many commands any replica had executed before, by epoch
 	endedAt        time.Duration
 	hasResult      bool       // the result is known
@@ -35,8 +35,8 @@ type client struct {
 	number        int
 	rand          *rand.Rand
 	lastHost      int          // the last replica that it used
-	conflictBurst *activeFault // the client belongs to this episode and sends only one request; nil for other clients
-	indexInBurst  int          // number within the episode
+	conflictBurst *activeFault // if set, this fault has created the client for a single request
+	indexInBurst  int          // position among the clients of conflictBurst
 	inFlight      int          // requests without a response
 	done          bool         // there were no requests left
 	valueCount    int
