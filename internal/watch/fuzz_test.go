@@ -40,7 +40,7 @@ func FuzzToken(f *testing.F) {
 		}
 		token.RangeHash = wire.RangeHash([]byte("a"), []byte("z"))
 		if err := w.Open(Poll{ID: 1, From: "a", End: "z", Token: &token, BytesMax: 100}); err != nil {
-			return // it refers to other keys
+			return // the token belongs to other keys
 		}
 		responses := serve(t, w)
 		result := w.Expire(1)
@@ -48,7 +48,7 @@ func FuzzToken(f *testing.F) {
 			result = responses[0].Result
 		}
 		if result == nil {
-			return // it waits for other commands
+			return // the poll waits for other commands
 		}
 		decoded, err := wire.DecodeWatchResult(result)
 		if err == nil {

@@ -79,7 +79,7 @@ func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 // that have received all changes up to an epoch.
 func (j *Journal) startSegment() {
 	s := segment{executedBefore: j.executed.Clone(), firstPosition: j.nextPosition}
-	if last := len(j.segments) - 1; last >= 0 { // it is probably as large as the last one
+	if last := len(j.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
 		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
 	}

@@ -131,7 +131,7 @@ func (w *model) fail(format string, args ...any) {
 	w.t.Fatalf("seed %d: violation of watch: %s\n%s", w.seed, fmt.Sprintf(format, args...), strings.Join(tail, "\n"))
 }
 
-// randomOp draws a change.
+// randomOp returns a random write.
 func (w *model) randomOp() wire.Op {
 	key := []byte(w.keys[w.IntN(len(w.keys))])
 	switch w.IntN(8) {
@@ -146,7 +146,7 @@ func (w *model) randomOp() wire.Op {
 	}
 }
 
-// commitRandom adds an instance.
+// commitRandom appends a random committed instance to the model.
 func (w *model) commitRandom() {
 	column := w.IntN(modelReplicas)
 	w.lastSlots[column]++
@@ -219,7 +219,7 @@ func (r *modelReplica) canExecute(at int) bool {
 	return true
 }
 
-// executeRandom executes an instance. It returns false if there is none.
+// executeRandom executes a random instance for which canExecute is true. It returns false if there is none.
 func (r *modelReplica) executeRandom() bool {
 	var ready []int
 	for at := range r.model.instances {
@@ -543,7 +543,7 @@ func (c *watcher) handleCurrentValues(from, to []byte, after *wire.WatchToken, e
 	}
 }
 
-// handleChange processes a change.
+// handleChange checks a change against the expected ones of its key, and applies it to the view of the watcher.
 func (c *watcher) handleChange(e *wire.WatchEvent) {
 	key, name := string(e.Key), changeID{e.Instance, e.Index}
 	if !c.watches(key) {

@@ -100,7 +100,7 @@ func (b *responseBuilder) startFromNow() pollOutcome {
 func (b *responseBuilder) resync() pollOutcome {
 	token := *b.poll.Token
 	token.Delivered = token.Delivered.Clone()
-	if b.poll.deliveredOmitted { // the token covers exactly this set, and the client must not see older values
+	if b.poll.deliveredOmitted { // restore the omitted set, so that the client does not see older values
 		if !b.journal.fitsInToken(&b.journal.executed) {
 			return outcomeStall
 		}
@@ -148,7 +148,7 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	case stopped == j.nextPosition && p.Token.Cursor != nil:
 		return b.addCurrentValues(&delivered)
 	case len(b.result.Events) == 0 && stopped == j.nextPosition:
-		if p.Token.Partial != nil { // another replica has returned all of it
+		if p.Token.Partial != nil { // another replica has already sent all changes of the partial instance
 			p.Token.Delivered, p.Token.Partial = delivered, nil
 		}
 		return outcomeWait
@@ -156,8 +156,9 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	return b.endBefore(&delivered, stopped, index)
 }
 
-// resumePartial returns the rest of an instance. If the instance isn't in the journal, found is false and v is the
-// result.
+// resumePartial adds the remaining changes of a partly delivered instance. v is outcomeRespond if they fill the
+// response, and otherwise outcomeWait. If the instance is not in the journal, found is false and v is the outcome of
+// the poll.
 func (b *responseBuilder) resumePartial(
 	delivered *wire.InstanceSet, part *wire.PartialInstance,
 ) (v pollOutcome, found bool) {

@@ -38,11 +38,11 @@ type Response struct {
 
 // StateReader reads the state of the replica.
 type StateReader interface {
-	// Event is implemented by execution.Watchable.
+	// Event converts a change to an event, like execution.Watchable.Event.
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
-	// Scan is State.Scan for the keys of the state machine.
+	// Scan visits the keys of the state machine in [from, to) in order, until visit returns false.
 	Scan(from, to string, visit func(key string, value []byte) bool) error
-	// Work is State.Work.
+	// Work returns the work that the state has done so far. Serve uses it to limit scans.
 	Work() uint64
 }
 
@@ -67,7 +67,7 @@ type poll struct {
 	deliveredOmitted bool // Token.Delivered is omitted: it is all that was executed before journalPosition
 	state            pollState
 	falseMatches     int // changes that it was a candidate for since it began to wait
-	listIndex        int // index in its list, unless it is runnable or stalled
+	listIndex        int // index in its list of pollIndex.byPrefix, while it waits
 }
 
 type pollState uint8
@@ -93,7 +93,7 @@ func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalI
 	return w.AbortAll()
 }
 
-// BeginEpoch starts the next epoch.
+// BeginEpoch continues the journal in the next epoch. Open polls stay open.
 func (w *Watches) BeginEpoch(epoch epaxos.Epoch) { w.journal.beginEpoch(epoch) }
 
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
@@ -113,7 +113,8 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 // write.
 const falseMatchesMax = 256
 
-// wakePolls finds the polls that are waiting for a change of a key. The change is in the last entry.
+// wakePolls makes the polls runnable that wait for a change of the key, or have reached falseMatchesMax. The change is
+// in the last entry of the journal.
 func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
 		if p.falseMatches++; p.falseMatches < falseMatchesMax && (!inRange(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
@@ -173,7 +174,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 	var responses []Response
 	var events []wire.WatchEvent // of the previous response, for reuse
 	var budget share.Budget
-	var b responseBuilder // one for all, because it escapes, and stalled polls come back in every turn
+	var b responseBuilder // reused, because it escapes to the heap and stalled polls come back in every turn
 	due := slices.Concat(w.runnable, w.stalled)
 	w.runnable, w.stalled = w.runnable[:0], w.stalled[:0]
 	for _, p := range due {
@@ -208,7 +209,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 	return responses, nil
 }
 
-// wait adds a poll to the index.
+// wait adds a poll to the index, where it stays until one of its keys changes.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
 	p.journalPosition, p.falseMatches = j.nextPosition, 0
@@ -228,7 +229,7 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	}
 	delete(w.open, id)
 	if p.state != pollWaiting {
-		return nil // Serve ignores it
+		return nil // Serve skips polls that are no longer open
 	}
 	w.waiting.remove(p)
 	token := *p.Token
@@ -240,10 +241,10 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	return wire.AppendWatchResult(nil, &wire.WatchResult{Token: wire.AppendWatchToken(nil, &token)})
 }
 
-// AbortAll removes all polls and returns them in their order.
+// AbortAll removes all polls and returns their IDs in ascending order.
 func (w *Watches) AbortAll() []epaxos.ProposalID {
 	ids := make([]epaxos.ProposalID, 0, len(w.open))
-	//lint:ordered they are sorted below
+	//lint:ordered the results are sorted below
 	for id := range w.open {
 		ids = append(ids, id)
 	}

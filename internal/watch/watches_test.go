@@ -161,8 +161,8 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 	}
 }
 
-// A poll that shares its common prefix with a busy key must not add to the cost of every write, and must not lose its
-// place.
+// A poll that shares its common prefix with a busy key must not add to the cost of every write, and must still receive
+// the changes of its own keys.
 func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	w := newTestWatches(1)
 	require.NoError(t, w.Open(pollOf(1, "ka", "kc")))

@@ -89,8 +89,8 @@ type ClientResponse struct {
 	AgeMicros uint64 // age of a stale read, in microseconds; see AgeUnknown
 }
 
-// AgeUnknown means that the replica cannot determine the age of the state. Otherwise, the state includes all writes
-// that were confirmed before that time.
+// AgeUnknown means that the replica cannot determine the age of the state. With any other AgeMicros, the state includes
+// all writes that were confirmed at least that long ago.
 const AgeUnknown = math.MaxUint64
 
 // Code is the result code of a response.

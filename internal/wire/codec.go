@@ -122,7 +122,7 @@ func (e *encoder) int(n int64)   { _ = e.msgpack.EncodeInt(n) }
 func (e *encoder) bool(b bool)   { _ = e.msgpack.EncodeBool(b) }
 func (e *encoder) nil()          { _ = e.msgpack.EncodeNil() }
 
-// bytes preserves the difference between nil and empty.
+// bytes encodes a byte string, and preserves the difference between nil and empty.
 func (e *encoder) bytes(b []byte) { _ = e.msgpack.EncodeBytes(b) }
 
 // text encodes a UTF-8 string. Use blob for keys.

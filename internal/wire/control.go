@@ -45,7 +45,7 @@ type Control struct {
 	Timers       []Timer  // the remaining times for ControlExpire
 }
 
-// FloorBytesMax is the maximum length of a floor.
+// FloorBytesMax is the maximum length of Control.VersionFloor.
 const FloorBytesMax = 1 << 10
 
 // Footprint returns the footprint of the request. It interferes with all commands, so that the request has the same
@@ -358,7 +358,7 @@ func (d *decoder) fullMembers(field string, limit int) []Member {
 // changed.
 const FirstUser = "client"
 
-// UserPrefix is before the name of a user in the keys of epaxos.SpaceControl.
+// UserPrefix followed by a name is the key of that user in epaxos.SpaceControl.
 const UserPrefix = "user/"
 
 const (
@@ -383,13 +383,14 @@ type User struct {
 	RevocationCount uint64 // how often the user has lost a right (rule U13)
 }
 
-// HasNoRights reports whether the user has no right.
+// HasNoRights reports whether the user is no administrator and has no prefixes, like an unknown or removed user.
 func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
-// Revoked reports whether a certificate of the user is revoked. See epaxos.Request for issued.
+// Revoked reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked.
 func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
 
-// user encodes [name, admin, [prefix...], [prefix...], not before, generation, quota], without trailing zeros.
+// user encodes a User as [Name, Admin, [Read...], [Write...], NotBefore, RevocationCount, Quota]. Numbers at the end
+// are omitted if they are 0.
 func (e *encoder) user(u *User) {
 	numbers := []uint64{u.NotBefore, u.RevocationCount, u.Quota}
 	e.array(4 + trailingCount(numbers...))
@@ -423,7 +424,7 @@ func (d *decoder) prefixes(field string) (all []string) {
 	return all
 }
 
-// userName reads the user of a request. In most cases, this is FirstUser, which doesn't require any memory.
+// userName reads the user of a request. In most cases, this is FirstUser, which needs no allocation.
 func (d *decoder) userName(field string) string {
 	name := d.bytesNoCopy(field, NameMax)
 	if string(name) == FirstUser {

@@ -88,8 +88,8 @@ func FuzzDecodeMembers(f *testing.F)       { membersCodec.fuzz(f) }
 func FuzzDecodeControl(f *testing.F)       { controlCodec.fuzz(f) }
 func FuzzDecodeControlResult(f *testing.F) { controlResultCodec.fuzz(f) }
 
-// There must be a test case for each reason, because all replicas use this function to decide whether a membership
-// change is valid.
+// TestValidateNext has a case for each reason to refuse a membership change, because all replicas rely on ValidateNext
+// for this decision.
 func TestValidateNext(t *testing.T) {
 	for _, test := range []struct {
 		name   string

@@ -44,7 +44,7 @@ func drawSession(t *rapid.T) epaxos.SessionID {
 
 func drawHistory(t *rapid.T) epaxos.History { return epaxos.History(drawNumber(t, 0, math.MaxUint64)) }
 
-// sampleSessionID returns a session ID.
+// sampleSessionID returns a fixed session ID that ends with the given byte.
 func sampleSessionID(number byte) epaxos.SessionID {
 	return epaxos.NewSessionID(0x01020304_05060708, [12]byte{11: number})
 }

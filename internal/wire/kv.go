@@ -83,9 +83,9 @@ type CompareTarget uint8
 const (
 	CompareValue   CompareTarget = iota + 1 // the value; a missing key is not equal to any value
 	CompareVersion                          // the version; 0 if the key is missing
-	CompareCount                            // Version and the number of keys in [Key, End); only in transactions
-	CompareLease                            // Value and SessionID.Key of the lease, or empty; only in transactions
-	CompareNumber                           // Number and the decimal value; 0 if the key is missing; only in transactions
+	CompareCount                            // the number of keys in [Key, End), against Version; only in transactions
+	CompareLease                            // SessionID.Key of the lease or empty, against Value; only in transactions
+	CompareNumber                           // the decimal value (0 if missing), against Number; only in transactions
 )
 
 // CompareRelation is the required relation between the current and the given value or version.
@@ -574,7 +574,7 @@ const (
 
 // Expiry specifies when a key is deleted. The zero value means never.
 type Expiry struct {
-	TTLMillis uint64 // in milliseconds
+	TTLMillis uint64 // time to live; 0 means that the key does not expire
 	// AtUnixMillis is the end of the TTL by the clock of the client, in Unix milliseconds. Replicas only return it to
 	// readers.
 	AtUnixMillis uint64
@@ -584,9 +584,9 @@ type Expiry struct {
 // Timer is the remaining time of a key that expires (section E of docs/protocol.md).
 type Timer struct {
 	Key             string
-	Stamp           uint64 // together with TTL, identifies one expiry of the key
-	TTLMillis       uint64 // in milliseconds
-	RemainingMillis uint64 // the part of TTL that has not passed yet
+	Stamp           uint64 // together with TTLMillis, identifies one expiry of the key
+	TTLMillis       uint64 // the whole time to live
+	RemainingMillis uint64 // the part of TTLMillis that has not passed yet
 }
 
 // SameExpiry reports whether two timers of a key measure the same expiry.

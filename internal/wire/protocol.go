@@ -12,7 +12,7 @@ func (e *encoder) preAccept(m *epaxos.PreAccept) {
 	e.instance(m.ID)
 	e.command(m.Command)
 	e.dependencies(m.Initial)
-	e.senders(m.Senders)
+	e.requestSenders(m.Senders)
 }
 
 func (d *decoder) preAccept() epaxos.Message {
@@ -20,7 +20,7 @@ func (d *decoder) preAccept() epaxos.Message {
 		ID:      d.instance("id"),
 		Command: d.command("command"),
 		Initial: d.dependencies("initial"),
-		Senders: d.senders("senders"),
+		Senders: d.requestSenders("senders"),
 	}
 }
 
@@ -240,8 +240,9 @@ func (d *decoder) forward() epaxos.Message {
 	return epaxos.Forward{Epoch: d.epoch("epoch"), Command: d.command("command")}
 }
 
-// senders encodes one replica for each request, or nil if none of them was forwarded.
-func (e *encoder) senders(ids []epaxos.ReplicaID) {
+// requestSenders encodes PreAccept.Senders: for each request, the replica that received it from its client. An empty
+// list is encoded as nil.
+func (e *encoder) requestSenders(ids []epaxos.ReplicaID) {
 	if len(ids) == 0 {
 		e.nil()
 		return
@@ -252,7 +253,7 @@ func (e *encoder) senders(ids []epaxos.ReplicaID) {
 	}
 }
 
-func (d *decoder) senders(field string) []epaxos.ReplicaID {
+func (d *decoder) requestSenders(field string) []epaxos.ReplicaID {
 	if d.skipNil(field) {
 		return nil
 	}

@@ -16,7 +16,8 @@ type SessionOpKind uint8
 const (
 	// SessionOpen creates a session. The replica that proposes the operation chooses the ID.
 	SessionOpen SessionOpKind = iota + 1
-	// SessionKeepAlive keeps the session alive.
+	// SessionKeepAlive increments the version of the session, which restarts its timeout and defeats a concurrent
+	// SessionExpire.
 	SessionKeepAlive
 	// SessionCheckpoint deletes all records below Number, because they are no longer needed by the client.
 	SessionCheckpoint
@@ -96,8 +97,8 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 	})
 }
 
-// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. The generation follows unless it
-// is 0.
+// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. UserRevocationCount follows unless
+// it is 0.
 func AppendSession(dst []byte, s *Session) []byte {
 	e := newEncoder(dst)
 	e.array(8 + trailingCount(s.UserRevocationCount))
@@ -146,7 +147,7 @@ func (d *decoder) session() Session {
 	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTLMillis: d.uint64("ttl")}
 }
 
-// AppendSessionResult appends [not found, id or nil, session, outcome, result, [missing...]]. If there are keys,
+// AppendSessionResult appends [not found, id or nil, session, outcome, result, [not applied...]]. If there are keys,
 // [key...] follows. The number of attached keys is not included.
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := newEncoder(dst)

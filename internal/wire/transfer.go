@@ -95,12 +95,12 @@ type StagingProgress struct {
 	EpochStart bool         // the state at the beginning of the epoch
 	LastKey    []byte       // the last staged key
 	Checksum   uint64       // checksum of the staged keys
-	Complete   bool         // the state is complete
+	Complete   bool         // all chunks have been staged
 }
 
 const stagingProgressFields = 6
 
-// AppendStagingProgress appends [origin, epoch, epoch start, after, checksum, complete].
+// AppendStagingProgress appends [origin, epoch, epoch start, last key, checksum, complete].
 func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e := newEncoder(dst)
 	e.array(stagingProgressFields)

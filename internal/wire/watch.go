@@ -73,14 +73,14 @@ type PartialInstance struct {
 // Advance adds an event of a response to the token. following contains the remaining events of this response, and after
 // is the token of the complete response.
 func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *WatchToken) {
-	if e.Kind == WatchState { // all changes in the response come before
+	if e.Kind == WatchState { // a response lists all changes before its current values
 		t.Delivered, t.Partial = after.Delivered.Clone(), nil
 		t.Cursor = append(bytes.Clone(e.Key), 0)
 		return
 	}
 	id := e.Instance
 	if p := t.Partial; p != nil && (epaxos.InstanceID{Epoch: t.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) != id {
-		t.Delivered.Add(p.Replica, p.Slot) // the rest of this instance comes first
+		t.Delivered.Add(p.Replica, p.Slot) // a response completes a partial instance before any other
 		t.Partial = nil
 	}
 	if id.Epoch > t.Delivered.Epoch {
@@ -101,7 +101,7 @@ func RangeHash(from, end []byte) uint64 {
 	e.blob(string(from))
 	e.blob(string(end))
 	hash := fnv.New64a()
-	_, _ = hash.Write(e.finish()) // it returns no errors
+	_, _ = hash.Write(e.finish()) // a hash never returns an error
 	return hash.Sum64()
 }
 
@@ -138,7 +138,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 	})
 }
 
-// AppendWatchResult appends [[events...], token, resync, current, more].
+// AppendWatchResult appends [[events...], token, resync, state complete, more].
 func AppendWatchResult(dst []byte, r *WatchResult) []byte {
 	e := newEncoder(dst)
 	e.array(watchResultFields)
