@@ -24,8 +24,8 @@ const (
 // Phases contains all phases in their order.
 var Phases = [...]Phase{PhaseQueue, PhaseSync, PhaseVotes, PhaseExecution, PhaseReply}
 
-// CommandInfo says why a command takes or took its time, as far as one replica knows. `epaxos slow` and
-// `epaxos explain` print its JSON form. Keys are shortened.
+// CommandInfo describes where a command has spent its time, as far as one replica knows. `epaxos slow` and `epaxos
+// explain` print its JSON form. Keys are shortened.
 type CommandInfo struct {
 	ID       string    `json:"id,omitempty"` // "2.17" is command 17 of replica 2; empty if it was not proposed yet
 	Leader   ReplicaID `json:"leader"`
@@ -37,7 +37,7 @@ type CommandInfo struct {
 	Began    time.Time `json:"began"`           // when it arrived, or when this replica learned of it
 	Micros   int64     `json:"us"`              // time from Began until its response, or until now
 	Phase    Phase     `json:"phase,omitempty"` // the current one; empty if the command is finished
-	// Phases contains the microseconds in each phase so far. Only its leader knows them.
+	// Phases contains the microseconds in each phase so far. Only the command leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
 
 	Limit         string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue

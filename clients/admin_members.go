@@ -36,7 +36,7 @@ type Member struct {
 	Fingerprint string    `json:"fingerprint"`    // hash of its key, hexadecimal
 }
 
-// Clone returns a copy.
+// Clone returns a deep copy of m.
 func (m *Members) Clone() Members {
 	next := *m
 	next.Voters, next.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
@@ -55,7 +55,7 @@ func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
 	return Member{}, false, false
 }
 
-// Remove removes a member, if it is one.
+// Remove removes a replica from the voters and learners. It ignores an unknown ID.
 func (m *Members) Remove(id ReplicaID) {
 	is := func(one Member) bool { return one.Replica == id }
 	m.Voters, m.Learners = slices.DeleteFunc(m.Voters, is), slices.DeleteFunc(m.Learners, is)
@@ -136,7 +136,8 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 // statusTimeout is how long to wait for the status of a replica that may be down.
 const statusTimeout = 3 * time.Second
 
-// fetchStatuses requests the status of members until enough have responded.
+// fetchStatuses requests the status of all members in parallel. It returns when it has enough statuses, or when all
+// requests have ended. Joining replicas are left out.
 func (a Admin) fetchStatuses(ctx context.Context, members []Member, enough int) (all []*Status) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -244,14 +245,16 @@ func (a Admin) checkQuorumAfterChange(ctx context.Context, next *Members) error 
 }
 
 // sameQuorums reports whether only addresses, names, learners or e differ. If a quorum is running now, it is also one
-// after the change. We need this when all replicas have moved, because we cannot reach them at their old addresses.
+// after the change. This matters when all replicas have moved, because the client cannot reach them at their old
+// addresses.
 func sameQuorums(now, next *Members) bool {
 	return now.F == next.F && slices.EqualFunc(now.Voters, next.Voters, func(a, b Member) bool {
 		return a.Replica == b.Replica
 	})
 }
 
-// resolveChangeOutcome determines the outcome of a change if the response was lost.
+// resolveChangeOutcome polls the members after the response to a change was lost. It returns nil if they equal next,
+// ErrSuperseded if another change began that epoch, and the error lost if it cannot find out.
 func (a Admin) resolveChangeOutcome(ctx context.Context, next *wire.Members, lost error) error {
 	for ctx.Err() == nil {
 		members, err := a.Members(ctx)
@@ -271,7 +274,7 @@ func (a Admin) resolveChangeOutcome(ctx context.Context, next *wire.Members, los
 	return lost
 }
 
-// sleepBeforeRetry waits before the next attempt.
+// sleepBeforeRetry waits for 200 ms, or until ctx ends.
 func sleepBeforeRetry(ctx context.Context) {
 	select {
 	case <-ctx.Done():
@@ -361,8 +364,8 @@ func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, membe
 	return all, member, isVoter, nil
 }
 
-// These constants determine how far a learner can be behind when it becomes a voter, and how far a voter can be
-// behind to be considered caught up.
+// A learner has caught up if its state is at most learnerLagMax old. Any replica must also have at most
+// backlogInstancesMax instances left to execute.
 const (
 	learnerLagMax       = 2 * time.Second
 	backlogInstancesMax = 10_000 // instances
@@ -385,7 +388,8 @@ func (a Admin) AwaitMember(ctx context.Context, id ReplicaID, role Role, progres
 	}
 }
 
-// notCaughtUpReason describes why a replica has not caught up yet. It returns "" if there is nothing missing.
+// notCaughtUpReason describes why a replica has not caught up yet. It returns "" if the replica has the role and has
+// caught up.
 func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) string {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

@@ -63,7 +63,7 @@ type Client struct {
 	allRejected latch // opens when every endpoint has permanently rejected this client
 }
 
-// latch is a channel that can be closed several times.
+// latch is a channel that is closed by the first call to open. Further calls do nothing.
 type latch struct {
 	opened chan struct{}
 	once   *sync.Once

@@ -220,7 +220,8 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.History)
 	return buf
 }
 
-// fillHeader adds the request ID and the consistency to a request. history is that of the replica.
+// fillHeader sets the session and number of a request, and for reads, the consistency and the token. history is that of
+// the receiving replica.
 func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History) {
 	if id := f.id.Load(); id != nil {
 		request.Session, request.Number = id.Session, id.Number
@@ -235,8 +236,8 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 	request.Consistency = wire.Consistency(cmp.Or(f.request.Consistency, Linearizable))
 	if f.request.Consistency == SessionConsistent {
 		token := f.request.Token.clone()
-		// The replica cannot include what the client saw in an earlier history. If the caller's token belongs to another
-		// history, the replica rejects it.
+		// Add the client's own read token only if it and the caller's token belong to the replica's history, because tokens
+		// of different histories cannot be merged. The replica rejects a caller's token of another history.
 		if seen := f.client.ReadToken(); seen.token.History == history && (token.isZero() || token.token.History == history) {
 			token.merge(seen.token)
 		}
@@ -287,8 +288,8 @@ func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 	}
 }
 
-// handleResponse finds the operation for a response. If it does not exist, the operation ended before the response
-// arrived.
+// handleResponse matches a response to the probe or to an operation, updates the counters for the health check, and
+// passes the response on to the Client. It drops responses to operations that have already been removed.
 func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Lock()
 	if cn.probe.state == probeSent && cn.probe.id == response.ID {
@@ -340,8 +341,8 @@ type connStats struct {
 	probeAge      time.Duration // age of the unanswered probe; 0 if there is none
 }
 
-// expireOverdue fails the operations that have passed their deadline. If full is set, all contexts are checked as well.
-// Otherwise, the operations are only checked if a deadline may have passed.
+// expireOverdue fails the operations that have passed their deadline, and returns the connection's statistics. If full
+// is set, all contexts are checked as well. Otherwise, the operations are only checked if a deadline may have passed.
 func (cn *conn) expireOverdue(now time.Time, full bool) connStats {
 	var ended []expiredOp
 	cn.mu.Lock()
@@ -405,8 +406,8 @@ func (cn *conn) collectExpired(now time.Time) []expiredOp {
 	return ended
 }
 
-// takeReroutable returns the operations that can be sent to another replica without doing any harm. These are the ones
-// that have not been sent yet and those that can be repeated.
+// takeReroutable removes and returns the operations that can be sent to another replica without doing any harm. These
+// are the ones that have not been sent yet and those that can be repeated.
 func (cn *conn) takeReroutable() []*Future {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -439,7 +440,8 @@ func (cn *conn) closeIfIdle(reason error) {
 	cn.closeAndUnlock(reason)
 }
 
-// closeAndUnlock ends the connection. It must be called with mu held, and unlocks it.
+// closeAndUnlock ends the connection, reroutes the operations that are unsent or idempotent, and fails the others. It
+// must be called with mu held, and unlocks it.
 func (cn *conn) closeAndUnlock(reason error) {
 	if cn.closed {
 		cn.mu.Unlock()

@@ -41,7 +41,7 @@ type dialer struct {
 	replica ReplicaID // last connected replica, or 0
 }
 
-// wake ends a pause between attempts.
+// wake makes a waiting dialer check dialStateOf again.
 func (d *dialer) wake() {
 	select {
 	case d.wakeup <- struct{}{}:

@@ -129,14 +129,15 @@ func (c *Client) addDialer(endpoint string, given bool) {
 	go d.dialLoop()
 }
 
-// removeDialer removes a dialer that has ended.
+// removeDialer removes a dialer from c.dialers when its dialLoop has returned.
 func (c *Client) removeDialer(d *dialer) {
 	c.mu.Lock()
 	c.dialers = slices.DeleteFunc(c.dialers, func(other *dialer) bool { return other == d })
 	c.mu.Unlock()
 }
 
-// closeDrainedConns closes the connections of removed members if nothing is in flight.
+// closeDrainedConns expires the overdue operations on the connections of removed members, and closes the connections
+// that are idle.
 func (c *Client) closeDrainedConns(now time.Time, full bool) {
 	c.mu.Lock()
 	draining := slices.Clone(c.drainingConns)

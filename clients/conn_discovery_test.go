@@ -57,7 +57,7 @@ func (r *fakeReplica) wantNoClients(t *testing.T) {
 	}
 }
 
-// manualProposer is a proposer that returns the responses of the test.
+// manualProposer is a proposer that keeps each request open until the test answers it.
 type manualProposer struct {
 	mu        sync.Mutex
 	callbacks []func(gateway.Answer)

@@ -16,14 +16,15 @@ import (
 const (
 	// hedgeFactor is the multiple of the typical response time from which an operation is late.
 	hedgeFactor = 3
-	// hedgeDelayInitial is used instead until the first response.
+	// hedgeDelayInitial is the time after which an operation is late as long as the typical response time is unknown.
 	hedgeDelayInitial = time.Second
 	// A new client can send hedgeBurstInitial copies. It earns another one for every resultsPerHedge results, and saves up
 	// to hedgeBurstMax of them.
 	hedgeBurstInitial = 32
 	resultsPerHedge   = 10
 	hedgeBurstMax     = inFlightDefault
-	// hedgeBytesMax excludes large requests, whose response time mainly depends on the bandwidth.
+	// hedgeBytesMax is the largest payload that is hedged. The response time of larger requests mainly depends on the
+	// bandwidth.
 	hedgeBytesMax = 64 << 10
 )
 
@@ -31,10 +32,10 @@ const (
 type hedger struct {
 	mu             sync.Mutex
 	typicalLatency time.Duration // smoothed response time of operations that need a quorum; 0 if unknown
-	credit         int           // results that were not spent on copies; negative if free copies were used
+	credit         int           // results that were not spent on copies; negative while hedgeBurstInitial is in use
 }
 
-// recordResponse counts the response to an operation.
+// recordResponse updates the typical response time and the budget for copies. CodeOverloaded empties the budget.
 func (h *hedger) recordResponse(f *Future, code wire.Code, took time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -123,8 +124,8 @@ func (cn *conn) hasLargeRequest() bool {
 	return false
 }
 
-// takeHedgeable returns the operations to send to another replica: those that have not been sent yet, and those for
-// which the budget allows a copy. There is at most one such copy of each operation.
+// takeHedgeable removes and returns the operations to send to another replica: those that have not been sent yet, and
+// those for which the budget allows a copy. There is at most one such copy of each operation.
 func (cn *conn) takeHedgeable() []*Future {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -145,7 +146,8 @@ func (cn *conn) takeHedgeable() []*Future {
 	return movable
 }
 
-// hedgeIfLate avoids a replica while it is late.
+// hedgeIfLate checks whether the replica of cn is late. If so, it directs new operations and copies of the open ones to
+// the fallback replica.
 func (c *Client) hedgeIfLate(cn *conn, health *connHealth, now time.Time) {
 	timeout := c.hedger.delay(c.policy.HedgeAfter)
 	lateness := cn.lateness(now, timeout/2)
@@ -155,7 +157,7 @@ func (c *Client) hedgeIfLate(cn *conn, health *connHealth, now time.Time) {
 	}
 	c.mu.Lock()
 	if !health.almostLate {
-		// This replica may be waiting for one that has crashed. We must not choose that one instead.
+		// Probe all replicas now: this one may be waiting for a crashed replica, which must not become the fallback.
 		for _, other := range c.conns {
 			other.startProbe()
 		}

@@ -58,7 +58,7 @@ func sendScript(conn *quic.Conn, answer [][]byte) error {
 
 func framed(body []byte) []byte { return append(wire.AppendFrameLength(nil, len(body)), body...) }
 
-// wantMalformed checks that the client has closed the connection with the right reason.
+// wantMalformed checks that the client has closed the connection with the code for a malformed message.
 func wantMalformed(t *testing.T, end error) {
 	t.Helper()
 	closed, ok := errors.AsType[*quic.ApplicationError](end)

@@ -26,7 +26,8 @@ type Policy struct {
 	AvoidFor   time.Duration
 	// HedgeAfter is the shortest time without progress after which the client uses another replica until the first one
 	// responds. It waits at least three times as long as a typical operation takes. It also sends the open reads and
-	// writes of a session there, but in the long run no more than one in ten operations. The default is 200 ms.
+	// writes of a session to the other replica, but in the long run no more than one in ten operations. The default is 200
+	// ms.
 	//
 	// A request of more than 64 KiB is only sent to another replica if the first one rejects it or is unreachable.
 	HedgeAfter time.Duration
@@ -67,7 +68,7 @@ type replicaHealth struct {
 	draining     bool
 	isolated     bool      // does not reach a quorum
 	learner      bool      // never chosen
-	avoidUntil   time.Time // do not use the replica before, because requests failed
+	avoidUntil   time.Time // end of the penalty for failed requests, see penalize
 	penaltyCount int       // number of consecutive penalties
 	nearerStreak int       // number of consecutive probes for which it was clearly nearer than current
 }
@@ -110,7 +111,8 @@ func (s *selector) setDraining(replica ReplicaID, draining bool) {
 	}
 }
 
-// setIsolated records whether the replica can reach a quorum. It reports whether the quorum has just been lost.
+// setIsolated records whether the replica is unable to reach a quorum. It reports whether the quorum has just been
+// lost.
 func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 	r := s.lookup(replica)
 	if r == nil {
@@ -127,7 +129,7 @@ func (s *selector) setSlowness(replica ReplicaID, slowness time.Duration) {
 	}
 }
 
-// setLate records whether the replica is late.
+// setLate records whether an operation takes much longer than usual at the replica, see Client.hedgeIfLate.
 func (s *selector) setLate(replica ReplicaID, late bool) {
 	if r := s.lookup(replica); r != nil {
 		r.late = late
@@ -145,7 +147,7 @@ func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
 }
 
 // penalize stops using a replica for a while because it does not execute requests. If more requests fail during that
-// time, it is not extended, because they were sent before.
+// time, the penalty is not extended, because they were sent before.
 func (s *selector) penalize(replica ReplicaID, now time.Time) {
 	r := s.lookup(replica)
 	if r == nil || now.Before(r.avoidUntil) {
@@ -169,7 +171,7 @@ func (s *selector) setProbeAge(replica ReplicaID, waiting time.Duration) {
 	}
 }
 
-// recordRTT records the round trip of a probe.
+// recordRTT updates the smoothed round trip and the streaks after a replica has answered a probe.
 func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	r := s.lookup(replica)
 	if r == nil {
@@ -185,9 +187,9 @@ func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	s.updateStreaks(r)
 }
 
-// updateStreaks updates the streaks of "clearly nearer". A probe of another replica extends or ends that replica's
-// streak. A probe of the current replica can only end streaks, so that a fast probe of another replica is not counted
-// twice.
+// updateStreaks updates nearerStreak of all replicas after a probe. A probe of another replica extends or ends that
+// replica's streak. A probe of the current replica can only end streaks, so that a fast probe of another replica is not
+// counted twice.
 func (s *selector) updateStreaks(probed *replicaHealth) {
 	current := s.lookup(s.current)
 	if current == nil {
@@ -264,8 +266,8 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
-// fallbackIfLate returns a replica, or the fallback while it is late. Since current does not change, the client returns
-// as soon as the replica responds.
+// fallbackIfLate returns replica, or the fallback while replica is late. Since current does not change, the client
+// moves back as soon as the replica responds.
 func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
 	if r := s.lookup(replica); r != nil && r.late {
 		return cmp.Or(s.fallback(now), replica)

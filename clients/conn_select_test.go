@@ -9,7 +9,7 @@ import (
 
 const ms = time.Millisecond
 
-// testTime returns a time for the selector.
+// testTime returns the time d after an arbitrary, fixed start.
 func testTime(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 
 // selectorWithRTTs returns a selector for replicas 1, 2, … with the given round trip times, which is currently using

@@ -34,8 +34,7 @@ type connHealth struct {
 	unresponsive    bool      // a probe is overdue, and the operations were moved to other replicas
 }
 
-// timerLoop runs the timer loop, which is responsible for all timers of the client: deadlines, retries, probes,
-// suspicion and the choice of the replica.
+// timerLoop runs all timers of the client: deadlines, retries, probes, suspicion and the choice of the replica.
 func (c *Client) timerLoop() {
 	defer c.wg.Done()
 	timer := time.NewTimer(0)
@@ -67,7 +66,7 @@ func (c *Client) wakeTimerLoop() {
 }
 
 // nextWakeup returns how long the timer loop can sleep. This is until the next probe, or until the next tick if
-// operations are in flight. If the timer loop is idle, Start wakes it.
+// operations are in flight. If the timer loop is idle, Future.start wakes it.
 func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) time.Duration {
 	c.timerIdle.Store(true)
 	c.mu.Lock()
@@ -140,7 +139,7 @@ func (c *Client) scheduleProbe(health *connHealth, now time.Time) {
 }
 
 // checkHealth detects replicas that do not respond to probes, and replicas that respond to probes but do not execute
-// operations.
+// operations. It reports them to the selector and moves their operations to another replica.
 func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now time.Time) {
 	answered := stats.answeredCount != health.lastStats.answeredCount
 	failed := stats.failedCount != health.lastStats.failedCount
@@ -286,7 +285,7 @@ func (c *Client) removeConn(cn *conn) {
 	c.wakeTimerLoop()
 }
 
-// recordRTT records the round trip of a probe.
+// recordRTT passes the round trip of a probe to the selector, and chooses the replica again.
 func (c *Client) recordRTT(cn *conn, rtt time.Duration) {
 	c.mu.Lock()
 	if c.connTo(cn.hello.Replica) == cn {
@@ -297,7 +296,7 @@ func (c *Client) recordRTT(cn *conn, rtt time.Duration) {
 }
 
 // handleHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
-// found its quorum, or that the members have changed.
+// found its quorum, that its slowness has changed, or that the members have changed.
 func (c *Client) handleHello(cn *conn, hello *wire.ServerHello) {
 	now, replica := time.Now(), cn.hello.Replica
 	reroute := false
@@ -346,7 +345,8 @@ func (c *Client) recordDialError(d *dialer, err error, refused bool) {
 	}
 }
 
-// checkHello checks that the replica belongs to our cluster and uses a format that is supported.
+// checkHello checks that the replica belongs to our cluster, is not in an earlier history, and uses a supported format.
+// If the cluster is not known yet, the hello sets it.
 func (c *Client) checkHello(hello *wire.ServerHello) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// serveSecurely runs replica 1 of a new cluster.
+// serveSecurely creates the certificates of a new cluster, and serves its only replica with them on a UDP socket.
 func serveSecurely(t *testing.T) (*identity.Cluster, *gateway.Gateway) {
 	t.Helper()
 	packets := listenUDP(t)

@@ -186,7 +186,7 @@ func (e *Error) Error() string {
 	return text.String()
 }
 
-// Is reports whether target is the error of this package for the error's code or outcome.
+// Is reports whether target is the sentinel error for e's code or outcome, such as ErrOverloaded.
 func (e *Error) Is(target error) bool {
 	switch target {
 	case ErrOutcomeUnknown:

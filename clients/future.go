@@ -41,8 +41,8 @@ type Reply struct {
 	Replica ReplicaID // the replica that responded
 	Fast    bool      // the command was committed on the fast path
 	Home    ReplicaID // the replica that led the command for Replica because its key is contended; usually 0
-	// Age is set for stale reads. The result includes every write that was acknowledged before that time ago. It is
-	// negative if the replica cannot determine it.
+	// Age is set for stale reads. The result includes every write that was acknowledged more than Age ago. It is negative
+	// if the replica cannot determine it.
 	Age time.Duration
 }
 
@@ -117,7 +117,8 @@ func (f *Future) RequestID() RequestID {
 	return RequestID{}
 }
 
-// useCallerRequestID uses the request ID that the caller set, if there is one.
+// useCallerRequestID takes the request ID from Request.ID or WithRequestID, if the caller set one. It fails if the ID
+// in the context was used before.
 func (f *Future) useCallerRequestID() *Error {
 	if f.kind != wire.RequestCommand {
 		return nil
@@ -359,7 +360,8 @@ func (f *Future) contextErr(now time.Time) error {
 	return nil
 }
 
-// requeue returns a sent operation to the queue if it can be sent again.
+// requeue moves a sent operation back to stateQueued if it is idempotent, and reports whether it did. The caller must
+// then route the operation.
 func (f *Future) requeue() bool {
 	if !f.isIdempotent() {
 		return false

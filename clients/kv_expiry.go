@@ -84,7 +84,7 @@ func expiryOf(ttl time.Duration, at time.Time) wire.Expiry {
 	return wire.Expiry{TTLMillis: min(milliseconds, wire.TTLMillisMax), AtUnixMillis: uint64(max(at.UnixMilli(), 1))}
 }
 
-// expiresAt converts wire.Result.ExpiresAt.
+// expiresAt converts Unix milliseconds to a time, and 0 to the zero time.
 func expiresAt(milliseconds uint64) time.Time {
 	if milliseconds == 0 {
 		return time.Time{}

@@ -251,7 +251,8 @@ func TestExpireAtReplacesTheExpiry(t *testing.T) {
 	})
 }
 
-// Replicas delete a key after its TTL, whatever their wall clocks say.
+// TestExpireAtSendsTheRemainingTime checks that ExpireAt sends a TTL of at least 1 ms, because replicas ignore their
+// wall clocks when they expire keys.
 func TestExpireAtSendsTheRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := dialSingleReplica(t)

@@ -106,7 +106,7 @@ func OpSwap(key string, value []byte, options ...PutOption) Op {
 func OpTake(key string) Op { return Op{wire.Op{Kind: wire.OpTake, Key: []byte(key)}} }
 
 // OpAdd adds delta to the decimal value of a key, like Client.Add. Transactions that only add to this key do not
-// interfere with each other there.
+// interfere with each other on this key.
 func OpAdd(key string, delta int64) Op {
 	return Op{wire.Op{Kind: wire.OpAdd, Key: []byte(key), Delta: delta}}
 }

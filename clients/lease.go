@@ -267,7 +267,7 @@ func (l *Lease) Revoke(ctx context.Context) error {
 // Replicas start to count later, when they execute the keep-alive.
 func (l *Lease) safeTTL() time.Duration { return l.ttl - l.ttl/leaseMarginDivisor }
 
-// checkExpiry closes Done if the lease may have expired.
+// checkExpiry closes Done if the lease may have expired. Otherwise, it restarts expiryTimer.
 func (l *Lease) checkExpiry() {
 	l.mu.Lock()
 	left := time.Until(l.validUntil)
@@ -280,7 +280,7 @@ func (l *Lease) checkExpiry() {
 	}
 }
 
-// end closes Done. The first reason counts.
+// end closes Done, stops the keep-alives and sets Err to reason. Only the first call has an effect.
 func (l *Lease) end(reason error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -293,7 +293,7 @@ func (l *Lease) end(reason error) {
 	l.stop()
 }
 
-// recordKeepAlive records an acknowledged keep-alive.
+// recordKeepAlive extends validUntil after the acknowledgement of a keep-alive that was sent at the given time.
 func (l *Lease) recordKeepAlive(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -302,7 +302,8 @@ func (l *Lease) recordKeepAlive(sent time.Time) {
 	}
 }
 
-// keepAliveLoop keeps the lease alive.
+// keepAliveLoop sends keepAlivesPerTTL keep-alives per time to live until the lease ends, and retries failed ones with
+// backoff. sent is when the request that granted or resumed the lease was sent.
 func (l *Lease) keepAliveLoop(sent time.Time) {
 	defer l.client.wg.Done()
 	interval := l.ttl / keepAlivesPerTTL

@@ -18,7 +18,7 @@ const (
 	KindWatch                   // a poll of a watch, which stays open until something changes or 10 s have passed
 )
 
-// String returns a word for labels.
+// String returns the kind as one lowercase word, for example for the label of a metric.
 func (k Kind) String() string {
 	switch k {
 	case KindCommand:

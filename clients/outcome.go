@@ -133,8 +133,8 @@ func (c *Client) AdvanceReadToken(t ReadToken) {
 	c.readTokenMu.Unlock()
 }
 
-// mergeResponseToken records the token of a response. A malformed token is ignored, because the response is still
-// valid.
+// mergeResponseToken merges the token of a response into the client's read token. A malformed token is ignored, because
+// the response is still valid.
 func (c *Client) mergeResponseToken(token []byte) {
 	if len(token) == 0 {
 		return

@@ -26,7 +26,7 @@ func (c *Client) enqueueWaiting(f *Future) {
 	case closed:
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
 	case f.isWatchPoll():
-		c.wakeTimerLoop() // it sleeps longer while only watches are open
+		c.wakeTimerLoop() // the timer loop sleeps longer while only watches are open
 	}
 }
 
@@ -227,7 +227,8 @@ type throttle struct {
 	decayedAt     time.Time
 }
 
-// shouldReject decides whether to reject a request locally. chance is a random number between 0 and 1.
+// shouldReject decides whether to reject a request locally. A rejection counts as a refused request. chance is a random
+// number between 0 and 1.
 func (t *throttle) shouldReject(now time.Time, chance float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -240,7 +241,7 @@ func (t *throttle) shouldReject(now time.Time, chance float64) bool {
 	return true
 }
 
-// recordResponse counts a response.
+// recordResponse counts a request as recently served, or as refused because of overload.
 func (t *throttle) recordResponse(now time.Time, refused bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -204,7 +204,7 @@ func (s *session) maintainLoop() {
 	}
 }
 
-// nextWakeup returns the time until there is something to do for the session.
+// nextWakeup returns the time until the next keep-alive or checkpoint, or the backoff after failures.
 func (s *session) nextWakeup(now time.Time, failures int) time.Duration {
 	if failures > 0 {
 		pause := min(retryDelayMin<<min(failures-1, 16), retryDelayMax)
@@ -337,7 +337,7 @@ func (s *session) applyCheckpoint(floor uint64, missing []uint64, complete bool)
 	s.notifyCheckpoint()
 }
 
-// recordOutcome remembers the outcome of a request. mu must be held.
+// recordOutcome stores an outcome for lookupOutcome. Only the last SessionWindow outcomes are kept. mu must be held.
 func (s *session) recordOutcome(id RequestID, outcome Outcome) {
 	if len(s.resolvedOrder) >= wire.SessionWindow {
 		delete(s.resolvedOutcomes, s.resolvedOrder[0])
@@ -353,7 +353,7 @@ func (s *session) notifyCheckpoint() {
 	s.checkpointed = make(chan struct{})
 }
 
-// markExpired records that a session has ended.
+// markExpired resets the state if id is the current session, so that the next write opens a new one.
 func (s *session) markExpired(id SessionID) {
 	s.mu.Lock()
 	s.markExpiredLocked(id)

@@ -194,8 +194,8 @@ func TestSessionWindowMoves(t *testing.T) {
 	})
 }
 
-// TestLostCheckpoint checks that no wrong outcome is reported if the response to a checkpoint is lost. The requests
-// that were not executed are no longer included in the response to the next one.
+// TestLostCheckpoint checks that no wrong outcome is reported if the response to a checkpoint is lost. The response to
+// the next checkpoint no longer lists the requests that were never executed.
 func TestLostCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
@@ -481,7 +481,8 @@ func TestParseRequestID(t *testing.T) {
 	}
 }
 
-// Rule O10: large results are covered at once, and smaller ones when they are old.
+// TestCheckpointsBySizeAndAge checks that a client sends a checkpoint at once after large results, and a few seconds
+// after smaller ones (rule O10).
 func TestCheckpointsBySizeAndAge(t *testing.T) {
 	for size, after := range map[int]time.Duration{300 << 10: time.Second, 2 << 10: 6 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -511,8 +512,8 @@ func loseRequest(t *testing.T, w *fakeCluster, c *clients.Client) clients.Reques
 	return requestIDOf(t, err)
 }
 
-// Only the first copy of a checkpoint reports the requests that were never executed. Its replica may stop before it
-// has this result.
+// TestCheckpointWithUnknownOutcome checks that the outcome of a lost request counts as forgotten if the checkpoint that
+// covers it was repeated. Only the first copy of a checkpoint reports the requests that were never executed.
 func TestCheckpointWithUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
@@ -537,7 +538,8 @@ func TestCheckpointWithUnknownOutcome(t *testing.T) {
 	})
 }
 
-// Rule O10: a client does not know the size of results that it has not received, or those of other clients of its user.
+// TestCheckpointAtTheLimitOfRecords checks that CodeTooManyRecords makes a client send a checkpoint and continue (rule
+// O10). It cannot foresee the limit, which also counts lost results and those of the user's other clients.
 func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()

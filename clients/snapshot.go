@@ -179,7 +179,7 @@ func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error)
 // partTimeout is how long Save tries to read a part from any replica.
 const partTimeout = time.Minute
 
-// saveTTL is how long a snapshot is kept after a client last extended it.
+// saveTTL is the TTL with which Save repeatedly extends its snapshot.
 const saveTTL = time.Minute
 
 // extendLoop extends the snapshot until ctx ends. Errors are ignored, because reads return them if they matter.

@@ -120,8 +120,8 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 	})
 }
 
-// serveSnapshotParts serves the parts of a snapshot with the keys a, b and c. Only those after the given key are
-// included.
+// serveSnapshotParts returns a handler that serves a snapshot with the keys a, b and c, one in each part. For the parts
+// up to the key since, it responds that the snapshot is gone.
 func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer)) {
 	return func(request gateway.Request, done func(gateway.Answer)) {
 		answer := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}

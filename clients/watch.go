@@ -70,7 +70,7 @@ type Event struct {
 	Change  ChangeID // set for EventPut, EventDelete and EventAdd
 }
 
-// WatchOption determines where a watch begins.
+// WatchOption is an option of Client.Watch: WithState, FromToken or WithValues.
 type WatchOption interface{ applyWatch(w *Watch) }
 
 type watchOption func(*Watch)
@@ -215,7 +215,8 @@ func (w *Watch) advanceToken(e *wire.WatchEvent) {
 	w.token.token.Advance(e, w.pendingEvents, &w.endToken.token)
 }
 
-// poll sends one request and handles the response.
+// poll requests the next events and buffers them. Before it accepts a resync, it asks the other replicas for the
+// discarded changes. After a retryable error, it returns nil without events.
 func (w *Watch) poll(ctx context.Context) error {
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
 	if err != nil {
@@ -232,7 +233,8 @@ func (w *Watch) poll(ctx context.Context) error {
 	return w.bufferEvents(replica, result)
 }
 
-// sendPoll sends one request. If at is 0, it is sent to the best replica.
+// sendPoll sends a watch request to the replica at, or to the best one if at is 0, and returns the result. The replica
+// keeps the request open for up to wait if nothing changes.
 func (w *Watch) sendPoll(
 	ctx context.Context, at ReplicaID, wait, timeout time.Duration,
 ) (wire.WatchResult, ReplicaID, error) {
@@ -286,7 +288,7 @@ func (w *Watch) pollOtherReplicas(
 	return resync, nil
 }
 
-// bufferEvents stores the events of a response.
+// bufferEvents stores the events of a response for popEvent, with the marker and the token that follow them.
 func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	token, err := wire.DecodeWatchToken(result.Token)
 	if err != nil {

@@ -55,7 +55,7 @@ func newWatchCluster(t *testing.T, rtts ...time.Duration) *watchCluster {
 	return wc
 }
 
-// restart makes the journal begin after a slot.
+// restart replaces the journal with an empty one that begins after the slot behind.
 func (wr *watchReplica) restart(behind epaxos.Slot) {
 	wr.watches = watch.New(1<<20, 100)
 	executed := wire.InstanceSet{Epoch: 1}
@@ -67,7 +67,7 @@ func (wr *watchReplica) restart(behind epaxos.Slot) {
 	wr.execute()
 }
 
-// execute continues with the log, unless the replica is lagging.
+// execute adds the commands that this replica has not executed yet to its journal, unless it is lagging.
 func (wr *watchReplica) execute() {
 	for ; !wr.lagging && wr.executedCount < len(wr.cluster.changesBySlot); wr.executedCount++ {
 		wr.watches.Executed(1, epaxos.Slot(wr.executedCount)+1, wr.cluster.changesBySlot[wr.executedCount])

@@ -39,7 +39,7 @@ func withoutEarlierAdds(events []wire.WatchEvent) []wire.WatchEvent {
 const valueReadsMax = 64
 
 // fetchAddedValues reads the values for the next additions. Since the reads are linearizable and these additions are
-// committed, they are always included.
+// committed, the values always include the additions.
 func (w *Watch) fetchAddedValues(ctx context.Context) error {
 	v := w.values
 	if v == nil || len(w.pendingEvents) == 0 || w.pendingEvents[0].Kind != wire.WatchAdd {

@@ -39,12 +39,12 @@ type Config struct {
 	CAFile, CertFile, KeyFile string // PEM files
 
 	Limits          epaxos.Limits
-	MemoryBytes     int64 // caches and buffers only use their shares of it; 0 means no limit
+	MemoryBytes     int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
 	ClientRequests  int   // requests in flight per client connection
 	PeerQueueBytes  int   // queued messages per member
 	Watches         int   // maximum number of open watch requests; 0 means 16384
-	ExpiryBytes     int   // memory for the timers of keys with a TTL; 0 means 512 MiB
-	JournalBytes    int   // memory for recent changes that watches may still need; 0 means 16 MiB
+	ExpiryBytes     int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
+	JournalBytes    int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/16
 	TransferRate    int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	PeerConnections int   // QUIC connections per member; several help on lossy paths
 	Timing          Timing
@@ -130,7 +130,8 @@ func fromSettings(s config.Config) Config {
 	return c
 }
 
-// writeBackDelay is short enough that a restart repeats little, and long enough that many turns share one transaction.
+// writeBackDelay is the default of Timing.WriteBack. It is short enough that a restart executes few commands again, and
+// long enough that many turns share one transaction.
 const writeBackDelay = 100 * time.Millisecond
 
 // checkInitialMembers returns an error if the configured members cannot form or join a cluster.

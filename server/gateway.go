@@ -19,7 +19,7 @@ import (
 // proposer implements gateway.Proposer.
 type proposer struct{ server *Server }
 
-// Propose implements gateway.Proposer.
+// Propose implements gateway.Proposer. It passes a request to the handler for its kind.
 func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	done = p.server.withMetrics(&request, done)
 	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
@@ -70,7 +70,7 @@ func (s *Server) audit(r *gateway.Request, code wire.Code) {
 	}
 }
 
-// answerOf converts the result of a request for a client.
+// answerOf converts a reply and its error to the gateway's answer, with the code from errorCodes.
 func answerOf(reply Reply, err error) gateway.Answer {
 	answer := gateway.Answer{
 		Code: wire.CodeOK, Outcome: wire.Outcome(reply.Outcome), Fast: reply.Fast, Result: reply.Result,
@@ -178,8 +178,8 @@ func (s *Server) publishUsers() error {
 	return nil
 }
 
-// authorize implements gateway.Config.Authorize. A revocation is final, but a user whom this replica does not know
-// may just have been added at another one.
+// authorize implements gateway.Config.Authorize. It rejects a revoked certificate at once. An unknown user may just
+// have been added at another replica, so it catches up with a linearizable read and checks again.
 func (s *Server) authorize(user string, issued uint64, deadline time.Time) error {
 	if err := s.users.Load().checkCertificate(user, issued); !errors.Is(err, errNoUser) {
 		return err
@@ -198,8 +198,8 @@ func (s *Server) authorize(user string, issued uint64, deadline time.Time) error
 	return s.users.Load().checkCertificate(user, issued)
 }
 
-// timestampUserRemoval returns the payload of a request that removes a user. It revokes all certificates of this user
-// that this replica can have accepted so far.
+// timestampUserRemoval returns the payload of a request that removes a user. It sets User.NotBefore, which revokes all
+// certificates of this user that this replica can have accepted so far.
 func timestampUserRemoval(control *wire.Control, now time.Time) []byte {
 	control.User.NotBefore = uint64(now.Unix()) + 1
 	return wire.AppendControl(nil, control)

@@ -19,7 +19,8 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-// The largest values and transactions must pass all other limits on their way.
+// TestLargestRequests checks that values and transactions of the maximum size fit through all queues and frames between
+// client and disk.
 func TestLargestRequests(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -66,7 +67,8 @@ func TestLargestRequests(t *testing.T) {
 	c.awaitConvergence()
 }
 
-// Rules X11 and X12, as a client sees them.
+// TestRequestOverBudget checks that a transaction that reads 8 MiB fails with ErrOverBudget and has no effect, while
+// one that reads 7 MiB succeeds (rules X11 and X12).
 func TestRequestOverBudget(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -86,7 +88,8 @@ func TestRequestOverBudget(t *testing.T) {
 	}
 }
 
-// Rule O10: the right to read is no right to store data.
+// TestReadsAreNotRecorded checks that the session stores no result for a command that only reads. Otherwise, a user who
+// may only read could fill the disk (rule O10).
 func TestReadsAreNotRecorded(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

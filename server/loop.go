@@ -97,7 +97,8 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	return nil
 }
 
-// step passes frames, calls and the time to the node.
+// step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick
+// if the timer has fired.
 func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 	s.noteStall(s.lastTurnEnd, now, idleTickFactor*s.config.Timing.Tick)
 	// Frames come first, because a hello to a restarted peer must cover all frames from its previous process.
@@ -119,7 +120,8 @@ func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 	return nil
 }
 
-// tick handles timeouts and publishes the status.
+// tick handles suspicions and timeouts, and publishes the status. It returns ErrRemoved when a removed replica may
+// stop.
 func (s *Server) tick(now time.Duration) error {
 	s.updateSuspicions(now)
 	s.node.Tick(now)
@@ -181,7 +183,8 @@ func (s *Server) updateSuspicions(now time.Duration) {
 	}
 }
 
-// endLoop ends the event loop. After an error, it must not write to the disk.
+// endLoop closes the store, fails all remaining calls and closes s.done. Only with stopClean does it save the changes
+// in memory first, because after an error, nothing may be written to the store.
 func (s *Server) endLoop(fault error, mode stopMode) {
 	if mode == stopClean {
 		s.outbox.sendDelayed()
@@ -332,7 +335,8 @@ type stallMeter struct {
 	longStallCount int           // stalls that have confirmed that the replica is slow
 }
 
-// reportStall reports the time of a turn to the node if it has saved something.
+// reportStall tells the node how long a turn took until its sync ended, or how late a tick was if that is longer, and
+// updates longStallCount. It skips turns that saved nothing.
 func (s *Server) reportStall(began, saved time.Duration) {
 	p, group := &s.stallMeter, s.store.LastGroup()
 	if group == p.lastGroup {
@@ -349,7 +353,8 @@ func (s *Server) reportStall(began, saved time.Duration) {
 	}
 }
 
-// reportedSlowness is the slowness for operators. It needs more evidence than clients do, because it triggers alerts.
+// reportedSlowness returns the slowness for the status, or 0 until ten long stalls have confirmed it. Clients learn of
+// it earlier, but the status triggers alerts.
 func (s *Server) reportedSlowness() time.Duration {
 	const evidence = 10
 	if s.stallMeter.longStallCount < evidence {

@@ -154,7 +154,8 @@ func (s *Server) checkRemoved(now time.Duration) error {
 	return nil
 }
 
-// handleNotMember is called when a member reports that this replica is not a member.
+// handleNotMember implements transport.Config.OnNotMember. If a member says that this replica was removed, it informs
+// the node. It ignores members that merely do not know this replica yet.
 func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.runOnLoop(func() {
@@ -164,7 +165,8 @@ func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) 
 	}
 }
 
-// checkMembersConnectable returns an error if replicas would not be able to connect to these members.
+// checkMembersConnectable returns an error if replicas would not be able to connect to these members, if the membership
+// is invalid, or if this replica does not support its format level.
 func (s *Server) checkMembersConnectable(m *wire.Members) error {
 	all := make([]identity.Member, 0, len(m.Voters)+len(m.Learners))
 	for _, one := range m.All() {
@@ -253,7 +255,8 @@ type laggingVoter struct {
 	evictionDueAt time.Duration // when the eviction became due; 0 if it is not
 }
 
-// checkLags checks which voters are behind. It is called on the event loop, twice a second.
+// checkLags warns about voters that are behind, and proposes their eviction when it is due. It is called on the event
+// loop, twice a second.
 func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 	before := s.laggingVoters
 	s.laggingVoters = map[epaxos.ReplicaID]*laggingVoter{}

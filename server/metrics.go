@@ -41,7 +41,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// metric is a value in the status. There can also be one for each peer.
+// metric is a Prometheus metric that is computed from the Status. read emits one value for each set of labels.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -60,12 +60,12 @@ func counter(name, help string, read func(*Status, emitFunc), labels ...string) 
 	return m
 }
 
-// singleValue reads a single value.
+// singleValue returns a metric.read function that emits one value without labels.
 func singleValue[T int | int64 | uint64](value func(*Status) T) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) { emit(float64(value(s))) }
 }
 
-// boolValue returns 1 if the condition is true, and 0 otherwise.
+// boolValue returns a metric.read function that emits 1 if the condition is true, and 0 otherwise.
 func boolValue(condition func(*Status) bool) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) { emit(oneIf(condition(s))) }
 }
@@ -77,7 +77,7 @@ func oneIf(condition bool) float64 {
 	return 0
 }
 
-// perPeer reads one value for each peer.
+// perPeer returns a metric.read function that emits one value for each peer, labelled with its ID and name.
 func perPeer(value func(*clients.PeerStatus) float64) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) {
 		for i := range s.Peers {
@@ -86,7 +86,7 @@ func perPeer(value func(*clients.PeerStatus) float64) func(*Status, emitFunc) {
 	}
 }
 
-// perVoter reads one value for each other voter.
+// perVoter is like perPeer for the lag of each other voter.
 func perVoter(value func(*clients.LagStatus) float64) func(*Status, emitFunc) {
 	return func(s *Status, emit emitFunc) {
 		for i := range s.Lags {
@@ -226,7 +226,7 @@ func newFailureCounter() *prometheus.CounterVec {
 	}, []string{"code"})
 }
 
-// withMetrics returns a done function that also counts the request.
+// withMetrics wraps done so that it also records the latency of the request, counts a failure and calls audit.
 func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
 	duration, began := s.latency.histogramFor(r), time.Now()
 	return func(a gateway.Answer) {

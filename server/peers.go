@@ -37,7 +37,7 @@ func (o *outbox) send(messages []epaxos.Envelope) {
 	}
 }
 
-// sendDelayed sends the delayed messages.
+// sendDelayed sends the Commits that takeDue has held back.
 func (o *outbox) sendDelayed() {
 	o.write(o.delayed)
 	o.delayed = nil
@@ -64,7 +64,8 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	return messages
 }
 
-// write queues messages at the host. It may drop some, which the protocol tolerates.
+// write encodes messages into frames and passes them to the transport, state chunks as bulk data. The transport may
+// drop frames, which the protocol tolerates.
 func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
@@ -123,8 +124,8 @@ func (o *outbox) flush(to epaxos.ReplicaID, lane int) {
 	}
 }
 
-// laneFor distributes the instances over the connections to a peer, because each connection has a separate congestion
-// window.
+// laneFor returns the lane for a message. It distributes the instances over the lanes to a peer, because each lane has
+// a separate congestion window.
 func (o *outbox) laneFor(m epaxos.Message) int {
 	if o.laneCount == 1 {
 		return 0
@@ -154,7 +155,8 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 	return err
 }
 
-// receiveFrame decodes a frame. This is done on the goroutine of the transport, to reduce the load of the event loop.
+// receiveFrame decodes a peer's frame and adds it to the inbox. Decoding is done on the goroutine of the transport, to
+// reduce the load of the event loop.
 func (s *Server) receiveFrame(from epaxos.ReplicaID, body []byte) {
 	header, messages, err := wire.DecodeFrame(body)
 	if err != nil {

@@ -69,7 +69,8 @@ func (s *Server) ageOf(a *replica.Answer) uint64 {
 	return uint64((s.now() - a.AsOf).Microseconds())
 }
 
-// cancelCall cancels an overdue request. It reports whether the caller must respond.
+// cancelCall tries to withdraw an overdue or abandoned call from the node. It reports whether the caller must now
+// refuse the call.
 func (s *Server) cancelCall(c *call) bool {
 	switch {
 	case c.poll != nil:
@@ -86,8 +87,8 @@ func (s *Server) cancelCall(c *call) bool {
 // goroutines, using an immutable state.
 
 const (
-	runningQueriesMax = 8       // further ones wait
-	queriesMax        = 1 << 10 // each of them pins a state
+	runningQueriesMax = 8       // long reads that run at the same time; further ones wait
+	queriesMax        = 1 << 10 // long reads that run or wait; each of them pins a state
 )
 
 var (
@@ -156,7 +157,8 @@ func (q *queryPool) startWaiting() {
 	}
 }
 
-// startQuery executes a read on the state of its answer.
+// startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
+// refuses the call if the user has no room in the pool.
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	snapshot, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
@@ -241,7 +243,7 @@ func (r *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) e
 	})
 }
 
-// queryError distinguishes a state that is no longer available from other errors.
+// queryError converts the error of a long read to the error for the client, see errorCodes.
 func queryError(err error, c *call) error {
 	switch {
 	case errors.Is(err, errClientNotReading):
@@ -299,7 +301,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	s.enqueue(&call{poll: poll, deadline: deadline, clientNotReading: r.ClientNotReading, done: done})
 }
 
-// startPoll passes a poll to the node.
+// startPoll passes the poll of a watch to the node, or refuses it while the replica is draining.
 func (s *Server) startPoll(now time.Duration, c *call) {
 	err := errDraining
 	if !s.draining.Load() {
@@ -311,7 +313,8 @@ func (s *Server) startPoll(now time.Duration, c *call) {
 	}
 }
 
-// endWatch responds to a poll that has been waiting for too long, without any changes.
+// endWatch responds to a poll whose wait has ended without changes. It refuses the poll if this replica cannot tell
+// whether there were changes.
 func (s *Server) endWatch(c *call) {
 	result := s.node.EndWatch(c.id)
 	if result == nil {
@@ -327,7 +330,8 @@ func (s *Server) abortWatches() {
 	s.inbox.runOnLoop(func() { s.respond(s.node.AbortWatches()) })
 }
 
-// parseSnapshotID returns the instance that created a snapshot.
+// parseSnapshotID decodes a snapshot ID and returns the instance that created the snapshot. It fails if the snapshot
+// belongs to another history.
 func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
 	snapshot, err := wire.DecodeSnapshotID(name)
 	if err != nil {

@@ -29,8 +29,8 @@ const (
 func (c callClass) countsAsRecent() bool { return c == classCommand || c == classContended }
 
 const (
-	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoadUnit
-	// bytes, and a range has rangeLoad.
+	// These are the bounds and the initial value of window.size, in units of load. A unit takes each replica about 10 µs.
+	// It is one key or bytesPerLoadUnit bytes, and a range has rangeLoad.
 	windowMin        = 256
 	windowInitial    = 1024
 	windowMax        = 4096
@@ -47,7 +47,7 @@ const (
 	keyCopies = 6
 )
 
-// cost is the size of a call.
+// cost is the work and memory that a call needs: the keys and ranges that it accesses, and its estimated bytes.
 type cost struct{ keyCount, rangeCount, bytes int }
 
 func (c cost) load() int { return max(1, c.keyCount+c.rangeCount*rangeLoad, c.bytes/bytesPerLoadUnit) }
@@ -131,7 +131,7 @@ func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
 	}
 }
 
-// push adds a call.
+// push queues a call behind the others of its user and class, and sets c.window.
 func (s *scheduler) push(c *call) {
 	windows := s.windows[c.user()]
 	if windows == nil {
@@ -171,7 +171,8 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	return nil
 }
 
-// markStarted counts a call that pop has returned and that the node has accepted.
+// markStarted adds the load of a call to its window, and the bytes of a command to recentBytes. The call must come from
+// pop, and the node must have accepted it.
 func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if c.class == classLocal {
 		return
@@ -236,7 +237,8 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 // operationCounter is a state machine whose requests can use the same key many times.
 type operationCounter interface{ Operations(payload []byte) int }
 
-// callCost returns the cost of a call.
+// callCost is like costOf, but also counts repeated operations on one key, and the keys of a lease that the call closes
+// or inspects.
 func (s *Server) callCost(c *call) cost {
 	if c.read != nil {
 		return costOf(c.read.Payload, c.read.Footprint)
@@ -327,8 +329,8 @@ func (m *lagMeter) update(now time.Duration, executed, missing uint64) time.Dura
 	return min(max(now-m.samples[0].at+statusInterval, commandLifetime), commandLifetimeMax)
 }
 
-// updateLagThrottle makes commands count for their users until all reachable voters have executed them. Otherwise, a
-// quorum could commit faster than another voter executes, whose backlog would then grow without a limit.
+// updateLagThrottle makes commands count in scheduler.recentBytes until all reachable voters have executed them.
+// Otherwise, a quorum could commit faster than another voter executes, whose backlog would then grow without a limit.
 func (s *Server) updateLagThrottle(w *epaxos.Watermarks) {
 	var executed, missing uint64
 	for _, slot := range w.Executed {

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// schedulerTest is a scheduler whose calls are given their costs.
+// schedulerTest is a scheduler that uses the cost which the test has set in each call.
 type schedulerTest struct {
 	scheduler
 	t *testing.T

@@ -452,7 +452,8 @@ func (c *logCounts) allow(message string, now time.Time) (omitted int, write boo
 	return omitted, true
 }
 
-// retireIfDamaged retires the directory if data has been lost, so that it cannot be used again. It returns the error.
+// retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
+// used again. It returns fault, joined with any error of the retirement.
 func (s *Server) retireIfDamaged(fault error) error {
 	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
@@ -460,8 +461,8 @@ func (s *Server) retireIfDamaged(fault error) error {
 	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
 }
 
-// The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store may grow in the
-// meantime.
+// The scrub uses small steps, to avoid delays for clients. It aims to finish in half of Config.ScrubPeriod, because the
+// store may grow in the meantime.
 const (
 	scrubStepBytes = 512 << 10
 	scrubPauseMin  = 20 * time.Millisecond

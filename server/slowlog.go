@@ -43,7 +43,7 @@ func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandIn
 	}
 	one := describe()
 	if i := slices.IndexFunc(s.current, func(c clients.CommandInfo) bool { return c.ID == one.ID }); i >= 0 {
-		place = i // another request of the same command, which has waited for the same
+		place = i // keep only the slowest request of a command
 	}
 	if place == len(s.current) {
 		s.current = append(s.current, one)
@@ -81,7 +81,8 @@ func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
 	return all
 }
 
-// listCommands returns what SlowWrites or InFlight return, as JSON.
+// listCommands responds to a client with the result of SlowWrites or InFlight as JSON, after checking the user's
+// rights.
 func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 	list := func() (all []clients.CommandInfo, err error) {
 		err = s.node.CheckAdmin(r.User)
@@ -181,7 +182,7 @@ type stall struct{ from, to time.Duration }
 // stallMin is the shortest stall that we report.
 const stallMin = time.Second
 
-// noteStall remembers a stall if a step has taken much longer than usual.
+// noteStall sets lastStall if the time between from and to exceeds usual by at least stallMin.
 func (s *Server) noteStall(from, to, usual time.Duration) {
 	if to-from >= usual+stallMin {
 		s.lastStall = stall{from, to}
@@ -223,7 +224,7 @@ func (s *Server) noteProposed(proposed, synced time.Duration) {
 	}
 }
 
-// noteFinished measures a write after its response.
+// noteFinished adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other calls.
 func (s *Server) noteFinished(c *call, a *replica.Answer, executed time.Duration) {
 	p := &c.progress
 	if a.Led.ID.IsZero() || !c.isWrite() {
@@ -412,7 +413,7 @@ type keyCount struct {
 	count, overestimate uint64 // the writes to the key are between count-overestimate and count
 }
 
-// add counts a write.
+// add counts each single key that a footprint writes. It ignores ranges.
 func (b *busyKeyCounter) add(now time.Duration, f epaxos.Footprint) {
 	b.rotate(now)
 	for i := range f {
@@ -446,7 +447,7 @@ func (b *busyKeyCounter) countKey(key string) {
 	b.index[key] = i
 }
 
-// rotate begins a new period if the current one is over.
+// rotate begins a new period if the current one is over, and keeps the busiest keys in previousBusiest.
 func (b *busyKeyCounter) rotate(now time.Duration) {
 	if b.index != nil && now-b.periodStart < busyKeysPeriod {
 		return
@@ -454,7 +455,7 @@ func (b *busyKeyCounter) rotate(now time.Duration) {
 	b.previousBusiest = []BusyKey{}
 	if seconds := (now - b.periodStart).Seconds(); now-b.periodStart < 2*busyKeysPeriod {
 		for _, c := range b.counts {
-			// Without this limit, we would report random keys if all are equally busy.
+			// Report only keys with more than 1 % of the writes. Otherwise, random keys would appear if all are equally busy.
 			if writes := c.count - c.overestimate; writes > max(1, b.totalWrites/100) {
 				b.previousBusiest = append(b.previousBusiest, BusyKey{shortenKey(c.key), float64(writes) / seconds})
 			}

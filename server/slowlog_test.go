@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// TestSlowLogKeepsTheSlowestWrites adds writes to the list and checks which ones it keeps.
+// TestSlowLogKeepsTheSlowestWrites adds writes to a slowLog and checks which ones it keeps.
 func TestSlowLogKeepsTheSlowestWrites(t *testing.T) {
 	var s slowLog
 	now := time.Duration(0)

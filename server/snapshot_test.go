@@ -80,7 +80,8 @@ func TestSnapshots(t *testing.T) {
 	c.checkRestartAndRelease(ctx, snapshot)
 }
 
-// checkRestartAndRelease restarts replicas until none of them has a snapshot.
+// checkRestartAndRelease checks that a snapshot stays readable after one replica has restarted, and is gone after
+// Release.
 func (c *cluster) checkRestartAndRelease(ctx context.Context, snapshot *clients.Snapshot) {
 	c.tb.Helper()
 	c.Restart(0)

@@ -50,7 +50,7 @@ func (s *Server) StatusAge() time.Duration {
 	return s.now() - time.Duration(s.status.Load().UptimeMS)*time.Millisecond
 }
 
-// Draining reports whether Drain or Close has been called.
+// Draining reports whether Drain has been called.
 func (s *Server) Draining() bool { return s.draining.Load() }
 
 func nameOf(members *clients.Members, id epaxos.ReplicaID) string {
@@ -73,7 +73,8 @@ func (s *Server) refreshStatus(now time.Duration) {
 	}
 }
 
-// publishStatus must be called on the event loop, or before it is started.
+// publishStatus builds the status that Server.Status returns, logs changed warnings, and reacts to lagging voters. It
+// must be called on the event loop, or before the loop starts.
 func (s *Server) publishStatus() {
 	n := s.node.Status()
 	usage := s.store.Usage()

@@ -190,7 +190,8 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 	shop.Close()
 }
 
-// A refusal before replication only covers one copy of a request (rule U2).
+// TestRefusalOnlyCoversOneCopy checks the outcome of a write that is refused before replication (rule U2): NotApplied
+// for the only copy, but Unknown if another process may have sent the same request ID.
 func TestRefusalOnlyCoversOneCopy(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

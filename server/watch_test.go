@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// formatEvent formats an event.
+// formatEvent returns an event as short text, such as "put k=v@2" for version 2 of the key k.
 func formatEvent(e clients.Event) string {
 	switch e.Type {
 	case clients.EventPut, clients.EventState:

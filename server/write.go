@@ -73,8 +73,8 @@ func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
 	}
 }
 
-// submit passes a request to the event loop. The caller must set request, deadline, unread and done in c. done is
-// called once and must not block.
+// submit validates a command, computes its footprint and passes it to the event loop. The caller must set request,
+// deadline, clientNotReading and done in c. done is called once and must not block.
 func (s *Server) submit(c *call) {
 	err := checkRequest(&c.request)
 	if err == nil {
@@ -161,8 +161,8 @@ func (s *Server) submitControl(c *call) {
 		s.enqueueCommand(c)
 		return
 	}
-	// Only administrators can send these requests. They interfere with all commands, and nothing is proposed while there
-	// is a Reconfigure, so we do not even rely on rights that the user seems to have.
+	// Confirm the user's rights first, even if they seem sufficient here. Only administrators may send these requests,
+	// which interfere with all commands, and nothing is proposed while there is a Reconfigure.
 	s.confirmRights(c)
 }
 
@@ -176,7 +176,8 @@ func (s *Server) enqueueCommand(c *call) {
 	s.enqueue(c)
 }
 
-// enqueue passes a call to the event loop.
+// enqueue sets the class and the ID of a call, reserves memory for its footprint, and passes it to the event loop. It
+// refuses the call if the user's share of memory is used up or the replica has stopped.
 func (s *Server) enqueue(c *call) {
 	footprint := c.footprint
 	switch {
@@ -212,7 +213,7 @@ type call struct {
 	deadline         time.Time              // zero if there is none
 	clientNotReading func() bool            // whether the client will not read a response soon; may be nil
 	done             func(Reply, error)
-	isSnapshotPart   bool   // read contains the key before a part of a snapshot
+	isSnapshotPart   bool   // reads the part of a snapshot after the key in read.Payload
 	client           string // name and address of the client, if known
 	progress         writeProgress
 	rightsConfirmed  bool // confirmRights has already run for this call
@@ -226,7 +227,7 @@ type call struct {
 	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
-// user returns the user for whom the call counts.
+// user returns the name of the user who sent the call, and whose window and shares it uses.
 func (c *call) user() string {
 	switch {
 	case c.poll != nil:
@@ -270,7 +271,8 @@ type callTable struct {
 // callExpiryInterval is the interval at which deadlines are checked.
 const callExpiryInterval = 100 * time.Millisecond
 
-// respond returns the results of a turn to the clients. They share one token, except for those of snapshots.
+// respond returns the results of a turn to the clients. All answers that have a read token share one encoding of it. An
+// answer with a pinned state goes to startQuery.
 func (s *Server) respond(answers []replica.Answer) {
 	var token []byte
 	executed := s.now()
@@ -446,7 +448,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 	s.enqueueCommand(c)
 }
 
-// listSessions returns the sessions or leases that are known to this replica.
+// listSessions responds to an administrator with a page of the sessions or leases that are known to this replica.
 func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 	request, err := wire.DecodeSessionsRequest(r.Payload)
 	if err != nil {

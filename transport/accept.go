@@ -35,7 +35,8 @@ func (h *Host) acceptLoop() {
 	}
 }
 
-// enqueueClient passes a client's connection to AcceptClient.
+// enqueueClient passes a client's connection to AcceptClient, or closes it with CloseBusy if Config.ClientsMax clients
+// are connected.
 func (h *Host) enqueueClient(conn *quic.Conn) {
 	if h.openClientCount.Add(1) > int64(h.config.ClientsMax) {
 		h.openClientCount.Add(-1)

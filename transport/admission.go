@@ -73,7 +73,8 @@ func newAdmission() *admission {
 	}
 }
 
-// admit counts a new connection. The returned context contains its slot.
+// admit takes a handshake slot for a new connection, or fails if its source has no room. The returned context contains
+// the slot.
 func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	source, kind := sourceOf(info.RemoteAddr), &a.unverified
 	if info.AddrVerified {

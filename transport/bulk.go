@@ -24,7 +24,7 @@ func (p *peer) sendBulk(body []byte) bool {
 	return true
 }
 
-// runBulk maintains a connection as long as there is something to send.
+// runBulk dials the bulk connection whenever frames are queued, with backoff after failures, until the peer is stopped.
 func (l *lane) runBulk() {
 	backoff := redialDelayMin
 	for {

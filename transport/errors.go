@@ -121,7 +121,7 @@ var (
 	errPeerHandshakeLimit = errors.New("the peer has too many handshakes in progress")
 )
 
-// translateError translates QUIC errors for operators.
+// translateError turns a close by the peer into a *PeerError, and adds a plain explanation to other known QUIC errors.
 func translateError(err error) error {
 	var application *quic.ApplicationError
 	var transport *quic.TransportError

@@ -36,8 +36,8 @@ func newTestCluster(t testing.TB, n int) *testCluster {
 	t.Helper()
 	var addrs []string
 	for range n {
-		// start binds the same port again. This works because a port that was just released is not given to the next caller
-		// that requests any port.
+		// startReplica binds the same port again. This works because a port that was just released is not given to the next
+		// caller that requests any port.
 		conn := listen(t, "127.0.0.1:0")
 		addrs = append(addrs, conn.LocalAddr().String())
 		defer conn.Close()

@@ -35,7 +35,7 @@ type Host struct {
 	quic      *quic.Transport
 	listener  *quic.Listener
 	admission *admission
-	startedAt time.Time // zero of the clock for heartbeats and lastHeard
+	startedAt time.Time // zero of the clock for heartbeats and peer.lastFrameAt
 
 	ctx       context.Context
 	cancel    context.CancelCauseFunc

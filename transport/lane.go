@@ -18,7 +18,7 @@ import (
 const (
 	redialDelayMin = 50 * time.Millisecond
 	redialDelayMax = 2 * time.Second
-	// redialDelayRemovedMax is used if this replica was removed according to the peer.
+	// redialDelayRemovedMax replaces redialDelayMax if this replica was removed according to the peer.
 	redialDelayRemovedMax = 30 * time.Second
 	// stableConnAge is the time after which a connection is considered successful. Otherwise, we would redial in a tight
 	// loop if a peer accepts connections and closes them at once.
@@ -50,8 +50,8 @@ func newLane(p *peer, number int, room *budget) *lane {
 	return &lane{peer: p, number: number, queue: newQueue(room), redial: make(chan struct{}, 1)}
 }
 
-// redialNow makes a disconnected lane dial at once. If the peer has crashed, the packets of the current handshake are
-// seconds apart after a while. Otherwise, a restarted peer would have to wait that long for us.
+// redialNow makes a disconnected lane dial at once. It cancels a dial that is older than staleDialAge, because the
+// retransmissions of that handshake are seconds apart, and a restarted peer would have to wait that long.
 func (l *lane) redialNow() {
 	select {
 	case l.redial <- struct{}{}:
@@ -95,7 +95,7 @@ func (l *lane) backOff(backoff time.Duration) {
 }
 
 // maxBackoff returns the longest pause after a failure. It is longer if this replica was removed, because further
-// attempts fail as well. If necessary, Config.OnNotMember is called.
+// attempts fail as well. If err says that this replica is not a member, it also calls Config.OnNotMember.
 func (l *lane) maxBackoff(err error) time.Duration {
 	if why, found := l.peer.reportNotMember(err); found && why.Code == CloseRemoved {
 		return redialDelayRemovedMax

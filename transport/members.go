@@ -21,14 +21,14 @@ type peerTable struct {
 func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 
 // SetMembers changes the members. New members are dialed and their connections accepted. The connections of removed
-// members are closed with CloseRemoved and the epoch, their queues are dropped, and their later calls are rejected in
-// the same way. If the key, address or incarnation of a member has changed, its queue is dropped and it is connected
-// again. Connections to other members are not affected. SetMembers does not wait, so a callback for a removed member
-// may still be running.
+// members are closed with CloseRemoved and the epoch, their queues are dropped, and their later connection attempts are
+// rejected in the same way. If the key, address or incarnation of a member has changed, its queue is dropped and it is
+// connected again. Connections to other members are not affected. SetMembers does not wait, so a callback for a removed
+// member may still be running.
 //
 // An error is returned if the members belong to another cluster or to an older epoch. This replica doesn't have to be
-// one of them. Its calls are then rejected, which Config.OnNotMember reports, until the members have learned that it
-// was added.
+// one of them. Its connections are then rejected, which Config.OnNotMember reports, until the members have learned that
+// it was added.
 func (h *Host) SetMembers(members *identity.Members) error {
 	if members == nil {
 		return errors.New("transport: no members")

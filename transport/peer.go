@@ -37,7 +37,7 @@ type peer struct {
 
 	mu            sync.Mutex
 	acceptedConns [bulkLane + 1]*quic.Conn // incoming connections, by lane number
-	observedAddr  string                   // the address from which the peer has last called
+	observedAddr  string                   // the address from which the peer last connected
 	lastErr       error                    // why the last attempt or connection failed
 
 	rtt         rttEstimate
@@ -164,7 +164,7 @@ func (p *peer) recordFailure(err error, uptime time.Duration) {
 	}
 }
 
-// markAlive records that a frame has arrived from the peer.
+// markAlive sets lastFrameAt to now, so that the peer is not suspected. It is called whenever data arrives.
 func (p *peer) markAlive() { p.lastFrameAt.Store(max(1, int64(p.host.clock()))) }
 
 // registerConn stores the accepted connection of a lane and closes an older one. Either the peer was restarted, or it

@@ -9,7 +9,7 @@ import (
 // memory after a burst, but avoids having to allocate a large buffer for every batch under constant load.
 const queueKeptBytes = 256 << 10
 
-// budget limits the queues of a peer. Its lanes share it.
+// budget limits the bytes in the send queues of a peer. The peer's lanes share it.
 type budget struct {
 	usedBytes atomic.Int64
 	maxBytes  int64

@@ -29,7 +29,8 @@ func LimitConnections(server *http.Server, limit int) {
 	}
 }
 
-// countConnection counts the connection for the user of the request, if the server has a limit.
+// countConnection assigns the connection to the share of the request's user, see LimitConnections. It returns status
+// 429 if the user has too many connections.
 func (r *request) countConnection() error {
 	if assign, limited := r.ctx.Value(assignUserKey{}).(func(string) bool); !limited || assign(r.user.Name) {
 		return nil

@@ -109,7 +109,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// authenticate determines the user.
+// authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
+// Without a token, the agent's own user applies.
 func (r *request) authenticate(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
 		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
@@ -238,7 +239,7 @@ func (r *request) statusLeader(string) error {
 	defer cancel()
 	result, err := r.user.Client.Get(ctx, r.sessionPrefix())
 	if denied, ok := errors.AsType[*clients.Error](err); ok && denied.Code == clients.CodeForbidden {
-		result.Replica = denied.Replica // this also takes a quorum
+		result.Replica = denied.Replica // a denial also proves that the replica reaches a quorum
 	}
 	for _, replica := range r.user.Client.Replicas() {
 		if replica.Replica == result.Replica {
@@ -295,7 +296,7 @@ func (r *request) send(code int, contentType string, body []byte) {
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	r.w.WriteHeader(code)
-	_, _ = r.w.Write(body) // the program has gone away
+	_, _ = r.w.Write(body) // an error only means that the program has gone away
 }
 
 // statusError is an error with an HTTP status. Some clients match Consul's texts, so we keep their spelling.

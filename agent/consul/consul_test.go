@@ -276,6 +276,7 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	t.Fatalf("these keys are left: %+v: %v", left, err)
 }
 
+// TestLockFailsWhenTheLeaseIsFull checks that a transaction has no effect if its session cannot hold another lock.
 // Sixteen keys of 4,000 bytes reach the limit for the key names of one lease.
 func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
 	a, _ := startTwoAgents(t)

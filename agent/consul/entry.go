@@ -25,7 +25,8 @@ const reservedPrefix = ".consul/"
 // keyBytesMax leaves room for the markers in a key of the cluster.
 const keyBytesMax = 4000
 
-// headerMagic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all other values.
+// headerMagic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all values without a
+// header.
 const headerMagic = "\xff\xffconsul"
 
 // lockedValueMin sorts before all values with a LockIndex, and after all other values with a header.
@@ -81,7 +82,8 @@ func (e *entry) applyLockMarker(marker []byte) {
 	}
 }
 
-// entriesOf converts the keys of a range, without those that the API does not show.
+// entriesOf converts the pairs of a range to entries and applies their lock markers. It omits the markers and the
+// reserved keys.
 func entriesOf(pairs []clients.Pair) (entries []entry) {
 	markers := map[string][]byte{}
 	for _, p := range pairs {

@@ -66,7 +66,8 @@ func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) 
 	}
 }
 
-// parseBlockingParams parses the parameters of a query.
+// parseBlockingParams returns the query parameters "index" and "wait". wait defaults to waitDefault and is limited to
+// waitMax.
 func (r *request) parseBlockingParams() (index uint64, wait time.Duration, err error) {
 	if text := r.query.Get("wait"); text != "" {
 		if wait, err = time.ParseDuration(text); err != nil || wait < 0 {
@@ -154,7 +155,8 @@ func (r *request) acquireLargeReadSlot() error {
 	}
 }
 
-// releaseLargeReadSlot must be called when the result of readRange is no longer needed.
+// releaseLargeReadSlot frees the request's slot for large reads, if it has one. It must be called when the result of
+// readRange is no longer needed.
 func (r *request) releaseLargeReadSlot() {
 	if r.largeReadSlot != nil {
 		<-r.largeReadSlot

@@ -75,7 +75,8 @@ func formatSessionID(id clients.LeaseID) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 }
 
-// parseSessionID returns zero for a malformed ID. No session has this ID.
+// parseSessionID converts a session ID of Consul to the ID of its lease. It returns zero for a malformed ID, which
+// matches no session.
 func parseSessionID(text string) clients.LeaseID {
 	id, _ := clients.ParseLeaseID(strings.ReplaceAll(text, "-", ""))
 	return id
@@ -103,7 +104,7 @@ func storedSessionOf(value []byte, version uint64) *storedSession {
 	return &s
 }
 
-// findSession returns nil if the session does not exist.
+// findSession reads the description of one of the user's sessions. It returns nil if the session does not exist.
 func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*storedSession, error) {
 	result, err := client.Get(r.ctx, r.sessionKey(id))
 	return storedSessionOf(result.Value, result.Version), err
@@ -188,7 +189,8 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 	return r.reply(struct{ ID string }{s.ID})
 }
 
-// reserveUntil reserves memory for a session that the agent keeps alive. It has no connection, and so no allowance.
+// reserveUntil reserves memory for a session that the agent keeps alive, until ended is closed. It adds
+// memory.AllowanceBytes to cancel the free allowance, which is only meant for connections.
 func (r *request) reserveUntil(ended <-chan struct{}) error {
 	reserved := r.memoryPool.Reserve(r.user.Name)
 	if !reserved.Take(memory.AllowanceBytes + 4*goroutineBytes) {

@@ -66,7 +66,8 @@ func (r *request) serveTxn(string) error {
 	return r.replyWithStatus(code, map[string]any{"Results": t.results, "Errors": t.failures})
 }
 
-// parseTxn decodes one operation at a time, so that we never allocate more than txnOpsMax of them.
+// parseTxn decodes and checks the operations in the body of a transaction. It decodes one at a time, so that we never
+// allocate more than txnOpsMax of them.
 func parseTxn(body []byte) (ops []kvOp, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	if first, _ := decoder.Token(); first != json.Delim('[') || !json.Valid(body) {
@@ -109,7 +110,8 @@ type transaction struct {
 // resultBuilder creates the results of one operation from those of the writes.
 type resultBuilder func([]clients.Result) []entry
 
-// transact executes operations atomically.
+// transact executes operations atomically. After a conflict with another write, it starts again, for up to
+// retryTimeout.
 func (r *request) transact(ops []kvOp) (*transaction, error) {
 	pruned, before := false, r.memory.Held()
 	for first := time.Now(); time.Since(first) < retryTimeout; {
@@ -193,7 +195,7 @@ func (t *transaction) readKeys(keys []string) error {
 }
 
 // checkSize returns an error if the operations read or delete more than one command can. It reserves memory for the
-// results.
+// results, and adds a condition to countGuards for each tree to delete.
 func (t *transaction) checkSize(ops []kvOp) error {
 	readable, deletable := treeReadBytesMax, treeDeleteBytesMax
 	for _, op := range ops {
@@ -232,8 +234,9 @@ func (t *transaction) checkSize(ops []kvOp) error {
 var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
 	"Transaction too large: it reads, deletes or locks too many keys; split it")
 
-// commit returns false if the transaction must be repeated. It also checks the versions after a failed operation,
-// because the failure may be due to reads from different moments.
+// commit sends the writes on the condition that the keys in readSet are unchanged, and builds the results. It returns
+// false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure
+// may be due to reads from different moments.
 func (t *transaction) commit() (done bool, err error) {
 	guards := t.countGuards
 	for _, key := range slices.Sorted(maps.Keys(t.readSet)) {

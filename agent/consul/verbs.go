@@ -176,7 +176,8 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	})
 }
 
-// applyTree leaves an operation on a tree to the cluster, which executes it after the earlier writes.
+// applyTree adds get-tree or delete-tree to t.writes as range operations, which the cluster executes after the earlier
+// writes. A deletion also drops the staged entries in the tree.
 func (t *transaction) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
 		for _, span := range treeSpans(op.Key) {

@@ -106,7 +106,7 @@ func (reg *watchRegistry) acquire(user *agent.User, span clients.Span) (*sharedW
 	case reg.countWatches(user) >= sharedWatchesMax:
 		return nil, errorf(http.StatusTooManyRequests,
 			"Blocking queries are waiting for %d different keys: watch a common prefix instead", sharedWatchesMax)
-	// A shared watch has no connection, and so no allowance.
+	// Add AllowanceBytes to cancel the free allowance, which is only meant for connections.
 	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(span.From+span.End)):
 		return nil, errOutOfMemory
 	}
@@ -195,7 +195,7 @@ func (reg *watchRegistry) close() {
 	reg.wg.Wait()
 	for _, l := range watchClients {
 		if client, err := l.dial(); err == nil {
-			_ = client.Close() // it has only read
+			_ = client.Close() // the client has only read, so an error loses nothing
 		}
 	}
 }

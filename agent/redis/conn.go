@@ -80,7 +80,8 @@ func (c *conn) setUser(user *agent.User) error {
 func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
-		// A large transaction holds a part of Server.memory, so it must arrive in time, like a single command.
+		// Restart the timeout for each command, except inside a large transaction. That holds a part of Server.memory, so all
+		// of it must arrive within one timeout.
 		if c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
 			c.commandWaitTime = 0
 		}
@@ -128,7 +129,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// reserveInput reserves what the connection has received and still holds, and reports whether there is room for it.
+// reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.
+// It reports whether the user has room for them.
 func (c *conn) reserveInput() bool {
 	held := c.commandBytesRead + c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
 	if c.multi != nil {
@@ -154,7 +156,8 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 }
 
 func (c *conn) handleCommand(args []string) {
-	// A web page can make a browser send an HTTP request to this port, with commands in its body.
+	// Close the connection if it carries HTTP. A web page can make a browser send an HTTP request to this port, with
+	// commands in its body.
 	if strings.EqualFold(args[0], "post") || strings.EqualFold(args[0], "host:") {
 		c.server.options.Logger.Warn("closed a Redis connection that sent an HTTP request", "from", c.socket.RemoteAddr())
 		c.pendingSteps, c.closing = nil, true

@@ -43,7 +43,7 @@ func errorReply(err error) respError {
 	}
 }
 
-// commandContext limits the time for one command.
+// commandContext returns a context for one command, which ends after Options.Timeout or when the server is closed.
 func (c *conn) commandContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.server.ctx, c.server.options.Timeout)
 }
@@ -58,7 +58,8 @@ func (c *conn) executeAll(steps []step) []reply {
 		return c.repeatReads(steps, all.([]reply))
 	}
 	c.workMemory.Set(before)
-	// If one step is forbidden or exceeds a limit, the others must not fail with it.
+	// If the combined steps were refused, execute each half separately. A step that is forbidden or exceeds a limit must
+	// not make the others fail.
 	_, isRESPError := errors.AsType[respError](err)
 	refused := isRESPError && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
 		(errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrQuota))
@@ -164,7 +165,8 @@ func (c *conn) expireLargeValues(ops []op, results []clients.Result) {
 
 func (o op) isWrite() bool { return o.kind != opGet }
 
-// commit sends the plan. If a condition is false, the results describe the given keys.
+// commit executes the plan as one transaction, or as a plain read if it only gets one key. If a condition is false, the
+// results describe the given keys.
 func (p *txnPlan) commit(ctx context.Context, client *clients.Client, keys []string) (clients.TxnResult, error) {
 	if len(p.conditions) == 0 && len(p.ops) == 1 && !p.ops[0].isWrite() {
 		results, err := readKeys(ctx, client, keys)

@@ -66,7 +66,7 @@ var (
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
 )
 
-// parseExpiry parses argument i, which must not be less than minimum.
+// parseExpiry parses argument i as an expiry in the unit u. The number must not be less than minimum.
 func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	n, ok := parseInt(r.args[i])
 	if !ok {
@@ -120,7 +120,8 @@ func expire(u timeUnit) func(request) step {
 	}
 }
 
-// replyIfExpirySet returns r, unless conn.expireLargeValues has failed.
+// replyIfExpirySet returns r if an opExpire has succeeded. Otherwise, conn.expireLargeValues could not change the
+// expiry either, and the reply is an UNKNOWN error.
 func replyIfExpirySet(result clients.Result, r reply) reply {
 	if !result.Succeeded {
 		return respError("UNKNOWN the expiry of this large value may not have been changed: send the command on its own")

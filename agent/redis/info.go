@@ -39,7 +39,7 @@ func info(r request) reply {
 	return strings.Join(sections, "\r\n")
 }
 
-// reportConfig reports the settings with which Redis would behave most like the agent.
+// reportConfig implements CONFIG GET. It reports the settings with which Redis would behave most like the agent.
 func reportConfig(r request) reply {
 	if r.lowerArg(1) != "get" || len(r.args) < 3 {
 		return r.errUnknownSubcommand()

@@ -67,7 +67,8 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	if len(pattern) > patternBytesMax {
 		return nil, "", errPatternTooLong
 	}
-	// A narrow range is cheaper, and the user may not be allowed to read more.
+	// Read only the keys with the literal prefix of the pattern. A narrow range is cheaper, and the user may not be
+	// allowed to read more.
 	prefix := r.keyPrefix(*r.db)
 	span := clients.Prefix(prefix + pattern[:strings.IndexAny(pattern+"*", `*?[\`)])
 	if span.From = max(span.From, from); span.From >= span.End {
@@ -169,12 +170,13 @@ func dbSize(r request) reply {
 	return count
 }
 
-// hasValidFlushMode reports whether the arguments from i on are valid for a command that flushes.
+// hasValidFlushMode reports whether the arguments from i on are missing, SYNC or ASYNC.
 func (r request) hasValidFlushMode(i int) bool {
 	return len(r.args) == i || len(r.args) == i+1 && (r.lowerArg(i) == "sync" || r.lowerArg(i) == "async")
 }
 
-// flushKeys deletes one database at a time, because other keys may share the prefix.
+// flushKeys implements FLUSHDB and FLUSHALL. It deletes one database at a time, because other keys may share
+// Options.Prefix.
 func flushKeys(r request) reply {
 	if !r.hasValidFlushMode(1) {
 		return errSyntax

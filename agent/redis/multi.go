@@ -14,7 +14,7 @@ type queuedCommand struct {
 	args []string
 }
 
-// enqueue queues a command, or marks the transaction as failed. cmd and err are the results of Server.lookup.
+// enqueue queues a command, or marks the transaction as failed. cmd and err are the results of Server.lookupCommand.
 func (m *multiState) enqueue(cmd *command, args []string, err error) reply {
 	switch {
 	case err != nil:

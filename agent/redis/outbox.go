@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	unsentBytesMax = 32 << 20 // replies of one connection; then it waits for its client
+	unsentBytesMax = 32 << 20 // unsent replies of one connection; beyond that, Write blocks
 	allowanceBytes = memory.AllowanceBytes
 
 	sendTimeout = 30 * time.Second // how long to wait for a client that has stopped reading

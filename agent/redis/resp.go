@@ -44,7 +44,7 @@ func boolToInt(condition bool) int64 {
 	return 0
 }
 
-// parseInt is as strict as Redis: it rejects plus signs and leading zeros.
+// parseInt parses a decimal integer as strictly as Redis: it rejects plus signs and leading zeros.
 func parseInt(text string) (int64, bool) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	return n, err == nil && (text == "0" || strings.TrimPrefix(text, "-")[0] > '0')

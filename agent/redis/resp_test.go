@@ -23,7 +23,8 @@ func encodeCommand(args []string) string {
 	return text.String()
 }
 
-// FuzzReadCommand also parses each command and runs it on a view without a cluster.
+// FuzzReadCommand checks that a command is read the same after it has been encoded again. It also runs the command on a
+// view without a cluster.
 func FuzzReadCommand(f *testing.F) {
 	for _, seed := range []string{
 		"*2\r\n$3\r\nGET\r\n$1\r\nk", `set k "a\x00" nx get px 5`, "getrange k -3 7", "setrange k 3 'x'", "setbit k 9 1",

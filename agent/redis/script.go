@@ -28,7 +28,7 @@ func digestOf(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// compileScript returns a script, and keeps it for EVALSHA.
+// compileScript compiles a script unless it is in the user's cache, and keeps it there for EVALSHA.
 func (c *conn) compileScript(source string) (*script, error) {
 	digest := digestOf(source)
 	if known, ok := c.user.scripts.get(digest); ok {
@@ -137,9 +137,10 @@ func eval(r request) step {
 		keys[i] = r.key(3 + i)
 	}
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
-	// A program can be much larger than its source, so a long transaction must not keep it.
+	// The step keeps only the source, and looks the program up again when it runs. A program can be much larger than its
+	// source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
-	if !r.conn.workMemory.Take(len(source)) { // the cache may drop it
+	if !r.conn.workMemory.Take(len(source)) { // the step keeps the source even if the cache drops it
 		return viewStep(func(v *view) reply {
 			v.err = errOutOfMemory // unlike an error reply, this aborts a transaction
 			return nil
@@ -194,7 +195,7 @@ func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	return respErrorf("%.4096s script: %s", message, s.digest)
 }
 
-// defineRedisLibrary defines the library "redis".
+// defineRedisLibrary gives the script the table "redis", with redis.call, redis.pcall and their helpers.
 func (sr *scriptRun) defineRedisLibrary(box *sandbox.Interpreter) {
 	library := box.DefineLibrary("redis", map[string]sandbox.Function{
 		"call": func(l *lua.LState) lua.LValue {

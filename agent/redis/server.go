@@ -177,7 +177,7 @@ func (s *Server) Close() error {
 
 type semaphore chan struct{}
 
-// acquire returns false if the context ends first.
+// acquire waits for a free slot and takes it. It returns false if the context ends first.
 func (s semaphore) acquire(ctx context.Context) bool {
 	select {
 	case s <- struct{}{}:

@@ -10,7 +10,7 @@ import (
 // txnKeysMax is the cluster's limit for the conditions of a transaction, and for its operations.
 const txnKeysMax = 128
 
-// step is a parsed command. It has either ops and reply, or run. The functions may be called several times.
+// step is a parsed command. It has either ops and makeReply, or run. The functions may be called several times.
 type step struct {
 	keys []string // the keys that are known before it runs
 
@@ -39,7 +39,8 @@ func replyStep(r reply) step { return opsStep(nil, func([]clients.Result) reply 
 
 func errorStep(err error) step { return replyStep(errorReply(err)) }
 
-// viewStep returns a step that needs a view.
+// viewStep returns a step that calls run on a view, a local copy of the keys. It is for commands whose writes depend on
+// what they read.
 func viewStep(run func(*view) reply, keys ...string) step { return step{keys: keys, run: run} }
 
 // combineSteps returns a step that executes several steps atomically. Its reply is a []reply.
@@ -156,11 +157,13 @@ func (p *txnPlan) addStep(s step) bool {
 
 func (p *txnPlan) add(o op) bool {
 	use := p.keys[o.key]
-	// The cluster omits values if the result gets too large. We cannot read them again after we have overwritten them.
+	// Refuse a write that could lose a value which a reply needs. The cluster omits values if the result gets too large,
+	// and they cannot be read again once they are overwritten.
 	if o.kind != opGet && (use.fetched || o.needsOldValue && p.returnsValues) {
 		return false
 	}
-	// The cluster may refuse to change the expiry of large values, see conn.expireLargeValues.
+	// Refuse operations that depend on a change of expiry, and such a change after large writes. The cluster may reject it
+	// for large values, see conn.expireLargeValues.
 	p.valueBytes += len(o.value)
 	if use.expiryChanged && !(o.kind == opGet && o.needsOldValue) || o.kind == opExpire && p.valueBytes > pendingBytesMax {
 		return false

@@ -24,7 +24,7 @@ type view struct {
 	memory        *memory.Reservation
 	reservedBytes int // taken from memory; a further attempt uses it again
 	entries       map[string]*entry
-	readCount     int   // after more than one, the entries may be from different moments
+	readCount     int   // reads from the cluster; after two, the entries may be from different moments
 	chargedBytes  int   // the used part of budgetBytes
 	err           error // if it is set, replies are meaningless and nothing is committed
 }
@@ -112,7 +112,8 @@ func (v *view) delete(key string) {
 	}
 }
 
-// chargeBudget uses a part of the budget, and reports whether the step can continue.
+// chargeBudget counts bytes against budgetBytes and the user's memory. If either is exhausted, it sets v.err. It
+// reports whether the step can continue.
 func (v *view) chargeBudget(bytes int) bool {
 	if v.err != nil {
 		return false

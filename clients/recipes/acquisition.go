@@ -87,7 +87,8 @@ const (
 	predecessorsResultIndex = 2 // first the queues, then the blockers
 )
 
-// acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it takes a ticket.
+// acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it returns the token 0, and
+// takes a ticket if wait is set.
 func (a *acquisition) acquireOrTakeTicket(ctx context.Context, wait bool) (token uint64, err error) {
 	t := txn{conditions: a.conditions(), then: a.acquireOps(), otherwise: []clients.Op{clients.OpGet(a.holderKey)}}
 	if wait {
@@ -195,8 +196,8 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	case r.Succeeded:
 		return r.Results[holderResultIndex+1].Version, nil
 	}
-	// An earlier copy acquired the lock, and other processes may have written to tokenKey since. We can use a new token
-	// instead, as long as we hold the lock.
+	// An earlier copy acquired the lock, and other processes may have written to tokenKey since. Write tokenKey again to
+	// get a new token, on the condition that the attempt still holds the lock.
 	again, err := commit(ctx, a.session.store, txn{
 		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
 		then:       []clients.Op{clients.OpPut(a.tokenKey, []byte(a.id))},
@@ -248,7 +249,7 @@ func (a *acquisition) cleanupTxn() txn {
 	}
 }
 
-// release releases the lock. If ctx ends first, the session continues in the background.
+// release releases the lock. If ctx ends first, the session releases it in the background.
 func (a *acquisition) release(ctx context.Context) error {
 	ctx, release := a.session.bindContext(ctx)
 	defer release()

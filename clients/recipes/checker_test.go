@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// checker checks a run. It is only based on the documented guarantees of the recipes.
+// checker records what the processes of a simulation observe, and reports violations of the documented guarantees of
+// the recipes.
 type checker struct {
 	sim *simulation
 	// noTimingFaults is set if no process is suspended and all clocks are correct. In this case, two holders must never
@@ -74,7 +75,8 @@ type holder struct {
 	released bool
 }
 
-// recordAcquire records that a process has acquired a lock.
+// recordAcquire records a new holder of a lock. It reports a violation if the token was used before, or if conflicting
+// holders overlap without timing faults.
 func (c *checker) recordAcquire(lock string, one *holder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,7 +87,7 @@ func (c *checker) recordAcquire(lock string, one *holder) {
 	}
 	c.holderByToken[name] = one.name
 	if one.session.Err() != nil {
-		return // it was notified at the same moment
+		return // the holder already knows that its session has ended
 	}
 	kept := c.holders[lock][:0]
 	for _, other := range c.holders[lock] {
@@ -180,7 +182,7 @@ func (c *checker) applyAccess(one *resource, a access) (int, error) {
 	return one.value, nil
 }
 
-// recordTerm records the leader of a term.
+// recordTerm records the leader of a term, and reports a violation if the term has another leader.
 func (c *checker) recordTerm(token uint64, candidate string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

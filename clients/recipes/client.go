@@ -48,7 +48,8 @@ func (c clientStore) grantLease(ctx context.Context, ttl time.Duration) (lease, 
 	return c.client.GrantLease(ctx, ttl)
 }
 
-// awaitChange starts to watch at a state that includes all writes that this client has seen.
+// awaitChange watches the key until it no longer has the given version. The watch starts at a state that includes all
+// writes that this client has seen.
 func (c clientStore) awaitChange(ctx context.Context, key string, version uint64) error {
 	watch, err := c.client.Watch(ctx, clients.SingleKey(key), clients.WithState())
 	if err != nil {

@@ -74,8 +74,8 @@ func (l *Lock) Held() clients.Compare {
 }
 
 // Unlock releases the lock. If the lock has already been lost, the error matches ErrLost, and another process may have
-// been working at the same time. If ctx ends first, the session continues in the background. Unlock must be called only
-// once.
+// been working at the same time. If ctx ends first, the session releases the lock in the background. Unlock must be
+// called only once.
 func (l *Lock) Unlock(ctx context.Context) error {
 	if err := l.acquisition.release(ctx); err != nil {
 		return fmt.Errorf("unlock %q: %w", l.acquisition.name, err)

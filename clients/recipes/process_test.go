@@ -55,7 +55,7 @@ func (s *simulation) newProcess(seed uint64) *process {
 }
 
 const (
-	callTimeout      = 3100 * time.Millisecond // not a multiple of the next one, so that two timeouts do not coincide
+	callTimeout      = 3100 * time.Millisecond // not a multiple of resendInterval, so that two timeouts do not coincide
 	resendInterval   = 500 * time.Millisecond
 	clientSessionTTL = 5 * time.Second // TTL of the session that numbers the requests
 )
@@ -140,7 +140,8 @@ func (p *process) call(ctx context.Context, request epaxos.Request, repeats bool
 	}
 }
 
-// awaitResponse waits for a response.
+// awaitResponse waits up to resendInterval for an answer. It returns errRefused if the replica rejects the request, and
+// errNoResponse if the outcome stays unknown.
 func (p *process) awaitResponse(ctx context.Context, answers <-chan replica.Answer, refusals <-chan error) (replica.Answer, error) {
 	again := time.NewTimer(resendInterval)
 	defer again.Stop()

@@ -52,10 +52,11 @@ func (q *Queue) enqueue(ctx context.Context, rcpt *receipt, value []byte) error 
 	_, _, err = q.commitOnce(ctx, rcpt, txn{then: []clients.Op{
 		clients.OpPut(q.itemKey(number), value), clients.OpPut(q.name+"/pulse", nil),
 	}})
-	return err // it has no other condition than the receipt
+	return err // without an error, the item was added: the receipt is the only condition
 }
 
-// stripUnknownOutcome removes the unknown outcome from an error if it does not matter.
+// stripUnknownOutcome reduces an unknownOutcomeError to its reason. It is for auxiliary writes, which neither add nor
+// remove an item.
 func stripUnknownOutcome(err error) error {
 	if open, ok := errors.AsType[*unknownOutcomeError](err); ok {
 		return open.reason
@@ -130,7 +131,8 @@ type receipt struct {
 	invalid bool // its value is unknown
 }
 
-// withReceipt calls use with a receipt.
+// withReceipt calls use with an idle or new receipt, and with a context that ends with the session. It keeps the
+// receipt for reuse unless the receipt has become invalid.
 func (q *Queue) withReceipt(ctx context.Context, use func(context.Context, *receipt) error) error {
 	if err := q.session.checkUsable(ctx, q.name); err != nil {
 		return err

@@ -68,7 +68,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	}
 }
 
-// runSeed runs one seed.
+// runSeed runs the workload with the faults of one seed, and returns its coverage and the first violation.
 func runSeed(t *testing.T, seed uint64) (sum coverage, err error) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSimulation(t, seed)
@@ -102,7 +102,7 @@ func (w *workload) isStopping() bool {
 	return w.faultsEnded || w.stopped
 }
 
-// runProcesses runs one process after the other on the same machine.
+// runProcesses runs client process i, which may be killed at a random time, and starts a new one whenever that happens.
 func (w *workload) runProcesses(i uint64) {
 	for incarnation := uint64(0); !w.isStopping(); incarnation++ {
 		p := w.newProcess(w.seed*1000 + i*100 + incarnation)
@@ -143,7 +143,8 @@ func (w *workload) injectProcessFaults(p *process, r *rand.Rand) {
 	})
 }
 
-// runSessions uses one session after the other.
+// runSessions repeatedly opens a session, uses up to 30 random recipes in it and closes it, until the process is killed
+// or the workload stops.
 func (w *workload) runSessions(p *process, r *rand.Rand, caller string) {
 	for sessions := 0; !w.isStopping() && !p.killed(); sessions++ {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -179,7 +180,7 @@ func (w *workload) updateCoverage(one func(*coverage)) {
 	w.checker.mu.Unlock()
 }
 
-// useRandomRecipe uses one recipe. It reports whether there is something that is still being held.
+// useRandomRecipe uses a randomly chosen recipe once. It reports whether the session still holds a lock afterwards.
 func (w *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller string) (holds bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
@@ -344,7 +345,8 @@ func (w *workload) injectReplicaFaults() {
 	}
 }
 
-// injectReplicaFault injects one fault.
+// injectReplicaFault crashes or partitions the replica, makes it lose messages, or changes the time or rate of its
+// clock.
 func (w *workload) injectReplicaFault(r *rand.Rand) {
 	length := time.Duration(r.Int64N(int64(3 * time.Second)))
 	switch k := r.IntN(10); {

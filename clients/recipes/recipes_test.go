@@ -111,7 +111,7 @@ func (s *scenario) setPartitioned(i int, off bool) {
 	s.mu.Unlock()
 }
 
-// awaitIdle waits until all requests in flight have finished.
+// awaitIdle lets 500 ms of virtual time pass, which is enough for the requests in flight to finish.
 func (s *scenario) awaitIdle() { time.Sleep(500 * time.Millisecond) }
 
 func isDone[V any](end <-chan asyncResult[V]) bool { return len(end) > 0 }

@@ -74,7 +74,7 @@ func (s *Session) markLost(reason error) { s.stop(errors.Join(ErrLost, reason)) 
 // nameBytesMax leaves enough space for the suffixes that are appended to a name by recipes. A key can have 4 KiB.
 const nameBytesMax = 3 << 10
 
-// checkUsable returns an error if it is not possible to start an operation with this name.
+// checkUsable returns an error if the name of a recipe is empty or too long, or if the session or ctx has ended.
 func (s *Session) checkUsable(ctx context.Context, name string) error {
 	if name == "" || len(name) > nameBytesMax {
 		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameBytesMax)
@@ -169,7 +169,8 @@ func (s *Session) revoke() {
 
 const revokeTimeout = 5 * time.Second
 
-// runInBackground runs a function until it returns, but no longer than until the session ends.
+// runInBackground runs task in a goroutine, with a context that ends with the session. It does nothing if the session
+// has already ended.
 func (s *Session) runInBackground(task func(context.Context)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

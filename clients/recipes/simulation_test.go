@@ -123,7 +123,7 @@ func (s *simulation) runEvents() {
 	}
 }
 
-// fail ends the run.
+// fail stops the run, and records a violation of the named property unless there is an earlier one.
 func (s *simulation) fail(name, format string, args ...any) {
 	if s.failure == nil {
 		s.failure = fmt.Errorf("at %v: violation of %s: %s", s.now(), name, fmt.Sprintf(format, args...))
@@ -131,7 +131,7 @@ func (s *simulation) fail(name, format string, args ...any) {
 	s.stopped = true
 }
 
-// stop ends the simulation.
+// stop ends runEvents and returns the first violation, or nil.
 func (s *simulation) stop() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -290,7 +290,7 @@ func (s *simulation) propose(request epaxos.Request, done func(replica.Answer)) 
 
 func footprintOf(request *epaxos.Request) (epaxos.Footprint, error) {
 	if request.Number == 0 && !request.Session.IsZero() {
-		return nil, nil // the replica determines it
+		return nil, nil // the replica computes the footprint of a session operation
 	}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err == nil && !request.Session.IsZero() {

@@ -116,7 +116,8 @@ func (u *unknownOutcomeError) Error() string { return fmt.Sprintf("%v; %v", u.re
 
 func (u *unknownOutcomeError) Unwrap() []error { return []error{u.reason, u.cause} }
 
-// withReason adds an earlier write with an unknown outcome to the reason for which an attempt ended.
+// withReason returns a copy of u with another reason. If u is nil, no write has an unknown outcome, and it returns
+// reason itself.
 func (u *unknownOutcomeError) withReason(reason error) error {
 	if u == nil {
 		return reason
@@ -124,7 +125,8 @@ func (u *unknownOutcomeError) withReason(reason error) error {
 	return &unknownOutcomeError{cause: u.cause, reason: reason}
 }
 
-// awaitChange waits until the version of a key has changed. It may return too early or too late.
+// awaitChange calls store.awaitChange, and retries with backoff. The caller must read the key again afterwards, since
+// the wake-up may be spurious or late.
 func awaitChange(ctx context.Context, s store, r keyVersion) error {
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		err := s.awaitChange(ctx, r.key, r.version)

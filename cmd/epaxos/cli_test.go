@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// commandResult is the result of a command.
+// commandResult is the exit code and the output of runCommand.
 type commandResult struct {
 	exitCode       int
 	stdout, stderr string
@@ -246,7 +246,7 @@ func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	}
 }
 
-// fullDevice is a device without space.
+// fullDevice is a writer that always fails with ENOSPC.
 type fullDevice struct{}
 
 func (fullDevice) Write([]byte) (int, error) { return 0, syscall.ENOSPC }

@@ -92,7 +92,7 @@ func registerCompletions(env *cli.Env, cmd *cobra.Command) {
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		completer := flagCompleters[f.Name]
-		_ = cmd.RegisterFlagCompletionFunc(f.Name, // it exists, and has no other
+		_ = cmd.RegisterFlagCompletionFunc(f.Name, // cannot fail: the flag exists and has no completer yet
 			func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 				return completer.complete(&completionRequest{env, cmd}, prefix)
 			})
@@ -123,7 +123,7 @@ func placeholdersOf(cmd *cobra.Command) []string {
 	return placeholders
 }
 
-// completionRequest is a request for completions.
+// completionRequest gives a completer the environment and the command that is being completed, with its flags.
 type completionRequest struct {
 	env *cli.Env
 	cmd *cobra.Command

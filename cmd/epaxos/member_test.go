@@ -193,7 +193,7 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	addReplica(ctx, t, c, 3, "epoch 4 of 2 voters", "member", "add", "--addr", servertest.FreeAddr(t))
 	do(0, "ok", "put", "colour", "red")
-	// One of the other replicas must learn that it is no longer a member.
+	// A replica of the old cluster must learn that it is no longer a member.
 	lost := c.Start(0)
 	select {
 	case <-lost.Done():
@@ -201,7 +201,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Fatal("a member of the old cluster goes on")
 	}
 
-	// It moves to another address.
+	// The survivor, replica 2, moves to another address.
 	moved := servertest.FreeAddr(t)
 	do(0, "replica 2 is at "+moved, "member", "update", "2", "--addr", moved)
 	c.Stop(1)

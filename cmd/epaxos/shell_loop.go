@@ -37,7 +37,8 @@ type repl struct {
 	exited           bool         // the user entered "exit"
 }
 
-// loop runs commands until the input ends. If --keep-going is not set, it stops when a command fails.
+// loop runs commands until the input ends. Unless the shell is interactive or --keep-going is set, it stops when a
+// command fails.
 func (r *repl) loop(ctx context.Context) error {
 	for !r.exited {
 		if r.interactive {
@@ -91,8 +92,8 @@ func (w *cursorWriter) finishLine() {
 	}
 }
 
-// exitError returns the exit code of the shell. In an interactive shell, it is 0, because the user has already seen all
-// errors.
+// exitError returns an error with the exit code of the first failed command, or nil. In an interactive shell, it is
+// always nil, because the user has already seen all errors.
 func (r *repl) exitError() error {
 	if r.interactive || r.firstFailureCode == cli.ExitOK {
 		return nil
@@ -126,7 +127,7 @@ func (r *repl) runLine(ctx context.Context, line string) {
 	case len(words) == 0:
 		return
 	default:
-		// Some commands don't return an error if they are interrupted.
+		// Ctrl-C only cancels the context. The command decides whether that is an error, which it reports in err.
 		_ = r.runInterruptible(ctx, func(ctx context.Context) error {
 			r.lastExitCode, err = cli.Execute(ctx, r.rootCommand(), words)
 			return nil
@@ -307,7 +308,8 @@ func (r *repl) historyCommand() *cobra.Command {
 	}
 }
 
-// complete uses cobra's completions, like the scripts for other shells.
+// complete returns the candidates for the last word when the user presses Tab. It uses cobra's completions, like the
+// scripts for other shells.
 func (r *repl) complete(words []string, last string) []prompt.Candidate {
 	if len(words) > 0 && words[0] == "epaxos" {
 		words = words[1:]

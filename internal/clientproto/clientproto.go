@@ -23,7 +23,7 @@ const (
 	CloseStopping        quic.ApplicationErrorCode = 0x105 // the replica is stopping
 	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the replica has too many client connections
 	CloseForbidden       quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
-	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // the same, as far as this replica knows; it may be behind
+	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
 )
 
 // IsPermanent reports whether the same hello would be rejected again by the replica, which means that there is no point

@@ -12,7 +12,7 @@ import (
 // ErrForbidden means that the cluster does not accept the certificate of a client, see Config.Authorize.
 var ErrForbidden = errors.New("the certificate gives no access")
 
-// certIssuedAt returns the value of Request.CertIssuedAt for a connection.
+// certIssuedAt returns when the client's certificate became valid, in Unix seconds, or 0 if there is no certificate.
 func certIssuedAt(qc *quic.Conn) uint64 {
 	certificates := qc.ConnectionState().TLS.PeerCertificates
 	if len(certificates) == 0 {

@@ -185,7 +185,7 @@ func (c *conn) checkHello(hello *wire.ClientHello) error {
 	return nil
 }
 
-// sendFirstHello sends our first hello.
+// sendFirstHello stores the negotiated format, queues the replica's hello and opens the connection for requests.
 func (c *conn) sendFirstHello(format uint32) {
 	c.helloMu.Lock()
 	defer c.helloMu.Unlock()
@@ -304,7 +304,7 @@ func (r *request) reserve(bytes int) error {
 
 var errDraining = errors.New("the replica is shutting down: use another one")
 
-// admitRequest counts a request, or returns the reason to refuse it. mu must be held.
+// admitRequest takes the user's shares for a request, or returns the reason to refuse it. mu must be held.
 func (c *conn) admitRequest(r *request) error {
 	g, user := c.gateway, c.user.name
 	switch {
@@ -332,7 +332,8 @@ func (c *conn) admitRequest(r *request) error {
 	return nil
 }
 
-// refuse responds to a request that the proposer does not get.
+// refuse rejects a request without passing it to the proposer: as unavailable while draining, and otherwise as
+// overloaded. The client may retry.
 func (c *conn) refuse(id uint64, reason error) {
 	code := wire.CodeOverloaded
 	if errors.Is(reason, errDraining) {
@@ -369,7 +370,8 @@ func (r *request) done(answer Answer) {
 	c.flush()
 }
 
-// detachRequest removes an open request. mu must be held.
+// detachRequest removes a request from openRequests, so that a later answer of the proposer is not sent. mu must be
+// held.
 func (c *conn) detachRequest(r *request) {
 	delete(c.openRequests, r.id)
 	r.conn.Store(nil)
@@ -382,7 +384,8 @@ func (c *conn) reply(id uint64, answer Answer) {
 	c.flush()
 }
 
-// checkTimeouts handles timeouts. The gateway's timer calls it at every tick.
+// checkTimeouts responds to overdue requests, and closes the connection if a write has exceeded WriteTimeout or
+// closeReason is set. The gateway's timer calls it at every tick.
 func (c *conn) checkTimeouts(now time.Time) {
 	c.mu.Lock()
 	timedOut := false

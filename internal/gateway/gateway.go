@@ -80,7 +80,7 @@ type Config struct {
 	IsAdmin func(user string) bool
 	// Congested reports whether requests wait for this replica, and not only for others. Nil means never.
 	Congested func() bool
-	// OnRefused is called for each request that the proposer does not get. It may be nil.
+	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
 	Log       *slog.Logger
 
@@ -111,7 +111,8 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.WindowBytesMax, 256<<20)
 	setDefault(&c.WatchesMax, 1<<14)
 	setDefault(&c.UnsentBytesMax, 128<<20)
-	// We must slow a client down before we have to disconnect it.
+	// Keep the limit for one client within the limit for all, so that a client's requests are rejected before it has to be
+	// disconnected.
 	setDefault(&c.OutboxBytesMax, min(64<<20, c.UnsentBytesMax))
 	setDefault(&c.RequestBytesMax, 128<<20)
 	setDefault(&c.HelloTimeout, 5*time.Second)
@@ -383,7 +384,7 @@ func (g *Gateway) timerLoop() {
 	}
 }
 
-// wakeTimer wakes timerLoop when there is a new request.
+// wakeTimer makes an idle timerLoop tick soon, for a new request or for a connection that must be closed.
 func (g *Gateway) wakeTimer() {
 	if g.timerIdle.Load() && g.timerIdle.Swap(false) {
 		select {

@@ -88,7 +88,7 @@ type fixture struct {
 	gateway         *gateway.Gateway
 	address         *net.UDPAddr
 	sockets         []net.PacketConn
-	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // of the next connections
+	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // see asUser
 	serveErrs       chan error                                                  // results of Serve
 }
 
@@ -365,13 +365,13 @@ func TestOpenRequestsAreBounded(t *testing.T) {
 		p.conn.CloseWithError(0, "")
 		synctest.Wait()
 		q.sendRequest(command(3))
-		q.wantResponse(3, wire.CodeOverloaded, wire.OutcomeNotApplied, true) // the proposer still has them
+		q.wantResponse(3, wire.CodeOverloaded, wire.OutcomeNotApplied, true) // the earlier requests still count
 
 		if n := h.answerAll(okAnswer); n != 3 {
 			t.Errorf("the proposer had %d requests, want 3", n)
 		}
 		q.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-		q.sendRequest(command(4), command(5)) // as many as at first
+		q.sendRequest(command(4), command(5)) // the full limit is available again
 		synctest.Wait()
 		h.answerAll(okAnswer)
 		q.wantResponse(4, wire.CodeOK, wire.OutcomeApplied, false)

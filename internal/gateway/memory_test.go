@@ -23,7 +23,8 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		h.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 20<<10)}) // 8 MB
+		// The 400 responses of 20 KiB are about twice UnsentBytesMax, so two of the four clients must be disconnected.
+		h.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 20<<10)})
 		for range 2 {
 			if err := <-r.serveErrs; err == nil || !strings.Contains(err.Error(), "more than any other client") {
 				t.Errorf("violation of boundedness: Serve: %v", err)
@@ -36,14 +37,14 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 	})
 }
 
-// TestReadsOfSlowClientsAreRejected checks that the reads of a client are rejected if it has too many unread
-// responses.
+// TestReadsOfSlowClientsAreRejected checks that Request.ClientNotReading, on which the proposer rejects reads, is true
+// while the client has many unread bytes, and false once it has read them.
 func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
 		r := newFixture(t, gateway.Config{OutboxBytesMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
 			if requests = append(requests, q); len(requests) == 1 {
-				return // it stays open
+				return // the first request stays open
 			}
 			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})
 		})})

@@ -84,21 +84,22 @@ func (c *conn) scheduleClose(why error) {
 	}
 }
 
-// discardOutbox discards the outbox. mu must be held.
+// discardOutbox drops the unsent frames and subtracts their bytes from the counters. mu must be held.
 func (c *conn) discardOutbox() {
 	c.discarding.Store(true)
 	c.outbox = nil
 	c.addUnsent(-int(c.unsentBytes.Load()))
 }
 
-// flush wakes the writer and enforces the limit for all clients.
+// flush wakes the writer and enforces Config.UnsentBytesMax.
 func (c *conn) flush() {
 	c.wakeWriter()
 	c.gateway.enforceUnsentLimit()
 }
 
 // enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose
-// size we only learn afterwards, so we choose the user with the most, and the worst client of this user.
+// size we only learn afterwards, so we choose the user with the most unread bytes, and this user's client with the
+// most.
 func (g *Gateway) enforceUnsentLimit() {
 	for g.unsentBytes.Load() > int64(g.config.UnsentBytesMax) {
 		g.mu.Lock()
@@ -267,7 +268,8 @@ func (c *conn) close(reason error) {
 	clientproto.Close(c.quic, code, detail)
 }
 
-// malformedFrame marks invalid frames as such. Other errors mean that the stream has ended.
+// malformedFrame gives the error of an invalid frame the code CloseMalformed. It returns other errors unchanged, which
+// mean that the stream has ended.
 func malformedFrame(err error) error {
 	if errors.Is(err, wire.ErrMalformed) {
 		return malformed(err)

@@ -37,7 +37,8 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	// If there is no room for the frame, we skip it. Waiting would also delay the keep-alives behind it.
+	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. Waiting would also
+	// delay the keep-alives behind it.
 	if size <= readBufferBytes {
 		err = c.handleFrame(frame[wire.FrameLengthBytes:], 0)
 	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {
@@ -51,7 +52,8 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	return err
 }
 
-// readLargeFrame handles a frame for which the user has taken size of requestBytes.
+// readLargeFrame reads and handles a frame that exceeds the read buffer. The caller must have taken size bytes of the
+// user's requestBytes, which readLargeFrame releases.
 func (c *conn) readLargeFrame(input io.Reader, size int) error {
 	frame := make([]byte, size)
 	if _, err := io.ReadFull(input, frame); err != nil {

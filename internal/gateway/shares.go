@@ -13,7 +13,7 @@ import (
 // ErrShareExhausted means that a user holds as much of a resource as the other users leave room for (rule U7).
 var ErrShareExhausted = errors.New("the share of the user is used up")
 
-// resource is something that users hold at a gateway.
+// resource is a limited capacity of the gateway that is divided between users.
 type resource int
 
 const (
@@ -40,7 +40,7 @@ const (
 	windowGrowthDivisor = 8
 )
 
-// shares counts what users hold. It is safe for concurrent use.
+// shares counts how much of each resource each user holds. It is safe for concurrent use.
 type shares struct {
 	isAdmin func(user string) bool
 
@@ -69,7 +69,8 @@ func (s *shares) take(user string, r resource, n int) error {
 	return &shareError{user, r, p.Held(user), p.Total()}
 }
 
-// shareError is only formatted after all locks are released, because the replica's event loop needs them, too.
+// shareError is ErrShareExhausted with the user, the resource and the amounts. It is only formatted after all locks are
+// released, because the replica's event loop needs them, too.
 type shareError struct {
 	user        string
 	resource    resource

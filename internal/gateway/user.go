@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// openRequestsMin is the number of open requests that a user can always have. It allows us to measure again.
+	// openRequestsMin is the number of open requests below which checkQueueDelay never refuses, so that the service time
+	// is still measured after an overload.
 	openRequestsMin = 32
 	// serviceTimeWeight is the weight of one request in the service time of its user.
 	serviceTimeWeight = 1. / 16
@@ -19,7 +20,7 @@ const (
 // use.
 //
 // If requests arrive faster than the replica can execute them, the queue grows until no response is in time. So we
-// refuse a request if it would probably wait for more than half of its time. If n requests are open, and a response
+// refuse a request if it would probably wait for more than half of its timeout. If n requests are open, and a response
 // takes the time t, then the replica needs t/n for each (Little's law). This is the service time. Each user has its
 // own.
 type user struct {

@@ -50,7 +50,8 @@ func (r *simulatedReplica) serve(allowed time.Duration) {
 	}
 }
 
-// Without early refusal, the replica would soon answer every request too late.
+// TestAnOverloadedReplicaAnswersInTime checks that an overloaded replica uses at least 90 % of its capacity for timely
+// responses. Without early refusal, it would soon answer every request too late.
 func TestAnOverloadedReplicaAnswersInTime(t *testing.T) {
 	for _, load := range []int{1, 2, 4, 8} { // requests for each one that the replica can execute
 		q := newSimulatedReplica()
@@ -71,7 +72,7 @@ func TestAnOverloadedReplicaAnswersInTime(t *testing.T) {
 
 func TestAUserCanRecoverFromAnOverload(t *testing.T) {
 	q := newSimulatedReplica()
-	for ; q.now < 5*time.Second; q.now += ms { // 100 per second, and then 1,000
+	for ; q.now < 5*time.Second; q.now += ms { // the replica serves 100 requests per second here, and 1,000 later
 		for range 4 {
 			q.submitRequest(time.Second)
 		}
@@ -96,7 +97,8 @@ func TestAUserCanRecoverFromAnOverload(t *testing.T) {
 	}
 }
 
-// If a response takes long because other regions are far away, it would not help to send less.
+// Requests must not be refused if responses only take long because other regions are far away. It would not help to
+// send less.
 func TestDistanceIsNotAnOverload(t *testing.T) {
 	q := newSimulatedReplica()
 	for range 10_000 {

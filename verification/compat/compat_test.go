@@ -80,7 +80,7 @@ type process struct {
 	addr string
 }
 
-// startProcess waits until the program listens on addr.
+// startProcess starts a program and waits until it listens on addr.
 func startProcess(t testing.TB, addr, program string, args ...string) process {
 	p := process{exec.Command(program, args...), addr}
 	p.Stderr = t.Output()

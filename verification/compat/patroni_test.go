@@ -101,7 +101,8 @@ func (h *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
 	})
 }
 
-// TestConsulPatroni uses the configuration in docs/agent.md.
+// TestConsulPatroni checks that Patroni fails over after a crash and after a partition, and never has two writable
+// primaries. It uses the configuration in docs/agent.md.
 func TestConsulPatroni(t *testing.T) {
 	skipUnlessLong(t)
 	requireCommand(t, "patroni", "--version")

@@ -41,7 +41,8 @@ func TestRedisRegions(t *testing.T) {
 		check(t, regions[i].Del(ctx, "opens the session").Err())
 	}
 	const workers = 2 // workers in each region
-	// Each worker sends some requests. Half of all requests are within the limit.
+	// limit runs a rate limiter on key: each worker calls count for each of its requests. The limit is half of all
+	// requests.
 	limit := func(key string, requests int, count func(*goredis.Client) *goredis.Cmd) {
 		total := int64(len(regions) * workers * requests)
 		var admitted atomic.Int64

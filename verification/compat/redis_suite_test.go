@@ -21,7 +21,8 @@ func TestRedisSuite(t *testing.T) {
 	dir := t.TempDir()
 	check(t, os.CopyFS(filepath.Join(dir, "tests"), os.DirFS(filepath.Join(*redisSource, "tests"))))
 	t.Chdir(dir)
-	// The suite has no option for servers without FUNCTION, and would run each script as a function too.
+	// Patch the use of FUNCTION out of the suite. It has no option for servers without FUNCTION, and would run each script
+	// as a function too.
 	for _, edit := range [][3]string{
 		{"tests/support/server.tcl", "r function flush", ""},
 		{"tests/unit/scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"},

@@ -22,7 +22,7 @@ type Pool struct {
 	anonymous list.List // the net.Conns without a user, oldest first
 }
 
-// entry has either a user or an element of Pool.anonymous.
+// entry is the state of a connection: its user, or its element of Pool.anonymous while it has no user.
 type entry struct {
 	user      string
 	anonymous *list.Element
@@ -33,8 +33,8 @@ func NewPool(capacity int) *Pool {
 	return &Pool{capacity: capacity, shares: share.NewPool(capacity), entries: map[net.Conn]entry{}}
 }
 
-// Add adds an anonymous connection. If the pool is full, it closes the oldest one. It returns false if there is none,
-// which requires a capacity below 16.
+// Add adds an anonymous connection. If the pool is full, it closes the oldest anonymous one. It returns false if there
+// is none, which requires a capacity below 16.
 func (p *Pool) Add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +66,8 @@ func (p *Pool) Assign(c net.Conn, user string) bool {
 	return true
 }
 
-// Remove must be called when a connection has ended.
+// Remove frees the place of a connection in the pool and in its user's share. It must be called when the connection has
+// ended.
 func (p *Pool) Remove(c net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -135,8 +135,8 @@ func declareFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	return split
 }
 
-// closeOnBreak makes a loop capture a variable. Otherwise, "break" would not detach the variables of inner blocks from
-// the stack, and their closures would see other values.
+// closeOnBreak adds a dummy closure to the body of a loop, which captures a variable. Otherwise, "break" would not
+// detach the variables of inner blocks from the stack, and their closures would see other values.
 func (w *rewriter) closeOnBreak(node reflect.Value) {
 	switch node.Interface().(type) {
 	case *ast.WhileStmt, *ast.RepeatStmt, *ast.NumberForStmt, *ast.GenericForStmt:

@@ -33,7 +33,8 @@ func (vm *Interpreter) openJSONLibrary() {
 encode_keep_buffer encode_invalid_numbers decode_invalid_numbers`)
 }
 
-// jsonDecoder accepts what lua-cjson accepts, unlike package json: any bytes in strings, and the numbers of C.
+// jsonDecoder decodes JSON into Lua values. It accepts what lua-cjson accepts, unlike package json: any bytes in
+// strings, and the numbers of C.
 type jsonDecoder struct {
 	interp *Interpreter
 	state  *lua.LState
@@ -136,7 +137,7 @@ func (b *meteredBuilder) addJSON(value lua.LValue, depth int) {
 	}
 }
 
-// addQuoted keeps bytes that are not valid UTF-8, unlike package json.
+// addQuoted appends value as a JSON string. It keeps bytes that are not valid UTF-8, unlike package json.
 func (b *meteredBuilder) addQuoted(value string) {
 	b.add(`"`)
 	for i := range len(value) {

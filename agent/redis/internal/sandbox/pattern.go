@@ -59,7 +59,7 @@ func (m *matcher) search() bool {
 	return false
 }
 
-// match returns the end of a match of p that starts at i.
+// match matches the pattern p at offset i of the subject. It returns the end of the match, or noMatch.
 func (m *matcher) match(i int, p string) int {
 	switch m.interp.charge(m.state, 1); {
 	case p == "", p == "$" && i == len(m.subject):

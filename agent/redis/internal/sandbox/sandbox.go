@@ -17,7 +17,7 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// TableBytes is the price of an empty table.
+// TableBytes is what an empty table costs in a script's budget.
 const TableBytes = 1024
 
 const (
@@ -28,7 +28,7 @@ const (
 	pcallDepthMax    = 32 // nested calls of pcall
 )
 
-// Interpreter is an interpreter for one run of a program. It is not safe for concurrent use.
+// Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
 type Interpreter struct {
 	state          *lua.LState
 	meter          *meteredContext
@@ -102,7 +102,8 @@ func (vm *Interpreter) defineHooks() {
 	})
 }
 
-// Abort stops a script that Redis may have completed. It does not return, and the script cannot catch the error.
+// Abort stops a script because of a limit or a missing feature of the sandbox. It does not return, and the script
+// cannot catch the error.
 func (vm *Interpreter) Abort(l *lua.LState, reason string) {
 	vm.stop(reason)
 	l.RaiseError("%s", reason)
@@ -223,7 +224,7 @@ func (vm *Interpreter) chargeForKey(l *lua.LState, length int, key lua.LValue) {
 	}
 }
 
-// checkWritable returns the table in the first argument.
+// checkWritable returns the table in the first argument. It raises an error if the table is read-only.
 func (vm *Interpreter) checkWritable(l *lua.LState) *lua.LTable {
 	table := l.CheckTable(1)
 	if vm.readOnlyTables[table] {
@@ -309,8 +310,8 @@ func invoke(l *lua.LState, function lua.LValue, args ...lua.LValue) lua.LValue {
 	return l.Get(-1)
 }
 
-// pcall implements pcall. It uses another stack, because an error makes the interpreter detach the local variables
-// of its whole stack from their closures.
+// pcall implements Lua's protected call. It uses another stack, because an error makes the interpreter detach the local
+// variables of its whole stack from their closures.
 func (vm *Interpreter) pcall(l *lua.LState) int {
 	if l.CheckAny(1); vm.pcallDepth == pcallDepthMax {
 		l.RaiseError("stack overflow")
@@ -340,7 +341,8 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 	return 2
 }
 
-// xpcall implements xpcall.
+// xpcall is like pcall without arguments, but passes an error to the handler in the second argument and returns the
+// handler's result.
 func (vm *Interpreter) xpcall(l *lua.LState) int {
 	handler := l.CheckFunction(2)
 	l.SetTop(1)

@@ -203,7 +203,8 @@ func (vm *Interpreter) format(l *lua.LState) lua.LValue {
 	}
 }
 
-// formatArgument works around the differences between Go's verbs and those of C.
+// formatArgument formats argument arg for one directive of string.format. It works around the differences between Go's
+// verbs and those of C.
 func (vm *Interpreter) formatArgument(l *lua.LState, arg int, options, verb string) string {
 	l.CheckTypes(arg, lua.LTString, lua.LTNumber)
 	s, precise := Text(l.Get(arg)), strings.Contains(options, ".")

@@ -103,7 +103,8 @@ func replaceRevokedCertificate(
 	if at < 0 || users[at].NotBefore.IsZero() {
 		return false, err
 	}
-	// Certificates count in seconds, so the new one is not valid in the second of the removal.
+	// Wait for NotBefore. The times in certificates are whole seconds, so the new one is not yet valid in the second of
+	// the removal.
 	time.Sleep(min(time.Until(users[at].NotBefore), time.Second))
 	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
 }

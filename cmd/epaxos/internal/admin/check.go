@@ -69,7 +69,8 @@ The exit code is 1 if there is something to fix.`,
 	return cmd
 }
 
-// printFindings prints the findings, and then what to do.
+// printFindings prints a table of the findings, and then the advice for each problem. It returns an error if there is a
+// problem.
 func printFindings(out io.Writer, all []finding) error {
 	t := cli.NewTable(out, "CHECK", "RESULT", "")
 	problems := 0
@@ -94,7 +95,7 @@ func printFindings(out io.Writer, all []finding) error {
 	return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("%d of %d checks found a problem", problems, len(all))}
 }
 
-// checkCluster examines the status of all members.
+// checkCluster returns findings about the quorum, each replica, the comparison of their data, and their versions.
 func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	newest := cli.NewestStatus(replicas)
 	if newest == nil {

@@ -20,7 +20,8 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// checkMachine examines the machine of a replica, which may be running.
+// checkMachine checks the certificate, disk, socket buffers and address of a replica, and whether its peers respond.
+// The replica may be running.
 func checkMachine(ctx context.Context, settings config.Config) []finding {
 	credential, certificate := checkCertificate(settings)
 	all := []finding{certificate, checkDisk(settings), checkSocketBuffers(), checkAddress(settings.Listen)}
@@ -72,7 +73,7 @@ func checkDisk(settings config.Config) finding {
 		f.advice = err.Error()
 		return f
 	}
-	defer file.Close()           // it contains nothing
+	defer file.Close()           // the file is only scratch space, so an error does not matter
 	err = os.Remove(file.Name()) // now it disappears with this process, however that ends
 	took := make([]time.Duration, syncSampleCount)
 	for i := range took {

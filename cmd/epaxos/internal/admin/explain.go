@@ -89,7 +89,7 @@ func newExplanation(all []commandList, status *server.Status) *explanation {
 	return e
 }
 
-// reportsCommand reports whether a replica has reported a command.
+// reportsCommand reports whether the list of a replica contains the command with this ID.
 func reportsCommand(all []commandList, replica epaxos.ReplicaID, id string) bool {
 	at := slices.IndexFunc(all, func(one commandList) bool { return one.Replica == replica })
 	return at >= 0 && slices.ContainsFunc(all[at].Commands, func(c clients.CommandInfo) bool { return c.ID == id })
@@ -145,7 +145,7 @@ func (e *explanation) blockerName(c *clients.CommandInfo) string {
 	return c.WaitsFor
 }
 
-// advice says what to do.
+// advice returns the closing sentence of "epaxos explain": what delays the writes to the key, and what to do about it.
 func (e *explanation) advice(key string) string {
 	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == perKeyLimitName }
 	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.unresponsive, c.Leader) }

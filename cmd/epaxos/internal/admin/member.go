@@ -49,7 +49,7 @@ const (
 	catchUpTimeout = 15 * time.Minute
 )
 
-// memberChange is a membership change.
+// memberChange contains the flags and the state that the subcommands of "member" need to change the members.
 type memberChange struct {
 	cli.ClientFlags
 	fFlag, eFlag string // "auto" or a number
@@ -153,7 +153,7 @@ func (c *memberChange) statusOf(id epaxos.ReplicaID) *cli.ReplicaStatus {
 	return nil
 }
 
-// findMember parses the id of a member.
+// findMember parses a replica ID, and returns that member and whether it is a voter.
 func (c *memberChange) findMember(text string) (m clients.Member, votes bool, err error) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || id == 0 {
@@ -175,7 +175,7 @@ func (c *memberChange) progressf(format string, args ...any) {
 	fmt.Fprintf(out, format+"\n", args...)
 }
 
-// finish updates the profile and prints the new members.
+// finish waits until a replica reports the new epoch, updates the profile and prints the new members.
 func (c *memberChange) finish(ctx context.Context) error {
 	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
 		return err
@@ -209,7 +209,7 @@ func (c *memberChange) updateProfile() error {
 	return err
 }
 
-// sleepBeforeRetry waits before the next attempt.
+// sleepBeforeRetry waits for 200 ms, or until ctx ends.
 func sleepBeforeRetry(ctx context.Context) {
 	select {
 	case <-ctx.Done():

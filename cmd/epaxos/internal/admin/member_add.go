@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// memberAddition is a new replica.
+// memberAddition contains the flags and the state of "member add" and "member replace".
 type memberAddition struct {
 	memberChange
 	clusterDir string
@@ -98,8 +98,9 @@ one has caught up. If it is down, the new one can use its address.` + cli.ExitHe
 	return cmd
 }
 
-// add performs the steps. If there is an old replica, the step that gives its role to the new one also removes the
-// old one.
+// add creates the directory of a new replica and adds the replica to the members. Depending on the flags, it then waits
+// for the replica and promotes it. If old is not 0, the change that gives the new replica its final role also removes
+// old.
 func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 	id := a.members.NextReplica
 	if err := a.makeDirectory(id); err != nil {

@@ -63,7 +63,8 @@ func forceNewCluster(env *cli.Env, survivor *server.Survivor, settings config.Co
 	return nil
 }
 
-// printLosses prints what may be lost.
+// printLosses prints which commands and epochs are lost if the survivor continues alone, and warns against starting the
+// other replicas.
 func printLosses(env *cli.Env, s *server.Survivor, settings config.Config) {
 	fmt.Fprintf(env.Stdout, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))

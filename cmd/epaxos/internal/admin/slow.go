@@ -71,7 +71,8 @@ type commandList struct {
 	Commands  []clients.CommandInfo `json:"commands"`
 }
 
-// fetchCommandLists gets a list from all members, or only from one. It also returns the status of the nearest replica.
+// fetchCommandLists calls list for all members in parallel, or just for the replica only if that is not 0. It also
+// returns the status of the nearest replica.
 func fetchCommandLists(
 	ctx context.Context, client *clients.Client, only epaxos.ReplicaID,
 	list func(context.Context, epaxos.ReplicaID) ([]clients.CommandInfo, error),

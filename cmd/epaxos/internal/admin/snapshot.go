@@ -37,7 +37,7 @@ every write that was acknowledged before it was created. Read from it with the f
 	return cmd
 }
 
-// saveTimeout is long enough for large states over slow links.
+// saveTimeout is the default of --timeout for "snapshot save". It is long enough for large states over slow links.
 const saveTimeout = time.Hour
 
 func snapshotSaveCommand(env *cli.Env) *cobra.Command {
@@ -81,7 +81,7 @@ copy with "epaxos snapshot verify".` +
 	return cmd
 }
 
-// stdoutFileName can be used as the name of a file, and means the output of the command.
+// stdoutFileName is the file name that makes "snapshot save" write to standard output.
 const stdoutFileName = "-"
 
 func saveSnapshot(
@@ -206,7 +206,7 @@ func printRestoredUsers(env *cli.Env, users []wire.User) error {
 	return t.Flush()
 }
 
-// backupJSON is a snapshot as JSON.
+// backupJSON describes a backup file. It is the JSON output of "snapshot save" and "snapshot verify".
 type backupJSON struct {
 	File    string         `json:"file"`
 	Created time.Time      `json:"created,omitzero"`

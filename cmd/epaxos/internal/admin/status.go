@@ -191,12 +191,12 @@ func formatRoundTrip(from *server.Status, to epaxos.ReplicaID) string {
 	return "-"
 }
 
-// formatState returns the value of the STATE column.
+// formatState returns the value of the STATE column: why the replica is not ready, or else "slow" or "ok".
 func formatState(s *server.Status) string {
 	return cmp.Or(s.NotReady(), cli.Choose(s.SlownessMS > 0, "slow", "ok"))
 }
 
-// canServeWrites reports whether a replica is able to serve writes.
+// canServeWrites reports whether a replica is a voter that responds and is ready.
 func canServeWrites(one cli.ReplicaStatus) bool {
 	return one.Reachable && one.Status.Role == clients.RoleVoter && one.Status.NotReady() == ""
 }

@@ -106,7 +106,7 @@ func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*cli
 		client, err := c.Env.SharedClient.Connect(ctx, access)
 		return client, func() {}, err
 	}
-	// A session requires one more round trip for writes. However, it gives them request IDs, which allow the user to
+	// Use a session, although opening it takes one more round trip. It gives writes request IDs, which allow the user to
 	// look up unknown outcomes.
 	client, err := Dial(ctx, access, clients.WithTimeout(c.Timeout), clients.WithSessionTTL(sessionTTL))
 	if err != nil {
@@ -214,7 +214,7 @@ func ClientCommand(
 	return cmd
 }
 
-// AddRequestFlag adds the flag --request.
+// AddRequestFlag adds the flag --request, which gives a write a request ID so that it can be repeated safely.
 func (c *ClientFlags) AddRequestFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.requestID, "request", "",
 		"request ID, `SESSION/NUMBER`: repeating the command with it has no further effect; see epaxos session")

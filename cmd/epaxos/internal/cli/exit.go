@@ -66,7 +66,8 @@ func Run(ctx context.Context, env *Env, newRoot func(*Env) *cobra.Command, args 
 	checked.Stdout = out
 	code, err := Execute(ctx, newRoot(&checked), args)
 	if failed := out.firstError(); failed != nil && (code == ExitOK || code == ExitFailed) {
-		// A command that cannot print its result returns ExitFailed, although it may have changed something.
+		// Replace ExitFailed, too: a command that cannot print its result returns that code, although it may have changed
+		// something.
 		code, err = ExitOutputLost, fmt.Errorf("the command has run, but its output is incomplete: %w", failed)
 	}
 	switch {
@@ -92,7 +93,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 	case failed.Err == nil:
 		return failed.Code, nil
 	}
-	// Errors of package clients already begin with the name of the program.
+	// Strip the program's name from errors of package clients, because the caller prints it.
 	text := strings.TrimPrefix(failed.Err.Error(), "epaxos: ")
 	if e, ok := errors.AsType[*clients.Error](failed.Err); ok {
 		text += adviceFor(e)
@@ -165,7 +166,7 @@ type UsageError struct{ text string }
 
 func (e *UsageError) Error() string { return e.text }
 
-// UsageErrorf returns a *UsageError.
+// UsageErrorf formats a *UsageError, which makes the command exit with ExitUsage.
 func UsageErrorf(format string, args ...any) error { return &UsageError{fmt.Sprintf(format, args...)} }
 
 // exitCodeFor returns the exit code for an error of an operation.

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// StatusTimeout is shorter than the timeout of operations, because there is no point in waiting for a crashed
-// replica.
+// StatusTimeout limits the wait for the status of one replica. It is shorter than the timeout of operations, because
+// there is no point in waiting for a crashed replica.
 const StatusTimeout = 3 * time.Second
 
 // ReplicaStatus is the JSON output of "epaxos status" for one replica.

@@ -153,7 +153,7 @@ func serveAdmin(replica *server.Server, address string, profiles bool) (stop fun
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	go web.Serve(listener)             //nolint:errcheck // it always returns an error, after stop
-	return func() { web.Close() }, nil // nothing depends on it
+	return func() { web.Close() }, nil // an error of Close does not affect the replica
 }
 
 // warnIgnoredSettings logs settings that only apply to the first epoch, if the cluster has changed them since then.
@@ -179,7 +179,8 @@ func newLogger(env *cli.Env, settings config.Log) *slog.Logger {
 	return slog.New(slog.NewTextHandler(env.Stderr, options))
 }
 
-// WithAdvice adds what can be done about an error by the operator.
+// WithAdvice appends the operator's advice from adviceByError to a known error. If the replica must never be started
+// again, the result has the exit code ExitRetired.
 func WithAdvice(err error) error {
 	for _, known := range adviceByError {
 		if !errors.Is(err, known.fault) {

@@ -151,8 +151,8 @@ func appendCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// valueArg adds a value to a command: its second argument, or else standard input. It is read before we connect,
-// because typing it may take longer than the timeout.
+// valueArg makes the command read a value from its second argument, or else from standard input, and returns where the
+// value is stored. The value is read before we connect, because typing it may take longer than the timeout.
 func (c *keyCommand) valueArg() *[]byte {
 	value := new([]byte)
 	c.validate = func(args []string) (err error) {
@@ -260,7 +260,7 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		options = append(options, clients.WithCurrentValue()) // we print it
+		options = append(options, clients.WithCurrentValue()) // printed if the comparison fails
 		var result clients.Result
 		if flags.Changed("expect") {
 			result, err = client.CompareAndSet(ctx, args[0], []byte(expect), *value, options...)
@@ -278,7 +278,8 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// failUnless returns exit code 1 if an operation has failed. This is already mentioned in its output.
+// failUnless returns an error with exit code 1 unless ok is true. The error has no message, because the printed result
+// already shows the failure.
 func failUnless(ok bool) error {
 	if ok {
 		return nil

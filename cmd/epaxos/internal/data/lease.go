@@ -34,7 +34,7 @@ func leaseCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// leaseJSON is the JSON output of these commands.
+// leaseJSON is the JSON output of "lease grant", "keep", "show" and "revoke".
 type leaseJSON struct {
 	Lease string    `json:"lease"`
 	State string    `json:"state"` // granted, alive or revoked
@@ -151,7 +151,8 @@ func leaseListCommand(env *cli.Env) *cobra.Command {
 	return listCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
 }
 
-// listCommand lists leases, or other sessions.
+// listCommand returns the subcommand "list" of "lease" or "session". what is the plural for the help, and more is
+// appended to the help.
 func listCommand[T any](
 	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error],
 	toJSON func(T) sessionInfoJSON, more string,
@@ -271,7 +272,7 @@ func leaseRevokeCommand(env *cli.Env) *cobra.Command {
 
 var errInvalidLease = errors.New("must be 32 hexadecimal digits, or - for none")
 
-// parseLease reads a lease in a transaction.
+// parseLease parses a lease ID in a transaction. "-" means no lease.
 func parseLease(text string) (clients.LeaseID, error) {
 	if text == "-" {
 		return clients.LeaseID{}, nil

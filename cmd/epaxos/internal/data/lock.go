@@ -52,7 +52,8 @@ const (
 	lockTokenEnv = "EPAXOS_LOCK_TOKEN"
 )
 
-// lockRunner contains what lock and elect share: both of them hold something until the process is interrupted.
+// lockRunner contains the flags of "epaxos lock" and "epaxos elect", which hold a lock or a leadership in a
+// recipes.Session.
 type lockRunner struct {
 	cli.ClientFlags
 	ttl         time.Duration
@@ -125,7 +126,8 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 	return f(interrupted, session)
 }
 
-// lock acquires the lock and runs the command.
+// lock acquires the lock, runs the command and releases the lock. Without a command, it prints the token and holds the
+// lock until a signal arrives.
 func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
 	lock, err := r.acquire(ctx, s, name)
 	if err != nil {
@@ -183,7 +185,8 @@ func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 	return err
 }
 
-// holdUntilSignal waits for a signal, and then releases what we hold.
+// holdUntilSignal waits until a signal cancels ctx, and then calls release. If the lock or leadership is lost first, it
+// fails with ExitLockLost.
 func (r *lockRunner) holdUntilSignal(
 	ctx context.Context, lost <-chan struct{}, release func(context.Context) error,
 ) error {

@@ -33,7 +33,7 @@ func (f *rangeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`")
 }
 
-// span returns the selected range. The default is all keys.
+// span returns the range that --prefix or the arguments FROM and TO select. The default is all keys.
 func (f *rangeFlags) span(args []string) (clients.Span, error) {
 	var span clients.Span
 	switch prefixed := f.cmd.Flags().Changed("prefix"); {
@@ -112,7 +112,8 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-// readPages combines several pages of a range. If there is an error, the pages before it are returned.
+// readPages reads the first page of a range, or combines all its pages if all is set. If there is an error, the pages
+// before it are returned.
 func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
 	whole, err := read(span)
 	for err == nil && all && whole.More() {

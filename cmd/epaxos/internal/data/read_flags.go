@@ -41,7 +41,7 @@ func (r *readFlags) register(cmd *cobra.Command) {
 	r.flags = cmd.Flags()
 }
 
-// validate validates the flags before we connect.
+// validate parses the flags into r.options, so that usage errors are found before connecting.
 func (r *readFlags) validate() (err error) {
 	r.options, err = r.parse()
 	return err
@@ -79,7 +79,8 @@ func (r *readFlags) parse() ([]clients.ReadOption, error) {
 	return options, nil
 }
 
-// rangeSource describes how a range was read.
+// rangeSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, or a
+// command on the fast or slow path.
 func (r *readFlags) rangeSource(page clients.Page) string {
 	switch {
 	case r.snapshot != "":
@@ -91,7 +92,7 @@ func (r *readFlags) rangeSource(page clients.Page) string {
 	}
 }
 
-// keySource describes how a key was read.
+// keySource returns the PATH column of "epaxos get": "quorum" for a linearizable read, and otherwise "local".
 func (r *readFlags) keySource(age time.Duration) string {
 	if r.consistency == "linearizable" && r.snapshot == "" {
 		return "quorum"

@@ -44,7 +44,7 @@ func (v *valueJSON) bytes() []byte {
 	return v.Bytes
 }
 
-// fieldsSet counts how many of the two fields are set.
+// fieldsSet counts how many of Text and Bytes are set.
 func (v *valueJSON) fieldsSet() int { return countTrue(v.Text != nil, v.Bytes != nil) }
 
 // keyJSON is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
@@ -126,7 +126,7 @@ func newResultJSON(op, key string, r clients.Result) resultJSON {
 // returnsValue contains the operations that return the value of an existing key, which may be empty.
 var returnsValue = map[string]bool{"get": true, "swap": true, "take": true}
 
-// valueCell returns the table cell for the value.
+// valueCell returns the VALUE column: the value, the number of keys in a range, or a note that the value was omitted.
 func (s *resultJSON) valueCell() string {
 	switch {
 	case s.Omitted:
@@ -142,7 +142,7 @@ func (s *resultJSON) valueCell() string {
 // needsExistingKey contains the operations that have no effect if the key does not exist.
 var needsExistingKey = map[string]bool{"get": true, "del": true, "take": true, "expire": true}
 
-// resultCell returns the table cell for the result.
+// resultCell returns the RESULT column: why the operation had no effect, when the key expires, or "ok".
 func (s *resultJSON) resultCell() string {
 	switch {
 	case s.leaseGone:

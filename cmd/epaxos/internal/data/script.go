@@ -37,7 +37,7 @@ type condition struct {
 	lease clients.LeaseID
 }
 
-// step is one operation.
+// step is one operation in the branch "then" or "else" of a transaction.
 type step struct {
 	Op  string `json:"op"`
 	Key string `json:"key"`
@@ -64,7 +64,7 @@ func (r *keyRange) span() clients.Span {
 	return clients.Span{From: r.From, End: r.To}
 }
 
-// validate validates the range. It must be empty if it isn't used by the operation.
+// validate rejects a range with both a prefix and bounds, and any range if needed is false.
 func (r *keyRange) validate(needed bool) error {
 	bounds := r.From != "" || r.To != ""
 	switch {
@@ -164,7 +164,8 @@ func (s *step) displayKey() string {
 	}
 }
 
-// parseScript parses a transaction in either form. Errors begin with FILE:LINE:COLUMN, like those of compilers.
+// parseScript parses a transaction in JSON or in lines of text. Errors begin with FILE:LINE:COLUMN, like those of
+// compilers.
 func parseScript(name string, content []byte) (script, error) {
 	var s script
 	if trimmed := bytes.TrimSpace(content); len(trimmed) > 0 && trimmed[0] == '{' {

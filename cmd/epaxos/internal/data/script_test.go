@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// TestParseScript parses each transaction in both forms, and expects the same result.
+// TestParseScript parses each transaction as lines of text and as JSON, and expects the same result.
 func TestParseScript(t *testing.T) {
 	for _, c := range []struct{ name, lines, json string }{
 		{"value", "if a = 1", `{"if": [{"key": "a", "value": "1"}]}`},

@@ -23,7 +23,8 @@ func syntaxErrorf(word int, format string, args ...any) error {
 	return &syntaxError{word, fmt.Sprintf(format, args...)}
 }
 
-// parseLine parses one line. If it returns an error, column is its position, counted from 1.
+// parseLine adds the condition or operation in a line to s. If it fails, column is the position of the error, counted
+// from 1.
 func (s *script) parseLine(line string) (column int, err error) {
 	words, columns, err := splitWords(line)
 	if err == nil && len(words) > 0 {

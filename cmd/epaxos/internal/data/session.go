@@ -42,7 +42,7 @@ func sessionCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// sessionJSON is the JSON output of these commands.
+// sessionJSON is the JSON output of the subcommands of "session", except for "list".
 type sessionJSON struct {
 	Session string `json:"session,omitempty"`
 	Request string `json:"request,omitempty"`

@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 )
 
-// scriptBytesMax is larger than any transaction that a replica would accept.
+// scriptBytesMax limits the input of "epaxos txn". It is larger than any transaction that a replica would accept.
 const scriptBytesMax = 8 << 20
 
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations

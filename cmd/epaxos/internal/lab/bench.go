@@ -122,7 +122,7 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 		"write results.csv, results.json, report.html and run.json to this `directory`")
 }
 
-// validate validates the flags and applies defaults.
+// validate parses and checks the flags, and loads the profile.
 func (b *benchmark) validate() (profile.Profile, error) {
 	load, err := workload.ParseLoad(b.loadFlag)
 	if err != nil {
@@ -237,7 +237,7 @@ func (b *benchmark) close() {
 	closing.Wait()
 }
 
-// findRegions finds the voters and the replicas that --at selects.
+// findRegions fetches b.status, and adds a region to b.regions for each replica that --at selects.
 func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) error {
 	c, err := b.dial(ctx, access)
 	if err != nil {

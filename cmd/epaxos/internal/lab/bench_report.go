@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 )
 
-// describeLoad returns one line about the load.
+// describeLoad summarizes the load, the workload and the durations in one line.
 func (b *benchmark) describeLoad() string {
 	text := fmt.Sprintf("%s in each of %s; %s; %v of warm-up, %v measured", b.spec.Load,
 		formatCount(len(b.regions), "region"), b.describeWorkload(), b.warmup, b.duration)
@@ -59,7 +59,7 @@ func (b *benchmark) describeWorkload() string {
 	return text + fmt.Sprintf("; %g %% on one key", s.ConflictPercent)
 }
 
-// printProgress prints the progress of one second.
+// printProgress prints the throughput, latencies and errors of one second to standard error.
 func (b *benchmark) printProgress(s bench.SecondStats) {
 	note := ""
 	if s.Warmup {
@@ -69,7 +69,8 @@ func (b *benchmark) printProgress(s bench.SecondStats) {
 		cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max), s.InFlight, s.Errors, note)
 }
 
-// report prints the results and writes the files.
+// report writes the files of --hdr and --out, and prints the results. It fails if nothing was measured or all
+// operations have failed.
 func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.Duration) error {
 	result := b.result(o, wall)
 	if b.hdrFile != "" {
@@ -187,7 +188,8 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 	return b.printFailures(o, resolved)
 }
 
-// printFailures prints the operations that failed.
+// printFailures prints the number of failed operations by cause and outcome, and how the unknown outcomes were
+// resolved.
 func (b *benchmark) printFailures(o *bench.Outcome, resolved bench.Resolved) error {
 	if len(o.Failures) == 0 {
 		return nil
@@ -285,7 +287,7 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 	return d
 }
 
-// htmlReport returns the HTML report.
+// htmlReport returns the content of report.html: the latencies by region, and the responses in each second.
 func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Report {
 	note := b.describeLoad() + "; replicas " + r.Sites + "."
 	page := report.Report{Title: "Benchmark of a running cluster", Intro: []string{
