@@ -52,12 +52,12 @@ func (r *replica) setMembers(t *testing.T, members *identity.Members) {
 func TestSetMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 4)
-		said := make(chan string, 1000)
+		notMemberErrs := make(chan string, 1000)
 		old := cluster.membersOfEpoch(4, 1, 2, 4)
-		one := cluster.startFake(network, 1, withMembers(old, said))
-		two := cluster.startFake(network, 2, withMembers(old, said))
-		three := cluster.startFake(network, 3, withMembers(cluster.membersOfEpoch(4, 1, 2, 3, 4), said)) // joins and already knows the new members
-		four := cluster.startFake(network, 4, withMembers(old, said))
+		one := cluster.startFake(network, 1, withMembers(old, notMemberErrs))
+		two := cluster.startFake(network, 2, withMembers(old, notMemberErrs))
+		three := cluster.startFake(network, 3, withMembers(cluster.membersOfEpoch(4, 1, 2, 3, 4), notMemberErrs)) // joins and already knows the new members
+		four := cluster.startFake(network, 4, withMembers(old, notMemberErrs))
 		up := []string{<-one.peerUps, <-one.peerUps}
 		slices.Sort(up)
 		if want := []string{"2:hello of 2", "4:hello of 4"}; !slices.Equal(up, want) {
@@ -66,7 +66,7 @@ func TestSetMembers(t *testing.T) {
 		// The joining replica must be rejected with a reason, and must continue to dial.
 		time.Sleep(10 * time.Second)
 		const refusal = "replica 3 is not a member of epoch 4 (yet)"
-		if got := <-said; !strings.Contains(got, fmt.Sprintf(": %d: %s", CloseNotMember, refusal)) {
+		if got := <-notMemberErrs; !strings.Contains(got, fmt.Sprintf(": %d: %s", CloseNotMember, refusal)) {
 			t.Errorf("a joining replica got %q", got)
 		}
 		if s := three.status(t, 1); s.Up || !strings.Contains(s.LastError, refusal) {
@@ -89,12 +89,12 @@ func TestSetMembers(t *testing.T) {
 		if got := <-three.peerUps; got != "1:hello of 1" {
 			t.Fatalf("up at the joiner: %q", got)
 		}
-		for len(said) > 0 {
-			<-said
+		for len(notMemberErrs) > 0 {
+			<-notMemberErrs
 		}
 		time.Sleep(10 * time.Second)
 		for range 2 { // one for the dialed connection and one for the accepted one
-			if got := <-said; got != fmt.Sprintf("1: %d: replica 2 was removed in epoch 5", CloseRemoved) &&
+			if got := <-notMemberErrs; got != fmt.Sprintf("1: %d: replica 2 was removed in epoch 5", CloseRemoved) &&
 				!strings.Contains(got, "is not a member of epoch 4") {
 				t.Errorf("the removed member got %q", got)
 			}
@@ -119,21 +119,21 @@ func TestSetMembers(t *testing.T) {
 func TestRemovedMembersAreNotified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
-		said := make(chan string, 1000)
+		notMemberErrs := make(chan string, 1000)
 		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(4, 1, 2), nil))
-		two := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(4, 1, 2), said))
+		two := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(4, 1, 2), notMemberErrs))
 		<-one.peerUps
 		<-two.peerUps
 		removed := time.Now()
 		one.setMembers(t, cluster.membersOfEpoch(5, 1))
 		want := fmt.Sprintf("1: %d: replica 2 was removed in epoch 5", CloseRemoved)
-		if got := <-said; got != want || time.Since(removed) > 3*oneWayDelay {
+		if got := <-notMemberErrs; got != want || time.Since(removed) > 3*oneWayDelay {
 			t.Errorf("got %q after %v", got, time.Since(removed))
 		}
 		time.Sleep(10 * time.Minute)
 		calls := 1
-		for ; len(said) > 0; calls++ {
-			if got := <-said; got != want {
+		for ; len(notMemberErrs) > 0; calls++ {
+			if got := <-notMemberErrs; got != want {
 				t.Errorf("got %q", got)
 			}
 		}
@@ -143,13 +143,13 @@ func TestRemovedMembersAreNotified(t *testing.T) {
 		// A new process can only find out about the removal from the range of used IDs.
 		one.Close()
 		time.Sleep(time.Second) // wait for packets in flight
-		for len(said) > 0 {
-			<-said
+		for len(notMemberErrs) > 0 {
+			<-notMemberErrs
 		}
 		again := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(7, 1).InEpoch(7, 3), nil))
 		time.Sleep(2 * time.Minute)
 		want = fmt.Sprintf("1: %d: replica 2 was removed: it is no longer a member in epoch 7", CloseRemoved)
-		if got := <-said; got != want {
+		if got := <-notMemberErrs; got != want {
 			t.Errorf("got %q", got)
 		}
 		if again.RefusedCount() == 0 {

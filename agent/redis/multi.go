@@ -48,11 +48,11 @@ func discard(r request) reply {
 
 func exec(r request) step {
 	c := r.conn
-	m, watched, unsure := c.multi, c.watchedVersions, c.watchFailed
+	m, watched, watchFailed := c.multi, c.watchedVersions, c.watchFailed
 	if m == nil {
 		return errorStep(respError("ERR EXEC without MULTI"))
 	}
-	if discard(r); m.failed || unsure {
+	if discard(r); m.failed || watchFailed {
 		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
 	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes

@@ -173,17 +173,17 @@ type scriptRun struct {
 // limit is reached.
 func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	v := sr.view
-	box := sandbox.New(v.ctx, v.chargeBudget)
-	defer box.Close()
-	box.SetStrings("KEYS", keys)
-	box.SetStrings("ARGV", args)
-	sr.defineRedisLibrary(box)
-	result, ok := box.Run(s.program)
+	vm := sandbox.New(v.ctx, v.chargeBudget)
+	defer vm.Close()
+	vm.SetStrings("KEYS", keys)
+	vm.SetStrings("ARGV", args)
+	sr.defineRedisLibrary(vm)
+	result, ok := vm.Run(s.program)
 	if v.err == nil && v.ctx.Err() != nil {
 		v.err = errScriptTimeout
 	}
-	if v.err == nil && box.Err() != nil {
-		v.err = respErrorf("ERR the script was aborted: %v; nothing was written", box.Err())
+	if v.err == nil && vm.Err() != nil {
+		v.err = respErrorf("ERR the script was aborted: %v; nothing was written", vm.Err())
 	}
 	if ok {
 		return sr.fromLua(result, 0)
@@ -196,8 +196,8 @@ func (sr *scriptRun) run(s *script, keys, args []string) reply {
 }
 
 // defineRedisLibrary gives the script the table "redis", with redis.call, redis.pcall and their helpers.
-func (sr *scriptRun) defineRedisLibrary(box *sandbox.Interpreter) {
-	library := box.DefineLibrary("redis", map[string]sandbox.Function{
+func (sr *scriptRun) defineRedisLibrary(vm *sandbox.Interpreter) {
+	library := vm.DefineLibrary("redis", map[string]sandbox.Function{
 		"call": func(l *lua.LState) lua.LValue {
 			result := sr.callCommand(l)
 			if _, failed := result.(respError); failed {
@@ -234,7 +234,7 @@ func (sr *scriptRun) defineRedisLibrary(box *sandbox.Interpreter) {
 	}
 	library.RawSetString("REDIS_VERSION", lua.LString(redisVersion))
 	library.RawSetString("REDIS_VERSION_NUM", lua.LNumber(redisVersionNumber))
-	box.DefineUnsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
+	vm.DefineUnsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
 }
 
 func (sr *scriptRun) callCommand(l *lua.LState) reply {

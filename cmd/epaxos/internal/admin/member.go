@@ -154,16 +154,16 @@ func (c *memberChange) statusOf(id epaxos.ReplicaID) *cli.ReplicaStatus {
 }
 
 // findMember parses a replica ID, and returns that member and whether it is a voter.
-func (c *memberChange) findMember(text string) (m clients.Member, votes bool, err error) {
+func (c *memberChange) findMember(text string) (m clients.Member, isVoter bool, err error) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || id == 0 {
 		return m, false, cli.UsageErrorf("%q is not the ID of a replica", text)
 	}
-	m, votes, found := c.members.Find(epaxos.ReplicaID(id))
+	m, isVoter, found := c.members.Find(epaxos.ReplicaID(id))
 	if !found {
 		return m, false, fmt.Errorf("replica %d is not a member: see \"epaxos member list\"", id)
 	}
-	return m, votes, nil
+	return m, isVoter, nil
 }
 
 // progressf prints the progress, on standard error if the output is JSON.
@@ -195,7 +195,7 @@ func (c *memberChange) updateProfile() error {
 	}
 	voters := len(endpoints)
 	for _, r := range c.client.Replicas() {
-		if _, votes, _ := c.members.Find(r.Replica); votes && !slices.Contains(endpoints, r.Via) {
+		if _, isVoter, _ := c.members.Find(r.Replica); isVoter && !slices.Contains(endpoints, r.Via) {
 			endpoints = append(endpoints, r.Via)
 		}
 	}

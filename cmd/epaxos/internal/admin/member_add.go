@@ -86,12 +86,12 @@ one has caught up. If it is down, the new one can use its address.` + cli.ExitHe
 	cmd.Flags().StringVar(&a.name, "name", "", "`site` or region of the new replica (default that of the old one)")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return a.withMembers(ctx, func(ctx context.Context) error {
-			old, votes, err := a.findMember(args[0])
+			old, isVoter, err := a.findMember(args[0])
 			if err != nil {
 				return err
 			}
-			a.name, a.asLearner = cmp.Or(a.name, old.Name), !votes
-			a.asVoter = votes && a.statusOf(old.Replica) == nil
+			a.name, a.asLearner = cmp.Or(a.name, old.Name), !isVoter
+			a.asVoter = isVoter && a.statusOf(old.Replica) == nil
 			return a.add(ctx, old.Replica)
 		})
 	})
@@ -152,8 +152,8 @@ func (c *memberChange) promote(ctx context.Context, id, old epaxos.ReplicaID) er
 	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
 		return err
 	}
-	own, votes, found := c.members.Find(id)
-	if !found || votes {
+	own, isVoter, found := c.members.Find(id)
+	if !found || isVoter {
 		return fmt.Errorf("replica %d is not a learner: see \"epaxos member list\"", id)
 	}
 	next := c.members.Clone()

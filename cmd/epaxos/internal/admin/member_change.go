@@ -24,13 +24,13 @@ again.` + cli.ExitHelpSuffix,
 	c.addFlags(cmd, changeTimeout, true)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
-			old, votes, err := c.findMember(args[0])
+			old, isVoter, err := c.findMember(args[0])
 			if err != nil {
 				return err
 			}
 			next := c.members.Clone()
 			next.Remove(old.Replica)
-			if votes {
+			if isVoter {
 				if err := c.applyQuorumFlags(&next); err != nil {
 					return err
 				}
@@ -39,7 +39,7 @@ again.` + cli.ExitHelpSuffix,
 				return err
 			}
 			c.progressf("removed replica %d in epoch %d", old.Replica, c.members.Epoch)
-			if votes && next.F == 0 {
+			if isVoter && next.F == 0 {
 				c.progressf("the cluster stops if any replica fails now: add one with \"epaxos member add\"")
 			}
 			return c.finish(ctx)
@@ -59,11 +59,11 @@ func memberPromoteCommand(env *cli.Env) *cobra.Command {
 	c.addFlags(cmd, catchUpTimeout, true)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
-			m, votes, err := c.findMember(args[0])
+			m, isVoter, err := c.findMember(args[0])
 			if err != nil {
 				return err
 			}
-			if votes {
+			if isVoter {
 				return cli.UsageErrorf("replica %d is a voter already", m.Replica)
 			}
 			if err := c.awaitRole(ctx, m.Replica, clients.RoleLearner); err != nil {
