@@ -87,7 +87,7 @@ func (c *instantCluster) processReady(i int) {
 			c.tookFastPath[l.ID] = l.Fast
 		}
 		c.reads = append(c.reads, ready.Reads...)
-		for g.PopComponent() != nil { //nolint:revive // nothing is applied
+		for g.PopComponent() != nil { // nothing is applied
 		}
 		r.Executed(c.now, g.TakeExecuted())
 		r.ExecutedDurably(g.Executed())
@@ -278,9 +278,23 @@ func TestK4ValidateOmitsStableInstances(t *testing.T) {
 
 // Rule K4: a recovery must ignore stable conflicts, even if the instances have already been deleted.
 func TestK4RecoveryIgnoresStableConflicts(t *testing.T) {
+	if accept := recoverWithExecutedConflict(t, 3); accept.Value.Kind != epaxos.Full {
+		t.Fatalf("r3 sends %+v", accept)
+	}
+}
+
+// Rule K4: a conflict counts until the recovering replica knows that all voters have executed it.
+func TestK4LocallyExecutedConflictCounts(t *testing.T) {
+	if accept := recoverWithExecutedConflict(t, 0); accept.Value.Kind != epaxos.NoOp {
+		t.Fatalf("violation of visibility: r3 ignores a conflict that is not stable, and sends %+v", accept)
+	}
+}
+
+// recoverWithExecutedConflict returns what r3 proposes if its validation finds a conflict that r3 has executed.
+func recoverWithExecutedConflict(t *testing.T, gossipRounds int) epaxos.Accept {
 	c := newInstantCluster(t)
 	x := c.put(1, "x")
-	c.gossipRounds(3)
+	c.gossipRounds(gossipRounds)
 	c.shouldHold = func(e epaxos.Envelope) bool {
 		_, reply := e.Message.(epaxos.ValidateReply)
 		return e.From == 1 || e.To == 1 || reply
@@ -308,10 +322,13 @@ func TestK4RecoveryIgnoresStableConflicts(t *testing.T) {
 	reply.Conflicts = []epaxos.Conflict{{ID: x}}
 	c.sent = nil
 	c.deliver(epaxos.Envelope{From: 2, To: 3, Message: reply})
-	accept, is := c.sent[0].Message.(epaxos.Accept)
-	if !is || accept.Value.Kind != epaxos.Full {
-		t.Fatalf("r3 sends %+v", c.sent[0])
+	for _, e := range c.sent {
+		if accept, is := e.Message.(epaxos.Accept); is {
+			return accept
+		}
 	}
+	t.Fatalf("r3 sends no Accept: %+v", c.sent)
+	return epaxos.Accept{}
 }
 
 // Rule K6: a deleted instance must not be created again by any message, and the sender must be informed.
