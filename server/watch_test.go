@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -298,4 +300,14 @@ func TestWatchesLeaveADrainingReplica(t *testing.T) {
 	if got := <-delivered; got != "put k=v@1<nil>" {
 		t.Errorf("got %s", got)
 	}
+}
+
+// The span of a single key ends one byte after it.
+func TestWatchOfTheLongestKey(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	client, key := startCluster(t, 1).Dial(ctx), strings.Repeat("k", wire.KeyMax)
+	w := must(client.Watch(ctx, clients.SingleKey(key)))(t)
+	must(client.Put(ctx, key, []byte("v")))(t)
+	wantEvents(ctx, t, w, "put "+key+"=v@1")
 }

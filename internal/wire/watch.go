@@ -130,7 +130,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 	return decode("WatchRequest", body, func(d *decoder) WatchRequest {
 		extra := d.minFields("array", watchRequestFields)
 		r := WatchRequest{
-			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax), Token: d.bytes("token", WatchTokenMax),
+			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax+1), Token: d.bytes("token", WatchTokenMax),
 			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), WaitMillis: d.uint64("wait"),
 		}
 		d.skip(extra)
