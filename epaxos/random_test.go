@@ -45,7 +45,7 @@ func TestRandomSchedules(t *testing.T) {
 			var slowest time.Duration
 			count := *runs
 			if count == 0 {
-				count = longtest.Scale(80, 400)
+				count = longtest.Pick(80, 400)
 				if s.n >= 7 {
 					count /= 4 // large clusters take long and seldom find more
 				}

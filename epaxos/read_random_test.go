@@ -123,7 +123,7 @@ func TestRandomReads(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = longtest.Scale(25, 100)
+				count = longtest.Pick(25, 100)
 			}
 			served, waiting := 0, 0
 			kind := func(c *cluster) {

@@ -217,7 +217,7 @@ func TestRandomTruncation(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = longtest.Scale(25, 100)
+				count = longtest.Pick(25, 100)
 			}
 			var total epaxos.Stats
 			for i := range count {

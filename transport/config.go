@@ -125,7 +125,7 @@ func (c Config) validate() error {
 	case c.QueueBytes < 1 || c.ClientsMax < 1:
 		return errors.New("transport: QueueBytes and ClientsMax must be positive")
 	case c.BulkQueueBytes < 1 || c.BulkBytesPerSecond < 1 || c.BulkIdleTimeout < 0:
-		return errors.New("transport: BulkQueueBytes, BulkBytesPerSecond and BulkIdle must be positive")
+		return errors.New("transport: BulkQueueBytes, BulkBytesPerSecond and BulkIdleTimeout must be positive")
 	case c.HeartbeatInterval < time.Millisecond || c.SuspectAfter < c.HeartbeatInterval:
 		return fmt.Errorf("transport: heartbeat every %v, suspicion after %v: need 1ms <= heartbeat <= suspicion",
 			c.HeartbeatInterval, c.SuspectAfter)

@@ -165,7 +165,7 @@ func TestRangeWorkIsBounded(t *testing.T) {
 // ended.
 func TestRangesSkipTombstones(t *testing.T) {
 	b := newKVTest(t)
-	for i := range longtest.Scale(2*wire.WriteScanKeysMax, 2*wire.ScanKeysMax) {
+	for i := range longtest.Pick(2*wire.WriteScanKeysMax, 2*wire.ScanKeysMax) {
 		key := fmt.Sprintf("k%05d", i)
 		b.do(put(key, ""))
 		b.do(remove(key))

@@ -182,7 +182,7 @@ func (c *codec[T]) testCorruptedBytes(t *testing.T) {
 	for code := byte(0xc0); code <= 0xdf; code++ {
 		replacements = append(replacements, code)
 	}
-	stride := longtest.Scale(4, 1) // a short run tries a different quarter of the replacements at each position
+	stride := longtest.Pick(4, 1) // a short run tries a different quarter of the replacements at each position
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
 		for i, was := range body {

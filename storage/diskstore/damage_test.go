@@ -233,7 +233,7 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	}
 	dir := copyDir(t, s.Dir())
 	for i, d := range sampleDamages(t, dir) {
-		if i%longtest.Scale(4, 1) != 0 {
+		if i%longtest.Pick(4, 1) != 0 {
 			continue
 		}
 		t.Run(d.String(), func(t *testing.T) {

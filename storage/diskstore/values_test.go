@@ -38,7 +38,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
 	require.NoError(t, Create(o))
 	m := storeModel{firstGroup: 1, state: map[string]string{}}
-	for round := range longtest.Scale(4, 12) {
+	for round := range longtest.Pick(4, 12) {
 		b, err := Open(o)
 		require.NoError(t, err)
 		for range 60 {

@@ -67,7 +67,7 @@ func TestDamageIsDetected(t *testing.T) {
 		}
 	}
 	random := rand.New(rand.NewPCG(1, 3))
-	for range longtest.Scale(20, 200) {
+	for range longtest.Pick(20, 200) {
 		name := names[random.IntN(len(names))]
 		at, bit := random.IntN(len(intact[name])), random.IntN(8)
 		try("flip a bit of "+name, func(i dirImage) { i[name][at] ^= 1 << bit })
@@ -77,7 +77,7 @@ func TestDamageIsDetected(t *testing.T) {
 		try("empty "+name, func(i dirImage) { i[name] = nil })
 		try("replace with zeros "+name, func(i dirImage) { clear(i[name]) })
 		try("foreign "+name, func(i dirImage) { i[name] = foreign[name] })
-		for range longtest.Scale(1, 5) {
+		for range longtest.Pick(1, 5) {
 			size := random.IntN(len(intact[name]))
 			try("truncate "+name, func(i dirImage) { i[name] = i[name][:size] })
 			page := size / 4096 * 4096

@@ -91,7 +91,7 @@ func TestBaselines(t *testing.T) {
 		for _, n := range []int{3, 4, 5} {
 			t.Run(fmt.Sprintf("%s-n%d", b.name, n), func(t *testing.T) {
 				t.Parallel()
-				first, count := *SeedFlag, cmp.Or(*RunsFlag, longtest.Scale(1, 3))
+				first, count := *SeedFlag, cmp.Or(*RunsFlag, longtest.Pick(1, 3))
 				began := time.Now()
 				var total Report
 				for seed := first; seed < first+uint64(count); seed++ {

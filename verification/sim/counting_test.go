@@ -20,7 +20,7 @@ var increments = flag.Int("increments", 0, "how many increments TestCounting cou
 // applied.
 func TestCounting(t *testing.T) {
 	began := time.Now()
-	wanted := flagOrDefault(*increments, longtest.Scale(1200, 2500))
+	wanted := flagOrDefault(*increments, longtest.Pick(1200, 2500))
 	var total sim.Report
 	done := func() int { return total.Increments.Acknowledged + total.Increments.Resolved }
 	summary := func() string {

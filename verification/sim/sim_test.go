@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 // TestSeeds runs simulations and logs their statistics. If one of them fails, it reports the seed, a smaller run with
 // the same violation, and the commands to run them again.
 func TestSeeds(t *testing.T) {
-	count := cmp.Or(*sim.RunsFlag, longtest.Scale(40, 100))
+	count := cmp.Or(*sim.RunsFlag, longtest.Pick(40, 100))
 	if count == 1 {
 		runOneSeed(t)
 		return
@@ -233,7 +233,7 @@ func TestRegressionSeeds(t *testing.T) {
 
 // TestRunsAreDeterministic checks that a seed always gives the same run, with or without a trace.
 func TestRunsAreDeterministic(t *testing.T) {
-	for seed := uint64(1); seed <= uint64(longtest.Scale(2, 5)); seed++ {
+	for seed := uint64(1); seed <= uint64(longtest.Pick(2, 5)); seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
 		require.NoError(t, err)
 		second, err := sim.Run(sim.Options{Seed: seed, Trace: true})
