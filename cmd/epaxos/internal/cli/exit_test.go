@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -71,4 +72,9 @@ func TestErrorsSuggestACommand(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestJoinChoices(t *testing.T) {
+	require.Equal(t, "table", JoinChoices([]string{"table"}))
+	require.Equal(t, "table, json or raw", JoinChoices([]string{"table", "json", "raw"}))
 }

@@ -99,6 +99,9 @@ func (t Table) Flush() error {
 // JoinChoices formats alternatives as "a, b or c".
 func JoinChoices(formats []string) string {
 	last := len(formats) - 1
+	if last == 0 {
+		return formats[0]
+	}
 	return strings.Join(formats[:last], ", ") + " or " + formats[last]
 }
 
