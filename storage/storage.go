@@ -142,7 +142,7 @@ var (
 	// diskstore.Retire, and replace the replica.
 	ErrDamaged = errors.New("storage: data directory is damaged")
 	// ErrRetired means that diskstore.Retire was called for this directory.
-	ErrRetired = errors.New("storage: data directory is condemned")
+	ErrRetired = errors.New("storage: data directory is retired")
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = errors.New("storage: data directory belongs to another replica")
 	ErrFormat  = errors.New("storage: data directory has an unsupported format")

@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// The name and the magic belong to the disk format. With others, a directory that is already retired would start again.
 const (
 	retiredFileName = "condemned"
 	retiredMagic    = "epaxos-condemned 1\n"
@@ -31,7 +32,7 @@ func Retire(dir, reason string) error {
 	b := fmt.Appendf(nil, "%sreason %q\n", retiredMagic, reason)
 	b = fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, castagnoli))
 	if err := writeFileDurably(dir, retiredFileName, b); err != nil {
-		return fmt.Errorf("storage: condemn %s: %w; do not start this replica again", dir, err)
+		return fmt.Errorf("storage: retire %s: %w; do not start this replica again", dir, err)
 	}
 	return nil
 }
@@ -43,12 +44,12 @@ func Retired(dir string) (reason string, retired bool, err error) {
 		return "", false, nil
 	}
 	if err != nil {
-		return "", false, fmt.Errorf("storage: check whether %s is condemned: %w", dir, err)
+		return "", false, fmt.Errorf("storage: check whether %s is retired: %w", dir, err)
 	}
 	defer file.Close()
 	b, err := io.ReadAll(io.LimitReader(file, retiredBytesMax))
 	if err != nil {
-		return "", false, fmt.Errorf("storage: read why %s is condemned: %w", dir, err)
+		return "", false, fmt.Errorf("storage: read why %s is retired: %w", dir, err)
 	}
 	return parseRetireReason(b), true, nil
 }

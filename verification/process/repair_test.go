@@ -79,7 +79,7 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 		}
 	}
 	expectStartFailure("has lost")
-	expectStartFailure("condemned")
+	expectStartFailure("directory is retired")
 	must(load.Await(ctx, 200))
 	_, err = c.Join(ctx, "member", "replace", "3")
 	must(err, load.Await(ctx, 500), load.Stop())
