@@ -95,7 +95,7 @@ func (r *Replica) truncate() {
 		for ; w.dropped[column] < w.truncated[column] && left > 0; left-- {
 			slot := w.dropped[column] + 1
 			if in := r.instances.at(column, slot); in == nil || in.phase != Committed {
-				panic(fmt.Sprintf("invariant: %v should be deleted, but is not committed", r.members.ID(column, slot)))
+				panic(fmt.Sprintf("invariant: %v is truncated, but not committed", r.members.ID(column, slot)))
 			}
 			r.instances.drop(column, slot)
 			w.dropped[column] = slot

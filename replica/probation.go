@@ -101,7 +101,7 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	case p == nil || h.Replica == n.config.ID:
 		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
 	case h.Incarnation != p.Incarnation:
-		return fmt.Errorf("replica %d has incarnation %x, but should have %x: restore its own "+
+		return fmt.Errorf("replica %d has incarnation %x, but must have %x: restore its own "+
 			"directory and configuration, or replace it", h.Replica, h.Incarnation, p.Incarnation)
 	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+

@@ -127,7 +127,7 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
 	case members.Epoch != r.staging.Epoch:
-		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d",
+		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
 			errNotInstallable, r.staging.Epoch, members.Epoch)
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
 		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",

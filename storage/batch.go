@@ -64,7 +64,7 @@ func ValidateStaged(writes []Write) error {
 // Validate returns an error unless a store with this many groups and this limit can save the batch.
 func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.DropGroups < 0 || uint64(b.DropGroups) > groups {
-		return fmt.Errorf("%w: %d groups should be dropped, but there are only %d", ErrBatchTooLarge, b.DropGroups, groups)
+		return fmt.Errorf("%w: it drops %d groups, but there are only %d", ErrBatchTooLarge, b.DropGroups, groups)
 	}
 	if b.Hold > HoldNone {
 		return fmt.Errorf("%w: the value %d of Hold is invalid", ErrBatchTooLarge, b.Hold)

@@ -259,7 +259,7 @@ func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	keys, size := binary.BigEndian.Uint64(counts[:8]), binary.BigEndian.Uint64(counts[8:])
 	switch {
 	case keys != info.KeyCount || size != info.Bytes:
-		return fmt.Errorf("%w: it contains %d keys and %d bytes, but should contain %d and %d", ErrDamaged,
+		return fmt.Errorf("%w: it contains %d keys and %d bytes, but must contain %d and %d", ErrDamaged,
 			info.KeyCount, info.Bytes, keys, size)
 	case !bytes.Equal(got, want):
 		return fmt.Errorf("%w: the checksum is wrong", ErrDamaged)
