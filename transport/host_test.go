@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -245,14 +246,10 @@ func TestStoppingReplicaNotifiesItsPeers(t *testing.T) {
 // awaitError waits until the last error for a peer contains text.
 func awaitError(t *testing.T, r *replica, peer epaxos.ReplicaID, text string) {
 	t.Helper()
-	var last string
-	for range 2000 {
-		if last = r.status(t, peer).LastError; strings.Contains(last, text) {
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	t.Fatalf("last error about replica %d is %q, want %q", peer, last, text)
+	poll.Until(t, fmt.Sprintf("the error %q about replica %d", text, peer), func() (string, bool) {
+		last := r.status(t, peer).LastError
+		return last, strings.Contains(last, text)
+	})
 }
 
 func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
@@ -270,9 +267,10 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	})
 	awaitError(t, one, 2, "according to the membership it has key")
 	awaitError(t, impostor, 1, "not a member: \"replica 2 uses key")
-	for one.RefusedCount() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	poll.Until(t, "a refusal to be counted", func() (uint64, bool) {
+		refused := one.RefusedCount()
+		return refused, refused > 0
+	})
 	awaitNoHandshakes(t, one)
 	awaitValue(t, one.peerUps, "peer")
 	one.Send(3, 0, []byte("business as usual"))
@@ -322,14 +320,11 @@ func TestReplicasTalkAcrossAnEmulatedNetwork(t *testing.T) {
 	if got := awaitValue(t, two.received, "body"); got.body != "from afar" {
 		t.Errorf("received %+v", got)
 	}
-	for range 2000 {
-		if _, least, known := one.RTT(2); known {
-			if least < 30*time.Millisecond {
-				t.Errorf("round trip of %v over 30 ms", least)
-			}
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
+	least := poll.Until(t, "a measured round trip", func() (time.Duration, bool) {
+		_, least, known := one.RTT(2)
+		return least, known
+	})
+	if least < 30*time.Millisecond {
+		t.Errorf("round trip of %v over 30 ms", least)
 	}
-	t.Error("no round trip measured")
 }

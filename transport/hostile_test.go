@@ -18,6 +18,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // rawDialer is a QUIC endpoint that violates the protocol.
@@ -207,13 +208,10 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 // awaitNoHandshakes waits until all slots for handshakes are released.
 func awaitNoHandshakes(t *testing.T, r *replica) {
 	t.Helper()
-	for range 2000 {
-		if r.admission.openHandshakes() == 0 {
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	t.Fatalf("%d handshakes never end", r.admission.openHandshakes())
+	poll.Until(t, "all handshakes to end", func() (int, bool) {
+		open := r.admission.openHandshakes()
+		return open, open == 0
+	})
 }
 
 func (a *admission) openHandshakes() int {

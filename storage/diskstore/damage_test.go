@@ -11,13 +11,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 const damageMemTableBytes = 1 << 20 // the minimum, so that a few groups fill several tables
@@ -226,11 +226,7 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	acked := newExpectedContent(560)
 	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
 	acked.save(t, s)
-	for deadline := time.Now().Add(time.Minute); !s.HasTables(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("no table was flushed")
-		}
-	}
+	poll.Until(t, "a flushed table", func() (storage.Usage, bool) { return s.Usage(), s.HasTables() })
 	dir := copyDir(t, s.Dir())
 	for i, d := range sampleDamages(t, dir) {
 		if i%longtest.Pick(4, 1) != 0 {
