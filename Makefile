@@ -80,8 +80,8 @@ campaign: ## run one long test; NAME= is one of:
 campaign.schedules = ./epaxos -run 'TestRandomSchedules' -args ## random schedules of the protocol core
 campaign.explore = ./epaxos -run 'TestExplore' -args -explore=r1,three,five,r2 ## all schedules of small clusters
 campaign.baselines = ./verification/sim -run 'TestBaselines' -args ## simulated clusters with the other protocols
-campaign.counting = ./verification/sim -run 'TestCounting' -args -increments=2000000 ## increments take effect once in simulated clusters
-campaign.watching = ./verification/sim -run 'TestWatching' -args -reconnects=100000 ## watches miss no change in simulated clusters
+campaign.counting = ./verification/sim -run 'TestIncrementsApplyOnce' -args -increments=2000000 ## increments take effect once in simulated clusters
+campaign.watching = ./verification/sim -run 'TestWatchesMissNoChange' -args -reconnects=100000 ## watches miss no change in simulated clusters
 campaign.locks = ./clients/recipes -run 'TestRecipesUnderFaults' -args ## locks and other recipes with many faults
 campaign.flips = ./storage/diskstore -run 'TestFlipped' -args -runs=200 ## flipped bits in each kind of file
 campaign.once = ./server -run 'TestIncrementsTakeEffectOnce' -args -duration=30s ## increments take effect once while replicas are killed
@@ -89,7 +89,7 @@ campaign.expiring = ./server -run 'TestKeysExpire' -args -expiring=1000000 ## me
 campaign.endurance = ./server -run 'TestEndurance' -args -commands=5000000 ## memory and disk usage during millions of writes
 campaign.robustness = ./verification/process -run 'TestScenarios' -args -robustness -seed=$$(date +%s) ## real processes in all scenarios, with a new seed
 campaign.failover = ./verification/process -run 'TestHomeFails' -args -failover=5s ## what clients notice when a real process fails
-campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' -args -life=5000 ## grow real processes to seven replicas and back under load
+campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' -args -ops-per-step=5000 ## grow real processes to seven replicas and back under load
 
 ##@ Measure and demonstrate
 

@@ -80,7 +80,7 @@ func (h *hedger) trySpend() bool {
 // isHedgeable reports whether any healthy replica completes the operation in about the usual time.
 func (f *Future) isHedgeable() bool {
 	r := &f.request
-	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.isSessionUpkeep) &&
+	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.maintainsSession) &&
 		r.Replica == 0 && r.Snapshot.IsZero() && len(r.Payload) <= hedgeBytesMax
 }
 

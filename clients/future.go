@@ -60,13 +60,13 @@ const (
 
 // Future is an operation in flight. It is safe for concurrent use.
 type Future struct {
-	client          *Client
-	ctx             context.Context
-	request         Request
-	kind            wire.RequestKind
-	isSessionUpkeep bool // a keep-alive or a checkpoint
-	deadline        time.Time
-	id              atomic.Pointer[RequestID] // the request ID; nil if there is none
+	client           *Client
+	ctx              context.Context
+	request          Request
+	kind             wire.RequestKind
+	maintainsSession bool // a keep-alive or a checkpoint
+	deadline         time.Time
+	id               atomic.Pointer[RequestID] // the request ID; nil if there is none
 
 	// maybeApplied is set if an earlier copy was sent that may have taken effect.
 	maybeApplied atomic.Bool

@@ -84,7 +84,7 @@ func (c *Client) doSessionOp(
 ) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
-		isSessionUpkeep: op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint,
+		maintainsSession: op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint,
 	}
 	f.id.Store(&RequestID{Session: id})
 	f.start()

@@ -286,7 +286,7 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 		"no socket":             func(c *Config) { c.Conn = nil },
 		"no callbacks":          func(c *Config) { c.Receive = nil },
 		"too many lanes":        func(c *Config) { c.Lanes = LanesMax + 1 },
-		"impatience":            func(c *Config) { c.SuspectAfter = c.HeartbeatInterval / 2 },
+		"early suspicion":       func(c *Config) { c.SuspectAfter = c.HeartbeatInterval / 2 },
 		"a frame above 1 GiB":   func(c *Config) { c.FrameBytesMax = frameBytesLimit + 1 },
 	} {
 		config := cluster.config(1, &replica{})
@@ -301,7 +301,7 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 	}
 }
 
-func TestReplicasTalkAcrossAnEmulatedNetwork(t *testing.T) {
+func TestReplicasConnectAcrossAnEmulatedNetwork(t *testing.T) {
 	profile, err := wan.Parse([]byte(`{"sites":["A","B"],"rtt_ms":[[0,30],[30,0]]}`))
 	require.NoError(t, err)
 	em, err := wan.New(profile, 1)

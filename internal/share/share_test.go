@@ -27,7 +27,7 @@ func TestPoolLeavesRoom(t *testing.T) {
 	}
 }
 
-func TestExcessOnlyHurtsItsUser(t *testing.T) {
+func TestExcessOnlyAffectsItsUser(t *testing.T) {
 	p := NewPool(64)
 	p.Add("greedy", 100)
 	if greedy, modest := p.Room("greedy", false), p.Room("modest", false); greedy != -52 || modest != 12 {

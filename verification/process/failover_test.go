@@ -46,7 +46,7 @@ func TestHomeFails(t *testing.T) {
 	if *failoverFlag > 0 {
 		far, err := wan.Published("sosp13")
 		require.NoError(t, err)
-		profiles["far"], faults["stutter"] = &far, pauseRepeatedly
+		profiles["far"], faults["pause-repeatedly"] = &far, pauseRepeatedly
 	}
 	for distance, profile := range profiles {
 		for name, fault := range faults {

@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/verification/process/validate"
 )
 
-var opsPerStepFlag = flag.Int("life", 0, "operations between two membership changes; 0 runs a shorter test")
+var opsPerStepFlag = flag.Int("ops-per-step", 0, "operations between two membership changes; 0 runs a shorter test")
 
 // resizeRun is a cluster with membership changes under load.
 type resizeRun struct {

@@ -103,7 +103,7 @@ func allScenarios() []scenario {
 			add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: p})
 		}
 	}
-	for _, name := range []string{"kill-while-starting", "stutter", "flapping", "chaos"} {
+	for _, name := range []string{"kill-while-starting", "pause-repeatedly", "flapping", "chaos"} {
 		add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: traffic.Hot, settings: shortTimeouts})
 		add(scenario{replicaCount: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: shortTimeouts})
 	}

@@ -12,13 +12,13 @@ import (
 	"github.com/epaxos/epaxos/verification/sim"
 )
 
-var increments = flag.Int("increments", 0, "how many increments TestCounting counts; 0 is 1200, or 2500 with LONG")
+var increments = flag.Int("increments", 0, "how many increments TestIncrementsApplyOnce counts; 0 is 1200, or 2500 with LONG")
 
-// TestCounting checks that an increment takes effect exactly once. We let clients in five regions increment counters
-// while replicas crash and messages are lost, so that they have to retry at other replicas, and restart some of the
-// clients. At the end, each counter must be equal to the sum of all increments that were acknowledged or found to be
-// applied.
-func TestCounting(t *testing.T) {
+// TestIncrementsApplyOnce checks that an increment takes effect exactly once. We let clients in five regions increment
+// counters while replicas crash and messages are lost, so that they have to retry at other replicas, and restart some
+// of the clients. At the end, each counter must be equal to the sum of all increments that were acknowledged or found
+// to be applied.
+func TestIncrementsApplyOnce(t *testing.T) {
 	began := time.Now()
 	wanted := flagOrDefault(*increments, longtest.Pick(1200, 2500))
 	var total sim.Report

@@ -128,7 +128,7 @@ func drawFirstEpoch(o Options, s *setup) []Fault {
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	if s.profile == profileRecovery && o.Replicas > 1 {
 		for range 6 + p.rand.IntN(14) {
-			p.addRecoveryEpisode()
+			p.addConcurrentRecoveries()
 		}
 		p.addMixedFaults(3+p.rand.IntN(3), 3+p.rand.IntN(8))
 		return p.faults
@@ -138,7 +138,7 @@ func drawFirstEpoch(o Options, s *setup) []Fault {
 }
 
 // faultWeights are the relative frequencies of faults in addMixedFaults. The other kinds occur only in
-// addRecoveryEpisode and addMembershipChanges.
+// addConcurrentRecoveries and addMembershipChanges.
 var faultWeights = [faultKindCount]int{
 	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashAfterSave: 2, CrashWhileSending: 2, CrashAfterAnswer: 4,
 	CrashAgain: 2, CrashForever: 1, FailedWrite: 1, FailedSync: 1, BitFlip: 1, FullDisk: 2, SlowSync: 2, Pause: 3,
@@ -213,10 +213,10 @@ func (p *planner) normalizeTargets(f *Fault) {
 	f.HostMask &^= 1 << f.HostB
 }
 
-// addRecoveryEpisode adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
+// addConcurrentRecoveries adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
 // their messages do not reach all other replicas. The two leaders are then suspected at the same time, and may crash
 // when they are about to commit.
-func (p *planner) addRecoveryEpisode() {
+func (p *planner) addConcurrentRecoveries() {
 	r := p.rand
 	at := randomDuration(r, 0, p.faultsEndAt*9/10)
 	long := randomDuration(r, 200*time.Millisecond, 1200*time.Millisecond)

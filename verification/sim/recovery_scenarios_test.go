@@ -112,8 +112,8 @@ func TestRecoveryScenarios(t *testing.T) {
 		name string
 		play func(t *testing.T, number int) *scenario
 	}{
-		{"outnumbered", fastQuorumRuledOut},
-		{"outnumbered under the baseline rules", fastQuorumRuledOutBaseline},
+		{"fast quorum ruled out", fastQuorumRuledOut},
+		{"fast quorum ruled out under the baseline rules", fastQuorumRuledOutBaseline},
 		{"committed against it", conflictCommittedBeforeRecovery},
 		{"committed against it while it waits", conflictCommittedWhileWaiting},
 		{"committed against it before the last answer", conflictExecutedByRecoverer},

@@ -117,10 +117,10 @@ func (s *shrinker) shrinkFaults() {
 func (o Options) ReplayCommand() string {
 	what := "'TestSeeds$' ./verification/sim -args -runs=1"
 	if o.CountingWorkload {
-		what = "TestCounting ./verification/sim -args -increments=1"
+		what = "TestIncrementsApplyOnce ./verification/sim -args -increments=1"
 	}
 	if o.WatchWorkload {
-		what = "TestWatching ./verification/sim -args -reconnects=1"
+		what = "TestWatchesMissNoChange ./verification/sim -args -reconnects=1"
 	}
 	command := fmt.Sprintf("go test -count=1 -v -run %s -seed=%d", what, o.Seed)
 	if o.Replicas > 0 {

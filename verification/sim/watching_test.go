@@ -10,13 +10,13 @@ import (
 )
 
 var reconnects = flag.Int("reconnects", 0,
-	"how many reconnects of watchers TestWatching sees; 0 is 2500, or 300 with -short")
+	"how many reconnects of watchers TestWatchesMissNoChange sees; 0 is 2500, or 300 with -short")
 
-// TestWatching checks that a watcher receives each change exactly once, in the order of its key. If this is not
-// possible any more, it must resync and receive the current values at a single point in time. To make this difficult,
-// watchers often switch to another replica or lose a response, while replicas crash, delete old changes and begin new
-// epochs.
-func TestWatching(t *testing.T) {
+// TestWatchesMissNoChange checks that a watcher receives each change exactly once, in the order of its key. If this is
+// not possible any more, it must resync and receive the current values at a single point in time. To make this
+// difficult, watchers often switch to another replica or lose a response, while replicas crash, delete old changes and
+// begin new epochs.
+func TestWatchesMissNoChange(t *testing.T) {
 	began := time.Now()
 	wanted := flagOrDefault(*reconnects, 2500)
 	var total sim.Report

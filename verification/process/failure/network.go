@@ -24,8 +24,8 @@ var networkFailures = []Failure{
 	}},
 	{Name: "split-all", NeedsNetwork: true, Inject: splitAll},
 	{Name: "cut-pair", NeedsNetwork: true, Inject: cutPair},
-	{Name: "deaf", NeedsNetwork: true, Inject: dropIncoming},
-	{Name: "mute", NeedsNetwork: true, Inject: dropOutgoing},
+	{Name: "drop-incoming", NeedsNetwork: true, Inject: dropIncoming},
+	{Name: "drop-outgoing", NeedsNetwork: true, Inject: dropOutgoing},
 	{Name: "flapping", NeedsNetwork: true, Inject: flapLinks},
 }
 

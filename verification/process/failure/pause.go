@@ -20,7 +20,7 @@ var pauseFailures = []Failure{
 		return e.pauseAndResume(ctx, e.Cluster.Replicas...)
 	}},
 	{Name: "pause-then-kill", Inject: pauseThenKill},
-	{Name: "stutter", Inject: pauseRepeatedly},
+	{Name: "pause-repeatedly", Inject: pauseRepeatedly},
 }
 
 // pauseAndResume stops replicas, waits until the other replicas have noticed this and are working again, and resumes
