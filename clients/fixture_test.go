@@ -1,13 +1,11 @@
 package clients_test
 
 import (
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"flag"
 	"fmt"
 	"math/big"
 	"net"
@@ -24,6 +22,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 const alpn = "epaxos-client/1"
@@ -314,18 +313,5 @@ func startWrite(ctx context.Context, c *clients.Client, payload []byte) *clients
 	return c.Raw().Start(ctx, clients.Request{Payload: payload})
 }
 
-var (
-	seedFlag = flag.Int64("seed", -1, "run the random tests with this seed only")
-	runsFlag = flag.Uint64("runs", 0, "number of seeds for each random test; 0 selects the test's default")
-)
-
-// seeds returns the seeds of a random test, as selected by the flags.
-func seeds(defaultRuns uint64) (all []uint64) {
-	if *seedFlag >= 0 {
-		return []uint64{uint64(*seedFlag)}
-	}
-	for seed := range cmp.Or(*runsFlag, defaultRuns) {
-		all = append(all, seed)
-	}
-	return all
-}
+// seeds returns the seeds of a random test, as selected by -seed and -runs.
+var seeds = longtest.SeedFlags()

@@ -15,7 +15,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // keepAliveRecorder is a state machine that can delay or lose keep-alives. It records when it has last executed one.
@@ -130,7 +129,7 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 // end it. The replicas delay or lose keep-alives and their responses, stop responding at random times, and have clocks
 // that are up to 9 % fast.
 func TestLeaseDoneClosesBeforeExpiry(t *testing.T) {
-	for _, seed := range seeds(longtest.Pick[uint64](4, 24)) {
+	for _, seed := range seeds(4, 24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 1))

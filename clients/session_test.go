@@ -354,7 +354,7 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 // TestExactlyOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or
 // turned out to be applied. Replicas fail, reject requests, and lose or delay responses, and sessions expire.
 func TestExactlyOnceUnderFaults(t *testing.T) {
-	for _, seed := range seeds(longtest.Pick[uint64](2, 8)) {
+	for _, seed := range seeds(2, 8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runIncrementsWithFaults(t, seed) })
 		})

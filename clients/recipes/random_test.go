@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	seedFlag = flag.Uint64("seed", 0, "run this seed only")
+	seedFlag = flag.Uint64("seed", 1, "the first seed")
 	runsFlag = flag.Uint64("runs", longtest.Pick[uint64](1, 3), "how many seeds")
 )
 
@@ -48,21 +48,15 @@ func TestRecipesUnderFaults(t *testing.T) {
 	if testing.Short() {
 		*runsFlag = min(*runsFlag, 2)
 	}
-	for seed := range *runsFlag {
-		if *seedFlag != 0 {
-			seed = *seedFlag - 1
-		}
-		one, err := runSeed(t, seed+1)
+	for seed := *seedFlag; seed < *seedFlag+*runsFlag; seed++ {
+		one, err := runSeed(t, seed)
 		if err != nil {
-			t.Fatalf("seed %d: %v\nrepeat: go test ./clients/recipes -run TestRecipesUnderFaults -args -seed=%d", seed+1, err, seed+1)
+			t.Fatalf("seed %d: %v\nrepeat: go test ./clients/recipes -run TestRecipesUnderFaults -args -runs=1 -seed=%d", seed, err, seed)
 		}
 		sum.add(one)
-		if *seedFlag != 0 {
-			break
-		}
 	}
 	t.Logf("%+v", sum)
-	if *seedFlag == 0 && *runsFlag >= 10 && (sum.lockWaits == 0 || sum.fencedAccesses == 0 || sum.lostLeases == 0 || sum.unknownOutcomes == 0 ||
+	if *runsFlag >= 10 && (sum.lockWaits == 0 || sum.fencedAccesses == 0 || sum.lostLeases == 0 || sum.unknownOutcomes == 0 ||
 		sum.locksCancelled == 0 || sum.leadersObserved == 0 || sum.itemsEnqueued == 0 || sum.holderOverlaps == 0) {
 		t.Errorf("the test covers too little: %+v", sum)
 	}
