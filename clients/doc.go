@@ -6,6 +6,7 @@
 //	client.Get(ctx, "colour")
 //	client.Txn(ctx).If(clients.Absent("owner")).Then(clients.OpPut("owner", me)).Commit()
 //	client.Watch(ctx, clients.Prefix("config/"))
+//	session, err := recipes.NewSession(ctx, client, 10*time.Second)
 //	recipes.NewMutex(session, "reports").Lock(ctx)
 //
 // Where to find what:
