@@ -213,9 +213,9 @@ func (p *planner) normalizeTargets(f *Fault) {
 	f.HostMask &^= 1 << f.HostB
 }
 
-// addConcurrentRecoveries adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
-// their messages do not reach all other replicas. The two leaders are then suspected at the same time, and may crash
-// when they are about to commit.
+// addConcurrentRecoveries adds faults that make recovery difficult. Requests for the same key are sent to two replicas,
+// but their messages do not reach all other replicas. The two leaders are then suspected at the same time, and may
+// crash when they are about to commit.
 func (p *planner) addConcurrentRecoveries() {
 	r := p.rand
 	at := randomDuration(r, 0, p.faultsEndAt*9/10)
