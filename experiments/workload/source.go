@@ -33,11 +33,12 @@ type Source struct {
 	streams  RandomStreams
 	keyCDF   []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
 	sequence uint64
+	padding  *rand.ChaCha8 // fills values; separate, so that their size does not affect keys and arrivals
 }
 
 // NewSource returns the source of a region, counted from 0. The Spec must be valid.
 func NewSource(spec *Spec, region int, streams RandomStreams) *Source {
-	s := &Source{spec: spec, region: region, streams: streams}
+	s := &Source{spec: spec, region: region, streams: streams, padding: rand.NewChaCha8([32]byte{byte(region)})}
 	if spec.sharesKeys() {
 		s.keyCDF = zipfCDF(spec.ZipfExponent, spec.SharedKeyCount)
 	}
@@ -89,11 +90,13 @@ func (s *Source) nextKey() []byte {
 	return fmt.Appendf(nil, "%d-%d", s.region+1, r.IntN(cmp.Or(s.spec.OwnKeyCount, ownKeysDefault)))
 }
 
-// put returns an operation with a value that is unique in the run.
+// put returns an operation with a value that is unique in the run. The value does not compress, so that its size is
+// what crosses the network.
 func (s *Source) put(key []byte) wire.Op {
 	value := make([]byte, max(s.spec.ValueBytes, 16))
 	binary.BigEndian.PutUint64(value, uint64(s.region))
 	binary.BigEndian.PutUint64(value[8:], s.sequence)
+	_, _ = s.padding.Read(value[16:]) // never fails
 	return wire.Op{Kind: wire.OpPut, Key: key, Value: value}
 }
 

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"bytes"
+	"compress/gzip"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -173,5 +174,18 @@ func TestValidate(t *testing.T) {
 		if spec.Validate() == nil {
 			t.Errorf("%s: taken", name)
 		}
+	}
+}
+
+func TestValuesDoNotCompress(t *testing.T) {
+	spec := Spec{Load: Load{Rate: 50}, WritePercent: 100, ValueBytes: 4096}
+	source := NewSource(&spec, 0, RandomStreams{Keys: rand.New(rand.NewPCG(1, 2))})
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	w.Write(source.NextOp().Value)
+	w.Write(source.NextOp().Value)
+	w.Close()
+	if compressed.Len() < 2*spec.ValueBytes*99/100 {
+		t.Errorf("two values of %d bytes compress to %d", spec.ValueBytes, compressed.Len())
 	}
 }
