@@ -38,16 +38,15 @@ type Config struct {
 
 	CAFile, CertFile, KeyFile string // PEM files
 
-	Limits          epaxos.Limits
-	MemoryBytes     int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
-	ClientRequests  int   // requests in flight per client connection
-	PeerQueueBytes  int   // queued messages per member
-	Watches         int   // maximum number of open watch requests; 0 means 16384
-	ExpiryBytes     int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
-	JournalBytes    int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/16
-	TransferRate    int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
-	PeerConnections int   // QUIC connections per member; several help on lossy paths
-	Timing          Timing
+	Limits         epaxos.Limits
+	MemoryBytes    int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
+	ClientRequests int   // requests in flight per client connection
+	PeerQueueBytes int   // queued commands per member
+	Watches        int   // maximum number of open watch requests; 0 means 16384
+	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
+	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/16
+	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
+	Timing         Timing
 
 	Eviction Eviction // when to remove voters that are behind; zero means never
 
@@ -103,8 +102,8 @@ func fromSettings(s config.Config) Config {
 		FormatMax: uint32(s.FormatMax),
 		CAFile:    s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
 		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
-		PeerQueueBytes: int(s.Limits.PeerQueueBytes), PeerConnections: s.PeerConnections,
-		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
+		PeerQueueBytes: int(s.Limits.PeerQueueBytes),
+		Watches:        s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
 		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -9,14 +8,11 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// outbox encodes the messages of a turn into one frame per peer and lane.
+// outbox encodes the messages of a turn into frames, each for one peer and class.
 type outbox struct {
-	server     *Server
-	host       *transport.Host // nil until the network is up
-	laneCount  int
-	frames     map[epaxos.ReplicaID][][]byte // one buffer per lane, which is reused
-	recipients []epaxos.ReplicaID            // peers that have messages in this turn
-	bulkBuffer []byte
+	server *Server
+	host   *transport.Host // nil until the network is up
+	framer framer
 
 	commitDelay commitDelay
 	delayed     []epaxos.Envelope // messages that wait for the next message that cannot wait
@@ -24,8 +20,7 @@ type outbox struct {
 }
 
 func (o *outbox) init(s *Server) {
-	o.server, o.laneCount = s, max(1, s.config.PeerConnections)
-	o.frames = map[epaxos.ReplicaID][][]byte{}
+	o.server = s
 	o.delayTimer = time.NewTimer(commitDelayMax)
 	o.delayTimer.Stop()
 }
@@ -64,74 +59,16 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	return messages
 }
 
-// write encodes messages into frames and passes them to the transport, state chunks as bulk data. The transport may
-// drop frames, which the protocol tolerates.
+// write passes messages to the transport. It may drop them, which the protocol tolerates.
 func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
 	}
-	header := wire.FrameHeader(o.server.node.Position())
+	o.framer.begin(o.host, wire.FrameHeader(o.server.node.Position()))
 	for i := range messages {
-		e := &messages[i]
-		if _, large := e.Message.(epaxos.StateChunk); large {
-			o.bulkBuffer = wire.AppendFrameHeader(o.bulkBuffer[:0], header)
-			o.bulkBuffer = wire.AppendMessage(o.bulkBuffer, e.Message)
-			o.host.SendBulk(e.To, o.bulkBuffer)
-			continue
-		}
-		lane := o.laneFor(e.Message)
-		buffer := o.buffer(e.To, lane)
-		if len(*buffer) == 0 {
-			*buffer = wire.AppendFrameHeader(*buffer, header)
-		}
-		*buffer = wire.AppendMessage(*buffer, e.Message)
-		if len(*buffer) >= wire.FrameFlushBytes {
-			o.flush(e.To, lane)
-		}
+		o.framer.add(messages[i].To, classOf(messages[i].Message), messages[i].Message)
 	}
-	for _, id := range o.recipients {
-		for lane := range o.laneCount {
-			o.flush(id, lane)
-		}
-		if len(o.frames) > bufferedPeersMax {
-			delete(o.frames, id)
-		}
-	}
-	o.recipients = o.recipients[:0]
-}
-
-// bufferedPeersMax limits the number of peers whose buffers are kept, because the members can change while the replica
-// is running.
-const bufferedPeersMax = 2 * epaxos.VotersMax
-
-func (o *outbox) buffer(to epaxos.ReplicaID, lane int) *[]byte {
-	if !slices.Contains(o.recipients, to) {
-		o.recipients = append(o.recipients, to)
-	}
-	lanes := o.frames[to]
-	if lanes == nil {
-		lanes = make([][]byte, o.laneCount)
-		o.frames[to] = lanes
-	}
-	return &lanes[lane]
-}
-
-func (o *outbox) flush(to epaxos.ReplicaID, lane int) {
-	buffer := &o.frames[to][lane]
-	if len(*buffer) > 0 {
-		o.host.Send(to, lane, *buffer)
-		*buffer = (*buffer)[:0]
-	}
-}
-
-// laneFor returns the lane for a message. It distributes the instances over the lanes to a peer, because each lane has
-// a separate congestion window.
-func (o *outbox) laneFor(m epaxos.Message) int {
-	if o.laneCount == 1 {
-		return 0
-	}
-	id := epaxos.InstanceOf(m)
-	return int((uint64(id.Slot) + uint64(id.Replica)) % uint64(o.laneCount))
+	o.framer.flush()
 }
 
 func (s *Server) hello(to epaxos.ReplicaID) []byte {
@@ -181,6 +118,8 @@ const (
 	commitDelayMax = time.Millisecond
 	// peerActivePeriod is how long a peer receives each Commit at once after it has served a request itself.
 	peerActivePeriod = time.Second
+	// activePeersMax limits the peers that commitDelay remembers, because the members can change.
+	activePeersMax = 2 * epaxos.VotersMax
 )
 
 // commitDelay decides when a Commit waits for the next PreAccept, so that they share a packet (decision 0033). This is
@@ -197,7 +136,7 @@ func (d *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, mes
 	for _, m := range messages {
 		switch m.(type) {
 		case epaxos.PreAccept, epaxos.Forward, epaxos.ReadQuery:
-			if d.activeUntil == nil || len(d.activeUntil) > bufferedPeersMax {
+			if d.activeUntil == nil || len(d.activeUntil) > activePeersMax {
 				d.activeUntil = map[epaxos.ReplicaID]time.Duration{}
 			}
 			d.activeUntil[from] = now + peerActivePeriod

@@ -207,7 +207,7 @@ func (s *Server) openNetwork() error {
 		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receiveFrame,
 		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
-		Lanes:               s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
+		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})
 	if err != nil {

@@ -37,7 +37,7 @@ func (s *Server) Status() Status {
 	for _, p := range s.host.Peers() {
 		status.Peers = append(status.Peers, clients.PeerStatus{
 			Replica: p.Replica, Name: nameOf(&status.Members, p.Replica), Addr: p.Addr, Up: p.Up, Suspected: p.Suspected,
-			RTTMicros: p.RTT.Microseconds(), Dropped: p.FramesDropped, SentBytes: p.BytesSent + p.BulkBytesSent,
+			RTTMicros: p.RTT.Microseconds(), Dropped: p.FramesDropped, SentBytes: p.BytesSent,
 			LastError: p.LastError,
 		})
 	}

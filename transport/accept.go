@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"time"
 
@@ -71,10 +70,16 @@ func (h *Host) servePeer(conn *quic.Conn) {
 		h.logRefusedCaller(conn.RemoteAddr(), err)
 		return
 	}
-	stop := context.AfterFunc(p.ctx, func() { p.closeAfterStop(conn) })
+	stop := closeWhenDone(p.ctx, conn)
 	defer stop()
-	err = p.receive(conn)
-	closeConn(conn, closeCodeFor(err), err.Error())
+	g, err := acceptHello(p.ctx, conn)
+	if err == nil {
+		err = p.receive(conn, g)
+	}
+	closeConnFor(conn, err)
+	if g.lane > 0 {
+		return // the first lane reports the end of the group
+	}
 	end := closeCause(conn, err)
 	if h.ctx.Err() == nil {
 		p.logger.Info("a connection from the peer ended", slog.Any("reason", end))
@@ -92,8 +97,8 @@ func (h *Host) checkNonMemberHello(conn *quic.Conn) {
 	if _, impostor := h.Members().Lookup(name.Replica); impostor { // it uses the ID of a member with another key
 		return
 	}
-	if g, err := acceptHello(h.ctx, conn); err == nil {
-		_ = h.config.CheckHello(name.Replica, g.hello) // we close the connection in any case
+	if g, err := acceptHello(h.ctx, conn); err == nil && g.lane == 0 {
+		_ = h.config.CheckHello(name.Replica, g.body) // we close the connection in any case
 	}
 }
 
@@ -101,8 +106,7 @@ func (h *Host) checkNonMemberHello(conn *quic.Conn) {
 type incomingHello struct {
 	stream      *quic.Stream // its deadline is still set
 	frameReader *frameReader
-	lane        int
-	hello       []byte // valid until the next frame
+	hello       // its body is valid until the next frame
 }
 
 func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err error) {
@@ -114,8 +118,8 @@ func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err err
 	if err = g.stream.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return g, err
 	}
-	g.frameReader = newFrameReader(g.stream, 1+HelloBytesMax)
-	g.lane, g.hello, err = readHello(g.frameReader)
+	g.frameReader = newFrameReader(g.stream, helloFrameBytesMax)
+	g.hello, err = readHello(g.frameReader)
 	return g, err
 }
 
@@ -134,80 +138,4 @@ func (h *Host) peerOf(conn *quic.Conn) (*peer, error) {
 		return nil, closeReason{CloseNotMember, fmt.Sprintf("replica %d has connected to itself", member.Replica)}
 	}
 	return p, nil
-}
-
-// receive exchanges hellos with the caller and receives its frames.
-func (p *peer) receive(conn *quic.Conn) error {
-	g, err := acceptHello(p.ctx, conn)
-	if err != nil {
-		return err
-	}
-	config, stream := &p.host.config, g.stream
-	if err := config.CheckHello(p.member.Replica, g.hello); err != nil {
-		return helloError{err}
-	}
-	// The connection must be registered before we respond. After our response, the dialer assumes that an older connection
-	// of this lane delivers no more frames.
-	p.registerConn(g.lane, conn)
-	defer p.unregisterConn(g.lane, conn)
-	own := config.Hello(p.member.Replica)
-	if len(own) == 0 {
-		return errNoHello
-	}
-	answer := appendFrame(nil, frameHello, []byte{byte(g.lane)}, own)
-	if _, err := stream.Write(answer); err != nil {
-		return err
-	}
-	if err := stream.SetDeadline(time.Time{}); err != nil {
-		return err
-	}
-	p.markAlive()
-	for _, lane := range p.lanes {
-		lane.redialNow()
-	}
-	p.bulk.redialNow()
-	g.frameReader.bodyBytesMax = max(config.FrameBytesMax, heartbeatBytes)
-	g.frameReader.r = livenessReader{g.frameReader.r, p}
-	return p.serveFrames(g.frameReader, stream)
-}
-
-// livenessReader counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
-type livenessReader struct {
-	io.Reader
-	peer *peer
-}
-
-func (r livenessReader) Read(b []byte) (int, error) {
-	n, err := r.Reader.Read(b)
-	if n > 0 {
-		r.peer.markAlive()
-	}
-	return n, err
-}
-
-func (p *peer) serveFrames(frames *frameReader, stream *quic.Stream) error {
-	for {
-		kind, body, err := frames.next()
-		if err != nil {
-			return err
-		}
-		if p.ctx.Err() != nil {
-			return context.Cause(p.ctx) // drop what a member sent before it was removed
-		}
-		switch kind {
-		case frameData:
-			p.counters.framesReceived.Add(1)
-			p.counters.bytesReceived.Add(uint64(len(body)))
-			p.host.config.Receive(p.member.Replica, body)
-		case frameHeartbeat:
-			if len(body) != heartbeatBytes {
-				return protocolError{fmt.Sprintf("heartbeat of %d bytes", len(body))}
-			}
-			// Drop the echo if it doesn't fit. If we waited instead, a peer that doesn't read would be able to block its own
-			// frames.
-			_ = stream.TryWriteAll(appendFrame(nil, frameEcho, body))
-		default:
-			return protocolError{fmt.Sprintf("unexpected frame: %s", kind)}
-		}
-	}
 }

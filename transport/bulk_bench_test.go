@@ -21,15 +21,14 @@ func BenchmarkBesideBulk(b *testing.B) {
 	for _, c := range []struct {
 		name   string
 		window int64 // chunks in flight
-		rate   int   // bytes per second; 0 means the default
 	}{
-		{"alone", 0, 0}, {"one by one", 1, 0}, {"flood", 1 << 30, 0}, {"flood, not paced", 1 << 30, 1 << 40},
+		{"alone", 0}, {"one by one", 1}, {"flood", 1 << 30},
 	} {
-		b.Run(c.name, func(b *testing.B) { benchmarkBesideBulk(b, c.window, c.rate) })
+		b.Run(c.name, func(b *testing.B) { benchmarkBesideBulk(b, c.window) })
 	}
 }
 
-func benchmarkBesideBulk(b *testing.B, window int64, rate int) {
+func benchmarkBesideBulk(b *testing.B, window int64) {
 	cluster := newTestCluster(b, 2)
 	pong := make(chan struct{}, 1)
 	var chunks atomic.Int64
@@ -42,12 +41,11 @@ func benchmarkBesideBulk(b *testing.B, window int64, rate int) {
 				return
 			}
 			<-ready
-			two.Send(from, 0, body)
+			two.Send(from, Small, body)
 		}
 	})
 	close(ready)
 	one := cluster.startReplica(1, func(c *Config) {
-		c.BulkBytesPerSecond = rate
 		c.Receive = func(epaxos.ReplicaID, []byte) { pong <- struct{}{} }
 	})
 	awaitValue(b, one.peerUps, "peer")
@@ -61,7 +59,7 @@ func benchmarkBesideBulk(b *testing.B, window int64, rate int) {
 	b.ResetTimer()
 	for b.Loop() {
 		start := time.Now()
-		one.Send(2, 0, body)
+		one.Send(2, Small, body)
 		<-pong
 		times = append(times, time.Since(start))
 	}
@@ -85,7 +83,7 @@ func sendChunks(one *Host, arrived *atomic.Int64, window int64, done <-chan stru
 			return
 		default:
 		}
-		if sent-arrived.Load() < window && one.SendBulk(2, chunk) {
+		if sent-arrived.Load() < window && one.Send(2, Bulk, chunk) {
 			sent++
 		} else {
 			time.Sleep(100 * time.Microsecond)

@@ -18,15 +18,12 @@ import (
 // Defaults of Config.
 const (
 	DefaultQueueBytes        = 8 << 20
-	DefaultBulkQueueBytes    = 4 << 20
-	DefaultBulkIdleTimeout   = 30 * time.Second
-	DefaultBulkRate          = 64 << 20
 	DefaultFrameBytesMax     = 16 << 20
 	DefaultHeartbeatInterval = 300 * time.Millisecond
 	DefaultSuspectAfter      = time.Second
 	DefaultClientsMax        = 4096
 
-	// LanesMax limits Config.Lanes, and thereby the resources that one member can use.
+	// LanesMax limits the connections to one peer, and thereby the resources that one member can use.
 	LanesMax = 16
 	// HelloBytesMax is the largest size of a hello.
 	HelloBytesMax = 64 << 10
@@ -53,8 +50,8 @@ type Config struct {
 	// closed, and the text is sent to the peer. CheckHello is also called for a replica that has never been a member. In
 	// this case, the connection is always closed, but the hello may lead to a call to SetMembers that adds the replica.
 	CheckHello func(from epaxos.ReplicaID, hello []byte) error
-	// Receive handles a frame, which is only valid during the call. Calls for the same lane of the same peer are
-	// sequential. If Receive blocks, the lane is delayed.
+	// Receive handles a body, which is only valid during the call. Each lane calls it on a goroutine of its own. If
+	// Receive blocks, this lane is delayed.
 	Receive func(from epaxos.ReplicaID, body []byte)
 	// PeerUp, if set, is called when the first lane to a peer is connected. The peer's hello is only valid during the
 	// call. PeerDown, if set, is called with the reason when the last lane has ended. The calls alternate.
@@ -68,17 +65,11 @@ type Config struct {
 	// bytes. It must not use the connection.
 	AllowWindowIncrease func(conn *quic.Conn, bytes uint64) bool
 
-	Lanes          int // connections per peer; 0 means 1
-	QueueBytes     int // limit for the queue of one peer; 0 means DefaultQueueBytes
-	BulkQueueBytes int // the same for SendBulk; 0 means DefaultBulkQueueBytes
-	// BulkBytesPerSecond limits the rate of SendBulk per peer. The default is DefaultBulkRate. The actual rate is lower
-	// if the transfer increases the round trip time.
-	BulkBytesPerSecond int
-	BulkIdleTimeout    time.Duration // time after which an idle bulk connection is closed; 0 means DefaultBulkIdleTimeout
-	FrameBytesMax      int           // largest body; 0 means DefaultFrameBytesMax
-	HeartbeatInterval  time.Duration // 0 means DefaultHeartbeatInterval
-	SuspectAfter       time.Duration // time without a frame after which a peer is suspected; 0 means DefaultSuspectAfter
-	ClientsMax         int           // limit for client connections; 0 means DefaultClientsMax
+	QueueBytes        int           // limit for the classes Small and Large of one peer; 0 means DefaultQueueBytes
+	FrameBytesMax     int           // largest body; 0 means DefaultFrameBytesMax
+	HeartbeatInterval time.Duration // 0 means DefaultHeartbeatInterval
+	SuspectAfter      time.Duration // time without a frame after which a peer is suspected; 0 means DefaultSuspectAfter
+	ClientsMax        int           // limit for client connections; 0 means DefaultClientsMax
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
 	Rand   func() float64 // in [0,1), for the jitter of redials; nil means math/rand
@@ -86,11 +77,7 @@ type Config struct {
 
 // withDefaults sets zero fields to their defaults and validates the configuration.
 func (c Config) withDefaults() (Config, error) {
-	c.Lanes = orDefault(c.Lanes, 1)
 	c.QueueBytes = orDefault(c.QueueBytes, DefaultQueueBytes)
-	c.BulkQueueBytes = orDefault(c.BulkQueueBytes, DefaultBulkQueueBytes)
-	c.BulkBytesPerSecond = orDefault(c.BulkBytesPerSecond, DefaultBulkRate)
-	c.BulkIdleTimeout = orDefault(c.BulkIdleTimeout, DefaultBulkIdleTimeout)
 	c.FrameBytesMax = orDefault(c.FrameBytesMax, DefaultFrameBytesMax)
 	c.HeartbeatInterval = orDefault(c.HeartbeatInterval, DefaultHeartbeatInterval)
 	c.SuspectAfter = orDefault(c.SuspectAfter, DefaultSuspectAfter)
@@ -117,15 +104,11 @@ func (c Config) validate() error {
 		return errors.New("transport: Conn, Credential and Members are required")
 	case c.Hello == nil || c.CheckHello == nil || c.Receive == nil:
 		return errors.New("transport: Hello, CheckHello and Receive are required")
-	case c.Lanes < 1 || c.Lanes > LanesMax:
-		return fmt.Errorf("transport: %d lanes: must be between 1 and %d", c.Lanes, LanesMax)
 	case c.FrameBytesMax < 1 || c.FrameBytesMax > frameBytesLimit:
 		return fmt.Errorf("transport: frames of %d bytes: must be between 1 and %d",
 			c.FrameBytesMax, frameBytesLimit)
 	case c.QueueBytes < 1 || c.ClientsMax < 1:
 		return errors.New("transport: QueueBytes and ClientsMax must be positive")
-	case c.BulkQueueBytes < 1 || c.BulkBytesPerSecond < 1 || c.BulkIdleTimeout < 0:
-		return errors.New("transport: BulkQueueBytes, BulkBytesPerSecond and BulkIdleTimeout must be positive")
 	case c.HeartbeatInterval < time.Millisecond || c.SuspectAfter < c.HeartbeatInterval:
 		return fmt.Errorf("transport: heartbeat every %v, suspicion after %v: need 1ms <= heartbeat <= suspicion",
 			c.HeartbeatInterval, c.SuspectAfter)

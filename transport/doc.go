@@ -1,4 +1,4 @@
-// Package transport sends opaque frames between replicas, using QUIC and a single UDP socket per replica. It is not a
+// Package transport sends opaque bodies between replicas, using QUIC and a single UDP socket per replica. It is not a
 // stable API.
 //
 // # Connections
@@ -7,19 +7,27 @@
 // that were accepted. As a result, two replicas never have to negotiate which connection to keep, and it still works
 // if a pair can only communicate in one direction.
 //
-// There are Config.Lanes connections to each peer. On a lossy path, the congestion window of a single connection
-// limits the throughput, so about four are required for lossy wide-area links. The caller is responsible for
-// distributing its messages over the lanes.
+// Such a connection is a lane. It has one long-lived bidirectional stream of frames (frame.go). After an exchange of
+// hellos, data and heartbeats are sent in one direction, and the echoes of the heartbeats in the other.
 //
-// A lane has one long-lived bidirectional stream of frames (frame.go). It starts with an exchange of hellos, which
-// Config.CheckHello checks. After that, data and heartbeats are sent in one direction, and the echoes of the
-// heartbeats in the other.
+// Usually there is one lane to each peer. On a lossy path, its congestion window limits the throughput. So while there
+// is a backlog and packets are lost without a rise in delay, the sender adds lanes, up to LanesMax. It uses fewer if
+// the link is full, and closes those that it does not use (controller.go, decision 0045).
 //
-// SendBulk is for large data that can be requested again by the receiver. It uses a separate connection, which is
-// dialed on demand and closed when it is idle (bulk.go), and thus has a separate queue, congestion window and flow
-// control. Its rate is limited, and is reduced if the round trip time of the heartbeats increases (pacer.go).
+// The lanes to a peer form a lane group (sender.go, receiver.go). The first lane carries the hellos that
+// Config.CheckHello checks, and the others join it. If one lane fails, the whole group ends, and the sender dials a new
+// one. Lanes share their path, so they rarely fail alone, and nothing ever waits for a frame that was lost.
 //
 // Clients use the same socket with a different ALPN. AcceptClient returns their connections.
+//
+// # The queue
+//
+// Each peer has one queue, in which the Class of a body determines when it leaves (queue.go). Whenever a lane can
+// write, it takes as much as it can send in a few milliseconds. A longer body is split into pieces, which travel on all
+// lanes and are joined by the receiver (reassembly.go). Thus a vote waits for at most one piece.
+//
+// A Barrier leaves after the bodies that it must follow. It tells the receiver how many frames each lane has taken
+// before it, and its own lane waits until these have been handled.
 //
 // # Members
 //
@@ -31,12 +39,14 @@
 //
 // # Guarantees
 //
-//   - Frames that are sent on one lane to one peer arrive in order and at most once as long as the connection lasts.
-//     If it fails, the frames that were being written are lost without notice, and the queued ones are sent on the next
-//     connection. The replication protocol tolerates loss, duplication and reordering.
-//   - Send and SendBulk never block. For a slow or crashed peer, they queue up to Config.QueueBytes and
-//     Config.BulkQueueBytes. Beyond that, new frames are dropped and counted.
-//   - If Receive blocks, it only delays one lane of one peer, by QUIC flow control.
+//   - Bodies arrive at most once, and in any order, except for barriers. When a lane group ends, the bodies that are
+//     under way or queued are lost without notice. The receiver also drops incomplete bodies if they use too much
+//     memory. The replication protocol tolerates loss, duplication and reordering.
+//   - Before a replica answers the hello of a new lane group, the previous group of that peer has delivered its last
+//     body (rule S8).
+//   - Send never blocks. Each class has a limit, which is much lower while the peer is not connected. Beyond that, new
+//     bodies are dropped and counted. An empty queue holds no memory.
+//   - If Receive blocks, it only delays one peer, by QUIC flow control.
 //   - Before a caller is authenticated, it can only use up a limited number of handshakes (admission.go). A member
 //     can only open a limited number of connections. Every length is checked before memory is allocated.
 //
@@ -47,6 +57,5 @@
 // detect a restart within milliseconds. QUIC's idle timeout is only a fallback. It is long, to avoid that the
 // congestion window is reset because of a pause of the disk or the garbage collector.
 //
-// We deliberately don't use datagrams, 0-RTT, or one stream per message. Stream priorities would not be sufficient
-// for bulk data either, because it would share the congestion window of the connection and cause losses there.
+// We deliberately don't use datagrams, 0-RTT, or one stream per message.
 package transport

@@ -16,13 +16,14 @@ const (
 	CloseShutdown     CloseCode = iota + 1 // the host is closing
 	CloseHelloRefused                      // CheckHello returned an error, which is the reason
 	CloseProtocol                          // an invalid or unexpected frame
-	CloseSuperseded                        // the same peer has opened the same lane again
+	CloseSuperseded                        // the same peer has begun another lane group
 	CloseBusy                              // too many connections; try again later
 	CloseRemoved                           // the peer was removed and can never be a member again
 	CloseTimeout                           // no hello within the timeout
 	CloseNotMember                         // this replica does not know the peer as a member
 	CloseRedial                            // the peer's key, address or incarnation has changed
-	CloseIdle                              // an unused bulk connection
+	CloseIdle                              // the dialer no longer needs this lane
+	CloseLaneFailed                        // another lane of the same group has failed
 )
 
 func (c CloseCode) String() string {
@@ -47,6 +48,8 @@ func (c CloseCode) String() string {
 		return "dial again"
 	case CloseIdle:
 		return "idle"
+	case CloseLaneFailed:
+		return "another lane has failed"
 	default:
 		return fmt.Sprintf("code %d", uint64(c))
 	}
@@ -58,6 +61,53 @@ const closeReasonBytesMax = 512
 func closeConn(conn *quic.Conn, code CloseCode, reason string) {
 	// An error only means that the connection was already closed.
 	_ = conn.CloseWithError(quic.ApplicationErrorCode(code), reason[:min(len(reason), closeReasonBytesMax)])
+}
+
+// closeConnFor closes a connection because of an error on this side.
+func closeConnFor(conn *quic.Conn, err error) {
+	var why closeReason
+	if !errors.As(err, &why) {
+		why = closeReason{closeCodeFor(err), err.Error()}
+	}
+	closeConn(conn, why.code, why.reason)
+}
+
+// closeWhenDone closes a lane when the context of its peer or its lane group ends, unless stop is called first.
+func closeWhenDone(ctx context.Context, conn *quic.Conn) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { closeConnFor(conn, closeReasonOf(ctx)) })
+}
+
+// closeReasonOf returns what a peer is told when the context of a peer or a lane group has ended.
+func closeReasonOf(ctx context.Context) (why closeReason) {
+	switch cause := context.Cause(ctx); {
+	case errors.As(cause, &why):
+		return why
+	case errors.Is(cause, errClosed):
+		return closeReason{CloseShutdown, "the replica is shutting down"}
+	default:
+		return closeReason{CloseLaneFailed, cause.Error()}
+	}
+}
+
+// closeCause returns the reason why a connection has ended. If there is none, it returns err, which is often just a
+// consequence.
+func closeCause(conn *quic.Conn, err error) error {
+	var local *quic.ApplicationError
+	cause := context.Cause(conn.Context())
+	if cause == nil || errors.As(cause, &local) && !local.Remote {
+		return translateError(err)
+	}
+	return translateError(cause)
+}
+
+// asProtocolError returns err if the peer violated the protocol. Other errors are just consequences of the end of the
+// connection.
+func asProtocolError(err error) error {
+	var broken protocolError
+	if errors.As(err, &broken) {
+		return broken
+	}
+	return nil
 }
 
 // PeerError means that the peer closed the connection.

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -11,14 +12,23 @@ import (
 // pathMTU is the largest datagram that fakeNet can transmit. IPv6 only guarantees 1,280 bytes including headers.
 const pathMTU = 1232
 
-// fakeNet is an in-memory packet network for tests in virtual time. All datagrams have the same delay. They are
-// dropped if they are too long, or if one of the addresses is disconnected.
+// fakeNet is an in-memory packet network for tests in virtual time. All datagrams have the same delay, unless setLink
+// limits the bandwidth. They are dropped if they are too long, or if one of the addresses is disconnected.
 type fakeNet struct {
 	latency time.Duration
 
-	mu    sync.Mutex
-	conns map[netip.AddrPort]*fakeConn
-	down  map[netip.AddrPort]bool
+	mu     sync.Mutex
+	conns  map[netip.AddrPort]*fakeConn
+	down   map[netip.AddrPort]bool
+	link   fakeLink
+	random *rand.Rand
+}
+
+// fakeLink describes the path from each socket.
+type fakeLink struct {
+	loss           float64       // probability
+	bytesPerSecond int           // 0 means no limit
+	buffer         time.Duration // the longest wait for the bottleneck; if it would be longer, the datagram is dropped
 }
 
 type datagram struct {
@@ -34,10 +44,33 @@ type fakeConn struct {
 	arrived         chan datagram
 	deadlineExpired chan struct{} // closed by a read deadline in the past
 	once            sync.Once
+	linkFreeAt      time.Time // when the bottleneck has sent what it holds; protected by net.mu
 }
 
 func newFakeNet(latency time.Duration) *fakeNet {
-	return &fakeNet{latency: latency, conns: map[netip.AddrPort]*fakeConn{}, down: map[netip.AddrPort]bool{}}
+	return &fakeNet{
+		latency: latency, conns: map[netip.AddrPort]*fakeConn{}, down: map[netip.AddrPort]bool{},
+		random: rand.New(rand.NewPCG(1, 2)),
+	}
+}
+
+func (n *fakeNet) setLink(link fakeLink) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.link = link
+}
+
+// transmit returns when a datagram has passed the bottleneck, unless it is lost. The caller holds net.mu.
+func (c *fakeConn) transmit(bytes int) (at time.Time, ok bool) {
+	link, wait := c.net.link, max(0, time.Until(c.linkFreeAt))
+	if c.net.random.Float64() < link.loss || wait > link.buffer {
+		return at, false
+	}
+	if link.bytesPerSecond > 0 {
+		wait += time.Duration(bytes) * time.Second / time.Duration(link.bytesPerSecond)
+	}
+	c.linkFreeAt = time.Now().Add(wait)
+	return c.linkFreeAt, true
 }
 
 func (n *fakeNet) listen(addr string) *fakeConn {
@@ -62,12 +95,14 @@ func (n *fakeNet) setDown(addr string, down bool) {
 
 func (c *fakeConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	to := addr.(*net.UDPAddr).AddrPort()
+	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	far, found := c.net.conns[to]
-	if found && len(p) <= pathMTU && !c.net.down[to] && !c.net.down[c.addr.AddrPort()] {
+	at, ok := c.transmit(len(p))
+	if ok && found && len(p) <= pathMTU && !c.net.down[to] && !c.net.down[c.addr.AddrPort()] {
 		select {
-		case far.arrived <- datagram{time.Now().Add(c.net.latency), c.addr, append([]byte(nil), p...)}:
+		case far.arrived <- datagram{at.Add(c.net.latency), c.addr, append([]byte(nil), p...)}:
 		default:
 		}
 	}

@@ -15,10 +15,13 @@ import (
 type frameKind byte
 
 const (
-	frameHello     frameKind = iota + 1 // lane byte and opaque hello; the first frame in each direction
-	frameData                           // opaque body
+	frameOldHello  frameKind = iota + 1 // the hello of builds without lane groups, which we reject
+	frameData                           // a whole body
 	frameHeartbeat                      // 8 bytes with the dialer's clock, then padding
 	frameEcho                           // the body of a heartbeat, sent back
+	frameHello                          // group uint64, lane byte, opaque hello; the first frame in each direction
+	framePiece                          // ID uint64, offset uint32, length of the body uint32, a part of the body
+	frameBarrier                        // a uvarint for each lane: the data frames to handle before the next one
 )
 
 func (k frameKind) String() string {
@@ -31,6 +34,10 @@ func (k frameKind) String() string {
 		return "heartbeat"
 	case frameEcho:
 		return "echo"
+	case framePiece:
+		return "piece"
+	case frameBarrier:
+		return "barrier"
 	default:
 		return fmt.Sprintf("kind %d", byte(k))
 	}
@@ -38,14 +45,19 @@ func (k frameKind) String() string {
 
 const (
 	frameHeaderBytes = 4 + 1
-	// frameBytesLimit limits Config.FrameBytesMax, so that the length including the header fits into an int32.
+	// frameBytesLimit limits Config.FrameBytesMax, so that lengths and offsets fit into an int32.
 	frameBytesLimit = 1 << 30
 	// heartbeatBytes is the size of a heartbeat's body. Below 64 bytes, the packet would be too short to trigger a
 	// stateless reset from a restarted peer.
 	heartbeatBytes = 64
 
-	readBufferBytes     = 64 << 10
-	readBufferKeptBytes = 1 << 20
+	helloHeaderBytes   = 8 + 1
+	helloFrameBytesMax = helloHeaderBytes + HelloBytesMax
+	pieceHeaderBytes   = 8 + 4 + 4
+	// dataFrameBytesMax limits the frames after the hello. See queue.takePiece for the factor.
+	dataFrameBytesMax = pieceHeaderBytes + pieceBytesMax*3/2
+
+	readBufferBytes = 64 << 10
 )
 
 // appendFrame appends a frame. Its body is the concatenation of parts.
@@ -62,8 +74,90 @@ func appendFrame(b []byte, kind frameKind, parts ...[]byte) []byte {
 	return b
 }
 
+// hello is the first frame of a lane.
+type hello struct {
+	group uint64 // a random number that identifies the lane group
+	lane  int
+	body  []byte // from Config.Hello; only on lane 0
+}
+
+func appendHello(b []byte, h hello) []byte {
+	return appendFrame(b, frameHello, binary.BigEndian.AppendUint64(nil, h.group), []byte{byte(h.lane)}, h.body)
+}
+
+// readHello reads the first frame of a connection. The body is valid until the next frame.
+func readHello(frames *frameReader) (hello, error) {
+	kind, body, err := frames.next()
+	switch {
+	case err != nil:
+		return hello{}, err
+	case kind == frameOldHello:
+		return hello{}, protocolError{"the dialer runs an earlier build with an incompatible transport and must be upgraded"}
+	case kind != frameHello || len(body) < helloHeaderBytes:
+		return hello{}, protocolError{fmt.Sprintf("first frame is %s: need a hello", kind)}
+	case body[8] >= LanesMax:
+		return hello{}, protocolError{fmt.Sprintf("lane %d: must be below %d", body[8], LanesMax)}
+	}
+	return hello{group: binary.BigEndian.Uint64(body), lane: int(body[8]), body: body[helloHeaderBytes:]}, nil
+}
+
+// pieceHeader says where a piece belongs.
+type pieceHeader struct {
+	id        uint64 // the same for all pieces of a body; starts at 1, and is higher for bodies that begin later
+	offset    int
+	bodyBytes int
+}
+
+// appendPiece appends a data frame: a frameData for a whole body, otherwise a framePiece.
+func appendPiece(b []byte, p *piece) []byte {
+	if p.id == 0 {
+		return appendFrame(b, frameData, p.data)
+	}
+	var header [pieceHeaderBytes]byte
+	binary.BigEndian.PutUint64(header[:], p.id)
+	binary.BigEndian.PutUint32(header[8:], uint32(p.offset))
+	binary.BigEndian.PutUint32(header[12:], uint32(p.bodyBytes))
+	return appendFrame(b, framePiece, header[:], p.data)
+}
+
+// decodePiece decodes the body of a framePiece. The data is not empty, and lies within its body.
+func decodePiece(b []byte) (h pieceHeader, data []byte, err error) {
+	if len(b) <= pieceHeaderBytes {
+		return h, nil, protocolError{fmt.Sprintf("piece of %d bytes", len(b))}
+	}
+	id, data := binary.BigEndian.Uint64(b), b[pieceHeaderBytes:]
+	offset, total := uint64(binary.BigEndian.Uint32(b[8:])), uint64(binary.BigEndian.Uint32(b[12:]))
+	if id == 0 || total > frameBytesLimit || offset+uint64(len(data)) > total {
+		return h, nil, protocolError{fmt.Sprintf("piece of %d bytes at byte %d of %d of body %d",
+			len(data), offset, total, id)}
+	}
+	return pieceHeader{id: id, offset: int(offset), bodyBytes: int(total)}, data, nil
+}
+
+func appendBarrier(b []byte, after *laneCounts) []byte {
+	body := make([]byte, 0, LanesMax*binary.MaxVarintLen64)
+	for _, count := range after {
+		body = binary.AppendUvarint(body, count)
+	}
+	return appendFrame(b, frameBarrier, body)
+}
+
+func decodeBarrier(b []byte) (after laneCounts, err error) {
+	for lane := range after {
+		count, n := binary.Uvarint(b)
+		if n <= 0 {
+			return after, protocolError{fmt.Sprintf("barrier without a count for lane %d", lane)}
+		}
+		after[lane], b = count, b[n:]
+	}
+	if len(b) > 0 {
+		return after, protocolError{fmt.Sprintf("barrier with %d bytes after its counts", len(b))}
+	}
+	return after, nil
+}
+
 // frameReader splits a stream into frames. The length in the header is not trusted, and memory is only allocated when
-// data arrives. A frame that announces 16 MiB but never sends them doesn't use any memory.
+// data arrives. A frame that announces many bytes but never sends them doesn't use any memory.
 type frameReader struct {
 	r            io.Reader
 	buf          []byte
@@ -101,9 +195,6 @@ func (f *frameReader) next() (kind frameKind, body []byte, err error) {
 func (f *frameReader) fill(n int) error {
 	if f.start == f.end {
 		f.start, f.end = 0, 0
-		if cap(f.buf) > readBufferKeptBytes {
-			f.buf = nil // free the memory of a large frame
-		}
 	}
 	for f.end-f.start < n {
 		if f.end == len(f.buf) {

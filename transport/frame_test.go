@@ -69,24 +69,6 @@ func TestFrameLengthsAreNotTrusted(t *testing.T) {
 	}
 }
 
-func TestALargeFrameDoesNotPinItsMemory(t *testing.T) {
-	stream := appendFrame(nil, frameData, make([]byte, 4<<20))
-	reader, writer := io.Pipe()
-	go func() {
-		writer.Write(stream)
-		writer.Write(appendFrame(nil, frameData, []byte("small")))
-		writer.Close()
-	}()
-	frames := newFrameReader(reader, 8<<20)
-	for range 2 {
-		_, _, err := frames.next()
-		require.NoError(t, err)
-	}
-	if len(frames.buf) > readBufferKeptBytes {
-		t.Errorf("%d bytes kept", len(frames.buf))
-	}
-}
-
 // FuzzFrameReader checks that the frames of a stream are returned regardless of the size of the reads, and that no
 // frame is too long.
 func FuzzFrameReader(f *testing.F) {
@@ -123,18 +105,18 @@ func FuzzFrameReader(f *testing.F) {
 
 // FuzzReadHello checks that a first frame is either a hello for a valid lane or an error.
 func FuzzReadHello(f *testing.F) {
-	f.Add(appendFrame(nil, frameHello, []byte{0}, []byte("hello")))
-	f.Add(appendFrame(nil, frameHello, []byte{bulkLane}, []byte("hello")))
-	f.Add(appendFrame(nil, frameHello, []byte{bulkLane + 1}, []byte("hello")))
+	f.Add(helloFrame(0, "hello"))
+	f.Add(helloFrame(LanesMax-1, ""))
+	f.Add(helloFrame(LanesMax, ""))
 	f.Add(appendFrame(nil, frameHello))
 	f.Add(appendFrame(nil, frameData, []byte("data")))
-	f.Add(appendFrame(nil, frameHello, make([]byte, HelloBytesMax+2)))
+	f.Add(appendFrame(nil, frameHello, make([]byte, helloFrameBytesMax+1)))
 	f.Fuzz(func(t *testing.T, stream []byte) {
-		lane, hello, err := readHello(newFrameReader(bytes.NewReader(stream), 1+HelloBytesMax))
+		h, err := readHello(newFrameReader(bytes.NewReader(stream), helloFrameBytesMax))
 		switch {
-		case err == nil && (lane < 0 || lane > bulkLane || len(hello) > HelloBytesMax):
-			t.Errorf("violation of boundedness: a hello of %d bytes on lane %d", len(hello), lane)
-		case err == nil && !bytes.HasPrefix(stream, appendFrame(nil, frameHello, []byte{byte(lane)}, hello)):
+		case err == nil && (h.lane < 0 || h.lane >= LanesMax || len(h.body) > HelloBytesMax):
+			t.Errorf("violation of boundedness: a hello of %d bytes on lane %d", len(h.body), h.lane)
+		case err == nil && !bytes.HasPrefix(stream, appendHello(nil, h)):
 			t.Error("violation of integrity: the hello is not what the stream holds")
 		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) && closeCodeFor(err) != CloseProtocol:
 			t.Errorf("violation of integrity: the peer does not receive the error %v", err)
@@ -142,73 +124,18 @@ func FuzzReadHello(f *testing.F) {
 	})
 }
 
-func TestQueueIsBoundedAndReleasesItsBudget(t *testing.T) {
-	b := &budget{maxBytes: 100}
-	q := newQueue(b)
-	for _, push := range []struct {
-		bytes int
-		want  bool
-	}{{60, true}, {60, false}, {30, true}} {
-		if got := q.push(frameData, make([]byte, push.bytes)); got != push.want {
-			t.Errorf("push of %d bytes: %v", push.bytes, got)
+func FuzzDecodeBarrier(f *testing.F) {
+	f.Add(appendBarrier(nil, &laneCounts{1, 300, 1 << 63})[frameHeaderBytes:])
+	f.Add(bytes.Repeat([]byte{0xff}, 20))
+	f.Add(make([]byte, LanesMax+1))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		counts, err := decodeBarrier(body)
+		if err != nil {
+			require.Equal(t, CloseProtocol, closeCodeFor(err))
+			return
 		}
-	}
-	batch := q.take(nil)
-	if len(batch) != 60+30+2*frameHeaderBytes || b.usedBytes.Load() != int64(len(batch)) {
-		t.Errorf("took %d bytes, %d in use", len(batch), b.usedBytes.Load())
-	}
-	if q.push(frameData, nil) {
-		t.Error("what is being written does not count")
-	}
-	b.release(len(batch))
-	if !q.push(frameData, nil) {
-		t.Error("no room after all was written")
-	}
-	if again := q.take(batch); len(again) != frameHeaderBytes {
-		t.Errorf("took %d bytes", len(again))
-	}
-}
-
-type brokenStream struct{ bytesUntilError int }
-
-func (b *brokenStream) Write(p []byte) (int, error) {
-	n := min(b.bytesUntilError, len(p))
-	if b.bytesUntilError -= n; n < len(p) {
-		return n, io.ErrClosedPipe
-	}
-	return n, nil
-}
-
-// TestBrokenConnectionReleasesItsBudget checks that the whole budget of a batch is released if the connection breaks,
-// regardless of how much was written.
-func TestBrokenConnectionReleasesItsBudget(t *testing.T) {
-	for _, room := range []int{0, 1, writePieceBytes, 2*writePieceBytes + 1, 5 * writePieceBytes} {
-		p := &peer{budget: budget{maxBytes: 1 << 20}}
-		l := newLane(p, 0, &p.budget)
-		l.queue.push(frameData, make([]byte, 3*writePieceBytes))
-		batch := l.queue.take(nil)
-		err := l.writeBatch(&brokenStream{room}, batch, &p.counters.bytesSent)
-		if broken := room < len(batch); broken != (err != nil) {
-			t.Errorf("with room for %d of %d bytes: %v", room, len(batch), err)
-		}
-		if used := p.budget.usedBytes.Load(); used != 0 {
-			t.Errorf("with room for %d bytes, %d are still in use", room, used)
-		}
-	}
-}
-
-// TestTheQueueKeepsBuffersThatAreUsed checks that the buffers of a burst are freed, but not those that are needed
-// constantly.
-func TestTheQueueKeepsBuffersThatAreUsed(t *testing.T) {
-	q := newQueue(&budget{maxBytes: 1 << 30})
-	used := make([]byte, 4*queueKeptBytes)
-	q.take(used)
-	if cap(q.pending) != cap(used) {
-		t.Error("a buffer in use was let go")
-	}
-	q.take(nil)
-	q.take(used[:10])
-	if cap(q.pending) != 0 {
-		t.Error("a large buffer hardly used was kept")
-	}
+		again, err := decodeBarrier(appendBarrier(nil, &counts)[frameHeaderBytes:])
+		require.NoError(t, err)
+		require.Equal(t, counts, again)
+	})
 }

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net"
 	"testing"
@@ -95,6 +96,13 @@ func (tc *testCluster) startReplica(id epaxos.ReplicaID, change func(*Config)) *
 	r.Host = host
 	tc.t.Cleanup(func() { host.Close() })
 	return r
+}
+
+// randomBytes returns data that does not compress.
+func randomBytes(n int) []byte {
+	data := make([]byte, n)
+	rand.Read(data)
+	return data
 }
 
 // awaitValue waits for a value. The timeout is only there to end a broken test.

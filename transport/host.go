@@ -26,6 +26,9 @@ const (
 	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the
 	// first congestion window, and grows at least as fast.
 	initialWindowBytes = 64 << 10
+	// extraLaneWindowBytes limits the receive windows of all lanes but the first. These only exist if loss keeps the
+	// congestion windows far below this.
+	extraLaneWindowBytes = 512 << 10
 )
 
 // Host is the network endpoint of a replica. It connects to all other members and accepts connections from members
@@ -50,6 +53,8 @@ type Host struct {
 	openClientCount atomic.Int64
 
 	refusedCount atomic.Uint64
+
+	extraLaneWindows sync.Map // from the *quic.Conn of an accepted lane to the *atomic.Uint64 with its receive window
 }
 
 var errClosed = errors.New("transport: closed")
@@ -101,8 +106,26 @@ func (h *Host) acceptConfig() *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams = 1
 	config.InitialConnectionReceiveWindow = initialWindowBytes
-	config.AllowConnectionWindowIncrease = h.config.AllowWindowIncrease
+	config.AllowConnectionWindowIncrease = h.allowWindowIncrease
 	return config
+}
+
+// limitWindow applies extraLaneWindowBytes to a connection until release is called.
+func (h *Host) limitWindow(conn *quic.Conn) (release func()) {
+	window := new(atomic.Uint64)
+	window.Store(initialWindowBytes)
+	h.extraLaneWindows.Store(conn, window)
+	return func() { h.extraLaneWindows.Delete(conn) }
+}
+
+func (h *Host) allowWindowIncrease(conn *quic.Conn, bytes uint64) bool {
+	value, found := h.extraLaneWindows.Load(conn)
+	if !found {
+		return h.config.AllowWindowIncrease == nil || h.config.AllowWindowIncrease(conn, bytes)
+	}
+	window := value.(*atomic.Uint64)
+	before := window.Load()
+	return before+bytes <= extraLaneWindowBytes && window.CompareAndSwap(before, before+bytes)
 }
 
 // dialConfig returns the configuration for connections to members. They are not allowed to open streams to the
@@ -120,21 +143,20 @@ func dialConfig() *quic.Config {
 	}
 }
 
-// Send queues a copy of body for a member and never blocks. The stripe can be any number. Bodies with the same stripe
-// stay in order as long as the connection lasts. Send returns false if the body was dropped, because the queue is
-// full, the body is longer than Config.FrameBytesMax, or the recipient is not another member.
-func (h *Host) Send(to epaxos.ReplicaID, stripe int, body []byte) bool {
+// Send queues a copy of body for a member and never blocks. It returns false if the body was dropped, because the class
+// has no room, the body is longer than Config.FrameBytesMax or BarrierBytesMax, or the recipient is not another member.
+func (h *Host) Send(to epaxos.ReplicaID, class Class, body []byte) bool {
 	p, found := h.peerTable.Load().peers[to]
-	return found && p.send(stripe, body)
+	return found && p.send(class, body)
 }
 
-// SendBulk queues a copy of body for a member and never blocks. It is for large data that can be requested again by the
-// receiver, such as state transfers. It uses a separate connection that is only created on demand and yields to Send.
-// If this connection fails, all queued bodies are dropped. Bodies stay in order. SendBulk returns false if the body was
-// dropped, for the same reasons as Send.
-func (h *Host) SendBulk(to epaxos.ReplicaID, body []byte) bool {
-	p, found := h.peerTable.Load().peers[to]
-	return found && p.sendBulk(body)
+// QueuedBytes returns the bytes of a class that no lane to a peer has taken yet, with about 100 more for each body. It
+// takes no lock.
+func (h *Host) QueuedBytes(to epaxos.ReplicaID, class Class) int {
+	if p, found := h.peerTable.Load().peers[to]; found {
+		return int(p.queue.bytes(class))
+	}
+	return 0
 }
 
 // AcceptClient returns the next client connection. Its certificate has already been verified. The caller must close

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +28,7 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 	for range 2 {
 		awaitValue(t, one.peerUps, "peer")
 	}
-	if !one.Send(2, 0, []byte("to two")) || !one.Send(3, 7, []byte("to three")) {
+	if !one.Send(2, Small, []byte("to two")) || !one.Send(3, Small, []byte("to three")) {
 		t.Fatal("Send dropped a body that fits")
 	}
 	if got := awaitValue(t, two.received, "body"); got != (message{1, "to two"}) {
@@ -38,7 +37,7 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 	if got := awaitValue(t, three.received, "body"); got != (message{1, "to three"}) {
 		t.Fatalf("replica 3 received %+v", got)
 	}
-	if one.Send(1, 0, nil) || one.Send(4, 0, nil) {
+	if one.Send(1, Small, nil) || one.Send(4, Small, nil) {
 		t.Error("sent to itself, or to a stranger")
 	}
 }
@@ -57,31 +56,23 @@ func TestCallbacksMayCallTheHost(t *testing.T) {
 	}
 }
 
-// TestEachStripeKeepsItsOrder checks that bodies of any size stay in order on each stripe if there are several lanes.
-func TestEachStripeKeepsItsOrder(t *testing.T) {
-	const stripes, bodies = 6, 25
+func TestBodiesOfAllSizesArrive(t *testing.T) {
 	cluster := newTestCluster(t, 2)
-	one := cluster.startReplica(1, func(c *Config) { c.Lanes = 4 })
-	two := cluster.startReplica(2, nil)
-	size := func(i int) int { return (i * i * i * 7) % 100_000 }
-	for i := range bodies {
-		for stripe := range stripes {
-			body := append([]byte{byte(stripe), byte(i)}, bytes.Repeat([]byte{byte(i)}, size(i))...)
-			for !one.Send(2, stripe, body) {
-				time.Sleep(time.Millisecond)
+	one, two := cluster.startReplica(1, nil), cluster.startReplica(2, nil)
+	awaitValue(t, one.peerUps, "peer")
+	for _, class := range []Class{Control, Small, Large, Bulk} {
+		for _, size := range []int{0, 1, pieceBytesMin * 3 / 2, pieceBytesMin*3/2 + 1, pieceBytesMax * 3 / 2, 3 << 20} {
+			body := randomBytes(size)
+			require.True(t, one.Send(2, class, body))
+			if got := awaitValue(t, two.received, "body").body; got != string(body) {
+				t.Fatalf("class %d: sent %d bytes, and received %d others", class, size, len(got))
 			}
 		}
 	}
-	var seen [stripes]int
-	for range stripes * bodies {
-		got := awaitValue(t, two.received, "body").body
-		stripe, i := int(got[0]), int(got[1])
-		if i != seen[stripe] || len(got) != 2+size(i) || strings.Trim(got[2:], string([]byte{byte(i)})) != "" {
-			t.Fatalf("stripe %d: body %d of %d bytes where body %d should be", stripe, i, len(got), seen[stripe])
-		}
-		seen[stripe]++
+	if one.Send(2, Bulk, make([]byte, DefaultFrameBytesMax+1)) || one.Send(2, Barrier, make([]byte, BarrierBytesMax+1)) {
+		t.Error("took what can never be sent")
 	}
-	if s := one.status(t, 2); s.Connects != 4 || s.FramesSent != stripes*bodies || s.QueueBytes != 0 {
+	if s := one.status(t, 2); s.FramesSent != 24 || s.FramesDropped != 2 || s.QueueBytes != 0 {
 		t.Errorf("status %+v", s)
 	}
 }
@@ -108,33 +99,31 @@ func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 		t.Errorf("down because: %v", reason)
 	}
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, 0, []byte("welcome back"))
+	one.Send(2, Small, []byte("welcome back"))
 	if got := awaitValue(t, two.received, "body"); got.body != "welcome back" {
 		t.Errorf("received %+v", got)
 	}
 }
 
 func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
-	const queueBytes, bodyBytes = 10_000, 95
+	const queueBytes, bodyBytes = disconnectedQueueBytes, 1000
 	cluster := newTestCluster(t, 2)
-	one := cluster.startReplica(1, func(c *Config) { c.QueueBytes = queueBytes })
+	one := cluster.startReplica(1, nil)
 	sent := 0
-	for one.Send(2, 0, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
+	for one.Send(2, Small, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
 		sent++
 	}
-	if want := queueBytes / (bodyBytes + frameHeaderBytes); sent != want {
+	if want := queueBytes / (bodyBytes + entryOverheadBytes); sent != want {
 		t.Fatalf("%d bodies fitted, want %d", sent, want)
 	}
 	if s := one.status(t, 2); s.QueueBytes > queueBytes || s.FramesDropped != 1 || s.Up || !s.Suspected {
 		t.Errorf("status %+v", s)
 	}
 	two := cluster.startReplica(2, nil)
-	for i := range sent {
-		if got := awaitValue(t, two.received, "body").body; got != fmt.Sprintf("%0*d", bodyBytes, i) {
-			t.Fatalf("body %d is %q", i, got)
-		}
+	for range sent {
+		awaitValue(t, two.received, "body")
 	}
-	if !one.Send(2, 0, []byte("room again")) {
+	if !one.Send(2, Small, []byte("room again")) {
 		t.Error("a drained queue is still full")
 	}
 }
@@ -156,14 +145,14 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 	// The queue, the buffers of both sides and QUIC's windows fill up. They are full when Send keeps returning false.
 	sent, refused := 0, 0
 	for refused < 200 {
-		if one.Send(2, 0, make([]byte, 16<<10)) {
+		if one.Send(2, Small, make([]byte, 16<<10)) {
 			sent, refused = sent+1, 0
 		} else {
 			refused++
 			time.Sleep(time.Millisecond)
 		}
 	}
-	one.Send(3, 0, []byte("unhindered"))
+	one.Send(3, Small, []byte("unhindered"))
 	if got := awaitValue(t, three.received, "body"); got.body != "unhindered" {
 		t.Errorf("received %+v", got)
 	}
@@ -273,7 +262,7 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	})
 	awaitNoHandshakes(t, one)
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(3, 0, []byte("business as usual"))
+	one.Send(3, Small, []byte("business as usual"))
 	if got := awaitValue(t, three.received, "body"); got.body != "business as usual" {
 		t.Errorf("received %+v", got)
 	}
@@ -285,7 +274,6 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 		"another's certificate": func(c *Config) { c.Credential = cluster.identities.Replicas[1] },
 		"no socket":             func(c *Config) { c.Conn = nil },
 		"no callbacks":          func(c *Config) { c.Receive = nil },
-		"too many lanes":        func(c *Config) { c.Lanes = LanesMax + 1 },
 		"early suspicion":       func(c *Config) { c.SuspectAfter = c.HeartbeatInterval / 2 },
 		"a frame above 1 GiB":   func(c *Config) { c.FrameBytesMax = frameBytesLimit + 1 },
 	} {
@@ -316,7 +304,7 @@ func TestReplicasConnectAcrossAnEmulatedNetwork(t *testing.T) {
 	}
 	one, two := cluster.startReplica(1, at(1)), cluster.startReplica(2, at(2))
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, 0, []byte("from afar"))
+	one.Send(2, Small, []byte("from afar"))
 	if got := awaitValue(t, two.received, "body"); got.body != "from afar" {
 		t.Errorf("received %+v", got)
 	}

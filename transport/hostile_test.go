@@ -75,7 +75,11 @@ func (d *rawDialer) awaitClose(conn *quic.Conn) *PeerError {
 }
 
 func helloFrame(lane int, content string) []byte {
-	return appendFrame(nil, frameHello, []byte{byte(lane)}, []byte(content))
+	return appendHello(nil, hello{group: 7, lane: lane, body: []byte(content)})
+}
+
+func pieceFrame(id uint64, offset, bodyBytes int, data string) []byte {
+	return appendPiece(nil, &piece{pieceHeader: pieceHeader{id, offset, bodyBytes}, data: []byte(data)})
 }
 
 // TestProtocolViolationsCloseTheConnection checks that a member is disconnected if it violates the protocol, even
@@ -90,14 +94,21 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 		want string
 	}{
 		"a frame of 4 GiB":          {after(claim(1<<32 - 1)), "frame of 4294967295 bytes"},
-		"a frame above the maximum": {after(claim(1<<20 + 2)), "frame of 1048578 bytes"},
+		"a frame above the maximum": {after(claim(dataFrameBytesMax + 2)), "frame of 393234 bytes"},
+		"a body above the maximum":  {after(pieceFrame(1, 0, 1<<20+1, "x")), "body of 1048577 bytes"},
+		"a piece outside its body":  {after(pieceFrame(1, 9, 10, "xy")), "at byte 9 of 10"},
+		"an empty piece":            {after(pieceFrame(1, 0, 10, "")), "piece of 16 bytes"},
+		"pieces that overlap":       {after(append(pieceFrame(1, 0, 4, "ab"), pieceFrame(1, 1, 4, "bc")...)), "piece at byte 1"},
+		"a body of two lengths":     {after(append(pieceFrame(1, 0, 4, "a"), pieceFrame(1, 1, 5, "b")...)), "both 4 and 5"},
+		"a barrier too short":       {after(appendFrame(nil, frameBarrier, []byte{0})), "count for lane 1"},
+		"the hello of an old build": {appendFrame(nil, frameOldHello, []byte("\x00hi")), "must be upgraded"},
 		"an empty frame":            {after(claim(0)), "frame of 0 bytes"},
-		"an oversized hello":        {claim(HelloBytesMax + 3), "frame of 65539 bytes"},
+		"an oversized hello":        {claim(helloFrameBytesMax + 2), "frame of 65547 bytes"},
 		"data before the hello":     {appendFrame(nil, frameData, []byte("x")), "need a hello"},
 		"a second hello":            {after(helloFrame(0, "hi")), "unexpected frame: hello"},
 		"an echo to the acceptor":   {after(appendFrame(nil, frameEcho)), "unexpected frame: echo"},
 		"an unknown kind":           {after(appendFrame(nil, 99)), "unexpected frame: kind 99"},
-		"a lane too high":           {helloFrame(bulkLane+1, "hi"), "lane 17"},
+		"a lane too high":           {helloFrame(LanesMax, "hi"), "lane 16"},
 		"a hello without a lane":    {appendFrame(nil, frameHello), "need a hello"},
 		"a heartbeat too short":     {after(appendFrame(nil, frameHeartbeat, []byte("x"))), "heartbeat of 1 bytes"},
 	} {
@@ -112,29 +123,9 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 	}
 	three := cluster.startReplica(3, nil)
 	awaitValue(t, one.peerUps, "other peer")
-	one.Send(3, 0, []byte("still here"))
+	one.Send(3, Small, []byte("still here"))
 	if got := awaitValue(t, three.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
-	}
-}
-
-func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
-	cluster := newTestCluster(t, 2)
-	cluster.startReplica(1, nil)
-	caller := newRawDialer(t)
-	var conns []*quic.Conn
-	for range 2 {
-		conn := caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
-		frames := newFrameReader(caller.send(conn, helloFrame(3, "hi")), HelloBytesMax)
-		_, _, err := readHello(frames)
-		require.NoError(t, err)
-		conns = append(conns, conn)
-	}
-	if got := caller.awaitClose(conns[0]); got.Code != CloseSuperseded {
-		t.Errorf("closed with %v", got)
-	}
-	if err := conns[1].Context().Err(); err != nil {
-		t.Errorf("the new connection: %v", err)
 	}
 }
 
@@ -161,7 +152,7 @@ func TestGarbageIsIgnored(t *testing.T) {
 	}
 	two := cluster.startReplica(2, nil)
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, 0, []byte("still here"))
+	one.Send(2, Small, []byte("still here"))
 	if got := awaitValue(t, two.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
 	}

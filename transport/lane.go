@@ -5,324 +5,192 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
 )
 
 const (
-	redialDelayMin = 50 * time.Millisecond
-	redialDelayMax = 2 * time.Second
-	// redialDelayRemovedMax replaces redialDelayMax if this replica was removed according to the peer.
-	redialDelayRemovedMax = 30 * time.Second
-	// stableConnAge is the time after which a connection is considered successful. Otherwise, we would redial in a tight
-	// loop if a peer accepts connections and closes them at once.
-	stableConnAge = time.Second
-	// writePieceBytes is the size of a write to QUIC. Each write ends with a short packet and a system call, so with
-	// 10 KiB, large values took a quarter more CPU time.
-	writePieceBytes = 256 << 10
-	dialTimeout     = 10 * time.Second
-	// staleDialAge is the age at which a dial is cancelled and started again if the peer has shown that it is alive. A
-	// younger dial is about to succeed, and two replicas that are started together must not cancel each other's dials.
-	staleDialAge = time.Second
+	// pieceDuration is how long a lane should need for a piece, and thus how long Control waits behind other classes.
+	pieceDuration = 4 * time.Millisecond
+	pieceBytesMin = 4 << 10
+	// pieceBytesMax applies to fast links. Each write ends with a short packet and a system call, so with 10 KiB, large
+	// values took a quarter more CPU time.
+	pieceBytesMax = 256 << 10
+	// unusedLaneTimeout is how long a lane stays open if the group does not use it. If it is needed again, it continues
+	// with its congestion window, whereas a new one would begin with a burst.
+	unusedLaneTimeout = 10 * time.Second
 )
 
-// lane is a connection to a peer that this replica maintains, with its queue.
+// errLaneUnused ends a lane without ending its group.
+var errLaneUnused = errors.New("the lane is no longer needed")
+
+// lane is a connection on which this replica sends to a peer.
 type lane struct {
-	peer   *peer
+	sender *sender
 	number int
-	queue  *queue
-	redial chan struct{} // signals that the peer can be dialed
+	conn   *quic.Conn
+	stream *quic.Stream
+	frames *frameReader
+	// stopClosing cancels the closing of conn at the end of the group.
+	stopClosing func() bool
 
-	failedDialCount int // failed dials; each further one may use another address of the peer
-
-	mu         sync.Mutex
-	cancelDial context.CancelFunc // nil if there is no dial in progress
-	dialedAt   time.Duration      // start of the dial in progress, on the host's clock
+	pieces      []piece
+	batch       []byte
+	packetsSent uint64 // as far as the sender has counted them
+	packetsLost uint64
 }
 
-func newLane(p *peer, number int, room *budget) *lane {
-	return &lane{peer: p, number: number, queue: newQueue(room), redial: make(chan struct{}, 1)}
-}
-
-// redialNow makes a disconnected lane dial at once. It cancels a dial that is older than staleDialAge, because the
-// retransmissions of that handshake are seconds apart, and a restarted peer would have to wait that long.
-func (l *lane) redialNow() {
-	select {
-	case l.redial <- struct{}{}:
-	default:
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cancelDial != nil && l.peer.host.clock()-l.dialedAt > staleDialAge {
-		l.cancelDial()
-	}
-}
-
-// dialLoop dials until the peer is stopped. The pause between two attempts is random, in an interval that doubles. This
-// avoids that all replicas which have lost the same peer try to reconnect at the same time.
-func (l *lane) dialLoop() {
-	backoff := redialDelayMin
-	for l.peer.ctx.Err() == nil {
-		uptime, err := l.runConn()
-		if l.peer.ctx.Err() != nil {
-			return
-		}
-		l.peer.recordFailure(err, uptime)
-		if uptime >= stableConnAge {
-			backoff = redialDelayMin
-		}
-		longest := l.maxBackoff(err)
-		l.backOff(backoff)
-		backoff = min(2*backoff, longest)
-	}
-}
-
-// backOff waits for a random part of backoff, or until the peer can be dialed.
-func (l *lane) backOff(backoff time.Duration) {
-	wait := time.NewTimer(time.Duration(l.peer.host.config.Rand() * float64(backoff)))
-	defer wait.Stop()
-	select {
-	case <-wait.C:
-	case <-l.redial:
-	case <-l.peer.ctx.Done():
-	}
-}
-
-// maxBackoff returns the longest pause after a failure. It is longer if this replica was removed, because further
-// attempts fail as well. If err says that this replica is not a member, it also calls Config.OnNotMember.
-func (l *lane) maxBackoff(err error) time.Duration {
-	if why, found := l.peer.reportNotMember(err); found && why.Code == CloseRemoved {
-		return redialDelayRemovedMax
-	}
-	return redialDelayMax
-}
-
-// runConn runs one connection. It returns the reason for its end, and how long the lane was connected, or 0 if it
-// never was.
-func (l *lane) runConn() (uptime time.Duration, err error) {
-	conn, err := l.dial()
+// openLane exchanges hellos on a new connection, and returns the peer's hello. If it fails, it closes the connection.
+func (s *sender) openLane(conn *quic.Conn, number int) (*lane, []byte, error) {
+	l := &lane{sender: s, number: number, conn: conn, stopClosing: closeWhenDone(s.ctx, conn)}
+	hello, err := l.exchangeHellos()
 	if err != nil {
-		return 0, fmt.Errorf("dial: %w", translateError(err))
+		l.stopClosing()
+		closeConnFor(conn, err)
+		return nil, nil, closeCause(conn, err)
 	}
-	stop := context.AfterFunc(l.peer.ctx, func() { l.peer.closeAfterStop(conn) })
-	defer stop()
-	stream, frames, hello, err := l.exchangeHellos(conn)
+	return l, hello, nil
+}
+
+// exchangeHellos opens the stream. Only the first lane carries the hellos of the replicas, because they apply to the
+// whole group.
+func (l *lane) exchangeHellos() (answer []byte, err error) {
+	ctx, cancel := context.WithTimeout(l.sender.ctx, helloTimeout)
+	defer cancel()
+	if l.stream, err = l.conn.OpenStreamSync(ctx); err != nil {
+		return nil, err
+	}
+	p := l.sender.peer
+	own := hello{group: l.sender.group, lane: l.number}
+	if l.number == 0 {
+		if own.body, err = p.ownHello(); err != nil {
+			return nil, err
+		}
+	}
+	if err := l.stream.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
+		return nil, err
+	}
+	if _, err := l.stream.Write(appendHello(nil, own)); err != nil {
+		return nil, err
+	}
+	l.frames = newFrameReader(l.stream, helloFrameBytesMax)
+	other, err := readHello(l.frames)
 	if err != nil {
-		closeConn(conn, closeCodeFor(err), err.Error())
-		return 0, fmt.Errorf("exchange hellos: %w", closeCause(conn, err))
+		return nil, err
 	}
-	l.peer.laneUp(hello)
-	up := l.peer.host.clock()
-	defer func() { l.peer.laneDown(err) }()
+	if l.number == 0 {
+		if err := p.host.config.CheckHello(p.member.Replica, other.body); err != nil {
+			return nil, helloError{err}
+		}
+	}
+	p.markAlive()
+	return slices.Clone(other.body), l.stream.SetDeadline(time.Time{})
+}
+
+// run sends until the lane is no longer needed or fails. A failure ends the group.
+func (l *lane) run() {
+	defer l.stopClosing()
 	echoes := make(chan error, 1)
 	go func() {
-		err := l.readEchoes(frames)
-		closeConn(conn, closeCodeFor(err), err.Error())
+		err := l.readEchoes()
+		closeConnFor(l.conn, err)
 		echoes <- err
 	}()
-	err = l.writeLoop(conn, stream)
-	closeConn(conn, closeCodeFor(err), err.Error())
-	err = errors.Join(closeCause(conn, err), asProtocolError(<-echoes))
-	return max(1, l.peer.host.clock()-up), err
-}
-
-// closeCause returns the reason why a connection has ended. If there is none, it returns err, which is often just a
-// consequence.
-func closeCause(conn *quic.Conn, err error) error {
-	var local *quic.ApplicationError
-	cause := context.Cause(conn.Context())
-	if cause == nil || errors.As(cause, &local) && !local.Remote {
-		return translateError(err)
-	}
-	return translateError(cause)
-}
-
-// asProtocolError returns err if the peer violated the protocol. Other errors are just consequences of the end of the
-// connection.
-func asProtocolError(err error) error {
-	var broken protocolError
-	if errors.As(err, &broken) {
-		return broken
-	}
-	return nil
-}
-
-func (l *lane) dial() (*quic.Conn, error) {
-	ctx, cancel := context.WithTimeout(l.peer.ctx, dialTimeout)
-	defer cancel()
-	l.setCancelDial(cancel)
-	defer l.setCancelDial(nil)
-	host := l.peer.host
-	addr, err := resolve(ctx, host.Addr(), l.peer.nextDialAddr(l.failedDialCount))
-	if err != nil {
-		l.failedDialCount++
-		return nil, err
-	}
-	tlsConfig := host.config.Credential.PeerConfig(l.peer.member)
-	conn, err := host.quic.Dial(ctx, addr, tlsConfig, dialConfig())
-	if err != nil {
-		l.failedDialCount++
-	}
-	return conn, err
-}
-
-// setCancelDial stores the function that cancels the current dial, or nil at its end.
-func (l *lane) setCancelDial(cancel context.CancelFunc) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.cancelDial, l.dialedAt = cancel, l.peer.host.clock()
-}
-
-// resolve looks up an address and returns one that the socket can reach. This must be done before each attempt, because
-// the result may change.
-func resolve(ctx context.Context, local net.Addr, addr string) (*net.UDPAddr, error) {
-	host, service, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	port, err := net.DefaultResolver.LookupPort(ctx, "udp", service)
-	if err != nil {
-		return nil, err
-	}
-	family := "ip"
-	if udp, ok := local.(*net.UDPAddr); ok && udp.IP.To4() != nil {
-		family = "ip4"
-	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, family, host)
-	if err != nil {
-		return nil, err
-	}
-	if len(ips) == 0 {
-		return nil, fmt.Errorf("%s has no address that %s can reach", host, local)
-	}
-	return &net.UDPAddr{IP: ips[0].Unmap().AsSlice(), Port: port, Zone: ips[0].Zone()}, nil
-}
-
-// exchangeHellos opens the stream and exchanges hellos. It returns the peer's hello.
-func (l *lane) exchangeHellos(conn *quic.Conn) (*quic.Stream, *frameReader, []byte, error) {
-	ctx, cancel := context.WithTimeout(l.peer.ctx, helloTimeout)
-	defer cancel()
-	stream, err := conn.OpenStreamSync(ctx)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	config := &l.peer.host.config
-	id := l.peer.member.Replica
-	hello := config.Hello(id)
-	switch {
-	case len(hello) == 0:
-		return nil, nil, nil, errNoHello
-	case len(hello) > HelloBytesMax:
-		return nil, nil, nil, fmt.Errorf("own hello of %d bytes: the limit is %d", len(hello), HelloBytesMax)
-	}
-	deadline := time.Now().Add(helloTimeout)
-	if err := stream.SetDeadline(deadline); err != nil {
-		return nil, nil, nil, err
-	}
-	if _, err := stream.Write(appendFrame(nil, frameHello, []byte{byte(l.number)}, hello)); err != nil {
-		return nil, nil, nil, err
-	}
-	frames := newFrameReader(stream, 1+HelloBytesMax)
-	_, answer, err := readHello(frames)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	if err := config.CheckHello(id, answer); err != nil {
-		return nil, nil, nil, helloError{err}
-	}
-	if err := stream.SetDeadline(time.Time{}); err != nil {
-		return nil, nil, nil, err
-	}
-	l.peer.markAlive()
-	return stream, frames, slices.Clone(answer), nil
-}
-
-// readHello reads the first frame of a connection.
-func readHello(frames *frameReader) (lane int, hello []byte, err error) {
-	kind, body, err := frames.next()
-	switch {
-	case err != nil:
-		return 0, nil, err
-	case kind != frameHello || len(body) == 0:
-		return 0, nil, protocolError{fmt.Sprintf("first frame is %s: need a hello", kind)}
-	case int(body[0]) > bulkLane:
-		return 0, nil, protocolError{fmt.Sprintf("lane %d: the limit is %d", body[0], LanesMax)}
-	}
-	return int(body[0]), body[1:], nil
-}
-
-// writeLoop sends the queue and heartbeats until the connection ends.
-func (l *lane) writeLoop(conn *quic.Conn, stream *quic.Stream) error {
-	ticker := time.NewTicker(l.peer.host.config.HeartbeatInterval)
-	defer ticker.Stop()
-	l.queue.wake()
-	var spare []byte
-	for {
-		select {
-		case <-conn.Context().Done():
-			return context.Cause(conn.Context())
-		case <-ticker.C:
-			if err := l.sendHeartbeat(stream); err != nil {
-				return err
-			}
-		case <-l.queue.ready:
-			batch := l.queue.take(spare)
-			if err := l.writeBatch(stream, batch, &l.peer.counters.bytesSent); err != nil {
-				return err
-			}
-			spare = batch
+	err := l.writeLoop()
+	if errors.Is(err, errLaneUnused) {
+		// The peer closes the connection when it has handled all frames. If the connection fails before that, the peer ends
+		// the group.
+		if err = l.stream.Close(); err == nil {
+			<-echoes
+			return
 		}
 	}
+	closeConnFor(l.conn, err)
+	l.sender.cancel(errors.Join(closeCause(l.conn, err), asProtocolError(<-echoes)))
 }
 
-// writeBatch writes complete frames in pieces. If it fails, the batch is lost, because we don't know how much of it
-// has arrived and can't continue a frame on another connection.
-func (l *lane) writeBatch(stream io.Writer, batch []byte, sent *atomic.Uint64) error {
-	rest := batch
-	defer func() { l.queue.budget.release(len(rest)) }()
-	for len(rest) > 0 {
-		piece := rest[:min(len(rest), writePieceBytes)]
-		if _, err := stream.Write(piece); err != nil {
+// writeLoop sends pieces and heartbeats.
+func (l *lane) writeLoop() error {
+	s, host := l.sender, l.sender.peer.host
+	ticker := time.NewTicker(host.config.HeartbeatInterval)
+	defer ticker.Stop()
+	usedAt := host.clock()
+	for {
+		var ready <-chan struct{}
+		if s.uses(l.number) {
+			ready, usedAt = s.peer.queue.ready, host.clock()
+		} else if host.clock()-usedAt > unusedLaneTimeout {
+			return errLaneUnused
+		}
+		l.batch = l.batch[:0]
+		select {
+		case <-l.conn.Context().Done():
+			return context.Cause(l.conn.Context())
+		case <-s.slots[l.number].resume:
+		case <-ticker.C:
+			l.appendHeartbeat()
+		case <-ready:
+			l.appendPieces()
+		}
+		if len(l.batch) == 0 {
+			continue
+		}
+		// Write returns when all but the last packet have been sent, so the backlog stays in the queue.
+		if _, err := l.stream.Write(l.batch); err != nil {
 			return err
 		}
-		l.queue.budget.release(len(piece))
-		sent.Add(uint64(len(piece)))
-		rest = rest[len(piece):]
+		s.observe(l)
 	}
-	return nil
 }
 
-// sendHeartbeat sends a heartbeat. It is not added to the queue, because the time stamp must measure the path and not
-// the queue.
-func (l *lane) sendHeartbeat(stream io.Writer) error {
+// appendPieces fills the batch from the queue.
+func (l *lane) appendPieces() {
+	p := l.sender.peer
+	stats := l.conn.ConnectionStats()
+	l.pieces = p.queue.take(l.pieces[:0], l.number, pieceBytesFor(stats.CongestionWindow, stats.SmoothedRTT))
+	for i := range l.pieces {
+		if after := l.pieces[i].after; after != nil {
+			l.batch = appendBarrier(l.batch, after)
+		}
+		l.batch = appendPiece(l.batch, &l.pieces[i])
+	}
+	clear(l.pieces) // or they would keep their bodies in memory
+	p.counters.bytesSent.Add(uint64(len(l.batch)))
+}
+
+// pieceBytesFor returns what a connection can send in pieceDuration.
+func pieceBytesFor(congestionWindow uint64, rtt time.Duration) int {
+	bytes := congestionWindow * uint64(pieceDuration) / uint64(max(rtt, 1))
+	return int(min(max(bytes, pieceBytesMin), pieceBytesMax))
+}
+
+// appendHeartbeat adds a heartbeat to the batch. It does not pass the queue, because the time stamp must measure the
+// path and not the queue.
+func (l *lane) appendHeartbeat() {
 	var body [heartbeatBytes]byte
-	binary.BigEndian.PutUint64(body[:], uint64(l.peer.host.clock()))
-	_, err := stream.Write(appendFrame(nil, frameHeartbeat, body[:]))
-	return err
+	binary.BigEndian.PutUint64(body[:], uint64(l.sender.peer.host.clock()))
+	l.batch = appendFrame(l.batch, frameHeartbeat, body[:])
 }
 
 // readEchoes handles the responses to heartbeats until the connection ends.
-func (l *lane) readEchoes(frames *frameReader) error {
+func (l *lane) readEchoes() error {
+	p := l.sender.peer
 	for {
-		kind, body, err := frames.next()
+		kind, body, err := l.frames.next()
 		if err != nil {
 			return err
 		}
 		if kind != frameEcho || len(body) < 8 {
 			return protocolError{fmt.Sprintf("unexpected frame: %s of %d bytes", kind, len(body))}
 		}
-		l.peer.markAlive()
+		p.markAlive()
 		sent := binary.BigEndian.Uint64(body)
 		// A wrong time stamp would only affect the estimate for the peer that has sent it. However, time stamps in the future
 		// must be ignored, because the estimate would become negative.
-		if now := l.peer.host.clock(); sent <= uint64(now) {
-			l.peer.rtt.add(now - time.Duration(sent))
+		if now := p.host.clock(); sent <= uint64(now) {
+			p.rtt.add(now - time.Duration(sent))
 		}
 	}
 }

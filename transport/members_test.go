@@ -102,7 +102,7 @@ func TestSetMembers(t *testing.T) {
 		if s := two.status(t, 1); s.Up || !strings.Contains(s.LastError, "replica 2 was removed in epoch 5") {
 			t.Errorf("at the former member: %+v", s)
 		}
-		if one.Send(2, 0, nil) || one.SendBulk(2, nil) || !one.Send(3, 0, nil) || !one.Suspected(2) {
+		if one.Send(2, Small, nil) || one.Send(2, Bulk, nil) || !one.Send(3, Small, nil) || !one.Suspected(2) {
 			t.Error("sends follow the old membership")
 		}
 		if s := one.status(t, 4); !s.Up || s.Connects != 1 {
@@ -164,16 +164,16 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2, 3), nil)) // the others are not running
 		body := make([]byte, 1000)
 		for range 100 {
-			if !one.Send(2, 0, body) || !one.Send(3, 0, body) || !one.SendBulk(2, body) {
+			if !one.Send(2, Small, body) || !one.Send(3, Small, body) || !one.Send(2, Bulk, body) {
 				t.Fatal("no room")
 			}
 		}
 		leaving := one.peerTable.Load().peers[2]
 		one.setMembers(t, cluster.membersOfEpoch(2, 1, 3))
-		if used := leaving.budget.usedBytes.Load() + leaving.bulkBudget.usedBytes.Load(); used != 0 {
+		if used := leaving.status().QueueBytes; used != 0 {
 			t.Errorf("%d bytes wait for a former member", used)
 		}
-		if leaving.send(0, body) || leaving.sendBulk(body) {
+		if leaving.send(Small, body) || leaving.send(Bulk, body) {
 			t.Error("frames can still be queued for a removed member")
 		}
 		<-leaving.ended
@@ -205,7 +205,7 @@ func TestMemberChangesItsAddress(t *testing.T) {
 		two = cluster.startFake(network, 2, withMembers(moved, nil))
 		<-one.peerUps
 		<-two.peerUps
-		one.Send(2, 0, []byte("welcome"))
+		one.Send(2, Small, []byte("welcome"))
 		if got := <-two.received; got.body != "welcome" {
 			t.Errorf("received %+v", got)
 		}
@@ -353,16 +353,16 @@ func TestConcurrentMembershipChanges(t *testing.T) {
 		}
 		loop(5*time.Millisecond, func(i int) {
 			to := all[i%len(all)]
-			one.Send(to, i, []byte("body"))
-			one.SendBulk(to, []byte("bulk"))
+			one.Send(to, Small, []byte("body"))
+			one.Send(to, Bulk, []byte("bulk"))
 			one.Suspected(to)
 			one.RTT(to)
 			one.Peers()
 		})
 		time.Sleep(4 * time.Second)
-		for _, p := range one.peerTable.Load().peers {
-			if p.budget.usedBytes.Load() < 0 || p.bulkBudget.usedBytes.Load() < 0 {
-				t.Errorf("the room of replica %d: %d, %d bytes", p.member.Replica, p.budget.usedBytes.Load(), p.bulkBudget.usedBytes.Load())
+		for _, s := range one.Peers() {
+			if s.QueueBytes < 0 {
+				t.Errorf("%d bytes wait for replica %d", s.QueueBytes, s.Replica)
 			}
 		}
 		cancel()

@@ -3,13 +3,13 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
@@ -20,25 +20,20 @@ type peer struct {
 	host   *Host
 	member identity.Member
 	logger *slog.Logger
-	budget budget
-	lanes  []*lane
-
-	bulkBudget budget
-	bulk       *lane
+	queue  *queue
+	dialer *dialer
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	ended  chan struct{} // closed when all lanes have ended
 
-	// callbackMu is held while PeerUp and PeerDown are being called, so that they alternate. Methods of the host must not
-	// lock it, because these can be called from the callbacks. This is why lanesUp is atomic.
-	callbackMu sync.Mutex
-	lanesUp    atomic.Int32
+	lanesUp   atomic.Int32  // dialed lanes that are connected
+	lossRatio atomic.Uint64 // laneControl.lossRatio, as the bits of a float64
 
-	mu            sync.Mutex
-	acceptedConns [bulkLane + 1]*quic.Conn // incoming connections, by lane number
-	observedAddr  string                   // the address from which the peer last connected
-	lastErr       error                    // why the last attempt or connection failed
+	mu           sync.Mutex
+	receiver     *receiver // the newest incoming lane group; nil if there was none
+	observedAddr string    // the address from which the peer last connected
+	lastErr      error     // why the last attempt or connection failed
 
 	rtt         rttEstimate
 	lastFrameAt atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
@@ -51,7 +46,7 @@ type counters struct {
 	framesReceived, bytesReceived atomic.Uint64
 	framesDropped                 atomic.Uint64
 	connects                      atomic.Uint64
-	bulkBytesSent, bulkDropped    atomic.Uint64
+	packetsSent, packetsLost      atomic.Uint64
 }
 
 func newPeer(h *Host, member identity.Member) *peer {
@@ -59,16 +54,11 @@ func newPeer(h *Host, member identity.Member) *peer {
 		host:   h,
 		member: member,
 		logger: h.config.Logger.With(slog.Uint64("peer", uint64(member.Replica)), slog.String("addr", member.Addr)),
-		budget: budget{maxBytes: int64(h.config.QueueBytes)},
+		queue:  newQueue(h.config.QueueBytes),
 		ended:  make(chan struct{}),
-
-		bulkBudget: budget{maxBytes: int64(h.config.BulkQueueBytes)},
 	}
 	p.ctx, p.cancel = context.WithCancelCause(h.ctx)
-	for number := range h.config.Lanes {
-		p.lanes = append(p.lanes, newLane(p, number, &p.budget))
-	}
-	p.bulk = newLane(p, bulkLane, &p.bulkBudget)
+	p.dialer = &dialer{peer: p, redial: make(chan struct{}, 1)}
 	return p
 }
 
@@ -80,32 +70,14 @@ func (p *peer) runLanes(before *peer) {
 		if before != nil {
 			<-before.ended
 		}
-		var lanes sync.WaitGroup
-		for _, l := range p.lanes {
-			lanes.Go(l.dialLoop)
-		}
-		lanes.Go(p.bulk.runBulk)
-		lanes.Wait()
+		p.dialer.dialLoop()
 	})
 }
 
-// stop ends the lanes and the accepted connections and clears the queues. It does not wait for the goroutines.
+// stop ends the lanes and the accepted connections and clears the queue. It does not wait for the goroutines.
 func (p *peer) stop(why closeReason) {
 	p.cancel(why)
-	for _, l := range p.lanes {
-		l.queue.close()
-	}
-	p.bulk.queue.close()
-}
-
-// closeAfterStop closes a connection because the host is closing or the peer was removed.
-func (p *peer) closeAfterStop(conn *quic.Conn) {
-	var why closeReason
-	if errors.As(context.Cause(p.ctx), &why) {
-		closeConn(conn, why.code, why.reason)
-		return
-	}
-	closeConn(conn, CloseShutdown, "the replica is shutting down")
+	p.queue.close()
 }
 
 // reportNotMember calls Config.OnNotMember if err means that this replica is not considered a member by the peer.
@@ -117,9 +89,8 @@ func (p *peer) reportNotMember(err error) (why *PeerError, found bool) {
 	return why, found
 }
 
-func (p *peer) send(stripe int, body []byte) bool {
-	lane := p.lanes[uint(stripe)%uint(len(p.lanes))]
-	if len(body) > p.host.config.FrameBytesMax || !lane.queue.push(frameData, body) {
+func (p *peer) send(class Class, body []byte) bool {
+	if len(body) > p.host.config.FrameBytesMax || !p.queue.push(class, body) {
 		p.counters.framesDropped.Add(1)
 		return false
 	}
@@ -127,24 +98,35 @@ func (p *peer) send(stripe int, body []byte) bool {
 	return true
 }
 
-// laneUp and laneDown count the connected lanes, and call PeerUp for the first and PeerDown for the last one.
-func (p *peer) laneUp(hello []byte) {
-	p.callbackMu.Lock()
-	defer p.callbackMu.Unlock()
+// ownHello returns the hello of this replica for the peer.
+func (p *peer) ownHello() ([]byte, error) {
+	switch own := p.host.config.Hello(p.member.Replica); {
+	case len(own) == 0:
+		return nil, errNoHello
+	case len(own) > HelloBytesMax:
+		return nil, fmt.Errorf("own hello of %d bytes: the limit is %d", len(own), HelloBytesMax)
+	default:
+		return own, nil
+	}
+}
+
+// connected and disconnected are called by the dialer before and after each lane group.
+func (p *peer) connected(hello []byte) {
+	p.queue.connect()
 	p.counters.connects.Add(1)
-	if p.lanesUp.Add(1) == 1 && p.host.config.PeerUp != nil {
+	p.lanesUp.Add(1)
+	if p.host.config.PeerUp != nil {
 		p.host.config.PeerUp(p.member.Replica, hello)
 	}
 }
 
-func (p *peer) laneDown(err error) {
-	p.callbackMu.Lock()
-	defer p.callbackMu.Unlock()
-	if p.lanesUp.Add(-1) == 0 {
-		p.rtt.reset()
-		if p.host.config.PeerDown != nil {
-			p.host.config.PeerDown(p.member.Replica, err)
-		}
+func (p *peer) disconnected(err error) {
+	p.counters.framesDropped.Add(uint64(p.queue.disconnect()))
+	p.lanesUp.Add(-1)
+	p.rtt.reset()
+	p.lossRatio.Store(0)
+	if p.host.config.PeerDown != nil {
+		p.host.config.PeerDown(p.member.Replica, err)
 	}
 }
 
@@ -167,26 +149,6 @@ func (p *peer) recordFailure(err error, uptime time.Duration) {
 // markAlive sets lastFrameAt to now, so that the peer is not suspected. It is called whenever data arrives.
 func (p *peer) markAlive() { p.lastFrameAt.Store(max(1, int64(p.host.clock()))) }
 
-// registerConn stores the accepted connection of a lane and closes an older one. Either the peer was restarted, or it
-// has noticed before us that the older connection is broken.
-func (p *peer) registerConn(number int, conn *quic.Conn) {
-	p.mu.Lock()
-	old := p.acceptedConns[number]
-	p.acceptedConns[number], p.observedAddr = conn, conn.RemoteAddr().String()
-	p.mu.Unlock()
-	if old != nil {
-		closeConn(old, CloseSuperseded, "the same lane was opened again")
-	}
-}
-
-func (p *peer) unregisterConn(number int, conn *quic.Conn) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.acceptedConns[number] == conn {
-		p.acceptedConns[number] = nil
-	}
-}
-
 // nextDialAddr returns the address for the next dial after a number of failures. We alternate between the address in
 // the membership, the one in the configuration and the one that was last used by the peer. Thus a wrong address in the
 // membership does not isolate a peer.
@@ -205,16 +167,13 @@ func (p *peer) nextDialAddr(failures int) string {
 // rttEstimate contains the round trip time of heartbeats, using the same smoothing as TCP (RFC 6298), and the minimum
 // since the peer was connected.
 type rttEstimate struct {
-	mu                  sync.Mutex
-	smoothed, min, last time.Duration
-	sampleCount         uint64 // number of samples since the start
+	mu            sync.Mutex
+	smoothed, min time.Duration
 }
 
 func (r *rttEstimate) add(sample time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last = sample
-	r.sampleCount++
 	if r.smoothed == 0 {
 		r.smoothed, r.min = sample, sample
 		return
@@ -227,13 +186,6 @@ func (r *rttEstimate) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.smoothed, r.min = 0, 0
-}
-
-// newest returns the last round trip time, its number, and the minimum.
-func (r *rttEstimate) newest() (number uint64, last, least time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.sampleCount, r.last, r.min
 }
 
 func (r *rttEstimate) get() (smoothed, least time.Duration) {
@@ -253,17 +205,18 @@ type PeerStatus struct {
 	LastHeard time.Time     // time of the last frame; zero if there was none
 	LastError string        // why the last connection failed; empty if there was no error
 
-	QueueBytes     int64  // bytes currently queued
-	FramesDropped  uint64 // frames that Send has dropped since the start
-	FramesSent     uint64 // frames accepted by Send
+	Lanes       int     // connections on which this replica sends
+	LossRatio   float64 // the part of the packets that was lost in the last seconds
+	PacketsSent uint64
+	PacketsLost uint64
+
+	QueueBytes     int64  // the sum of Host.QueuedBytes for all classes
+	FramesDropped  uint64 // bodies that Send has refused, or that were queued when the last lane ended
+	FramesSent     uint64 // bodies accepted by Send
 	BytesSent      uint64 // bytes passed to QUIC
 	FramesReceived uint64
 	BytesReceived  uint64
-	Connects       uint64 // number of successful connections
-
-	BulkQueueBytes int64  // bytes currently queued by SendBulk
-	BulkBytesSent  uint64 // bulk bytes passed to QUIC
-	BulkDropped    uint64 // frames rejected by SendBulk or lost with the connection
+	Connects       uint64 // how often the peer has come up
 }
 
 // Peers returns the status of all peers in the order of their IDs.
@@ -283,16 +236,19 @@ func (p *peer) status() PeerStatus {
 		Up:             p.lanesUp.Load() > 0,
 		Suspected:      p.suspected(),
 		LastHeard:      p.lastHeard(),
-		QueueBytes:     p.budget.usedBytes.Load(),
+		Lanes:          int(p.lanesUp.Load()),
+		LossRatio:      math.Float64frombits(p.lossRatio.Load()),
+		PacketsSent:    p.counters.packetsSent.Load(),
+		PacketsLost:    p.counters.packetsLost.Load(),
 		FramesDropped:  p.counters.framesDropped.Load(),
 		FramesSent:     p.counters.framesSent.Load(),
 		BytesSent:      p.counters.bytesSent.Load(),
 		FramesReceived: p.counters.framesReceived.Load(),
 		BytesReceived:  p.counters.bytesReceived.Load(),
 		Connects:       p.counters.connects.Load(),
-		BulkQueueBytes: p.bulkBudget.usedBytes.Load(),
-		BulkBytesSent:  p.counters.bulkBytesSent.Load(),
-		BulkDropped:    p.counters.bulkDropped.Load(),
+	}
+	for class := range classCount {
+		s.QueueBytes += p.queue.bytes(class)
 	}
 	s.RTT, s.RTTMin = p.rtt.get()
 	p.mu.Lock()

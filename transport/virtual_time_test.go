@@ -125,7 +125,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 		if !errors.Is(reason, errSilent) {
 			t.Errorf("down because: %v", reason)
 		}
-		one.Send(2, 0, []byte("queued during the outage"))
+		one.Send(2, Small, []byte("queued during the outage"))
 		time.Sleep(3 * time.Minute)
 		if _, _, known := one.RTT(2); known {
 			t.Error("the round trip to a peer that is down is known")
@@ -199,14 +199,14 @@ func TestRejectedDialsBackOff(t *testing.T) {
 func TestAnIdleConnectionLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 3)
-		one := cluster.startFake(network, 1, func(c *Config) { c.Lanes = 4; c.HeartbeatInterval = time.Second })
+		one := cluster.startFake(network, 1, func(c *Config) { c.HeartbeatInterval = time.Second })
 		cluster.startFake(network, 2, nil)
 		cluster.startFake(network, 3, nil)
 		<-one.peerUps
 		<-one.peerUps
 		time.Sleep(30 * time.Second)
 		for _, peer := range []epaxos.ReplicaID{2, 3} {
-			if s := one.status(t, peer); !s.Up || s.Connects != 4 || s.Suspected {
+			if s := one.status(t, peer); !s.Up || s.Connects != 1 || s.Lanes != 1 || s.Suspected {
 				t.Errorf("after half an idle minute: %+v", s)
 			}
 		}

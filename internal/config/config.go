@@ -31,15 +31,14 @@ type Config struct {
 	F         int      `mapstructure:"f"`          // Auto: from the number of members
 	E         int      `mapstructure:"e"`          // Auto: from the number of members and F
 
-	TLS             TLS      `mapstructure:"tls"`
-	Eviction        Eviction `mapstructure:"membership"`
-	Limits          Limits   `mapstructure:"limits"`
-	Watch           Watch    `mapstructure:"watch"`
-	Timing          Timing   `mapstructure:"timing"`
-	Storage         Storage  `mapstructure:"storage"`
-	PeerConnections int      `mapstructure:"peer_connections"` // QUIC connections to each peer
-	Admin           Admin    `mapstructure:"admin"`
-	Log             Log      `mapstructure:"log"`
+	TLS      TLS      `mapstructure:"tls"`
+	Eviction Eviction `mapstructure:"membership"`
+	Limits   Limits   `mapstructure:"limits"`
+	Watch    Watch    `mapstructure:"watch"`
+	Timing   Timing   `mapstructure:"timing"`
+	Storage  Storage  `mapstructure:"storage"`
+	Admin    Admin    `mapstructure:"admin"`
+	Log      Log      `mapstructure:"log"`
 }
 
 // Member describes one replica in Config.Members.

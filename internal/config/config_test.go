@@ -74,7 +74,6 @@ e: 0
 limits: {in_flight: 7, in_flight_per_key: 2, queue: 9, client_requests: 11, peer_queue_bytes: 3MiB}
 timing: {tick: 2ms, heartbeat: 20ms, suspect: 1.5s, resend: 200ms, recover_stagger: 300ms}
 storage: {reserve_bytes: 1GiB}
-peer_connections: 4
 log: {level: warn, format: json}
 `)
 	got, err := Load(Source{File: path})
@@ -93,14 +92,13 @@ log: {level: warn, format: json}
 			{ID: 3, Addr: "c.example:7000", Fingerprint: filledFingerprint(0x33), Incarnation: 44},
 		},
 		Format: 1, F: 1, E: 0,
-		TLS:             TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
-		Limits:          Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
-		Watch:           Watch{JournalBytes: 16 * MiB},
-		Timing:          Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
-		Storage:         Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},
-		PeerConnections: 4,
-		Admin:           Admin{Listen: "auto"},
-		Log:             Log{Level: 4, Format: "json"},
+		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
+		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
+		Watch:   Watch{JournalBytes: 16 * MiB},
+		Timing:  Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
+		Storage: Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},
+		Admin:   Admin{Listen: "auto"},
+		Log:     Log{Level: 4, Format: "json"},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, want)
@@ -203,7 +201,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"limits.expiry_bytes": "2MiB",
 		"limits.watches":      "100", "limits.homes": "0", "limits.memory": "1GiB", "watch.journal_bytes": "1MiB",
 		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h", "membership.evict_after": "1m", "membership.evict_bytes": "1GiB",
-		"peer_connections": "4", "admin.listen": ":7001", "admin.pprof": "true", "log.level": "warn", "log.format": "json",
+		"admin.listen": ":7001", "admin.pprof": "true", "log.level": "warn", "log.format": "json",
 	}
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	AddFlags(flags)

@@ -99,7 +99,7 @@ var keys = []Key{
 	{Name: "limits.client_requests", kind: kindCount, Default: "4096",
 		Help: "open requests per client connection"},
 	{Name: "limits.peer_queue_bytes", kind: kindBytes, Default: "8MiB",
-		Help: "queue of messages to one peer; when it is full, messages are dropped and fetched later"},
+		Help: "queue of commands to one peer; when it is full, they are dropped and fetched later"},
 	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",
 		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up"},
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
@@ -130,8 +130,6 @@ var keys = []Key{
 		Help: "read and verify all data on disk once within this time; 0s disables it"},
 	{Name: "storage.compare_period", kind: kindDuration, Default: "5m0s",
 		Help: "time between comparisons of the voters' data; one that differs from the majority retires; 0s disables it"},
-	{Name: "peer_connections", kind: kindCount, Default: "1",
-		Help: "connections to each peer; use 4 if the network loses 1 % of its packets"},
 	{Name: "admin.listen", kind: kindAdmin, Default: "auto",
 		Help: "TCP address for metrics and health checks, which need no certificate; auto is 127.0.0.1 with the port of " +
 			"listen, off disables it"},

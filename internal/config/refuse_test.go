@@ -181,7 +181,6 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"storage.scrub_period":     {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"membership.evict_after":   {[]string{"9s"}, "at least 10s"},
 		"membership.evict_bytes":   {[]string{"1MiB"}, "at least 64MiB"},
-		"peer_connections":         {[]string{"0", "17"}, "between 1 and 16"},
 		"admin.listen":             {[]string{"7001", "on", ":0"}, "auto or off"},
 		"admin.pprof":              {[]string{"yes"}, "neither true nor false"},
 		"log.level":                {[]string{"trace"}, "debug, info, warn, error"},

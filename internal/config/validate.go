@@ -10,17 +10,16 @@ import (
 )
 
 const (
-	nameBytesMax       = 64
-	pathBytesMax       = 4096
-	peerQueueBytesMin  = 1 * MiB // one frame between replicas
-	transferRateMin    = MiB     // the largest value must arrive before the receiver gives up
-	journalBytesMin    = 64 * KiB
-	memoryMin          = 128 * MiB
-	reserveBytesMin    = 64 * MiB
-	tickMin            = time.Millisecond
-	tickMax            = time.Second
-	periodMax          = time.Hour
-	peerConnectionsMax = 16
+	nameBytesMax      = 64
+	pathBytesMax      = 4096
+	peerQueueBytesMin = 1 * MiB // one frame between replicas
+	transferRateMin   = MiB     // the largest value must arrive before the receiver gives up
+	journalBytesMin   = 64 * KiB
+	memoryMin         = 128 * MiB
+	reserveBytesMin   = 64 * MiB
+	tickMin           = time.Millisecond
+	tickMax           = time.Second
+	periodMax         = time.Hour
 )
 
 // Validate returns all problems as an *Error, or nil.
@@ -219,7 +218,6 @@ func (c Config) checkMaintenance(ch *checker) {
 }
 
 func (c Config) checkNetworkAndLog(ch *checker) {
-	ch.requireBetween("peer_connections", c.PeerConnections, 1, peerConnectionsMax)
 	if err := validateAdminAddress(c.Admin.Listen); err != nil {
 		ch.require(false, "admin.listen", "%v", err)
 	}

@@ -1,0 +1,131 @@
+package server
+
+import (
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/transport"
+)
+
+const (
+	// smallCommandBytesMax is the size of the largest command in class transport.Small.
+	smallCommandBytesMax = 32 << 10
+	// sharedMessageBytesMax is the size of the largest message that shares a frame with others.
+	sharedMessageBytesMax = 1 << 10
+	// sharedFrameBytesMax keeps shared frames short, so that the receiver can vote while the rest is under way.
+	sharedFrameBytesMax = transport.BarrierBytesMax
+	// encodeBufferBytesMax is the largest buffer that is kept after a turn.
+	encodeBufferBytesMax = 2 << 20
+)
+
+// classOf returns the class in which a message waits for its peer (decision 0045).
+func classOf(message epaxos.Message) transport.Class {
+	var command *epaxos.Command
+	switch m := message.(type) {
+	case epaxos.StateChunk:
+		return transport.Bulk
+	case epaxos.Commit:
+		if m.Value.Command != nil { // the peer catches up, which must not delay new commands
+			return transport.Large
+		}
+	case epaxos.PreAccept:
+		command = m.Command
+	case epaxos.Accept:
+		command = m.Value.Command
+	case epaxos.RecoverReply:
+		command = m.Value.Command
+	case epaxos.Validate:
+		command = m.Command
+	case epaxos.Forward:
+		command = m.Command
+	}
+	switch {
+	case command == nil:
+		return transport.Control
+	case command.Size() > smallCommandBytesMax:
+		return transport.Large
+	default:
+		return transport.Small
+	}
+}
+
+// frameSender is the part of transport.Host that a framer uses.
+type frameSender interface {
+	Send(to epaxos.ReplicaID, class transport.Class, body []byte) bool
+}
+
+// framer encodes the messages of a turn into frames, each for one peer and class. It keeps the order within a class.
+type framer struct {
+	sender      frameSender
+	buffer      []byte // the frame header, followed by the newest message
+	headerBytes int
+	shared      []sharedFrame // the buffers are reused, also beyond the length
+}
+
+// sharedFrame collects short messages.
+type sharedFrame struct {
+	to    epaxos.ReplicaID
+	class transport.Class
+	body  []byte
+}
+
+// begin starts a turn.
+func (f *framer) begin(sender frameSender, header wire.FrameHeader) {
+	f.sender, f.buffer = sender, wire.AppendFrameHeader(f.buffer[:0], header)
+	f.headerBytes = len(f.buffer)
+}
+
+func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Message) {
+	if class == transport.Barrier { // it only waits for messages that the transport already has
+		for i := range f.shared {
+			if f.shared[i].to == to {
+				f.send(&f.shared[i])
+			}
+		}
+	}
+	f.buffer = wire.AppendMessage(f.buffer[:f.headerBytes], m)
+	frame, message := f.sharedFrameFor(to, class), f.buffer[f.headerBytes:]
+	if len(message) > sharedMessageBytesMax {
+		f.send(frame)
+		f.sender.Send(to, class, f.buffer)
+		return
+	}
+	if len(frame.body)+len(message) > sharedFrameBytesMax {
+		f.send(frame)
+	}
+	if len(frame.body) == 0 {
+		message = f.buffer
+	}
+	frame.body = append(frame.body, message...)
+}
+
+func (f *framer) sharedFrameFor(to epaxos.ReplicaID, class transport.Class) *sharedFrame {
+	for i := range f.shared {
+		if frame := &f.shared[i]; frame.to == to && frame.class == class {
+			return frame
+		}
+	}
+	f.shared = slices.Grow(f.shared, 1)[:len(f.shared)+1]
+	frame := &f.shared[len(f.shared)-1]
+	frame.to, frame.class = to, class
+	return frame
+}
+
+func (f *framer) send(frame *sharedFrame) {
+	if len(frame.body) > 0 {
+		f.sender.Send(frame.to, frame.class, frame.body)
+		frame.body = frame.body[:0]
+	}
+}
+
+// flush ends a turn.
+func (f *framer) flush() {
+	for i := range f.shared {
+		f.send(&f.shared[i])
+	}
+	f.shared = f.shared[:0]
+	if cap(f.buffer) > encodeBufferBytesMax {
+		f.buffer = nil
+	}
+}

@@ -1,0 +1,76 @@
+package server
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/transport"
+)
+
+func commandOfSize(bytes int) *epaxos.Command {
+	return &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, bytes)}}}
+}
+
+func TestClassesOfMessages(t *testing.T) {
+	small, large := commandOfSize(smallCommandBytesMax), commandOfSize(smallCommandBytesMax+1)
+	full := func(c *epaxos.Command) epaxos.Value { return epaxos.Value{Kind: epaxos.Full, Command: c} }
+	for want, messages := range map[transport.Class][]epaxos.Message{
+		transport.Control: {
+			epaxos.PreAcceptReply{}, epaxos.Commit{Value: epaxos.Value{Kind: epaxos.Known}}, epaxos.Probe{}, epaxos.Gossip{},
+			epaxos.Accept{Value: epaxos.Value{Kind: epaxos.NoOp}}, epaxos.RecoverReply{}, epaxos.StateRequest{},
+		},
+		transport.Small: {epaxos.PreAccept{Command: small}, epaxos.Accept{Value: full(small)}, epaxos.Forward{Command: small}},
+		transport.Large: {
+			epaxos.PreAccept{Command: large}, epaxos.Validate{Command: large}, epaxos.RecoverReply{Value: full(large)},
+			epaxos.Commit{Value: full(commandOfSize(1))},
+		},
+		transport.Bulk: {epaxos.StateChunk{}},
+	} {
+		for _, m := range messages {
+			require.Equal(t, want, classOf(m), "%T", m)
+		}
+	}
+}
+
+// frameRecorder notes the peer, the class and the number of messages of each frame.
+type frameRecorder struct {
+	t      *testing.T
+	frames []string
+}
+
+func (r *frameRecorder) Send(to epaxos.ReplicaID, class transport.Class, body []byte) bool {
+	header, messages, err := wire.DecodeFrame(body)
+	require.NoError(r.t, err)
+	require.EqualValues(r.t, 9, header.Group)
+	r.frames = append(r.frames, describeFrame(to, class, len(messages)))
+	return true
+}
+
+func describeFrame(to epaxos.ReplicaID, class transport.Class, messages int) string {
+	return fmt.Sprintf("to %d, class %d: %d messages", to, class, messages)
+}
+
+func TestFramesAreShortAndPrecedeBarriers(t *testing.T) {
+	var f framer
+	forward := func(bytes int) epaxos.Message { return epaxos.Forward{Epoch: 1, Command: commandOfSize(bytes)} }
+	for range 2 { // the second turn reuses the buffers
+		r := &frameRecorder{t: t}
+		f.begin(r, wire.FrameHeader{Group: 9})
+		f.add(3, transport.Control, epaxos.Probe{Epoch: 1})
+		for range 6 {
+			f.add(2, transport.Small, forward(900))
+		}
+		f.add(2, transport.Small, forward(sharedMessageBytesMax))
+		f.add(2, transport.Large, forward(10))
+		f.add(2, transport.Barrier, epaxos.Probe{Epoch: 1})
+		f.flush()
+		require.Equal(t, []string{
+			describeFrame(2, transport.Small, 4), describeFrame(2, transport.Small, 2), describeFrame(2, transport.Small, 1),
+			describeFrame(2, transport.Large, 1), describeFrame(3, transport.Control, 1), describeFrame(2, transport.Barrier, 1),
+		}, r.frames)
+	}
+}

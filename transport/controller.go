@@ -1,0 +1,109 @@
+package transport
+
+import "time"
+
+// This file decides how many lanes a peer gets (decision 0045). It is pure: it has no clock and no I/O.
+
+const (
+	// controlInterval is the time between two decisions. A new lane needs two round trips to connect.
+	controlInterval = 250 * time.Millisecond
+	// nearRTT is the round trip below which one lane is fast enough in spite of loss.
+	nearRTT = 2 * time.Millisecond
+	// queueDelayMin is the smallest rise of the round trip that we blame on a full link. The scheduler or the garbage
+	// collector may cause a smaller one. On long paths, a quarter of the round trip applies instead.
+	queueDelayMin = 10 * time.Millisecond
+	// lossMemoryPackets is for how many packets a loss counts as the reason for a small congestion window.
+	lossMemoryPackets = 10_000
+	// Above lossRatioHigh, we add no lanes, and above lossRatioMax, we use fewer. A link that drops packets instead of
+	// queueing them is full without a rise in delay.
+	lossRatioHigh = 0.05
+	lossRatioMax  = 0.1
+	// lossDecay is the weight that earlier packets keep in the loss ratio after each interval.
+	lossDecay = 0.8
+	// quietIntervalsMax is the number of intervals without a backlog after which half of the lanes are given up.
+	quietIntervalsMax = int(10 * time.Second / controlInterval)
+	// baseRTTIntervals is the period of the shortest round trip. We forget it after two, because routes change.
+	baseRTTIntervals = int(5 * time.Minute / controlInterval)
+)
+
+// pathSample describes one controlInterval, for all lanes together.
+type pathSample struct {
+	connectedLanes  int
+	backlog         time.Duration // how long the queue was not empty
+	sent, lost      uint64        // packets
+	rttMin, rttMean time.Duration // 0 if no lane has written anything
+}
+
+// laneControl is the state of the decision.
+type laneControl struct {
+	lanes int // how many lanes take pieces
+
+	recentSent, recentLost float64 // packets, see lossDecay
+	lossMemory             uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
+	quietIntervals         int
+
+	baseRTTs      [2]time.Duration // the shortest round trip in this period and in the previous one; 0 if unknown
+	intervalCount int
+}
+
+// next returns the state after an interval.
+//
+// NewReno takes every loss for congestion, so random loss limits each connection to a few packets per round trip. If
+// the link is really full, the round trip rises before packets are lost. The mean shows this early, and stops the
+// growth. The minimum only rises if a queue stays for the whole interval, which a busy processor hardly causes.
+func (c laneControl) next(s pathSample) laneControl {
+	c.recentSent = lossDecay*c.recentSent + float64(s.sent)
+	c.recentLost = lossDecay*c.recentLost + float64(s.lost)
+	if s.rttMin == 0 {
+		return c
+	}
+	c = c.withRTT(s.rttMin)
+	base := c.baseRTT()
+	raised := base + max(queueDelayMin, base/4)
+	delayed, full := s.rttMean > raised, s.rttMin > raised
+	switch {
+	case full:
+		c.lossMemory = 0
+	case s.lost > 0 && !delayed:
+		c.lossMemory = lossMemoryPackets
+	default:
+		c.lossMemory -= min(c.lossMemory, s.sent)
+	}
+	backlogged := s.backlog > controlInterval/4
+	if c.quietIntervals++; backlogged {
+		c.quietIntervals = 0
+	}
+	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
+	switch {
+	case full || c.lossRatio() > lossRatioMax:
+		c.lanes = max(1, c.lanes*3/4)
+	case c.quietIntervals >= quietIntervalsMax:
+		c.lanes, c.quietIntervals = max(1, c.lanes/2), 0
+	case backlogged && settled && !delayed && base >= nearRTT && c.lossMemory > 0 && c.lossRatio() < lossRatioHigh:
+		c.lanes = min(2*c.lanes, LanesMax)
+	}
+	return c
+}
+
+func (c laneControl) withRTT(rtt time.Duration) laneControl {
+	if c.intervalCount%baseRTTIntervals == 0 {
+		c.baseRTTs = [2]time.Duration{rtt, c.baseRTTs[0]}
+	}
+	c.intervalCount++
+	c.baseRTTs[0] = min(c.baseRTTs[0], rtt)
+	return c
+}
+
+// baseRTT returns the round trip of the path without queues.
+func (c laneControl) baseRTT() time.Duration {
+	if c.baseRTTs[1] == 0 {
+		return c.baseRTTs[0]
+	}
+	return min(c.baseRTTs[0], c.baseRTTs[1])
+}
+
+// lossRatio returns the part of the recent packets that was lost. A few packets do not make a high ratio.
+func (c laneControl) lossRatio() float64 {
+	const packetsMin = 100
+	return min(1, c.recentLost/max(c.recentSent, packetsMin))
+}

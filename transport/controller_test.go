@@ -1,0 +1,53 @@
+package transport
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestNumberOfLanes(t *testing.T) {
+	const ms = time.Millisecond
+	// busy is an interval with a backlog and 1,000 packets. Unless a step says otherwise, all lanes are connected.
+	busy := func(lost uint64, rttMin, rttMean time.Duration) pathSample {
+		return pathSample{backlog: controlInterval, sent: 1000, lost: lost, rttMin: rttMin, rttMean: rttMean}
+	}
+	clean, lossy, queued := busy(0, 60*ms, 62*ms), busy(10, 60*ms, 62*ms), busy(10, 80*ms, 100*ms)
+	idle, connecting := lossy, lossy
+	idle.backlog, connecting.connectedLanes = controlInterval/10, 2
+	type step struct {
+		sample      pathSample
+		times, want int
+	}
+	for name, steps := range map[string][]step{
+		"no loss":                      {{clean, 100, 1}},
+		"no backlog":                   {{idle, 100, 1}},
+		"a short path":                 {{busy(10, ms/5, ms), 100, 1}},
+		"random loss":                  {{lossy, 1, 2}, {lossy, 3, LanesMax}, {lossy, 100, LanesMax}},
+		"rare loss":                    {{busy(1, 60*ms, 62*ms), 1, 2}, {clean, 2, 8}},
+		"an old loss":                  {{idle, 1, 1}, {pathSample{sent: lossMemoryPackets, rttMin: 60 * ms}, 1, 1}, {clean, 9, 1}},
+		"lanes that still connect":     {{lossy, 2, 4}, {connecting, 9, 4}},
+		"loss at the end of a burst":   {{clean, 1, 1}, {busy(50, 60*ms, 90*ms), 1, 1}, {clean, 9, 1}},
+		"a busy processor":             {{lossy, 3, 8}, {busy(10, 62*ms, 100*ms), 100, 8}},
+		"a full link":                  {{lossy, 4, 16}, {queued, 1, 12}, {queued, 6, 1}, {clean, 9, 1}, {lossy, 1, 2}},
+		"a small rise on a long path":  {{busy(0, 200*ms, 200*ms), 1, 1}, {busy(10, 230*ms, 240*ms), 1, 2}},
+		"high loss":                    {{busy(70, 60*ms, 62*ms), 9, 1}},
+		"a full link without a buffer": {{lossy, 4, 16}, {busy(300, 60*ms, 62*ms), 9, 1}},
+		"an outage":                    {{lossy, 2, 4}, {pathSample{backlog: controlInterval}, 100, 4}},
+		"the end of the load":          {{lossy, 4, 16}, {idle, quietIntervalsMax - 1, 16}, {idle, 1, 8}, {idle, 3 * quietIntervalsMax, 1}},
+		"a longer route":               {{clean, 1, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals + 4, 16}},
+	} {
+		c := laneControl{lanes: 1}
+		for i, step := range steps {
+			for range step.times {
+				sample := step.sample
+				if sample.connectedLanes == 0 {
+					sample.connectedLanes = c.lanes
+				}
+				c = c.next(sample)
+			}
+			require.Equal(t, step.want, c.lanes, "%s, step %d", name, i)
+		}
+	}
+}

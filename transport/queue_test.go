@@ -1,0 +1,119 @@
+package transport
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func newConnectedQueue(commandBytesMax int) *queue {
+	q := newQueue(commandBytesMax)
+	q.connect()
+	return q
+}
+
+// pushText queues a body that repeats a letter.
+func pushText(t *testing.T, q *queue, class Class, letter string, n int) {
+	t.Helper()
+	require.True(t, q.push(class, []byte(strings.Repeat(letter, n))))
+}
+
+// takeLetters empties the queue, and returns the first letter of each piece.
+func takeLetters(q *queue, pieceBytes int) (letters string) {
+	for q.entryCount > 0 {
+		for _, p := range q.take(nil, 0, pieceBytes) {
+			letters += string(p.data[:1])
+		}
+	}
+	return letters
+}
+
+func TestOrderOfTheClasses(t *testing.T) {
+	q := newConnectedQueue(1 << 20)
+	pushText(t, q, Bulk, "b", 2000)
+	pushText(t, q, Large, "L", 3000)
+	pushText(t, q, Large, "M", 2000)
+	for range 5 {
+		pushText(t, q, Small, "s", 497)
+	}
+	pushText(t, q, Control, "c", 10)
+	require.Equal(t, "csLssLssLMMbb", takeLetters(q, 1000))
+}
+
+func TestControlWaitsForOnePiece(t *testing.T) {
+	q := newConnectedQueue(1 << 20)
+	pushText(t, q, Large, "L", 3000)
+	require.Len(t, q.take(nil, 0, 1000), 1)
+	pushText(t, q, Control, "c", 10)
+	require.Equal(t, "cLL", takeLetters(q, 1000))
+}
+
+func TestBarrierLeavesAfterEarlierBodiesExceptBulk(t *testing.T) {
+	q := newConnectedQueue(1 << 20)
+	pushText(t, q, Bulk, "b", 10)
+	pushText(t, q, Large, "L", 3000)
+	pushText(t, q, Barrier, "|", 10)
+	pushText(t, q, Large, "M", 10)
+	pushText(t, q, Small, "s", 10)
+	require.Equal(t, "sLLL|Mb", takeLetters(q, 1000))
+
+	pushText(t, q, Small, "s", 10)
+	q.take(nil, 3, 1000)
+	pushText(t, q, Barrier, "|", 10)
+	require.Equal(t, &laneCounts{0: 7, 3: 1}, q.take(nil, 1, 1000)[0].after)
+}
+
+func TestAFullClassLeavesRoomForTheOthers(t *testing.T) {
+	const commandBytes, bodyBytes = 1 << 20, 1024 - entryOverheadBytes
+	q := newConnectedQueue(commandBytes)
+	for _, step := range []struct {
+		class Class
+		want  int64
+	}{
+		{Bulk, bulkQueueBytes}, {Large, commandBytes}, {Small, commandBytes / 4},
+		{Barrier, barrierQueueBytes}, {Control, controlQueueBytes},
+	} {
+		for q.push(step.class, make([]byte, bodyBytes)) {
+		}
+		require.Equal(t, step.want, q.bytes(step.class), "class %d", step.class)
+	}
+	takeLetters(q, 1000)
+	require.Equal(t, &[classCount]fifo{}, &q.classes, "an empty queue holds nothing")
+	pushText(t, q, Large, "L", 5*commandBytes) // otherwise it could never be sent
+}
+
+func TestADisconnectedQueueIsShort(t *testing.T) {
+	q := newConnectedQueue(8 << 20)
+	pushText(t, q, Large, "L", 1<<20)
+	q.take(nil, 0, 1000)
+	pushText(t, q, Small, "s", 10)
+	require.Equal(t, 2, q.disconnect())
+	require.False(t, q.push(Large, make([]byte, disconnectedQueueBytes)))
+	pushText(t, q, Small, "t", 10)
+	q.connect()
+	require.Equal(t, "t", takeLetters(q, 1000))
+}
+
+func TestBacklogIsTheTimeWithEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newConnectedQueue(1 << 20)
+		time.Sleep(time.Hour)
+		pushText(t, q, Small, "s", 10)
+		time.Sleep(time.Second)
+		require.Equal(t, time.Second, q.takeBacklog())
+		time.Sleep(time.Minute)
+		takeLetters(q, 1000)
+		time.Sleep(time.Hour)
+		require.Equal(t, time.Minute, q.takeBacklog())
+	})
+}
+
+func TestPieceSizeFollowsTheRate(t *testing.T) {
+	require.Equal(t, pieceBytesMin, pieceBytesFor(20_000, 100*time.Millisecond))
+	require.Equal(t, 24_000, pieceBytesFor(600_000, 100*time.Millisecond))
+	require.Equal(t, pieceBytesMax, pieceBytesFor(100_000, 200*time.Microsecond))
+	require.Equal(t, pieceBytesMax, pieceBytesFor(100_000, 0))
+}

@@ -1,0 +1,257 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+)
+
+// receiver is the accepting end of a lane group. It joins pieces, and holds back barriers.
+type receiver struct {
+	peer  *peer
+	group uint64
+
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	running sync.WaitGroup // the goroutines of the lanes
+
+	mu          sync.Mutex
+	open        [LanesMax]bool
+	handled     laneCounts    // data frames whose bodies have been delivered, dropped, or wait for other pieces
+	progress    chan struct{} // closed when handled changes; nil if no barrier waits
+	reassembler reassembler
+}
+
+// receive answers the hello of a lane, and receives its frames. It returns the reason for closing the connection.
+func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
+	var r *receiver
+	var err error
+	if g.lane == 0 {
+		r, err = p.beginGroup(conn, g.hello)
+	} else {
+		r, err = p.joinGroup(g.hello)
+	}
+	if err != nil {
+		return err
+	}
+	defer r.leave(g.lane)
+	defer closeWhenDone(r.ctx, conn)()
+	if g.lane > 0 {
+		defer p.host.limitWindow(conn)()
+	}
+	if err = r.answerHello(g); err == nil {
+		err = r.serveFrames(conn, g)
+	}
+	if errors.Is(err, io.EOF) && g.lane > 0 {
+		return closeReason{CloseIdle, errLaneUnused.Error()}
+	}
+	closeConnFor(conn, err) // before the end of the group closes it with a less specific reason
+	r.cancel(closeCause(conn, err))
+	return err
+}
+
+// beginGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed before us that
+// this group is broken.
+//
+// It waits until the previous group delivers no more frames. Barriers rely on this, and so does rule S8: our hello
+// must cover all frames from the previous process of the peer.
+func (p *peer) beginGroup(conn *quic.Conn, h hello) (*receiver, error) {
+	config := &p.host.config
+	if err := config.CheckHello(p.member.Replica, h.body); err != nil {
+		return nil, helloError{err}
+	}
+	r := &receiver{peer: p, group: h.group, reassembler: reassembler{bodyBytesMax: config.FrameBytesMax}}
+	r.ctx, r.cancel = context.WithCancelCause(p.ctx)
+	r.open[0] = true
+	r.running.Add(1)
+	p.mu.Lock()
+	previous := p.receiver
+	p.receiver, p.observedAddr = r, conn.RemoteAddr().String()
+	p.mu.Unlock()
+	if previous != nil {
+		previous.cancel(closeReason{CloseSuperseded, "the same replica has connected again"})
+		previous.running.Wait()
+	}
+	return r, nil
+}
+
+// joinGroup adds a further lane to the current group.
+func (p *peer) joinGroup(h hello) (*receiver, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.receiver
+	if r == nil || r.group != h.group || r.ctx.Err() != nil {
+		return nil, closeReason{CloseSuperseded, "the lane group has ended"}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.open[h.lane] {
+		// The dialer has seen the end of the previous connection, and we have not, so its last frames may be lost.
+		why := closeReason{CloseLaneFailed, fmt.Sprintf("lane %d was opened again before its end", h.lane)}
+		r.cancel(why)
+		return nil, why
+	}
+	r.open[h.lane] = true
+	r.running.Add(1)
+	return r, nil
+}
+
+func (r *receiver) leave(lane int) {
+	defer r.running.Done()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.open[lane] = false
+	if r.ctx.Err() != nil {
+		r.reassembler = reassembler{bodyBytesMax: r.reassembler.bodyBytesMax} // the other pieces never arrive
+	}
+}
+
+func (r *receiver) answerHello(g incomingHello) (err error) {
+	answer := hello{group: g.group, lane: g.lane}
+	if g.lane == 0 {
+		if answer.body, err = r.peer.ownHello(); err != nil {
+			return err
+		}
+	}
+	if _, err := g.stream.Write(appendHello(nil, answer)); err != nil {
+		return err
+	}
+	r.peer.markAlive()
+	if g.lane == 0 {
+		r.peer.dialer.redialNow()
+	}
+	return g.stream.SetDeadline(time.Time{})
+}
+
+// livenessReader counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
+type livenessReader struct {
+	io.Reader
+	peer *peer
+}
+
+func (r livenessReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	if n > 0 {
+		r.peer.markAlive()
+	}
+	return n, err
+}
+
+// serveFrames handles the frames of a lane. It returns io.EOF if the dialer has ended the lane.
+func (r *receiver) serveFrames(conn *quic.Conn, g incomingHello) error {
+	frames := g.frameReader
+	frames.r, frames.bodyBytesMax = livenessReader{frames.r, r.peer}, dataFrameBytesMax
+	for {
+		kind, body, err := frames.next()
+		if r.ctx.Err() != nil {
+			return closeReasonOf(r.ctx) // drop what a member sent before it was removed or restarted
+		}
+		if err != nil {
+			return err
+		}
+		switch kind {
+		case frameHeartbeat:
+			err = echo(g.stream, body)
+		case frameBarrier:
+			err = r.awaitBarrier(conn.Context(), body)
+		default:
+			if err = r.handleData(kind, body); err == nil {
+				r.countHandled(g.lane)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func echo(stream *quic.Stream, heartbeat []byte) error {
+	if len(heartbeat) != heartbeatBytes {
+		return protocolError{fmt.Sprintf("heartbeat of %d bytes", len(heartbeat))}
+	}
+	// Drop the echo if it doesn't fit. If we waited instead, a peer that doesn't read would be able to block its own
+	// frames.
+	_ = stream.TryWriteAll(appendFrame(nil, frameEcho, heartbeat))
+	return nil
+}
+
+// handleData delivers the body that a data frame contains or completes.
+func (r *receiver) handleData(kind frameKind, body []byte) (err error) {
+	p := r.peer
+	switch limit := p.host.config.FrameBytesMax; {
+	case kind == framePiece:
+		if body, err = r.addPiece(body); body == nil {
+			return err
+		}
+	case kind != frameData:
+		return protocolError{fmt.Sprintf("unexpected frame: %s", kind)}
+	case len(body) > limit:
+		return protocolError{fmt.Sprintf("body of %d bytes: the limit is %d", len(body), limit)}
+	}
+	p.counters.framesReceived.Add(1)
+	p.counters.bytesReceived.Add(uint64(len(body)))
+	p.host.config.Receive(p.member.Replica, body)
+	return nil
+}
+
+// addPiece returns the body if this was its last piece, and otherwise nil.
+func (r *receiver) addPiece(frame []byte) ([]byte, error) {
+	header, data, err := decodePiece(frame)
+	if err != nil {
+		return nil, err
+	}
+	r.mu.Lock()
+	complete, err := r.reassembler.add(header, data)
+	r.mu.Unlock()
+	if complete == nil {
+		return nil, err
+	}
+	return complete.join()
+}
+
+func (r *receiver) countHandled(lane int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.handled[lane]++
+	if r.progress != nil {
+		close(r.progress)
+		r.progress = nil
+	}
+}
+
+// awaitBarrier waits until all lanes have handled the frames that they had taken before the barrier, or until ctx ends.
+// Barriers on different lanes cannot wait for each other, because each one only waits for earlier frames.
+func (r *receiver) awaitBarrier(ctx context.Context, frame []byte) error {
+	after, err := decodeBarrier(frame)
+	if err != nil {
+		return err
+	}
+	for progress := r.progressTowards(&after); progress != nil; progress = r.progressTowards(&after) {
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// progressTowards returns nil if all lanes have reached their counts, and otherwise a channel to wait for.
+func (r *receiver) progressTowards(counts *laneCounts) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for lane, count := range counts {
+		if r.handled[lane] < count {
+			if r.progress == nil {
+				r.progress = make(chan struct{})
+			}
+			return r.progress
+		}
+	}
+	return nil
+}

@@ -1,0 +1,136 @@
+package transport
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// sender is the dialing end of a lane group. It opens as many lanes as laneControl asks for. If one of them fails, all
+// are closed. So no frame is lost while a group lasts, and no piece or barrier waits for one that never comes.
+type sender struct {
+	peer  *peer
+	group uint64
+	addr  net.Addr // where the first lane has reached the peer
+
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	usedLanes atomic.Int32 // the lanes below this number take pieces
+	slots     [LanesMax]laneSlot
+
+	mu       sync.Mutex
+	sample   pathSample // of the current interval
+	rttSum   time.Duration
+	rttCount int
+}
+
+// laneSlot is the place of one lane number.
+type laneSlot struct {
+	occupied atomic.Bool   // a goroutine dials, runs or closes the lane
+	resume   chan struct{} // signals that the lane is used again
+}
+
+func newSender(p *peer, addr net.Addr) *sender {
+	s := &sender{peer: p, group: rand.Uint64(), addr: addr}
+	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
+	s.usedLanes.Store(1)
+	for number := range s.slots {
+		s.slots[number].resume = make(chan struct{}, 1)
+	}
+	return s
+}
+
+func (s *sender) uses(lane int) bool { return lane < int(s.usedLanes.Load()) }
+
+// run runs the group until all its lanes have ended, and returns the reason.
+func (s *sender) run(first *lane) error {
+	var lanes sync.WaitGroup
+	defer lanes.Wait()
+	lanes.Go(first.run)
+	ticker := time.NewTicker(controlInterval)
+	defer ticker.Stop()
+	control := laneControl{lanes: 1}
+	for {
+		select {
+		case <-s.ctx.Done():
+			return context.Cause(s.ctx)
+		case <-ticker.C:
+		}
+		control = control.next(s.takeSample())
+		s.peer.lossRatio.Store(math.Float64bits(control.lossRatio()))
+		before := int(s.usedLanes.Swap(int32(control.lanes)))
+		for number := 1; number < control.lanes; number++ {
+			if slot := &s.slots[number]; slot.occupied.CompareAndSwap(false, true) {
+				lanes.Go(func() { s.runExtraLane(number) })
+			} else if number >= before {
+				signal(slot.resume)
+			}
+		}
+	}
+}
+
+// runExtraLane dials and runs a lane other than the first. The group continues if it cannot connect.
+func (s *sender) runExtraLane(number int) {
+	defer s.slots[number].occupied.Store(false)
+	l, err := s.dialLane(number)
+	if err != nil {
+		s.peer.logger.Debug("cannot open a further connection", slog.Any("reason", err))
+		select {
+		case <-time.After(redialDelayMax):
+		case <-s.ctx.Done():
+		}
+		return
+	}
+	s.peer.lanesUp.Add(1)
+	defer s.peer.lanesUp.Add(-1)
+	l.run()
+}
+
+func (s *sender) dialLane(number int) (*lane, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, dialTimeout)
+	defer cancel()
+	conn, err := s.peer.dial(ctx, s.addr)
+	if err != nil {
+		return nil, translateError(err)
+	}
+	l, _, err := s.openLane(conn, number)
+	return l, err
+}
+
+// observe adds the statistics of a lane to the sample. The lane calls it after each write.
+func (s *sender) observe(l *lane) {
+	stats := l.conn.ConnectionStats()
+	// QUIC's count decreases if a packet was only late.
+	sent, lost := stats.PacketsSent-l.packetsSent, max(stats.PacketsLost, l.packetsLost)-l.packetsLost
+	l.packetsSent += sent
+	l.packetsLost += lost
+	s.peer.counters.packetsSent.Add(sent)
+	s.peer.counters.packetsLost.Add(lost)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sample.sent += sent
+	s.sample.lost += lost
+	if s.rttCount == 0 || stats.LatestRTT < s.sample.rttMin {
+		s.sample.rttMin = stats.LatestRTT
+	}
+	s.rttSum += stats.LatestRTT
+	s.rttCount++
+}
+
+// takeSample ends an interval.
+func (s *sender) takeSample() pathSample {
+	backlog := s.peer.queue.takeBacklog()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sample := s.sample
+	sample.backlog, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
+	sample.rttMean = s.rttSum / time.Duration(max(s.rttCount, 1))
+	s.sample, s.rttSum, s.rttCount = pathSample{}, 0, 0
+	return sample
+}
