@@ -5,13 +5,28 @@ package epaxos
 // startAccept sends Accept for a value at a ballot that this replica owns. It must not be called more than once per
 // round, because at most one value can be proposed at a ballot (rule A3).
 func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dependencies) {
+	previous := in.round
 	in.round = &round{
 		stage: accepting, ballot: ballot, sentAt: r.now, startedAt: r.now,
 		votes: columnSet(0).with(r.column), lastVoter: r.id, value: value, deps: deps,
 	}
 	r.accept(in, ballot, value, deps)
-	r.broadcast(0, Accept{ID: in.id, Ballot: ballot, Value: value, Deps: deps})
+	for to := range r.peers {
+		m := Accept{ID: in.id, Ballot: ballot, Value: value, Deps: deps}
+		if previous.sharedCommandWith(to) {
+			m.Value = value.abbreviated()
+		}
+		if to != r.column {
+			r.send(to, m)
+		}
+	}
 	r.concludeAccept(in)
+}
+
+// sharedCommandWith reports whether this round has sent the command to a voter, or has received it from there.
+func (o *round) sharedCommandWith(column int) bool {
+	return o.stage == preAccepting || o.quorum.has(column) ||
+		o.replies[column] != nil && o.replies[column].Value.Kind == Full
 }
 
 // accept records the vote of this replica.
@@ -26,20 +41,23 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 
 func (r *Replica) onAccept(from int, m Accept) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || !r.validVector(m.Deps) || !m.Value.isComplete() || !r.ownsBallot(from, m.Ballot, column) {
+	if !possible || !r.validVector(m.Deps) || !m.Value.isValid() || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
+	value, complete := in.expand(m.Value)
 	switch {
 	case in.phase == Committed:
-		r.sendDecision(from, in)
+		r.sendDecision(from, in, in.value().abbreviated())
 	case m.Ballot.Less(in.promised):
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == Accepted && in.accepted == m.Ballot:
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
+	case !complete: // a vote must include the command, which the sender adds if it has to repeat the Accept (rule A4)
+		r.scheduleTimeout(in)
 	default:
 		r.abandonRoundBelow(in, m.Ballot)
-		r.accept(in, m.Ballot, m.Value, m.Deps)
+		r.accept(in, m.Ballot, value, m.Deps)
 		in.progressAt = r.now
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
 		r.scheduleTimeout(in)
@@ -73,6 +91,8 @@ func (r *Replica) concludeAccept(in *instance) {
 func (v Value) isComplete() bool {
 	return v.Kind == NoOp && v.Command == nil || v.Kind == Full && v.Command != nil
 }
+
+func (v Value) isValid() bool { return v.isComplete() || v == Value{Kind: Known} }
 
 // ownsBallot reports whether a voter is allowed to lead an instance of the column at this ballot.
 func (r *Replica) ownsBallot(from int, ballot Ballot, column int) bool {

@@ -15,22 +15,56 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 	if len(m.IDs) > fetchInstancesMax {
 		return false
 	}
+	var pending []InstanceID
 	bytes := 0
 	for _, id := range m.IDs {
 		if r.isTruncated(id) {
 			r.send(from, Truncated{ID: id})
 			break
 		}
-		in := r.lookup(id)
-		if in == nil || in.phase != Committed {
-			continue
-		}
-		if in.command != nil && !in.noOp {
+		switch in := r.lookup(id); {
+		case in == nil:
+		case in.phase != Committed:
+			if r.canFinish(in.round) {
+				pending = append(pending, id)
+			}
+		case in.noOp:
+			r.sendDecision(from, in, in.value())
+		case m.OmitCommands:
+			r.sendDecision(from, in, Value{Kind: Known})
+		case bytes < fetchBytesMax: // a single command can be larger
 			bytes += in.command.Size()
+			r.sendDecision(from, in, in.value())
 		}
-		r.sendDecision(from, in)
-		if bytes >= fetchBytesMax { // a single command can be larger
-			break
+	}
+	if len(pending) > 0 {
+		r.send(from, Pending{IDs: pending})
+	}
+	return true
+}
+
+// canFinish reports whether this replica leads an attempt, and can reach a quorum that has not refused it.
+func (r *Replica) canFinish(o *round) bool {
+	if o == nil || r.epochEnded {
+		return false
+	}
+	reachable := 1
+	for column := range r.peers {
+		if r.isResponsive(column) && !o.refusals.has(column) {
+			reachable++
+		}
+	}
+	return reachable >= r.members.SlowQuorum()
+}
+
+// onPending postpones the recovery of instances that another replica is about to commit (rule L15).
+func (r *Replica) onPending(m Pending) bool {
+	if len(m.IDs) > fetchInstancesMax {
+		return false
+	}
+	for _, id := range m.IDs {
+		if in := r.lookup(id); in != nil && in.phase != Committed {
+			in.progressAt = r.now
 		}
 	}
 	return true
@@ -53,7 +87,7 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 			return false
 		}
 		if in.phase == Committed {
-			r.sendDecision(from, in)
+			r.sendDecision(from, in, in.value().abbreviated())
 			continue
 		}
 		r.scheduleTimeout(in)

@@ -14,7 +14,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 		r.homes.observeCommand(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)),
 			in.disputed)
 	}
-	sent := value
+	sent := value.abbreviated() // every voter was sent the Accept
 	if ballot.IsZero() && in.column == r.column && value.Kind == Full {
 		sent = Value{Kind: Known} // every voter was sent the PreAccept
 	}
@@ -41,6 +41,7 @@ func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependen
 		in.promised = ballot
 	}
 	in.noOp, in.deps, in.phase, in.round, in.progressAt = value.Kind == NoOp, deps, Committed, nil, r.now
+	in.earlyCommit = nil
 	r.queueRecord(in, sync)
 	r.publishDecision(in)
 	r.wakeWaiters(in)
@@ -69,24 +70,19 @@ func (r *Replica) publishDecision(in *instance) {
 // onCommit accepts a decision even if this replica has promised a higher ballot, because decisions are final.
 func (r *Replica) onCommit(from int, m Commit) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || !r.validVector(m.Deps) || m.Ballot.Number > peerNumberMax {
+	if !possible || !r.validVector(m.Deps) || m.Ballot.Number > peerNumberMax || !m.Value.isValid() {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
 	if in.phase == Committed {
 		return true
 	}
-	value := m.Value
-	switch {
-	case value.Kind == Known && in.command == nil:
-		// The PreAccept with the command was lost, so we fetch the command from the sender.
-		r.queueFetch(from, m.ID)
-		r.scheduleTimeout(in)
+	value, complete := in.expand(m.Value)
+	if !complete {
+		// The command is still on its way. If it was lost, fillGaps fetches it.
+		early := m
+		in.earlyCommit, in.progressAt = &early, r.now
 		return true
-	case value.Kind == Known:
-		value = Value{Kind: Full, Command: in.command}
-	case !value.isComplete():
-		return false
 	}
 	if in.contradicts(m.Ballot, value, m.Deps) {
 		return false
@@ -99,7 +95,8 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	return true
 }
 
-// sendDecision sends a Commit with the full value. This is the response to any request about a committed instance.
-func (r *Replica) sendDecision(to int, in *instance) {
-	r.send(to, Commit{ID: in.id, Ballot: in.accepted, Value: in.value(), Deps: in.deps})
+// sendDecision sends a Commit, which is the response to any request about a committed instance. value is the value of
+// the instance, with or without its command.
+func (r *Replica) sendDecision(to int, in *instance, value Value) {
+	r.send(to, Commit{ID: in.id, Ballot: in.accepted, Value: value, Deps: in.deps})
 }

@@ -172,6 +172,11 @@ func (e *digest) instance(in *instance) {
 	e.deps(in.initialDeps)
 	e.deps(in.deps)
 	e.flag(in.proposals != nil)
+	e.flag(in.earlyCommit != nil)
+	if c := in.earlyCommit; c != nil {
+		e.ballot(c.Ballot)
+		e.deps(c.Deps)
+	}
 	e.flag(in.round != nil)
 	if in.round != nil {
 		e.round(in.round)
@@ -246,7 +251,7 @@ var DigestedFields = []string{
 	"admission.queuedCount", "admission.inFlightCount",
 	"instance.id", "instance.phase", "instance.noOp", "instance.promised", "instance.accepted", "instance.command",
 	"instance.initialDeps", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal",
-	"instance.maxWaitingVotes",
+	"instance.maxWaitingVotes", "instance.earlyCommit",
 	"instance.round", "instance.proposals",
 	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.depsUnion", "round.matchingVotes", "round.fastDeadline",
 	"round.value", "round.deps", "round.replies", "round.quorum", "round.initialVotes", "round.conflicts",
@@ -291,8 +296,6 @@ var IgnoredFields = map[string]string{
 	"Replica.ready":              reasonTurn,
 	"Replica.spareReady":         reasonTurn,
 	"Replica.scratchDeps":        reasonTurn,
-	"Replica.toFetch":            reasonTurn,
-	"Replica.toTryRecover":       reasonTurn,
 	"Replica.restoredInstances":  reasonTurn,
 	"Replica.highestSlots":       reasonGossip,
 	"Replica.peers":              reasonGossip,
@@ -326,11 +329,10 @@ var IgnoredFields = map[string]string{
 	"instance.backOffUntil":      reasonTime,
 	"instance.disputed":          reasonDiagnostic,
 	"round.lastVoter":            reasonDiagnostic,
+	"round.resentAt":             reasonTime,
 	"round.sentAt":               reasonTime,
 	"round.startedAt":            reasonTime,
 }
 
 // Isolated reports whether this replica suspects so many voters that the rest are not a quorum.
 func (r *Replica) Isolated() bool { return r.outstandingVoters(0) < r.members.SlowQuorum() }
-
-var LargeMessageOf = largeMessageOf

@@ -295,6 +295,7 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 		"Refusal":    func(i int) epaxos.Message { return epaxos.Refusal{ID: id(i), Promised: ballot} },
 		"TryRecover": func(i int) epaxos.Message { return epaxos.TryRecover{IDs: ids(i)} },
 		"Fetch":      func(i int) epaxos.Message { return epaxos.Fetch{IDs: ids(i)} },
+		"Pending":    func(i int) epaxos.Message { return epaxos.Pending{IDs: ids(i)} },
 		"Gossip": func(i int) epaxos.Message {
 			return epaxos.Gossip{
 				Epoch: 1, Executed: vector, Stable: vector, HighestSlots: epaxos.Dependencies{0, 0, epaxos.Slot(i * 1000)},
@@ -308,7 +309,7 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 // the replies, must be proportional to what was sent.
 func TestPeerCannotExhaustMemory(t *testing.T) {
 	kinds := unknownInstanceMessages()
-	if all := int(wire.TypeTruncated - wire.TypePreAccept); len(kinds) != all { // the core does not handle Hello
+	if all := int(wire.TypeTruncated - wire.TypePreAccept + 1); len(kinds) != all { // Pending instead of Hello
 		t.Errorf("%d types are tried, the protocol has %d", len(kinds), all)
 	}
 	for name, message := range kinds {

@@ -38,6 +38,7 @@ type instance struct {
 	backOffUntil    time.Duration // no recovery before this time (back-off)
 	highestRefusal  Ballot        // the highest ballot in a Refusal
 	maxWaitingVotes int           // the largest count in a Waiting
+	earlyCommit     *Commit       // a Commit that has arrived before the command (rule C3)
 	round           *round        // the current attempt of this replica, or nil
 	proposals       []ProposalID  // one for each request, if proposed by this replica since it started
 }
@@ -52,6 +53,25 @@ func (in *instance) value() Value {
 	default:
 		return Value{}
 	}
+}
+
+// repeatedBytesMax is the size up to which a command is simply included in each message that refers to it.
+const repeatedBytesMax = 256
+
+// abbreviated returns a value for a receiver that has been sent its command before.
+func (v Value) abbreviated() Value {
+	if v.Kind == Full && v.Command.Size() > repeatedBytesMax {
+		return Value{Kind: Known}
+	}
+	return v
+}
+
+// expand returns a value with its command. It returns false if this replica does not have the command yet.
+func (in *instance) expand(v Value) (Value, bool) {
+	if v.Kind == Known {
+		return Value{Kind: Full, Command: in.command}, in.command != nil
+	}
+	return v, true
 }
 
 // contradicts reports whether a Commit contradicts a value that this replica has accepted at the same or a higher
@@ -77,7 +97,8 @@ const (
 type round struct {
 	stage     roundStage
 	ballot    Ballot
-	sentAt    time.Duration // when we last sent the requests
+	sentAt    time.Duration   // when we first sent the requests of this stage
+	resentAt  []time.Duration // by column: when we last repeated a request; nil if we never have
 	startedAt time.Duration
 	votes     columnSet // voters that have responded in this stage
 	lastVoter ReplicaID // preAccepting, accepting: the voter that responded last

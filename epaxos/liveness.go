@@ -72,49 +72,74 @@ func (r *Replica) handleTimeouts() {
 	r.fillGaps()
 }
 
-// handleTimeout drives an instance that is not committed. Depending on what is due, it sends requests again, fetches
+// handleTimeout drives an instance that is not committed. Depending on what is due, it sends requests again, asks for
 // the decision or starts a recovery.
 func (r *Replica) handleTimeout(in *instance) {
 	if in.round != nil {
-		if r.now-in.round.sentAt >= r.timing.Resend {
-			r.resend(in)
-		}
+		r.resend(in)
 		return
 	}
 	if r.now-in.progressAt >= r.timing.Fetch && r.now-in.fetchedAt >= r.timing.Fetch {
 		in.fetchedAt = r.now
-		r.fetchFromAny(in.id, in.column)
+		from, recovers := r.members.Column(in.promised.Replica)
+		if !recovers || !r.isResponsive(from) {
+			from = r.fetchSource(in.column, in.id.Slot)
+		}
+		r.queueFetch(from, in.id, false)
 	}
 	r.considerRecovery(in)
 }
 
-// resend repeats the requests of a round to the voters that have not responded.
+// resend repeats the requests of a round to the voters that have lost them or their replies (rule L14).
 func (r *Replica) resend(in *instance) {
 	round := in.round
-	round.sentAt = r.now
-	switch round.stage {
+	if round.stage == validating && r.validationIsStuck(round) {
+		r.startRecovery(in)
+		return
+	}
+	switch lost := r.takeOverdue(round); round.stage {
 	case preAccepting:
-		r.broadcast(round.votes, PreAccept{
+		r.sendTo(lost&^round.votes, PreAccept{
 			ID: in.id, Command: in.command, Initial: in.initialDeps, Senders: r.senders(in.proposals),
 		})
 	case accepting:
-		r.broadcast(round.votes, Accept{ID: in.id, Ballot: round.ballot, Value: round.value, Deps: round.deps})
+		r.sendTo(lost&^round.votes, Accept{ID: in.id, Ballot: round.ballot, Value: round.value, Deps: round.deps})
 	case recovering:
-		r.broadcast(round.votes, Recover{ID: in.id, Ballot: round.ballot})
+		r.sendTo(lost&^round.votes, Recover{ID: in.id, Ballot: round.ballot})
 	case validating:
-		// All members of the quorum must respond. If one of them has crashed, we start again with a different quorum.
-		if r.now-round.startedAt >= 4*r.timing.Resend+transferTime(round.value.Command) {
-			r.startRecovery(in)
-			return
-		}
-		r.sendTo(round.quorum&^round.votes, Validate{
+		r.sendTo(lost&round.quorum&^round.votes, Validate{
 			ID: in.id, Ballot: round.ballot, Command: round.value.Command, Initial: round.deps,
 		})
-		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
+		r.sendTo(lost&^round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
 	case awaitingConflicts:
-		r.broadcast(0, Waiting{ID: in.id, InitialVotes: round.initialVotes})
-		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
+		r.sendTo(lost, Waiting{ID: in.id, InitialVotes: round.initialVotes})
+		r.sendTo(lost&^round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
 	}
+}
+
+// takeOverdue returns the voters from which no reply to the last request of a round can arrive any more. It assumes
+// that the caller repeats the request to them now.
+func (r *Replica) takeOverdue(o *round) (overdue columnSet) {
+	if o.resentAt == nil {
+		o.resentAt = make([]time.Duration, len(r.peers))
+	}
+	for column := range r.peers {
+		if sentAt := max(o.sentAt, o.resentAt[column]); r.now-sentAt >= r.timing.Resend && r.isDrained(column, sentAt) {
+			overdue, o.resentAt[column] = overdue.with(column), r.now
+		}
+	}
+	return overdue
+}
+
+// validationIsStuck reports whether a member of the quorum does not respond. All of them must (rule V1), so the
+// recovery has to start again with another quorum.
+func (r *Replica) validationIsStuck(o *round) bool {
+	for column := range r.peers {
+		if (o.quorum &^ o.votes).has(column) && !r.isInTransit(column, o.sentAt) {
+			return r.now-o.startedAt >= 4*r.timing.Resend
+		}
+	}
+	return false
 }
 
 // recoverResponders returns the voters that have responded to Recover, including those outside the quorum.
@@ -131,7 +156,7 @@ func (o *round) recoverResponders() columnSet {
 // considerRecovery starts a recovery if it is this replica's turn. To avoid competing recoveries, the other replicas
 // wait longer and send TryRecover to the first in line.
 func (r *Replica) considerRecovery(in *instance) {
-	if in.round != nil || in.phase == Committed || r.now < in.backOffUntil {
+	if in.round != nil || in.phase == Committed || r.now < in.backOffUntil || r.executedBy(in.column, in.id.Slot) >= 0 {
 		return
 	}
 	leader := &r.peers[in.column]
@@ -139,10 +164,8 @@ func (r *Replica) considerRecovery(in *instance) {
 	since, delay := in.progressAt, time.Duration(rank)*r.timing.Stagger
 	switch {
 	case !in.promised.IsZero() && in.promised.Replica != r.id:
-		delay += 2*r.timing.Stagger + transferTime(in.command) // another replica already recovers it
+		delay += 2 * r.timing.Stagger // another replica already recovers it
 	case in.column == r.column: // no delay: this replica must not continue at ballot 0 (rule S4)
-	case !leader.down && transferTime(in.command) > 0: // the leader may still be sending the command
-		delay += r.timing.Recover + transferTime(in.command)
 	case leader.suspected && rank == 0:
 		since = 0
 	case leader.suspected:
@@ -156,7 +179,7 @@ func (r *Replica) considerRecovery(in *instance) {
 	}
 	if leader.suspected && rank > 0 && r.now-in.tryRecoverAt >= r.timing.Stagger {
 		in.tryRecoverAt = r.now
-		r.toTryRecover[first] = append(r.toTryRecover[first], in.id)
+		r.peers[first].toTryRecover = append(r.peers[first].toTryRecover, in.id)
 	}
 }
 
@@ -257,90 +280,124 @@ func (r *Replica) highestReportedSlot(column int) Slot {
 	return highest
 }
 
-// fillGaps fetches the instances that are missing between the committed prefix of a column and its highest slot.
+// gapState tracks the instances of a column that this replica has heard of and has not committed.
+type gapState struct {
+	firstSlot  Slot // the first undecided slot, and since when
+	firstSince time.Duration
+	seenSlot   Slot // the slots up to here existed at seenAt
+	seenAt     time.Duration
+	lostUpTo   Slot // the commands up to here have arrived, or never will unless we fetch them
+
+	fetchedUpTo Slot // slots up to here were requested at fetchedAt, from the voter in column fetchedFrom
+	fetchedAt   time.Duration
+	fetchedFrom int
+}
+
+// fillGaps fetches the instances that are missing between the committed prefix of a column and its highest slot. It
+// does not ask for a command that may still arrive, from its leader or in response to an earlier Fetch (rule L14).
 func (r *Replica) fillGaps() {
 	for column := range r.peers {
-		p := &r.peers[column]
+		g := &r.peers[column].gap
 		first, highest := r.decidedPrefix[column]+1, r.highestReportedSlot(column)
 		if first > highest {
 			continue
 		}
-		if p.stuckSlot != first {
-			p.stuckSlot, p.stuckSince = first, r.now
+		if g.firstSlot != first {
+			g.firstSlot, g.firstSince = first, r.now
 		}
-		behind := highest - r.decidedPrefix[column]
-		fetching := p.fetchedUpTo >= first && r.now-p.fetchedAt < r.timing.Resend
-		stuck := r.now-p.stuckSince >= r.timing.Fetch
-		catchingUp := p.fetchedUpTo != 0 && first > p.fetchedUpTo && behind > fetchInstancesMax
-		if fetching || !stuck && !catchingUp {
-			continue
+		if g.seenSlot < first || r.now-g.seenAt >= r.timing.Fetch && !r.isInTransit(column, g.seenAt) {
+			g.lostUpTo, g.seenSlot, g.seenAt = g.seenSlot, highest, r.now
 		}
-		r.fetchColumn(column, first, min(highest, first+fetchInstancesMax-1))
+		answered := first > g.fetchedUpTo || g.firstSince > g.fetchedAt && r.isDrained(g.fetchedFrom, g.fetchedAt)
+		lost := r.now-g.fetchedAt >= r.timing.Resend && !r.isInTransit(g.fetchedFrom, g.fetchedAt)
+		if first <= g.lostUpTo && (answered || lost) {
+			r.fetchColumn(column, first, min(highest, g.lostUpTo, first+fetchInstancesMax-1))
+		}
 	}
 }
 
+// fetchColumn fetches some slots of a column. If its leader does not seem to finish them, they are also recovered.
 func (r *Replica) fetchColumn(column int, first, last Slot) {
 	p := &r.peers[column]
-	p.fetchedUpTo, p.fetchedAt = last, r.now
-	orphaned := r.now-p.stuckSince >= r.timing.Recover || p.suspected || column == r.column
 	from := r.fetchSource(column, last)
+	p.gap.fetchedUpTo, p.gap.fetchedAt, p.gap.fetchedFrom = last, r.now, from
+	r.peers[from].probes.nextOrderedAt = 0 // its reply marks the end of the response
+	orphaned := r.now-p.gap.firstSince >= r.timing.Recover || p.suspected || column == r.column
 	for slot := first; slot <= last; slot++ {
 		id := r.members.ID(column, slot)
 		in := r.instances.at(column, slot)
 		if in != nil && in.phase == Committed {
 			continue
 		}
-		if from >= 0 {
-			r.queueFetch(from, id)
-		}
-		if in == nil && orphaned && slot <= r.highestSlots[column] {
+		r.queueFetch(from, id, in == nil || in.command == nil)
+		if orphaned && slot <= r.highestSlots[column] {
 			r.trackInstance(id)
-			r.instances.at(column, slot).progressAt = p.stuckSince
+			if in == nil && !r.isResponsive(column) {
+				r.instances.at(column, slot).progressAt = p.gap.firstSince
+			}
 		}
 	}
 }
 
-// fetchSource returns a voter that probably has the decisions of a column. This is the leader, a voter that has already
-// executed them, or any voter that is not suspected. It returns -1 if there is none.
+// fetchSource returns a voter that probably has a decision. This is the leader, a voter that has already executed the
+// instance, or any voter that is not suspected. It returns the column of this replica if there is none.
 func (r *Replica) fetchSource(column int, slot Slot) int {
+	if r.isResponsive(column) {
+		return column
+	}
+	if other := r.executedBy(column, slot); other >= 0 {
+		return other
+	}
 	if column != r.column && !r.peers[column].suspected {
 		return column
 	}
-	alive := -1
 	start := r.rand.IntN(len(r.peers))
 	for i := range r.peers {
-		other := (start + i) % len(r.peers)
-		if other == r.column || r.peers[other].suspected {
-			continue
-		}
-		if r.peers[other].executed.Covers(column, slot) {
+		if other := (start + i) % len(r.peers); other != r.column && !r.peers[other].suspected {
 			return other
 		}
-		alive = other
 	}
-	return alive
+	return r.column
 }
 
-func (r *Replica) fetchFromAny(id InstanceID, column int) {
-	if from := r.fetchSource(column, id.Slot); from >= 0 {
-		r.queueFetch(from, id)
+// executedBy returns a responsive voter that has executed an instance, or -1.
+func (r *Replica) executedBy(column int, slot Slot) int {
+	for other := range r.peers {
+		if r.peers[other].executed.Covers(column, slot) && r.isResponsive(other) {
+			return other
+		}
 	}
+	return -1
 }
 
-// queueFetch adds an instance to the Fetch that is sent at the end of this input.
-func (r *Replica) queueFetch(from int, id InstanceID) {
+// queueFetch adds an instance to a Fetch that is sent at the end of this input.
+func (r *Replica) queueFetch(from int, id InstanceID, withCommand bool) {
+	switch p := &r.peers[from]; {
+	case from == r.column:
+		return
+	case withCommand:
+		p.toFetch = append(p.toFetch, id)
+	default:
+		p.toFetchKnown = append(p.toFetchKnown, id)
+	}
 	r.stats.Fetched++
-	r.toFetch[from] = append(r.toFetch[from], id)
 }
 
 func (r *Replica) flushRequests() {
 	for column := range r.peers {
-		for ids := r.toFetch[column]; len(ids) > 0; ids = ids[min(fetchInstancesMax, len(ids)):] {
-			r.send(column, Fetch{IDs: ids[:min(fetchInstancesMax, len(ids))]})
+		p := &r.peers[column]
+		if len(p.toFetch)+len(p.toFetchKnown)+len(p.toTryRecover) == 0 {
+			continue
 		}
-		for ids := r.toTryRecover[column]; len(ids) > 0; ids = ids[min(tryRecoverInstancesMax, len(ids)):] {
-			r.send(column, TryRecover{IDs: ids[:min(tryRecoverInstancesMax, len(ids))]})
+		for ids := range slices.Chunk(p.toFetch, fetchInstancesMax) {
+			r.send(column, Fetch{IDs: ids})
 		}
-		r.toFetch[column], r.toTryRecover[column] = nil, nil
+		for ids := range slices.Chunk(p.toFetchKnown, fetchInstancesMax) {
+			r.send(column, Fetch{IDs: ids, OmitCommands: true})
+		}
+		for ids := range slices.Chunk(p.toTryRecover, tryRecoverInstancesMax) {
+			r.send(column, TryRecover{IDs: ids})
+		}
+		p.toFetch, p.toFetchKnown, p.toTryRecover = nil, nil, nil
 	}
 }

@@ -40,7 +40,6 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 	a := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}
 	zero := make(epaxos.Dependencies, 3)
 	full := epaxos.Value{Kind: epaxos.Full, Command: command}
-	known := epaxos.Value{Kind: epaxos.Known}
 	at := func(epoch epaxos.Epoch, replica epaxos.ReplicaID, slot epaxos.Slot) epaxos.InstanceID {
 		return epaxos.InstanceID{Epoch: epoch, Replica: replica, Slot: slot}
 	}
@@ -51,7 +50,7 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"Accept without bytes": epaxos.Accept{
 			ID: a, Ballot: ballotOfReplica2(5), Value: epaxos.Value{Kind: epaxos.Full}, Deps: zero,
 		},
-		"Accept of what is known":      epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: known, Deps: zero},
+		"Accept without a value":       epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Deps: zero},
 		"Recover at a foreign ballot":  epaxos.Recover{ID: a, Ballot: ballot},
 		"Recover at ballot 0":          epaxos.Recover{ID: a},
 		"Recover at the last ballot":   epaxos.Recover{ID: a, Ballot: ballotOfReplica2(1<<64 - 1)},
@@ -188,7 +187,7 @@ func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
 		r.Tick(p.now)
 		for _, e := range r.Ready().Messages {
 			switch e.Message.(type) {
-			case epaxos.Fetch, epaxos.Gossip:
+			case epaxos.Fetch, epaxos.Gossip, epaxos.Probe:
 			default:
 				t.Fatalf("it sends %+v", e)
 			}

@@ -33,8 +33,8 @@ const (
 	NoOp ValueKind = iota + 1
 	// Full contains the command.
 	Full
-	// Known refers to the initial command, which the receiver usually has from the PreAccept. If not, it fetches the
-	// instance. No hash is needed, since an instance only has one initial command.
+	// Known refers to the initial command, which the receiver usually has from the PreAccept (rules A4 and C3). No hash
+	// is needed, since an instance only has one initial command.
 	Known
 )
 
@@ -58,7 +58,7 @@ type PreAcceptReply struct {
 	Deps Dependencies
 }
 
-// Accept requests a vote on the slow path or in a recovery (lines 20-27). The kind of its value must not be Known.
+// Accept requests a vote on the slow path or in a recovery (lines 20-27).
 type Accept struct {
 	ID     InstanceID
 	Ballot Ballot
@@ -138,8 +138,16 @@ type TryRecover struct {
 	IDs []InstanceID
 }
 
-// Fetch requests decisions. The receiver responds with a Commit for each instance that has been committed there.
+// Fetch requests decisions. The receiver responds with a Commit for each instance that has been committed there, and
+// with Pending for those that it is about to commit.
 type Fetch struct {
+	IDs          []InstanceID
+	OmitCommands bool // the sender has the commands, or they may still be on their way to it
+}
+
+// Pending reports that the sender leads an attempt for each of these instances, and that it can reach a quorum. There
+// is no need to recover them (rule L15).
+type Pending struct {
 	IDs []InstanceID
 }
 
@@ -158,6 +166,9 @@ type Probe struct {
 	Epoch   Epoch
 	SentAt  time.Duration // the time on the clock of the replica that asks
 	IsReply bool
+	// Ordered probes and their replies should not overtake earlier messages to the same peer (rule L14). If they do,
+	// commands are repeated needlessly.
+	Ordered bool
 }
 
 // Truncated reports that the sender has deleted the instance, because it was executed and saved by every voter.
@@ -199,11 +210,32 @@ func (Waiting) message()        {}
 func (Refusal) message()        {}
 func (TryRecover) message()     {}
 func (Fetch) message()          {}
+func (Pending) message()        {}
 func (Probe) message()          {}
 func (Gossip) message()         {}
 func (Truncated) message()      {}
 func (ReadQuery) message()      {}
 func (ReadReply) message()      {}
+
+// CommandOf returns the command that a message contains, or nil.
+func CommandOf(message Message) *Command {
+	switch m := message.(type) {
+	case PreAccept:
+		return m.Command
+	case Accept:
+		return m.Value.Command
+	case Commit:
+		return m.Value.Command
+	case RecoverReply:
+		return m.Value.Command
+	case Validate:
+		return m.Command
+	case Forward:
+		return m.Command
+	default:
+		return nil
+	}
+}
 
 // InstanceOf returns the instance that a message refers to. It returns zero if there is none or more than one.
 func InstanceOf(message Message) InstanceID {

@@ -48,7 +48,11 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
-		r.sendDecision(from, in)
+		r.sendDecision(from, in, in.value().abbreviated())
+	case in.earlyCommit != nil:
+		commit := *in.earlyCommit
+		in.earlyCommit, commit.Value = nil, Value{Kind: Full, Command: m.Command}
+		return r.onCommit(from, commit)
 	case !in.promised.IsZero():
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == PreAccepted:

@@ -7,6 +7,9 @@ import (
 
 // Probes measure round trips, and detect a crash much sooner than heartbeats do (rule L11). The core itself replies to
 // them, so they also detect a replica whose process is running but whose disk hangs.
+//
+// Ordered probes wait behind all earlier messages, in both directions. They tell a lost message from one that is still
+// in a queue, however long that queue is (rule L14).
 
 // durationSamples contains the last few measurements of a duration.
 type durationSamples struct {
@@ -31,6 +34,29 @@ type probeState struct {
 	nextProbeAt time.Duration // when to measure the round trip again
 	waitTime    time.Duration // how long we have needed the peer since its last message
 	silent      bool
+	repliedAt   time.Duration // when the last reply to an unordered probe arrived
+
+	nextOrderedAt time.Duration // when to send the next ordered probe
+	drainedUpTo   time.Duration // requests from before this time, and their replies, have arrived or are lost
+}
+
+// isDrained reports whether the messages that this replica sent to a peer up to a time, and all that the peer had sent
+// when they arrived, have arrived or are lost.
+func (r *Replica) isDrained(column int, sentAt time.Duration) bool {
+	return r.peers[column].probes.drainedUpTo > sentAt
+}
+
+// isResponsive reports whether a peer has recently returned a probe. Unlike the absence of a suspicion, this shows that
+// messages pass in both directions.
+func (r *Replica) isResponsive(column int) bool {
+	p := &r.peers[column]
+	return !p.suspected && p.probes.roundTrips.count > 0 &&
+		r.now-p.probes.repliedAt < 2*r.timing.Resend+p.probes.roundTrips.longest()
+}
+
+// isInTransit reports whether a peer works, but messages from this time may still be in a queue to or from it.
+func (r *Replica) isInTransit(column int, sentAt time.Duration) bool {
+	return r.isResponsive(column) && !r.isDrained(column, sentAt)
 }
 
 // probePeers sends the probes that are due, and suspects peers that we have been waiting for in vain.
@@ -39,7 +65,7 @@ func (r *Replica) probePeers() {
 	elapsed := min(r.now-r.tickedAt, r.timing.Silence/5)
 	r.tickedAt = r.now
 	probeAfter, needed := r.timing.Silence/3, r.neededPeers()
-	idle := needed == 0 && r.slotsAtLastTick.Equal(r.highestSlots)
+	idle := needed == 0 && r.slotsAtLastTick.Equal(r.highestSlots) && r.allDecided()
 	copy(r.slotsAtLastTick, r.highestSlots)
 	for column := range r.peers {
 		p := &r.peers[column].probes
@@ -54,6 +80,10 @@ func (r *Replica) probePeers() {
 		if r.now >= p.nextProbeAt || before < probeAfter && p.waitTime >= probeAfter {
 			p.nextProbeAt = r.now + r.timing.Resend
 			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now})
+		}
+		if r.now >= p.nextOrderedAt {
+			p.nextOrderedAt = r.now + r.timing.Resend/2
+			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now, Ordered: true})
 		}
 		// A late reply increases the longest round trip, so we do not keep interrupting a peer that is only slow.
 		if p.roundTrips.count > 0 && p.waitTime >= r.timing.Silence+p.roundTrips.longest() {
@@ -94,8 +124,11 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 	case !m.IsReply:
 		m.IsReply = true
 		r.send(from, m)
-	case m.SentAt <= r.now: // otherwise we sent it before a restart
-		r.peers[from].dropLargeSentBefore(m.SentAt)
+	case m.SentAt > r.now: // we sent it before a restart
+	case m.Ordered:
+		p.drainedUpTo = max(p.drainedUpTo, m.SentAt)
+	default:
+		p.repliedAt = r.now
 		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))
 		r.homes.roundTrips[r.column][from] = p.roundTrips.shortest()
 	}

@@ -30,7 +30,7 @@ func (r *Replica) onRecover(from int, m Recover) bool {
 	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
-		r.sendDecision(from, in)
+		r.sendDecision(from, in, in.value())
 	case m.Ballot.Less(in.promised):
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	default:

@@ -117,8 +117,6 @@ type Replica struct {
 	awaitingFastQuorum []*instance                // have a slow quorum and wait for a fast one
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
 	peers              []peer                     // all voters, by column
-	toFetch            [][]InstanceID             // IDs for the next Fetch, by column
-	toTryRecover       [][]InstanceID             // IDs for the next TryRecover, by column
 	lastGossip         Gossip                     // the last Gossip that was sent
 	gossipedAt         time.Duration
 	slotsAtLastTick    Dependencies // highestSlots at the last tick
@@ -129,7 +127,6 @@ type Replica struct {
 // peer contains the state of another voter, as far as it has been reported to this replica.
 type peer struct {
 	probes         probeState
-	largeInFlight  []sentLargeMessage
 	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // the caller has reported it with Suspect
 	suspected      bool          // it is down or silent
@@ -140,10 +137,12 @@ type peer struct {
 	lostSlot       Slot         // it reports its own slots up to here in every vote (rule S9)
 	behind         bool         // it has not executed everything that this replica has executed
 	behindSince    time.Duration
-	stuckSlot      Slot // first undecided slot of its column, and since when
-	stuckSince     time.Duration
-	fetchedUpTo    Slot // slots up to here were requested at fetchedAt
-	fetchedAt      time.Duration
+	gap            gapState // what this replica lacks in the peer's column
+
+	// Requests that are sent at the end of the current input.
+	toFetch      []InstanceID // decisions with their commands
+	toFetchKnown []InstanceID // decisions alone
+	toTryRecover []InstanceID
 }
 
 // Stats contains counters since the start of the replica.
@@ -187,8 +186,7 @@ func New(config Config) (*Replica, error) {
 		instances: newInstanceTable(n), waiters: map[InstanceID][]*instance{},
 		highestSlots: make(Dependencies, n), decidedPrefix: make(Dependencies, n), executedDurably: make(Dependencies, n),
 		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
-		peers: make([]peer, n), toFetch: make([][]InstanceID, n), toTryRecover: make([][]InstanceID, n),
-		admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
+		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
 	}
 	for i := range r.peers {
@@ -299,6 +297,8 @@ func (r *Replica) dispatch(from int, message Message) bool {
 		return r.onTryRecover(from, m)
 	case Fetch:
 		return r.onFetch(from, m)
+	case Pending:
+		return r.onPending(m)
 	case Gossip:
 		return r.onGossip(from, m)
 	case Truncated:
@@ -360,15 +360,19 @@ func (r *Replica) HasReady() bool {
 
 // Quiet reports whether every known instance is committed and nothing is in progress.
 func (r *Replica) Quiet() bool {
+	a := &r.admission
+	return r.allDecided() && a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 &&
+		len(r.reads.open) == 0 && len(r.forwards.open) == 0 && r.truncationDone()
+}
+
+// allDecided reports whether this replica has committed every instance that it has heard of.
+func (r *Replica) allDecided() bool {
 	for column, slot := range r.decidedPrefix {
 		if r.highestReportedSlot(column) > slot {
 			return false
 		}
 	}
-	a := &r.admission
-	return a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 && len(r.reads.open) == 0 &&
-		len(r.forwards.open) == 0 &&
-		r.truncationDone()
+	return true
 }
 
 // Stats returns the counters.
@@ -481,9 +485,6 @@ func (in *instance) assertInvariants() {
 }
 
 func (r *Replica) send(to int, m Message) {
-	if r.suppressLargeResend(to, m) {
-		m = Probe{Epoch: r.members.Epoch, SentAt: r.now} // the reply shows when the message may be sent again
-	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule L1: requests must be repeated once per Timing.Resend if a voter doesn't respond, regardless of how often the
-// replica ticks.
+// Rule L1: requests must be repeated once per Timing.Resend if a voter loses them, regardless of how often the replica
+// ticks.
 func TestResendsAreRateLimited(t *testing.T) {
 	l, footprint := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	l.propose(1, footprint)
@@ -24,9 +24,10 @@ func TestResendsAreRateLimited(t *testing.T) {
 	for now := time.Duration(0); now < periods*resend; now += resend / 20 {
 		l.Tick(now)
 		l.turn()
+		l.deliver(2, epaxos.Probe{Epoch: 1, SentAt: now, IsReply: true, Ordered: true})
 	}
 	for _, e := range l.sent {
-		if e.To == 2 {
+		if _, probe := e.Message.(epaxos.Probe); e.To == 2 && !probe {
 			sent[fmt.Sprintf("%T", e.Message)]++
 		}
 	}

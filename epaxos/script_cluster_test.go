@@ -179,8 +179,12 @@ func formatRequestNumbers(c *epaxos.Command) string {
 func (p *scriptedCluster) send(messages []epaxos.Envelope) {
 	for i := 0; i < len(messages); {
 		e := messages[i]
-		if _, probe := e.Message.(epaxos.Probe); probe {
-			i++ // probes are lost, so that only the script decides who is suspected
+		if probe, isProbe := e.Message.(epaxos.Probe); isProbe {
+			// Only the script decides who is suspected, and a request is repeated even if the script still holds a copy.
+			if probe.IsReply = true; probe.Ordered {
+				p.host(e.From).Step(p.now, epaxos.Envelope{From: e.To, To: e.From, Message: probe})
+			}
+			i++
 			continue
 		}
 		text, to := p.members.FormatMessage(e.Message), ""

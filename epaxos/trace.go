@@ -56,14 +56,16 @@ func (m Membership) FormatMessage(message Message) string {
 	case TryRecover:
 		return fmt.Sprintf("TryRecover %v", v.IDs)
 	case Fetch:
-		return fmt.Sprintf("Fetch %v", v.IDs)
+		return fmt.Sprintf("Fetch %v%s", v.IDs, labelIf(v.OmitCommands, " known"))
+	case Pending:
+		return fmt.Sprintf("Pending %v", v.IDs)
 	case Gossip:
 		return fmt.Sprintf("Gossip executed=%s tops=%s stable=%s",
 			m.FormatDeps(v.Executed), m.FormatDeps(v.HighestSlots), m.FormatDeps(v.Stable))
 	case Truncated:
 		return fmt.Sprintf("Truncated %v", v.ID)
 	case Probe:
-		return fmt.Sprintf("Probe %v reply=%t", v.SentAt, v.IsReply)
+		return fmt.Sprintf("Probe %v reply=%t%s", v.SentAt, v.IsReply, labelIf(v.Ordered, " ordered"))
 	case Forward:
 		return fmt.Sprintf("Forward %v", v.Command)
 	case ReadQuery:
@@ -73,6 +75,13 @@ func (m Membership) FormatMessage(message Message) string {
 	default:
 		return fmt.Sprintf("%T", message)
 	}
+}
+
+func labelIf(set bool, label string) string {
+	if set {
+		return label
+	}
+	return ""
 }
 
 // FormatRecord returns the trace line for a record.

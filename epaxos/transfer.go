@@ -56,6 +56,8 @@ func EpochOf(message Message) Epoch {
 	switch m := message.(type) {
 	case Fetch:
 		return epochOf(m.IDs)
+	case Pending:
+		return epochOf(m.IDs)
 	case TryRecover:
 		return epochOf(m.IDs)
 	case Gossip:

@@ -31,7 +31,7 @@ func (r *Replica) onValidate(from int, m Validate) bool {
 	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
-		r.sendDecision(from, in)
+		r.sendDecision(from, in, in.value().abbreviated())
 	case m.Ballot.Less(in.promised):
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.promised != m.Ballot || in.phase == Accepted:

@@ -50,18 +50,12 @@ func (n *Node) deliverBuffered() {
 
 // bufferedSize returns the size of the command in a message, and whether the message is worth buffering.
 func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
-	var command *epaxos.Command
-	switch m := m.(type) {
-	case epaxos.PreAccept:
-		command = m.Command
-	case epaxos.Accept:
-		command = m.Value.Command
-	case epaxos.Commit:
-		command = m.Value.Command
-	case epaxos.ReadQuery:
+	switch m.(type) {
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.ReadQuery:
 	default:
 		return 0, false
 	}
+	command := epaxos.CommandOf(m)
 	if command == nil {
 		return 0, true
 	}

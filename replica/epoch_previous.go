@@ -42,8 +42,8 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	}
 	f := &n.previousEpoch
 	decided := f.core != nil && epaxos.EpochOf(m)+1 == n.members.Epoch
-	if ids := instancesIn(m); decided && len(ids) > 0 {
-		f.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: epaxos.Fetch{IDs: ids}})
+	if query := asQuery(m); decided && query != nil {
+		f.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: query})
 		for _, e := range f.core.Ready().Messages {
 			n.send(e.To, e.Message)
 		}
@@ -53,15 +53,18 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	}
 }
 
-// instancesIn returns the instances whose decisions answer a message (rule C2).
-func instancesIn(m epaxos.Message) []epaxos.InstanceID {
+// asQuery returns the Fetch for the decisions that answer a message (rule C2), or nil if there are none. A probe is
+// returned as it is, because the peer needs the reply to fetch more (rule L14).
+func asQuery(m epaxos.Message) epaxos.Message {
 	switch m := m.(type) {
-	case epaxos.Fetch:
-		return m.IDs
+	case epaxos.Fetch, epaxos.Probe:
+		return m
 	case epaxos.TryRecover:
-		return m.IDs
-	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate:
-		return []epaxos.InstanceID{epaxos.InstanceOf(m)}
+		return epaxos.Fetch{IDs: m.IDs, OmitCommands: true}
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Validate:
+		return epaxos.Fetch{IDs: []epaxos.InstanceID{epaxos.InstanceOf(m)}, OmitCommands: true}
+	case epaxos.Recover:
+		return epaxos.Fetch{IDs: []epaxos.InstanceID{m.ID}}
 	default:
 		return nil
 	}

@@ -43,7 +43,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"deps as bytes", reply("\xc4\x01\x00"), "deps"},
 		{"ballot 0 of a replica", accept("\x92\x00\x02", "\x91\x01"), "ballot"},
 		{"ballot of nobody", accept("\x92\x01\x00", "\x91\x01"), "ballot"},
-		{"known accept", accept("\xc0", "\x91\x03"), "value"},
+		{"accept of an unknown kind", accept("\xc0", "\x91\x04"), "value"},
 		{"accept of nothing", accept("\xc0", "\xc0"), "value"},
 		{"value without a kind", accept("\xc0", "\x90"), "value"},
 		{"full without a command", accept("\xc0", "\x91\x02"), "value of kind 2 has 1 fields"},
@@ -126,12 +126,12 @@ func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 		return append(body, strings.Repeat(element, n)...)
 	}
 	for _, element := range []string{
-		"\x92\x0d\x90", "\x97\x0e\x01\xc0\xc0\xc0\xc0\x00", "\x93\x04\x93\x01\x01\x01\xc0",
+		"\x93\x0d\x90\xc2", "\x97\x0e\x01\xc0\xc0\xc0\xc0\x00", "\x93\x04\x93\x01\x01\x01\xc0",
 		"\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
 	} {
 		frameCodec.checkAccepted(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
 	}
-	frameCodec.checkAccepted(t, dense("\x92\x09\x00\x92\x0d", "\x93\x01\x01\x01", bytesMax))
+	frameCodec.checkAccepted(t, dense("\x92\x09\x00\x92\x0c", "\x93\x01\x01\x01", bytesMax))
 	record := "\x98\x93\x01\x01\x01\x00\xc0\xc0\xc2\xc0\xc0\xc0"
 	groupCodec.checkAccepted(t, append(dense("\x95", record, bytesMax), 0x90, 0x90, 0xc0, 0xc0))
 	groupCodec.checkAccepted(t, append(dense("\x95\x90", "\x93\x01\x01\x01", bytesMax), 0x90, 0xc0, 0xc0))

@@ -280,6 +280,7 @@ const (
 	TypeForward
 	TypeProbe
 	TypeChecksum
+	TypePending
 )
 
 // Messages between a client and a replica.
@@ -325,6 +326,8 @@ func (e *encoder) peerMessage(m epaxos.Message) {
 		e.tryRecover(&m)
 	case epaxos.Fetch:
 		e.fetch(&m)
+	case epaxos.Pending:
+		e.pending(&m)
 	case epaxos.Gossip:
 		e.gossip(&m)
 	case epaxos.Truncated:
@@ -391,7 +394,7 @@ var messageDecoders = [...]struct {
 	TypeWaiting:        {"Waiting", 2, (*decoder).waiting},
 	TypeRefusal:        {"Refusal", 2, (*decoder).refusal},
 	TypeTryRecover:     {"TryRecover", 1, (*decoder).tryRecover},
-	TypeFetch:          {"Fetch", 1, (*decoder).fetch},
+	TypeFetch:          {"Fetch", 2, (*decoder).fetch},
 	TypeGossip:         {"Gossip", 6, (*decoder).gossip},
 	TypeTruncated:      {"Truncated", 1, (*decoder).truncated},
 	TypeEnded:          {"Ended", 2, (*decoder).ended},
@@ -400,6 +403,7 @@ var messageDecoders = [...]struct {
 	TypeReadQuery:      {"ReadQuery", 3, (*decoder).readQuery},
 	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},
 	TypeForward:        {"Forward", 2, (*decoder).forward},
-	TypeProbe:          {"Probe", 3, (*decoder).probe},
+	TypeProbe:          {"Probe", 4, (*decoder).probe},
 	TypeChecksum:       {"Checksum", 2, (*decoder).checksum},
+	TypePending:        {"Pending", 1, (*decoder).pending},
 }

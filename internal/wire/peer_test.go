@@ -289,6 +289,7 @@ var messageCodecs = []*codec[epaxos.Message]{
 	&recoverCodec, &recoverReplyCodec, &refusalCodec, &tryRecoverCodec,
 	&validateCodec, &validateReplyCodec, &waitingCodec, &fetchCodec, &gossipCodec, &truncatedCodec,
 	&endedCodec, &stateRequestCodec, &stateChunkCodec, &readQueryCodec, &readReplyCodec, &forwardCodec, &probeCodec,
+	&pendingCodec,
 	&checksumCodec,
 }
 
@@ -303,13 +304,13 @@ func TestMessageTypes(t *testing.T) {
 		}
 		seen[kind] = c.name
 	}
-	for kind := TypePreAccept; kind <= TypeChecksum; kind++ {
+	for kind := TypePreAccept; kind <= TypePending; kind++ {
 		if seen[kind] == "" && kind != TypeHello {
 			t.Errorf("type %d has no test", kind)
 		}
 	}
-	if len(messageDecoders) != int(TypeChecksum)+1 || messageDecoders[TypeHello].read != nil {
-		t.Errorf("%d types can be decoded, %d exist", len(messageDecoders)-1, TypeChecksum)
+	if len(messageDecoders) != int(TypePending)+1 || messageDecoders[TypeHello].read != nil {
+		t.Errorf("%d types can be decoded, %d exist", len(messageDecoders)-1, TypePending)
 	}
 }
 

@@ -46,7 +46,7 @@ func (d *decoder) accept() epaxos.Message {
 	return epaxos.Accept{
 		ID:     d.instance("id"),
 		Ballot: d.ballot("ballot"),
-		Value:  d.value("value", epaxos.Full),
+		Value:  d.value("value", epaxos.Known),
 		Deps:   d.dependencies("deps"),
 	}
 }
@@ -192,12 +192,22 @@ func (d *decoder) waiting() epaxos.Message {
 }
 
 func (e *encoder) fetch(m *epaxos.Fetch) {
-	e.messageHeader(TypeFetch, 1)
+	e.messageHeader(TypeFetch, 2)
 	e.instances(m.IDs)
+	e.bool(m.OmitCommands)
 }
 
 func (d *decoder) fetch() epaxos.Message {
-	return epaxos.Fetch{IDs: d.instances("ids")}
+	return epaxos.Fetch{IDs: d.instances("ids"), OmitCommands: d.bool("omit commands")}
+}
+
+func (e *encoder) pending(m *epaxos.Pending) {
+	e.messageHeader(TypePending, 1)
+	e.instances(m.IDs)
+}
+
+func (d *decoder) pending() epaxos.Message {
+	return epaxos.Pending{IDs: d.instances("ids")}
 }
 
 func (e *encoder) gossip(m *epaxos.Gossip) {
@@ -288,15 +298,17 @@ func (d *decoder) roundTrips(field string) []time.Duration {
 }
 
 func (e *encoder) probe(m *epaxos.Probe) {
-	e.messageHeader(TypeProbe, 3)
+	e.messageHeader(TypeProbe, 4)
 	e.uint(uint64(m.Epoch))
 	e.uint(uint64(m.SentAt))
 	e.bool(m.IsReply)
+	e.bool(m.Ordered)
 }
 
 func (d *decoder) probe() epaxos.Message {
 	return epaxos.Probe{
 		Epoch: d.epoch("epoch"), SentAt: time.Duration(d.uint("sent", 0, math.MaxInt64)), IsReply: d.bool("reply"),
+		Ordered: d.bool("ordered"),
 	}
 }
 

@@ -43,7 +43,7 @@ func FuzzDecodePreAcceptReply(f *testing.F) { preAcceptReplyCodec.fuzz(f) }
 var acceptCodec = messageCodec("accept",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Accept{
-			ID: drawInstance(t), Ballot: drawBallot(t), Value: drawValue(t, epaxos.Full), Deps: drawDependencies(t),
+			ID: drawInstance(t), Ballot: drawBallot(t), Value: drawValue(t, epaxos.Known), Deps: drawDependencies(t),
 		}
 	},
 	messageSample{"slow path", epaxos.Accept{
@@ -185,9 +185,19 @@ func FuzzDecodeValidate(f *testing.F)      { validateCodec.fuzz(f) }
 func FuzzDecodeWaiting(f *testing.F)       { waitingCodec.fuzz(f) }
 
 var fetchCodec = messageCodec("fetch",
-	func(t *rapid.T) epaxos.Message { return epaxos.Fetch{IDs: drawInstances(t)} },
+	func(t *rapid.T) epaxos.Message {
+		return epaxos.Fetch{IDs: drawInstances(t), OmitCommands: rapid.Bool().Draw(t, "omit")}
+	},
 	messageSample{"two", epaxos.Fetch{IDs: []epaxos.InstanceID{instanceID(3, 42), instanceID(1, 300)}}},
 )
+
+var pendingCodec = messageCodec("pending",
+	func(t *rapid.T) epaxos.Message { return epaxos.Pending{IDs: drawInstances(t)} },
+	messageSample{"two", epaxos.Pending{IDs: []epaxos.InstanceID{instanceID(3, 42), instanceID(1, 300)}}},
+)
+
+func TestPending(t *testing.T)       { pendingCodec.test(t) }
+func FuzzDecodePending(f *testing.F) { pendingCodec.fuzz(f) }
 
 var gossipCodec = messageCodec("gossip",
 	func(t *rapid.T) epaxos.Message {
@@ -232,7 +242,7 @@ var probeCodec = messageCodec("probe",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Probe{
 			Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), SentAt: time.Duration(drawNumber(t, 0, math.MaxInt64)),
-			IsReply: rapid.Bool().Draw(t, "reply"),
+			IsReply: rapid.Bool().Draw(t, "reply"), Ordered: rapid.Bool().Draw(t, "ordered"),
 		}
 	},
 	messageSample{"usual", epaxos.Probe{Epoch: 1, SentAt: time.Second, IsReply: true}},

@@ -168,7 +168,10 @@ func (in *FuzzInput) Message() epaxos.Message {
 	case 11:
 		return epaxos.TryRecover{IDs: in.IDs()}
 	case 12:
-		return epaxos.Fetch{IDs: in.IDs()}
+		if ids := in.IDs(); len(ids)%3 != 2 {
+			return epaxos.Fetch{IDs: ids, OmitCommands: len(ids)%2 == 0}
+		}
+		return epaxos.Pending{IDs: in.IDs()}
 	case 13:
 		return epaxos.Truncated{ID: in.ID()}
 	default:

@@ -107,6 +107,8 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 		return withWrongID(m, m.ID, func(m *epaxos.Truncated) *epaxos.InstanceID { return &m.ID })
 	case epaxos.Fetch:
 		return []epaxos.Message{epaxos.Fetch{IDs: make([]epaxos.InstanceID, 1<<10)}}
+	case epaxos.Pending:
+		return []epaxos.Message{epaxos.Pending{IDs: make([]epaxos.InstanceID, 1<<10)}}
 	case epaxos.TryRecover:
 		return []epaxos.Message{
 			epaxos.TryRecover{IDs: make([]epaxos.InstanceID, 1<<10)},
@@ -163,11 +165,11 @@ func (g corrupter) corruptPreAccept(m epaxos.PreAccept) []epaxos.Message {
 
 func (g corrupter) corruptAccept(m epaxos.Accept) []epaxos.Message {
 	all := withWrongID(m, m.ID, func(m *epaxos.Accept) *epaxos.InstanceID { return &m.ID })
-	short, foreign, known := m, m, m
+	short, foreign, empty := m, m, m
 	short.Deps = shortVector(m.Deps)
 	foreign.Ballot = g.foreignBallot(m.Ballot)
-	known.Value = epaxos.Value{Kind: epaxos.Known}
-	return append(all, short, foreign, known)
+	empty.Value = epaxos.Value{}
+	return append(all, short, foreign, empty)
 }
 
 func (g corrupter) corruptRecoverReply(m epaxos.RecoverReply) []epaxos.Message {

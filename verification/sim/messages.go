@@ -87,9 +87,6 @@ func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 	for _, conflict := range l.votesAt(m.ID, m.Ballot).conflicts {
 		d := c.decisions[conflict.ID]
 		ends := d != nil && (d.Command == nil || d.Deps.Covers(column, m.ID.Slot))
-		if r := c.durableRecords[host][conflict.ID]; d == nil && r.Phase == epaxos.Committed { // rule L13 delays its Commit
-			ends = r.NoOp || r.Deps.Covers(column, m.ID.Slot)
-		}
 		if !ends && !c.executedByAll(conflict.ID) {
 			return violationf("commit-votes", "%v is proposed at %v, but %v conflicts with it", m.ID, m.Ballot, conflict.ID)
 		}
@@ -121,7 +118,7 @@ func (c *checker) checkMessageEpoch(host int, message epaxos.Message) *Violation
 		return c.checkChecksum(m)
 	case epaxos.StateRequest, epaxos.StateChunk:
 		return nil
-	case epaxos.Commit, epaxos.Gossip, epaxos.Truncated:
+	case epaxos.Commit, epaxos.Gossip, epaxos.Truncated, epaxos.Probe:
 		if e < disk {
 			return nil // a replica may send the decisions of earlier epochs
 		}

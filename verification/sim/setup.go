@@ -165,8 +165,10 @@ func (s *setup) drawExecution(o *Options) {
 		if o.Seed%11 == 0 && !o.CountingWorkload {
 			s.recordedResultBytes = 1500
 		}
+	case o.Seed%11 < 6 && o.Seed%11 > 3:
+		s.paddingBytes = 300 // messages omit such commands if they can (rule A4)
 	case o.Seed%11 == 3 && !s.changesMembers: // the transfers of the simulator are too slow for such values
-		s.paddingBytes = 65 << 10 // see rule L13
+		s.paddingBytes = 65 << 10 // too large to be forwarded (rule N2)
 	}
 }
 

@@ -147,6 +147,9 @@ func (vc *voteChecker) checkInitial(
 // value has already been chosen, it must be proposed again.
 func (vc *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 	p := &proposal{ballot: m.Ballot, noOp: m.Value.Kind == epaxos.NoOp, command: m.Value.Command, deps: m.Deps}
+	if first := vc.initialProposals[m.ID]; first != nil && m.Value.Kind == epaxos.Known {
+		p.command = first.command
+	}
 	votes := vc.votesAt(m.ID, m.Ballot)
 	votes.accepted |= 1 << host
 	if votes.proposed != nil {
