@@ -397,8 +397,8 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 	switch {
 	case err != nil:
 		return "is not up yet"
-	case s.Role == RoleJoining && s.Transfer.Source != 0:
-		return fmt.Sprintf("takes the state of replica %d: %d MiB so far", s.Transfer.Source, s.Transfer.Bytes>>20)
+	case s.Transfer.Progress() != "":
+		return s.Transfer.Progress()
 	case s.Role == RoleJoining && s.Transfer.Failed != "":
 		return "has no state yet: " + s.Transfer.Failed
 	case s.Role == RoleJoining:

@@ -70,8 +70,8 @@ type Status struct {
 	Lags          []LagStatus      `json:"lags,omitempty"`   // one entry for each other voter
 	Transfer      TransferStatus   `json:"transfer"`
 	Snapshots     []SnapshotStatus `json:"snapshots,omitempty"` // snapshots that can be read here
-	EpochHeld     bool             `json:"epoch_held"`          // whether the initial state of the epoch is pinned
-	EpochBytes    uint64           `json:"epoch_held_bytes"`    // disk space that is in use because of that
+	RetainedBytes uint64           `json:"retained_bytes"`      // memory for commands that some voter has not executed
+	OldStateBytes uint64           `json:"old_state_bytes"`     // disk space for old states that members need
 	Scrubs        uint64           `json:"scrubs"`              // number of finished scrubs since the start
 	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last one
 	DiskBytes     uint64           `json:"disk_bytes"`
@@ -178,6 +178,7 @@ type TransferStatus struct {
 	Source      ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
 	Full        bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
 	Bytes       uint64    `json:"bytes,omitempty"`  // size of the current transfer, or else of the last one
+	TotalBytes  uint64    `json:"total,omitempty"`  // estimated size at the end of the current transfer
 	Keys        uint64    `json:"keys,omitempty"`   // number of keys in that transfer
 	Rate        uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
 	Rounds      uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
@@ -185,4 +186,23 @@ type TransferStatus struct {
 	LagGroups   uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead
 	LagMS       int64     `json:"lag_ms"`           // for learners: maximum age of the state
 	ServedBytes uint64    `json:"served_bytes"`     // bytes sent to others since the start
+}
+
+// Progress describes the current transfer for people, with its size, its rate and the time left. It returns an empty
+// string if there is none, or if it is just the regular update of a learner.
+func (t *TransferStatus) Progress() string {
+	if t.Source == 0 || t.LagMS > 0 && t.LagMS <= learnerLagMax.Milliseconds() {
+		return ""
+	}
+	what := "changes"
+	if t.Full {
+		what = "state"
+	}
+	if t.Rate == 0 {
+		return fmt.Sprintf("waits for replica %d to send its state", t.Source)
+	}
+	const mib = 1 << 20
+	left := time.Duration((max(t.TotalBytes, t.Bytes)-t.Bytes)/t.Rate+1) * time.Second
+	return fmt.Sprintf("receives the %s of replica %d: %d of about %d MiB at %.1f MiB/s, %v left", what, t.Source,
+		t.Bytes/mib, t.TotalBytes/mib, float64(t.Rate)/mib, left)
 }

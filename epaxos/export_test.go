@@ -281,6 +281,7 @@ var IgnoredFields = map[string]string{
 	"Replica.members":            reasonConstant,
 	"Replica.timing":             reasonConstant,
 	"Replica.index":              reasonDerived,
+	"Replica.retainedBytes":      reasonDerived,
 	"Replica.decidedPrefix":      reasonDerived,
 	"Replica.awaitingFastQuorum": reasonDerived,
 	"Replica.rand":               "only jitter of delays reads it",

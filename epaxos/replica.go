@@ -75,10 +75,11 @@ type Replica struct {
 	ready      Ready
 	spareReady Ready // buffers of the previous turn
 
-	instances instanceTable
-	nextSlot  Slot // slot of the next instance that this replica leads
-	earlySlot Slot // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
-	lostSlot  Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
+	instances     instanceTable
+	retainedBytes int  // estimated memory of the instances, with their commands and index entries
+	nextSlot      Slot // slot of the next instance that this replica leads
+	earlySlot     Slot // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
+	lostSlot      Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
 
 	// The following vectors track the life of instances: each one becomes known, is committed, executed, saved, and
 	// finally truncated. No vector ever decreases. Once the log is restored, in every column:
@@ -399,6 +400,7 @@ func (r *Replica) getOrCreate(id InstanceID, column int) *instance {
 	if in == nil {
 		in = &instance{id: id, column: column, knownAt: r.now, progressAt: r.now}
 		r.instances.set(in)
+		r.retainedBytes += instanceBytes
 		r.highestSlots[column] = max(r.highestSlots[column], id.Slot)
 	}
 	return in
@@ -444,6 +446,7 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 		return
 	}
 	in.command = command
+	r.retainedBytes += command.retainedBytes()
 	if command.Footprint.EndsEpoch() {
 		r.reconfigures = append(r.reconfigures, in)
 		r.updatePause()

@@ -10,27 +10,33 @@ type Ended struct {
 	ServesFetch bool  // the sender still responds to Fetch for the previous epoch
 }
 
-// StateRequest requests the next part of the receiver's applied state.
+// StateRequest begins a transfer of the receiver's applied state, or acknowledges its chunks.
 type StateRequest struct {
-	Epoch      Epoch  // the current epoch of the sender; 0 if it has no state yet
-	SinceGroup uint64 // the sender has the state as of this group of the receiver's log; 0 if it has none
-	AtGroup    uint64 // requests the state as of this group; 0 leaves the choice to the receiver
-	AfterKey   []byte // requests the part after this key
-	Checksum   uint64 // checksum of all previous parts
+	Epoch Epoch // the current epoch of the sender; 0 if it has no state yet
+	// SinceGroup is a group of the receiver's log whose state the sender has, or 0. With AnyBase, the receiver may choose
+	// any state that every voter of Epoch includes.
+	SinceGroup uint64
+	AnyBase    bool
+	AtGroup    uint64 // the state that is being transferred; 0 begins a transfer
+	AfterKey   []byte // the sender has all chunks up to this key
+	Repeat     bool   // the next chunk is overdue
 }
 
-// StateChunk is a part of the applied state: the changes between two groups of the sender's log.
+// StateChunk is a part of the applied state: the changes between two groups of the sender's log. Chunks may arrive in
+// any order.
 type StateChunk struct {
-	SinceGroup  uint64
+	SinceGroup  uint64 // 0 if the chunks contain the whole state
 	AtGroup     uint64
-	Epoch       Epoch  // the epoch of the state
-	EpochStart  bool   // the state with which this epoch began on the sender
-	AfterKey    []byte // a copy of StateRequest.AfterKey
+	AfterKey    []byte // the last key of the previous chunk; nil in the first one
 	Writes      []StateWrite
-	Checksum    uint64       // checksum of all parts including this one; the last one also covers the metadata
-	Last        bool         // no parts follow
-	Unavailable bool         // the requested state is no longer available: start again; all other fields are unset
-	Executed    Dependencies // the executed prefix of this state
+	Last        bool // no chunks follow
+	Unavailable bool // the state is no longer available: start again
+
+	// These describe the state at AtGroup, and only count in the first chunk.
+	Epoch      Epoch
+	EpochStart bool   // the epoch began with this state
+	Checksum   uint64 // see rule S10
+	TotalBytes uint64 // an estimate of the keys and values in all chunks
 }
 
 // StateWrite sets or deletes a key of the applied state.

@@ -94,9 +94,11 @@ func (r *Replica) truncate() {
 	for column := range w.dropped {
 		for ; w.dropped[column] < w.truncated[column] && left > 0; left-- {
 			slot := w.dropped[column] + 1
-			if in := r.instances.at(column, slot); in == nil || in.phase != Committed {
+			in := r.instances.at(column, slot)
+			if in == nil || in.phase != Committed {
 				panic(fmt.Sprintf("invariant: %v is truncated, but not committed", r.members.ID(column, slot)))
 			}
+			r.retainedBytes -= instanceBytes + in.command.retainedBytes()
 			r.instances.drop(column, slot)
 			w.dropped[column] = slot
 			r.stats.Truncated++
@@ -205,6 +207,27 @@ func (r *Replica) Watermarks() Watermarks {
 // Truncated returns the truncation vector G without copying it. The result is valid until the next input and must not
 // be changed.
 func (r *Replica) Truncated() Dependencies { return r.truncated }
+
+// Stable returns the vector S without copying it. The result is valid until the next input and must not be changed.
+func (r *Replica) Stable() Dependencies { return r.stable }
+
+// The approximate memory of an instance, a request, and an access with its entry in the conflict index.
+const (
+	instanceBytes = 400
+	requestBytes  = 130
+	accessBytes   = 250
+)
+
+// retainedBytes estimates the memory of a command, which may be nil.
+func (c *Command) retainedBytes() int {
+	if c == nil {
+		return 0
+	}
+	return c.Size()*9/8 + len(c.Requests)*requestBytes + len(c.Footprint)*accessBytes // the allocator rounds up
+}
+
+// RetainedBytes estimates the memory of the instances that have not been truncated. It grows while a voter is behind.
+func (r *Replica) RetainedBytes() int { return r.retainedBytes }
 
 // RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns
 // false if the instance has been deleted and doesn't need a record.

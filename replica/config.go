@@ -39,6 +39,8 @@ type Config struct {
 	TurnWork            uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
 	SaveBytes           int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
 	RecordedResultBytes int              // recorded results of one user; 0 is sessions.RecordBytes
+	// RetainBytes limits the memory for commands that some voter has not executed (rule M16). 0 is RetainBytes.
+	RetainBytes int
 	// Budgets must be the same on all replicas. The zero value is state.DefaultBudgets.
 	Budgets state.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.

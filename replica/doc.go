@@ -52,7 +52,7 @@
 //	compare.go     comparison of the voters' states
 //	peers.go       what this replica knows about each peer
 //	probation.go   hellos, and the detection of lost data
-//	epoch*.go      membership changes, and messages of the previous and the next epoch
+//	epoch*.go      membership changes, renewals, and messages of the previous and the next epoch
 //	transfer*.go   transfer of the state to a new or outdated member
 //	force.go       continuing alone after the quorum was lost for good
 //	status.go      the state of the replica for operators

@@ -53,9 +53,10 @@ type epoch struct {
 	epaxos *epaxos.Replica // the core, for features that only EPaxos* has
 	graph  *graph.Graph    // the dependency graph, for queries that Order lacks
 
-	nextMembers  *wire.Members       // set by an executed Reconfigure until the change is saved
-	lastExecuted []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
-	startedAt    time.Duration       // when this replica began the epoch, or started
+	nextMembers     *wire.Members       // set by an executed Reconfigure until the change is saved
+	lastExecuted    []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
+	renewalProposed bool
+	startedAt       time.Duration // when this replica began the epoch, or started
 }
 
 // membersKey is the key of the members in the applied state. The first Reconfigure creates it.
@@ -236,7 +237,6 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	if err := n.flush(true); err != nil {
 		return answers, n.handleSaveError(err)
 	}
-	n.stateSender.pinEpochStart(n.nextMembers.Epoch)
 	n.stateReceiver.origin = nil
 	old, marks := n.epaxos, n.epaxos.Watermarks()
 	left := old.EndEpoch(n.now, n.lastExecuted)
@@ -251,6 +251,7 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", n.nextMembers.Epoch, err)
 		return answers, n.fatalErr
 	}
+	n.bases.beginEpoch()
 	for _, u := range left {
 		if n.core != nil && !u.Command.Footprint.EndsEpoch() {
 			n.epaxos.ProposeUnfinished(n.now, u)

@@ -71,7 +71,8 @@ func asQuery(m epaxos.Message) epaxos.Message {
 }
 
 // releasePreviousEpoch releases what is kept of the previous epoch. The decisions are no longer needed when all its
-// voters have left it. The state at its end is no longer needed when all voters of this epoch have begun (rule M9).
+// voters have left it, and must make room for the commands of this epoch (rule M16). The state at its end is no longer
+// needed when all voters of this epoch have begun (rule M9).
 func (n *Node) releasePreviousEpoch() {
 	behind, absent := false, false
 	for _, p := range n.peers.all {
@@ -83,7 +84,7 @@ func (n *Node) releasePreviousEpoch() {
 	}
 	n.queryVoters()
 	late := n.now-n.startedAt >= previousEpochRetention
-	if n.previousEpoch.core != nil && (!behind || late) {
+	if n.previousEpoch.core != nil && (!behind || late || n.retainedBytes() > n.config.RetainBytes/4*5) {
 		n.previousEpoch = previousEpoch{}
 	}
 	if late {

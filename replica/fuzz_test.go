@@ -171,7 +171,7 @@ func crossEpochMessage(h *hostile.FuzzInput) epaxos.Message {
 	case 1:
 		return epaxos.StateRequest{
 			Epoch: epaxos.Epoch(h.IntN(3)), SinceGroup: uint64(h.IntN(4)), AtGroup: uint64(h.IntN(4)),
-			AfterKey: h.Take(h.IntN(3)), Checksum: h.Slot(),
+			AfterKey: h.Take(h.IntN(3)), Repeat: h.IntN(2) == 0, AnyBase: h.IntN(2) == 0,
 		}
 	default:
 		return epaxos.StateChunk{

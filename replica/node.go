@@ -70,6 +70,7 @@ type Node struct {
 	compactor          compactor
 	tombstoneCollector tombstoneCollector
 	comparer           stateComparer
+	bases              baseTracker
 	stateSender        stateSender
 	stateReceiver      stateReceiver
 
@@ -224,17 +225,22 @@ func (n *Node) Tick(now time.Duration) {
 	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
-	n.stateSender.releaseRecipients(n.now, false)
 	n.stateReceiver.tick(n.now)
 	if !n.probationOver || n.nextMembers != nil {
 		return
 	}
 	n.measureStorage()
+	n.bases.update(n.now, n.diskSpace)
+	if n.bases.hasGarbageToRelease() {
+		n.unsaved.releaseStates = true
+		n.unsaved.markDirty(n.now)
+	}
 	if n.core != nil {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
 		n.core.Tick(n.now)
+		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again
 		n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.proposeSessionOp)
 		if err := n.compareStates(); err != nil {
@@ -293,7 +299,7 @@ func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 func (n *Node) Busy() bool {
 	return n.core != nil && n.core.HasReady() || len(n.pendingReady.Messages) > 0 ||
 		n.nextMembers != nil && n.probationOver ||
-		n.workLeft || n.stateReceiver.staging.Complete && n.stateReceiver.verified.lastKey == nil
+		n.workLeft || n.stateReceiver.progress.Complete || n.stateSender.canSend()
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.

@@ -21,10 +21,14 @@ type peer struct {
 	hasDecisions    bool          // can still send the decisions of the epoch before its own
 	lacksState      bool          // has left our epoch, and could not send us the state of its own
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
+	inEpochAt       time.Duration // when it had last begun our epoch, as far as we knew
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
 	logPosition     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
 	positionUnsaved bool          // logPosition is newer than the one in our log
 	helloAccepted   bool          // we have accepted its hello since this replica started
+
+	base     savedState // a state of this replica that the peer includes; zero if we keep none
+	outgoing outgoing
 
 	suspected bool
 	checksum  epaxos.Checksum // the last checksum that it has reported
@@ -177,6 +181,9 @@ func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 		helps := p.isMember && p.helloAccepted && !p.suspected && !p.lacksState
 		if p.Replica == ps.self && p.isVoter || helps && (p.isVoter || joining) {
 			up++
+		}
+		if p.epoch >= ps.epoch || p.inEpochAt == 0 {
+			p.inEpochAt = now
 		}
 	}
 	if up >= ps.quorumSize || up > 0 && joining {

@@ -27,6 +27,7 @@ type unsavedChanges struct {
 	buffer         []byte              // the buffer of the previous group, for reuse
 	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
 	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
+	releaseStates  bool                // save a group with applied state, so that the store can delete old states
 }
 
 func (u *unsavedChanges) markDirty(now time.Duration) {
@@ -56,7 +57,7 @@ func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 			rest = append(rest, e)
 		}
 	}
-	p.Messages = rest
+	p.Messages, early = rest, n.dropUseless(early)
 	n.trace(early)
 	return early
 }
@@ -83,7 +84,7 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 		return nil, n.handleSaveError(err)
 	}
 	n.diskFullErr = nil
-	messages := n.pendingReady.Messages
+	messages := n.dropUseless(n.pendingReady.Messages)
 	if n.nextMembers != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
 			return epaxos.EpochOf(e.Message) == n.members.Epoch
@@ -184,7 +185,7 @@ func (n *Node) flush(withState bool) error {
 	}
 	withState = withState || n.state.PendingBytes() >= n.config.SaveBytes/2
 	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
-		n.diskSpace != spaceAmple)
+		u.releaseStates || n.diskSpace != spaceAmple)
 	if u.recordCount > 0 || withState {
 		n.buildBatch(withState)
 		if err := n.saveBatch(); err != nil {
@@ -223,12 +224,12 @@ func (n *Node) buildBatch(withState bool) {
 
 func (n *Node) saveBatch() error {
 	u := &n.unsaved
-	if err := n.config.Store.Save(*u.pendingBatch); err != nil {
+	if err := n.bases.save(*u.pendingBatch, u.releaseStates); err != nil {
 		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.pendingBatch.Group), u.pendingBatch.DropGroups)
 	n.snapshots.NoteSaved(u.pendingBatch.Bytes())
-	u.buffer, u.pendingBatch = u.pendingBatch.Group, nil
+	u.buffer, u.pendingBatch, u.releaseStates = u.pendingBatch.Group, nil, false
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()
 		if n.core != nil {

@@ -319,26 +319,20 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	c.checkSnapshotGone(0, first, "too much has been written")
 }
 
-// If a replica installs another state, its snapshots must be dropped.
+// If a replica installs a whole state, its snapshots must be dropped.
 func TestStateTransferDropsSnapshots(t *testing.T) {
-	c := newTestCluster(t, 3)
+	c := newRenewingCluster(t, 3)
 	c.put(0, "a", "1")
 	c.runFor(time.Second)
 	asked := c.snapshot(0, time.Hour)
 	c.runFor(time.Second)
 	snapshot := c.snapshotID(asked)
 	c.isolate(3)
-	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.runFor(2 * time.Second)
-	c.putKeys(40, "meanwhile")
-	c.crash(0) // with the previous epoch's core, which could send the decisions to replica 3
-	c.crash(1)
-	c.exchangeHellos()
-	c.runFor(2 * time.Minute)
+	c.overwrite(300, 1)
 	c.drop = nil
 	c.exchangeHellos()
 	c.runFor(time.Minute)
-	if got := c.epochs(); got[2] != 2 || c.nodes[2].Status().Transfer.CompletedRounds == 0 {
+	if got := c.epochs(); got[2] != got[0] || c.nodes[2].Status().Transfer.CompletedRounds == 0 {
 		t.Fatalf("epochs %v, %+v: the test shows nothing", got, c.nodes[2].Status().Transfer)
 	}
 	c.checkSnapshotGone(2, snapshot, "received a new state")

@@ -29,7 +29,12 @@ func New(config Config) (*Node, error) {
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)
 	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
-	n.stateSender = newStateSender(config.Store, &n.epoch, config.Transfer)
+	n.config.RetainBytes = cmp.Or(config.RetainBytes, RetainBytes)
+	n.bases = baseTracker{store: config.Store, epoch: &n.epoch, peers: &n.peers, retainBytes: uint64(n.config.RetainBytes)}
+	n.stateSender = stateSender{
+		config: config.Transfer.withDefaults(), store: config.Store, epoch: &n.epoch, peers: &n.peers, bases: &n.bases,
+		send: n.send, creditBytes: 1,
+	}
 	n.stateReceiver.receiverConfig = receiverConfig{
 		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.stateSender.config.ChunkBytes, store: config.Store,
 		epoch: &n.epoch, peers: &n.peers, probationOver: n.ProbationOver, send: n.send,
@@ -40,6 +45,9 @@ func New(config Config) (*Node, error) {
 		return nil, err
 	}
 	if err := n.beginEpoch(members); err != nil {
+		return nil, err
+	}
+	if err := n.bases.restore(config.Members); err != nil {
 		return nil, err
 	}
 	if err := n.sessions.Load(config.Store); err != nil {

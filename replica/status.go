@@ -26,6 +26,8 @@ type Status struct {
 	Watermarks     epaxos.Watermarks
 	FirstGroup     uint64 // the oldest group in the log
 	LogBytes       int    // size of the log
+	RetainedBytes  int    // memory for commands that some voter has not executed
+	OldStateBytes  uint64 // disk space for the states that members need who are behind
 	ObsoleteGroups int    // groups that we can delete now
 	Comparison     Comparison
 	Transfer       TransferStatus
@@ -45,7 +47,7 @@ func (n *Node) Status() Status {
 		Executed: n.executedPrefix(), Transfer: n.stateReceiver.status(n.now), DiskLow: n.diskSpace != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		OpenPolls: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
-		ExpiringKeys: n.timers.Len(),
+		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.garbageSince(n.bases.kept),
 	}
 	s.Transfer.SentBytes = n.stateSender.sentBytes
 	s.Sessions, s.Leases = n.sessions.Counts()
@@ -59,9 +61,13 @@ func (n *Node) Status() Status {
 		s.FirstGroup -= uint64(c.segments[i].groupCount)
 	}
 	s.ObsoleteGroups, _ = c.obsoletePrefix(n.truncatedPrefix())
-	for _, lag := range s.Watermarks.Lags {
+	for i := range s.Watermarks.Lags {
+		lag := &s.Watermarks.Lags[i]
+		if p := n.peers.find(lag.Replica); p.epoch < n.members.Epoch && p.inEpochAt > 0 { // a renewal does not end a lag
+			lag.Instances, lag.Duration = max(lag.Instances, 1), max(lag.Duration, n.now-p.inEpochAt)
+		}
 		if lag.Instances > s.LargestLag.Instances {
-			s.LargestLag = lag
+			s.LargestLag = *lag
 		}
 	}
 	if n.diskFullErr != nil {

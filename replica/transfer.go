@@ -1,21 +1,23 @@
 package replica
 
 import (
-	"encoding/binary"
-	"hash/crc64"
+	"cmp"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// State transfer (rules M9 to M11 in docs/protocol.md). The receiver requests the chunks, one after the other. Thus,
-// the transfer is never faster than the receiver, and can be continued after a lost message or a restart. The sender
-// only needs a pinned state and no memory.
+// State transfer (rules M9 to M11 and M17 in docs/protocol.md). The source sends a state, or its differences from one
+// that the receiver includes, as a sequence of chunks. A window of them may be unacknowledged, so the transfer fills a
+// long link, but is never faster than the receiver. It continues after lost messages and after a restart of either
+// side.
 
 // TransferConfig configures the speed of state transfers.
 type TransferConfig struct {
 	ChunkBytes     int // keys and values in one message; a single larger value is sent alone
 	BytesPerSecond int // rate to all peers together
+	// IsQueued reports whether chunks for a peer are still waiting to be sent. They are not repeated then. It may be nil.
+	IsQueued func(peer epaxos.ReplicaID) bool
 }
 
 // With these defaults, a transfer uses a small part of the CPU time and of the network.
@@ -24,11 +26,36 @@ const (
 	transferBytesPerSecond = 32 << 20
 )
 
+// These are in multiples of TransferConfig.ChunkBytes.
+const (
+	windowChunks = 32 // what may be unacknowledged: by default enough for the full rate at a round trip of 250 ms
+	stageChunks  = 16 // what the receiver collects in memory before it stages it
+)
+
+func (c TransferConfig) withDefaults() TransferConfig {
+	c.ChunkBytes = cmp.Or(c.ChunkBytes, transferChunkBytes)
+	c.BytesPerSecond = cmp.Or(c.BytesPerSecond, transferBytesPerSecond)
+	return c
+}
+
+// writeOverheadBytes is what a write counts in addition to its key and value, in a chunk and in the store.
+const writeOverheadBytes = 32
+
+// chunkBytes returns the size of a chunk, for windows and limits.
+func chunkBytes(c *epaxos.StateChunk) int {
+	size := writeOverheadBytes + len(c.AfterKey)
+	for _, w := range c.Writes {
+		size += writeOverheadBytes + len(w.Key) + len(w.Value)
+	}
+	return size
+}
+
 // TransferStatus describes the incoming and outgoing state transfers.
 type TransferStatus struct {
 	Source          epaxos.ReplicaID // the sender of the current transfer, or 0
 	Full            bool             // a full transfer, not only the changes
 	Bytes           uint64           // size of keys and values in the current or last transfer
+	TotalBytes      uint64           // an estimate of Bytes at the end of the current transfer; 0 if unknown
 	Keys            uint64
 	BytesPerSecond  uint64 // bytes per second of the current or last transfer
 	CompletedRounds uint64 // transfers completed since the start
@@ -40,15 +67,11 @@ type TransferStatus struct {
 }
 
 func (r *stateReceiver) status(now time.Duration) TransferStatus {
-	s := TransferStatus{
-		Source: r.source, Full: r.source != 0 && r.baseGroup == 0, Bytes: r.receivedBytes, Keys: r.keyCount,
-		CompletedRounds: r.completedRounds, LastError: r.lastError,
+	s := r.lastTransfer
+	if r.source != 0 {
+		s = r.incoming.status(now)
 	}
-	if took := r.endedAt - r.startedAt; took > 0 && r.source == 0 {
-		s.BytesPerSecond = r.receivedBytes * uint64(time.Second) / uint64(took)
-	} else if took := now - r.startedAt; took > 0 && r.source != 0 {
-		s.BytesPerSecond = r.receivedBytes * uint64(time.Second) / uint64(took)
-	}
+	s.CompletedRounds, s.LastError = r.completedRounds, r.lastError
 	if o := r.origin; r.epoch.role == Learner && o != nil {
 		s.Lag = now - r.freshAsOf
 		if p := r.peers.find(o.Replica); p != nil && p.logPosition.Group > o.Group {
@@ -58,34 +81,16 @@ func (r *stateReceiver) status(now time.Duration) TransferStatus {
 	return s
 }
 
-var checksumTable = crc64.MakeTable(crc64.ECMA)
-
-// initialChecksum returns the checksum of an empty transfer.
-func initialChecksum(since, at uint64, e epaxos.Epoch, boundary bool) uint64 {
-	var b [25]byte
-	binary.BigEndian.PutUint64(b[:], since)
-	binary.BigEndian.PutUint64(b[8:], at)
-	binary.BigEndian.PutUint64(b[16:], uint64(e))
-	if boundary {
-		b[24] = 1
+func (in *incoming) status(now time.Duration) TransferStatus {
+	s := TransferStatus{
+		Source: in.source, Full: in.stateChosen() && in.progress.SinceGroup == 0, Bytes: in.progress.Bytes,
+		TotalBytes: max(in.progress.TotalBytes, in.progress.Bytes), Keys: in.keyCount,
 	}
-	return crc64.Update(0, checksumTable, b[:])
-}
-
-// extendChecksum adds a key to the checksum. The result does not depend on how the state is divided into chunks.
-func extendChecksum(sum uint64, w epaxos.StateWrite) uint64 {
-	var b [9]byte
-	binary.BigEndian.PutUint32(b[:4], uint32(len(w.Key)))
-	binary.BigEndian.PutUint32(b[4:8], uint32(len(w.Value)))
-	if w.Delete {
-		b[8] = 1
+	if took := now - in.startedAt; took > 0 {
+		s.BytesPerSecond = uint64(float64(in.progress.Bytes-in.bytesAtStart) / took.Seconds())
 	}
-	sum = crc64.Update(sum, checksumTable, b[:])
-	return crc64.Update(crc64.Update(sum, checksumTable, w.Key), checksumTable, w.Value)
+	return s
 }
-
-// finalChecksum completes the checksum, so that it differs from the checksum of any prefix of the state.
-func finalChecksum(sum uint64) uint64 { return crc64.Update(sum, checksumTable, []byte{1}) }
 
 // stepTransfer processes a message of a state transfer. It returns false for all other messages.
 func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
@@ -93,7 +98,7 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 	case epaxos.StateRequest:
 		n.peers.noteEpoch(p, m.Epoch)
 		if n.probationOver && n.role != Joining && p.isMember {
-			n.stateSender.enqueue(n.now, p.Replica, m)
+			n.stateSender.onStateRequest(n.now, p, &m)
 		}
 	case epaxos.StateChunk:
 		n.stateReceiver.onStateChunk(n.now, p, m)
@@ -105,22 +110,21 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
-	r := &n.stateReceiver
-	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.newestEpoch() > n.members.Epoch ||
-		n.stateSender.hasRequests()
+	return n.stateReceiver.source != 0 || n.role == Joining || n.role == Learner ||
+		n.peers.newestEpoch() > n.members.Epoch || n.stateSender.hasChunksDue()
 }
 
-// advanceTransfers saves a received chunk, and sends the chunks that peers have requested. Save calls it.
+// advanceTransfers saves the received chunks, and sends the next ones. Save calls it.
 func (n *Node) advanceTransfers() error {
-	if err := n.stateReceiver.saveChunk(n.now); err != nil {
+	if err := n.stateReceiver.saveChunks(n.now); err != nil {
 		return err
 	}
-	return n.stateSender.serve(n.now, n.send)
+	return n.stateSender.serve(n.now)
 }
 
 // finishTurn installs a state that has been received completely. It is the last part of a turn.
 func (n *Node) finishTurn(answers []Answer) ([]Answer, error) {
-	if !n.stateReceiver.staging.Complete || n.diskFullErr != nil {
+	if !n.stateReceiver.progress.Complete || n.diskFullErr != nil {
 		return answers, nil
 	}
 	return n.installState(answers)

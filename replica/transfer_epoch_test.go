@@ -89,6 +89,7 @@ func TestExecutingEpochEndCancelsTransfer(t *testing.T) {
 		c.crash(i)
 	}
 	c.exchangeHellos()
+	c.drop = isolated
 	c.putKeys(40, "some value that takes a few bytes")
 	c.drop = func(e epaxos.Envelope) bool { return isolated(e) || e.To == 3 || e.From == 3 }
 	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
@@ -298,65 +299,6 @@ func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	}
 }
 
-// tickAll runs one tick and one turn of each replica.
-func (c *testCluster) tickAll() {
-	for i, n := range c.nodes {
-		n.Tick(c.now)
-		c.turn(i)
-	}
-}
-
-// A learner must still be able to follow its source if verifying its first state takes longer than the source waits for
-// a silent recipient.
-func TestSlowVerificationKeepsSource(t *testing.T) {
-	c := newTestCluster(t, 3)
-	c.transfer = replica.TransferConfig{ChunkBytes: 1}
-	for i := range c.nodes {
-		c.crash(i)
-	}
-	c.exchangeHellos()
-	for k := range 400 {
-		c.put(k%3, fmt.Sprintf("key%03d", k), "value")
-		if k%50 == 0 {
-			c.runFor(0)
-		}
-	}
-	c.runFor(time.Second)
-	member := c.addReplica()
-	c.isolate(4)
-	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
-	c.drop = nil
-	c.exchangeHellos()
-	for range 1000 {
-		if c.nodes[3].Status().Transfer.Keys >= 400 {
-			break
-		}
-		c.tickAll()
-	}
-	for k := range 80 { // few turns in a long time
-		if k < 3 {
-			c.put(k, "key000", "meanwhile")
-		}
-		c.now += time.Second / 2
-		c.tickAll()
-	}
-	if c.role(3) != replica.Joining {
-		t.Fatal("the test shows nothing: the check is over")
-	}
-	c.runFor(60 * time.Second)
-	c.exchangeHellos()
-	c.putKeys(3, "later")
-	c.runFor(10 * time.Second)
-	served := uint64(0)
-	for _, n := range c.nodes {
-		served += n.Status().Transfer.SentBytes
-	}
-	if s := c.nodes[3].Status().Transfer; s.CompletedRounds < 2 || served > 12_000 {
-		t.Errorf("it began again: %d bytes were handed over; %+v", served, s)
-	}
-	c.checkSameState(0, 3)
-}
-
 // A voter must never receive a state from the middle of an epoch, or one that is no longer kept.
 func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -376,12 +318,11 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	}{
 		"a voter the beginning":        {2, epaxos.StateRequest{}, true},
 		"a voter what has changed":     {2, epaxos.StateRequest{Epoch: 1, SinceGroup: 2}, true},
-		"a voter the newest":           {2, epaxos.StateRequest{AtGroup: last}, true},
 		"one that is ahead":            {2, epaxos.StateRequest{Epoch: 9}, true},
 		"a learner the newest":         {4, epaxos.StateRequest{Epoch: 2}, false},
-		"a learner a group long past":  {4, epaxos.StateRequest{Epoch: 2, SinceGroup: 1}, true},
-		"a learner a group to come":    {4, epaxos.StateRequest{Epoch: 2, SinceGroup: last + 100}, true},
-		"a learner as of another time": {4, epaxos.StateRequest{Epoch: 2, AtGroup: last - 1}, true},
+		"a learner a group long past":  {4, epaxos.StateRequest{Epoch: 2, SinceGroup: 1, AtGroup: last, Repeat: true}, true},
+		"a learner a group to come":    {4, epaxos.StateRequest{Epoch: 2, AtGroup: last + 100, Repeat: true}, true},
+		"a learner as of another time": {4, epaxos.StateRequest{Epoch: 2, AtGroup: 1, Repeat: true}, true},
 	} {
 		c.nodes[0].Deliver(c.now, test.from, wire.FrameHeader{}, []epaxos.Message{test.ask})
 		messages, err := c.nodes[0].Save(c.now)

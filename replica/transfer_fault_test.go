@@ -26,7 +26,7 @@ func (c *testCluster) isolate(id epaxos.ReplicaID) {
 func newJoiningCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c := newTestCluster(t, 3)
-	c.transfer = replica.TransferConfig{ChunkBytes: 300}
+	c.transfer = replica.TransferConfig{ChunkBytes: 25}
 	for i := range c.nodes {
 		c.crash(i)
 	}
@@ -106,8 +106,8 @@ func TestCrashDuringInstall(t *testing.T) {
 			c.crash(3)
 			checkAtomicInstall(t, c, crashStep)
 			c.checkJoined()
-			if took := c.nodes[3].Status().Transfer.Bytes; crashStep > 8 && took > 3000 {
-				t.Errorf("killed at step %d, it took %d bytes again", crashStep, took)
+			if took := c.nodes[3].Status().Transfer.Keys; crashStep > 8 && took > 45 {
+				t.Errorf("killed at step %d, it took %d of 60 keys again", crashStep, took)
 			}
 		}
 		if crashStep < 12 {
@@ -119,7 +119,7 @@ func TestCrashDuringInstall(t *testing.T) {
 // runUntilCrash advances the time until a replica crashes.
 func (c *testCluster) runUntilCrash(i int) (crashed bool) {
 	c.t.Helper()
-	for range 100 {
+	for range 200 {
 		c.exchangeHellos()
 		for j, n := range c.nodes {
 			if j != i {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -20,29 +21,26 @@ var errNotInstallable = errors.New("the received state cannot be installed")
 // this.
 func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	r := &n.stateReceiver
-	members, err := n.stateReceiver.verifyReceived()
+	members, err := r.receivedMembers()
 	if err == nil {
-		err = n.stateReceiver.checkInstallable(&members)
-	}
-	switch {
-	case errors.Is(err, errStopIteration):
-		return answers, nil
-	case errors.Is(err, errNotInstallable):
-		n.stateReceiver.abortTransfer(n.now, err.Error())
-		return answers, nil
-	}
-	if err != nil {
-		n.fatalErr = err
-		return answers, err
+		err = r.checkInstallable(&members)
 	}
 	_, votes, _ := members.Find(n.config.ID)
-	full, changed := r.baseGroup == 0, r.baseGroup == 0 || members.Epoch != n.members.Epoch
-	if full || len(r.writes) > 0 {
-		if err := n.saveReceived(votes); err != nil {
-			return answers, n.handleSaveError(err)
-		}
+	if err == nil {
+		err = n.saveReceived(votes)
 	}
-	n.stateReceiver.finishTransfer(n.now)
+	switch {
+	case errors.Is(err, storage.ErrChecksum):
+		r.needsFullState = true
+		fallthrough
+	case errors.Is(err, errNotInstallable), errors.Is(err, storage.ErrBatchTooLarge):
+		r.abortTransfer(n.now, err.Error())
+		return answers, nil
+	case err != nil:
+		return answers, n.handleSaveError(err)
+	}
+	changed := r.progress.SinceGroup == 0 || members.Epoch != n.members.Epoch
+	r.finishTransfer(n.now)
 	if changed {
 		return n.beginInstalledEpoch(members, votes, answers)
 	}
@@ -50,32 +48,31 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	return answers, nil
 }
 
-// verifyProgress is the part of a staged state that has been verified. Since the state may be large, each turn verifies
-// only a part of it.
-type verifyProgress struct {
-	lastKey        []byte
-	checksum       uint64
-	encodedMembers []byte
-}
-
-// verifyChunksPerTurn is the part of a staged state to be verified in one turn, in chunks. By default, this is 8 MiB.
-const verifyChunksPerTurn = 32
-
-// verifyReceived verifies the received state and returns the members that it contains. It returns errStopIteration if
-// it must be continued in the next turn.
-func (r *stateReceiver) verifyReceived() (wire.Members, error) {
-	for _, w := range r.writes {
-		r.verified.captureMembers(w)
+// receivedMembers returns the members of the received state.
+func (r *stateReceiver) receivedMembers() (wire.Members, error) {
+	key := append([]byte{byte(epaxos.SpaceControl)}, membersKey...)
+	var encoded []byte
+	if i := slices.IndexFunc(r.writes, func(w storage.Write) bool { return bytes.Equal(w.Key, key) }); i >= 0 {
+		encoded = r.writes[i].Value
 	}
-	if r.baseGroup > 0 && r.verified.encodedMembers == nil {
-		return r.epoch.members, nil
-	}
-	if r.baseGroup == 0 {
-		if err := r.verifyStaged(); err != nil {
-			return wire.Members{}, err
+	if r.hasStaged {
+		err := r.store.ScanStaged(key[:len(key)-1], func(staged, value []byte) error {
+			if bytes.Equal(staged, key) {
+				encoded = bytes.Clone(value)
+			}
+			if bytes.Compare(staged, key) >= 0 {
+				return errStopIteration
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errStopIteration) {
+			return wire.Members{}, fmt.Errorf("read the staged state: %w", err)
 		}
 	}
-	members, err := wire.DecodeMembers(r.verified.encodedMembers)
+	if encoded == nil && r.progress.SinceGroup > 0 {
+		return r.epoch.members, nil
+	}
+	members, err := wire.DecodeMembers(encoded)
 	if err == nil {
 		err = members.Validate()
 	}
@@ -85,50 +82,15 @@ func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 	return members, nil
 }
 
-func (c *verifyProgress) captureMembers(w storage.Write) {
-	if len(w.Key) == 1+len(membersKey) && w.Key[0] == byte(epaxos.SpaceControl) && string(w.Key[1:]) == membersKey {
-		c.encodedMembers = bytes.Clone(w.Value)
-	}
-}
-
-// verifyStaged reads the next part of the staged state. At the end, the checksum is compared with that of the source.
-func (r *stateReceiver) verifyStaged() error {
-	note, c, size := &r.staging, &r.verified, 0
-	if c.lastKey == nil {
-		c.checksum = initialChecksum(0, note.Origin.Group, note.Epoch, note.EpochStart)
-	}
-	err := r.store.ScanStaged(c.lastKey, func(key, value []byte) error {
-		if size >= verifyChunksPerTurn*r.chunkBytes {
-			return errStopIteration
-		}
-		w := storage.Write{Key: key, Value: value}
-		c.checksum, c.lastKey = extendChecksum(c.checksum, epaxos.StateWrite(w)), append(c.lastKey[:0], key...)
-		c.captureMembers(w)
-		size += len(key) + len(value)
-		return nil
-	})
-	switch {
-	case errors.Is(err, errStopIteration):
-		return errStopIteration
-	case err != nil:
-		return fmt.Errorf("read the staged state: %w", err)
-	case finalChecksum(c.checksum) != note.Checksum:
-		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent",
-			errNotInstallable, note.Origin.Replica)
-	default:
-		return nil
-	}
-}
-
 // checkInstallable returns an error if this replica does not need the received state, or if the replica isn't the
 // member that the state describes.
 func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
-	case members.Epoch != r.staging.Epoch:
+	case members.Epoch != r.progress.Epoch:
 		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
-			errNotInstallable, r.staging.Epoch, members.Epoch)
+			errNotInstallable, r.progress.Epoch, members.Epoch)
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
 		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",
 			errNotInstallable, members.Epoch, r.epoch.stateEpoch())
@@ -139,7 +101,7 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	case found && self.Incarnation != r.incarnation:
 		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errNotInstallable,
 			members.Epoch, self.Incarnation, r.self, r.incarnation)
-	case votes && !r.staging.EpochStart:
+	case votes && !r.progress.EpochStart:
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
 			errNotInstallable, members.Epoch)
 	default:
@@ -147,10 +109,14 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	}
 }
 
-// saveReceived saves the received state together with its origin.
+// saveReceived saves the received state together with its origin. It returns storage.ErrChecksum unless the result is
+// the state of the source.
 func (n *Node) saveReceived(votes bool) error {
 	r := &n.stateReceiver
-	origin := r.staging.Origin
+	if !r.hasStaged && len(r.writes) == 0 && n.config.Store.Checksum() == r.progress.Checksum {
+		return nil // nothing has changed since the last round of this learner
+	}
+	origin := r.progress.Origin
 	origin.OnProbation = !n.probationOver
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
@@ -160,19 +126,25 @@ func (n *Node) saveReceived(votes bool) error {
 			})
 		}
 	}
-	batch := storage.Batch{Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: r.baseGroup == 0}
+	full := r.progress.SinceGroup == 0
+	batch := storage.Batch{
+		Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: full, Merge: r.hasStaged && !full,
+		Checksum: &r.progress.Checksum,
+	}
 	switch {
 	case votes:
 		batch.Hold = storage.HoldThis
 	case n.holdsInitialState:
 		batch.Hold = storage.HoldNone // this replica no longer votes
 	}
+	if err := n.bases.save(batch, false); err != nil {
+		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
+	}
 	if batch.Adopt {
-		n.stateSender.releaseRecipients(n.now, true)
 		n.snapshots.DropAll(snapshots.ErrStateReplaced)
 	}
-	if err := n.config.Store.Save(batch); err != nil {
-		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
+	if batch.Merge {
+		n.bases.writtenBytes += r.progress.Bytes
 	}
 	n.holdsInitialState = votes
 	for _, p := range n.peers.all {
@@ -187,15 +159,13 @@ func (n *Node) saveReceived(votes bool) error {
 
 // finishTransfer resets the receiver after a successful transfer.
 func (r *stateReceiver) finishTransfer(now time.Duration) {
-	r.freshAsOf, r.endedAt = r.startedAt, now
-	r.nextTransferAt = now + min(max(learnerRoundInterval, roundPauseFactor*(now-r.startedAt)), learnerRoundIntervalMax)
-	if r.baseGroup == 0 || r.staging.EpochStart || r.peers.newestEpoch() > r.staging.Epoch { // more changes are waiting
-		r.nextTransferAt = now
+	r.freshAsOf, r.nextTransferAt = r.startedAt, now
+	if r.epoch.role == Learner && r.peers.newestEpoch() <= r.progress.Epoch { // otherwise more changes are waiting
+		r.nextTransferAt += learnerRoundInterval
 	}
-	r.source, r.baseGroup, r.staging, r.stateChosen, r.awaitingChunk = 0, 0, wire.StagingProgress{}, false, false
-	r.writes, r.writeBytes, r.hasStaged, r.verified = nil, 0, false, verifyProgress{}
 	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
 	r.completedRounds++
+	r.endTransfer(now)
 }
 
 // beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch may have been executed
@@ -219,6 +189,7 @@ func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []A
 		n.fatalErr = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
 		return answers, n.fatalErr
 	}
+	n.bases.beginEpoch()
 	answers = n.deferred.beginEpoch(n.core != nil, answers)
 	if n.role != Learner {
 		n.stateReceiver.origin = nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -23,29 +24,17 @@ type receiverConfig struct {
 	send          func(epaxos.ReplicaID, epaxos.Message)
 }
 
-// stateReceiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete.
-// After that, a learner regularly requests the changes since, which are kept in memory until the round is complete.
+// stateReceiver fetches the state of a peer, or its changes. They are staged in the store until they are complete,
+// unless they are small. A learner regularly requests the changes since its last transfer.
 type stateReceiver struct {
 	receiverConfig
+	incoming
 
-	source         epaxos.ReplicaID     // 0 if there is no transfer
-	baseGroup      uint64               // we have the state up to this group of the source; 0 requests the full state
-	staging        wire.StagingProgress // origin and progress
-	stateChosen    bool                 // the source has chosen a state
-	awaitingChunk  bool                 // a request has no response yet
-	requestedAt    time.Duration
-	answeredAt     time.Duration      // when the source last responded
-	timeout        time.Duration      // how long we wait for a response
-	chunk          *epaxos.StateChunk // received, and not saved yet
-	writes         []storage.Write    // changes of a learner's round
-	writeBytes     int                // size of writes
-	hasStaged      bool               // the store contains a part of the state
-	mustDropStaged bool               // delete the staged state
-	verified       verifyProgress     // how much of the complete state we have verified
-
+	timeout        time.Duration    // how long we wait for the next chunk
+	mustDropStaged bool             // delete the staged state
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
-	needsFullState bool             // a learner needs the full state
+	needsFullState bool             // the last changes did not lead to the state of their source
 
 	origin               *wire.Origin  // the origin of a learner's state
 	freshAsOf            time.Duration // when the learner requested its current state
@@ -54,24 +43,40 @@ type stateReceiver struct {
 	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
 	progressAt    time.Duration // when executedSlots last increased
 
-	startedAt, endedAt      time.Duration
-	receivedBytes, keyCount uint64
-	completedRounds         uint64
-	lastError               string
+	lastTransfer    TransferStatus
+	completedRounds uint64
+	lastError       string
 }
 
+// incoming is a transfer from a peer.
+type incoming struct {
+	source   epaxos.ReplicaID     // 0 if there is no transfer
+	progress wire.StagingProgress // covers the staged writes and those in memory
+
+	chunks     []epaxos.StateChunk // received, and not in writes yet; in any order
+	writes     []storage.Write     // not staged yet
+	writeBytes int
+	hasStaged  bool // the store contains a part of the writes
+
+	startedAt    time.Duration
+	requestedAt  time.Duration
+	answeredAt   time.Duration // when the last chunk arrived
+	bytesAtStart uint64        // progress.Bytes at startedAt
+	keyCount     uint64
+}
+
+// stateChosen reports whether the first chunk has arrived.
+func (in *incoming) stateChosen() bool { return in.progress.Origin.Group != 0 }
+
 const (
-	requestTimeout          = time.Second // minimum; we wait twice as long as for the last response
-	requestTimeoutMax       = 16 * time.Second
-	sourceTimeout           = 3 * time.Second  // time before we replace a source that does not respond
-	activeSourceTimeout     = 15 * time.Second // replaces sourceTimeout once a part of the state has arrived
-	transferRetryDelay      = time.Second
-	learnerRoundInterval    = 250 * time.Millisecond
-	learnerRoundIntervalMax = 10 * time.Second
-	roundPauseFactor        = 10              // a learner pauses for this many times the duration of its last round
-	roundBytesMax           = 64 << 20        // larger rounds are replaced by a full transfer
-	catchUpTimeout          = time.Second     // time without progress, before a lagging voter requests a state
-	catchUpTimeoutMax       = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
+	requestTimeout       = time.Second // doubles with each repetition
+	requestTimeoutMax    = 8 * time.Second
+	sourceTimeout        = 3 * time.Second  // time before we replace a source that does not respond
+	activeSourceTimeout  = 30 * time.Second // replaces sourceTimeout if we lose something by replacing it
+	transferRetryDelay   = time.Second
+	learnerRoundInterval = 250 * time.Millisecond
+	catchUpTimeout       = time.Second     // time without progress, before a lagging voter requests a state
+	catchUpTimeoutMax    = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.
@@ -84,11 +89,11 @@ func (r *stateReceiver) restoreTransfer() error {
 	if err != nil { // the checksum was correct, so this is a wrong format and not damage
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
-	r.hasStaged, r.stateChosen, r.source, r.staging = true, true, note.Origin.Replica, note
+	r.incoming = incoming{source: note.Origin.Replica, progress: note, hasStaged: true, bytesAtStart: note.Bytes}
 	return nil
 }
 
-// tick starts a transfer if necessary, and repeats requests that were lost.
+// tick starts a transfer if necessary, and asks again for chunks that were lost.
 func (r *stateReceiver) tick(now time.Duration) {
 	if r.source != 0 && r.startedAt == 0 { // started before a restart
 		r.startedAt, r.answeredAt = now, now
@@ -99,13 +104,10 @@ func (r *stateReceiver) tick(now time.Duration) {
 		if now >= r.nextTransferAt && r.needsState(now) {
 			r.beginTransfer(now)
 		}
-	case r.isObsolete(r.staging.Epoch):
+	case r.isObsolete(r.progress.Epoch):
 		r.abortTransfer(now, "")
-	case !r.staging.Complete && r.chunk == nil && (!r.awaitingChunk || now-r.requestedAt >= r.timeout):
+	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.timeout:
 		r.retryChunk(now)
-	case r.staging.Complete && now-r.requestedAt >= recipientTimeout/4:
-		r.requestChunk(now) // keeps the state pinned at the source; we do not need the response
-		r.awaitingChunk = false
 	}
 }
 
@@ -171,19 +173,13 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 	if p == nil {
 		return
 	}
-	*r = stateReceiver{
-		receiverConfig: r.receiverConfig,
-		source:         p.Replica,
-		staging:        wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
-		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
-		origin: r.origin, freshAsOf: r.freshAsOf, installedOnProbation: r.installedOnProbation,
-		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now,
-		completedRounds: r.completedRounds, lastError: r.lastError,
-	}
+	r.incoming = incoming{source: p.Replica, startedAt: now, answeredAt: now}
+	r.progress.Origin = wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}
 	if r.followsAsLearner(p) {
-		r.baseGroup = r.origin.Group
+		r.progress.SinceGroup = r.origin.Group
 	}
-	r.requestChunk(now)
+	r.timeout = max(r.timeout, requestTimeout)
+	r.request(now, false)
 }
 
 // followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
@@ -244,42 +240,50 @@ func (r *stateReceiver) isPossibleSource(p *peer) bool {
 	}
 }
 
-// requestChunk requests the next chunk.
-func (r *stateReceiver) requestChunk(now time.Duration) {
-	r.awaitingChunk, r.requestedAt = true, now
-	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), SinceGroup: r.baseGroup}
-	if r.stateChosen {
-		request.AtGroup, request.AfterKey, request.Checksum = r.staging.Origin.Group, r.staging.LastKey, r.staging.Checksum
-	}
-	r.send(r.source, request)
+// request begins the transfer, or acknowledges the chunks so far.
+func (r *stateReceiver) request(now time.Duration, repeat bool) {
+	r.requestedAt = now
+	r.send(r.source, epaxos.StateRequest{
+		Epoch: r.epoch.stateEpoch(), SinceGroup: r.progress.SinceGroup, AnyBase: r.acceptsAnyBase(),
+		AtGroup: r.progress.Origin.Group, AfterKey: r.progress.LastKey, Repeat: repeat,
+	})
 }
 
-// retryChunk repeats a request. If the source has been silent for too long, it is replaced with another one.
+// acceptsAnyBase reports whether the source may choose a state that this replica includes (rule M17).
+func (r *stateReceiver) acceptsAnyBase() bool { return r.epoch.role == Voter && !r.needsFullState }
+
+// retryChunk asks again for the next chunk. If the source has been silent for too long, it is replaced with another
+// one.
 func (r *stateReceiver) retryChunk(now time.Duration) {
 	p := r.peers.find(r.source)
-	if p == nil || p.Incarnation != r.staging.Origin.Incarnation {
+	if p == nil || p.Incarnation != r.progress.Origin.Incarnation {
 		r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
 		return
 	}
 	limit := sourceTimeout
-	if (r.stateChosen || r.baseGroup > 0) && !p.suspected { // a new source means a new transfer
+	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.suspected { // a new source means a new transfer
 		limit = activeSourceTimeout
 	}
-	if now-r.answeredAt >= limit {
+	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
 		p.epoch = min(p.epoch, r.epoch.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
 		avoid := r.failedSource
 		r.failedSource = r.source
 		other := r.pickSource(now)
 		r.failedSource = avoid
 		if other != nil && other.Replica != r.source {
-			r.needsFullState = true
 			r.abortTransfer(now, fmt.Sprintf("replica %d does not respond", r.source))
 			return
 		}
-		r.answeredAt = now
 	}
-	r.timeout = min(2*r.timeout, requestTimeoutMax)
-	r.requestChunk(now)
+	r.timeout = min(max(2*r.timeout, requestTimeout), requestTimeoutMax)
+	r.request(now, true)
+}
+
+// endTransfer forgets the current transfer.
+func (r *stateReceiver) endTransfer(now time.Duration) {
+	r.lastTransfer = r.incoming.status(now)
+	r.lastTransfer.Source, r.lastTransfer.Full, r.lastTransfer.TotalBytes = 0, false, 0
+	r.incoming = incoming{}
 }
 
 // abortTransfer cancels the current transfer. The next one prefers a different source.
@@ -287,107 +291,128 @@ func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 	if reason != "" {
 		r.lastError = reason
 	}
-	r.failedSource, r.nextTransferAt, r.endedAt = r.source, now+transferRetryDelay, now
+	r.failedSource, r.nextTransferAt = r.source, now+transferRetryDelay
 	r.mustDropStaged = r.mustDropStaged || r.hasStaged
-	r.source, r.baseGroup, r.staging, r.stateChosen, r.awaitingChunk = 0, 0, wire.StagingProgress{}, false, false
-	r.chunk, r.writes, r.writeBytes, r.hasStaged, r.verified = nil, nil, 0, false, verifyProgress{}
+	r.endTransfer(now)
 }
 
-// onStateChunk checks a received chunk. If it does not match the request, it is a duplicate or belongs to an earlier
-// transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and requested again later.
+// onStateChunk keeps a chunk until saveChunks gets to it. It ignores duplicates, and the chunks of other transfers.
 func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
-	if r.source != p.Replica || !r.awaitingChunk || m.SinceGroup != r.baseGroup ||
-		!bytes.Equal(m.AfterKey, r.staging.LastKey) || r.stateChosen && m.AtGroup != r.staging.Origin.Group {
+	switch {
+	case r.source != p.Replica || r.progress.Complete || r.isSuperfluous(m):
+		return
+	case m.Unavailable:
+		if r.stateChosen() || m.AfterKey == nil {
+			p.lacksState = p.epoch > r.epoch.members.Epoch && !r.stateChosen()
+			r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
+		}
+		return
+	case !isValidChunk(&m):
 		return
 	}
-	p.lacksState = m.Unavailable && p.epoch > r.epoch.members.Epoch
-	if m.Unavailable {
-		r.onStateGone(now, p)
-		return
-	}
-	if m.AtGroup == 0 || m.Epoch == 0 ||
-		r.stateChosen && (m.Epoch != r.staging.Epoch || m.EpochStart != r.staging.EpochStart) {
-		return
-	}
-	sum := r.staging.Checksum
-	if !r.stateChosen {
-		sum = initialChecksum(m.SinceGroup, m.AtGroup, m.Epoch, m.EpochStart)
-	}
-	after := r.staging.LastKey
-	for _, w := range m.Writes {
-		if after != nil && bytes.Compare(w.Key, after) <= 0 || w.Delete && r.baseGroup == 0 {
+	r.answeredAt = now
+	// Chunks only wait if an earlier one is late. More than a window of them means that some are of earlier transfers.
+	buffered := 0
+	for i := range r.chunks {
+		c := &r.chunks[i]
+		if c.SinceGroup == m.SinceGroup && c.AtGroup == m.AtGroup && bytes.Equal(c.AfterKey, m.AfterKey) {
 			return
 		}
-		after, sum = w.Key, extendChecksum(sum, w)
+		buffered += chunkBytes(c)
 	}
-	if m.Last {
-		sum = finalChecksum(sum)
+	if buffered > 2*windowChunks*r.chunkBytes {
+		r.chunks = nil
 	}
-	if sum != m.Checksum || len(m.Writes) == 0 && !m.Last {
-		return
-	}
-	r.peers.noteEpoch(p, m.Epoch)
-	r.timeout = min(max(requestTimeout, 2*(now-r.requestedAt)), requestTimeoutMax)
-	r.awaitingChunk, r.answeredAt, r.chunk = false, now, &m
+	r.chunks = append(r.chunks, m)
 }
 
-// onStateGone aborts a transfer whose source does not have the requested state. A learner retries at once, and does not
-// avoid that source. If it had asked for changes, it now asks for the full state, because the source no longer keeps
-// the state on which the changes build.
-func (r *stateReceiver) onStateGone(now time.Duration, p *peer) {
-	learns := r.baseGroup > 0 || r.epoch.role == Learner && r.stateChosen
-	r.needsFullState = r.needsFullState || r.baseGroup > 0
-	r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
-	if learns {
-		r.failedSource, r.nextTransferAt = 0, now
-	}
+// isSuperfluous reports whether a chunk belongs to another transfer, or to a part that we already have.
+func (in *incoming) isSuperfluous(c epaxos.StateChunk) bool {
+	at := &in.progress
+	return in.stateChosen() &&
+		(c.SinceGroup != at.SinceGroup || c.AtGroup != at.Origin.Group || bytes.Compare(c.AfterKey, at.LastKey) < 0)
 }
 
-// saveChunk saves the received chunk and requests the next one. It is a part of Save.
-func (r *stateReceiver) saveChunk(now time.Duration) error {
+// isValidChunk reports whether a chunk advances its transfer, with keys in ascending order.
+func isValidChunk(c *epaxos.StateChunk) bool {
+	after := c.AfterKey
+	for _, w := range c.Writes {
+		if bytes.Compare(w.Key, after) <= 0 || w.Delete && c.SinceGroup == 0 {
+			return false
+		}
+		after = w.Key
+	}
+	return c.AtGroup != 0 && (c.Last || len(c.Writes) > 0)
+}
+
+// continues reports whether a chunk is the next one of the transfer.
+func (r *stateReceiver) continues(c epaxos.StateChunk) bool {
+	at := &r.progress
+	if r.stateChosen() {
+		return !r.isSuperfluous(c) && bytes.Equal(c.AfterKey, at.LastKey)
+	}
+	// A late copy of an earlier first chunk must not take a learner back in time.
+	return c.AfterKey == nil && c.Epoch != 0 && !r.isObsolete(c.Epoch) && c.AtGroup >= at.SinceGroup &&
+		(c.SinceGroup == 0 || c.SinceGroup == at.SinceGroup || r.acceptsAnyBase())
+}
+
+// saveChunks takes the chunks that continue the transfer, stages them if there are enough, and acknowledges them. It is
+// a part of Save.
+func (r *stateReceiver) saveChunks(now time.Duration) error {
 	if r.mustDropStaged {
 		if err := r.store.DropStaged(); err != nil {
 			return fmt.Errorf("drop a staged state: %w", err)
 		}
 		r.mustDropStaged = false
 	}
-	if r.chunk == nil {
+	advanced := false
+	for !r.progress.Complete {
+		i := slices.IndexFunc(r.chunks, r.continues)
+		if i < 0 {
+			break
+		}
+		r.takeChunk(&r.chunks[i])
+		r.chunks, advanced = slices.DeleteFunc(slices.Delete(r.chunks, i, i+1), r.isSuperfluous), true
+	}
+	if advanced {
+		r.timeout = requestTimeout
+		if !r.progress.Complete {
+			r.request(now, false)
+		}
+	}
+	return r.stageWrites(now)
+}
+
+// takeChunk adds the next chunk to the writes in memory.
+func (r *stateReceiver) takeChunk(c *epaxos.StateChunk) {
+	at := &r.progress
+	if !r.stateChosen() {
+		at.SinceGroup, at.Origin.Group, at.TotalBytes = c.SinceGroup, c.AtGroup, c.TotalBytes
+		at.Epoch, at.EpochStart, at.Checksum = c.Epoch, c.EpochStart, c.Checksum
+		if p := r.peers.find(r.source); p != nil {
+			p.lacksState = false
+		}
+	}
+	for _, w := range c.Writes {
+		r.writes, at.LastKey = append(r.writes, storage.Write(w)), w.Key
+		at.Bytes += uint64(len(w.Key) + len(w.Value))
+	}
+	r.writeBytes, r.keyCount, at.Complete = r.writeBytes+chunkBytes(c), r.keyCount+uint64(len(c.Writes)), c.Last
+}
+
+// stageWrites moves the writes from memory to the store. A few changes stay in memory until they are installed.
+func (r *stateReceiver) stageWrites(now time.Duration) error {
+	last := r.progress.Complete && r.writeBytes > 0 && (r.hasStaged || r.progress.SinceGroup == 0)
+	if !last && r.writeBytes < stageChunks*r.chunkBytes {
 		return nil
 	}
-	c := r.chunk
-	note := r.staging
-	note.Origin.Group, note.Epoch, note.EpochStart = c.AtGroup, c.Epoch, c.EpochStart
-	note.Checksum, note.Complete = c.Checksum, c.Last
-	size := 0
-	writes := make([]storage.Write, len(c.Writes))
-	for i, w := range c.Writes {
-		writes[i] = storage.Write(w)
-		size += len(w.Key) + len(w.Value)
-		note.LastKey = w.Key
-	}
-	switch {
-	case r.baseGroup == 0:
-		err := r.store.Stage(writes, wire.AppendStagingProgress(nil, &note))
-		if errors.Is(err, storage.ErrBatchTooLarge) {
-			r.abortTransfer(now, fmt.Sprintf("replica %d: %v", r.source, err))
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("stage a part of the state: %w", err)
-		}
-		r.hasStaged = true
-	case r.writeBytes+size > roundBytesMax:
-		r.needsFullState = true
-		r.abortTransfer(now, "there are too many changes for one round")
-		r.failedSource, r.nextTransferAt = 0, now
-		return nil
+	switch err := r.store.Stage(r.writes, wire.AppendStagingProgress(nil, &r.progress)); {
+	case errors.Is(err, storage.ErrBatchTooLarge):
+		r.abortTransfer(now, fmt.Sprintf("replica %d: %v", r.source, err))
+	case err != nil:
+		return fmt.Errorf("stage a part of the state: %w", err)
 	default:
-		r.writes, r.writeBytes = append(r.writes, writes...), r.writeBytes+size
-	}
-	r.staging, r.stateChosen, r.chunk = note, true, nil
-	r.receivedBytes, r.keyCount = r.receivedBytes+uint64(size), r.keyCount+uint64(len(writes))
-	if !note.Complete {
-		r.requestChunk(now)
+		r.writes, r.writeBytes, r.hasStaged = nil, 0, true
 	}
 	return nil
 }

@@ -48,8 +48,6 @@ type Config struct {
 	TransferRate   int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	Timing         Timing
 
-	Eviction Eviction // when to remove voters that are behind; zero means never
-
 	ComparePeriod    time.Duration // the time between two comparisons of the voters' states; 0 means never
 	ScrubPeriod      time.Duration // the time within which all saved data is read and verified; 0 means never
 	FreeReserveBytes uint64        // the replica rejects writes if less disk space is free
@@ -108,9 +106,6 @@ func fromSettings(s config.Config) Config {
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
 			WriteBack: writeBackDelay, Core: core,
-		},
-		Eviction: Eviction{
-			After: s.Eviction.EvictAfter, LogBytes: int(s.Eviction.EvictBytes),
 		},
 		ComparePeriod: s.Storage.ComparePeriod,
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
@@ -202,10 +197,14 @@ type memoryLimits struct {
 	// clientBytes applies once each to open requests, unread responses and the states of long reads.
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
+	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }
 
-const clientBytesMax = 128 << 20
+const (
+	clientBytesMax = 128 << 20
+	retainBytesMin = 32 << 20 // the commands in flight must not cause a renewal
+)
 
 func (c *Config) memoryLimits() memoryLimits {
 	share := func(wanted int, parts int64) int {
@@ -222,6 +221,7 @@ func (c *Config) memoryLimits() memoryLimits {
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
+		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		windowBytes:     share(2*clientBytesMax, 32),
 	}
 }

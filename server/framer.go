@@ -21,26 +21,19 @@ const (
 
 // classOf returns the class in which a message waits for its peer (decision 0045).
 func classOf(message epaxos.Message) transport.Class {
-	var command *epaxos.Command
 	switch m := message.(type) {
 	case epaxos.StateChunk:
 		return transport.Bulk
+	case epaxos.Probe:
+		if m.Ordered {
+			return transport.Barrier
+		}
 	case epaxos.Commit:
 		if m.Value.Command != nil { // the peer catches up, which must not delay new commands
 			return transport.Large
 		}
-	case epaxos.PreAccept:
-		command = m.Command
-	case epaxos.Accept:
-		command = m.Value.Command
-	case epaxos.RecoverReply:
-		command = m.Value.Command
-	case epaxos.Validate:
-		command = m.Command
-	case epaxos.Forward:
-		command = m.Command
 	}
-	switch {
+	switch command := epaxos.CommandOf(message); {
 	case command == nil:
 		return transport.Control
 	case command.Size() > smallCommandBytesMax:

@@ -28,7 +28,8 @@ func TestClassesOfMessages(t *testing.T) {
 			epaxos.PreAccept{Command: large}, epaxos.Validate{Command: large}, epaxos.RecoverReply{Value: full(large)},
 			epaxos.Commit{Value: full(commandOfSize(1))},
 		},
-		transport.Bulk: {epaxos.StateChunk{}},
+		transport.Bulk:    {epaxos.StateChunk{}},
+		transport.Barrier: {epaxos.Probe{Ordered: true}, epaxos.Probe{Ordered: true, IsReply: true}},
 	} {
 		for _, m := range messages {
 			require.Equal(t, want, classOf(m), "%T", m)

@@ -71,6 +71,11 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	o.framer.flush()
 }
 
+// hasChunksFor reports whether the transport still has parts of a state for a peer.
+func (o *outbox) hasChunksFor(to epaxos.ReplicaID) bool {
+	return o.host != nil && o.host.QueuedBytes(to, transport.Bulk) > 0
+}
+
 func (s *Server) hello(to epaxos.ReplicaID) []byte {
 	var hello wire.Hello
 	if !s.inbox.runOnLoop(func() { hello = s.node.Hello(to) }) {

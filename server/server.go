@@ -52,10 +52,10 @@ type Server struct {
 	published  publishedMembers // owned by the event loop
 	draining   atomic.Bool      // set by Drain
 
-	backgroundErr error                              // an error of another goroutine; owned by the event loop
-	laggingVoters map[epaxos.ReplicaID]*laggingVoter // owned by the event loop
-	scrubCount    atomic.Uint64                      // number of finished scrubs
-	lastScrubEnd  atomic.Int64                       // end of the last scrub, on the replica's clock
+	backgroundErr error         // an error of another goroutine; owned by the event loop
+	lagWarnedAt   time.Duration // when we last warned about a voter that is behind
+	scrubCount    atomic.Uint64 // number of finished scrubs
+	lastScrubEnd  atomic.Int64  // end of the last scrub, on the replica's clock
 
 	malformedFrameCount atomic.Uint64 // malformed frames from peers
 
@@ -153,10 +153,12 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 		ID: s.config.Replica, Incarnation: s.config.Incarnation, SigningKey: s.logAuthKey, Cluster: s.config.Cluster,
 		Members: s.config.initialMembers, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBackDelay: s.config.Timing.WriteBack, Trace: s.config.Trace,
-		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
+		FormatMax: s.config.formatMax(),
+		Transfer:  replica.TransferConfig{BytesPerSecond: s.config.TransferRate, IsQueued: s.outbox.hasChunksFor},
 		IsAwaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
 		Expiry: ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
+		RetainBytes:  memory.retainBytes,
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
 	if s.config.adaptNodeConfig != nil {

@@ -110,7 +110,7 @@ func (s *Server) publishStatus() {
 			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}
-	status.EpochHeld, status.EpochBytes = usage.HeldGroup != 0, usage.HeldBytes
+	status.RetainedBytes, status.OldStateBytes = uint64(n.RetainedBytes), n.OldStateBytes
 	if status.Scrubs = s.scrubCount.Load(); status.Scrubs > 0 {
 		status.ScrubbedMS = (s.now() - time.Duration(s.lastScrubEnd.Load())).Milliseconds()
 	}
@@ -132,7 +132,7 @@ func (s *Server) publishStatus() {
 	} else {
 		s.logWarnings(nil, status.Warnings)
 	}
-	s.checkLags(s.now(), &n)
+	s.warnAboutLag(s.now(), n.LargestLag)
 	s.updateLagThrottle(&n.Watermarks)
 }
 

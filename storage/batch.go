@@ -51,16 +51,6 @@ func (w Write) Bytes() int {
 	return WriteBytesOverhead + len(w.Key) + len(w.Value)
 }
 
-// ValidateStaged returns an error if these writes cannot be staged.
-func ValidateStaged(writes []Write) error {
-	for i := range writes {
-		if writes[i].Delete {
-			return fmt.Errorf("%w: a deletion of key %q cannot be staged", ErrBatchTooLarge, writes[i].Key)
-		}
-	}
-	return validateWrites(writes)
-}
-
 // Validate returns an error unless a store with this many groups and this limit can save the batch.
 func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.DropGroups < 0 || uint64(b.DropGroups) > groups {
@@ -69,13 +59,17 @@ func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.Hold > HoldNone {
 		return fmt.Errorf("%w: the value %d of Hold is invalid", ErrBatchTooLarge, b.Hold)
 	}
+	if b.Merge && (b.Adopt || len(b.Writes) > 0) {
+		return fmt.Errorf("%w: a batch that merges the staged writes must not change the state otherwise", ErrBatchTooLarge)
+	}
 	if size := b.Bytes(); size > bytesMax {
 		return fmt.Errorf("%w: %d of %d bytes", ErrBatchTooLarge, size, bytesMax)
 	}
-	return validateWrites(b.Writes)
+	return ValidateWrites(b.Writes)
 }
 
-func validateWrites(writes []Write) error {
+// ValidateWrites returns an error if a key or a value is too large.
+func ValidateWrites(writes []Write) error {
 	for i := range writes {
 		w := &writes[i]
 		if len(w.Key) > KeyBytesMax {
@@ -90,7 +84,8 @@ func validateWrites(writes []Write) error {
 
 // ChangesState reports whether the batch contains more than its group.
 func (b *Batch) ChangesState() bool {
-	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.CollectEagerly
+	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.KeepFrom > 0 || b.Adopt || b.Merge ||
+		b.CollectEagerly
 }
 
 // Clone returns a deep copy of the batch, which stays valid if the caller reuses its slices.
@@ -114,4 +109,12 @@ func (a HoldAction) HeldAfter(held, number uint64, adopt bool) uint64 {
 		return 0
 	}
 	return held
+}
+
+// KeptAfter returns the oldest group whose state is kept after this batch, given the one before.
+func (b *Batch) KeptAfter(kept uint64) uint64 {
+	if b.KeepFrom > 0 || b.Adopt {
+		return b.KeepFrom
+	}
+	return kept
 }

@@ -8,9 +8,9 @@ import (
 // Store saves the log and the applied state of one replica. The groups of the log are opaque bytes, and the state
 // consists of keys and values. Unless stated otherwise, only one goroutine may use a Store.
 type Store interface {
-	// Save makes a batch durable. The batch is saved either completely or not at all. If ErrNoSpace, ErrBatchTooLarge or
-	// ErrNotStaged is returned, nothing has been changed. Any other error is final. All later calls fail, and the process
-	// must stop, because a second sync may succeed even though the first one has lost data.
+	// Save makes a batch durable. The batch is saved either completely or not at all. If ErrNoSpace, ErrBatchTooLarge,
+	// ErrNotStaged, ErrChecksum or ErrGone is returned, nothing has been changed. Any other error is final. All later
+	// calls fail, and the process must stop, because a second sync may succeed even though the first one has lost data.
 	Save(batch Batch) error
 	// Get returns the value of a key of the state. The caller can keep the value.
 	Get(key []byte) (value []byte, found bool, err error)
@@ -20,6 +20,8 @@ type Store interface {
 	// Checksum returns the checksum of the saved state. It depends only on the keys and values, and not on the store or
 	// on the order of the writes. It detects accidents, not forgery.
 	Checksum() uint64
+	// StateBytes returns the size of the keys and values of the saved state.
+	StateBytes() uint64
 	// Groups calls visit for each group of the log, beginning with the oldest. The group is only valid during the call.
 	// ErrDamaged is returned if a group is missing or has been changed.
 	Groups(visit func(number uint64, group []byte) error) error
@@ -49,8 +51,8 @@ type Versions interface {
 	// in ascending order, starting after the given one, or with the first one if after is nil. If since is 0, all keys
 	// of the state are visited. Otherwise, deleted keys are visited as well, with Delete set.
 	//
-	// The state at a group is available if it is held or pinned, or if it is the newest one. Otherwise, ErrGone is
-	// returned. Key and value are only valid during the call. An error of visit is returned.
+	// The state at a group is available if it is the newest one, or not older than one that is held, kept or pinned.
+	// Otherwise, ErrGone is returned. Key and value are only valid during the call. An error of visit is returned.
 	Changes(since, at uint64, after []byte, visit func(Write) error) error
 	// Pin keeps the newest state available until Unpin has been called for its group. If a group is pinned several times,
 	// it must be unpinned as often. Pins are lost when the process ends, and when another state is adopted.
@@ -61,6 +63,10 @@ type Versions interface {
 	At(group uint64) (Snapshot, error)
 	// Held returns the group whose state is held durably, or 0 if there is none.
 	Held() (group uint64)
+	// HeldChecksum returns the checksum of the held state. Only the goroutine that saves may call it.
+	HeldChecksum() uint64
+	// Kept returns the last Batch.KeepFrom that was saved, or 0 if there was none since the last adoption.
+	Kept() (group uint64)
 }
 
 // Snapshot is the state at one group. Its methods work like those of Store, but return ErrGone once another state has
@@ -73,17 +79,18 @@ type Snapshot interface {
 	Close()
 }
 
-// Staging receives the state of another replica. It is stored next to the current one until a Batch adopts it. A staged
-// state survives a restart.
+// Staging receives the state of another replica, or its differences from the current one. They are stored next to the
+// current state until a Batch adopts or merges them, and survive a restart.
 type Staging interface {
 	// Stage adds keys and values, and replaces the note: opaque bytes of the caller, such as the position to continue
 	// from. Both are durable when Stage returns. After a crash within Stage, the old note is still there, and some of the
-	// writes may be as well, so they must be staged again. If a key is staged again, it must have the same value. Errors
-	// are final, as for Save.
+	// writes may be as well, so they must be staged again. If a key is staged again, it must have the same value.
+	// Deletions may only be staged for Batch.Merge. Errors are final, as for Save.
 	Stage(writes []Write, note []byte) error
 	// Staged returns the newest note, or nil if nothing has been staged. It can be called from any goroutine.
 	Staged() (note []byte, err error)
-	// ScanStaged calls visit for each staged key greater than after, like Scan. It can be called from any goroutine.
+	// ScanStaged calls visit for each staged key greater than after, like Scan. A deletion has an empty value. It
+	// can be called from any goroutine.
 	ScanStaged(after []byte, visit func(key, value []byte) error) error
 	// DropStaged deletes the staged state.
 	DropStaged() error
@@ -99,8 +106,16 @@ type Batch struct {
 	DropGroups int
 	// Hold changes which earlier state remains available.
 	Hold HoldAction
+	// KeepFrom, unless it is 0, keeps all states from this group on available, also after a restart, until a later batch
+	// names another group. It must be the group of this batch, or one whose state is available.
+	KeepFrom uint64
 	// Adopt replaces the state with the staged one before Writes are applied. Earlier states are no longer available.
 	Adopt bool
+	// Merge applies the staged writes to the state, and then drops them. It excludes Adopt and Writes. It takes time in
+	// proportion to the staged writes, and as much disk space again.
+	Merge bool
+	// Checksum, if set, is the checksum that the state must have after this batch. Otherwise, Save returns ErrChecksum.
+	Checksum *uint64
 	// CollectEagerly asks the store to free the space of deleted values sooner than usual, at the cost of more disk
 	// writes.
 	CollectEagerly bool
@@ -128,10 +143,6 @@ type Usage struct {
 	FreeBytes  uint64 // space available on its file system
 	FirstGroup uint64
 	LastGroup  uint64
-	// HeldGroup is the group whose state is held, or 0. HeldBytes is the amount of data that was saved since then, or
-	// since the store was opened if this was later. While a state is held or pinned, this space cannot be reclaimed.
-	HeldGroup uint64
-	HeldBytes uint64
 }
 
 // A store can return these errors.
@@ -151,6 +162,7 @@ var (
 	// ErrGone means that an earlier state is no longer available. The caller may start again with a newer one.
 	ErrGone      = errors.New("storage: the state of that group is not kept")
 	ErrNotStaged = errors.New("storage: there is no staged state to adopt")
+	ErrChecksum  = errors.New("storage: the state would not have the expected checksum")
 	ErrClosed    = errors.New("storage: store is closed")
 )
 

@@ -31,14 +31,13 @@ type Config struct {
 	F         int      `mapstructure:"f"`          // Auto: from the number of members
 	E         int      `mapstructure:"e"`          // Auto: from the number of members and F
 
-	TLS      TLS      `mapstructure:"tls"`
-	Eviction Eviction `mapstructure:"membership"`
-	Limits   Limits   `mapstructure:"limits"`
-	Watch    Watch    `mapstructure:"watch"`
-	Timing   Timing   `mapstructure:"timing"`
-	Storage  Storage  `mapstructure:"storage"`
-	Admin    Admin    `mapstructure:"admin"`
-	Log      Log      `mapstructure:"log"`
+	TLS     TLS     `mapstructure:"tls"`
+	Limits  Limits  `mapstructure:"limits"`
+	Watch   Watch   `mapstructure:"watch"`
+	Timing  Timing  `mapstructure:"timing"`
+	Storage Storage `mapstructure:"storage"`
+	Admin   Admin   `mapstructure:"admin"`
+	Log     Log     `mapstructure:"log"`
 }
 
 // Member describes one replica in Config.Members.
@@ -55,12 +54,6 @@ type TLS struct {
 	CA   string `mapstructure:"ca"`
 	Cert string `mapstructure:"cert"`
 	Key  string `mapstructure:"key"`
-}
-
-// Eviction configures when a voter that is far behind is removed. Zero disables a condition.
-type Eviction struct {
-	EvictAfter time.Duration `mapstructure:"evict_after"` // time without progress
-	EvictBytes Bytes         `mapstructure:"evict_bytes"` // log that others keep for it
 }
 
 // Limits contains the limits of a replica.

@@ -200,7 +200,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"timing.recover_stagger": "300ms", "storage.reserve_bytes": "1GiB",
 		"limits.expiry_bytes": "2MiB",
 		"limits.watches":      "100", "limits.homes": "0", "limits.memory": "1GiB", "watch.journal_bytes": "1MiB",
-		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h", "membership.evict_after": "1m", "membership.evict_bytes": "1GiB",
+		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h",
 		"admin.listen": ":7001", "admin.pprof": "true", "log.level": "warn", "log.format": "json",
 	}
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)

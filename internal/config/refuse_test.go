@@ -179,8 +179,6 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"storage.reserve_bytes":    {[]string{"63MiB", "8589934592GiB"}, "at least 64MiB|at most 8589934591"},
 		"storage.compare_period":   {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"storage.scrub_period":     {[]string{"1ms", "9000h"}, "0s or between 1s and"},
-		"membership.evict_after":   {[]string{"9s"}, "at least 10s"},
-		"membership.evict_bytes":   {[]string{"1MiB"}, "at least 64MiB"},
 		"admin.listen":             {[]string{"7001", "on", ":0"}, "auto or off"},
 		"admin.pprof":              {[]string{"yes"}, "neither true nor false"},
 		"log.level":                {[]string{"trace"}, "debug, info, warn, error"},

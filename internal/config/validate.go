@@ -194,12 +194,10 @@ func (c Config) checkTiming(ch *checker) {
 const (
 	maintenancePeriodMin = time.Second
 	maintenancePeriodMax = 365 * 24 * time.Hour
-	evictAfterMin        = 10 * time.Second
-	evictBytesMin        = 64 * MiB // a few seconds of log must not remove a replica
-	formatLevelMax       = 1 << 16  // above all known levels
+	formatLevelMax       = 1 << 16 // above all known levels
 )
 
-// checkMaintenance checks the periods of scrubs and comparisons, the format levels, and the limits for eviction.
+// checkMaintenance checks the periods of scrubs and comparisons, and the format levels.
 func (c Config) checkMaintenance(ch *checker) {
 	checkPeriod := func(name string, period time.Duration) {
 		ch.require(period == 0 || maintenancePeriodMin <= period && period <= maintenancePeriodMax, name,
@@ -209,12 +207,6 @@ func (c Config) checkMaintenance(ch *checker) {
 	checkPeriod("storage.compare_period", c.Storage.ComparePeriod)
 	ch.requireBetween("format", c.Format, 1, formatLevelMax)
 	ch.requireBetween("format_max", c.FormatMax, 0, formatLevelMax)
-	after := c.Eviction.EvictAfter
-	ch.require(after == 0 || after >= max(evictAfterMin, 3*c.Timing.Suspect), "membership.evict_after",
-		"%v is too short: must be 0s or at least %v, so that a restart does not remove a replica", after,
-		max(evictAfterMin, 3*c.Timing.Suspect))
-	ch.require(c.Eviction.EvictBytes == 0 || c.Eviction.EvictBytes >= evictBytesMin, "membership.evict_bytes",
-		"%v is too small: must be 0 or at least %v", c.Eviction.EvictBytes, evictBytesMin)
 }
 
 func (c Config) checkNetworkAndLog(ch *checker) {

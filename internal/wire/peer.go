@@ -398,7 +398,7 @@ var messageDecoders = [...]struct {
 	TypeGossip:         {"Gossip", 6, (*decoder).gossip},
 	TypeTruncated:      {"Truncated", 1, (*decoder).truncated},
 	TypeEnded:          {"Ended", 2, (*decoder).ended},
-	TypeStateRequest:   {"StateRequest", 5, (*decoder).stateRequest},
+	TypeStateRequest:   {"StateRequest", 6, (*decoder).stateRequest},
 	TypeStateChunk:     {"StateChunk", 10, (*decoder).stateChunk},
 	TypeReadQuery:      {"ReadQuery", 3, (*decoder).readQuery},
 	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},

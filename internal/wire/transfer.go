@@ -17,18 +17,19 @@ func (d *decoder) ended() epaxos.Message {
 }
 
 func (e *encoder) stateRequest(m *epaxos.StateRequest) {
-	e.messageHeader(TypeStateRequest, 5)
+	e.messageHeader(TypeStateRequest, 6)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.SinceGroup)
 	e.uint(m.AtGroup)
 	e.bytes(m.AfterKey)
-	e.uint(m.Checksum)
+	e.bool(m.AnyBase)
+	e.bool(m.Repeat)
 }
 
 func (d *decoder) stateRequest() epaxos.Message {
 	return epaxos.StateRequest{
 		Epoch: d.epochOrNone("epoch"), SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"),
-		AfterKey: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"),
+		AfterKey: d.bytes("after", PeerFrameMax), AnyBase: d.bool("any base"), Repeat: d.bool("repeat"),
 	}
 }
 
@@ -55,7 +56,7 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 	e.uint(m.Checksum)
 	e.bool(m.Last)
 	e.bool(m.Unavailable)
-	e.dependencies(m.Executed)
+	e.uint(m.TotalBytes)
 }
 
 func (d *decoder) stateChunk() epaxos.Message {
@@ -73,7 +74,7 @@ func (d *decoder) stateChunk() epaxos.Message {
 		}
 	}
 	m.Checksum, m.Last, m.Unavailable = d.uint64("sum"), d.bool("last"), d.bool("gone")
-	m.Executed = d.dependencies("executed")
+	m.TotalBytes = d.uint64("total bytes")
 	return m
 }
 
@@ -94,13 +95,19 @@ type StagingProgress struct {
 	Epoch      epaxos.Epoch // the epoch of the state
 	EpochStart bool         // the state at the beginning of the epoch
 	LastKey    []byte       // the last staged key
-	Checksum   uint64       // checksum of the staged keys
+	Checksum   uint64       // checksum of the complete state
 	Complete   bool         // all chunks have been staged
+	SinceGroup uint64       // the staged keys are the changes since this group of the origin; 0 for a whole state
+	Bytes      uint64       // size of the staged keys and values
+	TotalBytes uint64       // an estimate of Bytes at the end
 }
 
-const stagingProgressFields = 6
+const (
+	stagingProgressFields    = 9
+	stagingProgressFieldsMin = 6 // early versions only stage whole states
+)
 
-// AppendStagingProgress appends [origin, epoch, epoch start, last key, checksum, complete].
+// AppendStagingProgress appends [origin, epoch, epoch start, last key, checksum, complete, since, bytes, total bytes].
 func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e := newEncoder(dst)
 	e.array(stagingProgressFields)
@@ -110,16 +117,23 @@ func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e.bytes(n.LastKey)
 	e.uint(n.Checksum)
 	e.bool(n.Complete)
+	e.uint(n.SinceGroup)
+	e.uint(n.Bytes)
+	e.uint(n.TotalBytes)
 	return e.finish()
 }
 
 // DecodeStagingProgress decodes the output of AppendStagingProgress.
 func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 	return decode("Note", body, func(d *decoder) StagingProgress {
-		extra := d.minFields("array", stagingProgressFields)
+		extra := d.minFields("array", stagingProgressFieldsMin)
 		n := StagingProgress{
 			Origin: d.origin(), Epoch: d.epoch("epoch"), EpochStart: d.bool("boundary"),
 			LastKey: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),
+		}
+		if later := stagingProgressFields - stagingProgressFieldsMin; extra >= later {
+			n.SinceGroup, n.Bytes, n.TotalBytes = d.uint64("since"), d.uint64("bytes"), d.uint64("total bytes")
+			extra -= later
 		}
 		d.skip(extra)
 		return n

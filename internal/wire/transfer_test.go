@@ -23,11 +23,12 @@ var stateRequestCodec = messageCodec("state_request",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.StateRequest{
 			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), SinceGroup: drawNumber(t, 0, math.MaxUint64),
-			AtGroup: drawNumber(t, 0, math.MaxUint64), AfterKey: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
+			AtGroup: drawNumber(t, 0, math.MaxUint64), AfterKey: drawBytes(t),
+			AnyBase: rapid.Bool().Draw(t, "any base"), Repeat: rapid.Bool().Draw(t, "repeat"),
 		}
 	},
 	messageSample{"the first", epaxos.StateRequest{}},
-	messageSample{"another", epaxos.StateRequest{Epoch: 3, SinceGroup: 70, AtGroup: 300, AfterKey: []byte("key"), Checksum: 1 << 60}},
+	messageSample{"another", epaxos.StateRequest{Epoch: 3, SinceGroup: 70, AtGroup: 300, AfterKey: []byte("key"), Repeat: true}},
 )
 
 var stateChunkCodec = messageCodec("state_chunk",
@@ -40,14 +41,14 @@ var stateChunkCodec = messageCodec("state_chunk",
 				return epaxos.StateWrite{Key: drawBytes(t), Value: drawBytes(t), Delete: rapid.Bool().Draw(t, "delete")}
 			}),
 			Checksum: drawNumber(t, 0, math.MaxUint64), Last: rapid.Bool().Draw(t, "last"),
-			Unavailable: rapid.Bool().Draw(t, "gone"), Executed: drawDependencies(t),
+			Unavailable: rapid.Bool().Draw(t, "gone"), TotalBytes: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	messageSample{"gone", epaxos.StateChunk{Unavailable: true}},
 	messageSample{"the last", epaxos.StateChunk{
 		SinceGroup: 70, AtGroup: 300, Epoch: 3, EpochStart: true, AfterKey: []byte("key"),
 		Writes:   []epaxos.StateWrite{{Key: []byte("lot"), Value: []byte("x")}, {Key: []byte("mud"), Delete: true}},
-		Checksum: 1 << 60, Last: true, Executed: epaxos.Dependencies{0, 0, 0},
+		Checksum: 1 << 60, Last: true, TotalBytes: 5000,
 	}},
 )
 
@@ -83,12 +84,14 @@ var stagingProgressCodec = codec[StagingProgress]{
 			LastKey: []byte("key"), Checksum: 1 << 60,
 		}},
 		{"whole", StagingProgress{Origin: Origin{Replica: 1, OnProbation: true}, Epoch: 7, Complete: true}},
+		{"of changes", StagingProgress{Origin: Origin{Replica: 1, Group: 9}, Epoch: 7, SinceGroup: 5, Bytes: 80, TotalBytes: 90}},
 	},
 	generate: func(t *rapid.T) StagingProgress {
 		return StagingProgress{
 			Origin: drawOrigin(t), Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			EpochStart: rapid.Bool().Draw(t, "boundary"), LastKey: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
-			Complete: rapid.Bool().Draw(t, "whole"),
+			Complete: rapid.Bool().Draw(t, "whole"), SinceGroup: drawNumber(t, 0, math.MaxUint64),
+			Bytes: drawNumber(t, 0, math.MaxUint64), TotalBytes: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
 	encode: func(dst []byte, n StagingProgress) []byte { return AppendStagingProgress(dst, &n) },

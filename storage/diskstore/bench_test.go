@@ -241,8 +241,6 @@ func BenchmarkChanges(b *testing.B) {
 		}
 	}
 	b.SetBytes(int64(bytes))
-	u := s.Usage()
-	b.ReportMetric(float64(u.DiskBytes)/float64(u.HeldBytes), "disk-bytes/held-byte")
 }
 
 func BenchmarkStage(b *testing.B) {

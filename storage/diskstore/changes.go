@@ -84,5 +84,11 @@ func (s *Store) Unpin(group uint64) { s.discardVersionsBefore(s.retention.Unpin(
 // Held implements storage.Versions.
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
+// HeldChecksum implements storage.Versions.
+func (s *Store) HeldChecksum() uint64 { return s.checksums.held }
+
+// Kept implements storage.Versions.
+func (s *Store) Kept() (group uint64) { return s.retention.Kept() }
+
 // discardVersionsBefore allows compaction to delete versions that were replaced before this group.
 func (s *Store) discardVersionsBefore(floor uint64) { s.db.SetDiscardTs(lastVersion(floor)) }

@@ -12,30 +12,32 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// summary is the checksum and the space in the value log of one key, or their sums over several keys. The summary of a
-// missing key is zero.
+// summary is the checksum and the sizes of one key, or their sums over several keys. The summary of a missing key is
+// zero.
 type summary struct {
 	checksum      uint64
+	bytes         uint64 // size of the key and its value
 	valueLogBytes uint64 // space in the value log
 }
 
 func (s summary) plus(o summary) summary {
-	return summary{s.checksum + o.checksum, s.valueLogBytes + o.valueLogBytes}
+	return summary{s.checksum + o.checksum, s.bytes + o.bytes, s.valueLogBytes + o.valueLogBytes}
 }
 
 func (s summary) minus(o summary) summary {
-	return summary{s.checksum - o.checksum, s.valueLogBytes - o.valueLogBytes}
+	return summary{s.checksum - o.checksum, s.bytes - o.bytes, s.valueLogBytes - o.valueLogBytes}
 }
 
 // summarize returns the summary of a value, or of the value that a pointer refers to.
 func summarize(storedKey, value []byte, isPointer bool) summary {
 	if !isPointer {
-		return summary{checksum: storage.EntryHash(storedKey[2:], value)}
+		return summary{checksum: storage.EntryHash(storedKey[2:], value), bytes: uint64(len(storedKey[2:]) + len(value))}
 	}
 	p := parsePointer(value)
 	return summary{
 		checksum: storage.EntryHashFromCRC(
 			storedKey[2:], int(p.length), crc32.Checksum(storedKey, castagnoli), p.checksum),
+		bytes:         uint64(len(storedKey[2:])) + uint64(p.length),
 		valueLogBytes: uint64(entryBytes(storedKey, int(p.length))),
 	}
 }
@@ -98,7 +100,7 @@ func (s *Store) updateSummaries(total summary, generation byte, writes []storedW
 		}
 		var next summary
 		if !w.Delete {
-			next = summarize(key, w.Value, w.isPointer)
+			next = summarize(key, w.Value, w.kind == kindPointer)
 		}
 		total, slot.summary = total.minus(slot.summary).plus(next), next
 	}
@@ -132,17 +134,23 @@ func parseGroupRecord(tag uint64, body []byte) (group []byte, c *checksums, err 
 // Checksum implements storage.Store.
 func (s *Store) Checksum() uint64 { return s.checksums.state }
 
+// StateBytes implements storage.Store.
+func (s *Store) StateBytes() uint64 { return s.stateBytes }
+
 // verifyChecksums computes the checksums from the data, and compares them with those of the newest group.
 func (s *Store) verifyChecksums() (err error) {
 	last, found := s.lastGroup.Load(), &s.checksums
-	if found.state, err = s.computeChecksum(last); err != nil {
+	total, err := s.computeSummary(last)
+	if err != nil {
 		return err
 	}
+	found.state, s.stateBytes = total.checksum, total.bytes
 	s.retention.RestoreChecksum(found.state)
 	if s.meta.heldGroup > 0 {
-		if found.held, err = s.computeChecksum(s.meta.heldGroup); err != nil {
+		if total, err = s.computeSummary(s.meta.heldGroup); err != nil {
 			return err
 		}
+		found.held = total.checksum
 	}
 	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
 		_, saved, err := parseGroupRecord(tag, body)
@@ -163,27 +171,27 @@ func checksumError(group, found, saved uint64) error {
 		storage.ErrDamaged, group, found, saved)
 }
 
-// keysPerYield is the number of keys after which computeChecksum lets other goroutines run.
+// keysPerYield is the number of keys after which computeSummary lets other goroutines run.
 const keysPerYield = 256
 
-// computeChecksum reads all keys of the state at a group. It does not read the value log.
-func (s *Store) computeChecksum(group uint64) (checksum uint64, err error) {
+// computeSummary reads all keys of the state at a group. It does not read the value log.
+func (s *Store) computeSummary(group uint64) (total summary, err error) {
 	txn := s.db.NewTransactionAt(lastVersion(group), false)
 	defer txn.Discard()
 	it, prefix, err := s.newStateIterator(txn, 0, group, false)
 	if err != nil {
-		return 0, err
+		return total, err
 	}
 	defer it.Close()
 	keys := 0
 	err = walkItems(it, prefix, func(item *badger.Item, stored []byte) error {
 		entry, err := summarizeStored(item.Key(), stored)
-		checksum += entry.checksum
+		total = total.plus(entry)
 		if keys++; err != nil || keys%keysPerYield != 0 {
 			return err
 		}
 		runtime.Gosched()
 		return s.readers.err()
 	})
-	return checksum, err
+	return total, err
 }

@@ -19,6 +19,10 @@ type collectedPrefix struct {
 // much garbage.
 const collectBytesMin = 256 << 10
 
+// collectedPrefixesMax limits the collected segments that an old state keeps us from deleting. Copying more values
+// would only take space, and add them to the changes since that state.
+const collectedPrefixesMax = 8
+
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group
 // that was just saved. It must be called before other goroutines learn of this group, because the state is changed in
@@ -31,6 +35,9 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 			return err
 		}
 		v.collected = v.collected[1:]
+	}
+	if len(v.collected) >= collectedPrefixesMax {
+		return nil
 	}
 	live := s.meta.values.liveBytes + s.staged.total.valueLogBytes
 	tolerated := live
@@ -60,7 +67,7 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 		return translateLogError(err)
 	}
 	for _, generation := range []byte{s.meta.generation, s.staged.record.generation} { // may be the same
-		err := s.rewriteValues(number, generation, rewrites[generation])
+		err := s.commitWrites(lastVersion(number), generation, rewrites[generation])
 		if errors.Is(err, storage.ErrNoSpace) {
 			return nil // the next call tries again
 		}
@@ -76,13 +83,14 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	return nil
 }
 
-// rewriteValues saves values again, at the end of the value log.
-func (s *Store) rewriteValues(number uint64, generation byte, writes []storage.Write) error {
+// commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It
+// does not update any summary.
+func (s *Store) commitWrites(version uint64, generation byte, writes []storage.Write) error {
 	rest, err := s.saveValues(generation, writes)
 	for len(rest) > 0 && err == nil {
 		part := rest[:countFitting(rest, s.BatchBytesMax()/2)]
 		rest = rest[len(part):]
-		err = s.transactAt(lastVersion(number), part, func(w *txnWriter) error { return w.writeAll(generation, part) })
+		err = s.transactAt(version, part, func(w *txnWriter) error { return w.writeAll(generation, part) })
 	}
 	return err
 }

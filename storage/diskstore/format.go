@@ -9,12 +9,13 @@ import (
 )
 
 // formatVersion is the format of the files that this package writes. It must be increased with each change that an
-// older program would misread. Format 2 adds checksums to the records of the log.
-const formatVersion = 2
+// older program would misread. Format 2 adds checksums to the records of the log. Format 3 adds the kept group to the
+// meta record, and staged deletions.
+const formatVersion = 3
 
 const (
 	formatVersionMin = 1 // the oldest format that this package reads
-	metaVersion      = 1 // the format in which the meta record last changed
+	metaVersion      = 3 // the format in which the meta record last changed
 )
 
 const (
@@ -24,7 +25,8 @@ const (
 	prefixAttempt = 'l'
 
 	stateHeaderBytes = 4 + 1
-	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
+	metaBytesFormat1 = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
+	metaBytes        = metaBytesFormat1 + 8
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -57,7 +59,7 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 		return nil, false, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
 	}
 	value = stored[stateHeaderBytes:]
-	if isPointer = stored[4] == kindPointer; isPointer && len(value) < pointerBytes || stored[4] > kindPointer {
+	if isPointer = stored[4] == kindPointer; isPointer && len(value) < pointerBytes || stored[4] > kindDeletion {
 		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", storage.ErrDamaged, storedKey[2:])
 	}
 	return value, isPointer, nil
@@ -65,8 +67,9 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 
 // The kinds of a stored value.
 const (
-	kindValue   = 0
-	kindPointer = 1
+	kindValue    = 0
+	kindPointer  = 1
+	kindDeletion = 2 // only among staged keys; the value is empty
 )
 
 // meta is the record that is required to read all other keys. It is written with each change of the state.
@@ -75,6 +78,7 @@ type meta struct {
 	firstGroup   uint64 // the oldest group that the log needs
 	appliedGroup uint64 // the newest group that has changed the state
 	heldGroup    uint64 // the group whose state is held, or 0
+	keptGroup    uint64 // the oldest group whose state is kept, or 0
 	values       valuesMeta
 	identity     Identity
 }
@@ -101,14 +105,20 @@ func (m meta) encode() []byte {
 	b = append(b, m.identity.Cluster[:]...)
 	b = binary.BigEndian.AppendUint32(b, m.identity.Replica)
 	b = binary.BigEndian.AppendUint64(b, m.identity.Incarnation)
+	b = binary.BigEndian.AppendUint64(b, m.keptGroup)
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 func parseMeta(b []byte) (m meta, err error) {
-	if len(b) > 0 && b[0] != metaVersion {
+	size := metaBytes
+	switch {
+	case len(b) == 0 || b[0] == metaVersion:
+	case b[0] == 1:
+		size = metaBytesFormat1
+	default:
 		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", storage.ErrFormat, b[0], metaVersion)
 	}
-	if len(b) != metaBytes || binary.BigEndian.Uint32(b[metaBytes-4:]) != crc32.Checksum(b[:metaBytes-4], castagnoli) {
+	if len(b) != size || binary.BigEndian.Uint32(b[size-4:]) != crc32.Checksum(b[:size-4], castagnoli) {
 		return m, fmt.Errorf("%w: the meta record does not fit its checksum", storage.ErrDamaged)
 	}
 	m.generation = b[1]
@@ -121,5 +131,8 @@ func parseMeta(b []byte) (m meta, err error) {
 	copy(m.identity.Cluster[:], b)
 	m.identity.Replica = binary.BigEndian.Uint32(b[16:])
 	m.identity.Incarnation = binary.BigEndian.Uint64(b[20:])
+	if size == metaBytes {
+		m.keptGroup = binary.BigEndian.Uint64(b[28:])
+	}
 	return m, nil
 }

@@ -57,13 +57,13 @@ func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
 	}
 }
 
-// applyBatch removes the keys that a batch puts from the gaps, and adds them to recentPuts. If the batch adopts another
-// state, all gaps are dropped. It must be called before the group becomes readable.
+// applyBatch removes the keys that a batch puts from the gaps, and adds them to recentPuts. If the batch uses staged
+// writes, all gaps are dropped. It must be called before the group becomes readable.
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.newestGroup = group
-	if batch.Adopt {
+	if batch.Adopt || batch.Merge {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
 	}

@@ -56,11 +56,7 @@ func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite)
 		return writes, nil
 	}
 	rest = writes
-	s.attempt = commitAttempt{group: number, step: s.attempt.step} // not undone, even if the one before was
-	version := versionOf(number, s.attempt.step)
-	err = s.transactAt(version, nil, func(w *txnWriter) error {
-		return w.txn.Set([]byte{prefixAttempt}, s.attempt.encode())
-	})
+	version, err := s.beginLarge(number)
 	for err == nil {
 		n := countFitting(rest, limit/2)
 		if n == len(rest) {
@@ -71,6 +67,15 @@ func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite)
 		err = s.transactAt(version, part, func(w *txnWriter) error { return w.writeAll(generation, part) })
 	}
 	return nil, err
+}
+
+// beginLarge records that the changes of a group need several transactions, and returns their version.
+func (s *Store) beginLarge(number uint64) (version uint64, err error) {
+	s.attempt = commitAttempt{group: number, step: s.attempt.step} // not undone, even if the one before was
+	version = versionOf(number, s.attempt.step)
+	return version, s.transactAt(version, nil, func(w *txnWriter) error {
+		return w.txn.Set([]byte{prefixAttempt}, s.attempt.encode())
+	})
 }
 
 // lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger

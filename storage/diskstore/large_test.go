@@ -111,6 +111,38 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 	}
 }
 
+// If a merge is interrupted, the old state and the staged writes must both be intact, so that it can be repeated.
+func TestMergeIsAtomic(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createStore(t, damageOptions(dir))
+	require.NoError(t, s.Save(largeBatch(1)))
+	next := largeBatch(2)
+	for i := 0; i < len(next.Writes); i += 4 { // these go to the value log
+		next.Writes[i].Value = append(next.Writes[i].Value, make([]byte, 8<<10)...)
+	}
+	require.NoError(t, s.Stage(append(next.Writes, storage.Write{Key: []byte("missing"), Delete: true}), []byte("note")))
+	start, merge := copyDir(t, dir), storage.Batch{Group: next.Group, Merge: true}
+	closeAll(t, s)
+	for n := 0; ; n += longtest.Pick(3, 1) {
+		dir := copyDir(t, start)
+		s := openStore(t, damageOptions(dir))
+		crashedDir, stopped := stopAfter(t, s, dir, n, func() error { return s.Save(merge) })
+		if stopped {
+			s = openStore(t, damageOptions(crashedDir))
+			wantLargeBatch(t, s, 1)
+			require.NoError(t, s.Save(merge))
+		}
+		closeAll(t, s)
+		s = openStore(t, damageOptions(crashedDir)) // compares the checksum
+		wantLargeBatch(t, s, 2)
+		closeAll(t, s)
+		if !stopped {
+			require.Greater(t, n, 5, "steps of the merge")
+			return
+		}
+	}
+}
+
 // TestOlderCopyOfLogIsDetected replaces the log with an older copy while a change of a later group is incomplete. The
 // number of this group is used again, so its traces could hide newer values.
 func TestOlderCopyOfLogIsDetected(t *testing.T) {

@@ -19,27 +19,17 @@ func (s *Store) Save(batch storage.Batch) error {
 		return err
 	}
 	number := s.lastGroup.Load() + 1
-	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.firstGroup); err != nil {
-		return err
-	}
-	if batch.Adopt && !s.staged.record.active {
-		return storage.ErrNotStaged
-	}
-	reserve := s.opts.FreeReserveBytes
-	collected := s.values.collected
-	if batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
-		reserve /= 2 // otherwise a held state, or what remains of it, could keep the disk full forever
-	}
-	if err := s.requireSpaceAbove(reserve, batch.Bytes()); err != nil {
+	merged, err := s.checkBatch(number, &batch)
+	if err != nil {
 		return err
 	}
 	if err := cmp.Or(s.badgerLogger.err(), s.runStepHook()); err != nil {
 		return s.fail(err)
 	}
 	changes, c := batch.ChangesState(), preparedBatch{checksums: s.checksums}
-	err := s.log.Reserve(int64(len(batch.Group) + checksumsBytes))
+	err = s.log.Reserve(int64(len(batch.Group) + checksumsBytes))
 	if err == nil && changes {
-		c, err = s.prepareBatch(&batch)
+		c, err = s.prepareBatch(&batch, merged)
 	}
 	if err == nil {
 		err = s.appendGroup(logTag{s.meta.appliedGroup, changes}, batch.Group, c.checksums)
@@ -74,6 +64,38 @@ func (s *Store) Save(batch storage.Batch) error {
 	return nil
 }
 
+// checkBatch returns the errors of Save that leave the store as it is. For a batch that merges or has a checksum, it
+// also returns the checksum and the size of the resulting state.
+func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary, err error) {
+	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.firstGroup); err != nil {
+		return result, err
+	}
+	if (batch.Adopt || batch.Merge) && !s.staged.record.active {
+		return result, storage.ErrNotStaged
+	}
+	if err := s.retention.CheckKeep(number, batch); err != nil {
+		return result, err
+	}
+	reserve, bytes, collected := s.opts.FreeReserveBytes, batch.Bytes(), s.values.collected
+	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
+	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
+		reserve /= 2 // otherwise an old state, or what remains of it, could keep the disk full forever
+	}
+	if batch.Merge {
+		bytes += int(s.staged.total.bytes) * 2 / spaceFactor // they do not pass through the log
+	}
+	if err := s.requireSpaceAbove(reserve, bytes); err != nil || !batch.Merge && batch.Checksum == nil {
+		return result, err
+	}
+	if result, err = s.summaryAfter(batch); err != nil {
+		return result, s.fail(fmt.Errorf("storage: compute the checksum of group %d: %w", number, err))
+	}
+	if batch.Checksum != nil && *batch.Checksum != result.checksum {
+		return result, storage.ErrChecksum
+	}
+	return result, nil
+}
+
 // groupCopyBytesMax is the size up to which copying a group is cheaper than another system call.
 const groupCopyBytesMax = 64 << 10
 
@@ -94,12 +116,16 @@ type preparedBatch struct {
 	writes     []storedWrite
 	values     valuesMeta
 	checksums  checksums
+	stateBytes uint64
 }
 
-// prepareBatch saves the large values of a batch, and computes the checksums.
-func (s *Store) prepareBatch(batch *storage.Batch) (c preparedBatch, err error) {
+// prepareBatch saves the large values of a batch, and computes the checksums. merged is the result of checkBatch.
+func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBatch, err error) {
 	c.generation, c.values, c.checksums = s.meta.generation, s.meta.values, s.checksums
-	total := summary{c.checksums.state, c.values.liveBytes}
+	total := s.summary()
+	if batch.Merge {
+		total = merged
+	}
 	if batch.Adopt {
 		c.generation, total = s.staged.record.generation, s.staged.total
 		clear(s.summaries.slots) // the numbers of generations are reused
@@ -108,7 +134,7 @@ func (s *Store) prepareBatch(batch *storage.Batch) (c preparedBatch, err error) 
 		return c, err
 	}
 	total, err = s.updateSummaries(total, c.generation, c.writes)
-	c.checksums.state, c.values.liveBytes = total.checksum, total.valueLogBytes
+	c.checksums.state, c.stateBytes, c.values.liveBytes = total.checksum, total.bytes, total.valueLogBytes
 	if batch.Hold == storage.HoldThis {
 		c.checksums.held = total.checksum
 	}
@@ -177,6 +203,12 @@ func (s *Store) checkSpace(reserve uint64, bytes int) error {
 // applyBatch commits the changes of a group to Badger. If they don't fit into one transaction, large.go describes how
 // this is done.
 func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch) error {
+	if batch.Merge {
+		if err := s.mergeStaged(number); err != nil {
+			return err
+		}
+		c.values.lastRecord = s.values.log.Last()
+	}
 	writes, err := s.applyLarge(number, c.generation, c.writes)
 	if err != nil {
 		return err
@@ -185,15 +217,18 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 	after.firstGroup += uint64(batch.DropGroups)
 	after.appliedGroup, after.values = number, c.values
 	after.heldGroup = batch.Hold.HeldAfter(after.heldGroup, number, batch.Adopt)
+	after.keptGroup, after.generation = batch.KeptAfter(after.keptGroup), c.generation
+	usesStaged, obsolete := batch.Adopt || batch.Merge, staged.generation
 	if batch.Adopt {
-		after.generation, staged = c.generation, staged.deactivated()
+		obsolete = s.meta.generation
 	}
+	staged = staged.deactivated()
 	var swept sweepResult
 	err = s.transactAt(versionOf(number, s.attempt.step), writes, func(w *txnWriter) error {
 		if err := w.writeAll(after.generation, writes); err != nil {
 			return err
 		}
-		if batch.Adopt {
+		if usesStaged {
 			if err := s.writeStagedRecord(w.txn, staged); err != nil {
 				return err
 			}
@@ -208,12 +243,12 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 		return err
 	}
 	s.staleGenerations.applySweep(swept)
-	if batch.Adopt {
-		s.staleGenerations.add(s.meta.generation)
+	if usesStaged {
+		s.staleGenerations.add(obsolete)
 		s.staged.set(staged)
 	}
 	s.meta, s.attempt = after, commitAttempt{}
-	s.checksums = c.checksums
+	s.checksums, s.stateBytes = c.checksums, c.stateBytes
 	s.firstGroup.Store(after.firstGroup)
 	return nil
 }
@@ -303,11 +338,7 @@ func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	if write.Delete {
 		return w.txn.Delete(w.buffer[start:keyEnd:keyEnd])
 	}
-	kind := byte(kindValue)
-	if write.isPointer {
-		kind = kindPointer
-	}
-	w.buffer = append(append(w.buffer, 0, 0, 0, 0, kind), write.Value...)
+	w.buffer = append(append(w.buffer, 0, 0, 0, 0, write.kind), write.Value...)
 	end := len(w.buffer)
 	binary.BigEndian.PutUint32(w.buffer[keyEnd:], stateEntryCRC(w.buffer[start:keyEnd], w.buffer[keyEnd+4:]))
 	w.entries = append(w.entries, badger.Entry{Key: w.buffer[start:keyEnd:keyEnd], Value: w.buffer[keyEnd:end:end]})

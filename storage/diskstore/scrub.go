@@ -235,7 +235,8 @@ func (s *scrubber) checkLog(log *segment.Log) error {
 // checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a
 // pin that lasts for hours could fill the disk.
 func (s *scrubber) checkState() error {
-	found, err := s.store.computeChecksum(s.pinnedGroup)
+	total, err := s.store.computeSummary(s.pinnedGroup)
+	found := total.checksum
 	switch {
 	case errors.Is(err, storage.ErrGone): // another state was adopted, which the next step verifies
 		s.bytesLeft = 0

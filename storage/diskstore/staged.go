@@ -123,7 +123,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	if err := storage.ValidateStaged(writes); err != nil {
+	if err := storage.ValidateWrites(writes); err != nil {
 		return err
 	}
 	if limit := s.BatchBytesMax() / 4; len(note) > limit {
@@ -195,7 +195,10 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 	all, err := s.saveValues(generation, fresh)
 	for i := range all {
 		key = appendStateKey(key[:0], generation, all[i].Key)
-		s.staged.add(key, summarize(key, all[i].Value, all[i].isPointer))
+		if all[i].Delete { // a tombstone of Badger could disappear in a compaction
+			all[i] = storedWrite{Write: storage.Write{Key: all[i].Key}, kind: kindDeletion}
+		}
+		s.staged.add(key, summarize(key, all[i].Value, all[i].kind == kindPointer))
 	}
 	return all, err
 }

@@ -46,8 +46,9 @@ type Store struct {
 	values           valueLog
 	lastGroup        atomic.Uint64
 
-	checksums checksums // checksums of the newest group
-	summaries summaryCache
+	checksums  checksums // checksums of the newest group
+	stateBytes uint64    // size of the keys and values of the newest state
+	summaries  summaryCache
 
 	committedVersion atomic.Uint64 // the version of the newest durable transaction
 	firstGroup       atomic.Uint64 // copy of meta.firstGroup, for any goroutine
@@ -140,7 +141,7 @@ func (s *Store) start() error {
 			return err
 		}
 	}
-	s.retention.Restore(s.lastGroup.Load(), s.meta.heldGroup, s.meta.generation)
+	s.retention.Restore(s.lastGroup.Load(), s.meta.heldGroup, s.meta.keptGroup, s.meta.generation)
 	if err := s.verifyChecksums(); err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func (s *Store) Usage() storage.Usage {
 			u.freeBytes.Store(free)
 		}
 	}
-	return s.retention.FillUsage(storage.Usage{
+	return storage.Usage{
 		DiskBytes: u.diskBytes, FreeBytes: u.freeBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
-	})
+	}
 }

@@ -98,7 +98,7 @@ const (
 // storedWrite is a write as it is passed to Badger.
 type storedWrite struct {
 	storage.Write
-	isPointer bool // Value is a pointer to the value
+	kind byte // what Value is
 }
 
 // txnBytes returns the space that is required for these writes in a transaction.
@@ -115,7 +115,7 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	var large []*storedWrite
 	all = make([]storedWrite, len(writes))
 	for i := range writes {
-		if all[i].Write = writes[i]; len(writes[i].Value) >= largeValueBytesMin {
+		if all[i].Write = writes[i]; len(writes[i].Value) >= largeValueBytesMin && !writes[i].Delete {
 			large = append(large, &all[i])
 		}
 	}
@@ -161,7 +161,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 	for i, w := range large[:n] {
 		pointers[i].location = pos
 		pos.Offset += int64(len(w.Value))
-		w.Value, w.isPointer = pointers[i].encode(w.Value), true
+		w.Value, w.kind = pointers[i].encode(w.Value), kindPointer
 	}
 	return n, nil
 }

@@ -42,6 +42,8 @@ type Store struct {
 	diskFull      bool
 	sharedStopErr error // stopErr, for other goroutines
 	retention     retention.Tracker
+	heldChecksum  uint64
+	stateBytes    uint64
 	oldValues     []oldValue
 	staged        *stagedState // nil if nothing is staged
 }
@@ -82,8 +84,14 @@ func (s *Store) Begin(batch storage.Batch) error {
 	if err := batch.Validate(s.opts.SaveBytesMax, uint64(kept)); err != nil {
 		return err
 	}
-	if batch.Adopt && !s.canAdopt() {
+	if (batch.Adopt || batch.Merge) && !s.canAdopt() {
 		return storage.ErrNotStaged
+	}
+	if err := s.retention.CheckKeep(s.LastGroup()+uint64(len(s.unsynced))+1, &batch); err != nil {
+		return err
+	}
+	if batch.Checksum != nil && *batch.Checksum != s.checksumAfter(batch) {
+		return storage.ErrChecksum
 	}
 	if err := s.checkSpace(); err != nil {
 		return err
@@ -95,9 +103,17 @@ func (s *Store) Begin(batch storage.Batch) error {
 	return nil
 }
 
+// checksumAfter returns the checksum that the state would have after a batch.
+func (s *Store) checksumAfter(batch storage.Batch) uint64 {
+	c := s.Clone()
+	c.unsynced = append(slices.Clone(s.unsynced), batch)
+	c.applyUnsynced()
+	return c.Checksum()
+}
+
 // canAdopt reports whether there is a staged state that no unsynced batch is adopting.
 func (s *Store) canAdopt() bool {
-	return s.staged != nil && !slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt })
+	return s.staged != nil && !slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt || b.Merge })
 }
 
 func (s *Store) checkSpace() error {
@@ -132,11 +148,22 @@ func (s *Store) applyUnsynced() {
 		s.firstGroup += uint64(batch.DropGroups)
 		number := s.lastGroup()
 		if batch.Adopt {
-			s.keys, s.state = s.staged.keys, s.staged.state
-			s.staged, s.oldValues = nil, nil
+			s.keys, s.state, s.stateBytes = nil, map[string][]byte{}, 0
+		}
+		if batch.Adopt || batch.Merge {
+			for _, w := range s.staged.writes {
+				s.write(number, w)
+			}
+			s.staged = nil
 		}
 		for _, w := range batch.Writes {
 			s.write(number, w)
+		}
+		if batch.Adopt {
+			s.oldValues = nil
+		}
+		if batch.Hold == storage.HoldThis {
+			s.heldChecksum = s.Checksum()
 		}
 		s.discardOldValues(s.retention.Publish(number, batch, 0, 0))
 	}
@@ -147,6 +174,9 @@ func (s *Store) write(number uint64, w storage.Write) {
 	key := string(w.Key)
 	at, found := slices.BinarySearch(s.keys, key)
 	s.oldValues = append(s.oldValues, oldValue{group: number, key: key, value: s.state[key], found: found})
+	if found {
+		s.stateBytes -= uint64(len(key) + len(s.state[key]))
+	}
 	switch {
 	case w.Delete && found:
 		s.keys = slices.Delete(s.keys, at, at+1)
@@ -156,6 +186,7 @@ func (s *Store) write(number uint64, w storage.Write) {
 			s.keys = slices.Insert(s.keys, at, key)
 		}
 		s.state[key] = w.Value
+		s.stateBytes += uint64(len(key) + len(w.Value))
 	}
 }
 
@@ -192,6 +223,9 @@ func (s *Store) Checksum() (checksum uint64) {
 	}
 	return checksum
 }
+
+// StateBytes implements storage.Store.
+func (s *Store) StateBytes() uint64 { return s.stateBytes }
 
 // Groups implements storage.Store.
 func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
@@ -230,10 +264,8 @@ func (s *Store) Usage() storage.Usage {
 	for _, group := range s.groups {
 		u.DiskBytes += uint64(len(group))
 	}
-	for _, key := range s.keys {
-		u.DiskBytes += uint64(len(key) + len(s.state[key]))
-	}
-	return s.retention.FillUsage(u)
+	u.DiskBytes += s.stateBytes
+	return u
 }
 
 // Close implements storage.Store. Batches that were not synced are lost.
@@ -253,7 +285,7 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 		opts: s.opts, firstGroup: s.firstGroup, groups: s.groups, keys: s.keys, state: s.state,
 		damagedGroups: s.damagedGroups, diskFull: s.diskFull, staged: s.staged, oldValues: s.oldValues,
 	}
-	successor.restart(s.retention.Held())
+	successor.restart(s)
 	_ = s.fail(storage.ErrClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -272,9 +304,9 @@ func (s *Store) Clone() *Store {
 		c.state[key] = s.state[key]
 	}
 	c.oldValues = slices.Clone(s.oldValues)
-	c.restart(s.retention.Held())
+	c.restart(s)
 	if s.staged != nil {
-		c.staged = s.staged.clone()
+		c.staged = &stagedState{note: s.staged.note, writes: slices.Clone(s.staged.writes)}
 	}
 	for number := s.firstGroup; number <= s.LastGroup(); number++ {
 		if s.damagedGroups[number] {

@@ -25,9 +25,11 @@ func (s *Store) discardOldValues(floor uint64) {
 	s.oldValues = slices.Delete(s.oldValues, 0, keep)
 }
 
-// restart initializes the store after a restart. The held state is still available, but pinned ones are not.
-func (s *Store) restart(held uint64) {
-	s.retention.Restore(s.lastGroup(), held, 0)
+// restart initializes the store as the successor of another one. The held and kept states are still available, but
+// pinned ones are not.
+func (s *Store) restart(old *Store) {
+	s.heldChecksum, s.stateBytes = old.heldChecksum, old.stateBytes
+	s.retention.Restore(s.lastGroup(), old.Held(), old.Kept(), 0)
 	s.discardOldValues(s.retention.Floor())
 }
 
@@ -149,19 +151,16 @@ func (s *Store) Unpin(group uint64) {
 // Held implements storage.Versions.
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
-// stagedState is the state of another replica, which the store keeps until a batch adopts it.
-type stagedState struct {
-	note  []byte
-	keys  []string // keys of state, ascending
-	state map[string][]byte
-}
+// HeldChecksum implements storage.Versions.
+func (s *Store) HeldChecksum() uint64 { return s.heldChecksum }
 
-func (s *stagedState) clone() *stagedState {
-	c := &stagedState{note: s.note, keys: slices.Clone(s.keys), state: map[string][]byte{}}
-	for _, key := range s.keys {
-		c.state[key] = s.state[key]
-	}
-	return c
+// Kept implements storage.Versions.
+func (s *Store) Kept() (group uint64) { return s.retention.Kept() }
+
+// stagedState contains the writes that the store keeps until a batch adopts or merges them.
+type stagedState struct {
+	note   []byte
+	writes []storage.Write // ascending by key
 }
 
 // Stage implements storage.Staging. The writes are durable as soon as it returns.
@@ -169,7 +168,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	if err := storage.ValidateStaged(writes); err != nil {
+	if err := storage.ValidateWrites(writes); err != nil {
 		return err
 	}
 	if limit := s.opts.BatchBytesMax / 4; len(note) > limit {
@@ -184,15 +183,17 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.staged == nil {
-		s.staged = &stagedState{state: map[string][]byte{}}
+		s.staged = &stagedState{}
 	}
 	s.staged.note = append([]byte{}, note...)
-	for _, w := range writes {
-		key := string(w.Key)
-		if at, found := slices.BinarySearch(s.staged.keys, key); !found {
-			s.staged.keys = slices.Insert(s.staged.keys, at, key)
+	for _, w := range (storage.Batch{Writes: writes}).Clone().Writes {
+		at, found := slices.BinarySearchFunc(s.staged.writes, w, func(a, b storage.Write) int {
+			return bytes.Compare(a.Key, b.Key)
+		})
+		if !found {
+			s.staged.writes = slices.Insert(s.staged.writes, at, w)
 		}
-		s.staged.state[key] = append([]byte{}, w.Value...)
+		s.staged.writes[at] = w
 	}
 	return nil
 }
@@ -213,11 +214,10 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	var writes []storage.Write
 	err := storage.StoppedError(s.sharedStopErr)
 	if err == nil && s.staged != nil {
-		for _, key := range s.staged.keys {
-			if after != nil && key <= string(after) {
-				continue
+		for _, w := range s.staged.writes {
+			if after == nil || bytes.Compare(w.Key, after) > 0 {
+				writes = append(writes, storage.Write{Key: bytes.Clone(w.Key), Value: bytes.Clone(w.Value)})
 			}
-			writes = append(writes, storage.Write{Key: []byte(key), Value: bytes.Clone(s.staged.state[key])})
 		}
 	}
 	s.mu.Unlock()

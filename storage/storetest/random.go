@@ -6,20 +6,22 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/epaxos/epaxos/storage"
-	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // versionsModel is the expected content of a store.
 type versionsModel struct {
-	states       []map[string]string // the state at each group
-	staged       map[string]string   // nil if nothing is staged
-	pins         []uint64
-	snapshots    []openSnapshot
-	heldGroup    uint64
-	adoptedGroup uint64
+	states        []map[string]string // the state at each group
+	staged        map[string]string   // nil if nothing is staged
+	stagedDeletes map[string]bool     // staged keys that are deletions
+	keptGroup     uint64
+	pins          []uint64
+	snapshots     []openSnapshot
+	heldGroup     uint64
+	adoptedGroup  uint64
 }
 
 // openSnapshot is a state that the test reads.
@@ -36,6 +38,12 @@ func (m *versionsModel) save(b storage.Batch) {
 		state, m.staged, m.heldGroup = m.staged, nil, 0
 		m.adoptedGroup = m.lastGroup() + 1
 	}
+	if b.Merge {
+		maps.Copy(state, m.staged)
+		maps.DeleteFunc(state, func(key, _ string) bool { return m.stagedDeletes[key] })
+		m.staged, m.stagedDeletes = nil, nil
+	}
+	m.keptGroup = b.KeptAfter(m.keptGroup)
 	for _, w := range b.Writes {
 		if w.Delete {
 			delete(state, string(w.Key))
@@ -59,7 +67,7 @@ func (m *versionsModel) readableGroups() []uint64 {
 	for _, p := range m.snapshots {
 		pinned = append(pinned, p.group)
 	}
-	for _, group := range append(pinned, m.heldGroup) {
+	for _, group := range append(pinned, m.heldGroup, m.keptGroup) {
 		if group >= m.adoptedGroup && (group > 0 || slices.Contains(pinned, 0)) {
 			groups = append(groups, group)
 		}
@@ -72,15 +80,14 @@ func (m *versionsModel) readableGroups() []uint64 {
 func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	t.Helper()
 	const wrong = "violation of durability: "
-	if s.Held() != m.heldGroup {
-		t.Fatalf(wrong+"group %d is held, want %d", s.Held(), m.heldGroup)
+	if s.Held() != m.heldGroup || s.Kept() != m.keptGroup {
+		t.Fatalf(wrong+"group %d is held and %d kept, want %d and %d", s.Held(), s.Kept(), m.heldGroup, m.keptGroup)
 	}
-	fresh := memstore.New(memstore.Options{})
-	for key, value := range m.states[m.lastGroup()] {
-		save(t, fresh, "", set(key, value))
+	if checksum, size := summarize(m.states[m.lastGroup()]); s.Checksum() != checksum || s.StateBytes() != size {
+		t.Fatalf(wrong+"checksum %x and %d bytes, want %x and %d", s.Checksum(), s.StateBytes(), checksum, size)
 	}
-	if s.Checksum() != fresh.Checksum() {
-		t.Fatalf(wrong+"the checksum is %x, want %x", s.Checksum(), fresh.Checksum())
+	if checksum, _ := summarize(m.states[m.heldGroup]); m.heldGroup > 0 && s.HeldChecksum() != checksum {
+		t.Fatalf(wrong+"the held state has checksum %x, want %x", s.HeldChecksum(), checksum)
 	}
 	for _, at := range m.readableGroups() {
 		wantStrings(t, fmt.Sprint(wrong, "as of ", at), readChanges(t, s, 0, at), sortedPairs(m.states[at])...)
@@ -112,6 +119,54 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 		wantStrings(t, wrong+"staged", readStaged(t, s), sortedPairs(m.staged)...)
 	}
 	wantStrings(t, wrong+"state", readState(t, s, "", ""), sortedPairs(m.states[m.lastGroup()])...)
+}
+
+func summarize(state map[string]string) (checksum, size uint64) {
+	for key, value := range state {
+		checksum, size = checksum+storage.EntryHash([]byte(key), []byte(value)), size+uint64(len(key)+len(value))
+	}
+	return checksum, size
+}
+
+// stageRandom stages some keys. Sometimes one of them is a deletion, after which they can only be merged.
+func (m *versionsModel) stageRandom(t *testing.T, s storage.Store, r *rand.Rand, note string) {
+	t.Helper()
+	if m.staged == nil {
+		m.staged, m.stagedDeletes = map[string]string{}, map[string]bool{}
+	}
+	deleted := func(w storage.Write) bool { return m.stagedDeletes[string(w.Key)] }
+	writes := slices.DeleteFunc(randomWrites(r, 20, 0), deleted)
+	for _, w := range writes {
+		m.staged[string(w.Key)] = string(w.Value)
+	}
+	if key := fmt.Sprintf("k%02d", r.IntN(40)); m.staged[key] == "" && r.IntN(2) == 0 {
+		writes, m.staged[key], m.stagedDeletes[key] = append(writes, del(key)), "", true
+	}
+	stage(t, s, note, writes...)
+}
+
+// saveRandom saves a random batch. If it has a checksum, a wrong one must be refused first.
+func (m *versionsModel) saveRandom(t *testing.T, s storage.Store, r *rand.Rand) {
+	t.Helper()
+	b := storage.Batch{Writes: randomWrites(r, 6, 3)}
+	b.Hold = [...]storage.HoldAction{3: storage.HoldThis, 4: storage.HoldNone, 9: 0}[r.IntN(10)]
+	if m.staged != nil && r.IntN(3) == 0 {
+		if b.Adopt = len(m.stagedDeletes) == 0 && r.IntN(3) > 0; !b.Adopt {
+			b.Merge, b.Writes = true, nil
+		}
+	}
+	if groups := m.readableGroups(); r.IntN(4) == 0 && !b.Adopt {
+		b.KeepFrom = groups[r.IntN(len(groups))]
+	}
+	m.save(b)
+	if checksum, _ := summarize(m.states[m.lastGroup()]); r.IntN(2) == 0 {
+		b.Checksum = new(checksum + 1)
+		if err := s.Save(b); !errors.Is(err, storage.ErrChecksum) {
+			t.Fatalf("save with a wrong checksum: %v", err)
+		}
+		b.Checksum = &checksum
+	}
+	saveBatch(t, s, b)
 }
 
 // checkSnapshot compares an earlier state with the model.
@@ -195,14 +250,7 @@ func testRandomVersions(t *testing.T, f Factory) {
 			s.Unpin(m.pins[i])
 			m.pins = slices.Delete(m.pins, i, i+1)
 		case act < 10:
-			writes := randomWrites(r, 20, 0)
-			stage(t, s, fmt.Sprint(step), writes...)
-			if m.staged == nil {
-				m.staged = map[string]string{}
-			}
-			for _, w := range writes {
-				m.staged[string(w.Key)] = string(w.Value)
-			}
+			m.stageRandom(t, s, r, fmt.Sprint(step))
 		case act < 13:
 			m.openOrCloseSnapshot(t, s, r)
 		case act == 13:
@@ -211,11 +259,7 @@ func testRandomVersions(t *testing.T, f Factory) {
 			}
 			m.staged = nil
 		default:
-			b := storage.Batch{Writes: randomWrites(r, 6, 3)}
-			b.Hold = [...]storage.HoldAction{3: storage.HoldThis, 4: storage.HoldNone, 9: 0}[r.IntN(10)]
-			b.Adopt = m.staged != nil && r.IntN(4) == 0
-			saveBatch(t, s, b)
-			m.save(b)
+			m.saveRandom(t, s, r)
 		}
 		if step%8 == 0 || step > 390 {
 			m.check(t, s)
@@ -230,7 +274,7 @@ func randomWrites(r *rand.Rand, n, deletions int) (writes []storage.Write) {
 		key := fmt.Sprintf("k%02d", r.IntN(40))
 		switch {
 		case deletions == 0:
-			writes = append(writes, set(key, "staged "+key))
+			writes = append(writes, set(key, strings.Repeat("staged "+key, 1+int(key[2]%4)*100)))
 		case r.IntN(deletions) == 0:
 			writes = append(writes, del(key))
 		default:

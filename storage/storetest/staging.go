@@ -167,9 +167,8 @@ func testAdoptWithoutStage(t *testing.T, f Factory) {
 	}
 	refused()
 	for name, w := range map[string]storage.Write{
-		"deletion": del("a"),
-		"key":      set(randomString(storage.KeyBytesMax+1, 1), ""),
-		"value":    set("a", randomString(storage.ValueBytesMax+1, 1)),
+		"key":   set(randomString(storage.KeyBytesMax+1, 1), ""),
+		"value": set("a", randomString(storage.ValueBytesMax+1, 1)),
 	} {
 		if err := s.Stage([]storage.Write{w}, nil); !errors.Is(err, storage.ErrBatchTooLarge) {
 			t.Fatalf("stage a forbidden %s: %v", name, err)

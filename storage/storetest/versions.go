@@ -146,9 +146,8 @@ func testHold(t *testing.T, f Factory, restart func(*testing.T, storage.Store) s
 	s := open(t, f)
 	want := func(group uint64, state ...string) {
 		t.Helper()
-		u := s.Usage()
-		if s.Held() != group || u.HeldGroup != group || (u.HeldBytes > 0) && u.HeldGroup == u.LastGroup {
-			t.Fatalf("group %d is held, want %d; %+v", s.Held(), group, u)
+		if s.Held() != group {
+			t.Fatalf("group %d is held, want %d", s.Held(), group)
 		}
 		if group > 0 {
 			wantStrings(t, "held", readChanges(t, s, 0, group), state...)
@@ -169,9 +168,6 @@ func testHold(t *testing.T, f Factory, restart func(*testing.T, storage.Store) s
 	s = restart(t, s)
 	want(8, "a=8", "new0=", "new1=", "new2=", "new3=", "new4=")
 	saveBatch(t, s, storage.Batch{Group: []byte(randomString(5000, 1))})
-	if held := s.Usage().HeldBytes; held < 5000 || held > 6000 {
-		t.Fatalf("%d bytes are held, want a bit more than 5000", held)
-	}
 	saveBatch(t, s, storage.Batch{Hold: storage.HoldNone})
 	want(0)
 	save(t, s, "", set("a", "10"))

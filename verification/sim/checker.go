@@ -173,7 +173,7 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 	c.savePositions(host, group.PeerPositions)
 	disk := c.sim.hosts[host].disk
 	c.sim.failOn(c.checkInitialStateHeld(host, &batch))
-	if c.isVoter(host, epoch) && !batch.Adopt {
+	if c.isVoter(host, epoch) && !installsState(&batch) {
 		marks := c.executedMarks(host, newlyExecuted(c.effects.forHost(host), &group))
 		c.sim.failOn(c.effects.onSave(host, marks, batch.Writes, func(key pointKey) string {
 			value, found, err := disk.Get(append([]byte{byte(key.space)}, key.key...))
@@ -188,8 +188,11 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 	}
 	if changesMembers(&batch) && c.sim.err == nil {
 		if after := c.epochOnDisk(host, disk); after != epoch {
-			c.onDiskEpochChange(host, after, batch.Adopt)
+			c.onDiskEpochChange(host, after, installsState(&batch))
 		}
+	}
+	if installsState(&batch) && !batch.Adopt && c.isVoter(host, epoch) {
+		c.sim.report.ChangesInstalled++
 	}
 	c.checkLearnerState(host, epoch, &batch)
 }
@@ -291,6 +294,7 @@ func (c *checker) reloadDisk(host int, d *disk) {
 		c.onDiskEpochChange(host, after, adopted)
 	}
 	c.checkLearnerState(host, epoch, nil)
+	d.onMismatch = func(b storage.Batch) { c.onChecksumMismatch(host, b) }
 	d.onSync = func(b storage.Batch) {
 		c.sim.hashEvent(eventSave, host, b.Group)
 		c.onSync(host, b)

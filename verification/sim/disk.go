@@ -20,6 +20,7 @@ type disk struct {
 	saveCount  int                    // number of synced batches
 	pinCount   int                    // earlier states that the replica keeps
 	onSync     func(storage.Batch)    // called for each durable batch
+	onMismatch func(storage.Batch)    // called for a received state that has the wrong checksum
 	crashAt    func(crashPoint) error // returns an error if the replica is to crash now
 }
 
@@ -65,6 +66,9 @@ func (d *disk) Save(batch storage.Batch) error {
 		}
 	}
 	if err := d.Store.Begin(batch); err != nil {
+		if errors.Is(err, storage.ErrChecksum) {
+			d.onMismatch(batch)
+		}
 		return err
 	}
 	if switches {

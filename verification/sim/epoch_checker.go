@@ -192,8 +192,11 @@ func changesMembers(batch *storage.Batch) bool {
 			return true
 		}
 	}
-	return batch.Adopt
+	return batch.Adopt || batch.Merge
 }
+
+// installsState reports whether a batch contains the state of another replica, or its changes.
+func installsState(batch *storage.Batch) bool { return batch.Checksum != nil }
 
 // epochOnDisk returns the epoch of a disk, or 0 if it has no state yet.
 func (c *checker) epochOnDisk(host int, d *disk) epaxos.Epoch {
@@ -262,7 +265,7 @@ func (c *checker) checkEpochMarks(host int, g *wire.Group, batch *storage.Batch)
 // checkInitialStateHeld implements rule M9: the initial state of an epoch must be kept until all voters have begun it.
 func (c *checker) checkInitialStateHeld(host int, batch *storage.Batch) *Violation {
 	epoch := c.diskEpoch[host]
-	if batch.Hold != storage.HoldNone || batch.Adopt || !c.isVoter(host, epoch) {
+	if batch.Hold != storage.HoldNone || installsState(batch) || !c.isVoter(host, epoch) {
 		return nil
 	}
 	for _, id := range c.epoch(epoch).members.Voters {
@@ -335,5 +338,14 @@ func (c *checker) durablyExecuted(host int, e epaxos.Epoch) epaxos.Dependencies 
 		return epoch.finalPrefix[host]
 	default: // it has installed the state at the end of the epoch
 		return epoch.end.executedPrefix
+	}
+}
+
+// onChecksumMismatch checks a received state that the store has refused. Changes must lead to the state of their source
+// (rule M17), unless the source has restarted and had to guess their base.
+func (c *checker) onChecksumMismatch(host int, batch storage.Batch) {
+	g, err := wire.DecodeGroup(batch.Group)
+	if err != nil || batch.Adopt || c.sim.hosts[hostOf(g.Origin.Replica)].bootCount == 1 {
+		c.sim.failf("order", "r%d receives a state with the wrong checksum: %+v, %v", c.replicaID(host), g.Origin, err)
 	}
 }

@@ -1,11 +1,15 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -13,7 +17,7 @@ import (
 // the rules M that we know of. Hosts are numbered from 0, and replicas from 1.
 
 // newMembershipScenario starts a cluster with spare machines.
-func newMembershipScenario(t *testing.T, replicas int) *scenario {
+func newMembershipScenario(t *testing.T, replicas int, adapt ...func(*setup)) *scenario {
 	t.Helper()
 	s := &scenario{shouldDrop: func(int, int, epaxos.Message) bool { return false }}
 	for seed := uint64(1); ; seed++ {
@@ -24,9 +28,13 @@ func newMembershipScenario(t *testing.T, replicas int) *scenario {
 		}
 		o.drop = func(from, to int, m epaxos.Message) bool { return s.shouldDrop(from, to, m) }
 		s.simulator = newSimulator(o)
+		s.setup.retainBytes = 0
 		break
 	}
 	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour
+	for _, f := range adapt {
+		f(&s.setup)
+	}
 	for i := range s.members.Voters {
 		s.start(i)
 	}
@@ -329,12 +337,12 @@ func TestReadWaitsForNextEpoch(t *testing.T) {
 // When it receives a message from a newer epoch, it must switch to another replica.
 func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s := newMembershipScenario(t, 3)
+	s.shouldDrop = func(from, _ int, m epaxos.Message) bool { return from != 0 && typeOf(m) == typeStateChunk }
 	s.reconfigure(t, 1, func(m *wire.Members) { s.addMachine(m, &m.Learners) })
 	s.await(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
 	for _, other := range []int{1, 2} {
 		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, HostA: 0, HostB: other}})
 	}
-	s.shouldDrop = func(from, _ int, m epaxos.Message) bool { return from != 0 && typeOf(m) == typeStateChunk }
 	s.reconfigure(t, 1, removeVoter(0))
 	s.await(t, "two have gone on", s.inEpoch(3, 1, 2))
 	s.reconfigure(t, 2, func(*wire.Members) {})
@@ -343,4 +351,25 @@ func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s.shouldDrop = func(int, int, epaxos.Message) bool { return false }
 	s.await(t, "the learner has left it", s.inEpoch(4, 3))
 	s.finish(t)
+}
+
+// TestBurstCrossesNarrowLinksOnce (L14, L15): the links need half a minute for a burst at all replicas.
+func TestBurstCrossesNarrowLinksOnce(t *testing.T) {
+	const puts, valueBytes = 150, 4 << 10
+	s := newMembershipScenario(t, 3, func(s *setup) {
+		s.paddingBytes, s.limits, s.timing, s.budgets = valueBytes, epaxos.DefaultLimits(), epaxos.DefaultTiming(), state.DefaultBudgets()
+	})
+	s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: NarrowLinks}})
+	var all []*operation
+	for k := range 3 * puts {
+		c := s.newClient(randomStream(s.options.Seed, streamWorkload, k+8))
+		c.conflictBurst = &activeFault{}
+		c.send(k%3, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, k), Value: append(c.uniqueValue(), make([]byte, valueBytes)...)})
+		s.turn(k % 3)
+		all = append(all, c.history[0])
+	}
+	s.runUntil(s.now + 40*time.Second)
+	require.Nil(t, s.err)
+	require.False(t, slices.ContainsFunc(all, func(o *operation) bool { return !o.hasResult }), "violation of progress")
+	require.InEpsilon(t, puts*valueBytes, s.network.links[0][1].sentBytes, 0.3, "violation of boundedness")
 }

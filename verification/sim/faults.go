@@ -84,6 +84,12 @@ func (sim *simulator) applyFault(fault *activeFault) {
 	case Evict:
 		sim.startChange(fault)
 		sim.networkFaults = append(sim.networkFaults, fault)
+	case LongOutage:
+		if fault.HostMask&1 == 0 {
+			sim.crashReplica(fault)
+		} else {
+			sim.networkFaults = append(sim.networkFaults, fault)
+		}
 	case CrashAll:
 		sim.crashAll(fault)
 	case WipeDisk:

@@ -147,8 +147,8 @@ func (sim *simulator) start(i int) {
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
 		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
-		Transfer: sim.setup.transfer,
-		Watches:  sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
+		Watches: sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		RecordedResultBytes: sim.setup.recordedResultBytes,
 		ComparePeriod:       time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
@@ -165,6 +165,13 @@ func (sim *simulator) start(i int) {
 		h.secondCrash = nil
 		sim.crashAfterStart(i, fault)
 	}
+}
+
+// transferConfig returns the configuration of a host's state transfers.
+func (sim *simulator) transferConfig(i int) replica.TransferConfig {
+	c := sim.setup.transfer
+	c.IsQueued = func(peer epaxos.ReplicaID) bool { return sim.network.links[i][hostOf(peer)].bulkSentAt > sim.now }
+	return c
 }
 
 // coreRand returns the random numbers of a core. Those of epoch 1 are the same as before there were epochs, so that old

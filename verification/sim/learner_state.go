@@ -31,11 +31,11 @@ func (h *stateHash) remove(key []byte) {
 // hashes of voters, and checks that any other state has one of them. Since this is expensive, we only do it if the
 // membership can change.
 func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Batch) {
-	if !c.sim.setup.changesMembers {
+	if !c.sim.setup.hasEpochs() {
 		return
 	}
 	h, d := &c.diskStates[host], c.sim.hosts[host].disk
-	if h.keys == nil || batch == nil || batch.Adopt {
+	if h.keys == nil || batch == nil || batch.Adopt || batch.Merge {
 		*h = stateHash{keys: map[string]uint64{}}
 		//nolint:errcheck // neither the visitor nor a memory store returns an error
 		d.Store.Scan(nil, nil, func(key, value []byte) error {
@@ -52,7 +52,7 @@ func (c *checker) checkLearnerState(host int, e epaxos.Epoch, batch *storage.Bat
 		}
 	}
 	switch {
-	case c.isVoter(host, e) && (batch == nil || !batch.Adopt):
+	case c.isVoter(host, e) && (batch == nil || !installsState(batch)):
 		c.voterStateHashes[h.sum] = true
 	case !c.voterStateHashes[h.sum]:
 		c.sim.failf("order", "r%d has a state at its group %d that no voter had", c.replicaID(host), d.LastGroup())

@@ -23,8 +23,11 @@ type link struct {
 	delay              time.Duration
 	lastOrderedArrival time.Duration // arrival of the last frame that no fault has delayed
 	lastArrival        time.Duration // arrival of the last frame
-	queue              []delivery    // frames that wait for a connection
-	redialRand         *rand.Rand    // random source for the delay before a new connection
+	commandsSentAt     time.Duration // when a narrow link has sent all commands in its queue
+	bulkSentAt         time.Duration // the same for the chunks of transfers
+	sentBytes          int
+	queue              []delivery // frames that wait for a connection
+	redialRand         *rand.Rand // random source for the delay before a new connection
 }
 
 const (
@@ -50,10 +53,11 @@ func (n *network) init(sim *simulator) {
 
 // delivery is a frame or a hello in transit.
 type delivery struct {
-	from, to  int
-	message   epaxos.Message // the message, if a fault selects it; it is then alone in its frame
-	frame     []byte         // nil for a hello
-	onArrival func()
+	from, to   int
+	message    epaxos.Message // the message, if a fault selects it; it is then alone in its frame
+	frame      []byte         // nil for a hello
+	queueDelay time.Duration  // the time until a narrow link has sent it
+	onArrival  func()
 }
 
 // enqueue stores a frame until there is a connection. As in the transport, the queue is kept when the connection is
@@ -103,8 +107,8 @@ func (n *network) deliver(d delivery) {
 		n.enqueue(d)
 		return
 	}
-	at := n.sim.now + l.delay + time.Duration(jitter*float64(n.sim.setup.jitter)) + effect.delay
-	if effect.delay == 0 {
+	at := n.sim.now + l.delay + time.Duration(jitter*float64(n.sim.setup.jitter)) + effect.delay + d.queueDelay
+	if effect.delay+d.queueDelay == 0 {
 		if n.sim.setup.orderedLinks && effect.reorderFault == nil {
 			at = max(at, l.lastOrderedArrival)
 		}
@@ -132,7 +136,8 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 		to := hostOf(messages[i].To)
 		l := &n.links[from][to]
 		d := delivery{from: from, to: to}
-		alone := n.sim.isDelayed(from, to, messages[i].Message)
+		bandwidth := n.sim.bandwidth(from, to)
+		alone := n.sim.isDelayed(from, to, messages[i].Message) || bandwidth > 0
 		if alone {
 			d.message = messages[i].Message
 		}
@@ -148,9 +153,31 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 			}
 		}
 		d.frame = bytes.Clone(n.frameBuffer)
+		if l.sentBytes += len(d.frame); bandwidth > 0 {
+			d.queueDelay = l.enqueueNarrow(n.sim.now, d.message, float64(len(d.frame))/bandwidth)
+		}
 		n.sim.hashEvent(eventFrame, from<<8|to, d.frame)
 		d.onArrival = func() { n.sim.deliverFrame(d) }
 		n.deliver(d)
+	}
+}
+
+// enqueueNarrow returns how long a message waits for a link with little bandwidth, including the seconds that it takes
+// to send it. As in the transport, commands and ordered probes wait for each other, chunks wait for both, and the rest
+// goes first.
+func (l *link) enqueueNarrow(now time.Duration, m epaxos.Message, seconds float64) time.Duration {
+	probe, _ := m.(epaxos.Probe)
+	switch took := time.Duration(seconds * float64(time.Second)); {
+	case typeOf(m) == typeStateChunk:
+		l.bulkSentAt = max(l.bulkSentAt, l.commandsSentAt, now) + took
+		return l.bulkSentAt - now
+	case epaxos.CommandOf(m) != nil:
+		l.commandsSentAt = max(l.commandsSentAt, now) + took
+		return l.commandsSentAt - now
+	case probe.Ordered:
+		return max(l.commandsSentAt, now) - now
+	default:
+		return 0
 	}
 }
 

@@ -21,7 +21,7 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 	for _, fault := range sim.networkFaults {
 		before := f
 		switch fault.Kind {
-		case CutOneWay, CutBothWays, StarPartition, Partition, Evict:
+		case CutOneWay, CutBothWays, StarPartition, Partition, Evict, LongOutage:
 			if fault.cutsLink(d.from, d.to) {
 				f.lost, f.queued = f.lost || fault.MessageType%2 == 0, true
 			}
@@ -55,7 +55,7 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 func (fault *activeFault) cutsLink(from, to int) bool {
 	in := func(column int) bool { return fault.HostMask>>column&1 == 1 }
 	switch fault.Kind {
-	case Evict:
+	case Evict, LongOutage:
 		return from == fault.HostA || to == fault.HostA
 	case CutOneWay:
 		return from == fault.HostA && to == fault.HostB
@@ -66,6 +66,17 @@ func (fault *activeFault) cutsLink(from, to int) bool {
 	default:
 		return in(from) != in(to)
 	}
+}
+
+// bandwidth returns the bytes per second of a link, or 0 if there is no limit.
+func (sim *simulator) bandwidth(from, to int) float64 {
+	for _, fault := range sim.networkFaults {
+		if fault.Kind == NarrowLinks && (fault.HostMask&1 == 0 || from == fault.HostA || to == fault.HostA) {
+			sim.markTriggered(fault)
+			return (1 + 20*fault.Intensity) * float64(500+5*sim.setup.paddingBytes)
+		}
+	}
+	return 0
 }
 
 // lostTypes are the message types that matter most at the end of an epoch.

@@ -60,6 +60,11 @@ const (
 	CrashAll           // all replicas crash at once
 	WipeDisk           // a crashed replica that has never voted returns with an empty disk
 	LostMessageType    // messages of one type are lost
+
+	// These happen in any run.
+
+	NarrowLinks // the links of a replica, or all links, have little bandwidth
+	LongOutage  // a replica is down, or cut off, for most of the run
 	faultKindCount
 )
 
@@ -71,7 +76,7 @@ var faultNames = [faultKindCount]string{
 	"reordering", "conflict-burst",
 	"add-voter", "add-learner", "promote", "remove", "replace", "change-quorums", "concurrent-changes",
 	"consecutive-changes", "evict", "crash-at-epoch-switch", "crash-install", "crash-source", "crash-all", "wipe",
-	"lost-message-type",
+	"lost-message-type", "narrow-links", "long-outage",
 }
 
 // String returns the name of the fault in traces and reports.
@@ -104,20 +109,43 @@ type planner struct {
 	faults          []Fault
 }
 
-// drawPlan returns all faults of a run, in no particular order. Membership changes are added at the end, so that the
-// other faults are the same without them.
+// drawPlan returns all faults of a run, in no particular order. Each kind of run adds its faults at the end, so that
+// the others are the same without them.
 func drawPlan(o Options, s *setup) []Fault {
 	plan := drawFirstEpoch(o, s)
-	if !s.changesMembers {
-		return plan
-	}
 	p := &planner{
 		rand: randomStream(o.Seed, streamEpochs, 1), replicaCount: s.hostCount, lostReplicasMax: s.members.F,
 		faultsEndAt: o.FaultDuration,
 	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
-	p.addMembershipChanges()
+	if s.changesMembers {
+		p.addMembershipChanges()
+	}
+	if s.members.N() > 1 && o.protocol == nil {
+		p.rand, p.replicaCount = randomStream(o.Seed, streamPlan, 1), s.members.N()
+		p.addLongFaults(s.retainBytes > 0)
+	}
 	return append(plan, p.faults...)
+}
+
+// addLongFaults adds faults that last for a large part of the run. With frequent renewals, a replica that returns needs
+// a state, so further faults hit the transfer.
+func (p *planner) addLongFaults(renews bool) {
+	r := p.rand
+	if r.IntN(4) == 0 {
+		p.add(NarrowLinks, randomDuration(r, 0, p.faultsEndAt/2)).Duration = p.faultsEndAt / 2
+	}
+	if !renews || p.lostReplicasMax == 0 {
+		return
+	}
+	at := randomDuration(r, 0, p.faultsEndAt/5)
+	duration := randomDuration(r, p.faultsEndAt/5, p.faultsEndAt*3/5)
+	p.add(LongOutage, at).Duration = duration
+	for range r.IntN(5) {
+		if kind := transitionKinds[r.IntN(len(transitionKinds))]; p.possible(kind) {
+			p.add(kind, at+duration+randomDuration(r, -p.roundTrip, 2*time.Second))
+		}
+	}
 }
 
 func drawFirstEpoch(o Options, s *setup) []Fault {

@@ -35,6 +35,7 @@ type Report struct {
 	LostFrames         int
 	EpochsEnded        int // epochs that a Reconfigure has ended
 	StatesInstalled    int // states that replicas have installed from others
+	ChangesInstalled   int // those of voters that only needed the changes
 	UnknownPeerHellos  int // hellos between replicas that do not know each other
 	AbortedRequests    int // requests that an epoch has left unfinished
 	RetiredReplicas    int // removed replicas that have stopped
@@ -100,6 +101,7 @@ func (r *Report) Add(o Report) {
 	r.GroupsTruncated += o.GroupsTruncated
 	r.EpochsEnded += o.EpochsEnded
 	r.StatesInstalled += o.StatesInstalled
+	r.ChangesInstalled += o.ChangesInstalled
 	r.UnknownPeerHellos += o.UnknownPeerHellos
 	r.AbortedRequests += o.AbortedRequests
 	r.RetiredReplicas += o.RetiredReplicas
@@ -144,7 +146,7 @@ func (r Report) String() string {
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
-		"states installed %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
+		"states installed %d, as changes %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
 		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
 		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
@@ -152,8 +154,8 @@ func (r Report) String() string {
 		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
 		s.Forwarded, s.ForwardTimeouts,
 		r.DeferredRequests, r.Crashes, r.LostReplicas, r.LostFrames,
-		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.UnknownPeerHellos,
-		r.AbortedRequests, r.RefusedChanges, r.RetiredReplicas)
+		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.ChangesInstalled,
+		r.UnknownPeerHellos, r.AbortedRequests, r.RefusedChanges, r.RetiredReplicas)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

@@ -62,6 +62,7 @@ type setup struct {
 	orderedLinks       bool // frames do not overtake each other, except by a fault
 
 	changesMembers      bool // the membership changes
+	retainBytes         int  // is so small that the voters often begin a new epoch; 0 is the default
 	watchConfig         replica.WatchConfig
 	tombstonesMax       int    // number of deleted keys that triggers a collection; 0 is the default
 	withExpiry          bool   // some keys have a TTL
@@ -167,7 +168,7 @@ func (s *setup) drawExecution(o *Options) {
 		}
 	case o.Seed%11 < 6 && o.Seed%11 > 3:
 		s.paddingBytes = 300 // messages omit such commands if they can (rule A4)
-	case o.Seed%11 == 3 && !s.changesMembers: // the transfers of the simulator are too slow for such values
+	case o.Seed%11 == 3 && !s.hasEpochs(): // the transfers of the simulator are too slow for such values
 		s.paddingBytes = 65 << 10 // too large to be forwarded (rule N2)
 	}
 }
@@ -253,15 +254,25 @@ func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 	}
 }
 
-// drawEpochs decides whether the membership changes, and how many spare machines there are.
+// drawEpochs decides whether the membership changes, how many spare machines there are, and whether renewals are
+// frequent.
 func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	many, spares := r.IntN(3) == 0, 2+r.IntN(5)
 	s.hostCount = s.members.N()
 	if s.changesMembers = many && o.Epochs != EpochsOne || o.Epochs == EpochsMany; s.changesMembers {
 		s.hostCount += spares
-		s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
+	}
+	s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
+	if r.IntN(2) == 0 {
+		s.transfer.ChunkBytes = 1 + s.transfer.ChunkBytes/20 // so that changes do not fit into memory, or into a window
+	}
+	if often := r.IntN(3) == 0; o.Renewals || often && o.Epochs != EpochsOne && !o.CountingWorkload {
+		s.retainBytes = 8000 << r.IntN(4)
 	}
 }
+
+// hasEpochs reports whether there may be more than one epoch.
+func (s *setup) hasEpochs() bool { return s.changesMembers || s.retainBytes > 0 }
 
 func (s *setup) drawLimits(r *rand.Rand) {
 	s.limits = epaxos.DefaultLimits()

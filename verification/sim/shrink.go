@@ -66,7 +66,7 @@ func (s *shrinker) try(candidate Options) bool {
 // shrinkEpochs tries to remove all membership changes. Their faults are the last ones in a plan.
 func (s *shrinker) shrinkEpochs() {
 	candidate := s.best
-	if setup := candidate.drawSetup(); !setup.changesMembers {
+	if setup := candidate.drawSetup(); !setup.changesMembers || setup.retainBytes > 0 {
 		return
 	}
 	candidate.Epochs = EpochsOne
@@ -131,6 +131,9 @@ func (o Options) ReplayCommand() string {
 	}
 	if o.Contended {
 		command += " -contended"
+	}
+	if o.Renewals {
+		command += " -renewals"
 	}
 	switch o.Epochs {
 	case EpochsMany:

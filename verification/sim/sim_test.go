@@ -29,6 +29,7 @@ var (
 	commands   = flag.Int("commands", 0, "requests to answer; 0 draws them from the seed")
 	epochs     = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
 	contended  = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
+	renewals   = flag.Bool("renewals", false, "begin new epochs often, and take a voter down for long")
 	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
 
@@ -83,7 +84,7 @@ func TestSeeds(t *testing.T) {
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
-		Trace: *printTrace, Contended: *contended,
+		Trace: *printTrace, Contended: *contended, Renewals: *renewals,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -182,7 +183,7 @@ func (s *seedRunner) work() {
 			s.mu.Unlock()
 			return
 		}
-		options := sim.Options{Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended}
+		options := sim.Options{Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals}
 		s.next++
 		s.mu.Unlock()
 		report, err := sim.Run(options)

@@ -19,6 +19,7 @@ type Options struct {
 	WatchWorkload    bool // many watchers that often change their replica
 	CountingWorkload bool // clients in five regions that only increment counters
 	Contended        bool // only shared keys, with homes, and most clients have a session
+	Renewals         bool // so little memory for absent voters that epochs are short; in a third of the seeds by default
 	Trace            bool // record a trace; this does not change the run
 
 	protocol       *baselineProtocol                         // replaces EPaxos*; may be nil

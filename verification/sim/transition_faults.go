@@ -98,7 +98,8 @@ func (fault *activeFault) triggersAt(h *host, i int, at crashPoint) bool {
 	case CrashAtEpochSwitch: // crashes several replicas, but each only once
 		return at == crashPoint(fault.MessageType)%beforeStage && (fault.HostMask&^fault.crashedHosts)>>i&1 == 1
 	case CrashInstall: // crashes one replica
-		return at == crashPoint(fault.MessageType)%crashPointCount && fault.crashedHosts == 0 && !h.isVoter()
+		return at == crashPoint(fault.MessageType)%crashPointCount && fault.crashedHosts == 0 &&
+			(!h.isVoter() || h.node.Status().Transfer.Source != 0)
 	default:
 		return false
 	}

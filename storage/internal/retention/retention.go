@@ -18,7 +18,7 @@ type Tracker struct {
 	lastGroup    uint64 // the newest group
 	checksum     uint64 // checksum of the newest state
 	heldGroup    uint64 // the group whose state is held durably, or 0
-	heldBytes    uint64 // bytes saved since the held group
+	keptGroup    uint64 // all states from this group on are kept durably; 0 if there is none
 	adoptedGroup uint64 // the group that has replaced the whole state; earlier states are no longer available
 	// generation is the current generation of the state keys. Goroutines that do not save also use it.
 	generation byte
@@ -31,9 +31,9 @@ type pinCount struct {
 	count int
 }
 
-// Restore initializes the tracker after a start. States before the held one may be gone.
-func (t *Tracker) Restore(last, held uint64, generation byte) {
-	t.lastGroup, t.heldGroup, t.generation = last, held, generation
+// Restore initializes the tracker after a start. States before the held and the kept ones may be gone.
+func (t *Tracker) Restore(last, held, kept uint64, generation byte) {
+	t.lastGroup, t.heldGroup, t.keptGroup, t.generation = last, held, kept, generation
 	t.raiseFloor()
 }
 
@@ -45,6 +45,25 @@ func (t *Tracker) Held() (group uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.heldGroup
+}
+
+// Kept returns the oldest group from which all states are kept durably, or 0.
+func (t *Tracker) Kept() (group uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.keptGroup
+}
+
+// CheckKeep returns storage.ErrGone unless the batch with this number can keep the states that it names.
+func (t *Tracker) CheckKeep(number uint64, batch *storage.Batch) error {
+	switch {
+	case batch.KeepFrom == 0 || batch.KeepFrom == number:
+		return nil
+	case batch.Adopt:
+		return fmt.Errorf("%w: group %d precedes the adopted state", storage.ErrGone, batch.KeepFrom)
+	default:
+		return t.CheckAvailable(batch.KeepFrom)
+	}
 }
 
 // Floor returns the oldest group whose state can be read.
@@ -71,21 +90,20 @@ func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, c
 	defer t.mu.Unlock()
 	t.lastGroup, t.generation, t.checksum = number, generation, checksum
 	t.heldGroup = batch.Hold.HeldAfter(t.heldGroup, number, batch.Adopt)
-	t.heldBytes += uint64(batch.Bytes())
-	if t.heldGroup == 0 || t.heldGroup == number {
-		t.heldBytes = 0
-	}
+	t.keptGroup = batch.KeptAfter(t.keptGroup)
 	if batch.Adopt {
 		t.adoptedGroup = number
 	}
 	return t.raiseFloor()
 }
 
-// raiseFloor raises the floor to the oldest state that is held or pinned.
+// raiseFloor raises the floor to the oldest state that is held, kept or pinned.
 func (t *Tracker) raiseFloor() uint64 {
 	to := t.lastGroup
-	if t.heldGroup > 0 {
-		to = min(to, t.heldGroup)
+	for _, group := range [...]uint64{t.heldGroup, t.keptGroup} {
+		if group > 0 {
+			to = min(to, group)
+		}
 	}
 	for _, p := range t.pins {
 		if p.group >= t.adoptedGroup {
@@ -179,12 +197,4 @@ func (t *Tracker) checkChangesAvailable(since, at uint64) error {
 			storage.ErrGone, since, t.floor)
 	}
 	return nil
-}
-
-// FillUsage returns u with HeldGroup and HeldBytes set.
-func (t *Tracker) FillUsage(u storage.Usage) storage.Usage {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	u.HeldGroup, u.HeldBytes = t.heldGroup, t.heldBytes
-	return u
 }

@@ -179,9 +179,9 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 	if s.Members.Epoch < newest.Members.Epoch {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
-	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > blockedTruncationThreshold {
-		advice = append(advice, fmt.Sprintf("it keeps %s of log for replica %d, which makes no progress",
-			formatBytes(s.LogBytes), s.HeldBy))
+	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold {
+		advice = append(advice, fmt.Sprintf("replica %d is behind and makes no progress: start, repair or replace it",
+			s.HeldBy))
 	}
 	if skew := time.Since(s.Time); skew.Abs() > clockSkewMax {
 		advice = append(advice, fmt.Sprintf("its clock differs by %v from the clock here: synchronize both, because "+

@@ -99,8 +99,8 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	printBlockedTruncation(c.Env, all)
-	printRetainedEpoch(c.Env, all)
+	printLaggingVoter(c.Env, all)
+
 	return nil
 }
 

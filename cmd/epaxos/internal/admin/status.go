@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -96,17 +95,19 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		for _, warning := range one.Status.Warnings {
 			fmt.Fprintf(env.Stdout, "\nreplica %d: %s\n", one.Replica, cli.Sanitize(warning))
 		}
+		if progress := one.Status.Transfer.Progress(); progress != "" {
+			fmt.Fprintf(env.Stdout, "\nreplica %d %s\n", one.Replica, progress)
+		}
 	}
-	printBlockedTruncation(env, all)
-	printRetainedEpoch(env, all)
+	printLaggingVoter(env, all)
 	return nil
 }
 
-// blockedTruncationThreshold is how long a replica can prevent the deletion of old commands before we report it.
-const blockedTruncationThreshold = 10 * time.Second
+// lagThreshold is how long a voter may be behind without progress before we report it.
+const lagThreshold = 10 * time.Second
 
-// printBlockedTruncation prints the replica that prevents the other replicas from deleting their logs.
-func printBlockedTruncation(env *cli.Env, all []cli.ReplicaStatus) {
+// printLaggingVoter prints the voter that is farthest behind, and what the others keep for it.
+func printLaggingVoter(env *cli.Env, all []cli.ReplicaStatus) {
 	var longest *server.Status
 	for _, one := range all {
 		if one.Reachable && (longest == nil || one.Status.HeldMS > longest.HeldMS) {
@@ -114,43 +115,13 @@ func printBlockedTruncation(env *cli.Env, all []cli.ReplicaStatus) {
 		}
 	}
 	held := time.Duration(longest.HeldMS) * time.Millisecond
-	if longest.HeldBy == 0 || held < blockedTruncationThreshold {
+	if longest.HeldBy == 0 || held < lagThreshold {
 		return
 	}
-	fmt.Fprintf(env.Stdout, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, "+
-		"the others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
-		held.Truncate(time.Second), longest.Replica, formatBytes(longest.LogBytes))
-}
-
-// retainedEpochThresholdBytes is how much disk space the initial state of an epoch can use before we report it.
-const retainedEpochThresholdBytes = 64 << 20
-
-// printRetainedEpoch prints the voters for which the initial state of the epoch is still kept.
-func printRetainedEpoch(env *cli.Env, all []cli.ReplicaStatus) {
-	newest := cli.NewestStatus(all)
-	if newest == nil {
-		return
-	}
-	var most *server.Status
-	for _, one := range all {
-		if one.Reachable && one.Status.EpochHeld && (most == nil || one.Status.EpochBytes > most.EpochBytes) {
-			most = one.Status
-		}
-	}
-	if most == nil || most.EpochBytes < retainedEpochThresholdBytes {
-		return
-	}
-	var absent []string
-	for _, v := range newest.Members.Voters {
-		for _, one := range all {
-			if one.Replica == v.Replica && (!one.Reachable || one.Status.Members.Epoch < newest.Members.Epoch) {
-				absent = append(absent, fmt.Sprint(v.Replica))
-			}
-		}
-	}
-	fmt.Fprintf(env.Stdout, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its "+
-		"initial state for them:\nreplica %d cannot free %s of disk space. Start these voters, or replace or remove them.\n",
-		newest.Members.Epoch, cmp.Or(strings.Join(absent, ", "), "unknown"), most.Replica, formatBytes(most.EpochBytes))
+	fmt.Fprintf(env.Stdout, "\nreplica %d has been behind for %v. It catches up by itself when it can. Until then, "+
+		"replica %d\nkeeps %s of memory and %s of disk space for it; both are limited.\n", longest.HeldBy,
+		held.Truncate(time.Second), longest.Replica, formatBytes(longest.RetainedBytes),
+		formatBytes(longest.LogBytes+longest.OldStateBytes))
 }
 
 // printRoundTrips prints the round-trip times that the replicas have measured.

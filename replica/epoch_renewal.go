@@ -1,0 +1,59 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// A voter that is down or too slow keeps the others from deleting commands. A renewal, which is a new epoch with the
+// same members, frees them. The voter then needs a state instead (rule M16 in docs/protocol.md).
+
+// RetainBytes is the default of Config.RetainBytes.
+const RetainBytes = 256 << 20
+
+// renewIfDue proposes a renewal if the commands or the old states that we keep for other voters exceed their limits.
+func (n *Node) renewIfDue() {
+	// Later voters have slightly higher limits, so that as a rule only one of them proposes.
+	limit := n.config.RetainBytes
+	limit += limit / (4 * n.membership.N()) * n.peers.ownRank()
+	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskSpace) {
+		return
+	}
+	next := n.members.Clone()
+	next.Epoch++
+	_, n.renewalProposed = n.proposeControl(&wire.Control{Kind: wire.ControlReconfigure, Members: &next})
+}
+
+// retainedBytes estimates the memory of the commands of this epoch and the previous one.
+func (n *Node) retainedBytes() (bytes int) {
+	for _, core := range [...]*epaxos.Replica{n.epaxos, n.previousEpoch.core} {
+		if core != nil {
+			bytes += core.RetainedBytes()
+		}
+	}
+	return bytes
+}
+
+// epochSwitchTimeout is how long we expect a peer to need for the end of the previous epoch.
+const epochSwitchTimeout = time.Second
+
+// dropUseless removes the commands and decisions for peers that are not about to begin this epoch. These peers would
+// drop them, and need the link for a state.
+func (n *Node) dropUseless(messages []epaxos.Envelope) []epaxos.Envelope {
+	behind := func(p *peer) bool {
+		return p.isVoter && p.Replica != n.config.ID && p.epoch < n.members.Epoch &&
+			(p.epoch+1 < n.members.Epoch || n.now-n.startedAt > epochSwitchTimeout)
+	}
+	if n.members.Epoch == 1 || !slices.ContainsFunc(n.peers.all, behind) {
+		return messages
+	}
+	return slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
+		_, commit := e.Message.(epaxos.Commit)
+		p := n.peers.find(e.To)
+		return p != nil && behind(p) && epaxos.EpochOf(e.Message) == n.members.Epoch &&
+			(commit || epaxos.CommandOf(e.Message) != nil)
+	})
+}

@@ -1,0 +1,215 @@
+package replica_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// These tests cover rules M16 and M17, with a voter that is absent or too slow.
+
+const (
+	smallRetainBytes = 40 << 10
+	valueBytes       = 1 << 10
+)
+
+// newRenewingCluster returns a cluster that begins a new epoch after about 20 values that a voter has missed.
+func newRenewingCluster(t *testing.T, replicas int) *testCluster {
+	t.Helper()
+	c := newTestCluster(t, replicas)
+	c.transfer = replica.TransferConfig{ChunkBytes: valueBytes}
+	for i := range c.nodes {
+		c.configs[i].RetainBytes = smallRetainBytes
+		c.crash(i)
+	}
+	c.exchangeHellos()
+	return c
+}
+
+// overwrite writes values to some keys in turn, ten per second, at the first two replicas. Each write must succeed, and
+// what these replicas keep for the others must stay within its limits.
+func (c *testCluster) overwrite(count, keys int) {
+	c.t.Helper()
+	for k := range count {
+		id := c.put(k%2, fmt.Sprintf("key%03d", k%keys), strings.Repeat(string(rune('a'+k%26)), valueBytes))
+		c.runFor(100 * time.Millisecond)
+		if a := c.mustAnswer(id); a.Aborted || a.Unknown {
+			c.t.Fatalf("violation of progress: write %d ends with %+v", k, a)
+		}
+		for i := range 2 {
+			s, diskMax := c.nodes[i].Status(), 2*c.stores[i].StateBytes()+smallRetainBytes*3/2
+			if s.RetainedBytes > smallRetainBytes*3/2 || s.OldStateBytes > diskMax {
+				c.t.Fatalf("violation of boundedness: replica %d keeps %d bytes in memory and %d on disk", i+1, s.RetainedBytes,
+					s.OldStateBytes)
+			}
+		}
+	}
+}
+
+// awaitReturn reconnects the third replica, checks that it votes again, and returns how much all others have sent.
+func (c *testCluster) awaitReturn() (sentBytes uint64) {
+	c.t.Helper()
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(20 * time.Second)
+	id := c.put(2, "returned", "yes")
+	c.runFor(2 * time.Second)
+	c.mustAnswer(id)
+	c.checkSameState(0, 1, 2)
+	for i, n := range c.nodes {
+		sentBytes += n.Status().Transfer.SentBytes
+		require.Less(c.t, n.Status().OldStateBytes, uint64(valueBytes), "replica %d still keeps old states", i+1)
+	}
+	return sentBytes
+}
+
+func TestHealthyClusterKeepsItsEpoch(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(300, 10)
+	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs())
+}
+
+func TestLongOutageCostsABoundedAmount(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(10, 10)
+	c.isolate(3)
+	c.overwrite(1500, 10)
+	require.InDelta(t, 65, int(c.epochs()[0]), 20, "renewals")
+	require.Less(t, c.nodes[0].Status().LogBytes, 5<<20, "violation of boundedness: the log")
+	require.Greater(t, c.nodes[0].Status().LargestLag.Duration, 2*time.Minute)
+	c.awaitReturn()
+}
+
+// Small commands that write much, or delete much, use up the disk long before the memory.
+func TestOldStatesCauseARenewal(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(200, 200)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key"), End: []byte("kez"), Limit: 1000}, false)
+	c.runFor(5 * time.Second)
+	require.EqualValues(t, 2, c.epochs()[0])
+	require.Zero(t, c.nodes[0].Status().OldStateBytes)
+	c.awaitReturn()
+}
+
+// The outage includes several renewals, deletions, and a restart of all replicas.
+func TestShortOutageOnlyCostsTheChanges(t *testing.T) {
+	for _, changed := range []int{5, 60} { // in memory, and staged
+		c := newRenewingCluster(t, 3)
+		c.overwrite(400, 400)
+		c.runFor(3 * time.Second)
+		c.isolate(3)
+		c.submit(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("key390"), End: []byte("kez"), Limit: 1000}, false)
+		c.overwrite(100, changed)
+		c.runFor(time.Second)
+		for i := range c.nodes {
+			c.crash(i)
+		}
+		require.Greater(t, c.epochs()[0], epaxos.Epoch(3))
+		require.InDelta(t, changed*valueBytes, c.awaitReturn(), 2*valueBytes)
+	}
+}
+
+// The transfer is three times as fast as the writes, but takes much longer than an epoch lasts.
+func TestTransferOutlastsRenewals(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.transfer.BytesPerSecond = 30 * valueBytes
+	c.crash(0)
+	c.crash(1)
+	c.exchangeHellos()
+	c.isolate(3)
+	c.overwrite(1600, 400)
+	before := c.epochs()[0]
+	c.drop = nil
+	c.overwrite(400, 400)
+	epochs := c.epochs()
+	require.Greater(t, epochs[0], before+4)
+	require.Equal(t, epochs[0], epochs[2], "violation of progress: %+v", c.nodes[2].Status().Transfer)
+	c.overwrite(100, 400)
+	require.Equal(t, epochs, c.epochs(), "the voter does not keep up")
+	require.Less(t, c.awaitReturn(), uint64(2*400*valueBytes), "the transfer has started again")
+}
+
+// The source fails for good while the voter returns. The cluster must continue with the voter.
+func TestSecondFailureDuringReturn(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(400, 400)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.overwrite(100, 60)
+	chunks, source := 0, epaxos.ReplicaID(0)
+	c.drop = func(e epaxos.Envelope) bool {
+		if _, is := e.Message.(epaxos.StateChunk); is && source == 0 {
+			if chunks++; chunks == 40 {
+				source = e.From
+			}
+		}
+		return e.From == source || e.To == source
+	}
+	c.runFor(5 * time.Second)
+	require.NotZero(t, source)
+	survivor := 2 - int(source)
+	c.nodes[survivor].Suspect(c.now, source, true)
+	c.nodes[2].Suspect(c.now, source, true)
+	id := c.put(survivor, "after", "both")
+	c.runFor(15 * time.Second)
+	c.mustAnswer(id)
+	c.checkSameState(survivor, 2)
+	require.Less(t, c.nodes[survivor].Status().Transfer.SentBytes, uint64(65*valueBytes))
+}
+
+// The voter works, but its link is slower than the writes. It must not hold up the others, or fill their disks.
+func TestVoterThatIsAlwaysTooSlow(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	var freeAt time.Duration
+	c.drop = func(e epaxos.Envelope) bool {
+		_, chunk := e.Message.(epaxos.StateChunk)
+		if e.To != 3 || !chunk && epaxos.CommandOf(e.Message) == nil {
+			return false
+		}
+		if c.now < freeAt {
+			return true
+		}
+		freeAt = c.now + 500*time.Millisecond
+		return false
+	}
+	c.overwrite(1500, 50)
+	require.Less(t, c.nodes[2].Status().RetainedBytes, smallRetainBytes*3/2)
+	c.awaitReturn()
+}
+
+// A voter that needs a state would drop the commands of the current epoch.
+func TestNoCommandsAreSentToAVoterThatIsBehind(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.isolate(3)
+	c.overwrite(100, 10)
+	c.drop = func(e epaxos.Envelope) bool {
+		if e.To == 3 && epaxos.CommandOf(e.Message) != nil {
+			t.Fatalf("%T is sent", e.Message)
+		}
+		return e.To == 3 || e.From == 3
+	}
+	c.overwrite(100, 10)
+}
+
+// If changes do not lead to the state of their source, the voter must not install them, and must get the whole state.
+func TestChangesOnAWrongStateAreRefused(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(100, 100)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	stray := storage.Write{Key: []byte("\x00stray"), Value: []byte("x")}
+	require.NoError(t, c.stores[2].Save(storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{}), Writes: []storage.Write{stray}}))
+	c.crash(2)
+	c.overwrite(60, 5)
+	require.Greater(t, c.awaitReturn(), uint64(100*valueBytes))
+}

@@ -1,0 +1,183 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// The base of a member is an earlier state of this replica that the member includes. As long as the store keeps it, the
+// member only needs the changes since (rule M17 in docs/protocol.md).
+
+// savedState identifies a state in the store. The zero value is no state.
+type savedState struct {
+	group        uint64 // the log group that completed it
+	epoch        epaxos.Epoch
+	stateBytes   uint64 // its size
+	writtenBytes uint64 // baseTracker.writtenBytes at that time
+}
+
+// baseTracker decides which earlier states the store keeps.
+type baseTracker struct {
+	store       storage.Store
+	epoch       *epoch
+	peers       *peerSet
+	retainBytes uint64 // see Config.RetainBytes
+
+	writtenBytes uint64     // size of all saved writes, since an arbitrary time
+	kept         savedState // the oldest state that the store keeps
+	epochStart   savedState // valid while the store holds a state
+
+	shared         savedState          // every voter that has begun this epoch includes it
+	candidate      savedState          // replaces shared when all voters have executed candidateSlots
+	candidateSlots epaxos.Dependencies // covers all commands in candidate
+}
+
+// followerTimeout is how long we keep the base of a running learner that requests nothing. It has another source.
+const followerTimeout = 10 * time.Minute
+
+// newest returns the current state of the store.
+func (b *baseTracker) newest() savedState {
+	return savedState{b.store.LastGroup(), b.epoch.members.Epoch, b.store.StateBytes(), b.writtenBytes}
+}
+
+// restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
+func (b *baseTracker) restore(first wire.Members) error {
+	b.beginEpoch()
+	if b.store.Kept() == 0 {
+		return nil
+	}
+	snapshot, err := b.store.At(b.store.Kept())
+	if err != nil {
+		return fmt.Errorf("open the oldest kept state: %w", err)
+	}
+	defer snapshot.Close()
+	b.kept = b.newest()
+	b.kept.group = b.store.Kept()
+	members, err := MembersAt(snapshot, first)
+	if err != nil {
+		return fmt.Errorf("read the members of the oldest kept state: %w", err)
+	}
+	b.kept.epoch = members.Epoch
+	if b.kept.epoch == b.epoch.members.Epoch {
+		if b.epoch.role != Voter {
+			return nil
+		}
+		b.shared = b.kept
+	} else {
+		// We have not counted the garbage before the start. Without this estimate, frequent restarts would lift its limit.
+		b.writtenBytes = max(b.store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
+		b.epochStart.writtenBytes, b.shared.writtenBytes = b.writtenBytes, b.writtenBytes
+	}
+	for _, p := range b.peers.all {
+		p.base = b.kept
+	}
+	return nil
+}
+
+// beginEpoch must be called when the store has saved the first state of an epoch.
+func (b *baseTracker) beginEpoch() {
+	b.epochStart = b.newest()
+	b.epochStart.group = b.store.Held()
+	b.shared, b.candidate = savedState{}, savedState{}
+	if b.epoch.role == Voter {
+		b.shared = b.epochStart
+	}
+}
+
+// garbageSince estimates the disk space that the store needs to keep a state: all that was overwritten or deleted
+// since.
+func (b *baseTracker) garbageSince(s savedState) uint64 {
+	if s.group == 0 {
+		return 0
+	}
+	total := s.stateBytes + b.writtenBytes - s.writtenBytes
+	return total - min(total, b.store.StateBytes())
+}
+
+// garbageMax limits garbageSince. If a link is faster than the writes, less than the size of the state is written
+// during a full transfer, and less again during the next one, at whose end the first is no longer needed.
+func (b *baseTracker) garbageMax(space diskSpace) uint64 {
+	if space != spaceAmple {
+		return b.retainBytes / 16
+	}
+	return 2*b.store.StateBytes() + b.retainBytes
+}
+
+// update advances the bases of the voters that keep up, and drops the bases that cost too much disk space.
+func (b *baseTracker) update(now time.Duration, space diskSpace) {
+	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
+		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
+			b.shared, b.candidate = b.candidate, savedState{}
+		}
+		if b.candidate.group == 0 && (b.shared.group == 0 || b.shared.writtenBytes != b.writtenBytes) {
+			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
+		}
+	}
+	for _, p := range b.peers.all {
+		switch {
+		case p.Replica == b.peers.self || !p.isMember:
+			p.base = savedState{}
+		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
+			p.base = b.shared
+		case b.garbageSince(p.base) > b.garbageMax(space),
+			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
+			p.base = savedState{}
+		}
+	}
+}
+
+// needsRenewal reports whether a voter that is behind keeps more garbage on the disk than we allow.
+func (b *baseTracker) needsRenewal(space diskSpace) bool {
+	return b.garbageSince(cmp.Or(b.shared, b.candidate)) > b.garbageMax(space)
+}
+
+// oldest returns the oldest state that is needed, or the newest one if none is.
+func (b *baseTracker) oldest() savedState {
+	oldest := b.newest()
+	consider := func(s savedState) {
+		if s.group != 0 && s.group < oldest.group {
+			oldest = s
+		}
+	}
+	consider(b.shared)
+	consider(b.candidate)
+	for _, p := range b.peers.all {
+		consider(p.base)
+	}
+	return oldest
+}
+
+// hasGarbageToRelease reports whether it is worth saving a batch just to stop keeping old states.
+func (b *baseTracker) hasGarbageToRelease() bool {
+	return b.garbageSince(b.kept) > b.garbageSince(b.oldest())+b.retainBytes/64
+}
+
+// save saves a batch. If it changes the state, it also tells the store which states to keep.
+func (b *baseTracker) save(batch storage.Batch, release bool) error {
+	keep := b.kept
+	if release || batch.ChangesState() {
+		keep = b.oldest()
+		if batch.KeepFrom = keep.group; batch.Adopt || keep.group == 0 {
+			batch.KeepFrom = b.store.LastGroup() + 1
+		}
+	}
+	if err := b.store.Save(batch); err != nil {
+		return err
+	}
+	for _, w := range batch.Writes {
+		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)
+	}
+	if batch.Adopt {
+		for _, p := range b.peers.all {
+			p.base, p.outgoing = savedState{}, outgoing{}
+		}
+		b.shared, b.candidate, keep = savedState{}, savedState{}, b.newest()
+	}
+	b.kept = keep
+	return nil
+}
