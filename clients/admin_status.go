@@ -120,6 +120,11 @@ type PeerStatus struct {
 	Dropped   uint64    `json:"dropped"`
 	SentBytes uint64    `json:"sent_bytes"` // bytes passed to QUIC, including heartbeats
 	LastError string    `json:"last_error,omitempty"`
+
+	Connections int     `json:"connections"` // on which this replica sends; more than one if packets are lost
+	LossRatio   float64 `json:"loss_ratio"`  // the part of the packets that was lost in the last seconds, from 0 to 1
+	SentPackets uint64  `json:"sent_packets"`
+	LostPackets uint64  `json:"lost_packets"`
 }
 
 // Behind returns the number of instances that are known to the replica but have not been executed yet.

@@ -38,6 +38,7 @@ func (s *Server) Status() Status {
 		status.Peers = append(status.Peers, clients.PeerStatus{
 			Replica: p.Replica, Name: nameOf(&status.Members, p.Replica), Addr: p.Addr, Up: p.Up, Suspected: p.Suspected,
 			RTTMicros: p.RTT.Microseconds(), Dropped: p.FramesDropped, SentBytes: p.BytesSent,
+			Connections: p.Lanes, LossRatio: p.LossRatio, SentPackets: p.PacketsSent, LostPackets: p.PacketsLost,
 			LastError: p.LastError,
 		})
 	}

@@ -156,10 +156,23 @@ func formatRoundTrip(from *server.Status, to epaxos.ReplicaID) string {
 		case peer.RTTMicros == 0:
 			return "?"
 		default:
-			return cli.FormatMillis(time.Duration(peer.RTTMicros) * time.Microsecond)
+			return cli.FormatMillis(time.Duration(peer.RTTMicros)*time.Microsecond) + formatLoss(&peer)
 		}
 	}
 	return "-"
+}
+
+// formatLoss describes a lossy path. It returns nothing for a clean one.
+func formatLoss(peer *clients.PeerStatus) string {
+	const visibleRatio = 0.0005
+	switch {
+	case peer.Connections > 1:
+		return fmt.Sprintf(" (%.1f %% loss, %d connections)", 100*peer.LossRatio, peer.Connections)
+	case peer.LossRatio >= visibleRatio:
+		return fmt.Sprintf(" (%.1f %% loss)", 100*peer.LossRatio)
+	default:
+		return ""
+	}
 }
 
 // formatState returns the value of the STATE column: why the replica is not ready, or else "slow" or "ok".
