@@ -69,7 +69,7 @@ func (c laneControl) next(s pathSample) laneControl {
 	default:
 		c.lossMemory -= min(c.lossMemory, s.sent)
 	}
-	backlogged := s.backlog > controlInterval/4
+	backlogged := s.backlog > controlInterval/10
 	if c.quietIntervals++; backlogged {
 		c.quietIntervals = 0
 	}

@@ -15,7 +15,7 @@ func TestNumberOfLanes(t *testing.T) {
 	}
 	clean, lossy, queued := busy(0, 60*ms, 62*ms), busy(10, 60*ms, 62*ms), busy(10, 80*ms, 100*ms)
 	idle, connecting := lossy, lossy
-	idle.backlog, connecting.connectedLanes = controlInterval/10, 2
+	idle.backlog, connecting.connectedLanes = controlInterval/20, 2
 	type step struct {
 		sample      pathSample
 		times, want int
