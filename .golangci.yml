@@ -101,6 +101,9 @@ linters:
         msgpack:
           files: [$all, "!$test", "!**/wire/*", "!**/paxos/*"]
           deny: [{pkg: github.com/vmihailenco/msgpack, desc: "it allocates what a peer asks for: use internal/wire"}]
+        compress:
+          files: [$all, "!$test", "!**/transport/*"]
+          deny: [{pkg: github.com/klauspost/compress, desc: "only the transport compresses, and limits the inflation"}]
         badger:
           files: [$all, "!$test", "!**/diskstore/*"]
           deny: [{pkg: github.com/dgraph-io/badger, desc: "use storage.Store"}]

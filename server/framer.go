@@ -11,8 +11,8 @@ import (
 const (
 	// smallCommandBytesMax is the size of the largest command in class transport.Small.
 	smallCommandBytesMax = 32 << 10
-	// sharedMessageBytesMax is the size of the largest message that shares a frame with others.
-	sharedMessageBytesMax = 1 << 10
+	// sharedMessageBytesMax is the size of the largest message that shares a frame with others. It has no spans.
+	sharedMessageBytesMax = wire.SpanBytesMin
 	// sharedFrameBytesMax keeps shared frames short, so that the receiver can vote while the rest is under way.
 	sharedFrameBytesMax = transport.BarrierBytesMax
 	// encodeBufferBytesMax is the largest buffer that is kept after a turn.
@@ -45,7 +45,7 @@ func classOf(message epaxos.Message) transport.Class {
 
 // frameSender is the part of transport.Host that a framer uses.
 type frameSender interface {
-	Send(to epaxos.ReplicaID, class transport.Class, body []byte) bool
+	Send(to epaxos.ReplicaID, class transport.Class, body []byte, spans ...wire.Span) bool
 }
 
 // framer encodes the messages of a turn into frames, each for one peer and class. It keeps the order within a class.
@@ -53,6 +53,7 @@ type framer struct {
 	sender      frameSender
 	buffer      []byte // the frame header, followed by the newest message
 	headerBytes int
+	spans       []wire.Span   // of the newest message
 	shared      []sharedFrame // the buffers are reused, also beyond the length
 }
 
@@ -77,11 +78,11 @@ func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Messag
 			}
 		}
 	}
-	f.buffer = wire.AppendMessage(f.buffer[:f.headerBytes], m)
+	f.buffer, f.spans = wire.AppendMessageWithSpans(f.buffer[:f.headerBytes], f.spans[:0], m)
 	frame, message := f.sharedFrameFor(to, class), f.buffer[f.headerBytes:]
 	if len(message) > sharedMessageBytesMax {
 		f.send(frame)
-		f.sender.Send(to, class, f.buffer)
+		f.sender.Send(to, class, f.buffer, f.spans...)
 		return
 	}
 	if len(frame.body)+len(message) > sharedFrameBytesMax {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -41,9 +42,13 @@ func TestClassesOfMessages(t *testing.T) {
 type frameRecorder struct {
 	t      *testing.T
 	frames []string
+	spans  []string
 }
 
-func (r *frameRecorder) Send(to epaxos.ReplicaID, class transport.Class, body []byte) bool {
+func (r *frameRecorder) Send(to epaxos.ReplicaID, class transport.Class, body []byte, spans ...wire.Span) bool {
+	for _, span := range spans {
+		r.spans = append(r.spans, string(body[span.Start:span.End]))
+	}
 	header, messages, err := wire.DecodeFrame(body)
 	require.NoError(r.t, err)
 	require.EqualValues(r.t, 9, header.Group)
@@ -74,4 +79,16 @@ func TestFramesAreShortAndPrecedeBarriers(t *testing.T) {
 			describeFrame(2, transport.Large, 1), describeFrame(3, transport.Control, 1), describeFrame(2, transport.Barrier, 1),
 		}, r.frames)
 	}
+}
+
+func TestEachPayloadAndValueHasItsOwnSpan(t *testing.T) {
+	a, b := strings.Repeat("a", wire.SpanBytesMin), strings.Repeat("b", 70_000)
+	requests := []epaxos.Request{{Payload: []byte(a)}, {Payload: []byte(a[1:])}, {Payload: []byte(b)}}
+	writes := []epaxos.StateWrite{{Key: []byte(a), Value: []byte(b)}, {Value: []byte(a)}}
+	var f framer
+	r := &frameRecorder{t: t}
+	f.begin(r, wire.FrameHeader{Group: 9})
+	f.add(2, transport.Large, epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: requests}})
+	f.add(2, transport.Bulk, epaxos.StateChunk{Writes: writes})
+	require.Equal(t, []string{a, b, b, a}, r.spans)
 }

@@ -26,6 +26,9 @@
 // write, it takes as much as it can send in a few milliseconds. A longer body is split into pieces, which travel on all
 // lanes and are joined by the receiver (reassembly.go). Thus a vote waits for at most one piece.
 //
+// A lane compresses the spans of each piece with zstd, if this saves at least an eighth (compression.go). Thus the
+// caller of Send does not wait for it, and no frame inflates to more than the largest piece.
+//
 // A Barrier leaves after the bodies that it must follow. It tells the receiver how many frames each lane has taken
 // before it, and its own lane waits until these have been handled.
 //

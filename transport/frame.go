@@ -15,13 +15,14 @@ import (
 type frameKind byte
 
 const (
-	frameOldHello  frameKind = iota + 1 // the hello of builds without lane groups, which we reject
-	frameData                           // a whole body
-	frameHeartbeat                      // 8 bytes with the dialer's clock, then padding
-	frameEcho                           // the body of a heartbeat, sent back
-	frameHello                          // group uint64, lane byte, opaque hello; the first frame in each direction
-	framePiece                          // ID uint64, offset uint32, length of the body uint32, a part of the body
-	frameBarrier                        // a uvarint for each lane: the data frames to handle before the next one
+	frameOldHello   frameKind = iota + 1 // the hello of builds without lane groups, which we reject
+	frameData                            // a whole body
+	frameHeartbeat                       // 8 bytes with the dialer's clock, then padding
+	frameEcho                            // the body of a heartbeat, sent back
+	frameHello                           // group uint64, lane byte, opaque hello; the first frame in each direction
+	framePiece                           // ID uint64, offset uint32, length of the body uint32, a part of the body
+	frameBarrier                         // a uvarint for each lane: the data frames to handle before the next one
+	frameCompressed                      // a frameData or a framePiece, see compression.go
 )
 
 func (k frameKind) String() string {
@@ -38,6 +39,8 @@ func (k frameKind) String() string {
 		return "piece"
 	case frameBarrier:
 		return "barrier"
+	case frameCompressed:
+		return "compressed"
 	default:
 		return fmt.Sprintf("kind %d", byte(k))
 	}

@@ -34,11 +34,12 @@ const (
 // Host is the network endpoint of a replica. It connects to all other members and accepts connections from members
 // and clients. It is safe for concurrent use.
 type Host struct {
-	config    Config
-	quic      *quic.Transport
-	listener  *quic.Listener
-	admission *admission
-	startedAt time.Time // zero of the clock for heartbeats and peer.lastFrameAt
+	config     Config
+	quic       *quic.Transport
+	listener   *quic.Listener
+	admission  *admission
+	compressor *compressor
+	startedAt  time.Time // zero of the clock for heartbeats and peer.lastFrameAt
 
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -65,7 +66,12 @@ func NewHost(config Config) (*Host, error) {
 	if err != nil {
 		return nil, errors.Join(err, closeSocket(config.Conn))
 	}
+	compressor, err := newCompressor()
+	if err != nil {
+		return nil, errors.Join(err, config.Conn.Close())
+	}
 	h := &Host{
+		compressor:      compressor,
 		config:          config,
 		admission:       newAdmission(),
 		startedAt:       time.Now(),
@@ -145,9 +151,11 @@ func dialConfig() *quic.Config {
 
 // Send queues a copy of body for a member and never blocks. It returns false if the body was dropped, because the class
 // has no room, the body is longer than Config.FrameBytesMax or BarrierBytesMax, or the recipient is not another member.
-func (h *Host) Send(to epaxos.ReplicaID, class Class, body []byte) bool {
+//
+// The spans, in ascending order, are the parts of body that may be compressed, each separately.
+func (h *Host) Send(to epaxos.ReplicaID, class Class, body []byte, spans ...wire.Span) bool {
 	p, found := h.peerTable.Load().peers[to]
-	return found && p.send(class, body)
+	return found && p.send(class, body, spans...)
 }
 
 // QueuedBytes returns the bytes of a class that no lane to a peer has taken yet, with about 100 more for each body. It

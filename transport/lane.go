@@ -38,6 +38,7 @@ type lane struct {
 
 	pieces      []piece
 	batch       []byte
+	buffers     compressionBuffers
 	packetsSent uint64 // as far as the sender has counted them
 	packetsLost uint64
 }
@@ -154,7 +155,7 @@ func (l *lane) appendPieces() {
 		if after := l.pieces[i].after; after != nil {
 			l.batch = appendBarrier(l.batch, after)
 		}
-		l.batch = appendPiece(l.batch, &l.pieces[i])
+		l.batch = p.host.compressor.appendPiece(l.batch, &l.pieces[i], &l.buffers)
 	}
 	clear(l.pieces) // or they would keep their bodies in memory
 	p.counters.bytesSent.Add(uint64(len(l.batch)))

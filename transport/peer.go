@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // peer is another member. It contains the lanes that this replica dials and the connections that have been accepted.
@@ -89,8 +90,8 @@ func (p *peer) reportNotMember(err error) (why *PeerError, found bool) {
 	return why, found
 }
 
-func (p *peer) send(class Class, body []byte) bool {
-	if len(body) > p.host.config.FrameBytesMax || !p.queue.push(class, body) {
+func (p *peer) send(class Class, body []byte, spans ...wire.Span) bool {
+	if len(body) > p.host.config.FrameBytesMax || !p.queue.push(class, body, spans...) {
 		p.counters.framesDropped.Add(1)
 		return false
 	}
@@ -213,7 +214,7 @@ type PeerStatus struct {
 	QueueBytes     int64  // the sum of Host.QueuedBytes for all classes
 	FramesDropped  uint64 // bodies that Send has refused, or that were queued when the last lane ended
 	FramesSent     uint64 // bodies accepted by Send
-	BytesSent      uint64 // bytes passed to QUIC
+	BytesSent      uint64 // bytes passed to QUIC, after compression
 	FramesReceived uint64
 	BytesReceived  uint64
 	Connects       uint64 // how often the peer has come up

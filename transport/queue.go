@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Class determines when a body leaves the queue of a peer, and which limit it counts against. The bodies of one class
@@ -38,7 +40,7 @@ const (
 	// enough to bridge a handshake, and does not keep a link busy with old messages when it returns.
 	disconnectedQueueBytes = 128 << 10
 	// entryOverheadBytes is what each body counts in addition to its length.
-	entryOverheadBytes = 96
+	entryOverheadBytes = 100
 
 	// BarrierBytesMax is the largest body of class Barrier. It is never split, because one lane must wait for all of it.
 	BarrierBytesMax = pieceBytesMin
@@ -48,6 +50,7 @@ const (
 type entry struct {
 	next       *entry
 	body       []byte
+	spans      []wire.Span
 	number     uint64 // position among the entries of all classes
 	takenBytes int
 	splitID    uint64 // identifies its pieces; 0 until the first one is taken
@@ -66,6 +69,7 @@ type laneCounts [LanesMax]uint64
 type piece struct {
 	pieceHeader // zero if data is a whole body
 	data        []byte
+	spans       []wire.Span // of the whole body
 	after       *laneCounts // only for a Barrier: the frames that must be handled first
 }
 
@@ -94,8 +98,8 @@ func newQueue(commandBytesMax int) *queue {
 }
 
 // push adds a copy of a body. It returns false if there is no room, or if the queue has been closed.
-func (q *queue) push(class Class, body []byte) bool {
-	e := &entry{body: slices.Clone(body)}
+func (q *queue) push(class Class, body []byte, spans ...wire.Span) bool {
+	e := &entry{body: slices.Clone(body), spans: slices.Clone(spans)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.hasRoom(class, len(body)) {
@@ -187,7 +191,7 @@ func (e *entry) precedes(other *entry) bool { return other == nil || e.number < 
 // takePiece takes pieceBytes of the first entry, or all the rest if less than half of that would remain.
 func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 	e := f.head
-	p := piece{data: e.body[e.takenBytes:]}
+	p := piece{data: e.body[e.takenBytes:], spans: e.spans}
 	if len(p.data) > pieceBytes*3/2 {
 		p.data = p.data[:pieceBytes]
 	}

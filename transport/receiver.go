@@ -146,6 +146,7 @@ func (r livenessReader) Read(b []byte) (int, error) {
 func (r *receiver) serveFrames(conn *quic.Conn, g incomingHello) error {
 	frames := g.frameReader
 	frames.r, frames.bodyBytesMax = livenessReader{frames.r, r.peer}, dataFrameBytesMax
+	var inflated []byte
 	for {
 		kind, body, err := frames.next()
 		if r.ctx.Err() != nil {
@@ -159,10 +160,12 @@ func (r *receiver) serveFrames(conn *quic.Conn, g incomingHello) error {
 			err = echo(g.stream, body)
 		case frameBarrier:
 			err = r.awaitBarrier(conn.Context(), body)
-		default:
-			if err = r.handleData(kind, body); err == nil {
-				r.countHandled(g.lane)
+		case frameCompressed:
+			if inflated, err = r.peer.host.compressor.inflate(inflated, body); err == nil {
+				err = r.handleData(g.lane, frameKind(inflated[0]), inflated[1:])
 			}
+		default:
+			err = r.handleData(g.lane, kind, body)
 		}
 		if err != nil {
 			return err
@@ -180,8 +183,23 @@ func echo(stream *quic.Stream, heartbeat []byte) error {
 	return nil
 }
 
-// handleData delivers the body that a data frame contains or completes.
-func (r *receiver) handleData(kind frameKind, body []byte) (err error) {
+// handleData handles a data frame, and then lets the barriers pass that wait for it.
+func (r *receiver) handleData(lane int, kind frameKind, body []byte) error {
+	if err := r.deliver(kind, body); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.handled[lane]++
+	if r.progress != nil {
+		close(r.progress)
+		r.progress = nil
+	}
+	return nil
+}
+
+// deliver passes on the body that a data frame contains or completes.
+func (r *receiver) deliver(kind frameKind, body []byte) (err error) {
 	p := r.peer
 	switch limit := p.host.config.FrameBytesMax; {
 	case kind == framePiece:
@@ -212,16 +230,6 @@ func (r *receiver) addPiece(frame []byte) ([]byte, error) {
 		return nil, err
 	}
 	return complete.join()
-}
-
-func (r *receiver) countHandled(lane int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.handled[lane]++
-	if r.progress != nil {
-		close(r.progress)
-		r.progress = nil
-	}
 }
 
 // awaitBarrier waits until all lanes have handled the frames that they had taken before the barrier, or until ctx ends.

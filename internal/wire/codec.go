@@ -81,6 +81,9 @@ func CheckCommand(c *epaxos.Command) error {
 type encoder struct {
 	msgpack *msgpack.Encoder
 	out     sliceWriter
+
+	notesSpans bool
+	spans      []Span
 }
 
 type sliceWriter struct{ buf []byte }
@@ -124,6 +127,14 @@ func (e *encoder) nil()          { _ = e.msgpack.EncodeNil() }
 
 // bytes encodes a byte string, and preserves the difference between nil and empty.
 func (e *encoder) bytes(b []byte) { _ = e.msgpack.EncodeBytes(b) }
+
+// userData is like bytes, for data that comes from a single request. See Span.
+func (e *encoder) userData(b []byte) {
+	e.bytes(b)
+	if e.notesSpans && len(b) >= SpanBytesMin {
+		e.spans = append(e.spans, Span{Start: len(e.out.buf) - len(b), End: len(e.out.buf)})
+	}
+}
 
 // text encodes a UTF-8 string. Use blob for keys.
 func (e *encoder) text(s string) { _ = e.msgpack.EncodeString(s) }

@@ -265,7 +265,7 @@ func (e *encoder) request(r *epaxos.Request) {
 	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes))
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
-	e.bytes(r.Payload)
+	e.userData(r.Payload)
 	e.text(r.User)
 	e.trailingNumbers(r.CertIssuedAt, r.BudgetBytes)
 }

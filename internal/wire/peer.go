@@ -298,6 +298,23 @@ func AppendMessage(dst []byte, m epaxos.Message) []byte {
 	return e.finish()
 }
 
+// Span is a range of bytes that contains the payload of one request, or one value of a state. It may be compressed, but
+// not together with anything else, because the size would tell one user about the data of another.
+type Span struct{ Start, End int }
+
+// SpanBytesMin is the size from which compression is worth a try.
+const SpanBytesMin = 1 << 10
+
+// AppendMessageWithSpans is like AppendMessage. It also appends the spans in the result that have at least
+// SpanBytesMin bytes.
+func AppendMessageWithSpans(dst []byte, spans []Span, m epaxos.Message) ([]byte, []Span) {
+	e := newEncoder(dst)
+	e.notesSpans, e.spans = true, spans
+	e.peerMessage(m)
+	spans, e.notesSpans, e.spans = e.spans, false, nil
+	return e.finish(), spans
+}
+
 func (e *encoder) peerMessage(m epaxos.Message) {
 	switch m := m.(type) {
 	case epaxos.PreAccept:

@@ -50,7 +50,7 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 		w := &m.Writes[i]
 		e.array(stateWriteFields)
 		e.bytes(w.Key)
-		e.bytes(w.Value)
+		e.userData(w.Value)
 		e.bool(w.Delete)
 	}
 	e.uint(m.Checksum)
