@@ -14,6 +14,8 @@ const (
 	queueDelayMin = 10 * time.Millisecond
 	// lossMemoryPackets is for how many packets a loss counts as the reason for a small congestion window.
 	lossMemoryPackets = 10_000
+	// overflowPacketsMin is the number of losses in an interval that shows a full link, if all come with a rise in delay.
+	overflowPacketsMin = 8
 	// Above lossRatioHigh, we add no lanes, and above lossRatioMax, we use fewer. A link that drops packets instead of
 	// queueing them is full without a rise in delay.
 	lossRatioHigh = 0.05
@@ -32,6 +34,7 @@ type pathSample struct {
 	backlog         time.Duration // how long the queue was not empty
 	sent, lost      uint64        // packets
 	rttMin, rttMean time.Duration // 0 if no lane has written anything
+	rttAtLoss       time.Duration // the shortest round trip that a lane had when it noticed a loss
 }
 
 // laneControl is the state of the decision.
@@ -50,7 +53,8 @@ type laneControl struct {
 //
 // NewReno takes every loss for congestion, so random loss limits each connection to a few packets per round trip. If
 // the link is really full, the round trip rises before packets are lost. The mean shows this early, and stops the
-// growth. The minimum only rises if a queue stays for the whole interval, which a busy processor hardly causes.
+// growth. The minimum only rises if a queue stays for the whole interval, which a busy processor hardly causes. A short
+// burst that overflows the link raises neither, so we also look at the round trip at the moment of each loss.
 func (c laneControl) next(s pathSample) laneControl {
 	c.recentSent = lossDecay*c.recentSent + float64(s.sent)
 	c.recentLost = lossDecay*c.recentLost + float64(s.lost)
@@ -60,11 +64,12 @@ func (c laneControl) next(s pathSample) laneControl {
 	c = c.withRTT(s.rttMin)
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
-	delayed, full := s.rttMean > raised, s.rttMin > raised
+	delayed := s.rttMean > raised
+	full := s.rttMin > raised || s.lost >= overflowPacketsMin && s.rttAtLoss > raised
 	switch {
 	case full:
 		c.lossMemory = 0
-	case s.lost > 0 && !delayed:
+	case s.lost > 0 && s.rttAtLoss <= raised:
 		c.lossMemory = lossMemoryPackets
 	default:
 		c.lossMemory -= min(c.lossMemory, s.sent)

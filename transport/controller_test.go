@@ -11,11 +11,13 @@ func TestNumberOfLanes(t *testing.T) {
 	const ms = time.Millisecond
 	// busy is an interval with a backlog and 1,000 packets. Unless a step says otherwise, all lanes are connected.
 	busy := func(lost uint64, rttMin, rttMean time.Duration) pathSample {
-		return pathSample{backlog: controlInterval, sent: 1000, lost: lost, rttMin: rttMin, rttMean: rttMean}
+		return pathSample{backlog: controlInterval, sent: 1000, lost: lost, rttMin: rttMin, rttMean: rttMean, rttAtLoss: rttMin}
 	}
 	clean, lossy, queued := busy(0, 60*ms, 62*ms), busy(10, 60*ms, 62*ms), busy(10, 80*ms, 100*ms)
 	idle, connecting := lossy, lossy
 	idle.backlog, connecting.connectedLanes = controlInterval/20, 2
+	overflow := busy(50, 60*ms, 70*ms)
+	overflow.rttAtLoss = 110 * ms
 	type step struct {
 		sample      pathSample
 		times, want int
@@ -28,7 +30,8 @@ func TestNumberOfLanes(t *testing.T) {
 		"rare loss":                    {{busy(1, 60*ms, 62*ms), 1, 2}, {clean, 2, 8}},
 		"an old loss":                  {{idle, 1, 1}, {pathSample{sent: lossMemoryPackets, rttMin: 60 * ms}, 1, 1}, {clean, 9, 1}},
 		"lanes that still connect":     {{lossy, 2, 4}, {connecting, 9, 4}},
-		"loss at the end of a burst":   {{clean, 1, 1}, {busy(50, 60*ms, 90*ms), 1, 1}, {clean, 9, 1}},
+		"loss at the end of a burst":   {{clean, 1, 1}, {overflow, 1, 1}, {clean, 9, 1}},
+		"bursts on too many lanes":     {{lossy, 4, 16}, {overflow, 1, 12}, {clean, 9, 12}},
 		"a busy processor":             {{lossy, 3, 8}, {busy(10, 62*ms, 100*ms), 100, 8}},
 		"a full link":                  {{lossy, 4, 16}, {queued, 1, 12}, {queued, 6, 1}, {clean, 9, 1}, {lossy, 1, 2}},
 		"a small rise on a long path":  {{busy(0, 200*ms, 200*ms), 1, 1}, {busy(10, 230*ms, 240*ms), 1, 2}},

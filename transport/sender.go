@@ -114,6 +114,10 @@ func (s *sender) observe(l *lane) {
 	s.peer.counters.packetsLost.Add(lost)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The smoothed value still shows the queue of a burst that has just ended.
+	if rtt := max(stats.LatestRTT, stats.SmoothedRTT); lost > 0 && (s.sample.lost == 0 || rtt < s.sample.rttAtLoss) {
+		s.sample.rttAtLoss = rtt
+	}
 	s.sample.sent += sent
 	s.sample.lost += lost
 	if s.rttCount == 0 || stats.LatestRTT < s.sample.rttMin {
