@@ -25,6 +25,8 @@ type nullStore struct {
 func (s *nullStore) BatchBytesMax() int { return 4 << 20 }
 func (s *nullStore) LastGroup() uint64  { return s.lastGroup }
 func (s *nullStore) Held() uint64       { return 0 }
+func (s *nullStore) Kept() uint64       { return 0 }
+func (s *nullStore) StateBytes() uint64 { return 0 }
 
 func (s *nullStore) Staged() ([]byte, error) { return nil, nil }
 

@@ -114,7 +114,11 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
 			b.shared, b.candidate = b.candidate, savedState{}
 		}
-		if b.candidate.group == 0 && (b.shared.group == 0 || b.shared.writtenBytes != b.writtenBytes) {
+		switch {
+		case b.candidate.group != 0:
+		case b.shared.group != 0 && b.shared.writtenBytes == b.writtenBytes:
+			b.shared = b.newest() // later groups have the same state, and the store may have moved its values in them
+		default:
 			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
 		}
 	}
@@ -152,9 +156,10 @@ func (b *baseTracker) oldest() savedState {
 	return oldest
 }
 
-// hasGarbageToRelease reports whether it is worth saving a batch just to stop keeping old states.
+// hasGarbageToRelease reports whether it is worth saving a batch just to free disk space.
 func (b *baseTracker) hasGarbageToRelease() bool {
-	return b.garbageSince(b.kept) > b.garbageSince(b.oldest())+b.retainBytes/64
+	oldest := b.oldest()
+	return b.store.Reclaim(oldest.group) || b.garbageSince(b.kept) > b.garbageSince(oldest)+b.retainBytes/64
 }
 
 // save saves a batch. If it changes the state, it also tells the store which states to keep.

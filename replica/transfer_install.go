@@ -40,11 +40,14 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 		return answers, n.handleSaveError(err)
 	}
 	changed := r.progress.SinceGroup == 0 || members.Epoch != n.members.Epoch
+	hasWrites := r.progress.Bytes > 0
 	r.finishTransfer(n.now)
 	if changed {
 		return n.beginInstalledEpoch(members, votes, answers)
 	}
-	n.openState()
+	if hasWrites {
+		n.openState()
+	}
 	return answers, nil
 }
 
@@ -113,8 +116,8 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 // the state of the source.
 func (n *Node) saveReceived(votes bool) error {
 	r := &n.stateReceiver
-	if !r.hasStaged && len(r.writes) == 0 && n.config.Store.Checksum() == r.progress.Checksum {
-		return nil // nothing has changed since the last round of this learner
+	if r.progress.SinceGroup == r.progress.Origin.Group && n.config.Store.Checksum() == r.progress.Checksum {
+		return nil // the source has saved nothing since the last round of this learner
 	}
 	origin := r.progress.Origin
 	origin.OnProbation = !n.probationOver

@@ -26,8 +26,8 @@ const collectedPrefixesMax = 8
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group
 // that was just saved. It must be called before other goroutines learn of this group, because the state is changed in
-// its version. If eager is set, a ninth of garbage is enough, and the steps are larger.
-func (s *Store) collectValues(number uint64, written int, eager bool) error {
+// its version. If eager is set, a ninth of garbage is enough. If eager or idle is set, the steps are larger.
+func (s *Store) collectValues(number uint64, written int, eager, idle bool) error {
 	v := &s.values
 	for len(v.collected) > 0 && v.collected[0].firstKept <= s.meta.values.firstRecord {
 		// No readable state needs the values before firstKept any more.
@@ -36,16 +36,11 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 		}
 		v.collected = v.collected[1:]
 	}
-	if len(v.collected) >= collectedPrefixesMax {
+	if !s.mayCollectValues(eager) {
 		return nil
 	}
-	live := s.meta.values.liveBytes + s.staged.total.valueLogBytes
-	tolerated := live
-	if eager {
-		tolerated, written = live/8, max(written, int(s.opts.MemTableBytes/2))
-	}
-	if uint64(v.log.BytesFrom(v.collectFrom)) <= live+tolerated+uint64(8*s.opts.MemTableBytes) {
-		return nil
+	if eager || idle {
+		written = max(written, int(s.opts.MemTableBytes/2))
 	}
 	rewrites := map[byte][]storage.Write{} // live values, by generation
 	budget := int64(2*written + collectBytesMin)
@@ -81,6 +76,18 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	}
 	v.collectFrom = next
 	return nil
+}
+
+// mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
+func (s *Store) mayCollectValues(eager bool) bool {
+	live := s.meta.values.liveBytes + s.staged.total.valueLogBytes
+	tolerated := live
+	if eager {
+		tolerated = live / 8
+	}
+	v := &s.values
+	return len(v.collected) < collectedPrefixesMax &&
+		uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
 }
 
 // commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It

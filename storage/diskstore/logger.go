@@ -13,6 +13,8 @@ type badgerLogger struct {
 	log     *slog.Logger
 	failure atomic.Pointer[string]
 	failed  chan struct{} // closed with the first failure
+
+	flattenCancelled atomic.Bool // see exitIfFlattenCancelled
 }
 
 func newBadgerLogger(log *slog.Logger) *badgerLogger {
@@ -31,13 +33,17 @@ func (l *badgerLogger) Warningf(format string, args ...any) {
 	text := formatMessage(format, args)
 	l.log.Warn(text)
 	for _, arg := range args {
-		if err, ok := arg.(error); ok && err != nil {
+		if err, ok := arg.(error); ok && isFailure(err) {
 			l.fail(text)
 		}
 	}
 }
 
-func (l *badgerLogger) Infof(format string, args ...any)  { l.log.Debug(formatMessage(format, args)) }
+func (l *badgerLogger) Infof(format string, args ...any) {
+	l.exitIfFlattenCancelled(format)
+	l.log.Debug(formatMessage(format, args))
+}
+
 func (l *badgerLogger) Debugf(format string, args ...any) {}
 
 func (l *badgerLogger) fail(text string) {
@@ -53,6 +59,9 @@ func (l *badgerLogger) err() error {
 	}
 	return nil
 }
+
+// isFailure reports whether an error of Badger means more than that a compaction has found nothing to do.
+func isFailure(err error) bool { return err != nil && err.Error() != "Unable to fill tables" }
 
 func formatMessage(format string, args []any) string {
 	return strings.TrimSpace(fmt.Sprintf(format, args...))

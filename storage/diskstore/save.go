@@ -42,13 +42,18 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	s.gaps.applyBatch(number, &batch)
 	if changes {
+		before := s.tableBytes()
 		err := s.applyBatch(number, &batch, c)
 		if err == nil {
-			err = s.collectValues(number, batch.Bytes(), batch.CollectEagerly)
+			err = s.collectValues(number, batch.Bytes(), batch.CollectEagerly, len(batch.Writes) == 0)
+		}
+		if err == nil {
+			err = s.padIfNeeded(number)
 		}
 		if err != nil {
 			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
 		}
+		s.flattener.noteSaved(number, batch.Bytes(), before, s.tableBytes())
 	}
 	// The mark must be written after the group, so that it is never ahead of what is durable.
 	if err := s.mark.set(number); err != nil {

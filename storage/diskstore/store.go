@@ -62,7 +62,8 @@ type Store struct {
 	recordBuffer []byte                 // the log record of one Save
 	entries      []badger.Entry         // the entries of one transaction
 
-	usage usageCache
+	usage     usageCache
+	flattener flattener
 
 	keyRegistry  []byte // content of Badger's key registry file, which never changes
 	scrubRetries int    // how often a scrub repeats a check that finds damage
@@ -101,6 +102,7 @@ func Open(o Options) (*Store, error) {
 	}
 	s.freeBytes = func() (uint64, error) { return freeBytes(o.Dir) }
 	s.compactionGuard = newCompactionGuard(o.Dir, s.badgerLogger)
+	s.flattener = flattener{log: s.badgerLogger, memTableBytes: o.MemTableBytes, quietPeriod: quietPeriodDefault}
 	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
 	if err := s.start(); err != nil {
 		err = fmt.Errorf("open %s: %w", o.Dir, err)
@@ -136,7 +138,9 @@ func (s *Store) start() error {
 	if err := s.loadMeta(); err != nil {
 		return err
 	}
-	for _, step := range []func() error{s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations} {
+	for _, step := range []func() error{
+		s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations, s.findDeletedTables,
+	} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -299,6 +303,7 @@ func (s *Store) Close() error {
 	s.stopErr = storage.ErrClosed
 	s.readers.close(storage.ErrClosed)
 	s.readers.wait()
+	s.flattener.stop()
 	if failed {
 		return s.release()
 	}

@@ -268,6 +268,9 @@ func (s *Store) Usage() storage.Usage {
 	return u
 }
 
+// Reclaim implements storage.Store. There is never anything to do.
+func (s *Store) Reclaim(uint64) (needsBatch bool) { return false }
+
 // Close implements storage.Store. Batches that were not synced are lost.
 func (s *Store) Close() error {
 	_ = s.fail(storage.ErrClosed)

@@ -1,0 +1,184 @@
+package diskstore
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"time"
+
+	badger "github.com/dgraph-io/badger/v4"
+)
+
+// Garbage is normally collected along with new writes. This file frees the space of deleted data if there are none.
+
+// Reclaim implements storage.Store.
+func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
+	if s.checkRunning() != nil {
+		return false
+	}
+	// A group that the floor must reach only needs a batch if this would raise the floor.
+	awaits := func(group uint64) bool { return s.meta.keptGroup < group && group <= keepFrom }
+	if _, stale := s.staleGenerations.first(); stale || s.mayCollectValues(false) {
+		return true
+	}
+	if c := s.values.collected; len(c) > 0 && (s.retention.FloorReached(c[0].sinceGroup) || awaits(c[0].sinceGroup)) {
+		return true
+	}
+	f := &s.flattener
+	if f.isQuiet(time.Now()) && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) {
+		if f.padded {
+			f.start(s.db)
+		} else {
+			f.needsPadding = true
+		}
+	}
+	return f.needsPadding || f.roundsLeft > 0 && awaits(f.dueGroup)
+}
+
+// paddingKeyBytes is close to the size of the longest key that Badger accepts.
+const paddingKeyBytes = 60_000
+
+// padIfNeeded deletes keys that never exist, on both sides of the state, until the memory table is flushed. The new
+// table overlaps all others, so Flatten also rewrites those of the last level. Deletions reach this level unapplied if
+// earlier states are kept at that time. Like collectValues, it writes in the version of the group that was just saved.
+func (s *Store) padIfNeeded(number uint64) error {
+	f := &s.flattener
+	if !f.needsPadding {
+		return nil
+	}
+	f.needsPadding, f.padded, f.dueGroup = false, true, number
+	if s.usage.freeBytes.Load() < s.opts.FreeReserveBytes+2*uint64(s.tableBytes()) {
+		return nil // a second copy of the state may not fit
+	}
+	keysPerTxn := max(1, s.BatchBytesMax()/2/paddingKeyBytes)
+	for i := 0; int64(i-keysPerTxn)*paddingKeyBytes <= s.opts.MemTableBytes; i += keysPerTxn {
+		err := s.transactAt(lastVersion(number), nil, func(w *txnWriter) error {
+			err := w.txn.Delete([]byte{prefixState - 1})
+			for k := range keysPerTxn {
+				err = cmp.Or(err, w.txn.Delete(fmt.Appendf(nil, "%c%0*d", prefixState+1, paddingKeyBytes, i+k)))
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tableBytes returns about how much of the state is in Badger, and not in the value log.
+func (s *Store) tableBytes() int64 { return max(0, int64(s.stateBytes)-int64(s.meta.values.liveBytes)) }
+
+// findDeletedTables lets the flattener know about data that was deleted before the store was opened.
+func (s *Store) findDeletedTables() error {
+	var bytes int64
+	for _, table := range s.db.Tables() {
+		bytes += int64(table.UncompressedSize)
+	}
+	// Half of it may be the overhead of short keys.
+	s.flattener.noteSaved(s.LastGroup(), 0, bytes/2, s.tableBytes())
+	return nil
+}
+
+// quietPeriodDefault is how long a store must have few writes before it flattens.
+const quietPeriodDefault = 10 * time.Second
+
+// flattener merges all levels of Badger after most of their data was deleted. Badger itself only compacts a level when
+// it is full, so the deletions would never meet the keys that they delete.
+type flattener struct {
+	log           *badgerLogger
+	memTableBytes int64
+	quietPeriod   time.Duration
+
+	peakBytes    int64  // the largest size of the state in Badger since it was last flattened
+	roundsLeft   int    // each round saves padding, and then runs Flatten
+	dueGroup     uint64 // the next step waits until no earlier state is readable
+	needsPadding bool
+	padded       bool
+
+	periodStart  time.Time
+	writtenBytes int64 // since periodStart
+
+	run *flattenRun // nil if none is under way
+}
+
+// flattenRounds is two because in the first round, tables of the levels in between may split the table of the padding.
+const flattenRounds = 2
+
+// flattenRun is a call of Badger's Flatten.
+type flattenRun struct {
+	dueGroup uint64
+	finished bool // it was not cancelled; valid after done
+	done     chan struct{}
+}
+
+// noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
+func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
+	f.peakBytes = max(f.peakBytes, before, after)
+	if after < before && f.peakBytes > 2*after+f.memTableBytes {
+		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
+	}
+	// With more writes, a run would keep rewriting the last level.
+	if f.writtenBytes += int64(batchBytes); f.writtenBytes > f.memTableBytes && f.run != nil {
+		f.log.flattenCancelled.Store(true)
+	}
+}
+
+// isQuiet reports whether a period with few writes has just ended, and no run is under way.
+func (f *flattener) isQuiet(now time.Time) bool {
+	if now.Sub(f.periodStart) < f.quietPeriod {
+		return false
+	}
+	quiet := f.writtenBytes < f.memTableBytes/8
+	f.periodStart, f.writtenBytes = now, 0
+	if f.run != nil {
+		select {
+		case <-f.run.done:
+		default:
+			return false
+		}
+		if f.run.finished && f.run.dueGroup == f.dueGroup {
+			f.peakBytes, f.roundsLeft, f.padded = 0, f.roundsLeft-1, false
+		}
+		f.run = nil
+	}
+	return quiet
+}
+
+func (f *flattener) start(db *badger.DB) {
+	f.run = &flattenRun{dueGroup: f.dueGroup, done: make(chan struct{})}
+	f.log.flattenCancelled.Store(false)
+	go f.flatten(db, f.run)
+}
+
+func (f *flattener) flatten(db *badger.DB, run *flattenRun) {
+	defer close(run.done)
+	err := catchPanic("compact", func() error { return db.Flatten(1) })
+	if isFailure(err) {
+		f.log.Errorf("free the space of deleted keys: %v", err)
+	}
+	run.finished = err == nil
+}
+
+// stop cancels the current run, and waits until it has ended or Badger has failed.
+func (f *flattener) stop() {
+	if f.run == nil {
+		return
+	}
+	f.log.flattenCancelled.Store(true)
+	select {
+	case <-f.run.done:
+	case <-f.log.failed:
+	}
+}
+
+// flattenStepFormat is logged by the goroutine of Flatten before each compaction, and by no other.
+const flattenStepFormat = "Attempting to compact with %+v\n"
+
+// exitIfFlattenCancelled ends a cancelled run between two compactions. Flatten offers no other way to stop it. Its
+// deferred call restarts the usual compactions.
+func (l *badgerLogger) exitIfFlattenCancelled(format string) {
+	if format == flattenStepFormat && l.flattenCancelled.Load() {
+		runtime.Goexit()
+	}
+}

@@ -1,0 +1,104 @@
+package diskstore
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// fillAndDelete writes 24 MB in values of this size, and deletes all but every 50th. It returns what remains.
+func fillAndDelete(t *testing.T, s *Store, valueBytes int) map[string]string {
+	t.Helper()
+	random := rand.NewChaCha8([32]byte{})
+	count, want := 24_000_000/valueBytes, map[string]string{}
+	for _, deleting := range []bool{false, true} {
+		batch := storage.Batch{KeepFrom: s.LastGroup()} // Badger must not apply the deletions yet
+		for i := range count {
+			w := storage.Write{Key: fmt.Appendf(nil, "%0100d", i), Delete: deleting}
+			if !deleting {
+				w.Value = make([]byte, valueBytes)
+				_, _ = random.Read(w.Value)
+			}
+			if i%50 == 0 && deleting {
+				continue
+			} else if i%50 == 0 {
+				want[string(w.Key)] = string(w.Value)
+			}
+			if batch.Writes = append(batch.Writes, w); batch.Bytes() > 100_000 {
+				mustSave(t, s, batch)
+				batch.Writes = nil
+			}
+		}
+		mustSave(t, s, batch)
+	}
+	return want
+}
+
+// reclaimAll does what an idle replica does, until there is nothing left to do.
+func reclaimAll(t *testing.T, s *Store) {
+	t.Helper()
+	s.flattener.quietPeriod = 0
+	for range 1000 {
+		switch {
+		case s.Reclaim(s.LastGroup()):
+			mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
+		case s.flattener.run != nil:
+			<-s.flattener.run.done
+		case s.flattener.roundsLeft == 0:
+			return
+		}
+	}
+	t.Fatal("an idle store keeps asking for batches")
+}
+
+func sizeOfData(s *Store) int64 {
+	bytes := s.values.log.Bytes()
+	for _, table := range s.db.Tables() {
+		bytes += int64(table.OnDiskSize)
+	}
+	return bytes
+}
+
+func TestIdleStoreFreesDeletedData(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		valueBytes int
+		restart    bool
+	}{{"value log", 20_000, false}, {"tables", 500, false}, {"tables after a restart", 500, true}} {
+		t.Run(test.name, func(t *testing.T) {
+			s := testStore(t, 0)
+			want := fillAndDelete(t, s, test.valueBytes)
+			if test.restart {
+				require.NoError(t, s.Close())
+				var err error
+				s, err = Open(s.opts)
+				require.NoError(t, err)
+				defer s.Close()
+			}
+			before := sizeOfData(s)
+			reclaimAll(t, s)
+			t.Logf("%d bytes before, %d after", before, sizeOfData(s))
+			require.Less(t, sizeOfData(s), 11*s.opts.MemTableBytes)
+			wantChanges(t, s, 0, s.LastGroup(), want)
+		})
+	}
+}
+
+// TestFlattenCanBeCancelled fails if Badger changes the message on which the cancellation depends.
+func TestFlattenCanBeCancelled(t *testing.T) {
+	o := storeWithTwoLevels(t)
+	s, err := Open(o)
+	require.NoError(t, err)
+	defer s.Close()
+	for _, cancelled := range []bool{true, false} {
+		s.badgerLogger.flattenCancelled.Store(cancelled)
+		run := &flattenRun{done: make(chan struct{})}
+		go s.flattener.flatten(s.db, run)
+		<-run.done
+		require.Equal(t, !cancelled, run.finished)
+	}
+}
