@@ -18,7 +18,13 @@ const scenarioTimeout = 3 * time.Minute
 // binary is the path of the production binary.
 var binary string
 
-func TestMain(m *testing.M) { os.Exit(testMain(m)) }
+func TestMain(m *testing.M) {
+	if len(os.Args) == 4 && os.Args[1] == attackerCommand {
+		attackerMain(os.Args[2], os.Args[3])
+		os.Exit(0)
+	}
+	os.Exit(testMain(m))
+}
 
 func testMain(m *testing.M) int {
 	// If the tests run under nohup, the processes that we start would otherwise ignore SIGHUP.

@@ -53,6 +53,9 @@ func (r *Replica) Running() bool {
 	}
 }
 
+// PID returns the ID of the current or last process.
+func (r *Replica) PID() int { return r.process.cmd.Process.Pid }
+
 // StartMayExit starts a process that is allowed to exit by itself, for example because its directory is corrupt.
 // Otherwise, use Start.
 func (r *Replica) StartMayExit() error {

@@ -1,0 +1,266 @@
+package process
+
+import (
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// attack is what a user who may write the prefix "a/" does to a cluster, see TestIsolation.
+type attack struct {
+	name    string
+	prepare func(c *rawConn) // writes the data that the floods need; may be nil
+	floods  []flood
+}
+
+var attacks = []attack{
+	{"none", nil, nil},
+	{"writes", nil, []flood{writes}},
+	{"reconnects", putLargeValue, []flood{reconnects, unread.atFirst(), writes}},
+	{"mixture", putLargeValue, []flood{longKeys, unread, newSessions}},
+	{"deleted-keys", deleteKeys(30_000, 20), []flood{counts}},
+	{"more-deleted-keys", deleteKeys(120_000, 60), []flood{counts}},
+	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
+	{"large-txns", nil, []flood{largeTxns}},
+	{"long-keys", nil, []flood{longKeys}},
+	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
+	{"ranges", nil, []flood{manyRanges}},
+	{"nested-ranges", nil, []flood{nestedRanges, writes}},
+	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
+	{"hot-key", putLargeValue, []flood{hotKey, leasedKeys}},
+	{"expiry", nil, []flood{expiringKeys, newSessions}},
+	{"watches", nil, []flood{watches, futureReads, writes}},
+	{"connections", nil, []flood{pings, statuses}},
+	{"refusals", nil, []flood{forbidden, malformed}},
+	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
+		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
+	}},
+}
+
+// flood sends requests without a pause, and connects again if it is disconnected.
+type flood struct {
+	conns   int // at each replica
+	depth   int // requests in flight on each connection
+	request func(c *rawConn) wire.ClientRequest
+
+	firstOnly bool // only attacks the first replica
+	unread    bool // never reads a response
+}
+
+func (f flood) atFirst() flood {
+	f.firstOnly = true
+	return f
+}
+
+var (
+	reconnects = flood{conns: 300, firstOnly: true}
+	unread     = flood{conns: 16, depth: 64, unread: true, request: always(read(wire.Stale, get("a/large")))}
+	pings      = flood{conns: 60, depth: 256, request: always(wire.ClientRequest{Kind: wire.RequestPing})}
+	statuses   = flood{conns: 30, depth: 64, request: always(wire.ClientRequest{Kind: wire.RequestStatus})}
+	forbidden  = flood{conns: 8, depth: 1024, request: always(command(put("v/forbidden", 1)))}
+	malformed  = flood{conns: 8, depth: 4, request: always(wire.ClientRequest{
+		Kind: wire.RequestCommand, Payload: make([]byte, 4<<20),
+	})}
+	newSessions = flood{conns: 2, depth: 1024, request: always(sessionOp(epaxos.SessionID{}, wire.SessionOpen, time.Second))}
+	snapshots   = flood{conns: 1, depth: 16, request: always(wire.ClientRequest{
+		Kind: wire.RequestControl, Payload: wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}),
+	})}
+
+	writes    = commands(1024, func(*rawConn) wire.Op { return put(randomKey(16), 64) })
+	longKeys  = commands(256, func(*rawConn) wire.Op { return put(randomKey(wire.KeyMax), 1) })
+	largeTxns = commands(2, func(*rawConn) wire.Op {
+		return txn(4, func(int) wire.Op { return put(randomKey(16), wire.ValueMax-1024) })
+	})
+	hotKey = commands(1024, func(*rawConn) wire.Op { // each copies a large value
+		return wire.Op{Kind: wire.OpAppend, Key: []byte("a/large")}
+	})
+	leasedKeys = commands(1024, func(c *rawConn) wire.Op { // they all interfere, but have no common window
+		if c.lease.IsZero() {
+			c.openLease()
+		}
+		op := put(randomKey(128), 1)
+		op.Lease = c.lease
+		return op
+	})
+	expiringKeys = commands(64, func(*rawConn) wire.Op { // all expire at the same times
+		return txn(wire.OpsMax, func(int) wire.Op {
+			op := put(randomKey(16), 1)
+			op.Expiry.TTLMillis = uint64(4000 - time.Now().UnixMilli()%4000)
+			return op
+		})
+	})
+	counts = commands(64, func(*rawConn) wire.Op { // all replicas execute a count that also writes
+		op := txn(1, func(int) wire.Op { return put(randomKey(16), 1) })
+		op.Compares = slices.Repeat([]wire.Compare{{
+			Target: wire.CompareCount, Relation: wire.Less, Version: 1 << 20, Key: []byte("a/d/"), End: []byte("a/d0"),
+		}}, 2)
+		return op
+	})
+	manyRanges = commands(16, func(*rawConn) wire.Op { // comparing two footprints is as slow as it can be
+		part := func(int) wire.Op {
+			key := "a/" + strings.Repeat("x", wire.KeyMax-32) + randomKey(16)
+			return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(key), End: []byte(key + "0")}
+		}
+		op := txn(wire.OpsMax, part)
+		op.Else = txn(wire.OpsMax, part).Then
+		return op
+	})
+	nestedRanges = commands(256, func(*rawConn) wire.Op { // each overlaps all others in the conflict index
+		return txn(wire.OpsMax, func(int) wire.Op {
+			return wire.Op{Kind: wire.OpRange, Key: []byte(randomKey(16)), End: []byte("a0"), Limit: 1}
+		})
+	})
+
+	countingReads = flood{conns: 2, depth: 64, request: always(read(wire.Stale, txn(wire.OpsMax, func(int) wire.Op {
+		return wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
+	})))}
+	longKeyReads = flood{conns: 1, depth: 4, request: func(*rawConn) wire.ClientRequest { // maps all tables
+		return read(wire.Stale, wire.Op{Kind: wire.OpRange, Key: []byte(randomKey(16)), End: []byte("a0"), Options: wire.RangeCount})
+	}}
+	watches = flood{conns: 3, depth: 4000, request: always(wire.ClientRequest{
+		Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{From: []byte("a/"), End: []byte("a0"), WithState: true}),
+	})}
+	futureReads = flood{conns: 3, depth: 4000, request: func(c *rawConn) wire.ClientRequest {
+		r := read(wire.SessionConsistency, get("a/x"))
+		r.Token = wire.AppendReadToken(nil, &wire.ReadToken{
+			History: c.hello.History, Epoch: c.hello.Epoch, Deps: epaxos.Dependencies{1 << 30, 0, 0},
+		})
+		return r
+	}}
+)
+
+func always(r wire.ClientRequest) func(*rawConn) wire.ClientRequest {
+	return func(*rawConn) wire.ClientRequest { return r }
+}
+
+func commands(depth int, op func(*rawConn) wire.Op) flood {
+	return flood{conns: 2, depth: depth, request: func(c *rawConn) wire.ClientRequest { return command(op(c)) }}
+}
+
+func txn(count int, op func(i int) wire.Op) wire.Op {
+	t := wire.Op{Kind: wire.OpTxn}
+	for i := range count {
+		t.Then = append(t.Then, op(i))
+	}
+	return t
+}
+
+func randomKey(bytes int) string {
+	return fmt.Sprintf("a/r/%012x", rand.Uint64()>>16) + strings.Repeat("x", bytes-16)
+}
+
+func putLargeValue(c *rawConn) { mustDo(c, command(put("a/large", wire.ValueMax))) }
+
+// deleteKeys writes keys under "a/d/", and deletes all but one in keepEvery.
+func deleteKeys(count, keepEvery int) func(*rawConn) {
+	const batchKeys = 16 * wire.OpsMax
+	return func(c *rawConn) {
+		for _, deleting := range []bool{false, true} {
+			for first := 0; first < count; first += batchKeys {
+				var batch []wire.ClientRequest
+				for next := first; next < first+batchKeys; next += wire.OpsMax {
+					batch = append(batch, command(txn(wire.OpsMax, func(i int) wire.Op {
+						op := put(fmt.Sprintf("a/d/%08d", next+i), 1)
+						if deleting && (next+i)%keepEvery != 0 {
+							op.Kind = wire.OpDelete
+						}
+						return op
+					})))
+				}
+				mustDo(c, batch...)
+			}
+		}
+	}
+}
+
+func mustDo(c *rawConn, requests ...wire.ClientRequest) {
+	c.send(requests...)
+	for range requests {
+		if response, err := c.receive(); err != nil || response.Code != wire.CodeOK {
+			log.Fatal("prepare the attack: ", err, response.Detail)
+		}
+	}
+}
+
+// attackerCommand is the first argument with which the test binary runs attackerMain.
+const attackerCommand = "attack"
+
+// attacker runs floods, and counts what they achieve.
+type attacker struct {
+	profile                   profile.Profile
+	connects, applied, failed atomic.Int64
+}
+
+// attackerMain prints a line when an attack is prepared, runs it until the standard input ends, and prints a summary.
+func attackerMain(name, profilePath string) {
+	p, err := profile.Load(profilePath)
+	if err != nil {
+		log.Fatal(err)
+	}
+	a := attacker{profile: p}
+	chosen := attacks[slices.IndexFunc(attacks, func(a attack) bool { return a.name == name })]
+	if chosen.prepare != nil {
+		c, err := dialRaw(&p, p.Endpoints[0], attackerIP)
+		if err != nil {
+			log.Fatal(err)
+		}
+		chosen.prepare(c)
+	}
+	fmt.Println("prepared")
+	for _, f := range chosen.floods {
+		for i, addr := range p.Endpoints {
+			for n := 0; n < f.conns && (i == 0 || !f.firstOnly); n++ {
+				go func() {
+					for {
+						a.runOnce(f, addr)
+					}
+				}()
+			}
+		}
+	}
+	io.Copy(io.Discard, os.Stdin)
+	fmt.Printf("%d connections, %d requests applied, %d failed", a.connects.Load(), a.applied.Load(), a.failed.Load())
+}
+
+// runOnce runs a flood on one connection, until that ends.
+func (a *attacker) runOnce(f flood, addr string) {
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		return
+	}
+	defer c.close()
+	a.connects.Add(1)
+	for count := f.depth; count > 0; count = max(f.depth/4, 1) {
+		requests := make([]wire.ClientRequest, count)
+		for i := range requests {
+			requests[i] = f.request(c)
+		}
+		if c.send(requests...) != nil {
+			return
+		}
+		if f.unread {
+			time.Sleep(probeInterval)
+			continue
+		}
+		for range max(f.depth/4, 1) {
+			switch response, err := c.receive(); {
+			case err != nil:
+				return
+			case response.Code == wire.CodeOK:
+				a.applied.Add(1)
+			default:
+				a.failed.Add(1)
+			}
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package process
+
+import (
+	"bufio"
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/process/cluster"
+)
+
+var (
+	isolationFlag = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
+	attackFlag    = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
+	niceFlag      = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
+)
+
+const (
+	isolationMemoryMiB = 256
+	victimDelayMax     = time.Second
+	probeInterval      = 100 * time.Millisecond
+)
+
+// TestIsolation lets a restricted user attack three replicas, while another user probes each of them. No replica may
+// stop, exceed its memory by more than a quarter, or delay a probe by more than a second. The attacker stands for
+// another machine, so it is a process with the lowest priority and its own address. If there are few processors, it may
+// then be too slow to saturate the replicas, so try -nice=0 as well.
+//
+// The limit only applies to anonymous memory. The total includes mapped files, which Linux reclaims (docs/limits.md).
+func TestIsolation(t *testing.T) {
+	if *isolationFlag == 0 {
+		t.Skip("measures time, and needs Linux: run it with make campaign NAME=isolation")
+	}
+	for _, a := range attacks {
+		if *attackFlag == "" || strings.Contains(","+*attackFlag+",", ","+a.name+",") {
+			t.Run(a.name, func(t *testing.T) { measureAttack(t, a.name) })
+		}
+	}
+}
+
+func measureAttack(t *testing.T, name string) {
+	c := startCluster(t, 3, "--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB"))
+	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v/"} {
+		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
+		require.NoError(t, err)
+		require.NoError(t, result.Err())
+	}
+	victim, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
+	require.NoError(t, err)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	worst := worstCase{startedAt: time.Now()}
+	for _, r := range c.Replicas {
+		for kind, probe := range probes {
+			conn, err := dialRaw(&victim, r.Addr, victimIP)
+			require.NoError(t, err)
+			defer conn.close()
+			require.NoError(t, conn.openLease())
+			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), conn, probe) })
+		}
+		running.Go(func() { worst.sampleMemory(ctx, r) })
+	}
+	summary := runAttacker(t, c, name)
+	cancel()
+	running.Wait()
+
+	t.Logf("%-18s delay %5d ms (%s), memory %d MiB, anonymous %d MiB; %s",
+		name, worst.delay.Milliseconds(), worst.delayed, worst.totalMiB, worst.anonymousMiB, summary)
+	assert.NoError(t, worst.err)
+	assert.LessOrEqual(t, worst.delay, victimDelayMax)
+	assert.LessOrEqual(t, worst.anonymousMiB, isolationMemoryMiB*5/4)
+	select {
+	case err := <-c.Crashes():
+		t.Error(err)
+	default:
+	}
+}
+
+// runAttacker runs attackerMain in another process, and returns its summary.
+func runAttacker(t *testing.T, c *cluster.Cluster, name string) string {
+	cmd := exec.CommandContext(t.Context(), "nice", "-n", fmt.Sprint(*niceFlag), os.Args[0], attackerCommand, name,
+		filepath.Join(c.Dir(), "attacker.yaml"))
+	cmd.Stderr = os.Stderr
+	input, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	pipe, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	output := bufio.NewReader(pipe)
+	_, err = output.ReadString('\n')
+	require.NoError(t, err, "the attacker has not prepared its data")
+	time.Sleep(*isolationFlag)
+	input.Close()
+	summary, _ := io.ReadAll(output)
+	require.NoError(t, cmd.Wait())
+	return string(summary)
+}
+
+// probes are the requests of the victim. Unlike a real client, it never moves to another replica.
+var probes = map[string]func(c *rawConn) error{
+	"put": func(c *rawConn) error { return c.do(command(put("v/"+c.addr, 64))) },
+	"get": func(c *rawConn) error { return c.do(read(wire.Linearizable, get("v/"+c.addr))) },
+	"range": func(c *rawConn) error {
+		return c.do(read(wire.Linearizable, wire.Op{Kind: wire.OpRange, Key: []byte("v/"), End: []byte("v0")}))
+	},
+	"delete range": func(c *rawConn) error {
+		return c.do(command(wire.Op{Kind: wire.OpDeleteRange, Key: []byte("v/x" + c.addr), End: []byte("v/x" + c.addr + "0")}))
+	},
+	"keep-alive": func(c *rawConn) error { return c.do(sessionOp(c.lease, wire.SessionKeepAlive, 0)) },
+	"connect": func(c *rawConn) error {
+		fresh, err := dialRaw(c.profile, c.addr, victimIP)
+		if err == nil {
+			fresh.close()
+		}
+		return err
+	},
+}
+
+// worstCase collects the worst measurements of one attack.
+type worstCase struct {
+	startedAt time.Time
+
+	mu                     sync.Mutex
+	delay                  time.Duration
+	delayed                string // the probe with this delay
+	err                    error  // of any probe
+	totalMiB, anonymousMiB int
+}
+
+// probe repeats a probe until ctx ends or the probe fails.
+func (w *worstCase) probe(ctx context.Context, name string, conn *rawConn, probe func(*rawConn) error) {
+	for err := error(nil); ctx.Err() == nil && err == nil; time.Sleep(probeInterval) {
+		began := time.Now()
+		err = probe(conn)
+		took := time.Since(began)
+		w.mu.Lock()
+		if took > w.delay {
+			w.delay, w.delayed = took, fmt.Sprintf("%s, after %.0f s", name, began.Sub(w.startedAt).Seconds())
+		}
+		if err != nil {
+			w.err = fmt.Errorf("%s: %w", name, err)
+		}
+		w.mu.Unlock()
+	}
+}
+
+// sampleMemory records the peaks of the resident memory of a replica until ctx ends.
+func (w *worstCase) sampleMemory(ctx context.Context, r *cluster.Replica) {
+	for cluster.Sleep(ctx) {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.PID())) // a crash is reported elsewhere
+		mib := func(field string) int {
+			_, rest, _ := strings.Cut(string(status), field)
+			number, _, _ := strings.Cut(rest, "kB")
+			kib, _ := strconv.Atoi(strings.TrimSpace(number))
+			return kib >> 10
+		}
+		w.mu.Lock()
+		w.totalMiB, w.anonymousMiB = max(w.totalMiB, mib("VmHWM:")), max(w.anonymousMiB, mib("RssAnon:"))
+		w.mu.Unlock()
+	}
+}
