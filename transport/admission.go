@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync"
 	"time"
 
@@ -20,10 +21,12 @@ const (
 	unverifiedHandshakesMax = 256
 	// handshakeSlotTimeout is longer than the longest handshake in QUIC (twice handshakeIdleTimeout).
 	handshakeSlotTimeout = 12 * time.Second
-	// handshakeInterval is the time between the handshakes of a flood. Each takes about a millisecond of processor time.
-	handshakeInterval = 5 * time.Millisecond
-	// handshakeBurst is the number of concurrent handshakes that start without a delay.
-	handshakeBurst = 8
+	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
+	handshakeInterval = 2500 * time.Microsecond
+	// handshakeBackoffMax limits what busy processors add to it, because the whole process may have been paused.
+	handshakeBackoffMax = 100 * time.Millisecond
+	// handshakeWaitMax is how long a handshake may wait for its key exchange. Its caller is about to give up by then.
+	handshakeWaitMax = handshakeIdleTimeout / 2
 )
 
 var errTooManyHandshakes = errors.New("too many handshakes at the same time")
@@ -35,41 +38,45 @@ type admission struct {
 	verified     handshakeCounter
 	unverified   handshakeCounter
 	refusedCount uint64
+
+	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
+	nextTurnAt time.Time
+	yield      func() // runtime.Gosched, except in tests
 }
 
 // handshakeCounter counts the handshakes in progress.
 type handshakeCounter struct {
 	limit    int
 	total    int
-	bySource map[netip.Addr]int
+	bySource map[netip.Addr]sourceHandshakes
+}
+
+type sourceHandshakes struct {
+	count int
+	turn  chan struct{} // a semaphore for the one that waits for admission.turn
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It can have as many handshakes as there are
 // free slots, so a single source can use at most half of the limit.
 func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
-	return h.bySource[source] < h.limit-h.total
-}
-
-// delay returns how long the newest handshake of a source must wait. This is its place in a round-robin queue of the
-// sources, so a flood delays other sources by at most handshakeInterval for each address that it uses.
-func (h *handshakeCounter) delay(source netip.Addr) time.Duration {
-	place := min(h.bySource[source]*len(h.bySource), h.total)
-	return min(time.Duration(max(place-handshakeBurst, 0))*handshakeInterval, handshakeIdleTimeout/2)
+	return h.bySource[source].count < h.limit-h.total
 }
 
 // handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
-	release func()
-	startAt time.Time // when the key exchange may start
+	release    func()
+	sourceTurn chan struct{} // see sourceHandshakes.turn
 }
 
 type slotKey struct{}
 
 func newAdmission() *admission {
 	return &admission{
-		verified:   handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]int)},
-		unverified: handshakeCounter{limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]int)},
+		verified:   handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
+		unverified: handshakeCounter{limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
+		turn:       make(chan struct{}, 1),
+		yield:      runtime.Gosched,
 	}
 }
 
@@ -87,11 +94,12 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 		return nil, errTooManyHandshakes
 	}
 	kind.total++
-	kind.bySource[source]++
-	s := &handshakeSlot{
-		release: sync.OnceFunc(func() { a.release(kind, source) }),
-		startAt: time.Now().Add(kind.delay(source)),
+	own := kind.bySource[source]
+	if own.count++; own.count == 1 {
+		own.turn = make(chan struct{}, 1)
 	}
+	kind.bySource[source] = own
+	s := &handshakeSlot{release: sync.OnceFunc(func() { a.release(kind, source) }), sourceTurn: own.turn}
 	timer := time.AfterFunc(handshakeSlotTimeout, s.release)
 	context.AfterFunc(ctx, func() {
 		timer.Stop()
@@ -104,28 +112,46 @@ func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	kind.total--
-	kind.bySource[source]--
-	if kind.bySource[source] == 0 {
+	own := kind.bySource[source]
+	own.count--
+	if kind.bySource[source] = own; own.count == 0 {
 		delete(kind.bySource, source)
 	}
 }
 
-// paceHandshakes makes config wait for the start time of each slot before the key exchange. Go divides the processors
+// paceHandshakes makes config wait for the turn of each handshake before the key exchange. Go divides the processors
 // evenly between goroutines, so hundreds of concurrent handshakes would leave almost no time for the event loop.
-// Handshakes that wait fail when ctx ends.
-func paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
+// A handshake without a turn fails with clientproto.HandshakeAborted, as do those that wait when ctx ends.
+func (a *admission) paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
 	next := config.GetConfigForClient
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if s, ok := hello.Context().Value(slotKey{}).(*handshakeSlot); ok && time.Now().Before(s.startAt) {
-			select {
-			case <-time.After(time.Until(s.startAt)):
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
+		if s, ok := hello.Context().Value(slotKey{}).(*handshakeSlot); ok && !a.awaitTurn(ctx, s) {
+			return nil, errTooManyHandshakes
 		}
 		return next(hello)
 	}
 	return config
+}
+
+// awaitTurn reports whether a handshake may start its key exchange within handshakeWaitMax. Sources take turns, because
+// only one handshake of each waits for a.turn.
+func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) bool {
+	ctx, cancel := context.WithTimeout(ctx, handshakeWaitMax)
+	defer cancel()
+	for _, turn := range []chan struct{}{s.sourceTurn, a.turn} {
+		select {
+		case turn <- struct{}{}:
+			defer func() { <-turn }()
+		case <-ctx.Done():
+			return false
+		}
+	}
+	time.Sleep(time.Until(a.nextTurnAt))
+	// No fixed rate suits all machines. If the processors are busy, it takes longer until we run again.
+	yieldedAt := time.Now()
+	a.yield()
+	a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
+	return true
 }
 
 // mustVerifySource reports whether a caller must verify its address first.

@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
 )
 
 // CloseCode is the reason why a connection between replicas was closed. It is sent to the other side.
@@ -180,10 +182,11 @@ func translateError(err error) error {
 	switch {
 	case errors.As(err, &application) && application.Remote:
 		return &PeerError{Code: CloseCode(application.ErrorCode), Reason: application.ErrorMessage}
+	case errors.As(err, &transport) && transport.Remote &&
+		(transport.ErrorCode == quic.ConnectionRefused || transport.ErrorCode == clientproto.HandshakeAborted):
+		return fmt.Errorf("%w: %w", errPeerHandshakeLimit, err)
 	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode.IsCryptoError():
 		return fmt.Errorf("%w: %w", errCertRefused, err)
-	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode == quic.ConnectionRefused:
-		return fmt.Errorf("%w: %w", errPeerHandshakeLimit, err)
 	case errors.As(err, &reset):
 		return fmt.Errorf("%w: %w", errRestarted, err)
 	case errors.As(err, &idle):

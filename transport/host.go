@@ -86,7 +86,7 @@ func NewHost(config Config) (*Host, error) {
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
-	tlsConfig := paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
+	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
 	h.listener, err = h.quic.Listen(tlsConfig, h.acceptConfig())
 	if err != nil {
 		h.cancel(errClosed)

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -286,12 +287,42 @@ func TestHandshakeFloodsArePaced(t *testing.T) {
 		flooded := make(chan time.Duration)
 		go func() { flooded <- connect("192.0.2.2:1", flood) }()
 		time.Sleep(handshakeInterval)
-		if took := connect("192.0.2.3:1", 1); took > alone+handshakeInterval {
+		if took := connect("192.0.2.3:1", 1); took > alone+2*handshakeInterval {
 			t.Errorf("another source needs %v during the flood, and %v alone", took, alone)
 		}
-		if took := <-flooded; took < (flood-handshakeBurst)*handshakeInterval {
+		if took := <-flooded; took < (flood-1)*handshakeInterval {
 			t.Errorf("%d handshakes of one source take only %v", flood, took)
 		}
+	})
+}
+
+// If the processors are busy, a flood gets fewer handshakes. The others fail before their key exchange.
+func TestHandshakesYieldToOtherWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const flood, busy = 60, 50 * time.Millisecond
+		cluster, network := newFakeCluster(t, 2)
+		host := cluster.startFake(network, 1, nil)
+		host.admission.turn <- struct{}{}
+		host.admission.yield = func() { time.Sleep(busy) }
+		<-host.admission.turn
+		alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
+		require.NoError(t, err)
+		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+		defer dialer.Close()
+		var connected atomic.Int64
+		var wg sync.WaitGroup
+		for range flood {
+			wg.Go(func() {
+				_, err := dialer.Dial(t.Context(), host.Addr(), alice.ClientConfig(), dialConfig())
+				if err == nil {
+					connected.Add(1)
+				} else if !errors.Is(translateError(err), errPeerHandshakeLimit) {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		require.InDelta(t, int64(handshakeWaitMax/(2*busy)), connected.Load(), 2)
 	})
 }
 

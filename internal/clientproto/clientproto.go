@@ -26,6 +26,10 @@ const (
 	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
 )
 
+// HandshakeAborted is the TLS alert internal_error as a QUIC error code. A replica sends it if it is too busy for a
+// handshake, or is stopping. Unlike other alerts, it says nothing about certificates.
+const HandshakeAborted quic.TransportErrorCode = 0x100 + 80
+
 // IsPermanent reports whether the same hello would be rejected again by the replica, which means that there is no point
 // in redialing soon.
 func IsPermanent(code quic.ApplicationErrorCode) bool {

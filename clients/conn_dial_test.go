@@ -1,0 +1,16 @@
+package clients
+
+import (
+	"testing"
+
+	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
+)
+
+func TestAbortedHandshakeIsRetried(t *testing.T) {
+	err := explainDialError(&quic.TransportError{Remote: true, ErrorCode: clientproto.HandshakeAborted})
+	require.False(t, isPermanent(err))
+	require.NotContains(t, err.Error(), "certificate")
+}
