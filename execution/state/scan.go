@@ -15,6 +15,10 @@ const (
 	loadWork = 8
 )
 
+// entryCounter is a Reader whose scans also spend time on entries that they do not visit, such as deleted keys. The
+// count differs between replicas, so it is part of State.Work, but not of any budget (rule X11).
+type entryCounter interface{ ScannedEntries() uint64 }
+
 // errStopScan stops a scan of the store early.
 var errStopScan = errors.New("enough was read")
 
@@ -83,6 +87,9 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 			return errStopScan
 		}
 		return nil
+	}
+	if c, ok := s.reader.(entryCounter); ok {
+		defer func(before uint64) { s.work += c.ScannedEntries() - before }(c.ScannedEntries())
 	}
 	switch err := s.reader.ScanHeads([]byte(first), []byte(last), merge); {
 	case errors.Is(err, errStopScan):

@@ -472,3 +472,24 @@ func (nonMerger) Apply(view execution.View, _ []byte) ([]byte, error) {
 	view.Merge("k", nil)
 	return nil, nil
 }
+
+// skippingStore is a store in which each scan skips many deleted keys.
+type skippingStore struct {
+	wholeValueReader
+	entries uint64
+}
+
+func (s *skippingStore) ScanHeads(from, to []byte, visit headVisitor) error {
+	s.entries += 1000
+	return s.wholeValueReader.ScanHeads(from, to, visit)
+}
+
+func (s *skippingStore) ScannedEntries() uint64 { return s.entries }
+
+func TestDeletedKeysCountAsWork(t *testing.T) {
+	s := New(&skippingStore{wholeValueReader: wholeValueReader{newFakeStore()}})
+	for range 2 {
+		require.NoError(t, s.Scan(epaxos.SpaceState, "", "", func(string, []byte) bool { return true }))
+	}
+	require.EqualValues(t, 2*(scanWork+1000), s.Work())
+}

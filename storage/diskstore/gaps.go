@@ -32,14 +32,23 @@ type recentPut struct {
 }
 
 const (
-	gapsMax = 1 << 10
+	// gapsBytesMax limits the memory for a list of gaps, each of which takes gapBytes and its bounds. With short keys, it
+	// has room for the gaps between all keys that a request may scan.
+	gapsBytesMax = 1 << 20
+	gapBytes     = 32
 	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
 )
 
+// entriesPerSeek is about how many entries a scan can read in the time of one seek.
+const entriesPerSeek = 32
+
+// entriesPerYield is the number of entries between two calls of scanner.yield, about 100 µs.
+const entriesPerYield = 256
+
 // gapSkippedMin is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
-var gapSkippedMin = 64
+var gapSkippedMin = entriesPerSeek
 
 // seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
 const seekVersionsMin = 8
@@ -103,30 +112,42 @@ func (g *gapCache) addFound(group uint64, found []gap) {
 	if len(found) == 0 || group < g.putsSinceGroup {
 		return
 	}
-	for _, entry := range found {
-		if entry.from != entry.to || entry.to == "" {
-			g.add(entry)
-		}
-	}
+	g.known = mergeGaps(g.known, found)
 	later := sort.Search(len(g.recentPuts), func(i int) bool { return g.recentPuts[i].group > group })
 	g.splitAt(g.recentPuts[later:])
 }
 
-// add adds a gap. If it touches existing ones, they are merged.
-func (g *gapCache) add(entry gap) {
-	first := sort.Search(len(g.known), func(i int) bool { return g.known[i].to == "" || g.known[i].to >= entry.from })
-	end := first
-	for ; end < len(g.known) && (entry.to == "" || g.known[end].from <= entry.to); end++ {
-		entry.from = min(entry.from, g.known[end].from)
-		if to := g.known[end].to; to == "" || entry.to != "" && to > entry.to {
-			entry.to = to
+// mergeGaps returns the union of two ascending lists of gaps, without changing them. If it exceeds gapsBytesMax, the
+// result only has found gaps. Scans find the other ones again if necessary.
+func mergeGaps(known, found []gap) []gap {
+	merged := make([]gap, 0, len(known)+len(found))
+	for a, b := known, found; len(a)+len(b) > 0; a = a[1:] {
+		if len(a) == 0 || len(b) > 0 && b[0].from < a[0].from {
+			a, b = b, a
+		}
+		switch next, last := a[0], len(merged)-1; {
+		case next.from == next.to && next.to != "": // empty
+		case last < 0 || merged[last].to != "" && merged[last].to < next.from:
+			merged = append(merged, next)
+		case merged[last].to != "" && (next.to == "" || next.to > merged[last].to):
+			merged[last].to = next.to
 		}
 	}
-	if len(g.known) >= gapsMax {
-		g.known = []gap{entry} // scans find the other ones again if necessary
-		return
+	kept := firstGaps(merged, gapsBytesMax)
+	if len(kept) < len(merged) && len(known) > 0 {
+		return mergeGaps(nil, found)
 	}
-	g.known = slices.Concat(g.known[:first], []gap{entry}, g.known[end:])
+	return kept
+}
+
+// firstGaps returns as many gaps from the beginning of a list as fit into a number of bytes.
+func firstGaps(gaps []gap, bytes int) []gap {
+	for i := range gaps {
+		if bytes -= gapBytes + len(gaps[i].from) + len(gaps[i].to); bytes < 0 {
+			return slices.Clone(gaps[:i]) // frees the rest
+		}
+	}
+	return gaps
 }
 
 // splitAt removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last
@@ -140,7 +161,7 @@ func (g *gapCache) splitAt(puts []recentPut) {
 		keys[i] = puts[i].key
 	}
 	slices.Sort(keys)
-	full := len(g.known) >= gapsMax
+	full := len(firstGaps(g.known, gapsBytesMax/2)) < len(g.known)
 	known := make([]gap, 0, len(g.known)+len(keys))
 	for _, entry := range g.known {
 		at, _ := slices.BinarySearch(keys, entry.from)
@@ -154,7 +175,7 @@ func (g *gapCache) splitAt(puts []recentPut) {
 			known = append(known, entry)
 		}
 	}
-	g.known = known
+	g.known = firstGaps(known, gapsBytesMax)
 }
 
 // scanner visits the keys of a state.
@@ -166,11 +187,13 @@ type scanner struct {
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
 	knownGaps []gap
-	foundGaps []gap // gaps that this scan has found
+	foundGaps []gap  // gaps that this scan has found
+	yield     func() // lets other goroutines run; may be nil
 
 	position     []byte // all keys before it are done
 	gapFrom      []byte // after the last key that exists
 	skippedCount int    // entries since gapFrom
+	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
 }
 
 // visitRange visits the keys in [from, to), ascending.
@@ -183,6 +206,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 			return nil
 		}
 		s.position = slices.Clone(next)
+		s.countEntries(entriesPerSeek)
 		needsSeek, err := s.visitUntilSeek(to, visit)
 		if err != nil || !needsSeek {
 			return err
@@ -197,6 +221,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	step := func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
+		s.countEntries(1)
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
 			s.skippedCount++
@@ -235,6 +260,12 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		s.recordGap(nil, true)
 	}
 	return needsSeek, err
+}
+
+func (s *scanner) countEntries(n int) {
+	if s.entryCount += n; s.yield != nil && s.entryCount%entriesPerYield < n {
+		s.yield()
+	}
 }
 
 // recordGap remembers the gap before a key, or up to the end of the state, if the scan has skipped many entries in it.

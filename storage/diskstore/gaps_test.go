@@ -40,7 +40,9 @@ func TestGapsHoldNoKey(t *testing.T) {
 				states = append(states, state)
 			} else {
 				group := rapid.IntRange(0, newest).Draw(t, "group")
-				g.addFound(uint64(group), []gap{gapAt(states[group], key("place"))})
+				places := []string{key("place"), key("other place")}
+				slices.Sort(places)
+				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])})
 			}
 			checkGaps(t, &g, states[len(states)-1])
 		}
@@ -164,4 +166,61 @@ func TestGapsKeepFewLongKeys(t *testing.T) {
 	if len(g.recentPuts)*4096 > recentPutsBytesMax || g.putsSinceGroup != g.recentPuts[0].group-1 {
 		t.Errorf("%d keys are kept since group %d", len(g.recentPuts), g.putsSinceGroup)
 	}
+}
+
+// storeWithGaps returns a store in which each of several keys is followed by a run of deleted ones.
+func storeWithGaps(t *testing.T, gaps, keysPerGap int) *Store {
+	s := testStore(t, 0)
+	for ; gaps > 0; gaps -= 100 {
+		batch := storage.Batch{Group: []byte("group")}
+		for i := range min(gaps, 100) * (1 + keysPerGap) {
+			key := fmt.Appendf(nil, "%03d%06d", s.LastGroup(), i)
+			batch.Writes = append(batch.Writes, storage.Write{Key: key, Delete: i%(1+keysPerGap) != 0})
+		}
+		mustSave(t, s, batch)
+	}
+	return s
+}
+
+func scanAll(t *testing.T, from storage.HeadReader) {
+	require.NoError(t, from.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil }))
+}
+
+func TestScansCountDeletedKeys(t *testing.T) {
+	s := storeWithGaps(t, 1, 1000)
+	scanAll(t, s)
+	require.EqualValues(t, entriesPerSeek+1001, s.ScannedEntries())
+}
+
+func TestGapsBetweenAllKeysOfAScanAreKept(t *testing.T) {
+	const gaps = 4096
+	s := storeWithGaps(t, gaps, 1)
+	scanAll(t, s)
+	require.GreaterOrEqual(t, len(s.gaps.known), gaps)
+}
+
+func TestGapsAreLimitedInBytes(t *testing.T) {
+	var g gapCache
+	long := func(i int) string { return fmt.Sprintf("%04d%04092d", i, 0) }
+	var batch storage.Batch
+	for i := range 1000 {
+		g.addFound(0, []gap{{long(2 * i), long(2*i + 1)}})
+		require.LessOrEqual(t, len(g.known)*2*4096, gapsBytesMax)
+		batch.Writes = append(batch.Writes, storage.Write{Key: []byte(long(i))})
+	}
+	g.known = []gap{{}}
+	g.applyBatch(1, &batch)
+	require.LessOrEqual(t, len(g.known)*4096, gapsBytesMax)
+}
+
+func TestSnapshotsYieldInGapsAndRememberThem(t *testing.T) {
+	s := storeWithGaps(t, 1, 10*entriesPerYield)
+	past, err := s.At(s.LastGroup())
+	require.NoError(t, err)
+	defer past.Close()
+	yields := 0
+	past.(*snapshot).yield = func() { yields++ }
+	scanAll(t, past)
+	scanAll(t, past)
+	require.Equal(t, 10, yields)
 }

@@ -82,8 +82,13 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
 	s.gaps.addFound(group, scan.foundGaps)
+	s.scannedEntries += uint64(scan.entryCount)
 	return err
 }
+
+// ScannedEntries returns how many entries Scan and ScanHeads have read, including deleted keys and old versions. A seek
+// counts as several.
+func (s *Store) ScannedEntries() uint64 { return s.scannedEntries }
 
 // errStop ends an iteration early, without an error.
 var errStop = errors.New("stop")

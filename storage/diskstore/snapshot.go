@@ -3,6 +3,7 @@ package diskstore
 import (
 	"cmp"
 	"errors"
+	"runtime"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -16,6 +17,9 @@ type snapshot struct {
 	generation byte // generation of the state keys at this group
 	gaps       []gap
 	txn        *badger.Txn
+	// yield is runtime.Gosched. Callers cannot yield while a scan skips deleted keys, and a few such scans would leave
+	// little time for the goroutine that saves.
+	yield func()
 }
 
 // At implements storage.Versions.
@@ -29,6 +33,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	}
 	p := &snapshot{
 		store: s, group: group, gaps: s.gaps.atGroup(group), txn: s.db.NewTransactionAt(lastVersion(group), false),
+		yield: runtime.Gosched,
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
@@ -89,7 +94,9 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	defer it.Close()
-	scan := scanner{it: it, prefix: prefix, knownGaps: snap.gaps, values: valueReader{log: s.values.log}}
+	scan := scanner{
+		it: it, prefix: prefix, knownGaps: snap.gaps, values: valueReader{log: s.values.log}, yield: snap.yield,
+	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
 		if err := s.readers.err(); err != nil {
@@ -103,6 +110,9 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
+	if len(scan.foundGaps) > 0 { // a transaction can scan the same range many times
+		snap.gaps = mergeGaps(snap.gaps, scan.foundGaps)
+	}
 	s.gaps.addFound(snap.group, scan.foundGaps)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)

@@ -55,6 +55,7 @@ type Store struct {
 	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
 	retention        retention.Tracker
 	gaps             gapCache
+	scannedEntries   uint64
 	readers          readerGate // admits the goroutines that do not save
 
 	freeBytes    func() (uint64, error) // tests replace it to simulate a full disk
