@@ -21,13 +21,15 @@ type turnBudget struct {
 	bytesLeft int
 }
 
-// NoteTimeSinceExecute reports how much time has passed since Execute last returned. If work was left, the next call
-// executes commands for about as long, up to ten times TurnWork. Otherwise, clients that make the rest of each turn
-// slow would leave a replica too little time for what the others commit.
-func (n *Node) NoteTimeSinceExecute(d time.Duration) {
-	const turnTime, turnsMax = 10 * time.Millisecond, 10
+// NoteTurnTimes reports how long the last call to Execute took, and how much time has passed since. If work was left,
+// the next call executes commands for about as long as this pause, within one to ten times TurnWork. Otherwise, clients
+// that make the rest of each turn slow would leave a replica too little time for what the others commit. We must not
+// assume how long TurnWork takes, because it takes longest when turns are already long.
+func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
+	const factorMax = 10
+	factor := pause * time.Duration(max(n.workFactor, 1)) / max(executing, 1)
 	if n.workFactor = 1; n.workLeft {
-		n.workFactor = uint64(min(d/turnTime, turnsMax))
+		n.workFactor = uint64(min(factor, factorMax))
 	}
 }
 

@@ -10,12 +10,18 @@ import (
 func TestBacklogGetsHalfOfTheTime(t *testing.T) {
 	n := Node{config: Config{TurnWork: TurnWork}, state: state.New(nil)}
 	for _, test := range []struct {
-		backlog bool
-		pause   time.Duration
-		turns   uint64
-	}{{true, time.Millisecond, 1}, {true, 50 * time.Millisecond, 5}, {true, time.Hour, 10}, {false, time.Hour, 1}} {
+		backlog          bool
+		executing, pause time.Duration
+		turns            uint64
+	}{
+		{true, 10 * time.Millisecond, time.Millisecond, 1},
+		{true, 10 * time.Millisecond, 50 * time.Millisecond, 5},
+		{true, 250 * time.Millisecond, 100 * time.Millisecond, 2}, // the machine has become slower
+		{true, 0, time.Hour, 10},
+		{false, 0, time.Hour, 1},
+	} {
 		n.workLeft = test.backlog
-		n.NoteTimeSinceExecute(test.pause)
+		n.NoteTurnTimes(test.executing, test.pause)
 		if work := n.newBudget().workLimit; work != test.turns*TurnWork {
 			t.Errorf("%+v: the budget is %d", test, work)
 		}

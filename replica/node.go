@@ -48,7 +48,7 @@ type Node struct {
 	unsaved          unsavedChanges
 	proposed         []epaxos.Proposed // instances that the last turn has proposed
 	workLeft         bool              // the last turn reached its limit, so decisions or reads are left
-	workFactor       uint64            // multiple of TurnWork for executing commands, see NoteTimeSinceExecute
+	workFactor       uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	mustAbortWatches bool              // the rights of a user have changed
 	usersChanged     bool              // TakeUsers has a new result
 	measuringUsage   bool              // state.State.MeasureUsage has more to do

@@ -151,7 +151,7 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 
 // execute applies committed commands, and returns the answers for the clients of this replica.
 func (s *Server) execute(start, saved time.Duration) ([]replica.Answer, error) {
-	s.node.NoteTimeSinceExecute(saved - s.lastTurnEnd)
+	s.node.NoteTurnTimes(s.lastExecuteTime, saved-s.lastTurnEnd)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
 	s.congested.Store(s.node.Queued()+s.scheduler.waitingCount > 0 || s.now()-start > longTurnThreshold)
@@ -165,7 +165,8 @@ func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 		s.inbox.wake()
 	}
 	s.lastTurnEnd = s.now()
-	s.scheduler.busyTime += s.lastTurnEnd - saved
+	s.lastExecuteTime = s.lastTurnEnd - saved
+	s.scheduler.busyTime += s.lastExecuteTime
 }
 
 // now returns the time for the node: monotonic, since the start of the replica.

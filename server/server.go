@@ -66,6 +66,7 @@ type Server struct {
 	slowLog         slowLog        // owned by the event loop
 	busyKeys        busyKeyCounter // owned by the event loop
 	lastTurnEnd     time.Duration  // end of the last turn; owned by the event loop
+	lastExecuteTime time.Duration  // how long the last turn took after its save; owned by the event loop
 	stallMeter      stallMeter
 	lastStall       stall // owned by the event loop
 	failureCounter  *prometheus.CounterVec
