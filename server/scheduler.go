@@ -38,6 +38,8 @@ const (
 	rangeLoad        = 16
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
+	// windowPauseMax limits the pause of a window, because a call may have waited a long time for a quorum.
+	windowPauseMax = time.Second
 	// commandLifetime is about the time for which all replicas keep a command in memory (rules K), unless one lags.
 	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
@@ -84,15 +86,21 @@ func footprintBytes(f epaxos.Footprint) (bytes int) {
 // window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues
 // to peers nor those inside the nodes, where they would be ahead of other users.
 type window struct {
-	size int
-	load int // the last call may exceed size
+	size        int
+	load        int           // the last call may exceed size
+	pausedUntil time.Duration // no call starts before this time
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
 // time for which the event loop has computed since the call started. Waiting for peers or the disk does not count,
 // because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
-func (w *window) adjust(load int, busyTime time.Duration) {
+//
+// If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
+// other without a gap, and another user would wait for one of them in each of the turns that a write takes.
+func (w *window) adjust(now time.Duration, load int, busyTime time.Duration) {
 	switch {
+	case busyTime > delayTarget && (load >= w.size || w.size == windowMin && w.load >= w.size):
+		w.size, w.pausedUntil = windowMin, now+min(2*busyTime, windowPauseMax)
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:
@@ -154,7 +162,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	}
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
-		if c.window.load >= c.window.size {
+		if c.window.load >= c.window.size || now < c.window.pausedUntil {
 			return false
 		}
 		c.cost = s.costOf(c)

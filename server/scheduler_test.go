@@ -76,12 +76,26 @@ func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 	}{{time.Microsecond, windowMax}, {delayTarget / 500, 500}, {time.Second, windowMin}, {time.Microsecond, windowMax}} {
 		for range 2 * windowMax {
 			w.load = w.size
-			w.adjust(1, time.Duration(w.load)*test.each)
+			w.adjust(0, 1, time.Duration(w.load)*test.each)
 		}
 		if w.size != test.want {
 			t.Errorf("at %v for each call, the window has %d, want %d", test.each, w.size, test.want)
 		}
 	}
+}
+
+func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
+	const busy = 2 * delayTarget
+	s := newSchedulerTest(t, 1<<30)
+	s.send(2, "greedy", classCommand, cost{keyCount: windowMax})
+	s.send(1, "modest", classCommand, cost{})
+	for _, c := range s.wantStarts(0, map[string]int{"greedy": 1, "modest": 1}) {
+		c.window.adjust(busy, c.load, busy)
+		c.window.load -= c.load
+	}
+	s.send(1, "modest", classCommand, cost{})
+	s.wantStarts(busy, map[string]int{"modest": 1})
+	s.wantStarts(3*busy, map[string]int{"greedy": 1})
 }
 
 // commandCost returns what the scheduler charges for an operation.

@@ -285,7 +285,7 @@ func (s *Server) respond(answers []replica.Answer) {
 			}
 			continue
 		}
-		c.window.adjust(c.load, s.scheduler.busyTime-c.startBusyTime)
+		c.window.adjust(executed, c.load, s.scheduler.busyTime-c.startBusyTime)
 		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
