@@ -14,7 +14,7 @@ func (n *Node) admitRequest(request *epaxos.Request, f epaxos.Footprint) error {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && (n.diskSpace == spaceCritical || n.diskSpace == spaceLow && f.IsControl()):
+	case !u.Admin && !n.diskSpace.allowsUser(request, f):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.Admit(u, request)

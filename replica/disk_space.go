@@ -26,6 +26,7 @@ type diskSpace uint8
 const (
 	spaceAmple    diskSpace = iota
 	spaceLow                // nobody may add data
+	spaceScarce             // other users than administrators may only keep and close their sessions
 	spaceCritical           // only administrators may propose, because every command needs space in the log
 )
 
@@ -47,11 +48,26 @@ func (n *Node) measureStorage() {
 		return
 	case free >= reserve+reserve/2:
 		n.diskSpace = spaceLow
+	case free >= reserve+reserve/4:
+		n.diskSpace = spaceScarce
 	default:
 		n.diskSpace = spaceCritical
 	}
 	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
 	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
+}
+
+// allowsUser reports whether a user who is not an administrator may propose a request that adds no data.
+func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool {
+	switch {
+	case s == spaceLow:
+		return !f.IsControl()
+	case s == spaceScarce && request.Number == 0 && !request.Session.IsZero():
+		op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no kind
+		return op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint || op.Kind == wire.SessionClose
+	default:
+		return s == spaceAmple
+	}
 }
 
 // checkStorage returns an error if a request could add data for which there is no space.

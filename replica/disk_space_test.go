@@ -78,6 +78,34 @@ func TestNearlyFullDisk(t *testing.T) {
 	}
 }
 
+func TestLeasesSurviveANearlyFullDisk(t *testing.T) {
+	c := newTestCluster(t, 1)
+	disk := &smallDisk{Store: c.stores[0], freeBytes: 200}
+	c.configs[0].Store, c.configs[0].ReserveBytes = disk, 100
+	c.start(0)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+	low := replica.ErrDiskLow
+	for _, test := range []struct {
+		free uint64
+		kind wire.SessionOpKind
+		want error
+	}{
+		{200, wire.SessionGrantLease, nil},
+		{125, wire.SessionKeepAlive, nil}, {125, wire.SessionCheckpoint, nil}, {125, wire.SessionSettle, low},
+		{124, wire.SessionKeepAlive, low}, // a flood of them must not take the space of administrators
+		{125, wire.SessionClose, nil}, {125, wire.SessionGrantLease, low},
+	} {
+		disk.freeBytes = test.free
+		c.runFor(time.Second)
+		payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: test.kind, TTLMillis: 60_000})
+		c.lastProposal++
+		err := c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{User: "shop", Session: sessionOf(1), Payload: payload}, nil)
+		if !errors.Is(err, test.want) {
+			t.Errorf("%+v: got %v", test, err)
+		}
+	}
+}
+
 // The client may lose the response to the write that reaches the quota. Its retry must get the recorded result.
 func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	c := newTestCluster(t, 1)
