@@ -26,6 +26,8 @@ const (
 	inflatedBytesMax = 1 + dataFrameBytesMax
 	// compressionWindowBytes is the power of two above inflatedBytesMax.
 	compressionWindowBytes = 512 << 10
+	// sampleBytes is how much of a long span shows whether compression pays.
+	sampleBytes = 4 << 10
 	// compressorsMax limits the memory of the library, which is about 1 MiB for each concurrent call.
 	compressorsMax = 4
 )
@@ -62,11 +64,7 @@ func (c *compressor) appendPiece(b []byte, p *piece, buffers *compressionBuffers
 	for _, span := range p.spans {
 		start := max(dataStart+span.Start-p.offset, dataStart, plainStart)
 		end := min(dataStart+span.End-p.offset, len(b))
-		if end-start < wire.SpanBytesMin {
-			continue
-		}
-		buffers.span = c.encoder.EncodeAll(b[start:end], buffers.span[:0])
-		if len(buffers.span) > (end-start)*7/8 {
+		if end-start < wire.SpanBytesMin || !c.compress(b[start:end], buffers) {
 			continue
 		}
 		segments = appendSegment(segments, b[plainStart:start], 0)
@@ -78,6 +76,16 @@ func (c *compressor) appendPiece(b []byte, p *piece, buffers *compressionBuffers
 	}
 	buffers.segments = appendSegment(segments, b[plainStart:], 0)
 	return appendFrame(b[:frameStart], frameCompressed, buffers.segments)
+}
+
+// compress compresses data into buffers.span, and reports whether this saves at least an eighth. For long data, it
+// tries a sample from the middle first.
+func (c *compressor) compress(data []byte, buffers *compressionBuffers) bool {
+	if len(data) > 8*sampleBytes && !c.compress(data[len(data)/2:][:sampleBytes], buffers) {
+		return false
+	}
+	buffers.span = c.encoder.EncodeAll(data, buffers.span[:0])
+	return len(buffers.span) <= len(data)*7/8
 }
 
 func appendSegment(b, data []byte, inflatedBytes int) []byte {

@@ -69,7 +69,7 @@ func TestSpansShareNothing(t *testing.T) {
 
 func TestCompressionIsSkippedIfItDoesNotPay(t *testing.T) {
 	c := mustCompressor(t)
-	for _, value := range [][]byte{randomBytes(5000), make([]byte, wire.SpanBytesMin-1)} {
+	for _, value := range [][]byte{randomBytes(5000), randomBytes(100_000), make([]byte, wire.SpanBytesMin-1)} {
 		body, _ := withSpans(value)
 		require.Equal(t, appendFrame(nil, frameData, body), frameOf(c, value))
 	}
