@@ -1,7 +1,6 @@
 package server
 
 import (
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -40,7 +39,8 @@ const (
 	delayTarget = 100 * time.Millisecond
 	// windowPauseMax limits the pause of a window, because a call may have waited a long time for a quorum.
 	windowPauseMax = time.Second
-	// commandLifetime is about the time for which all replicas keep a command in memory (rules K), unless one lags.
+	// commandLifetime is about the time for which all replicas keep a command in memory (rules K). If a voter lags, they
+	// keep it until a renewal (rule M16).
 	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
@@ -121,9 +121,6 @@ type scheduler struct {
 
 	recentBytes *share.Pool    // bytes of the commands within commandLifetime
 	charges     []memoryCharge // the commands that count in recentBytes, oldest first
-
-	commandLifetime time.Duration // how long a command counts in recentBytes, see updateLagThrottle
-	lag             lagMeter
 }
 
 type memoryCharge struct {
@@ -135,7 +132,6 @@ type memoryCharge struct {
 func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
-		commandLifetime: commandLifetime,
 	}
 }
 
@@ -157,7 +153,7 @@ func (s *scheduler) push(c *call) {
 // pop returns the next call that may start, or nil. A command counts once for each voter, because a replica also keeps
 // the commands that the user sends to the others.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
-	for ; len(s.charges) > 0 && now-s.charges[0].at >= s.commandLifetime; s.charges = s.charges[1:] {
+	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
 		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
 	}
 	// The first call of a user always fits, however large it is.
@@ -310,44 +306,4 @@ func (s *Server) submitInspection(r *gateway.Request, done func(Reply, error), i
 		request: epaxos.Request{User: r.User}, inspect: inspect, deadline: r.Deadline,
 		clientNotReading: r.ClientNotReading, done: done,
 	})
-}
-
-// commandLifetimeMax limits how much a voter that lags can slow down the users who fill their share of recent commands.
-const commandLifetimeMax = 4 * commandLifetime
-
-// lagMeter measures for how long the slowest voter has not executed what this replica has executed.
-type lagMeter struct {
-	samples []lagSample // samples that the slowest voter has not reached, oldest first
-}
-
-type lagSample struct {
-	at            time.Duration
-	executedCount uint64
-}
-
-// update returns how long commands stay in memory. executed counts the instances that this replica has executed in its
-// epoch, and missing those of them that the slowest voter has not.
-func (m *lagMeter) update(now time.Duration, executed, missing uint64) time.Duration {
-	m.samples = slices.DeleteFunc(append(m.samples, lagSample{now, executed}), func(s lagSample) bool {
-		return s.executedCount <= executed-missing || s.executedCount > executed || now-s.at > commandLifetimeMax
-	})
-	if len(m.samples) == 0 {
-		return commandLifetime
-	}
-	return min(max(now-m.samples[0].at+statusInterval, commandLifetime), commandLifetimeMax)
-}
-
-// updateLagThrottle makes commands count in scheduler.recentBytes until all reachable voters have executed them.
-// Otherwise, a quorum could commit faster than another voter executes, whose backlog would then grow without a limit.
-func (s *Server) updateLagThrottle(w *epaxos.Watermarks) {
-	var executed, missing uint64
-	for _, slot := range w.Executed {
-		executed += uint64(slot)
-	}
-	for _, lag := range w.Lags {
-		if s.outbox.host != nil && !s.outbox.host.Suspected(lag.Replica) {
-			missing = max(missing, lag.Instances)
-		}
-	}
-	s.scheduler.commandLifetime = s.scheduler.lag.update(s.now(), executed, missing)
 }

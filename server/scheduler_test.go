@@ -121,21 +121,3 @@ func TestLongKeysCostMoreThanValues(t *testing.T) {
 		t.Errorf("a key costs %d bytes, and a value of the same size %d", key.bytes, value.bytes)
 	}
 }
-
-func TestCommandsCountWhileAVoterLags(t *testing.T) {
-	s := newSchedulerTest(t, 16*3000)
-	s.send(30, "greedy", classCommand, cost{bytes: 1000})
-	for _, step := range []struct {
-		now               time.Duration
-		executed, missing uint64
-		starts            int
-	}{{0, 12, 12, 12}, {2 * commandLifetime, 12, 1, 0}, {commandLifetimeMax, 12, 1, 12}, {commandLifetimeMax + commandLifetime, 24, 0, 6}} {
-		s.commandLifetime = s.lag.update(step.now, step.executed, step.missing)
-		s.send(1, "modest", classCommand, cost{})
-		want := map[string]int{"modest": 1}
-		if step.starts > 0 {
-			want["greedy"] = step.starts
-		}
-		s.wantStarts(step.now, want)
-	}
-}

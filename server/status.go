@@ -134,7 +134,6 @@ func (s *Server) publishStatus() {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.warnAboutLag(s.now(), n.LargestLag)
-	s.updateLagThrottle(&n.Watermarks)
 }
 
 func slots(d epaxos.Dependencies) []uint64 {
