@@ -59,13 +59,14 @@ func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 		return 0, fmt.Errorf("wan: write to %v: %w", addr, syscall.EMSGSIZE)
 	}
 	remote := udp.AddrPort()
-	to, d := c.emulator.route(c.site, remote)
+	now := c.now()
+	to, d := c.emulator.route(c.site, remote, len(p), now)
 	for _, delay := range d.delays[:d.copyCount] {
 		var err error
 		if delay == 0 {
 			_, err = c.socket.WriteTo(p, addr)
 		} else {
-			err = c.enqueue(p, remote, to, c.now().Add(delay))
+			err = c.enqueue(p, remote, to, now.Add(delay))
 		}
 		if err != nil {
 			return 0, err

@@ -246,7 +246,7 @@ func TestTheSeedDeterminesLossAndJitter(t *testing.T) {
 		require.NoError(t, em.SetLinks(Link{Loss: 0.1, Jitter: 5 * time.Millisecond}))
 		require.NoError(t, em.Register(addr, 2))
 		for range 2000 {
-			_, f := em.route(0, addr)
+			_, f := em.route(0, addr, 1, time.Time{})
 			delay := f.delays[0]
 			if f.copyCount == 0 {
 				lost++
@@ -269,6 +269,23 @@ func TestTheSeedDeterminesLossAndJitter(t *testing.T) {
 	if lost < 140 || lost > 260 {
 		t.Errorf("lost %d of 2000 at 10 %%", lost)
 	}
+}
+
+func TestBandwidthIsLimited(t *testing.T) {
+	em := newEmulator(t)
+	addr, now := netip.MustParseAddrPort("127.0.0.1:1000"), time.Unix(1000, 0)
+	require.NoError(t, em.Register(addr, 1))
+	require.NoError(t, em.SetLinks(Link{BitsPerSecond: 8_000_000}))
+	profile := em.Profile()
+	for wait := time.Millisecond; wait <= BufferTime+time.Millisecond; wait += time.Millisecond {
+		_, d := em.route(0, addr, 1000, now)
+		require.Equal(t, delivery{1, [2]time.Duration{profile.OneWay(0, 1) + wait}}, d)
+	}
+	_, d := em.route(0, addr, 1000, now)
+	require.Zero(t, d.copyCount, "the buffer is full")
+	_, d = em.route(0, addr, 1000, now.Add(time.Millisecond))
+	require.Equal(t, 1, d.copyCount)
+	require.EqualValues(t, 53_000, em.BytesSent())
 }
 
 func TestQueueIsBounded(t *testing.T) {

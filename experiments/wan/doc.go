@@ -1,5 +1,5 @@
 // Package wan emulates a wide-area network on a single machine. It provides packet connections that delay, lose and
-// duplicate datagrams.
+// duplicate datagrams, and limit their bandwidth.
 //
 // An Emulator has a Profile, which is a table of sites and round trips, and a site for each address. Use Listen to open
 // a UDP socket at a site, and Register for the address of a socket in another process. Each datagram is delayed by half
@@ -11,6 +11,8 @@
 // one sender per direction.
 //
 // With the emulator, QUIC is unable to use segmentation offload and batched reads, which doubles the CPU time per byte.
-// It is suitable for measuring latency, but not throughput, not even with a delay of zero. The emulator does not limit
-// bandwidth.
+// So it only shows the throughput that a link allows, and not that of a processor.
+//
+// A Router sends IP packets through the same links. It connects unmodified programs, including those that use TCP, but
+// needs Linux and the permission to create network namespaces.
 package wan

@@ -19,7 +19,13 @@ type Link struct {
 	Loss      float64       // probability that a datagram is lost, in each direction
 	Duplicate float64       // probability that a datagram arrives twice, unless it is lost
 	Jitter    time.Duration // additional delay of each datagram, uniform in [0, Jitter); causes reordering
+	// BitsPerSecond limits each direction; 0 means no limit. A datagram that would wait longer than BufferTime for its
+	// turn is dropped.
+	BitsPerSecond int
 }
+
+// BufferTime is the size of the buffer in front of a link with limited bandwidth.
+const BufferTime = 50 * time.Millisecond
 
 // Stats counts datagrams. Cut counts the ones that were lost because of Cut, CutOneWay and SetDown.
 type Stats struct {
@@ -35,6 +41,7 @@ type Emulator struct {
 	paths [][]path // paths[from][to]
 	down  []bool
 	stats Stats
+	bytes uint64
 }
 
 // path is one direction between two sites.
@@ -43,6 +50,7 @@ type path struct {
 	link   Link
 	cut    bool
 	random *rand.Rand
+	idleAt time.Time // when a link with limited bandwidth has sent what is in its buffer
 }
 
 // delivery contains the delay of each copy of a datagram.
@@ -78,14 +86,13 @@ func New(profile Profile, seed uint64) (*Emulator, error) {
 // Profile returns the profile of the emulator.
 func (em *Emulator) Profile() Profile { return em.profile }
 
-// SetLink sets loss, duplication and jitter between two sites, in both directions.
+// SetLink configures the link between two sites, in both directions.
 func (em *Emulator) SetLink(a, b int, link Link) error {
 	if err := em.checkSites(a, b); err != nil {
 		return err
 	}
-	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || link.Jitter < 0 {
-		return fmt.Errorf("wan link: loss %v, duplicate %v, jitter %v: need two probabilities and a jitter of at least 0",
-			link.Loss, link.Duplicate, link.Jitter)
+	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || link.Jitter < 0 || link.BitsPerSecond < 0 {
+		return fmt.Errorf("wan link %+v: loss and duplicate must be probabilities, and nothing may be negative", link)
 	}
 	em.mu.Lock()
 	defer em.mu.Unlock()
@@ -95,7 +102,7 @@ func (em *Emulator) SetLink(a, b int, link Link) error {
 
 func isProbability(p float64) bool { return p >= 0 && p <= 1 } // false for NaN
 
-// SetLinks sets loss, duplication and jitter between all pairs of different sites.
+// SetLinks configures the links between all pairs of different sites.
 func (em *Emulator) SetLinks(link Link) error {
 	for a := range em.profile.Sites {
 		for b := range a {
@@ -160,6 +167,13 @@ func (em *Emulator) Stats() Stats {
 	return em.stats
 }
 
+// BytesSent returns the size of all datagrams from one site to another since the start, including the lost ones.
+func (em *Emulator) BytesSent() uint64 {
+	em.mu.Lock()
+	defer em.mu.Unlock()
+	return em.bytes
+}
+
 func (em *Emulator) checkSites(a, b int) error {
 	for _, site := range []int{a, b} {
 		if site < 0 || site >= len(em.profile.Sites) {
@@ -178,13 +192,16 @@ func (em *Emulator) unregister(addr netip.AddrPort) {
 
 // route determines the delivery of a datagram from a site to an address. If the address is unknown, -1 is returned as
 // the site.
-func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
+func (em *Emulator) route(from int, addr netip.AddrPort, bytes int, now time.Time) (to int, d delivery) {
 	em.mu.Lock()
 	defer em.mu.Unlock()
 	em.stats.Sent++
 	to, found := em.sites[canonicalAddr(addr)]
 	if !found {
 		return -1, delivery{copyCount: 1}
+	}
+	if from != to {
+		em.bytes += uint64(bytes)
 	}
 	p := &em.paths[from][to]
 	if p.cut || em.down[from] || em.down[to] {
@@ -195,18 +212,36 @@ func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
 		em.stats.Lost++
 		return to, delivery{}
 	}
+	wait, ok := p.enqueue(bytes, now)
+	if !ok {
+		em.stats.Overflowed++
+		return to, delivery{}
+	}
 	d.copyCount = 1
 	if p.link.Duplicate > 0 && p.random.Float64() < p.link.Duplicate {
 		em.stats.Duplicated++
 		d.copyCount = 2
 	}
 	for i := range d.copyCount {
-		d.delays[i] = p.delay
+		d.delays[i] = wait + p.delay
 		if p.link.Jitter > 0 {
 			d.delays[i] += time.Duration(p.random.Int64N(int64(p.link.Jitter)))
 		}
 	}
 	return to, d
+}
+
+// enqueue returns how long it takes until a datagram has left the buffer of the link, or false if the buffer is full.
+func (p *path) enqueue(bytes int, now time.Time) (wait time.Duration, ok bool) {
+	if p.link.BitsPerSecond == 0 {
+		return 0, true
+	}
+	if wait = max(0, p.idleAt.Sub(now)); wait > BufferTime {
+		return 0, false
+	}
+	wait += time.Duration(8*bytes) * time.Second / time.Duration(p.link.BitsPerSecond)
+	p.idleAt = now.Add(wait)
+	return wait, true
 }
 
 // checkArrival reports whether a datagram arrives at the end of its delay. If the path is cut or a site is down by

@@ -52,6 +52,16 @@ var aws = Profile{
 	},
 }
 
+// Regions returns the sites of the comparison with etcd and of the drill: three for members, and one for a new member.
+func Regions() Profile {
+	return Profile{Name: "regions", Sites: []string{"1", "2", "3", "4"}, RTT: [][]float64{
+		{0, 60, 70, 100},
+		{60, 0, 130, 110},
+		{70, 130, 0, 130},
+		{100, 110, 130, 0},
+	}}
+}
+
 // Names returns the names of the profiles for Named.
 func Names() []string { return []string{"wan3", "wan5", "wan7"} }
 

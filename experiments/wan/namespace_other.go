@@ -1,0 +1,5 @@
+//go:build !linux
+
+package wan
+
+func newNamespace() (*namespace, error) { return nil, ErrNoNamespaces }
