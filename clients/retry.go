@@ -59,7 +59,7 @@ func (c *Client) route(f *Future) {
 		waits = f.isWatchPoll()
 	}
 	c.mu.Unlock()
-	if waits {
+	if waits && c.timerIdle.Load() { // otherwise the timer loop, which also calls route, would wake itself forever
 		c.wakeTimerLoop()
 	}
 }
