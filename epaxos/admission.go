@@ -132,6 +132,7 @@ func (q *fairQueue) pop() {
 type admission struct {
 	limits        Limits
 	paused        bool // there is a Reconfigure whose outcome is not known yet
+	held          bool // see HoldProposals
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
@@ -147,7 +148,7 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes or the end of the epoch.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, or HoldProposals.
 	LimitInFlight
 )
 
@@ -172,7 +173,7 @@ func (a *admission) markCancellable(p *pendingCommand) {
 // hasRoom reports whether another instance can be in flight. To make progress, a single command is always admitted,
 // even if it is too large.
 func (a *admission) hasRoom() bool {
-	if a.paused {
+	if a.paused || a.held {
 		return false
 	}
 	instances := a.inFlightCount + len(a.batch)

@@ -172,3 +172,20 @@ func TestL5UsersTakeTurnsAtAWindow(t *testing.T) {
 		}
 	}
 }
+
+// Rule L16: a held request gets no instance, not even if its window becomes free.
+func TestHeldRequestsCanBeCancelled(t *testing.T) {
+	b := newAdmissionFixture(t)
+	write := epaxos.Access{Mode: epaxos.Write, Key: "a"}
+	b.propose(write)
+	waiting := b.propose(write)
+	b.replica.HoldProposals(0, true)
+	later := b.propose(epaxos.Access{Mode: epaxos.Write, Key: "b"})
+	b.execute()
+	require.Equal(t, []epaxos.ProposalID{waiting, later}, b.replica.Cancellable())
+	require.True(t, b.replica.Cancel(waiting))
+	b.replica.HoldProposals(0, false)
+	b.processReady()
+	require.False(t, b.led[waiting])
+	require.True(t, b.led[later])
+}

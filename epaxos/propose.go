@@ -43,7 +43,7 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 		return ErrOverloaded
 	}
 	command := &Command{Requests: []Request{request}, Footprint: footprint}
-	if home := r.homeOf(&request, footprint); home != r.column && r.forward(home, id, command) {
+	if home := r.homeOf(&request, footprint); home != r.column && !r.admission.held && r.forward(home, id, command) {
 		return nil
 	}
 	r.admission.queuedCount++
@@ -81,6 +81,26 @@ func (r *Replica) Cancel(id ProposalID) bool {
 		r.admitKeyWaiters(w.key)
 	}
 	return true
+}
+
+// Cancellable returns the proposals for which Cancel returns true, in ascending order.
+func (r *Replica) Cancellable() []ProposalID {
+	var ids []ProposalID
+	//lint:ordered the results are sorted below
+	for id := range r.admission.cancellable {
+		ids = append(ids, id)
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// HoldProposals keeps requests in the queue, where they can be cancelled, or releases them (rule L16).
+func (r *Replica) HoldProposals(now time.Duration, held bool) {
+	r.advanceClock(now)
+	released := r.admission.held && !held
+	if r.admission.held = held; released {
+		r.admitFromQueue()
+	}
 }
 
 // admit adds a command to the current batch. If a limit has been reached, the command is added to the queue of this

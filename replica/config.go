@@ -48,13 +48,16 @@ type Config struct {
 	// ReserveBytes is the free disk space below which Store saves nothing. The node refuses new data at twice as much
 	// (rule U10). Zero disables this.
 	ReserveBytes uint64
+	// IsolationTimeout is the time without replies from a quorum after which a voter refuses requests (rule L16). Zero
+	// disables this.
+	IsolationTimeout time.Duration
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.
 	IsAwaited func(epaxos.ProposalID) bool
 	Trace     func(line string) // receives one line for each message and record; may be nil
 	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes
-	// and log compaction. For other protocols, Compaction must be NoCompaction.
+	// and log compaction. For other protocols, Compaction must be NoCompaction and IsolationTimeout 0.
 	WrapCore func(*epaxos.Replica, *graph.Graph, *state.State) (Core, Order, error)
 }
 

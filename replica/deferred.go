@@ -57,6 +57,11 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 	}
 }
 
+// dropRemoved drops the entries of waiting that remove has left behind.
+func (d *deferredRequests) dropRemoved() {
+	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool { return d.byProposal[r.proposal] != r })
+}
+
 // beginEpoch drops the requests that other replicas have forwarded, because their senders propose them again (rule
 // N5). If this replica no longer votes, it aborts those that wait.
 func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {

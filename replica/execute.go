@@ -18,8 +18,8 @@ type Answer struct {
 	Status   state.Status   // status of a session's request
 	Token    wire.ReadToken // covers everything that the result may show
 	AsOf     time.Duration  // a stale read includes every write acknowledged before this time; 0 if unknown
-	// Aborted means that the epoch ended before the request was executed, and that this replica cannot propose it again.
-	// It never takes effect.
+	// Aborted means that this replica has given up the request, which never takes effect. Without a Cause, the epoch ended
+	// before the request was executed, and this replica cannot propose it again.
 	Aborted bool
 	// Unknown means that this replica missed the end of the epoch in which it proposed the request, and installed the
 	// state of a peer instead, or that it has given up on a forwarded request. The request may have taken effect.
@@ -43,6 +43,14 @@ type Answer struct {
 // that were proposed here. It must only be called after Save has returned without an error. An error is final.
 func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	n.advanceClock(now)
+	answers, err := n.execute()
+	if err != nil {
+		return answers, err
+	}
+	return n.refuseWaiting(answers), nil
+}
+
+func (n *Node) execute() ([]Answer, error) {
 	if n.fatalErr != nil {
 		return nil, n.fatalErr
 	}

@@ -58,6 +58,7 @@ type Node struct {
 	fatalErr      error // why this replica must stop
 	diskFullErr   error // why it accepts no work at the moment
 	diskSpace     diskSpace
+	isolation     isolation
 
 	// The parts that the node coordinates.
 	peers              peerSet
@@ -129,6 +130,8 @@ func (n *Node) checkAvailable() error {
 	switch {
 	case n.core == nil:
 		return ErrNotVoter
+	case n.isolation.isolated && n.diskFullErr == nil: // a full disk is the reason for the isolation
+		return ErrIsolated
 	case !n.probationOver:
 		return ErrProbation
 	case n.diskFullErr != nil:
@@ -203,6 +206,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	default: // we vote even if the epoch has ended elsewhere (rule M8)
 		if e == n.members.Epoch {
 			n.peers.noteEpoch(p, e)
+			n.noteReply(p, m)
 		}
 		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
 	}
@@ -219,6 +223,7 @@ func (n *Node) send(to epaxos.ReplicaID, m epaxos.Message) {
 // Tick advances the time, and performs the work that is due.
 func (n *Node) Tick(now time.Duration) {
 	n.advanceClock(now)
+	n.trackIsolation()
 	if n.diskFullErr != nil {
 		return
 	}

@@ -31,6 +31,7 @@ type peer struct {
 	outgoing outgoing
 
 	suspected bool
+	silence   time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
 	checksum  epaxos.Checksum // the last checksum that it has reported
 }
 

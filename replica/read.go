@@ -110,6 +110,8 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
+	case n.isolation.isolated && (r.Consistency == wire.Linearizable || !n.probationOver):
+		return ErrIsolated
 	case !n.probationOver:
 		return ErrProbation
 	case n.peers.epochSuperseded():
@@ -190,6 +192,11 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			continue
 		}
 		answer, ready := n.prepareRead(&r)
+		if !ready && n.isolation.isolated && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency {
+			n.CancelRead(r.Proposal) // the next turn ends its query
+			answers = append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: ErrIsolated})
+			continue
+		}
 		if !ready {
 			waiting = append(waiting, r)
 			continue

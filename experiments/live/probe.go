@@ -47,7 +47,7 @@ func (p *probe) attachEPaxos(c *replica.Config, config epaxos.Config) {
 }
 
 func (p *probe) attachPaxos(c *replica.Config) {
-	c.Compaction = replica.NoCompaction
+	c.Compaction, c.IsolationTimeout = replica.NoCompaction, 0
 	c.WrapCore = func(_ *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
 		config := p.run.point.PaxosConfig()
 		config.ID, config.Rand = c.ID, newRand()

@@ -149,8 +149,8 @@ func (sim *simulator) start(i int) {
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
 		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
 		Watches: sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
-		RecordedResultBytes: sim.setup.recordedResultBytes,
-		ComparePeriod:       time.Hour, // clients create the snapshots, so that the cluster can become idle
+		RecordedResultBytes: sim.setup.recordedResultBytes, IsolationTimeout: sim.setup.isolateAfter,
+		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.handleStartError(i, err) {
 		return

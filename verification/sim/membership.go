@@ -145,7 +145,7 @@ func (sim *simulator) onReconfigureAnswer(i int, c *pendingChange, a *replica.An
 	}
 }
 
-// abortRequest ends a request that was not finished before the end of its epoch. It must not take effect any more.
+// abortRequest ends a request that its replica has given up (rules M6 and L16). It must not take effect any more.
 func (sim *simulator) abortRequest(i int, o *operation) {
 	sim.report.AbortedRequests++
 	if hasUniqueValue(&o.op) {

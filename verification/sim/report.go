@@ -37,7 +37,8 @@ type Report struct {
 	StatesInstalled    int // states that replicas have installed from others
 	ChangesInstalled   int // those of voters that only needed the changes
 	UnknownPeerHellos  int // hellos between replicas that do not know each other
-	AbortedRequests    int // requests that an epoch has left unfinished
+	AbortedRequests    int // requests that an epoch has left unfinished, or that an isolated replica has given up
+	IsolationAborts    int // waiting requests that an isolated replica has refused
 	RetiredReplicas    int // removed replicas that have stopped
 	RefusedChanges     int // refused Reconfigures
 	ExpiredKeys        int
@@ -104,6 +105,7 @@ func (r *Report) Add(o Report) {
 	r.ChangesInstalled += o.ChangesInstalled
 	r.UnknownPeerHellos += o.UnknownPeerHellos
 	r.AbortedRequests += o.AbortedRequests
+	r.IsolationAborts += o.IsolationAborts
 	r.RetiredReplicas += o.RetiredReplicas
 	r.RefusedChanges += o.RefusedChanges
 	for kind, n := range o.Faults {
@@ -146,7 +148,8 @@ func (r Report) String() string {
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
-		"states installed %d, as changes %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
+		"states installed %d, as changes %d, unknown peers %d, aborted %d, by isolation %d, changes refused %d, "+
+		"retired %d; faults",
 		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
 		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
@@ -155,7 +158,7 @@ func (r Report) String() string {
 		s.Forwarded, s.ForwardTimeouts,
 		r.DeferredRequests, r.Crashes, r.LostReplicas, r.LostFrames,
 		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.EpochsEnded, r.StatesInstalled, r.ChangesInstalled,
-		r.UnknownPeerHellos, r.AbortedRequests, r.RefusedChanges, r.RetiredReplicas)
+		r.UnknownPeerHellos, r.AbortedRequests, r.IsolationAborts, r.RefusedChanges, r.RetiredReplicas)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

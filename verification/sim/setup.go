@@ -53,6 +53,7 @@ type setup struct {
 	timing  epaxos.Timing
 
 	suspectAfter    time.Duration // time without a message until a replica is suspected
+	isolateAfter    time.Duration // time without a quorum until a replica refuses requests; 0 is never
 	writeBackDelay  time.Duration
 	compaction      replica.CompactionConfig
 	tickIntervalMax time.Duration // longest time between two ticks
@@ -129,6 +130,9 @@ func (o *Options) drawSetup() setup {
 		s.delayMin, s.delayMax = 10*time.Millisecond, randomDuration(r, 60*time.Millisecond, 140*time.Millisecond)
 	}
 	s.drawTiming(r)
+	if o.protocol == nil { // half of the runs keep proposing without a quorum, which leaves more to recover
+		s.isolateAfter = []time.Duration{0, 0, 2, 5}[o.Seed/3%4] * s.suspectAfter
+	}
 	s.drawLimits(r)
 	if o.Seed%2 == 0 && !o.Contended { // we also need the conflicts that homes avoid
 		s.limits.Homes = 0

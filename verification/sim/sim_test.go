@@ -70,6 +70,9 @@ func TestSeeds(t *testing.T) {
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
+	if s.total.IsolationAborts == 0 && s.total.Seeds >= 200 {
+		t.Error("no isolated replica has refused a request")
+	}
 	if s.total.FloorsRaised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}

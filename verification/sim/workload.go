@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -134,6 +135,9 @@ func (c *client) send(i int, op wire.Op) bool {
 	}
 	if err != nil {
 		sim.report.RefusedRequests++
+		if hasUniqueValue(&o.op) {
+			sim.checker.cancelled[string(o.payload)] = true
+		}
 		return false
 	}
 	o.host, h.requests[id] = h, o
@@ -223,6 +227,9 @@ func (c *client) removeFromHistory(o *operation) {
 func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 	h := sim.hosts[i]
 	for _, a := range answers {
+		if errors.Is(a.Cause, replica.ErrIsolated) {
+			sim.report.IsolationAborts++
+		}
 		if sim.dispatchAnswer(i, &a) {
 			continue
 		}

@@ -1,0 +1,105 @@
+package replica
+
+import (
+	"errors"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// A voter that is cut off from its quorum says so (rule L16). We only count replies to our own messages. Heartbeats and
+// gossip also arrive over a link that works in one direction, and heartbeats from a peer that cannot vote.
+
+// ErrIsolated is returned while no quorum has replied for Config.IsolationTimeout.
+var ErrIsolated = errors.New("the replica is cut off from a quorum")
+
+// isolation tracks whether a quorum replies. The time since the last reply of each voter is in peer.silence.
+type isolation struct {
+	isolated    bool
+	holding     bool // the core proposes nothing
+	tickedAt    time.Duration
+	nextProbeAt time.Duration
+}
+
+// Isolated reports whether this replica refuses all requests that need a quorum.
+func (n *Node) Isolated() bool { return n.isolation.isolated }
+
+// trackIsolation advances the silence of the other voters, and probes them if no quorum has replied for a while. The
+// silence continues in the next epoch, because a replica that only receives messages may still begin new epochs.
+func (n *Node) trackIsolation() {
+	timeout, i := n.config.IsolationTimeout, &n.isolation
+	if timeout == 0 {
+		return
+	}
+	elapsed := min(n.now-i.tickedAt, timeout/5) // after a pause of this replica, replies may still be in the socket
+	i.tickedAt = n.now
+	for _, p := range n.peers.all {
+		if p.silence += elapsed; n.core == nil || !p.isVoter || p.Replica == n.config.ID {
+			p.silence = 0
+		}
+	}
+	n.updateIsolation()
+	if n.quorumRepliedWithin(timeout/5) || n.now < i.nextProbeAt ||
+		!n.probationOver || n.diskFullErr != nil || n.nextMembers != nil {
+		return
+	}
+	i.nextProbeAt = n.now + timeout/10
+	for _, id := range n.membership.Voters {
+		n.send(id, epaxos.Probe{Epoch: n.members.Epoch, SentAt: n.now})
+	}
+}
+
+// noteReply ends the silence of a voter if its message is a reply.
+func (n *Node) noteReply(p *peer, m epaxos.Message) {
+	switch m := m.(type) {
+	case epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.ReadReply:
+	case epaxos.Probe:
+		if !m.IsReply {
+			return
+		}
+	default:
+		return
+	}
+	if p.silence = 0; n.isolation.holding {
+		n.updateIsolation()
+	}
+}
+
+// updateIsolation holds back new proposals long before the replica is isolated. This causes no errors if the quorum
+// returns. If it does not, these requests can still be refused, whereas an instance may take effect at any later time.
+func (n *Node) updateIsolation() {
+	timeout, i := n.config.IsolationTimeout, &n.isolation
+	i.holding, i.isolated = !n.quorumRepliedWithin(2*timeout/5), !n.quorumRepliedWithin(timeout)
+	if n.core != nil {
+		n.epaxos.HoldProposals(n.now, i.holding)
+	}
+}
+
+func (n *Node) quorumRepliedWithin(d time.Duration) bool {
+	replied := 0
+	for _, p := range n.peers.all {
+		if p.isVoter && p.silence < d {
+			replied++
+		}
+	}
+	return replied >= n.peers.quorumSize
+}
+
+// refuseWaiting aborts the polls of an isolated replica, and its requests that have no instance. serveReads aborts its
+// reads.
+func (n *Node) refuseWaiting(answers []Answer) []Answer {
+	if !n.isolation.isolated || n.core == nil {
+		return answers
+	}
+	waiting := n.epaxos.Cancellable()
+	for _, r := range n.deferred.waiting {
+		waiting = append(waiting, r.proposal)
+	}
+	for _, id := range waiting {
+		if id&internalProposal == 0 && n.Cancel(id) {
+			answers = append(answers, Answer{Proposal: id, Aborted: true, Cause: ErrIsolated})
+		}
+	}
+	n.deferred.dropRemoved()
+	return append(answers, n.AbortWatches()...)
+}
