@@ -275,12 +275,7 @@ func (a Admin) resolveChangeOutcome(ctx context.Context, next *wire.Members, los
 }
 
 // sleepBeforeRetry waits for 200 ms, or until ctx ends.
-func sleepBeforeRetry(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(200 * time.Millisecond):
-	}
-}
+func sleepBeforeRetry(ctx context.Context) { sleep(ctx, 200*time.Millisecond) }
 
 // AddMember adds a replica as a learner. Use server.Join to create its directory and to get the Member. When the
 // replica has been started, it can be made a voter with PromoteMember.

@@ -34,6 +34,7 @@ type Status struct {
 	Members    Members   `json:"members"`
 	Formats    []uint32  `json:"formats"`           // lowest and highest supported format level
 	Admitted   bool      `json:"admitted"`          // has reached a quorum since the start
+	Isolated   bool      `json:"isolated"`          // no quorum replies, so it refuses writes and linearizable reads
 	DiskFull   string    `json:"no_room,omitempty"` // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
 	SlownessMS int64     `json:"slowness_ms"` // added to each write if it is much slower than the others, or 0
@@ -148,7 +149,7 @@ func (s *Status) NotReady() string {
 		return string(s.Role)
 	case !s.Admitted:
 		return "waiting for a quorum"
-	case s.Role == RoleVoter && !s.reachesQuorum():
+	case s.Isolated, s.Role == RoleVoter && !s.reachesQuorum():
 		return "no quorum"
 	}
 	return ""

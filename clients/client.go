@@ -45,6 +45,7 @@ type Client struct {
 	epoch         epaxos.Epoch   // the newest known epoch, to which members belongs; 0 if unknown
 	history       epaxos.History // the newest known history; we do not use replicas of earlier ones
 	selector      selector
+	quorum        quorumTracker
 	waitingOps    []*Future // queued operations without a connection
 	forbiddenErr  *Error    // why a replica has rejected the user; nil if one has accepted the user since
 
@@ -72,6 +73,15 @@ type latch struct {
 func newLatch() latch { return latch{opened: make(chan struct{}), once: new(sync.Once)} }
 
 func (l latch) open() { l.once.Do(func() { close(l.opened) }) }
+
+func (l latch) isOpen() bool {
+	select {
+	case <-l.opened:
+		return true
+	default:
+		return false
+	}
+}
 
 // Dial connects to the cluster at the given endpoints ("host:port"). It returns as soon as the first replica is
 // connected. Connections to the other replicas are created in the background, including those that the first one
@@ -107,6 +117,7 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		inFlightSlots: make(chan struct{}, o.inFlightLimit),
 		timerWake:     make(chan struct{}, 1),
 		selector:      newSelector(o.policy),
+		quorum:        quorumTracker{lost: newLatch()},
 		connected:     newLatch(),
 		allRejected:   newLatch(),
 	}

@@ -266,6 +266,16 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
+// reachesQuorum reports whether any voter responds and claims to have a quorum.
+func (s *selector) reachesQuorum(now time.Time) bool {
+	for i := range s.replicas {
+		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= 1 {
+			return true
+		}
+	}
+	return false
+}
+
 // fallbackIfLate returns replica, or the fallback while replica is late. Since current does not change, the client
 // moves back as soon as the replica responds.
 func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {

@@ -217,6 +217,7 @@ func (c *Client) routeWaiting(now time.Time) {
 func (c *Client) reselect(now time.Time) {
 	previous := c.selector.current
 	choice := c.selector.choose(now)
+	c.quorum.update(c.selector.reachesQuorum(now), now)
 	cn := c.connTo(c.selector.fallbackIfLate(choice, now))
 	if c.closed || cn == c.currentConn.Load() {
 		return

@@ -85,6 +85,10 @@
 // If the outcome is Unknown, you can pass Error.Request to Client.Outcome to find out whether the write took effect. If
 // it has not taken effect by then, Outcome rules that out for good. Any client can do this, even in another process.
 //
+// If every replica that the client reaches has been cut off from a quorum for five seconds, writes, linearizable reads
+// and watches fail at once with ErrIsolated, and have no effect. Stale reads continue. Leases end when their time is
+// up, as if their keep-alives were lost.
+//
 // # Sessions
 //
 // Every write takes effect at most once, even if it has to be sent several times. For this, the client opens a session

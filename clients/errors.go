@@ -38,6 +38,8 @@ const (
 	CodeOverBudget     = Code(wire.CodeOverBudget)     // the request would read, write and return more than 8 MiB
 	CodeTooManyRecords = Code(wire.CodeTooManyRecords) // the user has too many recorded results; matches ErrOverloaded
 
+	CodeIsolated = Code(wire.CodeIsolated) // no replica that the client reaches has a quorum; matches ErrUnavailable
+
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
 	CodeProtocol Code = 130 // the response is malformed
@@ -78,6 +80,8 @@ func (c Code) String() string {
 		return "too many records"
 	case CodeQuota:
 		return "quota exceeded"
+	case CodeIsolated:
+		return "no quorum"
 	case CodeCanceled:
 		return "cancelled"
 	case CodeClosed:
@@ -141,6 +145,9 @@ var (
 	ErrOverloaded = errors.New("overloaded")
 	// ErrUnavailable means that no replica could serve the operation, or that the connection was lost.
 	ErrUnavailable = errors.New("unavailable")
+	// ErrIsolated means that no replica that the client reaches has had a quorum for several seconds. The rest of the
+	// cluster may still work and change data. Such an error also matches ErrUnavailable.
+	ErrIsolated = errors.New("no quorum")
 	// ErrInvalid means that the request itself is wrong. It does not help to repeat it.
 	ErrInvalid = errors.New("invalid request")
 	// ErrOverBudget means that the request had no effect, because it would read, write and return more than 8 MiB of
@@ -194,7 +201,9 @@ func (e *Error) Is(target error) bool {
 	case ErrOverloaded:
 		return e.Code == CodeOverloaded || e.Code == CodeTooManyRecords
 	case ErrUnavailable:
-		return e.Code == CodeUnavailable
+		return e.Code == CodeUnavailable || e.Code == CodeIsolated
+	case ErrIsolated:
+		return e.Code == CodeIsolated
 	case ErrInvalid:
 		return e.Code == CodeInvalid || e.Code == CodeOverBudget
 	case ErrOverBudget:

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"context"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -139,6 +140,10 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
+	if c.isFinalRefusal(f, err) {
+		f.finish(stateSent, Reply{}, err)
+		return
+	}
 	if (err.Code == CodeUnavailable || err.Code == CodeInternal) && !f.isWatchPoll() {
 		c.penalizeReplica(err.Replica)
 	}
@@ -258,5 +263,13 @@ func (t *throttle) decay(now time.Time) {
 		t.recentServed *= math.Exp2(-float64(times))
 		t.recentRefused *= math.Exp2(-float64(times))
 		t.decayedAt = now
+	}
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
 	}
 }

@@ -257,7 +257,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 		switch {
 		case op.Kind == wire.SessionOpen && failed != nil:
 			s.openErr.Store(failed)
-			if forbidden {
+			if forbidden || failed.Code == CodeIsolated {
 				s.failWaiting(failed)
 			}
 		case forbidden: // the user was removed, so the session expires
@@ -292,7 +292,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	return nil
 }
 
-// failWaiting fails the requests that are waiting for a session, because the user is not allowed to open one.
+// failWaiting fails the requests that are waiting for a session, because none can be opened.
 func (s *session) failWaiting(reason *Error) {
 	s.mu.Lock()
 	s.openRequested = false // until there is another request

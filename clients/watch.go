@@ -70,7 +70,7 @@ type Event struct {
 	Change  ChangeID // set for EventPut, EventDelete and EventAdd
 }
 
-// WatchOption is an option of Client.Watch: WithState, FromToken or WithValues.
+// WatchOption is an option of Client.Watch: WithState, FromToken, WithValues or AllowStale.
 type WatchOption interface{ applyWatch(w *Watch) }
 
 type watchOption func(*Watch)
@@ -87,6 +87,10 @@ func WithState() WatchOption { return watchOption(func(w *Watch) { w.withState =
 func FromToken(token WatchToken) WatchOption {
 	return watchOption(func(w *Watch) { w.token, w.started = token.clone(), true })
 }
+
+// AllowStale makes a watch wait for as long as the client is cut off from a quorum, instead of returning ErrIsolated.
+// It loses no event, but the caller cannot tell that it is behind.
+func AllowStale() WatchOption { return watchOption(func(w *Watch) { w.allowStale = true }) }
 
 const (
 	// watchPollDuration is how long a poll stays open if nothing changes.
@@ -105,17 +109,20 @@ const (
 // the store has no global revision. This is because such commands do not interfere, so each replica may execute them in
 // a different order.
 //
-// No change is lost or repeated if connections or replicas fail, or if the members change.
+// No change is lost or repeated if connections or replicas fail, or if the members change. If the client is cut off
+// from a quorum for several seconds, Next returns ErrIsolated, because it would otherwise seem that nothing changes.
 //
 // A Watch does not use any resources between two calls to Next, neither a goroutine nor memory on a replica. A slow
 // consumer is thus harmless. The replicas keep the most recent changes, 16 MiB by default. If the consumer is farther
 // behind, EventResync is returned.
 type Watch struct {
-	client    *Client
-	span      Span
-	withState bool
-	started   bool           // token is valid
-	values    *watchedValues // nil unless WithValues is used
+	client     *Client
+	span       Span
+	withState  bool
+	allowStale bool
+	isolated   bool           // the last poll has ended with ErrIsolated
+	started    bool           // token is valid
+	values     *watchedValues // nil unless WithValues is used
 
 	token         WatchToken // covers the events that Next has returned
 	pendingEvents []wire.WatchEvent
@@ -152,7 +159,10 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 // event is lost and Next can be called again. Other errors are final.
 func (w *Watch) Next(ctx context.Context) (Event, error) {
 	for {
-		if err := w.fetchAddedValues(ctx); err != nil {
+		if err := w.fetchAddedValues(ctx); errors.Is(err, ErrIsolated) && w.allowStale && ctx.Err() == nil {
+			sleep(ctx, retryDelayMax)
+			continue
+		} else if err != nil {
 			return Event{}, err
 		}
 		event, ok := w.popEvent()
@@ -216,9 +226,15 @@ func (w *Watch) advanceToken(e *wire.WatchEvent) {
 }
 
 // poll requests the next events and buffers them. Before it accepts a resync, it asks the other replicas for the
-// discarded changes. After a retryable error, it returns nil without events.
+// discarded changes. After a retryable error, it returns nil without events, unless it must report ErrIsolated.
 func (w *Watch) poll(ctx context.Context) error {
+	if w.isolated { // the error returns at once, and callers repeat Next after it
+		sleep(ctx, retryDelayMax)
+	}
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
+	if w.isolated = errors.Is(err, ErrIsolated) && ctx.Err() == nil; w.isolated && !w.allowStale {
+		return err
+	}
 	if err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && e.Retryable && ctx.Err() == nil {
 			return nil // the response is overdue: another replica may respond
@@ -251,7 +267,14 @@ func (w *Watch) sendPoll(
 		request.Consistency = SessionConsistent
 	}
 	request.Payload = wire.AppendWatchRequest(nil, &poll)
-	reply, err := w.client.startOperation(ctx, request, wire.RequestWatch).Wait()
+	f := w.client.startOperation(ctx, request, wire.RequestWatch)
+	select {
+	case <-f.Done():
+	case <-ctx.Done():
+	case <-w.client.quorumLost(): // there may be no replica that could refuse the poll
+		f.fail(CodeIsolated, "the client reaches no replica that has a quorum")
+	}
+	reply, err := f.Wait()
 	if err != nil {
 		return wire.WatchResult{}, 0, err
 	}

@@ -127,6 +127,7 @@ var errorCodes = []struct {
 	{errClientNotReading, wire.CodeOverloaded, true},
 	{ErrDeadline, wire.CodeTimeout, false},
 	{snapshots.ErrNotExecuted, wire.CodeTimeout, true},
+	{replica.ErrIsolated, wire.CodeIsolated, true},
 	{replica.ErrProbation, wire.CodeUnavailable, true},
 	{replica.ErrDiskFull, wire.CodeUnavailable, true},
 	{replica.ErrDiskLow, wire.CodeUnavailable, true},

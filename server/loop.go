@@ -126,6 +126,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.updateSuspicions(now)
 	s.node.Tick(now)
 	s.expireCalls(time.Now())
+	s.refuseIfIsolated()
 	s.refreshStatus(now)
 	s.publishHealth()
 	return s.checkRemoved(now)

@@ -104,7 +104,7 @@ func (s *Server) publishHealth() {
 		}
 	}
 	membership := f.members.Membership()
-	s.gateway.SetIsolated(reached < membership.SlowQuorum())
+	s.gateway.SetIsolated(reached < membership.SlowQuorum() || s.node.Isolated())
 	s.gateway.SetSlowness(s.node.Slowness(s.config.Replica))
 }
 

@@ -161,6 +161,8 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
 		RetainBytes:  memory.retainBytes,
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
+
+		IsolationTimeout: isolationFactor * s.config.Timing.Suspect,
 	}
 	if s.config.adaptNodeConfig != nil {
 		s.config.adaptNodeConfig(&c)

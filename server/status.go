@@ -69,7 +69,8 @@ func (s *Server) statusJSON() []byte {
 
 func (s *Server) refreshStatus(now time.Duration) {
 	last := s.status.Load()
-	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.ProbationOver() != last.Admitted {
+	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.ProbationOver() != last.Admitted ||
+		s.node.Isolated() != last.Isolated {
 		s.publishStatus()
 	}
 }
@@ -125,6 +126,9 @@ func (s *Server) publishStatus() {
 	}
 	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
+	}
+	if status.Isolated = s.node.Isolated(); status.Isolated {
+		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)

@@ -32,7 +32,8 @@
 //     closed. Until then, its token is too small for every resource that the next holder has used.
 //   - The process crashes: its locks and its places in queues disappear when the lease expires.
 //   - The network is partitioned: a process that cannot reach a quorum loses its lease, and Lost is closed in time.
-//     The others get the lock after the time to live if they can reach a quorum.
+//     The others get the lock after the time to live if they can reach a quorum. Calls of a session wait for the quorum
+//     as long as the lease lasts. NewSession, Observe and Election.Leader fail with clients.ErrIsolated.
 //   - The clock of a replica jumps: leases may expire early. The process notices this at the next keep-alive. Until
 //     then, the token protects the resource.
 //   - The outcome of a write is unknown: the recipe first finds out whether it took effect, and makes sure that it

@@ -86,7 +86,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 
 // Observe yields the current leader and then every change until ctx ends. The error is yielded last. Short terms and
 // values may be skipped, but tokens never decrease. If there is no leader, the token is 0. Observe does not depend on
-// the session.
+// the session. It ends with clients.ErrIsolated if the client is cut off from a quorum, where the leader may change.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return observer{store: e.mutex.session.store, name: e.mutex.name}.leaders(ctx)
 }
@@ -99,7 +99,7 @@ type observer struct {
 
 // readLeader returns the leader and the version of its value.
 func (o observer) readLeader(ctx context.Context) (Leader, keyVersion, error) {
-	r, err := commit(ctx, o.store, txn{then: []clients.Op{
+	r, err := commit(ctx, o.store, txn{endsIfIsolated: true, then: []clients.Op{
 		clients.OpGet(o.name + "/holder"), clients.OpGet(o.name + "/value"),
 	}})
 	if err != nil {

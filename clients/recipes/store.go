@@ -38,6 +38,8 @@ type txn struct {
 	conditions []clients.Compare
 	then       []clients.Op
 	otherwise  []clients.Op
+	// endsIfIsolated is for callers without a lease. The others wait for the quorum until their lease ends.
+	endsIfIsolated bool
 }
 
 // These are the pauses between two attempts while the cluster is unavailable.
@@ -73,7 +75,7 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 				open = &unknownOutcomeError{cause: err}
 			}
 		case clients.NotApplied:
-			if !clients.IsRetryable(err) {
+			if !clients.IsRetryable(err) || t.endsIfIsolated && errors.Is(err, clients.ErrIsolated) {
 				return commitResult{}, open.withReason(err)
 			}
 		default: // the result is malformed, so another one would be, too
@@ -132,6 +134,9 @@ func awaitChange(ctx context.Context, s store, r keyVersion) error {
 		err := s.awaitChange(ctx, r.key, r.version)
 		if err == nil || ctx.Err() == nil && !clients.IsRetryable(err) {
 			return err
+		}
+		if errors.Is(err, clients.ErrIsolated) { // the caller's next read decides whether to wait for the quorum
+			return sleep(ctx, backoffMax)
 		}
 		if err := sleep(ctx, backoff); err != nil {
 			return err

@@ -114,7 +114,7 @@ var keys = []Key{
 		Help: "interval between heartbeats"},
 	{Name: "timing.suspect", kind: kindDuration, Default: "1s",
 		Help: "time without a heartbeat after which a peer counts as down; a fifth of it, but at least 200ms, " +
-			"if writes are waiting for the peer"},
+			"if writes are waiting for the peer; after five times as long without a quorum, requests are refused"},
 	{Name: "timing.resend", kind: kindDuration, Default: "700ms",
 		Help: "time after which unanswered messages are sent again; longer than the longest round trip"},
 	{Name: "timing.recover_stagger", kind: kindDuration, Default: "700ms",

@@ -241,7 +241,7 @@ func (g *Gateway) SetDraining(draining bool) {
 	}
 }
 
-// SetIsolated tells all clients whether the replica is cut off from a quorum. They then only use it for stale reads.
+// SetIsolated tells all clients whether the replica is cut off from a quorum. They then prefer other replicas.
 func (g *Gateway) SetIsolated(isolated bool) {
 	if g.isolated.Swap(isolated) != isolated {
 		g.broadcastHello()

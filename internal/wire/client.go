@@ -121,6 +121,8 @@ const (
 	CodeOverBudget     // the request exceeds BudgetMax; no copy of it takes effect
 	CodeQuota          // the user has reached the storage quota
 	CodeTooManyRecords // the sessions of the user hold too many results; the client must make a checkpoint
+
+	CodeIsolated // the replica has not reached a quorum for seconds (rule L16)
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to

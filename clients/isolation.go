@@ -1,0 +1,47 @@
+package clients
+
+import "time"
+
+// A client is cut off if it reaches no replica that has a quorum (rule L16 of docs/protocol.md).
+
+// watchPatience is how long a watch waits while the client is cut off.
+const watchPatience = 5 * time.Second
+
+// quorumTracker records since when the client is cut off. Client.mu protects it.
+type quorumTracker struct {
+	lostAt time.Time // zero while a replica with a quorum responds
+	lost   latch     // opens watchPatience after lostAt, and is replaced when the quorum is back
+}
+
+func (q *quorumTracker) update(reachable bool, now time.Time) {
+	switch {
+	case reachable && !q.lostAt.IsZero():
+		if q.lostAt = (time.Time{}); q.lost.isOpen() {
+			q.lost = newLatch()
+		}
+	case reachable:
+	case q.lostAt.IsZero():
+		q.lostAt = now
+	case now.Sub(q.lostAt) >= watchPatience:
+		q.lost.open()
+	}
+}
+
+// quorumLost returns a channel that is closed when the client has been cut off for watchPatience.
+func (c *Client) quorumLost() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.quorum.lost.opened
+}
+
+// isFinalRefusal reports whether an operation ends because an isolated replica has refused it. It continues if an
+// earlier copy may still take effect, since only a result can reveal the outcome. It also continues if another replica
+// may serve it. A client that was cut off only recently may just be connecting to one.
+func (c *Client) isFinalRefusal(f *Future, refusal *Error) bool {
+	if refusal.Code != CodeIsolated || f.outcome(stateQueued) != NotApplied {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return f.request.Replica != 0 || !c.quorum.lostAt.IsZero() && time.Since(c.quorum.lostAt) >= c.policy.SuspectAfter
+}

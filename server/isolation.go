@@ -1,0 +1,34 @@
+package server
+
+import (
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// isolationFactor is the multiple of Timing.Suspect after which a replica without a quorum is isolated (rule L16). With
+// the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
+const isolationFactor = 5
+
+const isolatedWarning = "no quorum replies, so the replica refuses writes, linearizable reads and watches: " +
+	"start the other voters, or repair the network"
+
+// refuseIfIsolated refuses the calls that an isolated node cannot refuse itself: those that wait in the scheduler,
+// whose windows are full of calls that never end, and commands that only read.
+func (s *Server) refuseIfIsolated() {
+	if !s.node.Isolated() || s.node.DiskFull() != nil {
+		return
+	}
+	for _, c := range s.scheduler.remove((*call).needsQuorum) {
+		s.calls.refuse(c.id, replica.ErrIsolated)
+	}
+	for id, c := range s.calls.open {
+		if c.footprint.ReadsOnly() {
+			s.calls.refuse(id, replica.ErrIsolated)
+		}
+	}
+}
+
+// needsQuorum reports whether a call is a command, a poll or a linearizable read.
+func (c *call) needsQuorum() bool {
+	return c.inspect == nil && (c.read == nil || c.read.Consistency == wire.Linearizable)
+}
