@@ -25,6 +25,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // testAgent is the API of one agent.
@@ -435,4 +436,39 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 			t.Errorf("connection %d: got status %d, want %d", i, resp.StatusCode, step.want)
 		}
 	}
+}
+
+// TestWithoutQuorum checks that the holder of a lock learns that it is cut off, and that stale queries continue.
+func TestWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	c := servertest.NewCluster(t, 2)
+	c.StartAll()
+	a := startAgent(t, c.Profile)
+	a.wantResponse("PUT kv/job old", "200 true")
+	index := poll.Until(t, "replica 1 to execute the write", func() (string, bool) {
+		_, err := a.client.Get(t.Context(), "job", clients.AtReplica(1))
+		_, index := a.do("GET kv/job")
+		return index, err == nil
+	})
+	query := func(mode string) <-chan string {
+		done := make(chan string, 1)
+		go func() {
+			response, _ := a.do("GET kv/job?raw&" + mode + "&index=" + index)
+			done <- response
+		}()
+		return done
+	}
+	consistent, stale := query("consistent"), query("stale")
+	c.Stop(1)
+	require.Regexp(t, "^500 .*no quorum", <-consistent)
+	poll.Until(t, "the isolation", func() (any, bool) { return nil, c.Servers[0].Status().Isolated })
+	response, _ := a.do("PUT kv/job refused")
+	require.Regexp(t, "^500 .*not applied", response)
+	a.wantResponse("GET kv/job?raw&stale", "200 old")
+	c.Start(1)
+	poll.Until(t, "a write", func() (string, bool) {
+		response, _ := a.do("PUT kv/job new")
+		return response, response == "200 true"
+	})
+	require.Equal(t, "200 new", <-stale)
 }

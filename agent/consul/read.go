@@ -3,6 +3,7 @@ package consul
 import (
 	"cmp"
 	"context"
+	"errors"
 	"hash/maphash"
 	"net/http"
 	"strconv"
@@ -34,7 +35,7 @@ func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) 
 	}
 	var f *sharedWatch
 	if known != 0 {
-		if f, err = r.watches.acquire(r.user, span); err != nil {
+		if f, err = r.watches.acquire(r.user, span, r.consistency() == clients.Stale); err != nil {
 			return nil, err
 		}
 		defer r.watches.release(f)
@@ -45,6 +46,9 @@ func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) 
 		var watch watchState
 		if f != nil {
 			watch = *f.state.Load() // before the read, so that we miss no change after it
+		}
+		if errors.Is(watch.err, clients.ErrIsolated) { // the read could wait for a replica, and a lock expire meanwhile
+			return nil, watch.err
 		}
 		// A stale read must use the replica of the watch. Others may not have the change yet.
 		content, index, err := read(cmp.Or(watch.client, r.user.Client), span)

@@ -37,8 +37,9 @@ type sharedWatch struct {
 }
 
 type watchKey struct {
-	user *agent.User
-	span clients.Span
+	user  *agent.User
+	span  clients.Span
+	stale bool // the watch continues while the agent is cut off from a quorum
 }
 
 // watchState is the state of a shared watch between two changes.
@@ -57,7 +58,11 @@ func (sw *sharedWatch) publish(next watchState) {
 
 // publishChanges publishes a new state when the watch has begun and after each change. It always returns an error.
 func (sw *sharedWatch) publishChanges(ctx context.Context, client *clients.Client) error {
-	w, err := client.Watch(ctx, sw.span)
+	var options []clients.WatchOption
+	if sw.stale {
+		options = append(options, clients.AllowStale())
+	}
+	w, err := client.Watch(ctx, sw.span, options...)
 	for err == nil {
 		sw.publish(watchState{client: client})
 		_, err = w.Next(ctx)
@@ -91,10 +96,10 @@ func newWatchRegistry(pool *memory.Pool) *watchRegistry {
 }
 
 // acquire returns the shared watch for a span. The caller must pass it to release.
-func (reg *watchRegistry) acquire(user *agent.User, span clients.Span) (*sharedWatch, error) {
+func (reg *watchRegistry) acquire(user *agent.User, span clients.Span, stale bool) (*sharedWatch, error) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	key := watchKey{user, span}
+	key := watchKey{user, span, stale}
 	if f := reg.byKey[key]; f != nil {
 		f.queryCount++
 		return f, nil

@@ -594,3 +594,15 @@ func TestQuota(t *testing.T) {
 	c.expect("del a", "1")
 	c.expect("set b 1", "OK")
 }
+
+func TestIsolatedReplicaRefusesCommands(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 2)
+	cluster.StartAll()
+	c := startFixtureWithProfile(t, cluster.Profile, Options{Timeout: time.Minute}).dial()
+	c.expect("set k old", "OK")
+	cluster.Stop(1)
+	poll.Until(t, "the isolation", func() (any, bool) { return nil, cluster.Servers[0].Status().Isolated })
+	c.expect("set k refused", "NOTAPPLIED")
+	c.expect("get k", "NOTAPPLIED")
+}
