@@ -291,3 +291,17 @@ func TestCancelledConnectIsUnavailable(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestIsolatedReplicaIsUnavailable(t *testing.T) {
+	t.Parallel()
+	c := servertest.NewCluster(t, 2)
+	c.Start(0)
+	for _, args := range []string{"put k v", "get k", "watch k", "lock name -- true"} {
+		command, rest, _ := strings.Cut(args, " ")
+		got := runCommand(t.Context(), "", map[string]string{cli.ProfileEnv: c.Profile},
+			append([]string{command, "--timeout", "1m"}, strings.Fields(rest)...)...)
+		if got.exitCode != cli.ExitUnavailable || !strings.Contains(got.stderr, "no quorum (not applied") {
+			t.Errorf("%s: %+v", args, got)
+		}
+	}
+}

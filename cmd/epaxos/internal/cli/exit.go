@@ -34,7 +34,7 @@ const ExitHelp = `Exit codes:
   1  failed: for example, no such key, or a comparison did not hold
   2  usage error: unknown command or flag, malformed argument
   3  outcome unknown: the write may have taken effect, or may still do so
-  4  unavailable: no replica answered in time; nothing was changed
+  4  unavailable: no quorum, or no answer in time; nothing was changed
   5  superseded: another membership change came first; nothing was changed
   6  retired: this replica was removed or has lost data; never start it again
   7  lost: the lock or leadership ended too early
@@ -103,7 +103,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 
 // adviceFor returns what can be done about the error of an operation.
 func adviceFor(e *clients.Error) (text string) {
-	if e.Outcome != clients.Applied && (e.Code == clients.CodeTimeout || e.Code == clients.CodeUnavailable) {
+	if e.Outcome != clients.Applied && (e.Code == clients.CodeTimeout || e.Is(clients.ErrUnavailable)) {
 		text = "\n\"epaxos status\" shows whether enough replicas are running and connected."
 	}
 	switch {
@@ -185,7 +185,7 @@ func exitCodeFor(err error) int {
 	}
 	switch e.Code {
 	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeTooManyRecords, clients.CodeTimeout,
-		clients.CodeInternal:
+		clients.CodeInternal, clients.CodeIsolated:
 		return ExitUnavailable
 	}
 	return ExitFailed

@@ -3,6 +3,7 @@ package data
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -26,6 +27,8 @@ Changes of different keys can be in any order.
 --state first prints the current keys, followed by the line "current". The line "resync"
 means that some changes are no longer available. The current keys follow again.
 
+If it is cut off from a quorum for several seconds, it exits with code 4, unless --stale is set.
+
 At the end, it prints a watch token to standard error. Another watch can continue from there with --token.
 With -o json, every line contains one.`
 
@@ -35,6 +38,7 @@ type watchRunner struct {
 	span       rangeFlags
 	withState  bool
 	withValues bool
+	allowStale bool
 	token      string
 	lineLimit  int
 }
@@ -65,6 +69,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 	w.span.register(cmd)
 	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
 	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
+	cmd.Flags().BoolVar(&w.allowStale, "stale", false, "keep waiting while there is no quorum")
 	cmd.Flags().StringVar(&w.token, "token", "", "continue from the watch `token` of an earlier watch of the same keys")
 	cmd.Flags().IntVar(&w.lineLimit, "count", 0, "exit after this many lines; 0 is no limit")
 	cmd.MarkFlagsMutuallyExclusive("state", "token")
@@ -89,6 +94,9 @@ func (w *watchRunner) run(ctx context.Context, args []string) error {
 	if w.withValues {
 		options = append(options, clients.WithValues())
 	}
+	if w.allowStale {
+		options = append(options, clients.AllowStale())
+	}
 	if w.token != "" {
 		token, err := clients.ParseWatchToken(w.token)
 		if err != nil {
@@ -109,11 +117,16 @@ func (w *watchRunner) run(ctx context.Context, args []string) error {
 	})
 }
 
-// printEvents prints events until --count is reached or the command is interrupted.
+// printEvents prints events until --count is reached, the command is interrupted, or the quorum is lost.
 func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) error {
+	var isolated error
 	for n := 0; w.lineLimit == 0 || n < w.lineLimit; n++ {
 		e, err := watch.Next(ctx)
 		if ctx.Err() != nil {
+			break
+		}
+		if errors.Is(err, clients.ErrIsolated) {
+			isolated = err
 			break
 		}
 		if err == nil {
@@ -126,7 +139,7 @@ func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) err
 	if w.Output != cli.FormatJSON {
 		fmt.Fprintf(w.Env.Stderr, "to continue: --token %v\n", watch.Token())
 	}
-	return nil
+	return isolated
 }
 
 func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
