@@ -43,6 +43,12 @@ func (m *Members) Clone() Members {
 	return next
 }
 
+// SameAs reports whether m and other differ at most in their epochs. Both must come from the cluster, which sorts them.
+func (m *Members) SameAs(other *Members) bool {
+	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
+		m.History == other.History && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners)
+}
+
 // Find returns a member, and whether it is a voter.
 func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
 	is := func(one Member) bool { return one.Replica == id }
@@ -120,13 +126,12 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 				newest = s
 			}
 		}
-		switch {
-		case newest != known:
-			known = newest
-		case m.Epoch >= a.client.changedEpoch.Load():
-			return *m, nil
+		switch known = newest; {
+		case !m.SameAs(&newest.Members): // ask the new voters
+		case newest.Members.Epoch >= a.client.changedEpoch.Load():
+			return newest.Members, nil
 		case ctx.Err() != nil:
-			return *m, ctx.Err()
+			return newest.Members, ctx.Err()
 		default: // the replicas that responded are behind our own change
 			sleepBeforeRetry(ctx)
 		}
@@ -168,17 +173,16 @@ type changeOptions struct{ force bool }
 // remain.
 func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 
-// ChangeMembers begins the next epoch with different members, and returns them. next must be a changed copy of the
-// result of Members. If someone else has changed the members since then, nothing happens and ErrSuperseded is returned.
-// For most programs, AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
-func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...ChangeOption) (Members, error) {
+// ChangeMembers begins the next epoch with different members, and returns them. current must be a result of Members,
+// and next a changed copy of it. If the cluster's members are no longer the same as current, nothing happens and
+// ErrSuperseded is returned. Epochs that began with the same members do not count. For most programs, AddMember,
+// PromoteMember, UpdateMember and RemoveMember are sufficient.
+func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
-	next.Epoch++
-	record, err := next.toWire()
-	if err == nil {
-		err = record.Validate()
-	}
-	if err != nil {
+	next.Epoch = current.Epoch + 1
+	from, invalid := current.toWire()
+	to, err := next.toWire()
+	if err = cmp.Or(invalid, err, to.Validate()); err != nil {
 		return Members{}, changeRefusedError(err.Error())
 	}
 	var o changeOptions
@@ -190,35 +194,63 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 			return Members{}, err
 		}
 	}
-	deadline, limited := ctx.Deadline()
+	for {
+		r, err := a.proposeChange(ctx, &to)
+		switch {
+		case err != nil:
+			return Members{}, err
+		case r.RefusalReason == "", r.lost != nil && sameMembers(r.Members, to):
+			next.Epoch = uint64(to.Epoch)
+			a.client.changedEpoch.Store(next.Epoch)
+			return next, nil
+		case r.Members.Epoch >= to.Epoch && sameMembers(r.Members, from):
+			to.Epoch = r.Members.Epoch + 1 // no earlier copy can take effect, because its epoch has ended (rule M1)
+		case r.lost != nil && r.Members.Epoch > to.Epoch:
+			return Members{}, r.lost // another change may have followed ours
+		default:
+			return Members{}, changeRefusedError(r.RefusalReason, ErrSuperseded)
+		}
+	}
+}
+
+// changeResult is the result of the last copy of a membership change.
+type changeResult struct {
+	wire.ControlResult
+	lost error // not nil if the response to another copy was lost, which may have taken effect
+}
+
+// proposeChange sends a change for one epoch. If a replica fails, a copy goes to another one.
+func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeResult, err error) {
 	wait := 30 * time.Second
-	if limited { // reserve some time to find out the outcome if the response is lost
+	if deadline, limited := ctx.Deadline(); limited { // reserve some time to find out the outcome if the response is lost
 		wait = min(wait, 2*time.Until(deadline)/3)
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	control := wire.Control{Kind: wire.ControlReconfigure, Members: &record}
-	request := Request{Payload: wire.AppendControl(nil, &control)}
-	reply, err := a.client.startOperation(requestCtx, request, wire.RequestControl).Wait()
-	if err != nil {
-		if OutcomeOf(err) != Unknown {
-			return Members{}, err
-		}
-		if err := a.resolveChangeOutcome(ctx, &record, err); err != nil {
-			return Members{}, err
-		}
-		a.client.changedEpoch.Store(next.Epoch)
-		return next, nil
+	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: next})
+	f := &Future{
+		client: a.client, ctx: requestCtx, request: Request{Payload: payload}, kind: wire.RequestControl, endsEpoch: true,
 	}
-	result, err := wire.DecodeControlResult(reply.Result)
-	if err != nil {
-		return Members{}, protocolError(reply.Replica, err)
+	f.start()
+	reply, err := f.Wait()
+	switch {
+	case OutcomeOf(err) == Unknown:
+		return a.awaitChangeOutcome(ctx, next.Epoch, err)
+	case err != nil:
+		return r, err
+	case f.maybeApplied.Load():
+		r.lost = &Error{Code: CodeUnavailable, Outcome: Unknown, Detail: "a response was lost, and the members have changed"}
 	}
-	if result.RefusalReason != "" {
-		return Members{}, changeRefusedError(result.RefusalReason, ErrSuperseded)
+	if r.ControlResult, err = wire.DecodeControlResult(reply.Result); err != nil {
+		return r, protocolError(reply.Replica, err)
 	}
-	a.client.changedEpoch.Store(next.Epoch)
-	return next, nil
+	return r, nil
+}
+
+// sameMembers reports whether two memberships differ at most in their epochs.
+func sameMembers(a, b wire.Members) bool {
+	a.Epoch = b.Epoch
+	return bytes.Equal(wire.AppendMembers(nil, &a), wire.AppendMembers(nil, &b))
 }
 
 // changeRefusedError returns the error of a change that has no effect.
@@ -253,25 +285,20 @@ func sameQuorums(now, next *Members) bool {
 	})
 }
 
-// resolveChangeOutcome polls the members after the response to a change was lost. It returns nil if they equal next,
-// ErrSuperseded if another change began that epoch, and the error lost if it cannot find out.
-func (a Admin) resolveChangeOutcome(ctx context.Context, next *wire.Members, lost error) error {
-	for ctx.Err() == nil {
+// awaitChangeOutcome polls the members after all responses to a change were lost, until the epoch of the change has
+// begun. It returns the result that another copy would get, or the error lost if it cannot find out.
+func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost error) (changeResult, error) {
+	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {
 		members, err := a.Members(ctx)
-		if err == nil && members.Epoch >= uint64(next.Epoch) {
-			now, err := members.toWire()
-			switch {
-			case err != nil || now.Epoch > next.Epoch:
-				return lost
-			case bytes.Equal(wire.AppendMembers(nil, &now), wire.AppendMembers(nil, next)):
-				return nil
-			default:
-				return changeRefusedError("the members have already been changed", ErrSuperseded)
-			}
+		if err != nil || members.Epoch < uint64(epoch) {
+			continue
 		}
-		sleepBeforeRetry(ctx)
+		if now, err := members.toWire(); err == nil {
+			refusal := wire.ControlResult{RefusalReason: "the members have already been changed", Members: now}
+			return changeResult{refusal, lost}, nil
+		}
 	}
-	return lost
+	return changeResult{}, lost
 }
 
 // sleepBeforeRetry waits for 200 ms, or until ctx ends.
@@ -280,13 +307,14 @@ func sleepBeforeRetry(ctx context.Context) { sleep(ctx, 200*time.Millisecond) }
 // AddMember adds a replica as a learner. Use server.Join to create its directory and to get the Member. When the
 // replica has been started, it can be made a voter with PromoteMember.
 func (a Admin) AddMember(ctx context.Context, member Member, options ...ChangeOption) (Members, error) {
-	next, err := a.Members(ctx)
+	current, err := a.Members(ctx)
 	if err != nil {
 		return Members{}, err
 	}
+	next := current.Clone()
 	next.Learners = append(next.Learners, member)
 	next.NextReplica = max(next.NextReplica, member.Replica+1)
-	return a.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, current, next, options...)
 }
 
 // PromoteMember waits until a learner has caught up, makes it a voter, and waits until it can vote. If only the last
@@ -295,17 +323,18 @@ func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...Chang
 	if err := a.AwaitMember(ctx, id, RoleLearner, nil); err != nil {
 		return Members{}, err
 	}
-	next, member, isVoter, err := a.findMember(ctx, id)
+	current, member, isVoter, err := a.findMember(ctx, id)
 	switch {
 	case err != nil:
 		return Members{}, err
 	case isVoter:
-		return next, nil
+		return current, nil
 	}
+	next := current.Clone()
 	next.Remove(id)
 	next.Voters = append(next.Voters, member)
 	next.SetFaultTolerance(-1, -1)
-	next, err = a.ChangeMembers(ctx, next, options...)
+	next, err = a.ChangeMembers(ctx, current, next, options...)
 	if err != nil {
 		return next, err
 	}
@@ -316,12 +345,13 @@ func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...Chang
 func (a Admin) UpdateMember(
 	ctx context.Context, id ReplicaID, addr, name string, options ...ChangeOption,
 ) (Members, error) {
-	next, _, _, err := a.findMember(ctx, id)
+	current, _, _, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
+	next := current.Clone()
 	next.Update(id, addr, name)
-	return a.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, current, next, options...)
 }
 
 // Update changes the address and the name of a member. Use empty values to keep the current ones.
@@ -337,14 +367,15 @@ func (m *Members) Update(id ReplicaID, addr, name string) {
 
 // RemoveMember removes a replica. If it is running, it stops by itself. Its directory must never be used again.
 func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
-	next, _, isVoter, err := a.findMember(ctx, id)
+	current, _, isVoter, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
+	next := current.Clone()
 	if next.Remove(id); isVoter {
 		next.SetFaultTolerance(-1, -1)
 	}
-	return a.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, current, next, options...)
 }
 
 func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, member Member, isVoter bool, err error) {

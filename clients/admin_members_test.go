@@ -2,11 +2,16 @@ package clients_test
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -47,4 +52,93 @@ func TestMembersAfterALostResponse(t *testing.T) {
 			t.Errorf("violation of real-time order: epoch %d, %v", got.Epoch, err)
 		}
 	})
+}
+
+// fakeMembers executes membership changes like a cluster.
+type fakeMembers struct {
+	mu      sync.Mutex
+	current wire.Members
+	applied int
+}
+
+func (m *fakeMembers) propose(request gateway.Request, done func(gateway.Answer)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	control, _ := wire.DecodeControl(request.Payload) // the client has encoded it
+	var result wire.ControlResult
+	if err := m.current.ValidateNext(control.Members); err != nil {
+		result.RefusalReason = err.Error()
+	} else {
+		m.current = *control.Members
+		m.applied++
+	}
+	result.Members = m.current
+	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendControlResult(nil, &result)})
+}
+
+// beginEpoch begins an epoch in which replica 2 has a name. With its current name, the members stay the same.
+func (m *fakeMembers) beginEpoch(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.current = m.current.Clone()
+	m.current.Epoch++
+	m.current.Voters[1].Name = name
+}
+
+// TestChangeMembersAmongOtherEpochs lets other epochs begin while replica 1 has a change, and lets that replica crash.
+func TestChangeMembersAmongOtherEpochs(t *testing.T) {
+	for name, c := range map[string]struct {
+		steps   string // of replica 1: execute the change, renew the epoch, change the members, or crash before the response
+		want    error
+		applied int
+	}{
+		"renewals":                          {"renew renew execute", nil, 1},
+		"a change between renewals":         {"renew change renew execute", clients.ErrSuperseded, 0},
+		"a crash before the execution":      {"crash", nil, 1},
+		"a crash after the execution":       {"execute crash", nil, 1},
+		"a renewal and a crash":             {"renew execute crash", nil, 1},
+		"a renewal after the lost response": {"execute renew crash", nil, 1},
+		"a change and a crash":              {"change execute crash", clients.ErrSuperseded, 0},
+		"a change after the lost response":  {"execute change crash", clients.ErrOutcomeUnknown, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, client := dialThreeReplicas(t)
+				current := clients.Members{Epoch: 1, F: 1, E: 1, Format: 1, NextReplica: 4}
+				m := &fakeMembers{current: wire.Members{Epoch: 1, F: 1, E: 1, Format: 1, NextReplica: 4}}
+				for id, r := range []*fakeReplica{w.replicas[1], w.replicas[2], w.replicas[3]} {
+					r.proposer.setHandler(m.propose)
+					member := wire.Member{Replica: r.id, Addr: r.address.String(), Incarnation: 1, Fingerprint: [32]byte{byte(id + 1)}}
+					m.current.Voters = append(m.current.Voters, member)
+					current.Voters = append(current.Voters, clients.Member{
+						Replica: r.id, Addr: member.Addr, Incarnation: "1", Fingerprint: hex.EncodeToString(member.Fingerprint[:]),
+					})
+				}
+				first, other := w.replicas[1], ""
+				first.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
+					first.proposer.setHandler(m.propose)
+					first.socket.setPlugged(!strings.HasSuffix(c.steps, "crash"))
+					for step := range strings.FieldsSeq(strings.TrimSuffix(c.steps, "crash")) {
+						switch step {
+						case "execute":
+							m.propose(request, done)
+						case "change":
+							other = "tokyo"
+							fallthrough
+						default:
+							m.beginEpoch(other)
+						}
+					}
+				})
+				next := current.Clone()
+				next.Update(1, "", "lima")
+				_, err := client.Admin().ChangeMembers(t.Context(), current, next, clients.Force())
+				require.ErrorIs(t, err, c.want)
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				require.Equal(t, c.applied, m.applied)
+				require.Equal(t, strings.Contains(c.steps, "change"), m.current.Voters[1].Name == "tokyo")
+			})
+		})
+	}
 }

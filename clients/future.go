@@ -65,6 +65,7 @@ type Future struct {
 	request          Request
 	kind             wire.RequestKind
 	maintainsSession bool // a keep-alive or a checkpoint
+	endsEpoch        bool // a membership change; it names its epoch, so at most one copy takes effect (rule M1)
 	deadline         time.Time
 	id               atomic.Pointer[RequestID] // the request ID; nil if there is none
 
@@ -152,7 +153,7 @@ func (f *Future) isThrottleable() bool {
 }
 
 // isIdempotent reports whether several copies of the operation can be sent.
-func (f *Future) isIdempotent() bool { return f.request.ReadOnly || f.id.Load() != nil }
+func (f *Future) isIdempotent() bool { return f.request.ReadOnly || f.id.Load() != nil || f.endsEpoch }
 
 // start admits the operation and sends it to a replica.
 func (f *Future) start() {

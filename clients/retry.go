@@ -132,7 +132,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 		}
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
-	case f.id.Load() != nil:
+	case f.isIdempotent():
 		c.classifyError(f, err)
 	}
 	if !err.Retryable || err.Outcome != NotApplied && !f.isIdempotent() {

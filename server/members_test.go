@@ -30,7 +30,7 @@ func TestMembershipChanges(t *testing.T) {
 	if err != nil || after.Epoch != 3 || len(after.Voters) != 4 || after.F != 1 {
 		t.Fatalf("%+v, %v", after, err)
 	}
-	if _, err := client.Admin().ChangeMembers(ctx, before); !errors.Is(err, clients.ErrSuperseded) || clients.OutcomeOf(err) != clients.NotApplied {
+	if _, err := client.Admin().ChangeMembers(ctx, before, before); !errors.Is(err, clients.ErrSuperseded) || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("a change of an earlier epoch: %v", err)
 	}
 	if after, err = client.Admin().UpdateMember(ctx, 4, "", "osaka"); err != nil || after.Voters[3].Name != "osaka" {
@@ -39,7 +39,7 @@ func TestMembershipChanges(t *testing.T) {
 	alone := after.Clone()
 	alone.Voters = slices.Clone(alone.Voters[:1])
 	alone.SetFaultTolerance(-1, -1)
-	if _, err := client.Admin().ChangeMembers(ctx, alone); err == nil || !strings.Contains(err.Error(), "only voter") {
+	if _, err := client.Admin().ChangeMembers(ctx, after, alone); err == nil || !strings.Contains(err.Error(), "only voter") {
 		t.Errorf("one voter remains: %v", err)
 	}
 	if _, err := client.Admin().RemoveMember(ctx, 9); err == nil || clients.OutcomeOf(err) != clients.NotApplied {

@@ -124,13 +124,14 @@ func (c *memberChange) applyQuorumFlags(next *clients.Members) error {
 	return nil
 }
 
-// propose changes the members. It returns when the change has taken effect.
+// propose changes the members to next, which must be a changed copy of c.members. It returns when the change has
+// taken effect.
 func (c *memberChange) propose(ctx context.Context, next clients.Members) error {
 	var options []clients.ChangeOption
 	if c.force {
 		options = append(options, clients.Force())
 	}
-	after, err := c.client.Admin().ChangeMembers(ctx, next, options...)
+	after, err := c.client.Admin().ChangeMembers(ctx, c.members, next, options...)
 	switch {
 	case errors.Is(err, clients.ErrSuperseded):
 		return &cli.ExitError{Code: cli.ExitSuperseded, Err: fmt.Errorf("nothing was changed: %w", err)}

@@ -18,10 +18,13 @@ func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 	defer cancel()
 	c.Formats, c.Output, c.Timeout, c.fFlag, c.eFlag = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"
 	err := c.withMembers(ctx, func(ctx context.Context) error {
-		next := c.members.Clone()
+		before, next := c.members, c.members.Clone()
+		next.Update(1, "", "lima")
 		if err := c.propose(ctx, next); err != nil {
 			return err
 		}
+		c.members = before
+		next.Update(1, "", "tokyo")
 		err := c.propose(ctx, next)
 		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded {
 			t.Errorf("the second of two changes: %v", err)
