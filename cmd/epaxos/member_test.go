@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -208,4 +210,58 @@ func TestForceNewCluster(t *testing.T) {
 	c.Configure = func(config *server.Config) { config.Listen = moved }
 	c.Start(1)
 	do(0, "ok", "put", "colour", "green")
+}
+
+// TestCommandsWhileEpochsAreRenewed runs commands while a voter is absent, and epochs begin with the same members.
+func TestCommandsWhileEpochsAreRenewed(t *testing.T) {
+	t.Parallel()
+	c := servertest.NewCluster(t, 3)
+	c.StartAll()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	var renewer sync.WaitGroup
+	defer renewer.Wait()
+	defer cancel()
+	admin := c.Dial(ctx).Admin()
+	c.Crash(2)
+	renewer.Go(func() {
+		for period := time.Tick(cli.StatusTimeout / 3); ctx.Err() == nil; <-period {
+			if members, err := admin.Members(ctx); err == nil {
+				_, _ = admin.ChangeMembers(ctx, members, members) // a command may come first
+			}
+		}
+	})
+	do := func(code int, wantText string, args ...string) {
+		t.Helper()
+		got := runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...)
+		if got.exitCode != code || !strings.Contains(collapseSpaces(got.stdout), wantText) || ctx.Err() != nil {
+			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
+		}
+	}
+	do(0, "2 of 3 replicas respond", "status")
+	do(0, "", "snapshot", "save", filepath.Join(t.TempDir(), "backup"))
+	addReplica(ctx, t, c, 3, "becomes a voter", "member", "add", "--addr", servertest.FreeAddr(t))
+	do(0, "removed replica 3", "member", "remove", "3")
+}
+
+// TestMemberAddSurvivesACrash crashes the only replica that the command was told of.
+func TestMemberAddSurvivesACrash(t *testing.T) {
+	t.Parallel()
+	c := servertest.NewCluster(t, 3)
+	c.StartAll()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	done := make(chan commandResult, 1)
+	args := []string{
+		"member", "add", "--addr", servertest.FreeAddr(t), "--endpoint", c.Servers[0].Status().Members.Voters[0].Addr,
+	}
+	go func() { done <- runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...) }()
+	poll.Until(t, "the configuration of the new replica", func() (any, bool) {
+		_, err := os.Stat(c.ConfigFile(3))
+		return err, err == nil
+	})
+	c.Crash(0)
+	c.Start(3)
+	if got := <-done; got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "replica 4 becomes a voter") {
+		t.Fatalf("%+v", got)
+	}
 }

@@ -176,7 +176,7 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 	if reason := s.NotReady(); reason != "" {
 		advice = append(advice, "it cannot serve requests: "+cli.Sanitize(reason))
 	}
-	if s.Members.Epoch < newest.Members.Epoch {
+	if s.Members.Epoch < newest.Members.Epoch && !s.Members.SameAs(&newest.Members) {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
 	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold {

@@ -41,7 +41,11 @@ func TestCheckCluster(t *testing.T) {
 		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "the next failure will block writes: start or replace"},
 		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "writes are blocked"},
 		{"all are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 1); stop(all, 2) }, "start the replicas"},
-		{"old members", func(all []cli.ReplicaStatus) { all[2].Status.Members.Epoch = 1 }, "does not know the current members"},
+		{"old epoch", func(all []cli.ReplicaStatus) { all[2].Status.Members.Epoch = 1 }, ""},
+		{"old members", func(all []cli.ReplicaStatus) {
+			m := &all[2].Status.Members
+			m.Epoch, m.Voters = 1, m.Voters[1:]
+		}, "does not know the current members"},
 		{"clock", func(all []cli.ReplicaStatus) { all[0].Status.Time = time.Now().Add(time.Hour) }, "its clock differs by 1h0m0s"},
 		{"link", func(all []cli.ReplicaStatus) {
 			all[0].Status.Peers[1] = clients.PeerStatus{Replica: 3, LastError: "timeout"}

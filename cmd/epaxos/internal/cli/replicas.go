@@ -35,8 +35,9 @@ func FetchStatus(ctx context.Context, client *clients.Client, replica epaxos.Rep
 	return client.Admin().Status(ctx, replica)
 }
 
-// FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch,
-// it starts again with the members of that epoch.
+// FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them knows newer members, it
+// starts again with these. A newer epoch with the same members is no reason for that: while a voter is absent, each
+// round takes StatusTimeout, and there may be a new epoch in every one.
 func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaStatus, error) {
 	known, err := FetchStatus(ctx, client, 0)
 	if err != nil {
@@ -58,7 +59,8 @@ func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaSta
 		}
 		wg.Wait()
 		newest := NewestStatus(all)
-		if newest == nil || newest.Members.Epoch <= known.Members.Epoch || ctx.Err() != nil {
+		if newest == nil || newest.Members.Epoch <= known.Members.Epoch || newest.Members.SameAs(&known.Members) ||
+			ctx.Err() != nil {
 			return all, nil
 		}
 		known = newest
