@@ -184,3 +184,46 @@ func TestForceRefusesNonMembers(t *testing.T) {
 		t.Errorf("a replica that was removed: %v", err)
 	}
 }
+
+// The survivor had received a state of the lost cluster, and crashed before it had installed it. This state must not
+// bring back the old members.
+func TestForceIsNotUndoneByAStagedState(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.isolate(3)
+	c.overwrite(100, 100)
+	c.drop = nil
+	c.exchangeHellos()
+	for n := c.nodes[2]; !c.hasStagedAll(2); {
+		_, err := n.Execute(c.now)
+		require.NoError(t, err)
+		c.now += 10 * time.Millisecond
+		n.Tick(c.now)
+		c.turn(0)
+		c.turn(1)
+		messages, err := n.Save(c.now)
+		require.NoError(t, err)
+		c.send(2, messages)
+	}
+	c.nodes = []*replica.Node{nil, nil, nil}
+	c.stores[2] = c.stores[2].Crash(false)
+	c.configs[2].Store = c.stores[2]
+	s, err := replica.OpenSurvivor(c.configs[2])
+	require.NoError(t, err)
+	forced, err := s.ForceNewEpoch(7)
+	require.NoError(t, err)
+	c.start(2)
+	id := c.put(2, "alone", "yes")
+	c.runFor(time.Second)
+	c.mustAnswer(id)
+	members, _ := c.nodes[2].Members()
+	require.Equal(t, forced, members, "violation of durability: a state of the lost cluster has replaced a write")
+	require.True(t, c.exists(2, "alone"))
+}
+
+// hasStagedAll reports whether a replica has staged a complete transfer.
+func (c *testCluster) hasStagedAll(i int) bool {
+	note, err := c.stores[i].Staged()
+	require.NoError(c.t, err)
+	progress, err := wire.DecodeStagingProgress(note)
+	return err == nil && progress.Complete
+}

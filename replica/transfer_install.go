@@ -91,6 +91,9 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
+	case members.History != r.epoch.members.History: // it was staged before this replica continued alone
+		return fmt.Errorf("%w: it belongs to history %v, and this replica to history %v",
+			errNotInstallable, members.History, r.epoch.members.History)
 	case members.Epoch != r.progress.Epoch:
 		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
 			errNotInstallable, r.progress.Epoch, members.Epoch)
