@@ -319,7 +319,7 @@ func (r *Replica) fillGaps() {
 // fetchColumn fetches some slots of a column. If its leader does not seem to finish them, they are also recovered.
 func (r *Replica) fetchColumn(column int, first, last Slot) {
 	p := &r.peers[column]
-	from := r.fetchSource(column, last)
+	from := r.fetchSource(column, first)
 	p.gap.fetchedUpTo, p.gap.fetchedAt, p.gap.fetchedFrom = last, r.now, from
 	r.peers[from].probes.nextOrderedAt = 0 // its reply marks the end of the response
 	orphaned := r.now-p.gap.firstSince >= r.timing.Recover || p.suspected || column == r.column
@@ -339,10 +339,10 @@ func (r *Replica) fetchColumn(column int, first, last Slot) {
 	}
 }
 
-// fetchSource returns a voter that probably has a decision. This is the leader, a voter that has already executed the
-// instance, or any voter that is not suspected. It returns the column of this replica if there is none.
+// fetchSource returns a voter that probably has a decision. This is a voter that has already executed the instance, the
+// leader, or any voter that is not suspected (rule L2). It returns the column of this replica if there is none.
 func (r *Replica) fetchSource(column int, slot Slot) int {
-	if r.isResponsive(column) {
+	if r.peers[column].executed.Covers(column, slot) && r.isResponsive(column) {
 		return column
 	}
 	if other := r.executedBy(column, slot); other >= 0 {

@@ -154,3 +154,21 @@ func TestLargeCommandsAreNotForwarded(t *testing.T) {
 		}
 	}
 }
+
+// Rule L2: the leader responds, but has not learned that the others have recovered its instance. A replica that has
+// missed the decision must get it from one of them, because it does not recover what they have executed (rule L4).
+func TestDecisionIsFetchedAlthoughItsLeaderLacksIt(t *testing.T) {
+	w := newNarrowWAN(t, 5)
+	unheard := func(e epaxos.Envelope) bool { return e.To == 1 && e.From != 2 }
+	w.shouldDrop = func(e epaxos.Envelope) bool { return unheard(e) || e.To == 2 || e.From == 2 }
+	w.write(0)
+	w.runFor(15 * time.Second)
+	decided := w.replicas[2].Decided()
+	require.NotEqual(t, decided, w.replicas[1].Decided(), "the test shows nothing")
+	for _, r := range w.replicas {
+		r.ExecutedDurably(r.Decided())
+	}
+	w.shouldDrop = unheard
+	w.runFor(time.Minute)
+	require.Equal(t, decided, w.replicas[1].Decided(), "violation of progress")
+}
