@@ -22,6 +22,7 @@ type peer struct {
 	lacksState      bool          // has left our epoch, and could not send us the state of its own
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
 	inEpochAt       time.Duration // when it had last begun our epoch, as far as we knew
+	isBehind        bool          // has not begun our epoch within epochSwitchTimeout
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
 	logPosition     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
 	positionUnsaved bool          // logPosition is newer than the one in our log
@@ -161,13 +162,13 @@ func (ps *peerSet) takePositions() []wire.PeerPosition {
 }
 
 // ownRank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
-// has to do.
+// has to do. A voter that is behind cannot propose this work, and may stay behind for any time (rule M16).
 func (ps *peerSet) ownRank() (rank int) {
 	for _, id := range ps.voters {
 		if id == ps.self {
 			break
 		}
-		if p := ps.find(id); p != nil && !p.suspected {
+		if p := ps.find(id); p != nil && !p.suspected && !p.isBehind {
 			rank++
 		}
 	}
@@ -186,6 +187,7 @@ func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 		if p.epoch >= ps.epoch || p.inEpochAt == 0 {
 			p.inEpochAt = now
 		}
+		p.isBehind = now-p.inEpochAt > epochSwitchTimeout
 	}
 	if up >= ps.quorumSize || up > 0 && joining {
 		ps.quorumSeenAt = now

@@ -10,8 +10,8 @@ import (
 )
 
 // A deleted key leaves a tombstone with its version, which must be collected later (rules X8 and X9 in
-// docs/protocol.md). The first voter that is not suspected does this. If two replicas do it at the same time, some work
-// is repeated, but this is harmless.
+// docs/protocol.md). The first voter that is neither suspected nor behind does this. If two replicas do it at the same
+// time, some work is repeated, but this is harmless.
 
 // TombstonesMax is the number of tombstones at which a collection begins.
 const TombstonesMax = 1 << 16

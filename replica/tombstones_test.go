@@ -97,3 +97,21 @@ func TestCollectingWithoutAQuorum(t *testing.T) {
 		t.Errorf("violation of boundedness: %d commands wait for a quorum", stats.Queued)
 	}
 }
+
+// The first voter is not suspected, but does not keep up, for example because its disk is full. Another one must take
+// over its work.
+func TestTombstonesAreCollectedWhileTheFirstVoterIsBehind(t *testing.T) {
+	c := newTestCluster(t, 3)
+	for i := range c.nodes {
+		c.configs[i].TombstonesMax, c.configs[i].RetainBytes = 50, smallRetainBytes
+		c.crash(i)
+	}
+	c.exchangeHellos()
+	c.stores[0].SetFull(true)
+	for i := range 500 {
+		c.put(1, fmt.Sprint(i), "v")
+		c.submit(1, wire.Op{Kind: wire.OpDelete, Key: fmt.Append(nil, i)}, false)
+		c.runFor(100 * time.Millisecond)
+	}
+	require.Less(t, c.countTombstones(1), 200, "violation of boundedness")
+}
