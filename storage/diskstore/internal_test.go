@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -345,4 +346,23 @@ func TestNewestBadgerLogIsSynced(t *testing.T) {
 			t.Fatalf("synced %s instead of %s", b.wal.file.Name(), newest)
 		}
 	}
+}
+
+// ErrNoSpace promises that nothing has changed, so the caller tries again. If the disk fills up in the middle of a
+// merge, the store stops, and the caller must stop as well.
+func TestStoppedStoreDoesNotReportNoSpace(t *testing.T) {
+	s := testStore(t, 1)
+	require.NoError(t, s.Stage([]storage.Write{{Key: []byte("k"), Value: make([]byte, largeValueBytesMin)}}, nil))
+	s.opts.stepHook = func() error {
+		if s.attempt.group == 0 {
+			return nil
+		}
+		return translateLogError(syscall.ENOSPC)
+	}
+	for range 2 {
+		err := s.Save(storage.Batch{Merge: true})
+		require.ErrorContains(t, err, syscall.ENOSPC.Error())
+		require.NotErrorIs(t, err, storage.ErrNoSpace)
+	}
+	_ = s.db.Close()
 }

@@ -346,8 +346,11 @@ func (s *Store) release() error {
 
 func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }
 
-// fail stops the store for good.
+// fail stops the store for good. The result never wraps storage.ErrNoSpace, after which the caller would try again.
 func (s *Store) fail(err error) error {
+	if errors.Is(err, storage.ErrNoSpace) {
+		err = errors.New(err.Error())
+	}
 	s.stopErr = err
 	s.readers.close(err)
 	return err
