@@ -18,20 +18,32 @@ type summary struct {
 	checksum      uint64
 	bytes         uint64 // size of the key and its value
 	valueLogBytes uint64 // space in the value log
+	tableBytes    uint64 // approximate space in Badger's tables
 }
 
+// tableEntryBytes is about what Badger adds to a key in a table: its version, two headers, an offset and a filter.
+const tableEntryBytes = 20
+
 func (s summary) plus(o summary) summary {
-	return summary{s.checksum + o.checksum, s.bytes + o.bytes, s.valueLogBytes + o.valueLogBytes}
+	return summary{
+		s.checksum + o.checksum, s.bytes + o.bytes, s.valueLogBytes + o.valueLogBytes, s.tableBytes + o.tableBytes,
+	}
 }
 
 func (s summary) minus(o summary) summary {
-	return summary{s.checksum - o.checksum, s.bytes - o.bytes, s.valueLogBytes - o.valueLogBytes}
+	return summary{
+		s.checksum - o.checksum, s.bytes - o.bytes, s.valueLogBytes - o.valueLogBytes, s.tableBytes - o.tableBytes,
+	}
 }
 
 // summarize returns the summary of a value, or of the value that a pointer refers to.
 func summarize(storedKey, value []byte, isPointer bool) summary {
+	tableBytes := uint64(tableEntryBytes + len(storedKey) + stateHeaderBytes + len(value))
 	if !isPointer {
-		return summary{checksum: storage.EntryHash(storedKey[2:], value), bytes: uint64(len(storedKey[2:]) + len(value))}
+		return summary{
+			checksum: storage.EntryHash(storedKey[2:], value), bytes: uint64(len(storedKey[2:]) + len(value)),
+			tableBytes: tableBytes,
+		}
 	}
 	p := parsePointer(value)
 	return summary{
@@ -39,6 +51,7 @@ func summarize(storedKey, value []byte, isPointer bool) summary {
 			storedKey[2:], int(p.length), crc32.Checksum(storedKey, castagnoli), p.checksum),
 		bytes:         uint64(len(storedKey[2:])) + uint64(p.length),
 		valueLogBytes: uint64(entryBytes(storedKey, int(p.length))),
+		tableBytes:    tableBytes,
 	}
 }
 
@@ -144,7 +157,7 @@ func (s *Store) verifyChecksums() (err error) {
 	if err != nil {
 		return err
 	}
-	found.state, s.stateBytes = total.checksum, total.bytes
+	found.state, s.stateBytes, s.stateTableBytes = total.checksum, total.bytes, total.tableBytes
 	s.retention.RestoreChecksum(found.state)
 	if s.meta.heldGroup > 0 {
 		if total, err = s.computeSummary(s.meta.heldGroup); err != nil {

@@ -8,7 +8,10 @@ import (
 
 // summary returns the summary of the current state.
 func (s *Store) summary() summary {
-	return summary{checksum: s.checksums.state, bytes: s.stateBytes, valueLogBytes: s.meta.values.liveBytes}
+	return summary{
+		checksum: s.checksums.state, bytes: s.stateBytes, valueLogBytes: s.meta.values.liveBytes,
+		tableBytes: s.stateTableBytes,
+	}
 }
 
 // summaryAfter returns the summary of the state after a batch, without changing anything. It does not count the space

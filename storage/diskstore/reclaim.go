@@ -66,18 +66,16 @@ func (s *Store) padIfNeeded(number uint64) error {
 	return nil
 }
 
-// tableBytes returns about how much of the state is in Badger, and not in the value log.
-func (s *Store) tableBytes() int64 { return max(0, int64(s.stateBytes)-int64(s.meta.values.liveBytes)) }
+// tableBytes returns about how large Badger's tables would be without garbage.
+func (s *Store) tableBytes() int64 { return int64(s.stateTableBytes + s.staged.total.tableBytes) }
 
 // findDeletedTables lets the flattener know about data that was deleted before the store was opened.
-func (s *Store) findDeletedTables() error {
+func (s *Store) findDeletedTables() {
 	var bytes int64
 	for _, table := range s.db.Tables() {
 		bytes += int64(table.UncompressedSize)
 	}
-	// Half of it may be the overhead of short keys.
-	s.flattener.noteSaved(s.LastGroup(), 0, bytes/2, s.tableBytes())
-	return nil
+	s.flattener.noteSaved(s.LastGroup(), 0, bytes, s.tableBytes())
 }
 
 // quietPeriodDefault is how long a store must have few writes before it flattens.

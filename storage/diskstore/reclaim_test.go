@@ -102,3 +102,38 @@ func TestFlattenCanBeCancelled(t *testing.T) {
 		require.Equal(t, !cancelled, run.finished)
 	}
 }
+
+// storeWithLargeValues returns a store whose values are all in the value log. Their keys take 6 MB in Badger.
+func storeWithLargeValues(t *testing.T) *Store {
+	t.Helper()
+	s := testStore(t, 0)
+	random := rand.NewChaCha8([32]byte{})
+	for range 10 {
+		var batch storage.Batch
+		for range 300 {
+			w := storage.Write{Key: make([]byte, 2000), Value: make([]byte, largeValueBytesMin)}
+			_, _ = random.Read(w.Key)
+			batch.Writes = append(batch.Writes, w)
+		}
+		mustSave(t, s, batch)
+	}
+	return s
+}
+
+func TestStartDoesNotFlattenWithoutDeletions(t *testing.T) {
+	s := storeWithLargeValues(t)
+	require.NoError(t, s.Close())
+	s, err := Open(s.opts)
+	require.NoError(t, err)
+	defer s.Close()
+	require.Zero(t, s.flattener.roundsLeft)
+}
+
+// The padding makes one compaction rewrite all tables. If they don't fit, Badger kills the process.
+func TestNoPaddingWithoutSpaceForAllTables(t *testing.T) {
+	s := storeWithLargeValues(t)
+	s.freeBytes = func() (uint64, error) { return 3 << 20, nil }
+	s.flattener.needsPadding = true
+	mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
+	require.Less(t, s.committedVersion.Load(), lastVersion(s.LastGroup()), "the padding was written")
+}

@@ -122,6 +122,7 @@ type preparedBatch struct {
 	values     valuesMeta
 	checksums  checksums
 	stateBytes uint64
+	tableBytes uint64
 }
 
 // prepareBatch saves the large values of a batch, and computes the checksums. merged is the result of checkBatch.
@@ -140,6 +141,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 	}
 	total, err = s.updateSummaries(total, c.generation, c.writes)
 	c.checksums.state, c.stateBytes, c.values.liveBytes = total.checksum, total.bytes, total.valueLogBytes
+	c.tableBytes = total.tableBytes
 	if batch.Hold == storage.HoldThis {
 		c.checksums.held = total.checksum
 	}
@@ -253,7 +255,7 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 		s.staged.set(staged)
 	}
 	s.meta, s.attempt = after, commitAttempt{}
-	s.checksums, s.stateBytes = c.checksums, c.stateBytes
+	s.checksums, s.stateBytes, s.stateTableBytes = c.checksums, c.stateBytes, c.tableBytes
 	s.firstGroup.Store(after.firstGroup)
 	return nil
 }

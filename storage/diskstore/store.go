@@ -46,9 +46,10 @@ type Store struct {
 	values           valueLog
 	lastGroup        atomic.Uint64
 
-	checksums  checksums // checksums of the newest group
-	stateBytes uint64    // size of the keys and values of the newest state
-	summaries  summaryCache
+	checksums       checksums // checksums of the newest group
+	stateBytes      uint64    // size of the keys and values of the newest state
+	stateTableBytes uint64    // its approximate space in Badger's tables
+	summaries       summaryCache
 
 	committedVersion atomic.Uint64 // the version of the newest durable transaction
 	firstGroup       atomic.Uint64 // copy of meta.firstGroup, for any goroutine
@@ -140,7 +141,7 @@ func (s *Store) start() error {
 		return err
 	}
 	for _, step := range []func() error{
-		s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations, s.findDeletedTables,
+		s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -150,6 +151,7 @@ func (s *Store) start() error {
 	if err := s.verifyChecksums(); err != nil {
 		return err
 	}
+	s.findDeletedTables() // needs the sizes that verifyChecksums has computed
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
