@@ -213,3 +213,19 @@ func TestChangesOnAWrongStateAreRefused(t *testing.T) {
 	c.overwrite(60, 5)
 	require.Greater(t, c.awaitReturn(), uint64(100*valueBytes))
 }
+
+// The sources restart while the voter is behind in their epoch. They must not take their newest state for its base.
+func TestRestartDoesNotAdvanceTheBase(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(200, 200)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.put(0, "missed", "before the restart")
+	c.runFor(time.Second)
+	c.crash(0)
+	c.crash(1)
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	c.overwrite(100, 5)
+	require.Less(t, c.awaitReturn(), uint64(10*valueBytes), "violation of boundedness: a full copy")
+}

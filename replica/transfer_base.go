@@ -29,6 +29,7 @@ type baseTracker struct {
 	retainBytes uint64 // see Config.RetainBytes
 
 	writtenBytes uint64     // size of all saved writes, since an arbitrary time
+	writtenGroup uint64     // no later group has changed a key
 	kept         savedState // the oldest state that the store keeps
 	epochStart   savedState // valid while the store holds a state
 
@@ -48,6 +49,7 @@ func (b *baseTracker) newest() savedState {
 // restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
 func (b *baseTracker) restore(first wire.Members) error {
 	b.beginEpoch()
+	b.writtenGroup = b.store.LastGroup()
 	if b.store.Kept() == 0 {
 		return nil
 	}
@@ -116,7 +118,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		}
 		switch {
 		case b.candidate.group != 0:
-		case b.shared.group != 0 && b.shared.writtenBytes == b.writtenBytes:
+		case b.shared.group != 0 && b.shared.group >= b.writtenGroup:
 			b.shared = b.newest() // later groups have the same state, and the store may have moved its values in them
 		default:
 			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
@@ -173,6 +175,9 @@ func (b *baseTracker) save(batch storage.Batch, release bool) error {
 	}
 	if err := b.store.Save(batch); err != nil {
 		return err
+	}
+	if len(batch.Writes) > 0 || batch.Adopt || batch.Merge {
+		b.writtenGroup = b.store.LastGroup()
 	}
 	for _, w := range batch.Writes {
 		b.writtenBytes += uint64(len(w.Key) + len(w.Value) + writeOverheadBytes)

@@ -38,6 +38,7 @@ type checker struct {
 	checksums         map[epaxos.InstanceID]uint64      // reported checksum, by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // fingerprint of the state, by snapshot
 	statesAtSnapshots map[fingerprint]bool              // the same states as a set
+	guessedBases      map[stateTransfer]bool            // transfers that may lead to a wrong state
 	effects           *effectsChecker
 	bounds            *boundsChecker
 }
@@ -55,7 +56,7 @@ func (c *checker) init(sim *simulator) {
 		effects: newEffectsChecker(sim.members),
 		bounds:  newBoundsChecker(), voterStateHashes: map[uint64]bool{0: true}, sessions: newSessionModel(),
 		keyHistories: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
-		access:         newAccessModel(sim),
+		access: newAccessModel(sim), guessedBases: map[stateTransfer]bool{},
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
 	c.bounds.budgetMax = sim.setup.budgets.Max

@@ -341,11 +341,24 @@ func (c *checker) durablyExecuted(host int, e epaxos.Epoch) epaxos.Dependencies 
 	}
 }
 
+// stateTransfer identifies the transfers of one state to one replica.
+type stateTransfer struct {
+	from, to epaxos.ReplicaID
+	atGroup  uint64
+}
+
+// noteGuessedBase records the transfers whose base is the state that their source has found after a restart.
+func (c *checker) noteGuessedBase(host int, e epaxos.Envelope) {
+	if m, is := e.Message.(epaxos.StateChunk); is && m.SinceGroup > 0 && m.SinceGroup <= c.sim.hosts[host].keptAtStart {
+		c.guessedBases[stateTransfer{e.From, e.To, m.AtGroup}] = true
+	}
+}
+
 // onChecksumMismatch checks a received state that the store has refused. Changes must lead to the state of their source
 // (rule M17), unless the source has restarted and had to guess their base.
 func (c *checker) onChecksumMismatch(host int, batch storage.Batch) {
 	g, err := wire.DecodeGroup(batch.Group)
-	if err != nil || batch.Adopt || c.sim.hosts[hostOf(g.Origin.Replica)].bootCount == 1 {
+	if err != nil || batch.Adopt || !c.guessedBases[stateTransfer{g.Origin.Replica, c.replicaID(host), g.Origin.Group}] {
 		c.sim.failf("order", "r%d receives a state with the wrong checksum: %+v, %v", c.replicaID(host), g.Origin, err)
 	}
 }

@@ -23,6 +23,7 @@ type host struct {
 	initialMembers   wire.Members  // the members that it knows before it has a state
 	node             *replica.Node // nil while it is down
 	bootCount        int
+	keptAtStart      uint64          // the oldest state that its disk kept when it last started
 	core             *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
 	order            *checkedOrder
 	conflictIndex    *deps.Index
@@ -112,7 +113,7 @@ func (sim *simulator) start(i int) {
 	h.snapshotRequests = map[epaxos.ProposalID]bool{}
 	h.tenantRequests = map[epaxos.ProposalID]func(*replica.Answer){}
 	h.abandoned = map[epaxos.ProposalID]bool{}
-	h.core, h.conflictIndex = nil, nil
+	h.core, h.conflictIndex, h.keptAtStart = nil, nil, h.disk.Kept()
 	sim.armTransitionFaults(i)
 	sim.checker.hellosFrom[i] = map[int]bool{}
 	sim.hashEvent(eventStart, i, nil)

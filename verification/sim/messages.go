@@ -13,6 +13,7 @@ import (
 func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		c.checkIdle(e)
+		c.noteGuessedBase(host, e)
 		if reason := c.checkMaySend(host, e.Message); reason != nil {
 			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
 			return
