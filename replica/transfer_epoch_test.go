@@ -378,3 +378,24 @@ func TestRateOfTransfers(t *testing.T) {
 		t.Errorf("violation of boundedness: %d bytes in %v", bytes, c.now-from)
 	}
 }
+
+// A voter decides to release the state that it holds. Before it has saved this, it installs changes that make it a
+// learner. If the store kept the state, it could never delete overwritten data.
+func TestLearnerReleasesTheHeldStateWhenItInstallsChanges(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.configs[2].WriteBackDelay = time.Hour
+	c.crash(2)
+	c.exchangeHellos()
+	c.awaitReconfigure(c.reconfigure(0, func(*wire.Members) {}))
+	c.runFor(time.Second)
+	c.isolate(3)
+	c.awaitReconfigure(c.reconfigure(0, func(*wire.Members) {}))
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) {
+		m.Voters, m.Learners, m.F, m.E = m.Voters[:2], m.Voters[2:], 0, 0
+	}))
+	require.NotZero(t, c.stores[2].Held(), "the test shows nothing")
+	c.drop = nil
+	c.runFor(20 * time.Second)
+	require.Equal(t, replica.Learner, c.role(2))
+	require.Zero(t, c.stores[2].Held(), "violation of boundedness")
+}

@@ -140,7 +140,7 @@ func (n *Node) saveReceived(votes bool) error {
 	switch {
 	case votes:
 		batch.Hold = storage.HoldThis
-	case n.holdsInitialState:
+	case n.config.Store.Held() != 0: // also if the release is among the unsaved changes, which a new epoch drops
 		batch.Hold = storage.HoldNone // this replica no longer votes
 	}
 	if err := n.bases.save(batch, false); err != nil {
