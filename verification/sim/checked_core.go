@@ -22,13 +22,17 @@ type checkedCore struct {
 	hasUnsentMessages bool // messages have waited for the next turn since the last tick
 	suspected         map[epaxos.ReplicaID]bool
 	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
+
+	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
+	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
 }
 
 func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *graph.Graph) *checkedCore {
 	return &checkedCore{
 		Replica: core, graph: graph, sim: sim, host: host, executedAtReadStart: map[epaxos.ProposalID]int{},
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
-		lastHeardAt: map[epaxos.ReplicaID]time.Duration{},
+		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
+		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
 	}
 }
 
@@ -40,6 +44,7 @@ func (c *checkedCore) Suspect(now time.Duration, id epaxos.ReplicaID, suspected 
 
 func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
 	c.lastHeardAt[e.From] = now
+	c.noteReceived(e)
 	c.Replica.Step(now, e)
 }
 
@@ -75,7 +80,7 @@ func (c *checkedCore) checkBlockersRequested(now time.Duration, ids []epaxos.Ins
 	idle := map[epaxos.InstanceID]time.Duration{}
 	for _, id := range ids {
 		before, known := c.sinceRequest[id]
-		if !known || alone {
+		if !known || alone || c.awaitsProbes(id) {
 			idle[id] = 0
 			continue
 		}
@@ -86,15 +91,52 @@ func (c *checkedCore) checkBlockersRequested(now time.Duration, ids []epaxos.Ins
 	c.sinceRequest, c.blockedAt = idle, now
 }
 
-// noteRequested resets the times of the instances that a message requests.
-func (c *checkedCore) noteRequested(m epaxos.Message) {
-	ids := []epaxos.InstanceID{epaxos.InstanceOf(m)}
-	switch m := m.(type) {
-	case epaxos.Fetch:
-		ids = m.IDs
-	case epaxos.TryRecover:
-		ids = m.IDs
+// awaitsProbes reports whether all unanswered requests of a round may still be in transit (rule L14).
+func (c *checkedCore) awaitsProbes(id epaxos.InstanceID) bool {
+	for voter, sentAt := range c.unanswered[id] {
+		if c.drainedUpTo[voter] > sentAt {
+			return false
+		}
 	}
+	return len(c.unanswered[id]) > 0
+}
+
+// noteRequested resets the times of the instances that a message requests.
+func (c *checkedCore) noteRequested(e epaxos.Envelope) {
+	id := epaxos.InstanceOf(e.Message)
+	c.resetRequestTimes(id)
+	switch m := e.Message.(type) {
+	case epaxos.Fetch:
+		c.resetRequestTimes(m.IDs...)
+	case epaxos.TryRecover:
+		c.resetRequestTimes(m.IDs...)
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate:
+		if c.unanswered[id] == nil {
+			c.unanswered[id] = map[epaxos.ReplicaID]time.Duration{}
+		}
+		c.unanswered[id][e.To] = c.sim.localTime(c.host)
+	case epaxos.Commit:
+		delete(c.unanswered, id)
+	}
+}
+
+// noteReceived records replies. Progress of another replica's attempt restarts the delay of a request (rule L15).
+func (c *checkedCore) noteReceived(e epaxos.Envelope) {
+	id := epaxos.InstanceOf(e.Message)
+	delete(c.unanswered[id], e.From)
+	switch m := e.Message.(type) {
+	case epaxos.Probe:
+		if m.IsReply && m.Ordered && m.SentAt <= c.sim.localTime(c.host) {
+			c.drainedUpTo[e.From] = max(c.drainedUpTo[e.From], m.SentAt)
+		}
+	case epaxos.Pending:
+		c.resetRequestTimes(m.IDs...)
+	case epaxos.Commit:
+		c.resetRequestTimes(id)
+	}
+}
+
+func (c *checkedCore) resetRequestTimes(ids ...epaxos.InstanceID) {
 	for _, id := range ids {
 		if _, waits := c.sinceRequest[id]; waits {
 			c.sinceRequest[id] = 0
@@ -125,7 +167,7 @@ func (c *checkedCore) Ready() epaxos.Ready {
 	ready := c.Replica.Ready()
 	orders, members := c.orderChecker(), c.Membership()
 	for i := range ready.Messages {
-		c.noteRequested(ready.Messages[i].Message)
+		c.noteRequested(ready.Messages[i])
 	}
 	for i := range ready.Records {
 		orders.onPropose(c.host, ready.Records[i].ID)
