@@ -203,10 +203,10 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 			next.Epoch = uint64(to.Epoch)
 			a.client.changedEpoch.Store(next.Epoch)
 			return next, nil
+		case r.lost != nil && r.Members.Epoch > to.Epoch && (!sameMembers(r.Members, from) || isReversible(&from, &to)):
+			return Members{}, r.lost // another change may have followed ours, or undone it
 		case r.Members.Epoch >= to.Epoch && sameMembers(r.Members, from):
 			to.Epoch = r.Members.Epoch + 1 // no earlier copy can take effect, because its epoch has ended (rule M1)
-		case r.lost != nil && r.Members.Epoch > to.Epoch:
-			return Members{}, r.lost // another change may have followed ours
 		default:
 			return Members{}, changeRefusedError(r.RefusalReason, ErrSuperseded)
 		}
@@ -251,6 +251,13 @@ func (a Admin) proposeChange(ctx context.Context, next *wire.Members) (r changeR
 func sameMembers(a, b wire.Members) bool {
 	a.Epoch = b.Epoch
 	return bytes.Equal(wire.AppendMembers(nil, &a), wire.AppendMembers(nil, &b))
+}
+
+// isReversible reports whether later changes can lead back from next to current. They cannot if a member was added or
+// removed, or the format level was raised (rule M1).
+func isReversible(current, next *wire.Members) bool {
+	return next.NextReplica == current.NextReplica && next.Format == current.Format &&
+		len(next.All()) == len(current.All())
 }
 
 // changeRefusedError returns the error of a change that has no effect.

@@ -85,21 +85,33 @@ func (m *fakeMembers) beginEpoch(name string) {
 	m.current.Voters[1].Name = name
 }
 
+// undo begins an epoch in which replica 1 has no name again.
+func (m *fakeMembers) undo() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.current = m.current.Clone()
+	m.current.Epoch++
+	m.current.Voters[0].Name = ""
+}
+
 // TestChangeMembersAmongOtherEpochs lets other epochs begin while replica 1 has a change, and lets that replica crash.
 func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 	for name, c := range map[string]struct {
-		steps   string // of replica 1: execute the change, renew the epoch, change the members, or crash before the response
+		steps   string // of replica 1: execute the change, undo it, renew the epoch, change the members, or crash
+		adds    bool   // the change also uses up an ID, so nothing can undo it
 		want    error
 		applied int
 	}{
-		"renewals":                          {"renew renew execute", nil, 1},
-		"a change between renewals":         {"renew change renew execute", clients.ErrSuperseded, 0},
-		"a crash before the execution":      {"crash", nil, 1},
-		"a crash after the execution":       {"execute crash", nil, 1},
-		"a renewal and a crash":             {"renew execute crash", nil, 1},
-		"a renewal after the lost response": {"execute renew crash", nil, 1},
-		"a change and a crash":              {"change execute crash", clients.ErrSuperseded, 0},
-		"a change after the lost response":  {"execute change crash", clients.ErrOutcomeUnknown, 1},
+		"renewals":                          {"renew renew execute", false, nil, 1},
+		"a change between renewals":         {"renew change renew execute", false, clients.ErrSuperseded, 0},
+		"a crash before the execution":      {"crash", false, nil, 1},
+		"a crash after the execution":       {"execute crash", false, nil, 1},
+		"a renewal and a crash":             {"renew execute crash", false, nil, 1},
+		"two renewals and a crash":          {"renew renew execute crash", true, nil, 1},
+		"a renewal after the lost response": {"execute renew crash", false, nil, 1},
+		"a change and a crash":              {"change execute crash", false, clients.ErrSuperseded, 0},
+		"a change after the lost response":  {"execute change crash", false, clients.ErrOutcomeUnknown, 1},
+		"undone after the lost response":    {"execute undo crash", false, clients.ErrOutcomeUnknown, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -122,6 +134,8 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 						switch step {
 						case "execute":
 							m.propose(request, done)
+						case "undo":
+							m.undo()
 						case "change":
 							other = "tokyo"
 							fallthrough
@@ -131,7 +145,9 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 					}
 				})
 				next := current.Clone()
-				next.Update(1, "", "lima")
+				if next.Update(1, "", "lima"); c.adds {
+					next.NextReplica++
+				}
 				_, err := client.Admin().ChangeMembers(t.Context(), current, next, clients.Force())
 				require.ErrorIs(t, err, c.want)
 				m.mu.Lock()
