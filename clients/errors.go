@@ -146,7 +146,7 @@ var (
 	// ErrUnavailable means that no replica could serve the operation, or that the connection was lost.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrIsolated means that no replica that the client reaches has had a quorum for several seconds. The rest of the
-	// cluster may still work and change data. Such an error also matches ErrUnavailable.
+	// cluster may still work and change data. The operation had no effect. Such an error also matches ErrUnavailable.
 	ErrIsolated = errors.New("no quorum")
 	// ErrInvalid means that the request itself is wrong. It does not help to repeat it.
 	ErrInvalid = errors.New("invalid request")
@@ -231,7 +231,8 @@ func (e *Error) Is(target error) bool {
 	}
 }
 
-// Unwrap returns the causes: the context's error and the last rejection by a replica.
+// Unwrap returns the causes: the context's error and the last rejection by a replica. If that replica was isolated,
+// ErrUnavailable stands for its rejection.
 func (e *Error) Unwrap() []error { return e.causes }
 
 // OutcomeOf returns the outcome of an operation that returned err. It is Applied for nil, and Unknown for errors of

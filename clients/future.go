@@ -325,7 +325,11 @@ func (f *Future) newError(state uint32, code Code, detail string, causes []error
 	if refusal := f.lastRefusal.Load(); refusal != nil {
 		err.Detail += fmt.Sprintf(" (replica %d rejected an earlier attempt: %s: %s)",
 			refusal.Replica, refusal.Code, refusal.Detail)
-		err.causes = append(err.causes, refusal)
+		if refusal.Code == CodeIsolated { // the refusal was not final, so ErrIsolated does not apply (rule L16)
+			err.causes = append(err.causes, ErrUnavailable)
+		} else {
+			err.causes = append(err.causes, refusal)
+		}
 	}
 	return err
 }

@@ -69,9 +69,11 @@ func TestRefusalDoesNotHideAnEarlierCopy(t *testing.T) {
 		time.Sleep(time.Second) // the client sends a copy to replica 2
 		w.replicas[1].isolate()
 		w.replicas[2].isolate()
-		if _, err := write.Wait(); clients.OutcomeOf(err) != clients.Unknown {
+		if _, err = write.Wait(); clients.OutcomeOf(err) != clients.Unknown {
 			t.Fatalf("violation of once: the copy at replica 1 may take effect, but the result is: %v", err)
 		}
+		require.NotErrorIs(t, err, clients.ErrIsolated, "it promises that the write has no effect")
+		require.ErrorIs(t, err, clients.ErrUnavailable)
 	})
 }
 
