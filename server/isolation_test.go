@@ -63,3 +63,33 @@ func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
 	}
 	require.EqualValues(t, applied, must(client.Range(ctx, clients.Prefix("flood/"), clients.CountOnly()))(t).Count)
 }
+
+// TestDemotedVoterIsNoLongerIsolated checks that clients read from a learner that was isolated as a voter.
+func TestDemotedVoterIsNoLongerIsolated(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := startCluster(t, 3)
+	c.Stop(2)
+	client := c.Dial(ctx)
+	current := must(client.Admin().Members(ctx))(t)
+	next := current.Clone()
+	next.Voters, next.Learners = next.Voters[:2:2], next.Voters[2:]
+	next.SetFaultTolerance(-1, -1)
+	must(client.Admin().ChangeMembers(ctx, current, next))(t)
+	must(client.Put(ctx, "k", nil))(t)
+	c.Stop(0)
+	c.Stop(1)
+	demoted := c.Start(2)
+	poll.Until(t, "the isolation", func() (any, bool) { return nil, demoted.StatusNow().Isolated })
+	c.Start(0)
+	c.Start(1)
+	poll.Until(t, "the demotion", func() (clients.Role, bool) {
+		role := demoted.StatusNow().Role
+		return role, role == clients.RoleLearner
+	})
+	c.Stop(1) // the other voter has no quorum, so clients prefer the learner
+	poll.Until(t, "a read at the learner", func() (clients.ReplicaID, bool) {
+		result, err := client.Get(ctx, "k", clients.Stale)
+		return result.Replica, err == nil && result.Replica == 3
+	})
+}

@@ -94,7 +94,11 @@ func (s *Server) redirectsClients() bool {
 // publishHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
 func (s *Server) publishHealth() {
 	f := &s.published
-	if s.outbox.host == nil || f.role != replica.Voter {
+	if s.outbox.host == nil {
+		return
+	}
+	if f.role != replica.Voter {
+		s.gateway.SetIsolated(false) // it may have been isolated as a voter
 		return
 	}
 	reached := 0
