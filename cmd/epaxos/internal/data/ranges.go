@@ -214,7 +214,9 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	}
 	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
-			return c.deletePrefix(ctx, client, flags.prefix)
+			return c.deletePrefix(flags.prefix, func(span clients.Span) (clients.Page, error) {
+				return client.DeleteRange(ctx, span)
+			})
 		}
 		del, op := client.Delete, "del"
 		if previous {
@@ -232,10 +234,13 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	return c.cmd
 }
 
-func (c *keyCommand) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
-	page, err := readPages(clients.Prefix(prefix), true, func(span clients.Span) (clients.Page, error) {
-		return client.DeleteRange(ctx, span)
-	})
+func (c *keyCommand) deletePrefix(prefix string, deleteRange func(clients.Span) (clients.Page, error)) error {
+	page, err := readPages(clients.Prefix(prefix), true, deleteRange)
+	if err != nil && page.Count > 0 { // the error only describes the last step
+		err = &cli.ExitError{
+			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were deleted, so repeat the command: %w", err),
+		}
+	}
 	if err := c.printCount("deleted", page, err); err != nil {
 		return err
 	}
