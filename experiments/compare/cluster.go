@@ -1,18 +1,24 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
+	"net"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/experiments/wan"
 )
 
 // A cluster is one side of the comparison.
@@ -20,14 +26,41 @@ type cluster struct {
 	name        string
 	resultIndex int // index in scenario.results
 	dir         string
-	pids        []int
+	network     network
+	members     []*member
 	// connect returns a new connection to one member. If noSession is set, it has no session.
 	connect func(ctx context.Context, member int, noSession bool) (store, error)
+	// addLearner starts a new member that does not vote.
+	addLearner func(ctx context.Context) error
+}
+
+// network places each member, with its clients, at the site with its index.
+type network struct {
+	router   *wan.Router // nil for loopback
+	basePort int
+}
+
+// addr returns one of the addresses of a member.
+func (n network) addr(member, number int) string {
+	host := "127.0.0.1"
+	if n.router != nil {
+		host = n.router.Addr(member).String()
+	}
+	return fmt.Sprintf("%s:%d", host, n.basePort+5*number+member)
+}
+
+func (n network) do(site int, f func() error) error {
+	if n.router == nil {
+		return f()
+	}
+	return n.router.Do(site, f)
 }
 
 type store interface {
 	Put(ctx context.Context, key string, value []byte) error
 	Scan(ctx context.Context, from, end string) (int, error) // returns the number of keys
+	// Has reports whether the member has applied a put of the key. It does not ask other members.
+	Has(ctx context.Context, key string) bool
 	// Watch returns the values that are written to keys with a prefix from now on, until ctx ends or an error occurs.
 	Watch(ctx context.Context, prefix string) (iter.Seq[[]byte], error)
 	Close() error
@@ -37,7 +70,7 @@ type store interface {
 func (c *cluster) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	for member := range c.pids {
+	for member := range c.members {
 		to, err := c.connect(ctx, member, false)
 		if err != nil {
 			return err
@@ -51,41 +84,77 @@ func (c *cluster) awaitReady(ctx context.Context) error {
 	return nil
 }
 
-func startEpaxos(ctx context.Context, servers *processes, o options, name string) (*cluster, error) {
-	dir := filepath.Join(o.dir, name)
-	initialize := exec.CommandContext(ctx, o.epaxosPath, "init", "--dir", dir, "--base-port", fmt.Sprint(o.basePort),
-		"--replicas", fmt.Sprint(o.memberCount))
-	if out, err := initialize.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, out)
+// startEpaxos starts our members with these flags. The caller must close the cluster, also after an error.
+func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount int, flags ...string) error {
+	dir := filepath.Join(c.dir, c.name)
+	profilePath := filepath.Join(dir, "client.yaml")
+	run := func(arguments ...string) error {
+		return c.network.do(0, func() error {
+			if out, err := exec.CommandContext(ctx, program, arguments...).CombinedOutput(); err != nil {
+				return fmt.Errorf("%v: %w: %s", arguments, err, out)
+			}
+			return nil
+		})
 	}
-	c := &cluster{name: name, dir: o.dir}
-	for i := range o.memberCount {
-		pid, err := servers.start(fmt.Sprintf("%s%d.log", dir, i+1),
-			o.epaxosPath, "serve", "--config", filepath.Join(dir, fmt.Sprintf("n%d", i+1), "config.yaml"))
-		if err != nil {
-			return nil, err
-		}
-		c.pids = append(c.pids, pid)
+	serve := func() error {
+		config := filepath.Join(dir, fmt.Sprintf("n%d", len(c.members)+1), "config.yaml")
+		return c.startNew(append([]string{program, "serve", "--config", config}, flags...)...)
 	}
-	access, err := profile.Load(filepath.Join(dir, "client.yaml"))
+	arguments := []string{"init", "--dir", dir}
+	for i := range memberCount {
+		arguments = append(arguments, "--addr", c.network.addr(i, 0))
+	}
+	err := run(arguments...)
+	for i := 0; i < memberCount && err == nil; i++ {
+		err = serve()
+	}
 	if err != nil {
-		return nil, err
+		return err
+	}
+	access, err := profile.Load(profilePath)
+	if err != nil {
+		return err
 	}
 	c.connect = func(ctx context.Context, member int, noSession bool) (store, error) {
-		options := []clients.Option{
-			clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
-			clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour}), // stay at this member
-		}
-		if noSession {
-			options = append(options, clients.WithoutSession())
-		}
-		client, err := clients.Dial(ctx, access.Endpoints[member:member+1], options...)
-		return epaxosStore{client}, err
+		return c.dialEpaxos(ctx, access, member, noSession)
 	}
-	return c, c.awaitReady(ctx)
+	c.addLearner = func(context.Context) error {
+		addr := c.network.addr(len(c.members), 0)
+		if err := run("member", "add", "--profile", profilePath, "--addr", addr, "--learner", "--no-wait"); err != nil {
+			return err
+		}
+		return serve()
+	}
+	return c.awaitReady(ctx)
 }
 
-type epaxosStore struct{ *clients.Client }
+func (c *cluster) dialEpaxos(ctx context.Context, access profile.Profile, member int, noSession bool) (store, error) {
+	options := []clients.Option{
+		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
+	}
+	if router := c.network.router; router != nil {
+		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
+			return router.ListenPacket(member)
+		}))
+	} else { // all members are equally near, and it must stay at this one
+		options = append(options, clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour}))
+	}
+	if noSession {
+		options = append(options, clients.WithoutSession())
+	}
+	client, err := clients.Dial(ctx, []string{c.network.addr(member, 0)}, options...)
+	return epaxosStore{client, clients.ReplicaID(member + 1)}, err
+}
+
+type epaxosStore struct {
+	*clients.Client
+	replica clients.ReplicaID
+}
+
+func (s epaxosStore) Has(ctx context.Context, key string) bool {
+	result, err := s.Get(ctx, key, clients.Stale, clients.AtReplica(s.replica))
+	return err == nil && result.Found
+}
 
 func (s epaxosStore) Put(ctx context.Context, key string, value []byte) error {
 	_, err := s.Client.Put(ctx, key, value)
@@ -114,53 +183,81 @@ func (s epaxosStore) Watch(ctx context.Context, prefix string) (iter.Seq[[]byte]
 	}, err
 }
 
-func startEtcd(ctx context.Context, servers *processes, o options) (*cluster, error) {
-	var endpoints, peers, initial []string
-	for i := range o.memberCount {
-		endpoints = append(endpoints, fmt.Sprintf("http://127.0.0.1:%d", o.basePort+1+o.memberCount+i))
-		peers = append(peers, fmt.Sprintf("http://127.0.0.1:%d", o.basePort+1+2*o.memberCount+i))
-		initial = append(initial, fmt.Sprintf("m%d=%s", i+1, peers[i]))
-	}
-	c := &cluster{name: "etcd", dir: o.dir}
-	for i := range o.memberCount {
-		dir := filepath.Join(o.dir, fmt.Sprintf("etcd%d", i+1))
-		pid, err := servers.start(dir+".log", o.etcdPath, "--name", fmt.Sprintf("m%d", i+1), "--data-dir", dir,
-			"--listen-client-urls", endpoints[i], "--advertise-client-urls", endpoints[i],
-			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-			"--initial-cluster", strings.Join(initial, ","), "--log-level", "warn")
-		if err != nil {
-			return nil, err
+// startEtcd starts the members of etcd, and makes the first one the leader. The caller must close the cluster, also
+// after an error.
+func (c *cluster) startEtcd(ctx context.Context, program string, memberCount int) error {
+	url := func(member, number int) string { return "http://" + c.network.addr(member, number) }
+	serve := func(memberCount int, state string) error {
+		var all []string
+		for i := range memberCount {
+			all = append(all, fmt.Sprintf("m%d=%s", i+1, url(i, 1)))
 		}
-		c.pids = append(c.pids, pid)
+		i := len(c.members)
+		return c.startNew(program, "--name", fmt.Sprint("m", i+1), "--data-dir", filepath.Join(c.dir, fmt.Sprint("m", i+1)),
+			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0),
+			"--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
+			"--initial-cluster", strings.Join(all, ","), "--initial-cluster-state", state, "--log-level", "warn")
+	}
+	for range memberCount {
+		if err := serve(memberCount, "new"); err != nil {
+			return err
+		}
 	}
 	c.connect = func(_ context.Context, member int, _ bool) (store, error) {
-		client, err := clientv3.New(clientv3.Config{Endpoints: endpoints[member : member+1]})
+		client, err := c.dialEtcd(member)
 		return etcdStore{client}, err
 	}
-	if err := c.awaitReady(ctx); err != nil {
-		return nil, err
-	}
-	return c, moveLeaderFirst(ctx, endpoints)
-}
-
-// moveLeaderFirst moves the endpoint of etcd's leader to the front, so that a single client connects to the leader.
-func moveLeaderFirst(ctx context.Context, endpoints []string) error {
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	for i, endpoint := range endpoints {
-		status, err := client.Status(ctx, endpoint)
+	c.addLearner = func(ctx context.Context) error {
+		client, err := c.dialEtcd(0)
 		if err != nil {
 			return err
 		}
+		defer client.Close()
+		if _, err := client.MemberAddAsLearner(ctx, []string{url(len(c.members), 1)}); err != nil {
+			return err
+		}
+		return serve(len(c.members)+1, "existing")
+	}
+	if err := c.awaitReady(ctx); err != nil {
+		return err
+	}
+	return c.moveEtcdLeader(ctx)
+}
+
+func (c *cluster) dialEtcd(member int) (*clientv3.Client, error) {
+	dial := func(_ context.Context, addr string) (conn net.Conn, err error) {
+		err = c.network.do(member, func() error {
+			conn, err = net.Dial("tcp4", addr)
+			return err
+		})
+		return conn, err
+	}
+	return clientv3.New(clientv3.Config{
+		Endpoints: []string{c.network.addr(member, 0)}, Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithContextDialer(dial)},
+	})
+}
+
+// moveEtcdLeader makes the first member the leader. It has the best site, and single clients connect to it.
+func (c *cluster) moveEtcdLeader(ctx context.Context) error {
+	var firstID uint64
+	for member := range c.members {
+		client, err := c.dialEtcd(member)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		status, err := client.Status(ctx, client.Endpoints()[0])
+		if err != nil {
+			return err
+		}
+		firstID = cmp.Or(firstID, status.Header.MemberId)
 		if status.Leader == status.Header.MemberId {
-			endpoints[0], endpoints[i] = endpoints[i], endpoints[0]
-			break
+			_, err := client.MoveLeader(ctx, firstID)
+			return err
 		}
 	}
-	return nil
+	return errors.New("etcd has no leader")
 }
 
 type etcdStore struct{ *clientv3.Client }
@@ -168,6 +265,11 @@ type etcdStore struct{ *clientv3.Client }
 func (s etcdStore) Put(ctx context.Context, key string, value []byte) error {
 	_, err := s.Client.Put(ctx, key, string(value))
 	return err
+}
+
+func (s etcdStore) Has(ctx context.Context, key string) bool {
+	result, err := s.Get(ctx, key, clientv3.WithSerializable())
+	return err == nil && result.Count > 0
 }
 
 func (s etcdStore) Scan(ctx context.Context, from, end string) (int, error) {

@@ -58,7 +58,7 @@ type measurement struct {
 const opTimeout = 10 * time.Second
 
 func (s *scenario) measure(ctx context.Context, side *cluster, length time.Duration, seed int64) (measurement, error) {
-	m := measurement{memberCount: float64(len(side.pids))}
+	m := measurement{memberCount: float64(len(side.members))}
 	connections := s.connCount
 	if connections == 0 {
 		connections = min(s.clientCount, 100)
@@ -66,14 +66,14 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 	stores := make([]store, connections)
 	for i := range stores {
 		var err error
-		if stores[i], err = side.connect(ctx, i%len(side.pids), s.noSession); err != nil {
+		if stores[i], err = side.connect(ctx, i%len(side.members), s.noSession); err != nil {
 			return m, fmt.Errorf("connect: %w", err)
 		}
 		defer stores[i].Close()
 	}
 	load := load{scenario: s, stores: stores, seed: uint64(seed)}
 	// Our clients connect to all members, and new connections are busy with handshakes and probes for a while.
-	warmUp := max(length/5, time.Duration(connections*len(side.pids))*4*time.Millisecond)
+	warmUp := max(length/5, time.Duration(connections*len(side.members))*4*time.Millisecond)
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := load.prepare(watching, warmUp); err != nil {
@@ -117,6 +117,7 @@ type load struct {
 	stores  []store
 	watches []iter.Seq[[]byte]
 	seed    uint64
+	timeout time.Duration // of an operation; 0 means opTimeout
 
 	mu           sync.Mutex // guards the fields below while clients are running
 	failedCount  int
@@ -285,7 +286,7 @@ func (t *target) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)
 }
 
 func (t *target) execute(ctx context.Context, op *wire.Op) error {
-	ctx, cancel := context.WithTimeout(ctx, opTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(t.load.timeout, opTimeout))
 	defer cancel()
 	if op.Kind == wire.OpPut {
 		return t.store.Put(ctx, string(op.Key), op.Value)

@@ -1,7 +1,8 @@
-// Command compare measures etcd and epaxos on this machine and prints one table. To run it, use "make compare".
+// Command compare measures etcd and epaxos on this machine. To run it, use "make compare".
 //
-// Both clusters have their members on loopback with the default settings, so each write is synced to disk. They run
-// at the same time, but only one of them has load at any moment. They take turns at being the first.
+// The members have their default settings, so each write is synced to disk. The first table is for three emulated
+// regions, with a new cluster for each measurement. The second one is for loopback. There, both clusters run at the
+// same time, but only one of them has load at any moment. They take turns at being the first.
 package main
 
 import (
@@ -34,6 +35,7 @@ type options struct {
 	keyCount             int
 	loadBothAtOnce       bool
 	filter               string
+	network              string
 }
 
 func main() {
@@ -48,6 +50,7 @@ func main() {
 	flag.IntVar(&o.keyCount, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
 	flag.StringVar(&o.filter, "run", "", "only scenarios that match this regular expression")
 	flag.BoolVar(&o.loadBothAtOnce, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
+	flag.StringVar(&o.network, "network", "", "only regions or only loopback; -time, -rounds and -keys are for loopback")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compare(ctx, o)
@@ -86,6 +89,9 @@ func compare(ctx context.Context, o options) (err error) {
 	if o.dir == "" || o.roundCount < 1 || o.keyCount < 2 {
 		return errors.New("need -dir, and at least one round and two keys")
 	}
+	if !slices.Contains([]string{"", "regions", "loopback"}, o.network) {
+		return errors.New("-network must be regions or loopback")
+	}
 	filter, err := regexp.Compile(o.filter)
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
@@ -103,6 +109,20 @@ func compare(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
+	fmt.Println(machine)
+	if o.network != "loopback" {
+		err = compareRegions(ctx, o, filter)
+	}
+	if o.network != "regions" && err == nil {
+		err = compareLoopback(ctx, o, filter)
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
+	}
+	return os.RemoveAll(o.dir)
+}
+
+func compareLoopback(ctx context.Context, o options, filter *regexp.Regexp) (err error) {
 	all := scenarios(o.keyCount)
 	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && filter.MatchString(s.name) })
 	chosen := slices.DeleteFunc(all, func(s *scenario) bool {
@@ -116,13 +136,11 @@ func compare(ctx context.Context, o options) (err error) {
 			err = startAndMeasure(ctx, o, some)
 		}
 	}
-	fmt.Println(machine)
-	fmt.Println()
-	printTable(os.Stdout, chosen, o.otherSide()) // even if it is not complete
-	if err != nil {
-		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
+	if len(chosen) > 0 {
+		fmt.Println()
+		printTable(os.Stdout, chosen, o.otherSide()) // even if it is not complete
 	}
-	return os.RemoveAll(o.dir)
+	return err
 }
 
 // otherSide returns the name of the side that we compare ourselves with.
@@ -139,23 +157,22 @@ func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
 	if err := os.Mkdir(o.dir, 0o700); err != nil {
 		return err
 	}
-	var servers processes
-	defer servers.stop()
-	ours, err := startEpaxos(ctx, &servers, o, "epaxos")
-	if err != nil {
+	ours := &cluster{name: "epaxos", dir: o.dir, network: network{basePort: o.basePort}}
+	defer ours.close()
+	if err := ours.startEpaxos(ctx, o.epaxosPath, o.memberCount); err != nil {
 		return fmt.Errorf("start epaxos: %w", err)
 	}
-	var theirs *cluster
+	theirs := &cluster{name: o.otherSide(), resultIndex: 1, dir: o.dir, network: network{basePort: o.basePort + 5}}
+	defer theirs.close()
+	var err error
 	if o.baselinePath == "" {
-		theirs, err = startEtcd(ctx, &servers, o)
+		err = theirs.startEtcd(ctx, o.etcdPath, o.memberCount)
 	} else {
-		o.epaxosPath, o.basePort = o.baselinePath, o.basePort+o.memberCount
-		theirs, err = startEpaxos(ctx, &servers, o, o.otherSide())
+		err = theirs.startEpaxos(ctx, o.baselinePath, o.memberCount)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", o.otherSide(), err)
 	}
-	theirs.resultIndex = 1
 	return measureAll(ctx, o, chosen, ours, theirs)
 }
 

@@ -5,49 +5,61 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
-	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// processes are the members of both clusters.
-type processes struct {
-	commands []*exec.Cmd
-	ended    sync.WaitGroup
+// member is a member of a cluster, which may be restarted.
+type member struct {
+	commandLine []string
+	logPath     string
+	command     *exec.Cmd // nil unless it was started and not stopped
 }
 
-// start runs a program until stop is called, and returns its process ID.
-func (p *processes) start(log, program string, arguments ...string) (int, error) {
-	output, err := os.Create(log)
+// start starts a member at its site.
+func (c *cluster) start(index int) error {
+	m := c.members[index]
+	output, err := os.OpenFile(m.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer output.Close()
-	command := exec.Command(program, arguments...)
+	command := exec.Command(m.commandLine[0], m.commandLine[1:]...)
 	command.Stdout, command.Stderr = output, output
-	if err := command.Start(); err != nil {
-		return 0, err
+	if err := c.network.do(index, command.Start); err != nil {
+		return err
 	}
-	p.commands = append(p.commands, command)
-	p.ended.Go(func() { _ = command.Wait() }) // a member that ends too early has no usage
-	return command.Process.Pid, nil
+	m.command = command
+	return nil
 }
 
-func (p *processes) stop() {
-	for _, command := range p.commands {
-		_ = command.Process.Signal(syscall.SIGTERM)
+// startNew starts one more member.
+func (c *cluster) startNew(commandLine ...string) error {
+	logPath := filepath.Join(c.dir, fmt.Sprintf("%s%d.log", c.name, len(c.members)+1))
+	c.members = append(c.members, &member{commandLine: commandLine, logPath: logPath})
+	return c.start(len(c.members) - 1)
+}
+
+func (m *member) kill() {
+	if m.command != nil {
+		_ = m.command.Process.Kill() // it may have ended already
+		_ = m.command.Wait()
+		m.command = nil
 	}
-	kill := time.AfterFunc(15*time.Second, func() {
-		for _, command := range p.commands {
-			_ = command.Process.Kill()
-		}
-	})
-	p.ended.Wait()
-	kill.Stop()
+}
+
+func (c *cluster) close() {
+	for _, m := range c.members {
+		m.kill()
+	}
+}
+
+// memoryBytes returns a field of the status of the process, such as VmRSS.
+func (m *member) memoryBytes(field string) float64 {
+	return parseNumber(readField(fmt.Sprintf("/proc/%d/status", m.command.Process.Pid), field)) * 1024
 }
 
 // usage contains the resources that all members of a cluster have used since they were started.
@@ -64,19 +76,23 @@ func (u usage) since(before usage) usage {
 // usage returns the resources that the members have used so far. It reads /proc, which is only available on Linux.
 func (c *cluster) usage() (usage, error) {
 	var sum usage
-	for _, pid := range c.pids {
+	for _, m := range c.members {
+		pid := m.command.Process.Pid
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
-			return sum, fmt.Errorf("a member of %s has ended: %w", c.name, err)
+			return sum, err
 		}
 		// The name of the program is in parentheses and may contain spaces.
 		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 		if len(fields) < 13 {
 			return sum, fmt.Errorf("/proc/%d/stat has only %d fields", pid, len(fields))
 		}
+		if fields[0] == "Z" {
+			return sum, fmt.Errorf("a member of %s has ended", c.name)
+		}
 		const ticks = 100 // per second, for each architecture
 		sum.cpuSeconds += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
-		sum.residentBytes += parseNumber(readField(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
+		sum.residentBytes += m.memoryBytes("VmRSS")
 	}
 	sum.deviceWrittenBytes = diskBytesWritten(c.dir)
 	return sum, nil

@@ -63,6 +63,17 @@ func printTable(to io.Writer, scenarios []*scenario, other string) {
 			}
 		}
 	}
+	printRows(to, rows)
+	fmt.Fprintln(to, "\nCPU time per 1,000 operations is that of all members together. "+
+		"The columns behind it are for each member.\n"+
+		"KiB written are those of the disk per operation, so other programs must not write much.")
+	if len(failures) > 0 {
+		fmt.Fprintf(to, "\n%s\n", strings.Join(failures, "\n"))
+	}
+}
+
+// printRows writes a table in Markdown. The first two columns are aligned to the left.
+func printRows(to io.Writer, rows [][]string) {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
@@ -78,12 +89,6 @@ func printTable(to io.Writer, scenarios []*scenario, other string) {
 			}
 		}
 		fmt.Fprintln(to, "|")
-	}
-	fmt.Fprintln(to, "\nCPU time per 1,000 operations is that of all members together. "+
-		"The columns behind it are for each member.\n"+
-		"KiB written are those of the disk per operation, so other programs must not write much.")
-	if len(failures) > 0 {
-		fmt.Fprintf(to, "\n%s\n", strings.Join(failures, "\n"))
 	}
 }
 
