@@ -73,6 +73,9 @@ soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz
 	$(MAKE) campaign NAME=schedules RUNS=100000
 	$(MAKE) fuzz INPUTS=10000000
 
+drill: ## let regions fail for a long time under load, with 2 GiB of data: 20 minutes; needs root or "unshare -r"
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestDrill ./verification/process -args -drill=2048 $(test_flags)
+
 campaign: ## run one long test; NAME= is one of:
 	$(if $(campaign.$(NAME)),,$(error NAME must be one of the campaigns that "make" lists))
 	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v $(campaign.$(NAME)) $(test_flags)
@@ -97,7 +100,7 @@ campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' 
 bench: ## run the benchmarks: PACKAGES= selects packages
 	$(GO) test -run '^$$' -bench . -benchmem $(PACKAGES)
 
-compare: build ## compare with etcd on this machine: ETCD= is the path of its program, FLAGS= changes the scenarios
+compare: build ## compare with etcd: ETCD= is its program, FLAGS= changes the scenarios; needs root or "unshare -r"
 	rm -rf bin/compare
 	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -dir ../../bin/compare $(if $(ETCD),-etcd $(abspath $(ETCD))) $(FLAGS)
 

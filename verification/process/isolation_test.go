@@ -75,7 +75,7 @@ func measureAttack(t *testing.T, name string) {
 			require.NoError(t, conn.openLease())
 			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), conn, probe) })
 		}
-		running.Go(func() { worst.sampleMemory(ctx, r) })
+		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
 	summary := runAttacker(t, c, name)
 	cancel()
@@ -161,10 +161,10 @@ func (w *worstCase) probe(ctx context.Context, name string, conn *rawConn, probe
 	}
 }
 
-// sampleMemory records the peaks of the resident memory of a replica until ctx ends.
-func (w *worstCase) sampleMemory(ctx context.Context, r *cluster.Replica) {
+// sampleMemory records the peaks of the resident memory of a process until ctx ends.
+func (w *worstCase) sampleMemory(ctx context.Context, pid int) {
 	for cluster.Sleep(ctx) {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.PID())) // a crash is reported elsewhere
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // a crash is reported elsewhere
 		mib := func(field string) int {
 			_, rest, _ := strings.Cut(string(status), field)
 			number, _, _ := strings.Cut(rest, "kB")

@@ -11,7 +11,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -33,7 +36,10 @@ type Options struct {
 	// is emulated. Seed seeds its random generators.
 	Profile *wan.Profile
 	Seed    uint64
-	Flags   []string // flags of serve, for all replicas
+	// Router replaces Profile. Replica i runs in the namespace of its site i-1, and commands run at the first site. Unlike
+	// relays, this also covers new members and new epochs, which use the addresses in the replicated state.
+	Router *wan.Router
+	Flags  []string // flags of serve, for all replicas
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool
@@ -57,8 +63,8 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	c := &Cluster{options: o, crashes: make(chan error, o.ReplicaCount)}
 	c.profilePath = filepath.Join(o.Dir, "cluster", "client.yaml")
 	args := []string{"init", "--dir", filepath.Join(o.Dir, "cluster")}
-	for range o.ReplicaCount {
-		addr, err := freeAddr()
+	for site := range o.ReplicaCount {
+		addr, err := c.newAddr(site)
 		if err != nil {
 			return nil, err
 		}
@@ -84,6 +90,21 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	return c, nil
 }
 
+func (c *Cluster) newAddr(site int) (string, error) {
+	if router := c.options.Router; router != nil {
+		return netip.AddrPortFrom(router.Addr(site), 7400).String(), nil
+	}
+	return freeAddr()
+}
+
+// startAt starts a process at a site.
+func (c *Cluster) startAt(site int, cmd *exec.Cmd) error {
+	if router := c.options.Router; router != nil {
+		return router.Do(site, cmd.Start)
+	}
+	return cmd.Start()
+}
+
 func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	dir := filepath.Join(c.options.Dir, "cluster", fmt.Sprintf("n%d", id))
 	r := &Replica{ID: id, cluster: c, configPath: filepath.Join(dir, "config.yaml")}
@@ -93,6 +114,10 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	}
 	r.settings, r.Addr, r.DataDir = settings, settings.Listen, settings.Dir
 	r.flags = slices.Clone(c.options.Flags)
+	if c.options.Router != nil { // the settings only have the port
+		r.Addr, _ = c.newAddr(int(id) - 1) // never fails with a router
+		r.flags = append(r.flags, "--listen", r.Addr)
+	}
 	r.LogFile = filepath.Join(c.options.Dir, fmt.Sprintf("replica-%d.log", id))
 	if c.options.OwnDisks {
 		disk, err := mountDisk(r.DataDir)
@@ -181,7 +206,7 @@ func (c *Cluster) SetReplicas(remaining []*Replica) { c.Replicas = remaining }
 // Join adds a replica. It runs a command such as `member add` or `member replace`, adding the address to its
 // arguments, and starts the new replica. It returns when the command has ended and the replica listens.
 func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
-	addr, err := freeAddr()
+	addr, err := c.newAddr(len(c.Replicas))
 	if err != nil {
 		return nil, err
 	}
@@ -220,13 +245,18 @@ func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Cli
 		clients.WithName(fmt.Sprintf("site %d", site)),
 	}
 	endpoints := []string{c.Replica(site).Addr} // the client receives the others from this replica
-	if c.Network != nil {
+	switch router := c.options.Router; {
+	case router != nil:
+		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
+			return router.ListenPacket(int(site) - 1)
+		}))
+	case c.Network != nil:
 		// We must specify all endpoints, because the addresses that replicas announce to the client belong to relays between
 		// replicas.
 		endpoints = c.ClientProfile.Endpoints
 		options = append(options, clients.WithPacketConn(c.Network.clientConn(int(site)-1)),
 			clients.WithPolicy(clients.Policy{Margin: siteMargin}))
-	} else {
+	default:
 		// All replicas are equally close. The margin must exceed scheduling delays, because all clients may otherwise switch
 		// to the same replica.
 		options = append(options, clients.WithPolicy(clients.Policy{Margin: loopbackMargin}))

@@ -40,7 +40,10 @@ func (c *Cluster) Command(ctx context.Context, args ...string) (CommandResult, e
 	cmd.Env = append(os.Environ(), "EPAXOS_PROFILE="+c.profilePath)
 	var out, errs strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := cmd.Run()
+	err := c.startAt(0, cmd)
+	if err == nil {
+		err = cmd.Wait()
+	}
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		return CommandResult{}, fmt.Errorf("run %v: %w", args, err)
 	}

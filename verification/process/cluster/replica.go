@@ -74,7 +74,7 @@ func (r *Replica) StartMayExit() error {
 	p.cmd = exec.Command(r.cluster.options.Binary, append([]string{"serve", "--config", r.configPath}, r.flags...)...)
 	p.cmd.Stderr = r.outputFile
 	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.outputFile}
-	if err := p.cmd.Start(); err != nil {
+	if err := r.cluster.startAt(int(r.ID)-1, p.cmd); err != nil {
 		return fmt.Errorf("start replica %d: %w", r.ID, err)
 	}
 	r.process = p
