@@ -17,14 +17,14 @@ import (
 
 // Members are the members of the cluster in one epoch. To change them, pass a changed copy to Admin.ChangeMembers.
 type Members struct {
-	Epoch       uint64         `json:"epoch"`
-	F           int            `json:"f"` // tolerated crashes
-	E           int            `json:"e"` // tolerated crashes without leaving the fast path
-	Format      uint32         `json:"format"`
-	NextReplica ReplicaID      `json:"next_replica"` // smaller IDs are already used
-	History     epaxos.History `json:"history"`      // changes with each restore
-	Voters      []Member       `json:"voters"`
-	Learners    []Member       `json:"learners"`
+	Epoch       uint64           `json:"epoch"`
+	F           int              `json:"f"` // tolerated crashes
+	E           int              `json:"e"` // tolerated crashes without leaving the fast path
+	Format      uint32           `json:"format"`
+	NextReplica ReplicaID        `json:"next_replica"` // smaller IDs are already used
+	HistoryID   epaxos.HistoryID `json:"history"`      // changes with each restore
+	Voters      []Member         `json:"voters"`
+	Learners    []Member         `json:"learners"`
 }
 
 // Member is a voter or a learner.
@@ -46,7 +46,7 @@ func (m *Members) Clone() Members {
 // SameAs reports whether m and other differ at most in their epochs. Both must come from the cluster, which sorts them.
 func (m *Members) SameAs(other *Members) bool {
 	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
-		m.History == other.History && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners)
+		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners)
 }
 
 // Find returns a member, and whether it is a voter.
@@ -81,7 +81,7 @@ func (m *Members) SetFaultTolerance(f, e int) {
 // toWire converts the members to their encoding.
 func (m *Members) toWire() (wire.Members, error) {
 	r := wire.Members{
-		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, History: m.History,
+		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, HistoryID: m.HistoryID,
 	}
 	var err error
 	if r.Voters, err = membersToWire(m.Voters); err == nil {

@@ -42,8 +42,8 @@ type Client struct {
 	conns         []*conn // at most one per replica, only with members
 	drainingConns []*conn // connections with former members, until their last response
 	members       []wire.MemberInfo
-	epoch         epaxos.Epoch   // the newest known epoch, to which members belongs; 0 if unknown
-	history       epaxos.History // the newest known history; we do not use replicas of earlier ones
+	epoch         epaxos.Epoch     // the newest known epoch, to which members belongs; 0 if unknown
+	historyID     epaxos.HistoryID // the newest known history; we do not use replicas of earlier ones
 	selector      selector
 	quorum        quorumTracker
 	waitingOps    []*Future // queued operations without a connection
@@ -112,7 +112,7 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 		return nil, fmt.Errorf("dial: open a socket: %w", err)
 	}
 	c := &Client{
-		options: o, cluster: o.cluster, history: o.history,
+		options: o, cluster: o.cluster, historyID: o.historyID,
 		transport:     &quic.Transport{Conn: packets},
 		inFlightSlots: make(chan struct{}, o.inFlightLimit),
 		timerWake:     make(chan struct{}, 1),

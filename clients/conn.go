@@ -54,7 +54,7 @@ type conn struct {
 	closed           bool
 	queue            []*Future
 	inFlight         map[uint64]attempt
-	hedged           map[uint64]attempt // sent here, but another connection is now responsible for them
+	hedgedAttempts   map[uint64]attempt // sent here, but another connection is now responsible for them
 	lastProgressAt   time.Time          // time of the last result that needed a quorum
 	watchPollCount   int                // number of watches in inFlight; they normally stay open for long
 	lastID           uint64
@@ -142,7 +142,7 @@ func (cn *conn) writeLoop() {
 			if batch, more = cn.takeBatch(batch[:0]); len(batch) == 0 {
 				break
 			}
-			buf = appendRequests(buf[:0], batch, cn.hello.History)
+			buf = appendRequests(buf[:0], batch, cn.hello.HistoryID)
 			clear(batch)
 			_, err := cn.stream.Write(buf)
 			if err != nil {
@@ -204,7 +204,7 @@ var padding [probePaddingBytes]byte
 
 // appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the
 // replica's clock may be different.
-func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.History) []byte {
+func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.HistoryID) []byte {
 	now := time.Now()
 	for _, b := range batch {
 		request := wire.ClientRequest{ID: b.id, Kind: wire.RequestPing, Payload: padding[:]}
@@ -222,7 +222,7 @@ func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.History)
 
 // fillHeader sets the session and number of a request, and for reads, the consistency and the token. history is that of
 // the receiving replica.
-func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History) {
+func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.HistoryID) {
 	if id := f.id.Load(); id != nil {
 		request.Session, request.Number = id.Session, id.Number
 	}
@@ -238,7 +238,8 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 		token := f.request.Token.clone()
 		// Add the client's own read token only if it and the caller's token belong to the replica's history, because tokens
 		// of different histories cannot be merged. The replica rejects a caller's token of another history.
-		if seen := f.client.ReadToken(); seen.token.History == history && (token.isZero() || token.token.History == history) {
+		seen := f.client.ReadToken()
+		if seen.token.HistoryID == history && (token.isZero() || token.token.HistoryID == history) {
 			token.merge(seen.token)
 		}
 		request.Token = wire.AppendReadToken(nil, &token.token)
@@ -303,8 +304,8 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	if open {
 		cn.removeInFlight(response.ID, f.Future)
 	} else {
-		f = cn.hedged[response.ID]
-		delete(cn.hedged, response.ID)
+		f = cn.hedgedAttempts[response.ID]
+		delete(cn.hedgedAttempts, response.ID)
 	}
 	now, succeeded := time.Now(), f.Future != nil && response.Code == wire.CodeOK
 	if succeeded && f.needsQuorum() {
@@ -350,7 +351,7 @@ func (cn *conn) expireOverdue(now time.Time, full bool) connStats {
 		ended = cn.collectExpired(now)
 	}
 	stats := connStats{
-		inFlightCount: len(cn.inFlight) + len(cn.hedged) - cn.watchPollCount,
+		inFlightCount: len(cn.inFlight) + len(cn.hedgedAttempts) - cn.watchPollCount,
 		answeredCount: cn.answeredCount, failedCount: cn.failedCount,
 	}
 	if cn.probe.state != probeIdle {
@@ -402,7 +403,7 @@ func (cn *conn) collectExpired(now time.Time) []expiredOp {
 			}
 		}
 	}
-	maps.DeleteFunc(cn.hedged, func(_ uint64, f attempt) bool { return !now.Before(f.deadline) })
+	maps.DeleteFunc(cn.hedgedAttempts, func(_ uint64, f attempt) bool { return !now.Before(f.deadline) })
 	return ended
 }
 
@@ -414,7 +415,7 @@ func (cn *conn) takeReroutable() []*Future {
 	movable := append([]*Future(nil), cn.queue...)
 	clear(cn.queue)
 	cn.queue = cn.queue[:0]
-	clear(cn.hedged)
+	clear(cn.hedgedAttempts)
 	for id, f := range cn.inFlight {
 		if f.requeue() {
 			cn.removeInFlight(id, f.Future)
@@ -449,7 +450,7 @@ func (cn *conn) closeAndUnlock(reason error) {
 	}
 	cn.closed = true
 	queue, open := cn.queue, cn.inFlight
-	cn.queue, cn.inFlight, cn.hedged = nil, nil, nil
+	cn.queue, cn.inFlight, cn.hedgedAttempts = nil, nil, nil
 	cn.mu.Unlock()
 	close(cn.done)
 	clientproto.Close(cn.quicConn, closeCode(reason), reason.Error())

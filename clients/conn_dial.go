@@ -229,7 +229,7 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	return &conn{
 		client: c, quicConn: quicConn, stream: stream, frameReader: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
-		inFlight: make(map[uint64]attempt), hedged: make(map[uint64]attempt),
+		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
 	}, nil
 }
 

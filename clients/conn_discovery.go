@@ -18,10 +18,10 @@ var errNotMember = errors.New("the replica is not a member of the cluster")
 //
 // Hellos without an epoch may be of any age, so they only add members.
 func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
-	if hello.History > c.history {
-		removed = c.switchHistory(hello.History)
+	if hello.HistoryID > c.historyID {
+		removed = c.switchHistory(hello.HistoryID)
 	}
-	if hello.History < c.history || len(hello.Members) == 0 || hello.Epoch < c.epoch {
+	if hello.HistoryID < c.historyID || len(hello.Members) == 0 || hello.Epoch < c.epoch {
 		return removed
 	}
 	c.epoch, c.members = hello.Epoch, slices.Clone(hello.Members)
@@ -42,13 +42,13 @@ func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
 // switchHistory starts a new history of the cluster, which was restored or continued by one replica. Its epochs may
 // start from the beginning, so the members are forgotten. The connections with replicas in the old history are
 // returned. mu must be held.
-func (c *Client) switchHistory(history epaxos.History) (removed []*conn) {
-	if c.history != 0 {
+func (c *Client) switchHistory(history epaxos.HistoryID) (removed []*conn) {
+	if c.historyID != 0 {
 		c.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
-			"history", history, "before", c.history)
+			"history", history, "before", c.historyID)
 	}
-	c.history, c.epoch, c.members = history, 0, nil
-	return c.drainConns(func(cn *conn) bool { return cn.hello.History != history })
+	c.historyID, c.epoch, c.members = history, 0, nil
+	return c.drainConns(func(cn *conn) bool { return cn.hello.HistoryID != history })
 }
 
 // drainConns stops using the connections that meet a condition and returns them. mu must be held.

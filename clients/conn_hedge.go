@@ -101,7 +101,7 @@ func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
 		return 0
 	}
 	var oldest time.Duration
-	for _, flights := range [...]map[uint64]attempt{cn.inFlight, cn.hedged} {
+	for _, flights := range [...]map[uint64]attempt{cn.inFlight, cn.hedgedAttempts} {
 		for _, f := range flights {
 			if f.isHedgeable() {
 				oldest = max(oldest, now.Sub(f.sentAt))
@@ -139,7 +139,7 @@ func (cn *conn) takeHedgeable() []*Future {
 	for id, f := range cn.inFlight {
 		if f.isHedgeable() && f.isIdempotent() && f.copiesSent.Load() == 1 && cn.client.hedger.trySpend() && f.requeue() {
 			cn.removeInFlight(id, f.Future)
-			cn.hedged[id] = f
+			cn.hedgedAttempts[id] = f
 			movable = append(movable, f.Future)
 		}
 	}

@@ -59,18 +59,18 @@ type selector struct {
 
 // replicaHealth is the selector's state for one connected replica.
 type replicaHealth struct {
-	replica      ReplicaID
-	lastRTT      time.Duration // round trip of the last probe
-	rtt          time.Duration // smoothed; 0 before the first measurement
-	probeAge     time.Duration // age of the unanswered probe
-	slowness     time.Duration // how much longer writes take there, according to the replica
-	late         bool          // an operation takes much longer than usual
-	draining     bool
-	isolated     bool      // does not reach a quorum
-	learner      bool      // never chosen
-	avoidUntil   time.Time // end of the penalty for failed requests, see penalize
-	penaltyCount int       // number of consecutive penalties
-	nearerStreak int       // number of consecutive probes for which it was clearly nearer than current
+	replica         ReplicaID
+	lastRTT         time.Duration // round trip of the last probe
+	rtt             time.Duration // smoothed; 0 before the first measurement
+	probeAge        time.Duration // age of the unanswered probe
+	extraWriteDelay time.Duration // how much longer writes take there, according to the replica
+	late            bool          // an operation takes much longer than usual
+	draining        bool
+	isolated        bool      // does not reach a quorum
+	learner         bool      // never chosen
+	avoidUntil      time.Time // end of the penalty for failed requests, see penalize
+	penaltyCount    int       // number of consecutive penalties
+	nearerStreak    int       // number of consecutive probes for which it was clearly nearer than current
 }
 
 func newSelector(policy Policy) selector { return selector{policy: policy.withDefaults()} }
@@ -125,7 +125,7 @@ func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 // setSlowness records how much longer writes take because the replica is slow.
 func (s *selector) setSlowness(replica ReplicaID, slowness time.Duration) {
 	if r := s.lookup(replica); r != nil {
-		r.slowness = slowness
+		r.extraWriteDelay = slowness
 	}
 }
 
@@ -217,7 +217,7 @@ func (s *selector) clearlyNearer(r, current *replicaHealth) bool {
 
 // distance returns the smoothed round trip, or the age of the unanswered probe if that is longer. A slow replica
 // counts as farther away.
-func (r *replicaHealth) distance() time.Duration { return max(r.rtt, r.probeAge) + r.slowness }
+func (r *replicaHealth) distance() time.Duration { return max(r.rtt, r.probeAge) + r.extraWriteDelay }
 
 // choose returns the replica to use now, or 0 if no voter is connected.
 //

@@ -246,7 +246,7 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	removed := c.updateMembers(&cn.hello)
 	other = c.connTo(replica)
 	switch {
-	case cn.hello.History != c.history, !c.isMember(replica):
+	case cn.hello.HistoryID != c.historyID, !c.isMember(replica):
 		err = errNotMember
 	case other == nil:
 		c.conns, c.forbiddenErr = append(c.conns, cn), nil
@@ -358,9 +358,9 @@ func (c *Client) checkHello(hello *wire.ServerHello) error {
 	case hello.Cluster != c.cluster:
 		return fmt.Errorf("%w: its cluster is %x, and this client needs %x: correct the endpoint or the cluster",
 			errWrongCluster, hello.Cluster, c.cluster)
-	case hello.History < c.history:
+	case hello.HistoryID < c.historyID:
 		return fmt.Errorf("%w: stop replica %d, which is in history %v, and the cluster in %v", errOldHistory,
-			hello.Replica, hello.History, c.history)
+			hello.Replica, hello.HistoryID, c.historyID)
 	case hello.Format < wire.FormatMin || hello.Format > wire.Format:
 		return fmt.Errorf("%w hello: the replica uses format %d, and this client supports %d to %d: upgrade the older one",
 			wire.ErrMalformed, hello.Format, wire.FormatMin, wire.Format)

@@ -111,7 +111,7 @@ type fakeCluster struct {
 	clientSockets []net.PacketConn         // sockets for further clients; all must exist before the network starts
 	replicas      map[epaxos.ReplicaID]*fakeReplica
 
-	histories map[epaxos.ReplicaID]epaxos.History
+	histories map[epaxos.ReplicaID]epaxos.HistoryID
 }
 
 type fakeReplica struct {
@@ -128,11 +128,11 @@ type fakeReplica struct {
 
 func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
-	return newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{}, rtts...)
+	return newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.HistoryID{}, rtts...)
 }
 
 // newFakeClusterWithHistories creates a fake cluster with replicas that may be in different histories of the cluster.
-func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtts ...time.Duration) *fakeCluster {
+func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]epaxos.HistoryID, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
 	w := &fakeCluster{
 		histories: histories,
@@ -218,7 +218,7 @@ func (fc *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) 
 // start runs the replica's gateway until stop is called.
 func (r *fakeReplica) start() {
 	r.gateway = gateway.New(gateway.Config{
-		Proposer: r.proposer, Cluster: clusterID, History: r.cluster.histories[r.id], Replica: r.id,
+		Proposer: r.proposer, Cluster: clusterID, HistoryID: r.cluster.histories[r.id], Replica: r.id,
 		Members: r.cluster.members(),
 		Status: func() []byte {
 			if status := r.status.Load(); status != nil {

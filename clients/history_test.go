@@ -18,7 +18,7 @@ import (
 // affect its reads, but a token of the old history must still be an error.
 func TestClientSwitchesToANewerHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{1: 1, 2: 1, 3: 2}, 10*ms, 20*ms, 300*ms)
+		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.HistoryID{1: 1, 2: 1, 3: 2}, 10*ms, 20*ms, 300*ms)
 		w.replicas[1].gateway.SetMembers(7, w.memberInfos(1, 2, 3))
 		w.replicas[2].gateway.SetMembers(7, w.memberInfos(1, 2, 3))
 		w.replicas[3].gateway.SetMembers(1, w.memberInfos(3))
@@ -40,7 +40,7 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			if asked = append(asked, token); token.History == 1 {
+			if asked = append(asked, token); token.HistoryID == 1 {
 				done(gateway.Answer{Code: wire.CodeOtherHistory, Outcome: wire.OutcomeNotApplied})
 				return
 			}
@@ -64,7 +64,7 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 // client moves to later ones.
 func TestWithHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{1: 5}, 10*ms)
+		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.HistoryID{1: 5}, 10*ms)
 		_, err := w.tryDial(clients.WithHistory(6))
 		if err == nil || !strings.Contains(err.Error(), "restored or continued without this replica") {
 			t.Errorf("connected to a replica of an earlier history: %v", err)

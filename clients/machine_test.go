@@ -19,13 +19,13 @@ type machine struct {
 	state *state.State
 	slot  epaxos.Slot
 
-	history epaxos.History
+	historyID epaxos.HistoryID
 }
 
 func newMachine() *machine { return newMachineInHistory(0) }
 
-func newMachineInHistory(history epaxos.History) *machine {
-	m := &machine{state: state.New(emptyStore{}), history: history}
+func newMachineInHistory(history epaxos.HistoryID) *machine {
+	m := &machine{state: state.New(emptyStore{}), historyID: history}
 	m.state.SetHistory(history)
 	return m
 }
@@ -45,7 +45,7 @@ func (m *machine) execute(request *gateway.Request) gateway.Answer {
 		if r.Session.IsZero() {
 			var random [12]byte
 			binary.BigEndian.PutUint64(random[:], uint64(m.slot+1))
-			r.Session = epaxos.NewSessionID(m.history, random)
+			r.Session = epaxos.NewSessionID(m.historyID, random)
 		}
 		footprint, err = m.state.OperationFootprint(&r)
 	} else if footprint, err = (kv.Machine{}).Footprint(r.Payload); err == nil && !r.Session.IsZero() {
@@ -64,7 +64,7 @@ func (m *machine) execute(request *gateway.Request) gateway.Answer {
 	}
 	answer := gateway.Answer{
 		Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: results[0].Value,
-		Token: wire.AppendReadToken(nil, &wire.ReadToken{History: m.history, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
+		Token: wire.AppendReadToken(nil, &wire.ReadToken{HistoryID: m.historyID, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}
 	switch results[0].Status {
 	case state.Executed:

@@ -34,7 +34,7 @@ type options struct {
 	probeInterval  time.Duration
 	name           string
 	cluster        [16]byte
-	history        History
+	historyID      HistoryID
 	policy         Policy
 	inFlightLimit  int
 	timeout        time.Duration
@@ -69,7 +69,7 @@ func WithCluster(id [16]byte) Option { return func(o *options) { o.cluster = id 
 
 // WithHistory makes the client reject replicas of earlier histories, which may still be running beside a restored
 // cluster. By default, they are only rejected after a replica of a later one has been found.
-func WithHistory(history History) Option { return func(o *options) { o.history = history } }
+func WithHistory(history HistoryID) Option { return func(o *options) { o.historyID = history } }
 
 // WithPolicy sets when the client moves to another replica.
 func WithPolicy(policy Policy) Option { return func(o *options) { o.policy = policy } }

@@ -67,7 +67,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 func (c *Client) sessionGoneReason(id SessionID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !id.InHistory(c.history) {
+	if !id.InHistory(c.historyID) {
 		return "it belongs to an earlier history of the cluster, which has since been restored from a snapshot or " +
 			"continued by one replica"
 	}

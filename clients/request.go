@@ -111,8 +111,8 @@ func (t ReadToken) applyRange(_ *wire.Op, request *Request) { t.applyRead(reques
 // ReplicaID identifies a replica. IDs are never reused.
 type ReplicaID = epaxos.ReplicaID
 
-// History identifies the data of a cluster. Each restore creates a new history.
-type History = epaxos.History
+// HistoryID identifies the data of a cluster. Each restore creates a new history.
+type HistoryID = epaxos.HistoryID
 
 // AtReplica selects the replica that serves the read. It can be a learner.
 func AtReplica(replica ReplicaID) ReadOption { return atReplica(replica) }
@@ -140,7 +140,7 @@ type ReadToken struct{ token wire.ReadToken }
 // String returns a text that ParseReadToken can parse.
 func (t ReadToken) String() string {
 	var text strings.Builder
-	text.WriteString(t.token.History.String() + "." + strconv.FormatUint(uint64(t.token.Epoch), 10))
+	text.WriteString(t.token.HistoryID.String() + "." + strconv.FormatUint(uint64(t.token.Epoch), 10))
 	for _, slot := range t.token.Deps {
 		text.WriteString("." + strconv.FormatUint(uint64(slot), 10))
 	}
@@ -151,7 +151,7 @@ func (t ReadToken) String() string {
 func ParseReadToken(text string) (ReadToken, error) {
 	parts := strings.Split(text, ".")
 	var t ReadToken
-	err := t.token.History.UnmarshalText([]byte(parts[0]))
+	err := t.token.HistoryID.UnmarshalText([]byte(parts[0]))
 	if err != nil || len(parts) < 2 || len(parts)-2 > epaxos.VotersMax {
 		return ReadToken{}, fmt.Errorf("token %q: want the output of ReadToken.String", text)
 	}

@@ -28,7 +28,7 @@ func (id SnapshotID) String() string { return id.id.String() }
 func ParseSnapshotID(text string) (SnapshotID, error) {
 	history, instance, _ := strings.Cut(text, "/")
 	var id wire.SnapshotID
-	err := id.History.UnmarshalText([]byte(history))
+	err := id.HistoryID.UnmarshalText([]byte(history))
 	if err == nil {
 		id.Instance, err = epaxos.ParseInstanceID(instance)
 	}

@@ -55,9 +55,9 @@ func (t EventType) String() string {
 
 // ChangeID identifies one change of one key. It is the same on every replica.
 type ChangeID struct {
-	History  epaxos.History    // the cluster's history in which the change was made
-	Instance epaxos.InstanceID // the command that made the change
-	Index    uint32            // position among the changes of the command
+	HistoryID epaxos.HistoryID  // the cluster's history in which the change was made
+	Instance  epaxos.InstanceID // the command that made the change
+	Index     uint32            // position among the changes of the command
 }
 
 // Event is a change of a key in the watched span, or a part of the span's state.
@@ -205,7 +205,7 @@ func (w *Watch) popEvent() (Event, bool) {
 		w.advanceToken(&e)
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
-			Change: ChangeID{History: w.endToken.token.History, Instance: e.Instance, Index: e.Index},
+			Change: ChangeID{HistoryID: w.endToken.token.HistoryID, Instance: e.Instance, Index: e.Index},
 		}, true
 	case w.pendingMarker != 0:
 		event := Event{Type: w.pendingMarker}

@@ -67,7 +67,7 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 
 // Above returns the instances above floor that interfere with the footprint, ordered by column and slot, without
 // duplicates.
-func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []epaxos.Position {
+func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []epaxos.ColumnSlot {
 	if len(footprint) == 0 {
 		return nil
 	}
@@ -81,14 +81,14 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 			found = x.spaces[access.Space].above(access, floor, found)
 		}
 	}
-	slices.SortFunc(found, func(a, b epaxos.Position) int {
+	slices.SortFunc(found, func(a, b epaxos.ColumnSlot) int {
 		return cmp.Or(cmp.Compare(a.Column, b.Column), cmp.Compare(a.Slot, b.Slot))
 	})
 	return slices.Compact(found)
 }
 
-func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
-	var found []epaxos.Position
+func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.ColumnSlot {
+	var found []epaxos.ColumnSlot
 	for column := range x.allSlots {
 		found = x.allSlots[column].above(column, slotAt(floor, column), found)
 	}

@@ -85,7 +85,7 @@ func TestAboveReturnsNoDuplicates(t *testing.T) {
 	}
 	index.Insert(0, 4, keyFootprint(epaxos.Read, "x"))
 	got := index.Above(both, epaxos.Dependencies{3, 1})
-	want := []epaxos.Position{{Column: 0, Slot: 4}, {Column: 1, Slot: 2}, {Column: 1, Slot: 3}}
+	want := []epaxos.ColumnSlot{{Column: 0, Slot: 4}, {Column: 1, Slot: 2}, {Column: 1, Slot: 3}}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

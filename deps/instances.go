@@ -53,7 +53,9 @@ func (k *keyInstances) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 }
 
 // above appends the instances above floor that do not commute with mode.
-func (k *keyInstances) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
+func (k *keyInstances) above(
+	mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+) []epaxos.ColumnSlot {
 	found = k.firstList.above(mode, floor, found)
 	for i := range k.otherLists {
 		found = k.otherLists[i].above(mode, floor, found)
@@ -108,16 +110,16 @@ func (l *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 	}
 }
 
-func (l *slotList) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
+func (l *slotList) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.ColumnSlot) []epaxos.ColumnSlot {
 	column := int(l.column)
 	if l.last <= slotAt(floor, column) || l.mode.CommutesWith(mode) {
 		return found
 	}
 	from, _ := slices.BinarySearch(l.older, slotAt(floor, column)+1)
 	for _, slot := range l.older[from:] {
-		found = append(found, epaxos.Position{Column: column, Slot: slot})
+		found = append(found, epaxos.ColumnSlot{Column: column, Slot: slot})
 	}
-	return append(found, epaxos.Position{Column: column, Slot: l.last})
+	return append(found, epaxos.ColumnSlot{Column: column, Slot: l.last})
 }
 
 // truncate removes the slots up to floor and reports whether any slot is left.
@@ -186,7 +188,7 @@ func (r slotRuns) highest() epaxos.Slot {
 	return r[len(r)-1].to
 }
 
-func (r slotRuns) above(column int, floor epaxos.Slot, found []epaxos.Position) []epaxos.Position {
+func (r slotRuns) above(column int, floor epaxos.Slot, found []epaxos.ColumnSlot) []epaxos.ColumnSlot {
 	first, _ := slices.BinarySearchFunc(r, floor, func(run slotRun, floor epaxos.Slot) int {
 		if run.to <= floor {
 			return -1
@@ -195,7 +197,7 @@ func (r slotRuns) above(column int, floor epaxos.Slot, found []epaxos.Position) 
 	})
 	for _, run := range r[first:] {
 		for slot := max(run.from, floor+1); slot <= run.to && slot < math.MaxUint64; slot++ {
-			found = append(found, epaxos.Position{Column: column, Slot: slot})
+			found = append(found, epaxos.ColumnSlot{Column: column, Slot: slot})
 		}
 	}
 	return found

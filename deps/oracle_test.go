@@ -17,12 +17,12 @@ type oracle struct {
 }
 
 type oracleEntry struct {
-	epaxos.Position
+	epaxos.ColumnSlot
 	footprint epaxos.Footprint
 }
 
 func (o *oracle) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint) {
-	o.inserted = append(o.inserted, oracleEntry{epaxos.Position{Column: column, Slot: slot}, footprint})
+	o.inserted = append(o.inserted, oracleEntry{epaxos.ColumnSlot{Column: column, Slot: slot}, footprint})
 }
 
 func (o *oracle) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
@@ -33,14 +33,14 @@ func (o *oracle) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 	}
 }
 
-func (o *oracle) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []epaxos.Position {
-	var found []epaxos.Position
+func (o *oracle) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []epaxos.ColumnSlot {
+	var found []epaxos.ColumnSlot
 	for _, i := range o.inserted {
 		if i.footprint.Interferes(footprint) && !floor.Covers(i.Column, i.Slot) {
-			found = append(found, i.Position)
+			found = append(found, i.ColumnSlot)
 		}
 	}
-	slices.SortFunc(found, func(a, b epaxos.Position) int {
+	slices.SortFunc(found, func(a, b epaxos.ColumnSlot) int {
 		return cmp.Or(cmp.Compare(a.Column, b.Column), cmp.Compare(a.Slot, b.Slot))
 	})
 	return slices.Compact(found)
@@ -102,10 +102,10 @@ func TestIndexAgreesWithTheOracle(t *testing.T) {
 
 func checkAgainstOracle(t *rapid.T, g footprintGenerator) {
 	index, reference := New(testColumns), &oracle{}
-	footprints := make(map[epaxos.Position]epaxos.Footprint)
+	footprints := make(map[epaxos.ColumnSlot]epaxos.Footprint)
 	for range rapid.IntRange(1, 60).Draw(t, "steps") {
 		if rapid.IntRange(0, 2).Draw(t, "act") > 0 {
-			p := epaxos.Position{
+			p := epaxos.ColumnSlot{
 				Column: rapid.IntRange(0, testColumns-1).Draw(t, "column"),
 				Slot:   epaxos.Slot(rapid.IntRange(1, 30).Draw(t, "slot")),
 			}

@@ -102,8 +102,8 @@ func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
 
 // above appends the instances above floor of all entries that overlap the access.
 func (s *sortedEntries) above(
-	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.Position,
-) []epaxos.Position {
+	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+) []epaxos.ColumnSlot {
 	for _, c := range s.chunks[s.firstChunk(access):] {
 		if endsBefore(access, c.entries[0].key) {
 			break

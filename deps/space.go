@@ -77,8 +77,8 @@ func (s *spaceIndex) raise(access *epaxos.Access, into epaxos.Dependencies) {
 }
 
 func (s *spaceIndex) above(
-	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.Position,
-) []epaxos.Position {
+	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+) []epaxos.ColumnSlot {
 	if !access.Range {
 		if e := s.lookupKey(access.Key); e != nil {
 			found = e.above(access.Mode, floor, found)

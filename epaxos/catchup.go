@@ -116,7 +116,7 @@ func (r *Replica) gossip() {
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable:     r.stable.Clone(),
-		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), Stall: r.peers[r.column].typicalStall,
+		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
 }
@@ -143,7 +143,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.typicalStall = m.Stall
+	p.typicalStall = m.TypicalStall
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()

@@ -518,7 +518,7 @@ func (c *cluster) pendingWork() string {
 	return ""
 }
 
-func (c *cluster) checkEnd() {
+func (c *cluster) checkFinalState() {
 	for _, s := range c.hosts {
 		if s.replica != nil {
 			c.executionOrders = append(c.executionOrders, s.executionOrder)

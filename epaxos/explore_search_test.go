@@ -257,7 +257,7 @@ func (s *search) expand(state []byte) bool {
 		return false
 	}
 	if s.result.transitionCount == before {
-		s.checkTerminal()
+		s.checkTerminalState()
 	}
 	if s.violation != "" {
 		return false
@@ -267,8 +267,8 @@ func (s *search) expand(state []byte) bool {
 	return s.result.expandedCount%4096 != 0 || s.withinLimits()
 }
 
-// checkTerminal checks a state in which all messages have arrived and no more recoveries are possible.
-func (s *search) checkTerminal() {
+// checkTerminalState checks a state in which all messages have arrived and no more recoveries are possible.
+func (s *search) checkTerminalState() {
 	s.result.terminalCount++
 	open := slices.Index(s.state.decisionIndexes, 0)
 	switch {
@@ -393,7 +393,7 @@ func (s *search) apply(in inputID) bool {
 		g.inFlight = insertInput(g.inFlight, m)
 	}
 	for i := range done.claims {
-		s.checkClaim(&done.claims[i])
+		s.checkClaimHasQuorum(&done.claims[i])
 	}
 	if f := s.config.possibleEvents(g.recoveriesLeft, g.crashesLeft); f != s.localStates[g.locals[column]].possibleEvents {
 		for i := range g.locals {
@@ -526,8 +526,8 @@ func (s *search) reportViolation(invariant, format string, args ...any) {
 	}
 }
 
-// checkClaim checks that there are enough votes for a claim; see voteChecker.
-func (s *search) checkClaim(c *quorumClaim) {
+// checkClaimHasQuorum checks that there are enough votes for a claim; see voteChecker.
+func (s *search) checkClaimHasQuorum(c *quorumClaim) {
 	switch {
 	case c.isDecision:
 		s.checkDecision(c)

@@ -158,7 +158,7 @@ type Gossip struct {
 	HighestSlots Dependencies    // the highest known slot of each column
 	Stable       Dependencies    // S: every voter has executed all slots up to here and saved the effects
 	RoundTrips   []time.Duration // the round-trip time to each voter; 0 if unknown
-	Stall        time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
+	TypicalStall time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 }
 
 // Probe checks that a voter processes messages. The receiver returns it with IsReply set.

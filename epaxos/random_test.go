@@ -120,7 +120,7 @@ func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Member
 		c.runUntil(c.now + time.Second)
 	}
 	c.settleTime = c.now - healed
-	c.checkEnd()
+	c.checkFinalState()
 	return c
 }
 

@@ -11,7 +11,7 @@ type ConflictIndex interface {
 	// Raise raises each column of into to the highest instance that interferes with the footprint.
 	Raise(footprint Footprint, into Dependencies)
 	// Above returns the instances above floor that interfere with the footprint, ordered by column and slot.
-	Above(footprint Footprint, floor Dependencies) []Position
+	Above(footprint Footprint, floor Dependencies) []ColumnSlot
 	// Truncate removes instances up to floor, which must never decrease. One call only looks at the given number of keys
 	// and ranges, and the next call continues there. It returns true when it has reached the end of a pass through the
 	// index. For removed instances, Raise may return any value up to the floor.
@@ -20,8 +20,8 @@ type ConflictIndex interface {
 	Len() int
 }
 
-// Position is the column and slot of an instance in the current epoch.
-type Position struct {
+// ColumnSlot is the column and slot of an instance in the current epoch.
+type ColumnSlot struct {
 	Column int
 	Slot   Slot
 }

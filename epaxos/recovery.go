@@ -91,7 +91,7 @@ func (r *Replica) countRecoverReply(in *instance, from int, reply *RecoverReply)
 	round.replies[from] = reply
 	round.votes = round.votes.with(from)
 	if round.stage != recovering {
-		r.concludeAwaiting(in)
+		r.tryEndConflictWait(in)
 		return
 	}
 	if round.votes.count() >= r.members.SlowQuorum() {

@@ -8,22 +8,22 @@ import (
 	"strconv"
 )
 
-// History identifies a history of a cluster. A new one is created when a cluster is restored from a snapshot, or when a
-// single replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs
+// HistoryID identifies a history of a cluster. A new one is created when a cluster is restored from a snapshot, or when
+// a single replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs
 // that clients store must include the history. Later histories have higher numbers.
-type History uint64
+type HistoryID uint64
 
 // String returns 16 hexadecimal digits.
-func (h History) String() string { return fmt.Sprintf("%016x", uint64(h)) }
+func (h HistoryID) String() string { return fmt.Sprintf("%016x", uint64(h)) }
 
-func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (h HistoryID) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-func (h *History) UnmarshalText(text []byte) error {
+func (h *HistoryID) UnmarshalText(text []byte) error {
 	number, err := strconv.ParseUint(string(text), 16, 64)
 	if err != nil || len(text) != 16 {
 		return fmt.Errorf("%q: need 16 hexadecimal digits", text)
 	}
-	*h = History(number)
+	*h = HistoryID(number)
 	return nil
 }
 
@@ -32,7 +32,7 @@ func (h *History) UnmarshalText(text []byte) error {
 type SessionID [16]byte
 
 // NewSessionID returns the ID of a new session.
-func NewSessionID(history History, random [12]byte) SessionID {
+func NewSessionID(history HistoryID, random [12]byte) SessionID {
 	var id SessionID
 	binary.BigEndian.PutUint32(id[:], uint32(history))
 	copy(id[4:], random[:])
@@ -40,7 +40,7 @@ func NewSessionID(history History, random [12]byte) SessionID {
 }
 
 // InHistory reports whether the session was opened in this history.
-func (id SessionID) InHistory(history History) bool {
+func (id SessionID) InHistory(history HistoryID) bool {
 	return binary.BigEndian.Uint32(id[:]) == uint32(history)
 }
 

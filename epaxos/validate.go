@@ -128,7 +128,7 @@ func (r *Replica) concludeValidation(in *instance) {
 	// Our own Waiting counts as well. Otherwise, if this replica is recovering both instances, neither recovery would be
 	// aware of the other one.
 	in.maxWaitingVotes = max(in.maxWaitingVotes, round.initialVotes)
-	r.concludeAwaiting(in)
+	r.tryEndConflictWait(in)
 	r.wakeWaiters(in)
 }
 
@@ -186,14 +186,14 @@ func (r *Replica) wakeWaiters(in *instance) {
 	}
 	for _, w := range waiting {
 		if w.round != nil && w.round.stage == awaitingConflicts {
-			r.concludeAwaiting(w)
+			r.tryEndConflictWait(w)
 		}
 	}
 }
 
-// concludeAwaiting ends the wait of a recovery if possible (lines 69-79). It proposes a no-op if a conflicting instance
-// rules out the command, and the command if all conflicts have turned out to be harmless.
-func (r *Replica) concludeAwaiting(in *instance) {
+// tryEndConflictWait ends the wait of a recovery if possible (lines 69-79). It proposes a no-op if a conflicting
+// instance rules out the command, and the command if all conflicts have turned out to be harmless.
+func (r *Replica) tryEndConflictWait(in *instance) {
 	round := in.round
 	if round.stage != awaitingConflicts || r.concludeFromLateReply(in) {
 		return

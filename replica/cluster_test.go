@@ -119,7 +119,7 @@ func (c *testCluster) turn(i int) (busy bool) {
 func (c *testCluster) send(i int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		if to := c.nodes[e.To-1]; to != nil && (c.drop == nil || !c.drop(e)) {
-			to.Deliver(c.now, e.From, wire.FrameHeader(c.nodes[i].Position()), []epaxos.Message{e.Message})
+			to.Deliver(c.now, e.From, wire.FrameHeader(c.nodes[i].LogPosition()), []epaxos.Message{e.Message})
 		}
 	}
 }

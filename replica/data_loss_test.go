@@ -57,7 +57,7 @@ func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	detectable := 0
 	for kept := range last {
 		for _, peer := range []*replica.Node{nodes[0], nodes[2]} {
-			if hello := peer.Hello(2); int(hello.PeerPosition.Group) > kept {
+			if hello := peer.Hello(2); int(hello.PeerLogPosition.Group) > kept {
 				detectable++
 				checkSilentAfterDataLoss(t, newRecordingStore(t, stores[1].batches[:kept]), hello)
 			}
@@ -115,7 +115,7 @@ func runUntilQuiet(t *testing.T, nodes []*replica.Node, now time.Duration) {
 		for _, n := range nodes {
 			for _, e := range runTurn(t, n, now) {
 				busy = true
-				header := wire.FrameHeader(n.Position())
+				header := wire.FrameHeader(n.LogPosition())
 				nodes[e.To-1].Deliver(now, e.From, header, []epaxos.Message{e.Message})
 			}
 		}
@@ -129,7 +129,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	ask := func(now time.Duration) ([]epaxos.Envelope, error) {
 		for slot := epaxos.Slot(1); slot <= 3; slot++ {
 			id := epaxos.InstanceID{Epoch: 1, Replica: hello.Replica, Slot: slot}
-			n.Deliver(now, hello.Replica, wire.FrameHeader(hello.Position), []epaxos.Message{
+			n.Deliver(now, hello.Replica, wire.FrameHeader(hello.LogPosition), []epaxos.Message{
 				epaxos.Recover{ID: id, Ballot: epaxos.Ballot{Number: 9, Replica: hello.Replica}},
 			})
 		}
@@ -139,7 +139,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	kept := disk.LastGroup()
 	if messages, err := ask(10 * time.Second); err != nil || len(messages) > 0 {
 		t.Fatalf("violation of promise: on probation, with %d groups of %d, the replica sends %v, %v",
-			kept, hello.PeerPosition.Group, messages, err)
+			kept, hello.PeerLogPosition.Group, messages, err)
 	}
 	if err := n.HandleHello(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrDataLost) {
 		t.Fatal(err)
@@ -147,7 +147,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	messages, err := ask(12 * time.Second)
 	if len(messages) > 0 || !errors.Is(err, replica.ErrDataLost) {
 		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, the replica sends %v, %v",
-			kept, hello.PeerPosition.Group, hello.Replica, messages, err)
+			kept, hello.PeerLogPosition.Group, hello.Replica, messages, err)
 	}
 }
 

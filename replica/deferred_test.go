@@ -26,7 +26,7 @@ func newSmallBatchCluster(t *testing.T, budgets state.Budgets, recordBytes int) 
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
 		c.stores[i] = memstore.New(memstore.Options{SaveBytesMax: 16 * documentBytes})
-		c.configs[i].Budgets, c.configs[i].RecordedResultBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
+		c.configs[i].Budgets, c.configs[i].RecordedResultBytesMax, c.configs[i].UnsavedBytesMax = budgets, recordBytes, documentBytes
 		c.crash(i)
 	}
 	c.exchangeHellos()

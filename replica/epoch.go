@@ -161,10 +161,10 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	}
 	n.epoch = e
 	// The history is changed at the same command by all replicas, because a Reconfigure is totally ordered.
-	n.state.SetHistory(members.History)
+	n.state.SetHistory(members.HistoryID)
 	n.compactor.beginEpoch(e.membership)
 	n.timers.AbortProposals()
-	n.sessions.BeginEpoch(members.History, e.membership.N())
+	n.sessions.BeginEpoch(members.HistoryID, e.membership.N())
 	n.peers.beginEpoch(&n.members, &n.membership)
 	if n.probationOver {
 		n.forwardSuspicions()
@@ -192,7 +192,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.AddPending(v.ID, user, c.TTLMillis)
 		return state.Result{
-			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{History: n.members.History, Instance: v.ID}),
+			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{HistoryID: n.members.HistoryID, Instance: v.ID}),
 		}
 	case c.Kind == wire.ControlUser:
 		return state.Result{Value: n.changeUser(c.User)}

@@ -109,14 +109,14 @@ func (n *Node) queryVoters() {
 	}
 }
 
-// NoteRejectedBy records that a peer rejected this replica because it was removed.
-func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
+// NoteRemovalReportedBy records that a peer rejected this replica because it was removed.
+func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {
 	n.advanceClock(now)
 	p := n.peers.find(by)
 	if p == nil {
 		return
 	}
-	p.rejectedUs = true
+	p.reportsUsRemoved = true
 	if n.role == Removed {
 		n.peers.noteEpoch(p, n.members.Epoch)
 	}
@@ -131,11 +131,11 @@ func (n *Node) MayRetire() bool {
 		if !p.isVoter {
 			continue
 		}
-		rejected = rejected || p.rejectedUs
+		rejected = rejected || p.reportsUsRemoved
 		if p.epoch >= n.members.Epoch {
 			begun++
 		}
-		if p.Replica == n.config.ID || !p.rejectedUs && !p.suspected {
+		if p.Replica == n.config.ID || !p.reportsUsRemoved && !p.suspected {
 			left++
 		}
 	}

@@ -126,7 +126,7 @@ func (c *testCluster) runUntilCommitted() {
 		messages, err := c.nodes[0].Save(c.now)
 		require.NoError(c.t, err)
 		for _, e := range slices.Clone(messages) {
-			c.nodes[e.To-1].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].Position()), []epaxos.Message{e.Message})
+			c.nodes[e.To-1].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].LogPosition()), []epaxos.Message{e.Message})
 		}
 		for i := 1; i < 3; i++ {
 			c.turn(i)

@@ -34,7 +34,7 @@ var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory"
 
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
-	config.SaveBytes = storage.SaveBytesMax / 2 // ForceNewEpoch saves everything at once
+	config.UnsavedBytesMax = storage.SaveBytesMax / 2 // ForceNewEpoch saves everything at once
 	n, err := New(config)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 // ForceNewEpoch ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that
 // have not been executed are lost. The new epoch has a new history, because clients may have seen results that no
 // longer exist. The change is atomic: if the replica crashes, either all of the changes are saved or none.
-func (s *Survivor) ForceNewEpoch(history epaxos.History) (wire.Members, error) {
+func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)
 	if !found {
@@ -78,7 +78,7 @@ func (s *Survivor) ForceNewEpoch(history epaxos.History) (wire.Members, error) {
 	}
 	next := wire.Members{
 		Epoch: s.NewestEpoch + 1, Format: s.Members.Format, Voters: []wire.Member{self}, NextReplica: s.Members.NextReplica,
-		History: history,
+		HistoryID: history,
 	}
 	if err := next.Validate(); err != nil {
 		return next, err

@@ -45,7 +45,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	}
 	members, err := s.ForceNewEpoch(7)
 	if err != nil || members.Epoch != 2 || len(members.Voters) != 1 || members.F != 0 || members.NextReplica != 4 ||
-		members.History != 7 {
+		members.HistoryID != 7 {
 		t.Fatalf("%+v, %v", members, err)
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}

@@ -34,8 +34,8 @@ func (n *Node) trackIsolation() {
 	elapsed := min(n.now-i.tickedAt, timeout/5) // after a pause of this replica, replies may still be in the socket
 	i.tickedAt = n.now
 	for _, p := range n.peers.all {
-		if p.silence += elapsed; n.core == nil || !p.isVoter || p.Replica == n.config.ID {
-			p.silence = 0
+		if p.silenceTime += elapsed; n.core == nil || !p.isVoter || p.Replica == n.config.ID {
+			p.silenceTime = 0
 		}
 	}
 	n.updateIsolation()
@@ -60,7 +60,7 @@ func (n *Node) noteReply(p *peer, m epaxos.Message) {
 	default:
 		return
 	}
-	if p.silence = 0; n.isolation.holding {
+	if p.silenceTime = 0; n.isolation.holding {
 		n.updateIsolation()
 	}
 }
@@ -78,7 +78,7 @@ func (n *Node) updateIsolation() {
 func (n *Node) quorumRepliedWithin(d time.Duration) bool {
 	replied := 0
 	for _, p := range n.peers.all {
-		if p.isVoter && p.silence < d {
+		if p.isVoter && p.silenceTime < d {
 			replied++
 		}
 	}

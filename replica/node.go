@@ -44,14 +44,14 @@ type Node struct {
 	holdsInitialState bool            // the store keeps the state at the beginning of this epoch
 
 	// What the current turn has produced, or has left for the next one.
-	pendingReady     epaxos.Ready // messages and decisions of the current turn
-	unsaved          unsavedChanges
-	proposed         []epaxos.Proposed // instances that the last turn has proposed
-	workLeft         bool              // the last turn reached its limit, so decisions or reads are left
-	workFactor       uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
-	mustAbortWatches bool              // the rights of a user have changed
-	usersChanged     bool              // TakeUsers has a new result
-	measuringUsage   bool              // state.State.MeasureUsage has more to do
+	pendingReady      epaxos.Ready // messages and decisions of the current turn
+	unsaved           unsavedChanges
+	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
+	workLeft          bool              // the last turn reached its limit, so decisions or reads are left
+	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
+	mustAbortWatches  bool              // the rights of a user have changed
+	usersChanged      bool              // TakeUsers has a new result
+	measuringUsage    bool              // state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
 	probationOver bool  // a quorum has sent hellos that show no loss of data
@@ -77,7 +77,7 @@ type Node struct {
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
-	logPosition           wire.Position       // our last signed position
+	logPosition           wire.LogPosition    // our last signed position
 }
 
 // Propose submits a request with its footprint. For an operation on a session, the node itself determines the
@@ -165,7 +165,7 @@ func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.Fra
 	if peer == nil || from == n.config.ID {
 		return
 	}
-	n.peers.notePosition(from, peer.Incarnation, wire.Position(header))
+	n.peers.notePosition(from, peer.Incarnation, wire.LogPosition(header))
 	if n.diskFullErr != nil {
 		return
 	}

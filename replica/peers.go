@@ -13,27 +13,27 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	isMember        bool          // is a member of this epoch
-	isVoter         bool          // is a voter in this epoch
-	wasMember       bool          // was a member of the previous epoch
-	newcomer        bool          // claims to be a member of a later epoch, and is unknown in this one
-	rejectedUs      bool          // claims that this replica was removed
-	hasDecisions    bool          // can still send the decisions of the epoch before its own
-	lacksState      bool          // has left our epoch, and could not send us the state of its own
-	epoch           epaxos.Epoch  // the newest epoch that it has reported
-	inEpochAt       time.Duration // when it had last begun our epoch, as far as we knew
-	isBehind        bool          // has not begun our epoch within epochSwitchTimeout
-	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
-	logPosition     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
-	positionUnsaved bool          // logPosition is newer than the one in our log
-	helloAccepted   bool          // we have accepted its hello since this replica started
+	isMember         bool             // is a member of this epoch
+	isVoter          bool             // is a voter in this epoch
+	wasMember        bool             // was a member of the previous epoch
+	newcomer         bool             // claims to be a member of a later epoch, and is unknown in this one
+	reportsUsRemoved bool             // claims that this replica was removed
+	hasDecisions     bool             // can still send the decisions of the epoch before its own
+	lacksState       bool             // has left our epoch, and could not send us the state of its own
+	epoch            epaxos.Epoch     // the newest epoch that it has reported
+	inEpochAt        time.Duration    // when it had last begun our epoch, as far as we knew
+	isBehind         bool             // has not begun our epoch within epochSwitchTimeout
+	endedSentAt      time.Duration    // when we last sent it Ended; 0 if never
+	logPosition      wire.LogPosition // the newest one that we know; we send it back in case the peer loses its log
+	positionUnsaved  bool             // logPosition is newer than the one in our log
+	helloAccepted    bool             // we have accepted its hello since this replica started
 
 	base     savedState // a state of this replica that the peer includes; zero if we keep none
 	outgoing outgoing
 
-	suspected bool
-	silence   time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
-	checksum  epaxos.Checksum // the last checksum that it has reported
+	suspected   bool
+	silenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
+	checksum    epaxos.Checksum // the last checksum that it has reported
 }
 
 // peerSet contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
@@ -142,20 +142,20 @@ func (ps *peerSet) epochSuperseded() bool {
 
 // notePosition keeps the newest log position of a peer's current incarnation. Newcomers are ignored until we have
 // reached an epoch in which they are members.
-func (ps *peerSet) notePosition(id epaxos.ReplicaID, incarnation uint64, position wire.Position) {
+func (ps *peerSet) notePosition(id epaxos.ReplicaID, incarnation uint64, position wire.LogPosition) {
 	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.logPosition.Group {
 		p.logPosition, p.positionUnsaved = position, true
 	}
 }
 
 // takePositions returns the positions to be saved with the next group.
-func (ps *peerSet) takePositions() []wire.PeerPosition {
-	var positions []wire.PeerPosition
+func (ps *peerSet) takePositions() []wire.PeerLogPosition {
+	var positions []wire.PeerLogPosition
 	for _, p := range ps.all {
 		if p.positionUnsaved {
 			p.positionUnsaved = false
 			positions = append(positions,
-				wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition})
+				wire.PeerLogPosition{Replica: p.Replica, Incarnation: p.Incarnation, LogPosition: p.logPosition})
 		}
 	}
 	return positions

@@ -21,7 +21,7 @@ func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	c.putKeys(3, "before")
 	honest := c.nodes[2].Hello(1)
 	far := honest
-	far.PeerPosition.Group = 1 << 60
+	far.PeerLogPosition.Group = 1 << 60
 	ahead, members := honest, honest.Members.Clone()
 	members.Epoch = math.MaxUint32
 	ahead.Members = &members
@@ -39,7 +39,7 @@ func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	}
 	old, proven := c.stores[0].Clone(), honest
 	c.putKeys(3, "more")
-	proven.PeerPosition = c.nodes[0].Position()
+	proven.PeerLogPosition = c.nodes[0].LogPosition()
 	c.stores[0], c.configs[0].Store = old, old
 	c.start(0)
 	if err := c.nodes[0].HandleHello(c.now, proven); !errors.Is(err, replica.ErrDataLost) {
@@ -148,7 +148,7 @@ func TestHelloClearsEarlierRejection(t *testing.T) {
 	c.runFor(time.Second)
 	n := c.nodes[0]
 	n.Suspect(c.now, 3, true)
-	n.NoteRejectedBy(c.now, 2)
+	n.NoteRemovalReportedBy(c.now, 2)
 	if !n.MayRetire() {
 		t.Fatal("the refusal has no effect, so the test proves nothing")
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Position returns the end of this replica's log. All peers remember it.
-func (n *Node) Position() wire.Position {
+// LogPosition returns the end of this replica's log. All peers remember it.
+func (n *Node) LogPosition() wire.LogPosition {
 	if last := n.config.Store.LastGroup(); n.logPosition.Group != last {
-		n.logPosition = wire.Position{Group: last, Signature: n.config.signPosition(last)}
+		n.logPosition = wire.LogPosition{Group: last, Signature: n.config.signPosition(last)}
 	}
 	return n.logPosition
 }
@@ -31,15 +31,15 @@ func (c *Config) signPosition(group uint64) uint64 {
 // Hello returns the first message to be sent on a connection to a member.
 func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
-		Cluster: n.config.Cluster, History: n.members.History, Replica: n.config.ID, Incarnation: n.config.Incarnation,
-		FormatMin: wire.FormatMin, FormatMax: n.config.FormatMax, Position: n.Position(),
+		Cluster: n.config.Cluster, HistoryID: n.members.HistoryID, Replica: n.config.ID, Incarnation: n.config.Incarnation,
+		FormatMin: wire.FormatMin, FormatMax: n.config.FormatMax, LogPosition: n.LogPosition(),
 	}
 	if n.role != Joining {
 		members := n.members // another goroutine encodes the hello
 		hello.Members = &members
 	}
 	if p := n.peers.find(to); p != nil {
-		hello.PeerIncarnation, hello.PeerPosition = p.Incarnation, p.logPosition
+		hello.PeerIncarnation, hello.PeerLogPosition = p.Incarnation, p.logPosition
 	}
 	return hello
 }
@@ -54,16 +54,16 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.PeerPosition.Group > last && h.PeerPosition.Signature == n.config.signPosition(h.PeerPosition.Group) {
+	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.config.signPosition(h.PeerLogPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
-			h.Replica, h.PeerPosition.Group, last, ErrDataLost)
+			h.Replica, h.PeerLogPosition.Group, last, ErrDataLost)
 	}
 	if n.fatalErr != nil {
 		return n.fatalErr
 	}
-	n.peers.notePosition(h.Replica, h.Incarnation, h.Position)
+	n.peers.notePosition(h.Replica, h.Incarnation, h.LogPosition)
 	p := n.peers.find(h.Replica)
-	p.helloAccepted, p.rejectedUs = true, false
+	p.helloAccepted, p.reportsUsRemoved = true, false
 	n.peers.noteEpoch(p, h.Epoch())
 	n.maybeEndProbation()
 	return nil
@@ -78,7 +78,7 @@ const newcomerTimeout = 5 * time.Second
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
-		h.Cluster != n.config.Cluster || h.History != n.members.History || m.Validate() != nil ||
+		h.Cluster != n.config.Cluster || h.HistoryID != n.members.HistoryID || m.Validate() != nil ||
 		n.now-n.peers.quorumSeenAt < newcomerTimeout {
 		return
 	}
@@ -95,9 +95,9 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	switch {
 	case h.Cluster != n.config.Cluster:
 		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
-	case h.History != n.members.History:
+	case h.HistoryID != n.members.HistoryID:
 		return fmt.Errorf("replica %d is in history %v of the cluster, this one in %v: the later one was restored from a "+
-			"snapshot or continued by one replica, so create all others again", h.Replica, h.History, n.members.History)
+			"snapshot or continued by one replica, so create all others again", h.Replica, h.HistoryID, n.members.HistoryID)
 	case p == nil || h.Replica == n.config.ID:
 		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
 	case h.Incarnation != p.Incarnation:

@@ -22,7 +22,7 @@ var ErrOtherHistory = errors.New("it belongs to another history: the cluster was
 
 // fromOtherHistory reports whether a token belongs to a different history (rule Q8).
 func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
-	return t.Epoch != 0 && t.History != e.members.History
+	return t.Epoch != 0 && t.HistoryID != e.members.HistoryID
 }
 
 // Read is a read request. It does not change the state.
@@ -45,8 +45,8 @@ const (
 	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
 )
 
-// turnReadBytes limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
-const turnReadBytes = 2 << 20
+// turnReadBytesMax limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
+const turnReadBytesMax = 2 << 20
 
 // readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a
 // command.
@@ -172,7 +172,7 @@ func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
 	}
 	for i := range rs.waiting {
 		if r := &rs.waiting[i]; deps[r.Proposal] != nil {
-			r.hasReadPoint, r.Token = true, wire.ReadToken{History: m.History, Epoch: m.Epoch, Deps: deps[r.Proposal]}
+			r.hasReadPoint, r.Token = true, wire.ReadToken{HistoryID: m.HistoryID, Epoch: m.Epoch, Deps: deps[r.Proposal]}
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		}
 		answers = append(answers, answer)
 		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
-		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnReadBytes))
+		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnReadBytesMax))
 	}
 	clear(n.reads.waiting[len(waiting):])
 	n.reads.waiting = waiting
@@ -323,7 +323,7 @@ func (e *epoch) setTokens(answers []Answer) {
 	if len(answers) == 0 || e.graph == nil {
 		return
 	}
-	token := wire.ReadToken{History: e.members.History, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
+	token := wire.ReadToken{HistoryID: e.members.HistoryID, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
 	for i := range answers {
 		if !answers[i].readsSnapshot {
 			answers[i].Token = token

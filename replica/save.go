@@ -12,9 +12,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// SaveBytes is the size of unsaved writes at which execution stops for a save. The writes of one batch exceed it by at
-// most those of one command.
-const SaveBytes = 4 << 20
+// UnsavedBytesMax is the size of unsaved writes at which execution stops for a save. The writes of one batch exceed it
+// by at most those of one command.
+const UnsavedBytesMax = 4 << 20
 
 // unsavedChanges contains the records and changes that have not been saved yet.
 type unsavedChanges struct {
@@ -91,7 +91,7 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 		})
 	}
 	n.pendingReady.Messages, n.pendingReady.MustSync = nil, false
-	n.proposed, n.pendingReady.Proposed = n.pendingReady.Proposed, nil
+	n.proposedInstances, n.pendingReady.Proposed = n.pendingReady.Proposed, nil
 	n.trace(messages)
 	return messages, nil
 }
@@ -183,7 +183,7 @@ func (n *Node) flush(withState bool) error {
 			return err
 		}
 	}
-	withState = withState || n.state.PendingBytes() >= n.config.SaveBytes/2
+	withState = withState || n.state.PendingBytes() >= n.config.UnsavedBytesMax/2
 	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.holdAction != storage.HoldKeep ||
 		u.releaseStates || n.diskSpace != spaceAmple)
 	if u.recordCount > 0 || withState {

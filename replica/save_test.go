@@ -92,7 +92,7 @@ func TestS9CrashLosesSentInstance(t *testing.T) {
 		c.put(0, "k", "forgotten")
 		for _, e := range c.nodes[0].BeforeSave(c.now) {
 			if int(e.To) == reached+1 {
-				c.nodes[reached].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].Position()), []epaxos.Message{e.Message})
+				c.nodes[reached].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].LogPosition()), []epaxos.Message{e.Message})
 			}
 		}
 		c.crash(0)

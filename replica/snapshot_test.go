@@ -192,7 +192,7 @@ func (c *testCluster) proposeConcurrently(member, other int) {
 	}
 	for _, e := range sent {
 		if !c.drop(e) {
-			header := wire.FrameHeader(c.nodes[e.From-1].Position())
+			header := wire.FrameHeader(c.nodes[e.From-1].LogPosition())
 			c.nodes[e.To-1].Deliver(c.now, e.From, header, []epaxos.Message{e.Message})
 		}
 	}

@@ -19,10 +19,10 @@ func New(config Config) (*Node, error) {
 	n.peers.self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)
-	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
+	n.config.UnsavedBytesMax = cmp.Or(config.UnsavedBytesMax, UnsavedBytesMax)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
 	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
-	n.sessions = sessions.NewTracker(config.Machine, config.RecordedResultBytes)
+	n.sessions = sessions.NewTracker(config.Machine, config.RecordedResultBytesMax)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.tombstoneCollector.due = true
 	n.initWatches()
@@ -131,7 +131,7 @@ func (n *Node) replayRecords() error {
 			}
 		}
 		for _, h := range g.PeerPositions {
-			n.peers.notePosition(h.Replica, h.Incarnation, h.Position)
+			n.peers.notePosition(h.Replica, h.Incarnation, h.LogPosition)
 		}
 		if g.Origin != nil {
 			n.stateReceiver.origin = g.Origin
@@ -166,7 +166,7 @@ func (n *Node) openState() {
 	n.state = state.New(n.config.Store)
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
 	n.state.SetBudgets(n.config.Budgets)
-	n.state.SetHistory(n.members.History)
+	n.state.SetHistory(n.members.HistoryID)
 	n.sessions.SetState(n.state)
 	n.usersChanged = true
 	n.timers = ttl.NewTimers(n.config.Expiry)

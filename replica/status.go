@@ -130,4 +130,4 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 
 // Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is
 // valid until the next Save.
-func (n *Node) Proposed() []epaxos.Proposed { return n.proposed }
+func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }

@@ -33,7 +33,7 @@ type baseTracker struct {
 	kept         savedState // the oldest state that the store keeps
 	epochStart   savedState // valid while the store holds a state
 
-	shared         savedState          // every voter that has begun this epoch includes it
+	sharedBase     savedState          // every voter that has begun this epoch includes it
 	candidate      savedState          // replaces shared when all voters have executed candidateSlots
 	candidateSlots epaxos.Dependencies // covers all commands in candidate
 }
@@ -69,11 +69,11 @@ func (b *baseTracker) restore(first wire.Members) error {
 		if b.epoch.role != Voter {
 			return nil
 		}
-		b.shared = b.kept
+		b.sharedBase = b.kept
 	} else {
 		// We have not counted the garbage before the start. Without this estimate, frequent restarts would lift its limit.
 		b.writtenBytes = max(b.store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
-		b.epochStart.writtenBytes, b.shared.writtenBytes = b.writtenBytes, b.writtenBytes
+		b.epochStart.writtenBytes, b.sharedBase.writtenBytes = b.writtenBytes, b.writtenBytes
 	}
 	for _, p := range b.peers.all {
 		p.base = b.kept
@@ -85,9 +85,9 @@ func (b *baseTracker) restore(first wire.Members) error {
 func (b *baseTracker) beginEpoch() {
 	b.epochStart = b.newest()
 	b.epochStart.group = b.store.Held()
-	b.shared, b.candidate = savedState{}, savedState{}
+	b.sharedBase, b.candidate = savedState{}, savedState{}
 	if b.epoch.role == Voter {
-		b.shared = b.epochStart
+		b.sharedBase = b.epochStart
 	}
 }
 
@@ -114,12 +114,12 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 func (b *baseTracker) update(now time.Duration, space diskSpace) {
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
-			b.shared, b.candidate = b.candidate, savedState{}
+			b.sharedBase, b.candidate = b.candidate, savedState{}
 		}
 		switch {
 		case b.candidate.group != 0:
-		case b.shared.group != 0 && b.shared.group >= b.writtenGroup:
-			b.shared = b.newest() // later groups have the same state, and the store may have moved its values in them
+		case b.sharedBase.group != 0 && b.sharedBase.group >= b.writtenGroup:
+			b.sharedBase = b.newest() // later groups have the same state, and the store may have moved its values in them
 		default:
 			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
 		}
@@ -129,7 +129,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		case p.Replica == b.peers.self || !p.isMember:
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
-			p.base = b.shared
+			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(space),
 			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
 			p.base = savedState{}
@@ -139,7 +139,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 
 // needsRenewal reports whether a voter that is behind keeps more garbage on the disk than we allow.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
-	return b.garbageSince(cmp.Or(b.shared, b.candidate)) > b.garbageMax(space)
+	return b.garbageSince(cmp.Or(b.sharedBase, b.candidate)) > b.garbageMax(space)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.
@@ -150,7 +150,7 @@ func (b *baseTracker) oldest() savedState {
 			oldest = s
 		}
 	}
-	consider(b.shared)
+	consider(b.sharedBase)
 	consider(b.candidate)
 	for _, p := range b.peers.all {
 		consider(p.base)
@@ -186,7 +186,7 @@ func (b *baseTracker) save(batch storage.Batch, release bool) error {
 		for _, p := range b.peers.all {
 			p.base, p.outgoing = savedState{}, outgoing{}
 		}
-		b.shared, b.candidate, keep = savedState{}, savedState{}, b.newest()
+		b.sharedBase, b.candidate, keep = savedState{}, savedState{}, b.newest()
 	}
 	b.kept = keep
 	return nil

@@ -91,9 +91,9 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
-	case members.History != r.epoch.members.History: // it was staged before this replica continued alone
+	case members.HistoryID != r.epoch.members.HistoryID: // it was staged before this replica continued alone
 		return fmt.Errorf("%w: it belongs to history %v, and this replica to history %v",
-			errNotInstallable, members.History, r.epoch.members.History)
+			errNotInstallable, members.HistoryID, r.epoch.members.HistoryID)
 	case members.Epoch != r.progress.Epoch:
 		return fmt.Errorf("%w: it must belong to epoch %d, but belongs to epoch %d",
 			errNotInstallable, r.progress.Epoch, members.Epoch)
@@ -127,8 +127,8 @@ func (n *Node) saveReceived(votes bool) error {
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
 		if p.logPosition.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
-			group.PeerPositions = append(group.PeerPositions, wire.PeerPosition{
-				Replica: p.Replica, Incarnation: p.Incarnation, Position: p.logPosition,
+			group.PeerPositions = append(group.PeerPositions, wire.PeerLogPosition{
+				Replica: p.Replica, Incarnation: p.Incarnation, LogPosition: p.logPosition,
 			})
 		}
 	}

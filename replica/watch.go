@@ -75,8 +75,8 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 	r := &p.Request
 	poll := watch.Poll{
 		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), WithState: r.WithState,
-		BytesMax: int(min(r.BytesMax, wire.WatchBytesMax)),
-		History:  n.members.History,
+		BytesMax:  int(min(r.BytesMax, wire.WatchBytesMax)),
+		HistoryID: n.members.HistoryID,
 	}
 	switch {
 	case n.watchedMachine == nil:
@@ -88,7 +88,7 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 		if err != nil {
 			return poll, fmt.Errorf("%w: its token: %w", ErrInvalidWatch, err)
 		}
-		if token.History == n.members.History && token.Delivered.Epoch > n.members.Epoch {
+		if token.HistoryID == n.members.HistoryID && token.Delivered.Epoch > n.members.Epoch {
 			return poll, ErrBehind
 		}
 		poll.Token = &token

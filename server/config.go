@@ -111,7 +111,7 @@ func fromSettings(s config.Config) Config {
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
 	}
 	c.join, c.initialMembers = s.Join, wire.Members{
-		Epoch: 1, F: membership.F, E: membership.E, History: s.History,
+		Epoch: 1, F: membership.F, E: membership.E, HistoryID: s.HistoryID,
 		Format: max(uint32(s.Format), 1),
 	}
 	for _, m := range s.Members {

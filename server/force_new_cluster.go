@@ -65,7 +65,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 // in Losses are lost. The other members must never be started again. Otherwise, they could continue without this one,
 // and there would be two clusters with the same name.
 func (s *Survivor) Force() (clients.Members, error) {
-	history, err := identity.NewHistory(time.Now(), s.Members.History)
+	history, err := identity.NewHistory(time.Now(), s.Members.HistoryID)
 	if err != nil {
 		return clients.Members{}, err
 	}

@@ -50,11 +50,11 @@ type frameSender interface {
 
 // framer encodes the messages of a turn into frames, each for one peer and class. It keeps the order within a class.
 type framer struct {
-	sender      frameSender
-	buffer      []byte // the frame header, followed by the newest message
-	headerBytes int
-	spans       []wire.Span   // of the newest message
-	shared      []sharedFrame // the buffers are reused, also beyond the length
+	sender       frameSender
+	buffer       []byte // the frame header, followed by the newest message
+	headerBytes  int
+	spans        []wire.Span   // of the newest message
+	sharedFrames []sharedFrame // the buffers are reused, also beyond the length
 }
 
 // sharedFrame collects short messages.
@@ -72,9 +72,9 @@ func (f *framer) begin(sender frameSender, header wire.FrameHeader) {
 
 func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Message) {
 	if class == transport.Barrier { // it only waits for messages that the transport already has
-		for i := range f.shared {
-			if f.shared[i].to == to {
-				f.send(&f.shared[i])
+		for i := range f.sharedFrames {
+			if f.sharedFrames[i].to == to {
+				f.send(&f.sharedFrames[i])
 			}
 		}
 	}
@@ -95,13 +95,13 @@ func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Messag
 }
 
 func (f *framer) sharedFrameFor(to epaxos.ReplicaID, class transport.Class) *sharedFrame {
-	for i := range f.shared {
-		if frame := &f.shared[i]; frame.to == to && frame.class == class {
+	for i := range f.sharedFrames {
+		if frame := &f.sharedFrames[i]; frame.to == to && frame.class == class {
 			return frame
 		}
 	}
-	f.shared = slices.Grow(f.shared, 1)[:len(f.shared)+1]
-	frame := &f.shared[len(f.shared)-1]
+	f.sharedFrames = slices.Grow(f.sharedFrames, 1)[:len(f.sharedFrames)+1]
+	frame := &f.sharedFrames[len(f.sharedFrames)-1]
 	frame.to, frame.class = to, class
 	return frame
 }
@@ -115,10 +115,10 @@ func (f *framer) send(frame *sharedFrame) {
 
 // flush ends a turn.
 func (f *framer) flush() {
-	for i := range f.shared {
-		f.send(&f.shared[i])
+	for i := range f.sharedFrames {
+		f.send(&f.sharedFrames[i])
 	}
-	f.shared = f.shared[:0]
+	f.sharedFrames = f.sharedFrames[:0]
 	if cap(f.buffer) > encodeBufferBytesMax {
 		f.buffer = nil
 	}

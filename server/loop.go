@@ -129,7 +129,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.refuseIfIsolated()
 	s.refreshStatus(now)
 	s.publishHealth()
-	return s.checkRemoved(now)
+	return s.checkShutdownAfterRemoval(now)
 }
 
 // save makes the changes of a turn durable. It returns the messages that have waited for this, and the time at which
@@ -178,7 +178,7 @@ func (s *Server) updateSuspicions(now time.Duration) {
 	if s.outbox.host == nil {
 		return
 	}
-	for _, p := range s.published.peers {
+	for _, p := range s.publishedMembers.peers {
 		if now-p.knownSince >= s.config.Timing.Suspect {
 			s.node.Suspect(now, p.id, s.outbox.host.Suspected(p.id))
 		}

@@ -34,13 +34,13 @@ type peer struct {
 	knownSince time.Duration // when this replica learned about it
 }
 
-// removedLinger is how long this replica keeps running after it is no longer needed.
-const removedLinger = 3 * time.Second
+// removedGracePeriod is how long this replica keeps running after it is no longer needed.
+const removedGracePeriod = 3 * time.Second
 
 // publishMembers passes changes of the members to the network and the clients.
 func (s *Server) publishMembers(now time.Duration) {
 	members, role := s.node.Members()
-	f := &s.published
+	f := &s.publishedMembers
 	if members.Epoch == f.members.Epoch && role == f.role && s.node.PeersVersion() == f.peersVersion {
 		return
 	}
@@ -57,7 +57,7 @@ func (s *Server) publishMembers(now time.Duration) {
 
 // updatePublishedMembers copies the current members and peers of the node to s.published.
 func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members, role replica.Role) {
-	f := &s.published
+	f := &s.publishedMembers
 	before := f.peers
 	f.members, f.role, f.peers, f.peersVersion = members, role, nil, s.node.PeersVersion()
 	for _, m := range s.node.Peers() {
@@ -80,20 +80,20 @@ func (s *Server) announceMembers() {
 	if err != nil { // we checked this before the proposal, so another program must have proposed the change
 		s.log.Error("cannot connect to the new members: correct them with another membership change", "error", err)
 	}
-	s.gateway.SetMembers(s.published.members.Epoch, s.published.members.Infos())
+	s.gateway.SetMembers(s.publishedMembers.members.Epoch, s.publishedMembers.members.Infos())
 	s.gateway.SetDraining(s.redirectsClients())
 }
 
 // redirectsClients reports whether clients must use another replica. They may stay at a learner, to which they only
 // send stale reads.
 func (s *Server) redirectsClients() bool {
-	role := s.published.role
+	role := s.publishedMembers.role
 	return role == replica.Joining || role == replica.Removed || s.draining.Load()
 }
 
 // publishHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
 func (s *Server) publishHealth() {
-	f := &s.published
+	f := &s.publishedMembers
 	if s.outbox.host == nil {
 		return
 	}
@@ -115,7 +115,7 @@ func (s *Server) publishHealth() {
 // peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address or key
 // as a member, only the member is included.
 func (s *Server) peerIdentities() (*identity.Members, error) {
-	f := &s.published
+	f := &s.publishedMembers
 	var all []identity.Member
 	add := func(m wire.Member) {
 		if !slices.ContainsFunc(all, func(have identity.Member) bool {
@@ -140,15 +140,16 @@ func (s *Server) peerIdentities() (*identity.Members, error) {
 	return members.InEpoch(f.members.Epoch, f.members.NextReplica), nil
 }
 
-// checkRemoved returns an error if the replica was removed and the other replicas have not needed it for a while.
-func (s *Server) checkRemoved(now time.Duration) error {
-	f := &s.published
+// checkShutdownAfterRemoval returns an error if the replica was removed and the other replicas have not needed it for a
+// while.
+func (s *Server) checkShutdownAfterRemoval(now time.Duration) error {
+	f := &s.publishedMembers
 	switch {
 	case !s.node.MayRetire():
 		f.unneededSince = 0
 	case f.unneededSince == 0:
 		f.unneededSince = max(now, 1)
-	case now-f.unneededSince < removedLinger:
+	case now-f.unneededSince < removedGracePeriod:
 	case f.role == replica.Removed:
 		return fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, f.members.Epoch)
 	default:
@@ -162,8 +163,8 @@ func (s *Server) checkRemoved(now time.Duration) error {
 func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.runOnLoop(func() {
-			s.node.NoteRejectedBy(s.now(), by)
-			s.published.removalErr = fmt.Errorf("replica %d says: %w", by, why)
+			s.node.NoteRemovalReportedBy(s.now(), by)
+			s.publishedMembers.removalErr = fmt.Errorf("replica %d says: %w", by, why)
 		})
 	}
 }
@@ -214,7 +215,7 @@ func idsOf(members []wire.Member) []epaxos.ReplicaID {
 func membersStatus(m *wire.Members) clients.Members {
 	return clients.Members{
 		Epoch: uint64(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica,
-		History: m.History, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
+		HistoryID: m.HistoryID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
 	}
 }
 

@@ -64,7 +64,7 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
 	}
-	o.framer.begin(o.host, wire.FrameHeader(o.server.node.Position()))
+	o.framer.begin(o.host, wire.FrameHeader(o.server.node.LogPosition()))
 	for i := range messages {
 		o.framer.add(messages[i].To, classOf(messages[i].Message), messages[i].Message)
 	}

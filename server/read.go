@@ -341,7 +341,7 @@ func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
 }
 
 func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
-	if snapshot.History != s.status.Load().Members.History {
+	if snapshot.HistoryID != s.status.Load().Members.HistoryID {
 		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
 	}
 	return nil

@@ -220,7 +220,7 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 	if s.scheduler.waitingCount == 0 {
 		return
 	}
-	voters := len(s.published.members.Voters)
+	voters := len(s.publishedMembers.members.Voters)
 	for until := s.now() + longTurnThreshold; s.now() < until; {
 		c := s.scheduler.pop(now, voters)
 		if c == nil {

@@ -45,12 +45,12 @@ type Server struct {
 	calls   callTable
 	outbox  outbox
 
-	credential *identity.Credential
-	congested  atomic.Bool // whether requests wait for this replica
-	queries    *queryPool
-	scheduler  scheduler        // owned by the event loop
-	published  publishedMembers // owned by the event loop
-	draining   atomic.Bool      // set by Drain
+	credential       *identity.Credential
+	congested        atomic.Bool // whether requests wait for this replica
+	queries          *queryPool
+	scheduler        scheduler        // owned by the event loop
+	publishedMembers publishedMembers // owned by the event loop
+	draining         atomic.Bool      // set by Drain
 
 	backgroundErr error         // an error of another goroutine; owned by the event loop
 	lagWarnedAt   time.Duration // when we last warned about a voter that is behind
@@ -199,8 +199,8 @@ func (s *Server) openNetwork() error {
 	memory := s.config.memoryLimits()
 	s.gateway = gateway.New(gateway.Config{
 		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
-		History: s.status.Load().Members.History,
-		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
+		HistoryID: s.status.Load().Members.HistoryID,
+		Status:    s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		IsAdmin: s.isAdmin, OpenRequestsMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
 		Congested: s.congested.Load, OnRefused: s.countFailure,
 		RequestBytesMax: memory.clientBytes, UnsentBytesMax: memory.clientBytes,

@@ -224,8 +224,9 @@ func (s *Server) noteProposed(proposed, synced time.Duration) {
 	}
 }
 
-// noteFinished adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other calls.
-func (s *Server) noteFinished(c *call, a *replica.Answer, executed time.Duration) {
+// recordWriteMetrics adds an answered write to the phase histograms, the busy keys and the slow log. It ignores other
+// calls.
+func (s *Server) recordWriteMetrics(c *call, a *replica.Answer, executed time.Duration) {
 	p := &c.progress
 	if a.Led.ID.IsZero() || !c.isWrite() {
 		return

@@ -108,7 +108,7 @@ func (s *Server) publishStatus() {
 	}
 	for _, snapshot := range n.Snapshots {
 		status.Snapshots = append(status.Snapshots, clients.SnapshotStatus{
-			ID:     wire.SnapshotID{History: n.Members.History, Instance: snapshot.ID}.String(),
+			ID:     wire.SnapshotID{HistoryID: n.Members.HistoryID, Instance: snapshot.ID}.String(),
 			LeftMS: snapshot.TimeLeft.Milliseconds(), Bytes: snapshot.BytesSavedSince,
 		})
 	}

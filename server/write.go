@@ -305,7 +305,7 @@ func (s *Server) respond(answers []replica.Answer) {
 			s.startQuery(c, a, reply)
 		} else {
 			c.done(reply, err)
-			s.noteFinished(c, a, executed)
+			s.recordWriteMetrics(c, a, executed)
 		}
 	}
 }
@@ -333,7 +333,7 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
 		return NotApplied, a.Status
 	case state.SessionGone:
-		if !c.request.Session.InHistory(a.Token.History) {
+		if !c.request.Session.InHistory(a.Token.HistoryID) {
 			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)
 		}
 	}
@@ -412,7 +412,7 @@ var errBusyLease = errors.New("the session is still open, because clients keep a
 func (s *Server) newSessionID() epaxos.SessionID {
 	var random [12]byte
 	_, _ = rand.Read(random[:]) // never fails
-	return epaxos.NewSessionID(s.status.Load().Members.History, random)
+	return epaxos.NewSessionID(s.status.Load().Members.HistoryID, random)
 }
 
 // submitSession passes an operation on a session to the event loop, see submit. holder describes the client.

@@ -20,8 +20,10 @@ func EntryHash(key, value []byte) uint64 {
 	return EntryHashFromCRC(key, len(value), 0, crc32.Checksum(value, castagnoli))
 }
 
-// EntryHashFromCRC is EntryHash for a value that is not in memory. before and after are the CRCs of any prefix,
-// without and with the value. A CRC is linear, so the CRC of the prefix and as many zeros cancels the prefix.
+// EntryHashFromCRC returns the same as EntryHash without reading the value, which has length bytes. The caller must
+// know a CRC-32C that covers the value: after is the CRC of some prefix followed by the value, and before is the CRC of
+// that prefix alone. A CRC is linear, so we can remove the effect of the prefix from after: it is the CRC of the prefix
+// followed by length zeros.
 func EntryHashFromCRC(key []byte, length int, before, after uint32) uint64 {
 	for rest := length; rest > 0; rest -= len(zeroBytes) {
 		before = crc32.Update(before, castagnoli, zeroBytes[:min(rest, len(zeroBytes))])

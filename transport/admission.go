@@ -34,10 +34,10 @@ var errTooManyHandshakes = errors.New("too many handshakes at the same time")
 // admission limits the connections without a completed handshake. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
 type admission struct {
-	mu           sync.Mutex
-	verified     handshakeCounter
-	unverified   handshakeCounter
-	refusedCount uint64
+	mu                   sync.Mutex
+	verifiedHandshakes   handshakeCounter
+	unverifiedHandshakes handshakeCounter
+	refusedCount         uint64
 
 	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
 	nextTurnAt time.Time
@@ -73,19 +73,21 @@ type slotKey struct{}
 
 func newAdmission() *admission {
 	return &admission{
-		verified:   handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
-		unverified: handshakeCounter{limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
-		turn:       make(chan struct{}, 1),
-		yield:      runtime.Gosched,
+		verifiedHandshakes: handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
+		unverifiedHandshakes: handshakeCounter{
+			limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes),
+		},
+		turn:  make(chan struct{}, 1),
+		yield: runtime.Gosched,
 	}
 }
 
 // admit takes a handshake slot for a new connection, or fails if its source has no room. The returned context contains
 // the slot.
 func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	source, kind := sourceOf(info.RemoteAddr), &a.unverified
+	source, kind := sourceOf(info.RemoteAddr), &a.unverifiedHandshakes
 	if info.AddrVerified {
-		kind = &a.verified
+		kind = &a.verifiedHandshakes
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -158,7 +160,7 @@ func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) bool {
 func (a *admission) mustVerifySource(addr net.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !a.unverified.hasRoom(sourceOf(addr))
+	return !a.unverifiedHandshakes.hasRoom(sourceOf(addr))
 }
 
 // releaseHandshakeSlot releases the slot of a connection whose handshake has completed.

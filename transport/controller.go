@@ -31,7 +31,7 @@ const (
 // pathSample describes one controlInterval, for all lanes together.
 type pathSample struct {
 	connectedLanes  int
-	backlog         time.Duration // how long the queue was not empty
+	queueBusyTime   time.Duration // how long the queue was not empty
 	sent, lost      uint64        // packets
 	rttMin, rttMean time.Duration // 0 if no lane has written anything
 	rttAtLoss       time.Duration // the shortest round trip that a lane had when it noticed a loss
@@ -74,7 +74,7 @@ func (c laneControl) next(s pathSample) laneControl {
 	default:
 		c.lossMemory -= min(c.lossMemory, s.sent)
 	}
-	backlogged := s.backlog > controlInterval/10
+	backlogged := s.queueBusyTime > controlInterval/10
 	if c.quietIntervals++; backlogged {
 		c.quietIntervals = 0
 	}

@@ -11,11 +11,11 @@ func TestNumberOfLanes(t *testing.T) {
 	const ms = time.Millisecond
 	// busy is an interval with a backlog and 1,000 packets. Unless a step says otherwise, all lanes are connected.
 	busy := func(lost uint64, rttMin, rttMean time.Duration) pathSample {
-		return pathSample{backlog: controlInterval, sent: 1000, lost: lost, rttMin: rttMin, rttMean: rttMean, rttAtLoss: rttMin}
+		return pathSample{queueBusyTime: controlInterval, sent: 1000, lost: lost, rttMin: rttMin, rttMean: rttMean, rttAtLoss: rttMin}
 	}
 	clean, lossy, queued := busy(0, 60*ms, 62*ms), busy(10, 60*ms, 62*ms), busy(10, 80*ms, 100*ms)
 	idle, connecting := lossy, lossy
-	idle.backlog, connecting.connectedLanes = controlInterval/20, 2
+	idle.queueBusyTime, connecting.connectedLanes = controlInterval/20, 2
 	overflow := busy(50, 60*ms, 70*ms)
 	overflow.rttAtLoss = 110 * ms
 	type step struct {
@@ -37,7 +37,7 @@ func TestNumberOfLanes(t *testing.T) {
 		"a small rise on a long path":  {{busy(0, 200*ms, 200*ms), 1, 1}, {busy(10, 230*ms, 240*ms), 1, 2}},
 		"high loss":                    {{busy(70, 60*ms, 62*ms), 9, 1}},
 		"a full link without a buffer": {{lossy, 4, 16}, {busy(300, 60*ms, 62*ms), 9, 1}},
-		"an outage":                    {{lossy, 2, 4}, {pathSample{backlog: controlInterval}, 100, 4}},
+		"an outage":                    {{lossy, 2, 4}, {pathSample{queueBusyTime: controlInterval}, 100, 4}},
 		"the end of the load":          {{lossy, 4, 16}, {idle, quietIntervalsMax - 1, 16}, {idle, 1, 8}, {idle, 3 * quietIntervalsMax, 1}},
 		"a longer route":               {{clean, 1, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals, 1}, {busy(10, 90*ms, 92*ms), baseRTTIntervals + 4, 16}},
 	} {

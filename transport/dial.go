@@ -52,7 +52,7 @@ func (d *dialer) redialNow() {
 func (d *dialer) dialLoop() {
 	backoff := redialDelayMin
 	for d.peer.ctx.Err() == nil {
-		uptime, err := d.runGroup()
+		uptime, err := d.runLaneGroup()
 		if d.peer.ctx.Err() != nil {
 			return
 		}
@@ -86,8 +86,9 @@ func (d *dialer) maxBackoff(err error) time.Duration {
 	return redialDelayMax
 }
 
-// runGroup runs one lane group. It returns the reason for its end, and how long it was connected, or 0 if it never was.
-func (d *dialer) runGroup() (uptime time.Duration, err error) {
+// runLaneGroup runs one lane group. It returns the reason for its end, and how long it was connected, or 0 if it never
+// was.
+func (d *dialer) runLaneGroup() (uptime time.Duration, err error) {
 	conn, err := d.dial()
 	if err != nil {
 		return 0, fmt.Errorf("dial: %w", translateError(err))

@@ -28,7 +28,7 @@ type fakeNet struct {
 type fakeLink struct {
 	loss           float64       // probability
 	bytesPerSecond int           // 0 means no limit
-	buffer         time.Duration // the longest wait for the bottleneck; if it would be longer, the datagram is dropped
+	queueDelayMax  time.Duration // the longest wait for the bottleneck; if it would be longer, the datagram is dropped
 }
 
 type datagram struct {
@@ -63,7 +63,7 @@ func (n *fakeNet) setLink(link fakeLink) {
 // transmit returns when a datagram has passed the bottleneck, unless it is lost. The caller holds net.mu.
 func (c *fakeConn) transmit(bytes int) (at time.Time, ok bool) {
 	link, wait := c.net.link, max(0, time.Until(c.linkFreeAt))
-	if c.net.random.Float64() < link.loss || wait > link.buffer {
+	if c.net.random.Float64() < link.loss || wait > link.queueDelayMax {
 		return at, false
 	}
 	if link.bytesPerSecond > 0 {

@@ -106,7 +106,7 @@ func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 }
 
 func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
-	const queueBytes, bodyBytes = disconnectedQueueBytes, 1000
+	const queueBytes, bodyBytes = disconnectedQueueBytesMax, 1000
 	cluster := newTestCluster(t, 2)
 	one := cluster.startReplica(1, nil)
 	sent := 0

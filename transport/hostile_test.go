@@ -210,7 +210,7 @@ func awaitNoHandshakes(t *testing.T, r *replica) {
 func (a *admission) openHandshakes() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.verified.total + a.unverified.total
+	return a.verifiedHandshakes.total + a.unverifiedHandshakes.total
 }
 
 func TestHandshakesAreBounded(t *testing.T) {
@@ -249,15 +249,15 @@ func TestHandshakesAreBounded(t *testing.T) {
 	for i := range 2 * handshakesMax {
 		admit(fmt.Sprintf("198.51.%d.%d", i/256, i%256), true)
 	}
-	if a.verified.total != handshakesMax {
-		t.Errorf("%d handshakes at a time", a.verified.total)
+	if a.verifiedHandshakes.total != handshakesMax {
+		t.Errorf("%d handshakes at a time", a.verifiedHandshakes.total)
 	}
 	end()
 	for a.openHandshakes() > 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if len(a.verified.bySource)+len(a.unverified.bySource) != 0 {
-		t.Errorf("%d sources are remembered without a handshake", len(a.verified.bySource)+len(a.unverified.bySource))
+	if len(a.verifiedHandshakes.bySource)+len(a.unverifiedHandshakes.bySource) != 0 {
+		t.Errorf("%d sources are remembered without a handshake", len(a.verifiedHandshakes.bySource)+len(a.unverifiedHandshakes.bySource))
 	}
 }
 

@@ -128,13 +128,13 @@ func TestLanesComeAndGoWithoutLosingBodies(t *testing.T) {
 func TestShortBodiesHardlyWaitOnAFullLink(t *testing.T) {
 	for _, class := range []Class{Large, Bulk} {
 		synctest.Test(t, func(t *testing.T) {
-			link := fakeLink{bytesPerSecond: 1 << 20, buffer: 50 * time.Millisecond}
+			link := fakeLink{bytesPerSecond: 1 << 20, queueDelayMax: 50 * time.Millisecond}
 			f := startFlow(t, link)
 			f.saturate(class, 3*time.Second)
 			require.Greater(t, f.saturate(class, 5*time.Second), link.bytesPerSecond*8/10)
 			// The backlog in our queue would take 500 ms.
-			require.Less(t, f.medianDelay(Control), oneWayDelay+link.buffer+20*time.Millisecond)
-			require.Less(t, f.medianDelay(Small), oneWayDelay+link.buffer+20*time.Millisecond)
+			require.Less(t, f.medianDelay(Control), oneWayDelay+link.queueDelayMax+20*time.Millisecond)
+			require.Less(t, f.medianDelay(Small), oneWayDelay+link.queueDelayMax+20*time.Millisecond)
 		})
 	}
 }
@@ -144,7 +144,7 @@ func TestLanesAreGivenUpWhenTheLinkIsFull(t *testing.T) {
 		f := startFlow(t, fakeLink{loss: 0.01})
 		f.saturate(Large, 6*time.Second)
 		require.Equal(t, LanesMax, f.lanes())
-		f.network.setLink(fakeLink{bytesPerSecond: 200 << 10, buffer: 200 * time.Millisecond})
+		f.network.setLink(fakeLink{bytesPerSecond: 200 << 10, queueDelayMax: 200 * time.Millisecond})
 		f.saturate(Large, 2*unusedLaneTimeout)
 		require.LessOrEqual(t, f.lanes(), 2)
 	})

@@ -168,31 +168,31 @@ func (p *peer) nextDialAddr(failures int) string {
 // rttEstimate contains the round trip time of heartbeats, using the same smoothing as TCP (RFC 6298), and the minimum
 // since the peer was connected.
 type rttEstimate struct {
-	mu            sync.Mutex
-	smoothed, min time.Duration
+	mu               sync.Mutex
+	smoothedRTT, min time.Duration
 }
 
 func (r *rttEstimate) add(sample time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.smoothed == 0 {
-		r.smoothed, r.min = sample, sample
+	if r.smoothedRTT == 0 {
+		r.smoothedRTT, r.min = sample, sample
 		return
 	}
-	r.smoothed += (sample - r.smoothed) / 8
+	r.smoothedRTT += (sample - r.smoothedRTT) / 8
 	r.min = min(r.min, sample)
 }
 
 func (r *rttEstimate) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.smoothed, r.min = 0, 0
+	r.smoothedRTT, r.min = 0, 0
 }
 
 func (r *rttEstimate) get() (smoothed, least time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.smoothed, r.min
+	return r.smoothedRTT, r.min
 }
 
 // PeerStatus describes a peer at one moment.

@@ -33,12 +33,12 @@ const (
 const (
 	// These are the limits of the classes that Config.QueueBytes does not apply to. A class accepts bodies until it has
 	// reached its limit, so it can exceed it by one body.
-	controlQueueBytes = 1 << 20
-	barrierQueueBytes = 64 << 10
-	bulkQueueBytes    = 12 << 20
-	// disconnectedQueueBytes is the limit of each class while the peer is not connected. It is never exceeded. This is
+	controlQueueBytesMax = 1 << 20
+	barrierQueueBytes    = 64 << 10
+	bulkQueueBytes       = 12 << 20
+	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. This is
 	// enough to bridge a handshake, and does not keep a link busy with old messages when it returns.
-	disconnectedQueueBytes = 128 << 10
+	disconnectedQueueBytesMax = 128 << 10
 	// entryOverheadBytes is what each body counts in addition to its length.
 	entryOverheadBytes = 100
 
@@ -89,8 +89,8 @@ type queue struct {
 	taken      laneCounts
 	smallLead  int // how many more bytes Small has had than Large while both were waiting
 
-	backlogSince time.Time     // since when there are entries that backlog does not count yet
-	backlog      time.Duration // time with entries since the last call of takeBacklog
+	busySince time.Time     // since when there are entries that backlog does not count yet
+	busyTime  time.Duration // time with entries since the last call of takeBusyTime
 }
 
 func newQueue(commandBytesMax int) *queue {
@@ -116,7 +116,7 @@ func (q *queue) push(class Class, body []byte, spans ...wire.Span) bool {
 	f.tail = e
 	f.bytes.Add(int64(len(body) + entryOverheadBytes))
 	if q.entryCount++; q.entryCount == 1 {
-		q.backlogSince = time.Now()
+		q.busySince = time.Now()
 	}
 	signal(q.ready)
 	return true
@@ -127,10 +127,10 @@ func (q *queue) hasRoom(class Class, bodyBytes int) bool {
 	switch {
 	case q.closed:
 		return false
-	case !q.connected && used+int64(bodyBytes+entryOverheadBytes) > disconnectedQueueBytes:
+	case !q.connected && used+int64(bodyBytes+entryOverheadBytes) > disconnectedQueueBytesMax:
 		return false
 	case class == Control:
-		return used < controlQueueBytes
+		return used < controlQueueBytesMax
 	case class == Barrier:
 		return used < barrierQueueBytes && bodyBytes <= BarrierBytesMax
 	case class == Bulk:
@@ -209,21 +209,21 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 			f.tail = nil
 		}
 		if q.entryCount--; q.entryCount == 0 {
-			q.backlog += time.Since(q.backlogSince)
+			q.busyTime += time.Since(q.busySince)
 		}
 	}
 	return p
 }
 
-// takeBacklog returns for how long the queue has had entries since the last call.
-func (q *queue) takeBacklog() time.Duration {
+// takeBusyTime returns for how long the queue has had entries since the last call.
+func (q *queue) takeBusyTime() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	backlog, now := q.backlog, time.Now()
+	backlog, now := q.busyTime, time.Now()
 	if q.entryCount > 0 {
-		backlog += now.Sub(q.backlogSince)
+		backlog += now.Sub(q.busySince)
 	}
-	q.backlog, q.backlogSince = 0, now
+	q.busyTime, q.busySince = 0, now
 	return backlog
 }
 
@@ -232,7 +232,7 @@ func (q *queue) connect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.connected, q.taken = true, laneCounts{}
-	q.backlog, q.backlogSince = 0, time.Now()
+	q.busyTime, q.busySince = 0, time.Now()
 }
 
 // disconnect drops all entries after a lane group has ended, and returns their number.

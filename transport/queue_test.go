@@ -74,7 +74,7 @@ func TestAFullClassLeavesRoomForTheOthers(t *testing.T) {
 		want  int64
 	}{
 		{Bulk, bulkQueueBytes}, {Large, commandBytes}, {Small, commandBytes / 4},
-		{Barrier, barrierQueueBytes}, {Control, controlQueueBytes},
+		{Barrier, barrierQueueBytes}, {Control, controlQueueBytesMax},
 	} {
 		for q.push(step.class, make([]byte, bodyBytes)) {
 		}
@@ -91,7 +91,7 @@ func TestADisconnectedQueueIsShort(t *testing.T) {
 	q.take(nil, 0, 1000)
 	pushText(t, q, Small, "s", 10)
 	require.Equal(t, 2, q.disconnect())
-	require.False(t, q.push(Large, make([]byte, disconnectedQueueBytes)))
+	require.False(t, q.push(Large, make([]byte, disconnectedQueueBytesMax)))
 	pushText(t, q, Small, "t", 10)
 	q.connect()
 	require.Equal(t, "t", takeLetters(q, 1000))
@@ -103,11 +103,11 @@ func TestBacklogIsTheTimeWithEntries(t *testing.T) {
 		time.Sleep(time.Hour)
 		pushText(t, q, Small, "s", 10)
 		time.Sleep(time.Second)
-		require.Equal(t, time.Second, q.takeBacklog())
+		require.Equal(t, time.Second, q.takeBusyTime())
 		time.Sleep(time.Minute)
 		takeLetters(q, 1000)
 		time.Sleep(time.Hour)
-		require.Equal(t, time.Minute, q.takeBacklog())
+		require.Equal(t, time.Minute, q.takeBusyTime())
 	})
 }
 

@@ -20,11 +20,11 @@ type receiver struct {
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup // the goroutines of the lanes
 
-	mu          sync.Mutex
-	open        [LanesMax]bool
-	handled     laneCounts    // data frames whose bodies have been delivered, dropped, or wait for other pieces
-	progress    chan struct{} // closed when handled changes; nil if no barrier waits
-	reassembler reassembler
+	mu            sync.Mutex
+	open          [LanesMax]bool
+	handledFrames laneCounts    // data frames whose bodies have been delivered, dropped, or wait for other pieces
+	progress      chan struct{} // closed when handled changes; nil if no barrier waits
+	reassembler   reassembler
 }
 
 // receive answers the hello of a lane, and receives its frames. It returns the reason for closing the connection.
@@ -190,7 +190,7 @@ func (r *receiver) handleData(lane int, kind frameKind, body []byte) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.handled[lane]++
+	r.handledFrames[lane]++
 	if r.progress != nil {
 		close(r.progress)
 		r.progress = nil
@@ -254,7 +254,7 @@ func (r *receiver) progressTowards(counts *laneCounts) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for lane, count := range counts {
-		if r.handled[lane] < count {
+		if r.handledFrames[lane] < count {
 			if r.progress == nil {
 				r.progress = make(chan struct{})
 			}

@@ -129,11 +129,11 @@ func (s *sender) observe(l *lane) {
 
 // takeSample ends an interval.
 func (s *sender) takeSample() pathSample {
-	backlog := s.peer.queue.takeBacklog()
+	backlog := s.peer.queue.takeBusyTime()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sample := s.sample
-	sample.backlog, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
+	sample.queueBusyTime, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
 	sample.rttMean = s.rttSum / time.Duration(max(s.rttCount, 1))
 	s.sample, s.rttSum, s.rttCount = pathSample{}, 0, 0
 	return sample

@@ -18,7 +18,7 @@ import (
 type Profile struct {
 	User      string // the name in the certificate
 	Cluster   [16]byte
-	History   clients.History
+	HistoryID clients.HistoryID
 	Endpoints []string
 	TLS       *tls.Config
 	Warnings  []string // problems with the certificate and the key
@@ -40,21 +40,21 @@ func Load(file string) (Profile, error) {
 			"%s", file, name, p.Cluster)
 	}
 	return Profile{
-		Cluster: p.Cluster, History: p.History, Endpoints: p.Endpoints, TLS: credential.ClientConfig(),
+		Cluster: p.Cluster, HistoryID: p.HistoryID, Endpoints: p.Endpoints, TLS: credential.ClientConfig(),
 		User: name.Client, Warnings: credential.Warnings(time.Now()),
 	}, nil
 }
 
 // Update atomically replaces the history and the endpoints in a profile. It reports whether they have been changed.
-func Update(file string, history clients.History, endpoints []string) (changed bool, err error) {
+func Update(file string, history clients.HistoryID, endpoints []string) (changed bool, err error) {
 	p, err := config.LoadProfile(file)
 	if err != nil {
 		return false, fmt.Errorf("load the client profile: %w", err)
 	}
-	if p.History == history && slices.Equal(p.Endpoints, endpoints) {
+	if p.HistoryID == history && slices.Equal(p.Endpoints, endpoints) {
 		return false, nil
 	}
-	p.History, p.Endpoints = history, endpoints
+	p.HistoryID, p.Endpoints = history, endpoints
 	next := fmt.Sprintf("%s.%d", file, os.Getpid())
 	if err := config.WriteProfile(next, p); err != nil {
 		return false, err

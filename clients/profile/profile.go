@@ -19,6 +19,6 @@ func Dial(ctx context.Context, file string, opts ...clients.Option) (*clients.Cl
 	if err != nil {
 		return nil, err
 	}
-	own := []clients.Option{clients.WithTLS(p.TLS), clients.WithCluster(p.Cluster), clients.WithHistory(p.History)}
+	own := []clients.Option{clients.WithTLS(p.TLS), clients.WithCluster(p.Cluster), clients.WithHistory(p.HistoryID)}
 	return clients.Dial(ctx, p.Endpoints, append(own, opts...)...)
 }

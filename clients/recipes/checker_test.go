@@ -157,9 +157,9 @@ func (c *checker) accessResource(p *process, r *rand.Rand, a access) (value int,
 }
 
 func (c *checker) applyAccess(one *resource, a access) (int, error) {
-	checkToken := one.fence.Write
+	checkToken := one.fence.CheckWrite
 	if a.hasReadLock {
-		checkToken = one.fence.Read
+		checkToken = one.fence.CheckRead
 	}
 	if err := checkToken(a.token); err != nil {
 		if !errors.Is(err, ErrStale) {

@@ -25,7 +25,7 @@ func Example() {
 
 	var archive recipes.Fence // in practice, store it together with the data
 	store := func(report string, token uint64) {
-		if err := archive.Write(token); err != nil {
+		if err := archive.CheckWrite(token); err != nil {
 			fmt.Println(report, "refused:", errors.Is(err, recipes.ErrStale))
 			return
 		}

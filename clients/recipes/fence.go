@@ -14,9 +14,9 @@ type Fence struct {
 	highestToken      uint64 // largest token of any access
 }
 
-// Write checks the token before a write. The token must come from a Mutex, an Election or RWMutex.Lock. If a greater
-// token has been used before, the error matches ErrStale.
-func (f *Fence) Write(token uint64) error {
+// CheckWrite checks the token before a write. The token must come from a Mutex, an Election or RWMutex.Lock. If a
+// greater token has been used before, the error matches ErrStale.
+func (f *Fence) CheckWrite(token uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if token < f.highestToken {
@@ -26,9 +26,9 @@ func (f *Fence) Write(token uint64) error {
 	return nil
 }
 
-// Read checks the token of RWMutex.RLock before a read. Readers can arrive in any order. If a write with a greater
+// CheckRead checks the token of RWMutex.RLock before a read. Readers can arrive in any order. If a write with a greater
 // token has been performed, the error matches ErrStale.
-func (f *Fence) Read(token uint64) error {
+func (f *Fence) CheckRead(token uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if token < f.highestWriteToken {

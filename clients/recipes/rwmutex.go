@@ -32,7 +32,7 @@ func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
 }
 
 // RLock waits until there is no writer and it is the caller's turn, and then acquires the lock for reading. The errors
-// are the same as for Mutex.Lock. Pass the token to Fence.Read.
+// are the same as for Mutex.Lock. Pass the token to Fence.CheckRead.
 func (m *RWMutex) RLock(ctx context.Context) (*Lock, error) {
 	a := m.newAcquisition("reading")
 	a.holderKey = m.name + "/readers/" + a.id

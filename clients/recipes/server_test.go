@@ -54,7 +54,7 @@ func TestRealServers(t *testing.T) {
 					if err != nil {
 						return err
 					}
-					if err := fence.Write(lock.Token()); err != nil {
+					if err := fence.CheckWrite(lock.Token()); err != nil {
 						return err
 					}
 					mu.Lock()

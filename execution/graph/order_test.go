@@ -320,12 +320,12 @@ func (r *orderChecker) checkExecutedSet(t failer) {
 	if got := r.graph.Executed(); !got.Equal(prefix) {
 		t.Fatalf("executed prefix %v, want %v", got, prefix)
 	}
-	r.checkBlocked(t, pending)
+	r.checkBlockersAreNeeded(t, pending)
 }
 
-// checkBlocked checks that all blocked instances are missing and needed. If a command is pending, there must be at
-// least one.
-func (r *orderChecker) checkBlocked(t failer, pending int) {
+// checkBlockersAreNeeded checks that all blocked instances are missing and needed. If a command is pending, there must
+// be at least one.
+func (r *orderChecker) checkBlockersAreNeeded(t failer, pending int) {
 	blocked := r.graph.Blockers()
 	if pending > 0 != (len(blocked) > 0) {
 		t.Fatalf("%d pending, blocked by %v", pending, blocked)
@@ -422,11 +422,11 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 		t.Fatalf("%d commands never executed", n)
 	}
 	r.checkOrder(t, reach)
-	r.checkReleased(t)
+	r.checkMemoryReleased(t)
 }
 
-// checkReleased checks that the memory of all executed instances has been released.
-func (r *orderChecker) checkReleased(t failer) {
+// checkMemoryReleased checks that the memory of all executed instances has been released.
+func (r *orderChecker) checkMemoryReleased(t failer) {
 	for i := range r.graph.keys.spaces {
 		if n := len(r.graph.keys.spaces[i]); n != 0 {
 			t.Fatalf("%d keys kept", n)

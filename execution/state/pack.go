@@ -31,7 +31,7 @@ const (
 var errMalformedPack = errors.New("malformed pack of records")
 
 // SetHistory sets the history of the cluster. Clients can no longer use sessions of other histories.
-func (s *State) SetHistory(history epaxos.History) { s.history = history }
+func (s *State) SetHistory(history epaxos.HistoryID) { s.historyID = history }
 
 // packKey returns the key of the pack that contains a number.
 func packKey(session epaxos.SessionID, number uint64) string {
@@ -101,7 +101,7 @@ func (s *State) dropPacks(id epaxos.SessionID, w *recordWindow, before, floor ui
 	for first := before / recordsPerPack * recordsPerPack; first+recordsPerPack <= floor; first += recordsPerPack {
 		kept := first < before // an earlier checkpoint may have deleted some of the records
 		for number := first; number < first+recordsPerPack && !kept; number++ {
-			kept = w.packed.has(number)
+			kept = w.packedNumbers.has(number)
 		}
 		if kept {
 			if err := s.dropRecords(packKey(id, first)); err != nil {

@@ -263,7 +263,7 @@ func (s *State) executeSessionOp(m execution.StateMachine, request attempt) (Res
 	result := wire.SessionResult{NotFound: true}
 	switch {
 	case malformed != nil:
-	case op.Kind.Opens() && !found && request.Session.InHistory(s.history):
+	case op.Kind.Opens() && !found && request.Session.InHistory(s.historyID):
 		result = wire.SessionResult{ID: request.Session, Session: wire.Session{
 			Floor: 1, TTLMillis: op.TTLMillis, Holder: op.Holder, User: request.User, IsLease: op.Kind == wire.SessionGrantLease,
 			UserRevocationCount: u.RevocationCount,
@@ -393,7 +393,7 @@ func (s *State) putSession(id epaxos.SessionID, session *wire.Session) {
 // IsRecorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
 func (s *State) IsRecorded(r *epaxos.Request) (bool, error) {
 	w, err := s.window(r.Session)
-	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.standalone.has(r.Number)), err
+	return w != nil && w.covers(r.Number) && (w.packedNumbers.has(r.Number) || w.standalone.has(r.Number)), err
 }
 
 // sessionRecord returns the record of a request within the window of a session.
@@ -403,7 +403,7 @@ func (s *State) sessionRecord(id epaxos.SessionID, number uint64) (record wire.S
 		return record, false, err
 	}
 	switch {
-	case w.packed.has(number):
+	case w.packedNumbers.has(number):
 		record, found, err = s.packedRecord(id, number)
 	case w.standalone.has(number):
 		record, found, err = s.standaloneRecord(id, number)

@@ -52,7 +52,7 @@ func (s *sessionTest) nextInstance() epaxos.InstanceID {
 }
 
 // sessionOf returns a session ID of a history.
-func sessionOf(history epaxos.History, number uint64) epaxos.SessionID {
+func sessionOf(history epaxos.HistoryID, number uint64) epaxos.SessionID {
 	var random [12]byte
 	binary.BigEndian.PutUint64(random[:], number)
 	return epaxos.NewSessionID(history, random)

@@ -71,10 +71,10 @@ type State struct {
 	entries   map[string]*cacheEntry // cached and unsaved entries, by storage key
 	keyBuffer []byte                 // reused by storageKey
 
-	windows map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
-	history epaxos.History                     // the cluster's history; sessions of other ones are not usable
-	users   map[string]*wire.User              // cached rights, by user name
-	usage   usage
+	windows   map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
+	historyID epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable
+	users     map[string]*wire.User              // cached rights, by user name
+	usage     usage
 
 	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
 	pendingBytes int

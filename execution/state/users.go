@@ -136,7 +136,7 @@ func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 // belongs to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
 func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
 	u, err := s.User(session.User)
-	return err == nil && id.InHistory(s.history) &&
+	return err == nil && id.InHistory(s.historyID) &&
 		session.UserRevocationCount == u.RevocationCount && !u.HasNoRights(), err
 }
 

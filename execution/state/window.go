@@ -14,10 +14,10 @@ import (
 // Invariant: the window matches the applied state. It is loaded from there, and updateWindow must update it after each
 // write to the keys of the session.
 type recordWindow struct {
-	session     wire.Session
-	standalone  numberSet // numbers with a record in its own key
-	packed      numberSet // numbers with a record in a pack
-	notExecuted numberSet // subset of both: settled before they were executed
+	session       wire.Session
+	standalone    numberSet // numbers with a record in its own key
+	packedNumbers numberSet // numbers with a record in a pack
+	notExecuted   numberSet // subset of both: settled before they were executed
 }
 
 // windowsMax limits the number of windows in memory. A window takes about 450 bytes. It is rare for a cluster to have
@@ -44,12 +44,13 @@ func (w *recordWindow) covers(number uint64) bool {
 
 // lookup returns the record of a number without its result.
 func (w *recordWindow) lookup(number uint64) (record wire.SessionRecord, found bool) {
-	return wire.SessionRecord{Executed: !w.notExecuted.has(number)}, w.standalone.has(number) || w.packed.has(number)
+	recorded := w.standalone.has(number) || w.packedNumbers.has(number)
+	return wire.SessionRecord{Executed: !w.notExecuted.has(number)}, recorded
 }
 
 func (w *recordWindow) clear(number uint64) {
 	w.standalone.set(number, false)
-	w.packed.set(number, false)
+	w.packedNumbers.set(number, false)
 	w.notExecuted.set(number, false)
 }
 
@@ -158,7 +159,7 @@ func (w *recordWindow) applyPack(first uint64, pack []byte) error {
 		if err != nil {
 			return err
 		}
-		w.packed.set(number, found)
+		w.packedNumbers.set(number, found)
 		if !w.standalone.has(number) {
 			w.notExecuted.set(number, found && end > at && pack[at]&packedExecutedBit == 0)
 		}

@@ -130,7 +130,7 @@ func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount i
 
 func (c *cluster) dialEpaxos(ctx context.Context, access profile.Profile, member int, noSession bool) (store, error) {
 	options := []clients.Option{
-		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
+		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.HistoryID),
 	}
 	if router := c.network.router; router != nil {
 		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {

@@ -142,7 +142,7 @@ func (r *Report) err() error {
 	}
 	if r.Settings.Verify {
 		reasons = append(reasons,
-			checkProved("linearizability", r.Linearizable), checkProved("equality of the states", r.StateEqual))
+			errorUnlessProved("linearizability", r.Linearizable), errorUnlessProved("equality of the states", r.StateEqual))
 	}
 	if err := errors.Join(reasons...); err != nil {
 		for _, problem := range r.Problems {
@@ -153,7 +153,7 @@ func (r *Report) err() error {
 	return nil
 }
 
-func checkProved(what string, answer *bool) error {
+func errorUnlessProved(what string, answer *bool) error {
 	switch {
 	case answer == nil:
 		return fmt.Errorf("%s is undecided", what)

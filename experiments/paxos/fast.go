@@ -6,14 +6,14 @@ import "time"
 
 // fastState is the additional state of Fast Paxos.
 type fastState struct {
-	open        bool // whether we may vote in the fast round of the promised ballot
-	firstSlot   Slot // the first slot of the fast round
-	nextFree    Slot // the lowest slot that may still be free for our vote
-	values      map[CommandID]Value
-	votedSlots  map[CommandID]Slot // our votes with this ballot for commands that are not executed
-	waiting     []Value            // commands that wait for a fast round
-	displaced   []Value            // commands that we voted for but that lost their slot
-	activeSlots []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
+	open            bool // whether we may vote in the fast round of the promised ballot
+	firstSlot       Slot // the first slot of the fast round
+	nextFree        Slot // the lowest slot that may still be free for our vote
+	values          map[CommandID]Value
+	votedSlots      map[CommandID]Slot // our votes with this ballot for commands that are not executed
+	waiting         []Value            // commands that wait for a fast round
+	displacedValues []Value            // commands that we voted for but that lost their slot
+	activeSlots     []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
 }
 
 // voteTally contains the votes of one fast round for a slot.
@@ -304,14 +304,14 @@ func (m *multiPaxos) releaseFastVote(s *slot, entry Entry) {
 		delete(m.fast.votedSlots, id)
 	}
 	if _, done := m.executed[id]; !done {
-		m.fast.displaced = append(m.fast.displaced, s.entry[0])
+		m.fast.displacedValues = append(m.fast.displacedValues, s.entry[0])
 	}
 }
 
 // proposeDisplaced votes again for the commands that have lost their slot.
 func (m *multiPaxos) proposeDisplaced() {
-	lost := m.fast.displaced
-	m.fast.displaced = nil
+	lost := m.fast.displacedValues
+	m.fast.displacedValues = nil
 	for _, v := range lost {
 		if _, voted := m.fast.votedSlots[v.ID]; !voted && m.fast.open {
 			m.onPropose(v)

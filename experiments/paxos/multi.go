@@ -93,7 +93,7 @@ func (m *multiPaxos) IsLeader() bool { return m.leading }
 // event.
 func (m *multiPaxos) HasReady() bool {
 	return m.replicatedLog.HasReady() || m.leading && len(m.queue) > 0 && m.inFlightCount < m.config.Limits.InFlight ||
-		m.fast != nil && len(m.fast.displaced) > 0
+		m.fast != nil && len(m.fast.displacedValues) > 0
 }
 
 func (m *multiPaxos) Ready() Ready {

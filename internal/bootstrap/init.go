@@ -53,7 +53,7 @@ type Options struct {
 	RaiseVersion func(saved []byte) (after []byte, err error)
 
 	authority       *identity.Authority       // existing authority; nil creates a new one
-	previousHistory epaxos.History            // the previous history; 0 if there is none
+	previousHistory epaxos.HistoryID          // the previous history; 0 if there is none
 	fillStore       func(config.Config) error // called for each new data directory; may be nil
 }
 
@@ -181,7 +181,7 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 		return err
 	}
 	c := replicaConfig(nodeDir)
-	c.Cluster, c.History = config.ClusterID(cluster.ID), cluster.History
+	c.Cluster, c.HistoryID = config.ClusterID(cluster.ID), cluster.HistoryID
 	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, o.replicaName(i)
 	c.Listen, c.Format = listenAddr(self.Addr), int(wire.Format)
 	for j, m := range cluster.Members {
@@ -224,7 +224,7 @@ func (o *Options) replicaName(i int) string {
 }
 
 func buildClient(dir string, cluster *identity.Cluster, now time.Time) error {
-	profile := config.Profile{Cluster: config.ClusterID(cluster.ID), History: cluster.History}
+	profile := config.Profile{Cluster: config.ClusterID(cluster.ID), HistoryID: cluster.HistoryID}
 	for _, m := range cluster.Members {
 		profile.Endpoints = append(profile.Endpoints, m.Addr)
 	}

@@ -191,7 +191,7 @@ func TestJoinAfterRestore(t *testing.T) {
 	require.NoError(t, err)
 	j := JoinOptions{
 		ClusterDir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
-		Members: clients.Members{History: first.History, NextReplica: 2, Voters: []clients.Member{{
+		Members: clients.Members{HistoryID: first.HistoryID, NextReplica: 2, Voters: []clients.Member{{
 			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Fingerprint: first.Members[0].Fingerprint.String(),
 		}}},
 	}
@@ -200,7 +200,7 @@ func TestJoinAfterRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	j.Members.History++
+	j.Members.HistoryID++
 	if _, err := Join(j); err == nil || !strings.Contains(err.Error(), "from before the cluster was restored") {
 		t.Errorf("a directory of an earlier history: %v", err)
 	}

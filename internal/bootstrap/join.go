@@ -62,7 +62,7 @@ func (j *JoinOptions) loadExisting() (JoinResult, error) {
 	if err != nil {
 		return JoinResult{}, fmt.Errorf("%s already exists: %w", j.ReplicaDir, err)
 	}
-	if c.History != j.Members.History && identity.ClusterID(c.Cluster) == j.Cluster {
+	if c.HistoryID != j.Members.HistoryID && identity.ClusterID(c.Cluster) == j.Cluster {
 		return JoinResult{}, fmt.Errorf(
 			"%s already exists: it belongs to replica %d from before the cluster was restored or "+
 				"continued by one replica; use the profile in the directory of the restored cluster, or name another "+
@@ -144,7 +144,7 @@ func (j *JoinOptions) buildReplica(nodeDir string, authority *identity.Authority
 		return clients.Member{}, err
 	}
 	c := replicaConfig(nodeDir)
-	c.Cluster, c.History = config.ClusterID(j.Cluster), j.Members.History
+	c.Cluster, c.HistoryID = config.ClusterID(j.Cluster), j.Members.HistoryID
 	c.Replica, c.Incarnation, c.Name = j.Members.NextReplica, incarnation, j.Name
 	c.Listen, c.Join = listenAddr(j.Addr), true
 	if c.Members, err = j.contacts(); err != nil {

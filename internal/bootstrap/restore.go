@@ -43,7 +43,7 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 				"use the directory that init created for the latter", o.OldClusterDir, authority.Cluster, info.Cluster)
 		}
 	}
-	o.previousHistory = info.Members.History
+	o.previousHistory = info.Members.HistoryID
 	o.fillStore = func(c config.Config) error { return o.restoreState(c, snapshot) }
 	if o.Overrides == nil {
 		// The format level at which the state was written may be required to read it.

@@ -17,7 +17,7 @@ const Auto = -1
 // Config contains the settings of a replica. Paths are absolute or relative to the working directory.
 type Config struct {
 	Cluster     ClusterID        `mapstructure:"cluster"`
-	History     epaxos.History   `mapstructure:"history"`
+	HistoryID   epaxos.HistoryID `mapstructure:"history"`
 	Replica     epaxos.ReplicaID `mapstructure:"replica"`
 	Incarnation uint64           `mapstructure:"incarnation"`
 	Name        string           `mapstructure:"name"`   // site or region, may be empty

@@ -82,7 +82,7 @@ log: {level: warn, format: json}
 	want := Config{
 		Cluster:     ClusterID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15},
 		Replica:     2,
-		Incarnation: 43, History: 0x694427c1a1b2c3d4,
+		Incarnation: 43, HistoryID: 0x694427c1a1b2c3d4,
 		Name:   "virginia",
 		Dir:    filepath.Join(dir, "data"),
 		Listen: ":7000",
@@ -278,7 +278,7 @@ func TestWrite(t *testing.T) {
 func TestProfile(t *testing.T) {
 	dir := t.TempDir()
 	want := Profile{
-		Cluster: ClusterID{1}, History: 17, Endpoints: []string{"a:1", "[::1]:2"},
+		Cluster: ClusterID{1}, HistoryID: 17, Endpoints: []string{"a:1", "[::1]:2"},
 		CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "client.pem"), Key: "/elsewhere/client.key",
 	}
 	path := filepath.Join(dir, "client.yaml")

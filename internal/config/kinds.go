@@ -45,7 +45,7 @@ var (
 
 var (
 	kindCluster     = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
-	kindHistory     = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.History]}
+	kindHistory     = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.HistoryID]}
 	kindFingerprint = &kind{name: "64 hex digits", yamlTags: hexTags, validate: validateText[Fingerprint]}
 	kindReplica     = &kind{name: "id", yamlTags: intTags, validate: validatorOf(parseReplica)}
 	kindIncarnation = &kind{name: "number", yamlTags: stringOrIntTags, validate: validatorOf(parseIncarnation),

@@ -11,12 +11,12 @@ import (
 // Profile contains what a client requires to connect to a cluster. Paths are absolute, or relative to the working
 // directory.
 type Profile struct {
-	Cluster   ClusterID      `mapstructure:"cluster"`
-	History   epaxos.History `mapstructure:"history"`   // earliest history that the client accepts; 0 accepts all
-	Endpoints []string       `mapstructure:"endpoints"` // host:port of replicas, nearest first
-	CA        string         `mapstructure:"ca"`
-	Cert      string         `mapstructure:"cert"`
-	Key       string         `mapstructure:"key"`
+	Cluster   ClusterID        `mapstructure:"cluster"`
+	HistoryID epaxos.HistoryID `mapstructure:"history"`   // earliest history that the client accepts; 0 accepts all
+	Endpoints []string         `mapstructure:"endpoints"` // host:port of replicas, nearest first
+	CA        string           `mapstructure:"ca"`
+	Cert      string           `mapstructure:"cert"`
+	Key       string           `mapstructure:"key"`
 }
 
 // LoadProfile reads a client profile. It is as strict as Load.

@@ -86,7 +86,7 @@ func (c Config) problems() []Problem {
 
 func (c Config) checkIdentity(ch *checker) {
 	ch.require(c.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
-	ch.require(c.History != 0, "history", "is zero: use the one that init created")
+	ch.require(c.HistoryID != 0, "history", "is zero: use the one that init created")
 	ch.require(c.Replica != 0, "replica", "0 is invalid: IDs start at 1")
 	ch.require(c.Incarnation != 0, "incarnation", "0 is invalid: use the one that init created")
 	ch.requireText("name", c.Name, nameBytesMax)

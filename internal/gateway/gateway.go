@@ -63,12 +63,12 @@ type Proposer interface {
 
 // Config configures a Gateway. Zero limits are set to their defaults.
 type Config struct {
-	Proposer Proposer
-	Cluster  [16]byte
-	History  epaxos.History // the cluster's history, which changes with each restore
-	Replica  epaxos.ReplicaID
-	Members  []wire.MemberInfo
-	Epoch    epaxos.Epoch // the epoch of Members; if 0, clients never forget a replica
+	Proposer  Proposer
+	Cluster   [16]byte
+	HistoryID epaxos.HistoryID // the cluster's history, which changes with each restore
+	Replica   epaxos.ReplicaID
+	Members   []wire.MemberInfo
+	Epoch     epaxos.Epoch // the epoch of Members; if 0, clients never forget a replica
 	// Authorize decides whether a client may connect, before anything is read from it. See Request.User and
 	// Request.CertIssuedAt for user and issued. It may block until the deadline. The client tries again soon, unless the
 	// error wraps ErrForbidden. Nil admits all.
@@ -328,7 +328,7 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 	return wire.ServerHello{
 		Cluster: g.config.Cluster, Format: format, Replica: g.config.Replica,
 		Draining: g.draining.Load(), Members: g.members, Epoch: g.epoch,
-		History: g.config.History, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
+		HistoryID: g.config.HistoryID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 // and used directly by "epaxos demo".
 type Cluster struct {
 	ID        ClusterID
-	History   epaxos.History // the first history
+	HistoryID epaxos.HistoryID // the first history
 	Authority *Authority
 	Replicas  []*Credential // sorted by replica ID, starting with 1
 	Members   []Member      // the first members, in the same order
@@ -32,7 +32,7 @@ func NewCluster(addrs []string, now time.Time) (*Cluster, error) {
 
 // NewHistory creates new replicas for an existing authority, and a history ID that is greater than before. Client
 // certificates stay valid.
-func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.History) (*Cluster, error) {
+func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.HistoryID) (*Cluster, error) {
 	if len(addrs) == 0 || len(addrs) > epaxos.VotersMax {
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",
 			len(addrs), epaxos.VotersMax)
@@ -41,7 +41,7 @@ func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.Hist
 	if err != nil {
 		return nil, err
 	}
-	cluster := &Cluster{ID: a.Cluster, History: history, Authority: a}
+	cluster := &Cluster{ID: a.Cluster, HistoryID: history, Authority: a}
 	for i, addr := range addrs {
 		if err := cluster.addReplica(epaxos.ReplicaID(i+1), addr, now); err != nil {
 			return nil, err

@@ -55,13 +55,13 @@ func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
 // NewHistory returns the ID of a new history. It consists of the time in seconds, so that it is higher than those of
 // earlier histories, and 32 random bits.
-func NewHistory(now time.Time, before epaxos.History) (epaxos.History, error) {
+func NewHistory(now time.Time, before epaxos.HistoryID) (epaxos.HistoryID, error) {
 	var random [4]byte
 	if _, err := rand.Read(random[:]); err != nil {
 		return 0, fmt.Errorf("draw a history id: %w", err)
 	}
 	seconds := max(uint64(now.Unix()), uint64(before>>32)+1)
-	return epaxos.History(seconds<<32 | uint64(binary.BigEndian.Uint32(random[:]))), nil
+	return epaxos.HistoryID(seconds<<32 | uint64(binary.BigEndian.Uint32(random[:]))), nil
 }
 
 // NewIncarnation returns a random number to identify a data directory. It is never zero.

@@ -37,11 +37,11 @@ type responseBuilder struct {
 	result  wire.WatchResult
 	err     error
 
-	rangeEnd    string // end of the range whose changes we return
-	bytes       int
-	scannedKeys int                 // number of keys read
-	visitCount  int                 // number of entries and changes of the journal that were visited
-	completed   []epaxos.InstanceID // instances of which the response contains all changes
+	rangeEnd          string // end of the range whose changes we return
+	bytes             int
+	scannedKeys       int                 // number of keys read
+	visitCount        int                 // number of entries and changes of the journal that were visited
+	completeInstances []epaxos.InstanceID // instances of which the response contains all changes
 }
 
 // build computes the result. The token in the result must cover exactly the changes that the client has received.
@@ -52,7 +52,7 @@ func (b *responseBuilder) build() pollOutcome {
 	}
 	p.CanBegin = nil
 	if p.Token == nil {
-		p.Token = &wire.WatchToken{History: p.History, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
+		p.Token = &wire.WatchToken{HistoryID: p.HistoryID, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
 		if !p.WithState {
 			return b.startFromNow()
@@ -216,7 +216,7 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 	if delivered.Epoch == executed.Epoch { // otherwise nothing above the prefixes matters
 		token.Delivered = delivered.Clone()
 		token.Delivered.Merge(&prefixes)
-		for _, id := range b.completed {
+		for _, id := range b.completeInstances {
 			token.Delivered.Add(id.Replica, id.Slot)
 		}
 		if b.journal.fitsInToken(&token.Delivered) {
@@ -272,7 +272,7 @@ func (b *responseBuilder) addInstance(
 		added = true
 	}
 	if added {
-		b.completed = append(b.completed, id)
+		b.completeInstances = append(b.completeInstances, id)
 	}
 	return len(changes), false
 }
@@ -331,7 +331,7 @@ func (b *responseBuilder) addCurrentValue(key string, saved []byte) bool {
 
 // finish completes the response with a token.
 func (b *responseBuilder) finish(token wire.WatchToken) pollOutcome {
-	token.History, token.RangeHash = b.poll.Token.History, b.poll.Token.RangeHash
+	token.HistoryID, token.RangeHash = b.poll.Token.HistoryID, b.poll.Token.RangeHash
 	b.result.Token = wire.AppendWatchToken(nil, &token)
 	return outcomeRespond
 }

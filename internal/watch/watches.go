@@ -23,7 +23,7 @@ type Poll struct {
 	User      string
 	From      string
 	End       string           // if empty, there is no upper bound
-	History   epaxos.History   // the history of the cluster
+	HistoryID epaxos.HistoryID // the history of the cluster
 	Token     *wire.WatchToken // nil for a new watch
 	WithState bool             // a new watch first returns the current values
 	BytesMax  int
@@ -51,10 +51,10 @@ type Watches struct {
 	journal Journal
 	openMax int
 
-	open     map[epaxos.ProposalID]*poll
-	waiting  pollIndex // polls that wait for a change
-	runnable []*poll   // Serve checks them again, because there may be changes
-	stalled  []*poll   // polls that wait until other commands are executed
+	open         map[epaxos.ProposalID]*poll
+	waiting      pollIndex // polls that wait for a change
+	runnable     []*poll   // Serve checks them again, because there may be changes
+	stalledPolls []*poll   // polls that wait until other commands are executed
 }
 
 // poll is an open poll.
@@ -140,11 +140,11 @@ func (w *Watches) Open(p Poll) error {
 		p.BytesMax = wire.WatchBytesMax
 	}
 	opened := &poll{Poll: p}
-	if p.Token != nil && p.Token.History != p.History {
-		opened.wrongHistory, opened.Token = true, &wire.WatchToken{History: p.History, RangeHash: p.Token.RangeHash}
+	if p.Token != nil && p.Token.HistoryID != p.HistoryID {
+		opened.wrongHistory, opened.Token = true, &wire.WatchToken{HistoryID: p.HistoryID, RangeHash: p.Token.RangeHash}
 	}
 	w.open[p.ID] = opened
-	w.stalled = append(w.stalled, opened)
+	w.stalledPolls = append(w.stalledPolls, opened)
 	return nil
 }
 
@@ -168,15 +168,15 @@ const (
 // Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
 // returns true.
 func (w *Watches) Serve(state StateReader) ([]Response, error) {
-	if len(w.runnable)+len(w.stalled) == 0 {
+	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
 	}
 	var responses []Response
 	var events []wire.WatchEvent // of the previous response, for reuse
 	var budget share.Budget
 	var b responseBuilder // reused, because it escapes to the heap and stalled polls come back in every turn
-	due := slices.Concat(w.runnable, w.stalled)
-	w.runnable, w.stalled = w.runnable[:0], w.stalled[:0]
+	due := slices.Concat(w.runnable, w.stalledPolls)
+	w.runnable, w.stalledPolls = w.runnable[:0], w.stalledPolls[:0]
 	for _, p := range due {
 		if w.open[p.ID] != p {
 			continue
@@ -196,7 +196,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 			w.wait(p)
 		case outcome == outcomeStall:
 			p.state = pollStalled
-			w.stalled = append(w.stalled, p)
+			w.stalledPolls = append(w.stalledPolls, p)
 		default:
 			delete(w.open, p.ID)
 			result := make([]byte, 0, b.bytes+len(b.result.Token)+8*(1+len(b.result.Events)))
@@ -250,7 +250,7 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	w.waiting, w.runnable, w.stalled = newPollIndex(), nil, nil
+	w.waiting, w.runnable, w.stalledPolls = newPollIndex(), nil, nil
 	return ids
 }
 

@@ -18,14 +18,14 @@ type ClientHello struct {
 
 // ServerHello is the response to ClientHello. It is sent again whenever something in it changes.
 type ServerHello struct {
-	Cluster  [16]byte
-	Format   uint32
-	Replica  epaxos.ReplicaID
-	Draining bool
-	Members  []MemberInfo
-	Epoch    epaxos.Epoch // the epoch of Members; 0 if unknown
-	History  epaxos.History
-	Isolated bool // the replica does not reach a quorum, so it can only serve stale reads
+	Cluster   [16]byte
+	Format    uint32
+	Replica   epaxos.ReplicaID
+	Draining  bool
+	Members   []MemberInfo
+	Epoch     epaxos.Epoch // the epoch of Members; 0 if unknown
+	HistoryID epaxos.HistoryID
+	Isolated  bool // the replica does not reach a quorum, so it can only serve stale reads
 	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
 	Slowness time.Duration
 }
@@ -138,7 +138,7 @@ const (
 // AppendClientHello appends the hello of a client. Its name has at most NameMax bytes.
 func AppendClientHello(dst []byte, h *ClientHello) []byte {
 	e := newEncoder(dst)
-	e.messageHeader(TypeClientHello, 4)
+	e.encodeMessageHeader(TypeClientHello, 4)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.FormatMin))
 	e.uint(uint64(h.FormatMax))
@@ -148,13 +148,13 @@ func AppendClientHello(dst []byte, h *ClientHello) []byte {
 
 // DecodeClientHello decodes the output of AppendClientHello.
 func DecodeClientHello(body []byte) (ClientHello, error) {
-	return decode("ClientHello", body, (*decoder).clientHello)
+	return decode("ClientHello", body, (*decoder).decodeClientHello)
 }
 
-func (d *decoder) clientHello() ClientHello {
-	extra := d.messageHeader(TypeClientHello, 4)
+func (d *decoder) decodeClientHello() ClientHello {
+	extra := d.decodeMessageHeader(TypeClientHello, 4)
 	h := ClientHello{
-		Cluster:   d.cluster(),
+		Cluster:   d.decodeCluster(),
 		FormatMin: uint32(d.uint("format min", 1, math.MaxUint32)),
 		FormatMax: uint32(d.uint("format max", 1, math.MaxUint32)),
 		Name:      d.text("name", NameMax),
@@ -167,14 +167,14 @@ func (d *decoder) clientHello() ClientHello {
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e := newEncoder(dst)
-	e.messageHeader(TypeServerHello, 9)
+	e.encodeMessageHeader(TypeServerHello, 9)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
 	e.uint(uint64(h.Replica))
 	e.bool(h.Draining)
-	e.memberInfos(h.Members)
+	e.encodeMemberInfos(h.Members)
 	e.uint(uint64(h.Epoch))
-	e.history(h.History)
+	e.encodeHistory(h.HistoryID)
 	e.bool(h.Isolated)
 	e.duration(h.Slowness)
 	return e.finish()
@@ -182,19 +182,19 @@ func AppendServerHello(dst []byte, h *ServerHello) []byte {
 
 // DecodeServerHello decodes the output of AppendServerHello.
 func DecodeServerHello(body []byte) (ServerHello, error) {
-	return decode("ServerHello", body, (*decoder).serverHello)
+	return decode("ServerHello", body, (*decoder).decodeServerHello)
 }
 
-func (d *decoder) serverHello() ServerHello {
-	extra := d.messageHeader(TypeServerHello, 9)
+func (d *decoder) decodeServerHello() ServerHello {
+	extra := d.decodeMessageHeader(TypeServerHello, 9)
 	h := ServerHello{
-		Cluster:  d.cluster(),
+		Cluster:  d.decodeCluster(),
 		Format:   uint32(d.uint("format", 1, math.MaxUint32)),
-		Replica:  d.replica("replica"),
+		Replica:  d.decodeReplica("replica"),
 		Draining: d.bool("draining"),
 	}
-	h.Members = d.memberInfos()
-	h.Epoch, h.History = d.epochOrNone("epoch"), d.history()
+	h.Members = d.decodeMemberInfos()
+	h.Epoch, h.HistoryID = d.decodeEpochOrNone("epoch"), d.decodeHistory()
 	h.Isolated = d.bool("isolated")
 	h.Slowness = d.duration("slowness")
 	d.skip(extra)
@@ -236,7 +236,7 @@ func (m *Member) info(role MemberRole) MemberInfo {
 
 const memberInfoMinBytes = 4 // the array, a number and two empty strings; early versions of format 1 have no roles
 
-func (e *encoder) memberInfos(members []MemberInfo) {
+func (e *encoder) encodeMemberInfos(members []MemberInfo) {
 	e.array(len(members))
 	for i := range members {
 		m := &members[i]
@@ -248,22 +248,22 @@ func (e *encoder) memberInfos(members []MemberInfo) {
 	}
 }
 
-func (d *decoder) memberInfos() []MemberInfo {
+func (d *decoder) decodeMemberInfos() []MemberInfo {
 	n := d.array("members", memberInfoMinBytes, MembersMax)
 	if n == 0 {
 		return nil
 	}
 	members := make([]MemberInfo, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		members = append(members, d.memberInfo())
+		members = append(members, d.decodeMemberInfo())
 	}
 	return members
 }
 
-func (d *decoder) memberInfo() MemberInfo {
+func (d *decoder) decodeMemberInfo() MemberInfo {
 	extra := d.minFields("member", 3)
 	m := MemberInfo{
-		Replica:  d.replica("member replica"),
+		Replica:  d.decodeReplica("member replica"),
 		Endpoint: d.text("member endpoint", EndpointMax),
 		Name:     d.text("member name", NameMax),
 	}
@@ -288,7 +288,7 @@ func ClientMessageType(body []byte) (MessageType, error) {
 // ClientRequestID returns the ID of a request from the beginning of its encoding.
 func ClientRequestID(start []byte) (uint64, error) {
 	return decode("ClientRequest", start, func(d *decoder) uint64 {
-		d.messageHeader(TypeClientRequest, 1)
+		d.decodeMessageHeader(TypeClientRequest, 1)
 		id := d.uint64("id")
 		d.in.offset = len(d.in.body)
 		return id
@@ -298,11 +298,11 @@ func ClientRequestID(start []byte) (uint64, error) {
 // AppendClientRequest appends one request of a client.
 func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e := newEncoder(dst)
-	e.messageHeader(TypeClientRequest, 8)
+	e.encodeMessageHeader(TypeClientRequest, 8)
 	e.uint(r.ID)
 	e.uint(uint64(r.Kind))
 	e.uint(r.TimeoutMicros)
-	e.sessionID(&r.Session)
+	e.encodeSessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
 	e.uint(uint64(r.Consistency))
@@ -313,16 +313,16 @@ func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 // DecodeClientRequest decodes the output of AppendClientRequest. The kind may be unknown to this version. In this case,
 // the server responds with CodeInvalid, and the connection stays open.
 func DecodeClientRequest(body []byte) (ClientRequest, error) {
-	return decode("ClientRequest", body, (*decoder).clientRequest)
+	return decode("ClientRequest", body, (*decoder).decodeClientRequest)
 }
 
-func (d *decoder) clientRequest() ClientRequest {
-	extra := d.messageHeader(TypeClientRequest, 6)
+func (d *decoder) decodeClientRequest() ClientRequest {
+	extra := d.decodeMessageHeader(TypeClientRequest, 6)
 	r := ClientRequest{
 		ID:            d.uint64("id"),
 		Kind:          RequestKind(d.uint("kind", 1, math.MaxUint8)),
 		TimeoutMicros: d.uint64("timeout"),
-		Session:       d.sessionIDOrNone("session"),
+		Session:       d.decodeSessionIDOrNone("session"),
 		Number:        d.uint64("number"),
 		Payload:       d.bytes("payload", ClientFrameMax),
 	}
@@ -338,7 +338,7 @@ func (d *decoder) clientRequest() ClientRequest {
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e := newEncoder(dst)
-	e.messageHeader(TypeClientResponse, 11)
+	e.encodeMessageHeader(TypeClientResponse, 11)
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
 	e.uint(uint64(r.Outcome))
@@ -356,17 +356,17 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 // DecodeClientResponse decodes the output of AppendClientResponse. The code may be unknown to this version, but the
 // outcome is valid anyway.
 func DecodeClientResponse(body []byte) (ClientResponse, error) {
-	return decode("ClientResponse", body, (*decoder).clientResponse)
+	return decode("ClientResponse", body, (*decoder).decodeClientResponse)
 }
 
-func (d *decoder) clientResponse() ClientResponse {
-	extra := d.messageHeader(TypeClientResponse, 8)
+func (d *decoder) decodeClientResponse() ClientResponse {
+	extra := d.decodeMessageHeader(TypeClientResponse, 8)
 	r := ClientResponse{
 		ID:        d.uint64("id"),
 		Code:      Code(d.uint("code", uint64(CodeOK), math.MaxUint8)),
 		Outcome:   Outcome(d.uint("outcome", uint64(OutcomeApplied), uint64(OutcomeUnknown))),
 		Retryable: d.bool("retry"),
-		Replica:   d.replica("replica"),
+		Replica:   d.decodeReplica("replica"),
 		FastPath:  d.bool("fast"),
 		Result:    d.bytes("result", ClientFrameMax),
 		Detail:    d.text("detail", DetailMax),
@@ -387,17 +387,17 @@ func (d *decoder) clientResponse() ClientResponse {
 // ReadToken contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history
 // of the cluster (rule Q4 in docs/protocol.md). The zero token is empty.
 type ReadToken struct {
-	History epaxos.History
-	Epoch   epaxos.Epoch
-	Deps    epaxos.Dependencies
+	HistoryID epaxos.HistoryID
+	Epoch     epaxos.Epoch
+	Deps      epaxos.Dependencies
 }
 
 // Merge extends the token, so that other is covered as well. It may retain the memory of other. If the histories
 // differ, the later one is used.
 func (t *ReadToken) Merge(other ReadToken) {
 	switch {
-	case other.History != t.History:
-		if other.History > t.History {
+	case other.HistoryID != t.HistoryID:
+		if other.HistoryID > t.HistoryID {
 			*t = other
 		}
 	case other.Epoch > t.Epoch:
@@ -409,21 +409,21 @@ func (t *ReadToken) Merge(other ReadToken) {
 
 // SnapshotID identifies a snapshot by its instance and the history of the cluster.
 type SnapshotID struct {
-	History  epaxos.History
-	Instance epaxos.InstanceID
+	HistoryID epaxos.HistoryID
+	Instance  epaxos.InstanceID
 }
 
 func (id SnapshotID) IsZero() bool { return id == SnapshotID{} }
 
 // String returns the history and the instance, separated by a slash.
-func (id SnapshotID) String() string { return fmt.Sprintf("%v/%v", id.History, id.Instance) }
+func (id SnapshotID) String() string { return fmt.Sprintf("%v/%v", id.HistoryID, id.Instance) }
 
 // AppendSnapshotID appends [history, instance].
 func AppendSnapshotID(dst []byte, id SnapshotID) []byte {
 	e := newEncoder(dst)
 	e.array(2)
-	e.history(id.History)
-	e.instance(id.Instance)
+	e.encodeHistory(id.HistoryID)
+	e.encodeInstance(id.Instance)
 	return e.finish()
 }
 
@@ -431,7 +431,7 @@ func AppendSnapshotID(dst []byte, id SnapshotID) []byte {
 func DecodeSnapshotID(body []byte) (SnapshotID, error) {
 	return decode("SnapshotID", body, func(d *decoder) SnapshotID {
 		d.exactFields("snapshot", 2)
-		return SnapshotID{History: d.history(), Instance: d.instance("instance")}
+		return SnapshotID{HistoryID: d.decodeHistory(), Instance: d.decodeInstance("instance")}
 	})
 }
 
@@ -439,9 +439,9 @@ func DecodeSnapshotID(body []byte) (SnapshotID, error) {
 func AppendReadToken(dst []byte, t *ReadToken) []byte {
 	e := newEncoder(dst)
 	e.array(3)
-	e.history(t.History)
+	e.encodeHistory(t.HistoryID)
 	e.uint(uint64(t.Epoch))
-	e.dependencies(t.Deps)
+	e.encodeDependencies(t.Deps)
 	return e.finish()
 }
 
@@ -450,7 +450,8 @@ func DecodeReadToken(body []byte) (ReadToken, error) {
 	return decode("Token", body, func(d *decoder) ReadToken {
 		d.exactFields("token", 3)
 		return ReadToken{
-			History: d.history(), Epoch: epaxos.Epoch(d.uint("epoch", 0, math.MaxUint32)), Deps: d.dependencies("slots"),
+			HistoryID: d.decodeHistory(), Epoch: epaxos.Epoch(d.uint("epoch", 0, math.MaxUint32)),
+			Deps: d.decodeDependencies("slots"),
 		}
 	})
 }

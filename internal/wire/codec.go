@@ -128,8 +128,8 @@ func (e *encoder) nil()          { _ = e.msgpack.EncodeNil() }
 // bytes encodes a byte string, and preserves the difference between nil and empty.
 func (e *encoder) bytes(b []byte) { _ = e.msgpack.EncodeBytes(b) }
 
-// userData is like bytes, for data that comes from a single request. See Span.
-func (e *encoder) userData(b []byte) {
+// encodeUserData is like bytes, for data that comes from a single request. See Span.
+func (e *encoder) encodeUserData(b []byte) {
 	e.bytes(b)
 	if e.notesSpans && len(b) >= SpanBytesMin {
 		e.spans = append(e.spans, Span{Start: len(e.out.buf) - len(b), End: len(e.out.buf)})
@@ -145,14 +145,14 @@ func (e *encoder) blob(s string) {
 	e.out.buf = append(e.out.buf, s...)
 }
 
-// messageHeader begins a message with n fields after its type.
-func (e *encoder) messageHeader(t MessageType, n int) {
+// encodeMessageHeader begins a message with n fields after its type.
+func (e *encoder) encodeMessageHeader(t MessageType, n int) {
 	e.array(1 + n)
 	e.uint(uint64(t))
 }
 
-// trailingNumbers encodes the numbers at the end of an array, without trailing zeros.
-func (e *encoder) trailingNumbers(values ...uint64) {
+// encodeTrailingNumbers encodes the numbers at the end of an array, without trailing zeros.
+func (e *encoder) encodeTrailingNumbers(values ...uint64) {
 	for _, v := range values[:trailingCount(values...)] {
 		e.uint(v)
 	}
@@ -310,8 +310,8 @@ func (d *decoder) minFields(field string, n int) (extra int) {
 	return got - n
 }
 
-// trailingNumbers reads the last n fields of an array, which encoder.trailingNumbers has written.
-func (d *decoder) trailingNumbers(field string, n int, values ...*uint64) {
+// decodeTrailingNumbers reads the last n fields of an array, which encoder.trailingNumbers has written.
+func (d *decoder) decodeTrailingNumbers(field string, n int, values ...*uint64) {
 	if n > len(values) {
 		d.fail(field, "%d unknown fields", n-len(values))
 		return
@@ -483,8 +483,8 @@ const (
 	slotMinBytes       = 1
 )
 
-// instance appends [epoch, replica, slot], or nil for the zero ID.
-func (e *encoder) instance(id epaxos.InstanceID) {
+// encodeInstance appends [epoch, replica, slot], or nil for the zero ID.
+func (e *encoder) encodeInstance(id epaxos.InstanceID) {
 	if id.IsZero() {
 		e.nil()
 		return
@@ -495,23 +495,23 @@ func (e *encoder) instance(id epaxos.InstanceID) {
 	e.uint(uint64(id.Slot))
 }
 
-func (d *decoder) instance(field string) epaxos.InstanceID {
+func (d *decoder) decodeInstance(field string) epaxos.InstanceID {
 	d.exactFields(field, 3)
 	return epaxos.InstanceID{
-		Epoch:   d.epoch(field),
-		Replica: d.replica(field),
+		Epoch:   d.decodeEpoch(field),
+		Replica: d.decodeReplica(field),
 		Slot:    epaxos.Slot(d.uint(field, 1, math.MaxUint64)),
 	}
 }
 
-func (d *decoder) instanceOrNone(field string) epaxos.InstanceID {
+func (d *decoder) decodeInstanceOrNone(field string) epaxos.InstanceID {
 	if d.skipNil(field) {
 		return epaxos.InstanceID{}
 	}
-	return d.instance(field)
+	return d.decodeInstance(field)
 }
 
-func (e *encoder) sessionID(id *epaxos.SessionID) {
+func (e *encoder) encodeSessionID(id *epaxos.SessionID) {
 	if id.IsZero() {
 		e.nil()
 		return
@@ -519,58 +519,58 @@ func (e *encoder) sessionID(id *epaxos.SessionID) {
 	e.bytes(id[:])
 }
 
-func (d *decoder) sessionIDOrNone(field string) epaxos.SessionID {
+func (d *decoder) decodeSessionIDOrNone(field string) epaxos.SessionID {
 	if d.skipNil(field) {
 		return epaxos.SessionID{}
 	}
-	return d.sessionID(field)
+	return d.decodeSessionID(field)
 }
 
-func (d *decoder) sessionID(field string) (id epaxos.SessionID) {
+func (d *decoder) decodeSessionID(field string) (id epaxos.SessionID) {
 	if b := d.bytesNoCopy(field, len(id)); copy(id[:], b) < len(id) || id.IsZero() {
 		d.fail(field, "%x is not a session ID", b)
 	}
 	return id
 }
 
-func (e *encoder) history(h epaxos.History) { e.uint(uint64(h)) }
+func (e *encoder) encodeHistory(h epaxos.HistoryID) { e.uint(uint64(h)) }
 
-func (d *decoder) history() epaxos.History { return epaxos.History(d.uint64("history")) }
+func (d *decoder) decodeHistory() epaxos.HistoryID { return epaxos.HistoryID(d.uint64("history")) }
 
-func (d *decoder) replica(field string) epaxos.ReplicaID {
+func (d *decoder) decodeReplica(field string) epaxos.ReplicaID {
 	return epaxos.ReplicaID(d.uint(field, 1, math.MaxUint32))
 }
 
-func (d *decoder) epoch(field string) epaxos.Epoch {
+func (d *decoder) decodeEpoch(field string) epaxos.Epoch {
 	return epaxos.Epoch(d.uint(field, 1, math.MaxUint32))
 }
 
-func (d *decoder) epochOrNone(field string) epaxos.Epoch {
+func (d *decoder) decodeEpochOrNone(field string) epaxos.Epoch {
 	return epaxos.Epoch(d.uint(field, 0, math.MaxUint32))
 }
 
-func (e *encoder) instances(ids []epaxos.InstanceID) {
+func (e *encoder) encodeInstances(ids []epaxos.InstanceID) {
 	e.array(len(ids))
 	for _, id := range ids {
-		e.instance(id)
+		e.encodeInstance(id)
 	}
 }
 
-func (d *decoder) instances(field string) []epaxos.InstanceID {
+func (d *decoder) decodeInstances(field string) []epaxos.InstanceID {
 	n := d.array(field, instanceIDMinBytes, math.MaxInt)
 	if n == 0 {
 		return nil
 	}
 	ids := make([]epaxos.InstanceID, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		ids = append(ids, d.instance(field))
+		ids = append(ids, d.decodeInstance(field))
 	}
 	return ids
 }
 
-// ballot encodes [number, replica]. The initial ballot of a command leader is encoded as nil, because it is the most
-// frequent one.
-func (e *encoder) ballot(b epaxos.Ballot) {
+// encodeBallot encodes [number, replica]. The initial ballot of a command leader is encoded as nil, because it is the
+// most frequent one.
+func (e *encoder) encodeBallot(b epaxos.Ballot) {
 	if b.IsZero() {
 		e.nil()
 		return
@@ -580,15 +580,15 @@ func (e *encoder) ballot(b epaxos.Ballot) {
 	e.uint(uint64(b.Replica))
 }
 
-func (d *decoder) ballot(field string) epaxos.Ballot {
+func (d *decoder) decodeBallot(field string) epaxos.Ballot {
 	if d.skipNil(field) {
 		return epaxos.Ballot{}
 	}
 	d.exactFields(field, 2)
-	return epaxos.Ballot{Number: d.uint(field, 1, math.MaxUint64), Replica: d.replica(field)}
+	return epaxos.Ballot{Number: d.uint(field, 1, math.MaxUint64), Replica: d.decodeReplica(field)}
 }
 
-func (e *encoder) dependencies(deps epaxos.Dependencies) {
+func (e *encoder) encodeDependencies(deps epaxos.Dependencies) {
 	if deps == nil {
 		e.nil()
 		return
@@ -616,7 +616,7 @@ func (d *decoder) allocVector(n int) epaxos.Dependencies {
 	return d.vectorArena[from : from+n : from+n]
 }
 
-func (d *decoder) dependencies(field string) epaxos.Dependencies {
+func (d *decoder) decodeDependencies(field string) epaxos.Dependencies {
 	if d.skipNil(field) {
 		return nil
 	}

@@ -90,22 +90,24 @@ func AppendControl(dst []byte, c *Control) []byte {
 	case c.Kind == ControlExpire:
 		e.array(len(c.Timers))
 		for i := range c.Timers {
-			e.timer(&c.Timers[i])
+			e.encodeTimer(&c.Timers[i])
 		}
 	case c.User != nil:
-		e.user(c.User)
+		e.encodeUser(c.User)
 	case c.Members == nil:
 		e.nil()
 	default:
-		e.members(c.Members)
+		e.encodeMembers(c.Members)
 	}
 	return e.finish()
 }
 
 // DecodeControl decodes the output of AppendControl. The members are not validated.
-func DecodeControl(body []byte) (Control, error) { return decode("Control", body, (*decoder).control) }
+func DecodeControl(body []byte) (Control, error) {
+	return decode("Control", body, (*decoder).decodeControl)
+}
 
-func (d *decoder) control() Control {
+func (d *decoder) decodeControl() Control {
 	d.exactFields("array", 2)
 	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlExpire)))}
 	switch c.Kind {
@@ -120,11 +122,11 @@ func (d *decoder) control() Control {
 		c.VersionFloor, c.From, c.End = d.bytes("floor", FloorBytesMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
 		return c
 	case ControlExpire:
-		c.Timers = d.timers()
+		c.Timers = d.decodeTimers()
 		return c
 	case ControlUser:
 		if !d.skipNil("user") {
-			u := d.user()
+			u := d.decodeUser()
 			c.User = &u
 		}
 		return c
@@ -139,7 +141,7 @@ func (d *decoder) control() Control {
 	if c.Kind != ControlReconfigure {
 		d.fail("members", "a command of kind %d has them", c.Kind)
 	}
-	m := d.members()
+	m := d.decodeMembers()
 	c.Members = &m
 	return c
 }
@@ -156,7 +158,7 @@ func AppendControlResult(dst []byte, r *ControlResult) []byte {
 	e := newEncoder(dst)
 	e.array(2)
 	e.text(r.RefusalReason)
-	e.members(&r.Members)
+	e.encodeMembers(&r.Members)
 	return e.finish()
 }
 
@@ -164,7 +166,7 @@ func AppendControlResult(dst []byte, r *ControlResult) []byte {
 func DecodeControlResult(body []byte) (ControlResult, error) {
 	return decode("ControlResult", body, func(d *decoder) ControlResult {
 		d.exactFields("array", 2)
-		return ControlResult{RefusalReason: d.text("refused", DetailMax), Members: d.members()}
+		return ControlResult{RefusalReason: d.text("refused", DetailMax), Members: d.decodeMembers()}
 	})
 }
 
@@ -186,7 +188,7 @@ type Members struct {
 	Voters      []Member         // sorted by replica ID
 	Learners    []Member         // sorted by replica ID
 	NextReplica epaxos.ReplicaID // all lower IDs have been used
-	History     epaxos.History   // the history of the cluster
+	HistoryID   epaxos.HistoryID // the history of the cluster
 }
 
 // LearnersMax is the maximum number of learners.
@@ -263,8 +265,8 @@ func (m *Members) ValidateNext(next *Members) error {
 	if err := next.Validate(); err != nil {
 		return err
 	}
-	if next.History != m.History {
-		return fmt.Errorf("membership: it belongs to history %v, but the current one is %v", next.History, m.History)
+	if next.HistoryID != m.HistoryID {
+		return fmt.Errorf("membership: it belongs to history %v, but the current one is %v", next.HistoryID, m.HistoryID)
 	}
 	if next.NextReplica < m.NextReplica || next.Format < m.Format {
 		return fmt.Errorf("membership: the next ID %d and the format level %d must not decrease",
@@ -293,26 +295,28 @@ const (
 // incarnation, fingerprint, address, name].
 func AppendMembers(dst []byte, m *Members) []byte {
 	e := newEncoder(dst)
-	e.members(m)
+	e.encodeMembers(m)
 	return e.finish()
 }
 
 // DecodeMembers decodes the output of AppendMembers, without validating it.
-func DecodeMembers(body []byte) (Members, error) { return decode("Members", body, (*decoder).members) }
+func DecodeMembers(body []byte) (Members, error) {
+	return decode("Members", body, (*decoder).decodeMembers)
+}
 
-func (e *encoder) members(m *Members) {
+func (e *encoder) encodeMembers(m *Members) {
 	e.array(membersFields)
 	e.uint(uint64(m.Epoch))
 	e.uint(uint64(m.F))
 	e.uint(uint64(m.E))
 	e.uint(uint64(m.Format))
-	e.fullMembers(m.Voters)
-	e.fullMembers(m.Learners)
+	e.encodeFullMembers(m.Voters)
+	e.encodeFullMembers(m.Learners)
 	e.uint(uint64(m.NextReplica))
-	e.history(m.History)
+	e.encodeHistory(m.HistoryID)
 }
 
-func (e *encoder) fullMembers(members []Member) {
+func (e *encoder) encodeFullMembers(members []Member) {
 	e.array(len(members))
 	for i := range members {
 		m := &members[i]
@@ -325,18 +329,18 @@ func (e *encoder) fullMembers(members []Member) {
 	}
 }
 
-func (d *decoder) members() Members {
+func (d *decoder) decodeMembers() Members {
 	d.exactFields("members", membersFields)
 	return Members{
-		Epoch: d.epoch("epoch"), F: int(d.uint("f", 0, epaxos.VotersMax)), E: int(d.uint("e", 0, epaxos.VotersMax)),
+		Epoch: d.decodeEpoch("epoch"), F: int(d.uint("f", 0, epaxos.VotersMax)), E: int(d.uint("e", 0, epaxos.VotersMax)),
 		Format:   uint32(d.uint("format", 0, math.MaxUint32)),
-		Voters:   d.fullMembers("voters", epaxos.VotersMax),
-		Learners: d.fullMembers("learners", LearnersMax), NextReplica: d.replica("next replica"),
-		History: d.history(),
+		Voters:   d.decodeFullMembers("voters", epaxos.VotersMax),
+		Learners: d.decodeFullMembers("learners", LearnersMax), NextReplica: d.decodeReplica("next replica"),
+		HistoryID: d.decodeHistory(),
 	}
 }
 
-func (d *decoder) fullMembers(field string, limit int) []Member {
+func (d *decoder) decodeFullMembers(field string, limit int) []Member {
 	n := d.array(field, fullMemberMinBytes, limit)
 	if n == 0 {
 		return nil
@@ -344,7 +348,7 @@ func (d *decoder) fullMembers(field string, limit int) []Member {
 	members := make([]Member, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
 		d.exactFields(field, fullMemberFields)
-		m := Member{Replica: d.replica(field), Incarnation: d.uint64(field)}
+		m := Member{Replica: d.decodeReplica(field), Incarnation: d.uint64(field)}
 		if b := d.bytesNoCopy(field, fingerprintBytes); copy(m.Fingerprint[:], b) < fingerprintBytes {
 			d.fail(field, "a fingerprint of %d bytes", len(b))
 		}
@@ -389,43 +393,44 @@ func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u
 // Revoked reports whether the user's certificate with this epaxos.Request.CertIssuedAt is revoked.
 func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
 
-// user encodes a User as [Name, Admin, [Read...], [Write...], NotBefore, RevocationCount, Quota]. Numbers at the end
-// are omitted if they are 0.
-func (e *encoder) user(u *User) {
+// encodeUser encodes a User as [Name, Admin, [Read...], [Write...], NotBefore, RevocationCount, Quota]. Numbers at the
+// end are omitted if they are 0.
+func (e *encoder) encodeUser(u *User) {
 	numbers := []uint64{u.NotBefore, u.RevocationCount, u.Quota}
 	e.array(4 + trailingCount(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
-	e.prefixes(u.Read)
-	e.prefixes(u.Write)
-	e.trailingNumbers(numbers...)
+	e.encodePrefixes(u.Read)
+	e.encodePrefixes(u.Write)
+	e.encodeTrailingNumbers(numbers...)
 }
 
-func (e *encoder) prefixes(all []string) {
+func (e *encoder) encodePrefixes(all []string) {
 	e.array(len(all))
 	for _, prefix := range all {
 		e.blob(prefix)
 	}
 }
 
-func (d *decoder) user() User {
+func (d *decoder) decodeUser() User {
 	extra := d.minFields("user", 4)
 	u := User{
-		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
+		Name: d.text("name", NameMax), Admin: d.bool("admin"),
+		Read: d.decodePrefixes("read"), Write: d.decodePrefixes("write"),
 	}
-	d.trailingNumbers("user", extra, &u.NotBefore, &u.RevocationCount, &u.Quota)
+	d.decodeTrailingNumbers("user", extra, &u.NotBefore, &u.RevocationCount, &u.Quota)
 	return u
 }
 
-func (d *decoder) prefixes(field string) (all []string) {
+func (d *decoder) decodePrefixes(field string) (all []string) {
 	for range d.array(field, 1, PrefixesMax) {
 		all = append(all, d.text(field, KeyMax))
 	}
 	return all
 }
 
-// userName reads the user of a request. In most cases, this is FirstUser, which needs no allocation.
-func (d *decoder) userName(field string) string {
+// decodeUserName reads the user of a request. In most cases, this is FirstUser, which needs no allocation.
+func (d *decoder) decodeUserName(field string) string {
 	name := d.bytesNoCopy(field, NameMax)
 	if string(name) == FirstUser {
 		return FirstUser
@@ -436,12 +441,12 @@ func (d *decoder) userName(field string) string {
 // AppendUser appends the saved form of a user.
 func AppendUser(dst []byte, u *User) []byte {
 	e := newEncoder(dst)
-	e.user(u)
+	e.encodeUser(u)
 	return e.finish()
 }
 
 // DecodeUser decodes the output of AppendUser.
-func DecodeUser(body []byte) (User, error) { return decode("User", body, (*decoder).user) }
+func DecodeUser(body []byte) (User, error) { return decode("User", body, (*decoder).decodeUser) }
 
 // UsersResult is the result of ControlUser.
 type UsersResult struct {
@@ -456,7 +461,7 @@ func AppendUsersResult(dst []byte, r *UsersResult) []byte {
 	e.text(r.RefusalReason)
 	e.array(len(r.Users))
 	for i := range r.Users {
-		e.user(&r.Users[i])
+		e.encodeUser(&r.Users[i])
 	}
 	return e.finish()
 }
@@ -467,7 +472,7 @@ func DecodeUsersResult(body []byte) (UsersResult, error) {
 		d.exactFields("array", 2)
 		r := UsersResult{RefusalReason: d.text("refused", DetailMax)}
 		for range d.array("users", userMinBytes, UsersMax) {
-			r.Users = append(r.Users, d.user())
+			r.Users = append(r.Users, d.decodeUser())
 		}
 		return r
 	})

@@ -42,7 +42,9 @@ func drawSession(t *rapid.T) epaxos.SessionID {
 	return sampleSessionID(rapid.Byte().Draw(t, "session"))
 }
 
-func drawHistory(t *rapid.T) epaxos.History { return epaxos.History(drawNumber(t, 0, math.MaxUint64)) }
+func drawHistory(t *rapid.T) epaxos.HistoryID {
+	return epaxos.HistoryID(drawNumber(t, 0, math.MaxUint64))
+}
 
 // sampleSessionID returns a fixed session ID that ends with the given byte.
 func sampleSessionID(number byte) epaxos.SessionID {

@@ -235,9 +235,9 @@ func (c *InstanceColumn) merge(other *InstanceColumn) {
 
 const instanceColumnMinBytes = 4 // the array, a number, a prefix, no runs
 
-// instanceColumns encodes [replica, prefix, [gap, length...]] for each column. For each run, gap is the distance from
-// the end of the previous one, and length is the number of slots after the first.
-func (e *encoder) instanceColumns(columns []InstanceColumn) {
+// encodeInstanceColumns encodes [replica, prefix, [gap, length...]] for each column. For each run, gap is the distance
+// from the end of the previous one, and length is the number of slots after the first.
+func (e *encoder) encodeInstanceColumns(columns []InstanceColumn) {
 	e.array(len(columns))
 	for i := range columns {
 		c := &columns[i]
@@ -254,7 +254,7 @@ func (e *encoder) instanceColumns(columns []InstanceColumn) {
 	}
 }
 
-func (d *decoder) instanceColumns() []InstanceColumn {
+func (d *decoder) decodeInstanceColumns() []InstanceColumn {
 	n := d.array("columns", instanceColumnMinBytes, epaxos.VotersMax)
 	if n == 0 {
 		return nil
@@ -262,17 +262,17 @@ func (d *decoder) instanceColumns() []InstanceColumn {
 	columns := make([]InstanceColumn, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
 		d.exactFields("column", 3)
-		c := InstanceColumn{Replica: d.replica("column replica"), Prefix: d.boundedSlot("prefix", 0)}
+		c := InstanceColumn{Replica: d.decodeReplica("column replica"), Prefix: d.decodeBoundedSlot("prefix", 0)}
 		if i > 0 && c.Replica <= columns[i-1].Replica {
 			d.fail("column replica", "%d after %d", c.Replica, columns[i-1].Replica)
 		}
-		c.Above = d.instanceRuns(c.Prefix)
+		c.Above = d.decodeInstanceRuns(c.Prefix)
 		columns = append(columns, c)
 	}
 	return columns
 }
 
-func (d *decoder) instanceRuns(end epaxos.Slot) []InstanceRun {
+func (d *decoder) decodeInstanceRuns(end epaxos.Slot) []InstanceRun {
 	n := d.array("runs", 1, WatchTokenMax)
 	if n%2 != 0 {
 		d.fail("runs", "%d numbers", n)
@@ -282,8 +282,8 @@ func (d *decoder) instanceRuns(end epaxos.Slot) []InstanceRun {
 	}
 	runs := make([]InstanceRun, 0, n/2)
 	for i := 0; i < n/2 && d.ok(); i++ {
-		first := end + d.boundedSlot("gap", 2)
-		last := first + d.boundedSlot("length", 0)
+		first := end + d.decodeBoundedSlot("gap", 2)
+		last := first + d.decodeBoundedSlot("length", 0)
 		if first > slotMax || last > slotMax {
 			d.fail("runs", "beyond the last slot")
 		}
@@ -293,6 +293,6 @@ func (d *decoder) instanceRuns(end epaxos.Slot) []InstanceRun {
 	return runs
 }
 
-func (d *decoder) boundedSlot(field string, minimum uint64) epaxos.Slot {
+func (d *decoder) decodeBoundedSlot(field string, minimum uint64) epaxos.Slot {
 	return epaxos.Slot(d.uint(field, minimum, slotMax))
 }

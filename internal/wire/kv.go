@@ -200,13 +200,13 @@ const (
 // DecodeOp.
 func AppendOp(dst []byte, op *Op) []byte {
 	e := newEncoder(dst)
-	e.op(op)
+	e.encodeOp(op)
 	return e.finish()
 }
 
 // DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload.
 func DecodeOp(payload []byte) (Op, error) {
-	return decode("Op", payload, func(d *decoder) Op { return d.op(true) })
+	return decode("Op", payload, func(d *decoder) Op { return d.decodeOp(true) })
 }
 
 // IsTxn reports whether an encoded operation is a transaction. It only decodes the kind.
@@ -220,45 +220,45 @@ func IsTxn(payload []byte) bool {
 	return err == nil && txn
 }
 
-func (e *encoder) op(op *Op) {
-	switch op.Kind {
+func (e *encoder) encodeOp(encodeOp *Op) {
+	switch encodeOp.Kind {
 	case OpPut, OpAppend, OpSwap:
-		e.array(3 + op.optionalFieldCount())
-		e.uint(uint64(op.Kind))
-		e.bytes(op.Key)
-		e.bytes(op.Value)
-		e.optionalOpFields(op)
+		e.array(3 + encodeOp.optionalFieldCount())
+		e.uint(uint64(encodeOp.Kind))
+		e.bytes(encodeOp.Key)
+		e.bytes(encodeOp.Value)
+		e.encodeOptionalOpFields(encodeOp)
 	case OpRange, OpDeleteRange:
-		e.rangeOp(op)
+		e.encodeRangeOp(encodeOp)
 	case OpCompareAndSet:
-		e.array(3 + 3*len(op.Compares) + op.optionalFieldCount())
-		e.uint(uint64(op.Kind))
-		e.bytes(op.Key)
-		e.bytes(op.Value)
-		for i := range op.Compares {
-			e.condition(&op.Compares[i])
+		e.array(3 + 3*len(encodeOp.Compares) + encodeOp.optionalFieldCount())
+		e.uint(uint64(encodeOp.Kind))
+		e.bytes(encodeOp.Key)
+		e.bytes(encodeOp.Value)
+		for i := range encodeOp.Compares {
+			e.encodeCondition(&encodeOp.Compares[i])
 		}
-		e.optionalOpFields(op)
+		e.encodeOptionalOpFields(encodeOp)
 	case OpIncrement, OpAdd:
-		e.array(3 + op.optionalFieldCount())
-		e.uint(uint64(op.Kind))
-		e.bytes(op.Key)
-		e.int(op.Delta)
-		e.optionalOpFields(op)
+		e.array(3 + encodeOp.optionalFieldCount())
+		e.uint(uint64(encodeOp.Kind))
+		e.bytes(encodeOp.Key)
+		e.int(encodeOp.Delta)
+		e.encodeOptionalOpFields(encodeOp)
 	case OpTxn:
 		e.array(4)
-		e.uint(uint64(op.Kind))
-		e.array(len(op.Compares))
-		for i := range op.Compares {
-			e.compare(&op.Compares[i])
+		e.uint(uint64(encodeOp.Kind))
+		e.array(len(encodeOp.Compares))
+		for i := range encodeOp.Compares {
+			e.encodeCompare(&encodeOp.Compares[i])
 		}
-		e.ops(op.Then)
-		e.ops(op.Else)
+		e.encodeOps(encodeOp.Then)
+		e.encodeOps(encodeOp.Else)
 	default:
-		e.array(2 + op.optionalFieldCount())
-		e.uint(uint64(op.Kind))
-		e.bytes(op.Key)
-		e.optionalOpFields(op)
+		e.array(2 + encodeOp.optionalFieldCount())
+		e.uint(uint64(encodeOp.Kind))
+		e.bytes(encodeOp.Key)
+		e.encodeOptionalOpFields(encodeOp)
 	}
 }
 
@@ -277,27 +277,27 @@ func (op *Op) optionalFieldCount() int {
 	}
 }
 
-func (e *encoder) optionalOpFields(op *Op) {
+func (e *encoder) encodeOptionalOpFields(op *Op) {
 	fields := op.optionalFieldCount()
 	if fields > 0 {
-		e.sessionID(&op.Lease)
+		e.encodeSessionID(&op.Lease)
 	}
 	if fields > 1 {
-		e.expiry(&op.Expiry)
+		e.encodeExpiry(&op.Expiry)
 	}
 	if fields > 2 {
 		e.bool(op.NoValue)
 	}
 }
 
-func (e *encoder) ops(ops []Op) {
-	e.array(len(ops))
-	for i := range ops {
-		e.op(&ops[i])
+func (e *encoder) encodeOps(encodeOps []Op) {
+	e.array(len(encodeOps))
+	for i := range encodeOps {
+		e.encodeOp(&encodeOps[i])
 	}
 }
 
-func (e *encoder) rangeOp(op *Op) {
+func (e *encoder) encodeRangeOp(op *Op) {
 	e.array(opFields[op.Kind])
 	e.uint(uint64(op.Kind))
 	e.bytes(op.Key)
@@ -308,15 +308,15 @@ func (e *encoder) rangeOp(op *Op) {
 	}
 }
 
-// compare encodes a comparison of a transaction. For a range, the end is the last field.
-func (e *encoder) compare(c *Compare) {
+// encodeCompare encodes a comparison of a transaction. For a range, the end is the last field.
+func (e *encoder) encodeCompare(c *Compare) {
 	fields := compareFields
 	if c.Target == CompareCount {
 		fields++
 	}
 	e.array(fields)
 	e.bytes(c.Key)
-	e.condition(c)
+	e.encodeCondition(c)
 	if c.Target == CompareCount {
 		e.bytes(c.End)
 	}
@@ -325,8 +325,8 @@ func (e *encoder) compare(c *Compare) {
 // usesVersion reports whether the operand is Version.
 func (t CompareTarget) usesVersion() bool { return t == CompareVersion || t == CompareCount }
 
-// condition encodes the fields of a comparison after its key.
-func (e *encoder) condition(c *Compare) {
+// encodeCondition encodes the fields of a comparison after its key.
+func (e *encoder) encodeCondition(c *Compare) {
 	e.uint(uint64(c.Target))
 	e.uint(uint64(c.Relation))
 	switch {
@@ -339,8 +339,8 @@ func (e *encoder) condition(c *Compare) {
 	}
 }
 
-// op decodes an operation. Transactions must not be nested.
-func (d *decoder) op(txn bool) Op {
+// decodeOp decodes an operation. Transactions must not be nested.
+func (d *decoder) decodeOp(txn bool) Op {
 	fields := d.array("op", 1, math.MaxInt)
 	op := Op{Kind: OpKind(d.uint("kind", uint64(OpGet), uint64(OpLast)))}
 	if !d.ok() {
@@ -358,7 +358,7 @@ func (d *decoder) op(txn bool) Op {
 			d.fail("op", "a transaction inside a transaction")
 			return Op{}
 		}
-		op.Compares, op.Then, op.Else = d.compares(), d.ops("then"), d.ops("else")
+		op.Compares, op.Then, op.Else = d.decodeCompares(), d.decodeOps("then"), d.decodeOps("else")
 		return op
 	}
 	op.Key = d.bytesNoCopy("key", KeyMax)
@@ -367,7 +367,7 @@ func (d *decoder) op(txn bool) Op {
 		op.Value = d.bytesNoCopy("value", ValueMax)
 	case OpCompareAndSet:
 		op.Value = d.bytesNoCopy("value", ValueMax)
-		op.Compares = []Compare{d.condition(op.Key, CompareVersion)}
+		op.Compares = []Compare{d.decodeCondition(op.Key, CompareVersion)}
 	case OpIncrement, OpAdd:
 		op.Delta = d.int64("delta")
 	case OpRange, OpDeleteRange:
@@ -377,10 +377,10 @@ func (d *decoder) op(txn bool) Op {
 		}
 	}
 	if leased {
-		op.Lease = d.sessionID("lease")
+		op.Lease = d.decodeSessionID("lease")
 	}
 	if expires {
-		op.Lease, op.Expiry = d.sessionIDOrNone("lease"), d.expiry()
+		op.Lease, op.Expiry = d.decodeSessionIDOrNone("lease"), d.decodeExpiry()
 		if !op.Lease.IsZero() && !op.Kind.Leasable() {
 			d.fail("lease", "kind %d cannot have one", op.Kind)
 		}
@@ -395,33 +395,33 @@ var opFields = [OpLast + 1]int{
 	OpAppend: 3, OpAdd: 3, OpSwap: 3, OpTake: 2, OpRange: 5, OpDeleteRange: 4, OpExpire: 2,
 }
 
-func (d *decoder) ops(field string) []Op {
+func (d *decoder) decodeOps(field string) []Op {
 	n := d.array(field, opMinBytes, OpsMax)
 	if n == 0 {
 		return nil
 	}
 	ops := make([]Op, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		ops = append(ops, d.op(false))
+		ops = append(ops, d.decodeOp(false))
 	}
 	return ops
 }
 
-func (d *decoder) compares() []Compare {
+func (d *decoder) decodeCompares() []Compare {
 	n := d.array("compares", compareMinBytes, OpsMax)
 	if n == 0 {
 		return nil
 	}
 	compares := make([]Compare, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		compares = append(compares, d.compare())
+		compares = append(compares, d.decodeCompare())
 	}
 	return compares
 }
 
-func (d *decoder) compare() Compare {
+func (d *decoder) decodeCompare() Compare {
 	fields := d.array("compare", 1, math.MaxInt)
-	c := d.condition(d.bytesNoCopy("compare key", KeyMax), CompareNumber)
+	c := d.decodeCondition(d.bytesNoCopy("compare key", KeyMax), CompareNumber)
 	known := compareFields
 	if c.Target == CompareCount {
 		known++
@@ -433,8 +433,8 @@ func (d *decoder) compare() Compare {
 	return c
 }
 
-// condition decodes a comparison. It rejects targets above last.
-func (d *decoder) condition(key []byte, last CompareTarget) Compare {
+// decodeCondition decodes a comparison. It rejects targets above last.
+func (d *decoder) decodeCondition(key []byte, last CompareTarget) Compare {
 	c := Compare{
 		Key:      key,
 		Target:   CompareTarget(d.uint("compare target", uint64(CompareValue), uint64(last))),
@@ -463,16 +463,16 @@ const (
 // AppendResult appends the result of an operation. The last fields are omitted if they are not needed.
 func AppendResult(dst []byte, r *Result) []byte {
 	e := newEncoder(dst)
-	e.result(r)
+	e.encodeResult(r)
 	return e.finish()
 }
 
 // DecodeResult decodes the output of AppendResult. Values share one copy of b.
 func DecodeResult(b []byte) (Result, error) {
-	return decode("Result", bytes.Clone(b), func(d *decoder) Result { return d.result(true) })
+	return decode("Result", bytes.Clone(b), func(d *decoder) Result { return d.decodeResult(true) })
 }
 
-func (e *encoder) result(r *Result) {
+func (e *encoder) encodeResult(r *Result) {
 	ranged := len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil
 	switch {
 	case !r.Lease.IsZero() || r.ExpiresAt != 0:
@@ -490,7 +490,7 @@ func (e *encoder) result(r *Result) {
 	e.bool(r.Succeeded)
 	e.array(len(r.Results))
 	for i := range r.Results {
-		e.result(&r.Results[i])
+		e.encodeResult(&r.Results[i])
 	}
 	if !ranged {
 		return
@@ -505,13 +505,13 @@ func (e *encoder) result(r *Result) {
 	e.uint(r.Count)
 	e.bytes(r.NextKey)
 	if !r.Lease.IsZero() || r.ExpiresAt != 0 {
-		e.sessionID(&r.Lease)
+		e.encodeSessionID(&r.Lease)
 		e.uint(r.ExpiresAt)
 	}
 }
 
-// result decodes a result. Only a transaction contains other results.
-func (d *decoder) result(txn bool) Result {
+// decodeResult decodes a result. Only a transaction contains other results.
+func (d *decoder) decodeResult(txn bool) Result {
 	extra := d.minFields("result", resultFields)
 	r := Result{
 		Status:    OpStatus(d.uint("status", uint64(OpOK), uint64(opStatusLast))),
@@ -527,15 +527,15 @@ func (d *decoder) result(txn bool) Result {
 	if n := d.array("results", resultMinBytes, nested); n > 0 {
 		r.Results = make([]Result, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			r.Results = append(r.Results, d.result(false))
+			r.Results = append(r.Results, d.decodeResult(false))
 		}
 	}
 	if extra >= rangeResultFields-resultFields {
 		extra -= rangeResultFields - resultFields
-		r.Pairs, r.Count, r.NextKey = d.pairs(), d.uint64("count"), d.bytesNoCopy("next", KeyMax)
+		r.Pairs, r.Count, r.NextKey = d.decodePairs(), d.uint64("count"), d.bytesNoCopy("next", KeyMax)
 		if extra > 0 {
 			extra--
-			r.Lease = d.sessionIDOrNone("lease")
+			r.Lease = d.decodeSessionIDOrNone("lease")
 		}
 		if extra > 0 {
 			extra--
@@ -546,7 +546,7 @@ func (d *decoder) result(txn bool) Result {
 	return r
 }
 
-func (d *decoder) pairs() []Pair {
+func (d *decoder) decodePairs() []Pair {
 	n := d.array("pairs", pairMinBytes, ScanKeysMax)
 	if n == 0 {
 		return nil
@@ -597,14 +597,14 @@ func (t *Timer) SameExpiry(other *Timer) bool {
 // AppendTimer appends [key, stamp, ttl, remaining].
 func AppendTimer(dst []byte, t *Timer) []byte {
 	e := newEncoder(dst)
-	e.timer(t)
+	e.encodeTimer(t)
 	return e.finish()
 }
 
 // DecodeTimer decodes the output of AppendTimer.
-func DecodeTimer(body []byte) (Timer, error) { return decode("Timer", body, (*decoder).timer) }
+func DecodeTimer(body []byte) (Timer, error) { return decode("Timer", body, (*decoder).decodeTimer) }
 
-func (e *encoder) timer(t *Timer) {
+func (e *encoder) encodeTimer(t *Timer) {
 	e.array(4)
 	e.blob(t.Key)
 	e.uint(t.Stamp)
@@ -612,7 +612,7 @@ func (e *encoder) timer(t *Timer) {
 	e.uint(t.RemainingMillis)
 }
 
-func (d *decoder) timer() Timer {
+func (d *decoder) decodeTimer() Timer {
 	d.exactFields("timer", 4)
 	return Timer{
 		Key: string(d.bytesNoCopy("key", CommandMax)), Stamp: d.uint64("stamp"),
@@ -620,22 +620,22 @@ func (d *decoder) timer() Timer {
 	}
 }
 
-func (d *decoder) timers() (timers []Timer) {
+func (d *decoder) decodeTimers() (decodeTimers []Timer) {
 	for n := d.array("timers", timerMinBytes, TimersMax); n > 0 && d.ok(); n-- {
-		timers = append(timers, d.timer())
+		decodeTimers = append(decodeTimers, d.decodeTimer())
 	}
-	return timers
+	return decodeTimers
 }
 
-// expiry encodes [ttl, at, keep].
-func (e *encoder) expiry(x *Expiry) {
+// encodeExpiry encodes [ttl, at, keep].
+func (e *encoder) encodeExpiry(x *Expiry) {
 	e.array(3)
 	e.uint(x.TTLMillis)
 	e.uint(x.AtUnixMillis)
 	e.bool(x.Keep)
 }
 
-func (d *decoder) expiry() Expiry {
+func (d *decoder) decodeExpiry() Expiry {
 	d.exactFields("expiry", 3)
 	return Expiry{
 		TTLMillis: d.uint("ttl", 0, TTLMillisMax), AtUnixMillis: d.uint("expires at", 0, math.MaxInt64),

@@ -11,7 +11,7 @@ type Group struct {
 	Records       []epaxos.Record
 	Executed      []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
 	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
-	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
+	PeerPositions []PeerLogPosition   // the newest log positions of peers, if they have changed
 
 	// These are set if older groups were deleted with this one. In this case, the group must contain all executed marks
 	// above ExecutedPrefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
@@ -30,11 +30,11 @@ type Origin struct {
 	OnProbation bool   // the receiver was on probation
 }
 
-// PeerPosition is the newest known log position of a peer.
-type PeerPosition struct {
+// PeerLogPosition is the newest known log position of a peer.
+type PeerLogPosition struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64
-	Position
+	LogPosition
 }
 
 const (
@@ -53,9 +53,9 @@ func AppendGroup(dst []byte, g *Group) []byte {
 	e.array(groupFields)
 	e.array(len(g.Records))
 	for i := range g.Records {
-		e.record(&g.Records[i])
+		e.encodeRecord(&g.Records[i])
 	}
-	e.groupMetadata(g)
+	e.encodeGroupMetadata(g)
 	return e.finish()
 }
 
@@ -66,32 +66,32 @@ func AppendGroupRecords(dst, records []byte, count int, rest *Group) []byte {
 	e.array(groupFields)
 	e.array(count)
 	e.out.buf = append(e.out.buf, records...)
-	e.groupMetadata(rest)
+	e.encodeGroupMetadata(rest)
 	return e.finish()
 }
 
-// groupMetadata encodes all fields of a group except the records.
-func (e *encoder) groupMetadata(g *Group) {
-	e.instances(g.Executed)
+// encodeGroupMetadata encodes all fields of a group except the records.
+func (e *encoder) encodeGroupMetadata(g *Group) {
+	e.encodeInstances(g.Executed)
 	e.array(len(g.PeerPositions))
 	for _, h := range g.PeerPositions {
 		e.array(peerPositionFields)
 		e.uint(uint64(h.Replica))
 		e.uint(h.Incarnation)
-		e.position(h.Position)
+		e.encodePosition(h.LogPosition)
 	}
-	e.dependencies(g.Truncated)
-	e.dependencies(g.ExecutedPrefix)
+	e.encodeDependencies(g.Truncated)
+	e.encodeDependencies(g.ExecutedPrefix)
 	e.uint(uint64(g.Epoch))
 	if g.Origin == nil {
 		e.nil()
 	} else {
-		e.origin(g.Origin)
+		e.encodeOrigin(g.Origin)
 	}
-	e.instances(g.ComponentRest)
+	e.encodeInstances(g.ComponentRest)
 }
 
-func (e *encoder) origin(o *Origin) {
+func (e *encoder) encodeOrigin(o *Origin) {
 	e.array(originFields)
 	e.uint(uint64(o.Replica))
 	e.uint(o.Incarnation)
@@ -100,57 +100,58 @@ func (e *encoder) origin(o *Origin) {
 }
 
 // DecodeGroup decodes the output of AppendGroup.
-func DecodeGroup(body []byte) (Group, error) { return decode("Group", body, (*decoder).group) }
+func DecodeGroup(body []byte) (Group, error) { return decode("Group", body, (*decoder).decodeGroup) }
 
-func (d *decoder) group() Group {
+func (d *decoder) decodeGroup() Group {
 	extra := d.minFields("array", groupFieldsMin)
 	var g Group
 	if n := d.array("records", recordMinBytes, math.MaxInt); n > 0 {
 		g.Records = make([]epaxos.Record, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			g.Records = append(g.Records, d.record())
+			g.Records = append(g.Records, d.decodeRecord())
 		}
 	}
-	g.Executed = d.instances("executed")
+	g.Executed = d.decodeInstances("executed")
 	if n := d.array("heard", peerPositionMinBytes, math.MaxInt); n > 0 {
-		g.PeerPositions = make([]PeerPosition, 0, n)
+		g.PeerPositions = make([]PeerLogPosition, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			g.PeerPositions = append(g.PeerPositions, d.peerPosition())
+			g.PeerPositions = append(g.PeerPositions, d.decodePeerPosition())
 		}
 	}
-	g.Truncated, g.ExecutedPrefix, g.Epoch = d.dependencies("truncated"), d.dependencies("prefix"), 1
+	g.Truncated, g.ExecutedPrefix, g.Epoch = d.decodeDependencies("truncated"), d.decodeDependencies("prefix"), 1
 	if extra > 0 {
-		g.Epoch = d.epochOrNone("epoch")
+		g.Epoch = d.decodeEpochOrNone("epoch")
 		extra--
 	}
 	if extra > 0 {
 		if !d.skipNil("origin") {
-			o := d.origin()
+			o := d.decodeOrigin()
 			g.Origin = &o
 		}
 		extra--
 	}
 	if extra > 0 {
-		g.ComponentRest = d.instances("rest")
+		g.ComponentRest = d.decodeInstances("rest")
 		extra--
 	}
 	d.skip(extra)
 	return g
 }
 
-func (d *decoder) origin() Origin {
+func (d *decoder) decodeOrigin() Origin {
 	d.exactFields("origin", originFields)
 	return Origin{
-		Replica: d.replica("origin replica"), Incarnation: d.uint64("origin incarnation"), Group: d.uint64("origin group"),
+		Replica: d.decodeReplica("origin replica"), Incarnation: d.uint64("origin incarnation"),
+		Group:       d.uint64("origin group"),
 		OnProbation: d.bool("on probation"),
 	}
 }
 
-func (d *decoder) peerPosition() PeerPosition {
+func (d *decoder) decodePeerPosition() PeerLogPosition {
 	extra := d.minFields("heard", peerPositionFields)
-	h := PeerPosition{
-		Replica: d.replica("heard replica"), Incarnation: d.uint64("heard incarnation"),
-		Position: d.position(),
+	h := PeerLogPosition{
+		Replica: d.decodeReplica("heard replica"), Incarnation: d.uint64("heard incarnation"),
+		LogPosition: d.decodePosition(),
 	}
 	d.skip(extra)
 	return h
@@ -164,33 +165,33 @@ const (
 // AppendRecord appends the durable state of one instance. It is an element of a Group.
 func AppendRecord(dst []byte, r *epaxos.Record) []byte {
 	e := newEncoder(dst)
-	e.record(r)
+	e.encodeRecord(r)
 	return e.finish()
 }
 
-func (e *encoder) record(r *epaxos.Record) {
+func (e *encoder) encodeRecord(r *epaxos.Record) {
 	e.array(recordFields)
-	e.instance(r.ID)
+	e.encodeInstance(r.ID)
 	e.uint(uint64(r.Phase))
-	e.ballot(r.Promised)
-	e.ballot(r.Accepted)
+	e.encodeBallot(r.Promised)
+	e.encodeBallot(r.Accepted)
 	e.bool(r.NoOp)
-	e.command(r.Command)
-	e.dependencies(r.Initial)
-	e.dependencies(r.Deps)
+	e.encodeCommand(r.Command)
+	e.encodeDependencies(r.Initial)
+	e.encodeDependencies(r.Deps)
 }
 
-func (d *decoder) record() epaxos.Record {
+func (d *decoder) decodeRecord() epaxos.Record {
 	extra := d.minFields("record", recordFields)
 	r := epaxos.Record{
-		ID:       d.instance("record id"),
-		Phase:    d.phase("phase"),
-		Promised: d.ballot("promised"),
-		Accepted: d.ballot("accepted"),
+		ID:       d.decodeInstance("record id"),
+		Phase:    d.decodePhase("phase"),
+		Promised: d.decodeBallot("promised"),
+		Accepted: d.decodeBallot("accepted"),
 		NoOp:     d.bool("no-op"),
-		Command:  d.commandOrNone("command"),
-		Initial:  d.dependencies("initial"),
-		Deps:     d.dependencies("deps"),
+		Command:  d.decodeCommandOrNone("command"),
+		Initial:  d.decodeDependencies("initial"),
+		Deps:     d.decodeDependencies("deps"),
 	}
 	d.skip(extra)
 	return r
@@ -203,8 +204,8 @@ const (
 	accessMinBytes  = 6 // the array, mode, space, an empty key in two bytes, no end
 )
 
-// command encodes [[request...], [access...]], or nil if the command is unknown.
-func (e *encoder) command(c *epaxos.Command) {
+// encodeCommand encodes [[request...], [access...]], or nil if the command is unknown.
+func (e *encoder) encodeCommand(c *epaxos.Command) {
 	if c == nil {
 		e.nil()
 		return
@@ -212,11 +213,11 @@ func (e *encoder) command(c *epaxos.Command) {
 	e.array(2)
 	e.array(len(c.Requests))
 	for i := range c.Requests {
-		e.request(&c.Requests[i])
+		e.encodeRequest(&c.Requests[i])
 	}
 	e.array(len(c.Footprint))
 	for i := range c.Footprint {
-		e.access(&c.Footprint[i])
+		e.encodeAccess(&c.Footprint[i])
 	}
 }
 
@@ -228,7 +229,7 @@ type singleKeyCommand struct {
 	footprint [1]epaxos.Access
 }
 
-func (d *decoder) command(field string) *epaxos.Command {
+func (d *decoder) decodeCommand(field string) *epaxos.Command {
 	s := &singleKeyCommand{}
 	c := &s.command
 	d.exactFields(field, 2)
@@ -239,7 +240,7 @@ func (d *decoder) command(field string) *epaxos.Command {
 	default:
 		c.Requests = make([]epaxos.Request, n)
 	}
-	d.requests(field, c.Requests)
+	d.decodeRequests(field, c.Requests)
 	switch n := d.array(field, accessMinBytes, FootprintMax); n {
 	case 0:
 	case 1:
@@ -248,59 +249,59 @@ func (d *decoder) command(field string) *epaxos.Command {
 		c.Footprint = make(epaxos.Footprint, n)
 	}
 	for i := 0; i < len(c.Footprint) && d.ok(); i++ {
-		c.Footprint[i] = d.access(field)
+		c.Footprint[i] = d.decodeAccess(field)
 	}
 	return c
 }
 
-func (d *decoder) commandOrNone(field string) *epaxos.Command {
+func (d *decoder) decodeCommandOrNone(field string) *epaxos.Command {
 	if d.skipNil(field) {
 		return nil
 	}
-	return d.command(field)
+	return d.decodeCommand(field)
 }
 
-// request encodes [session, number, payload, user]. CertIssuedAt and BudgetBytes follow unless they are 0.
-func (e *encoder) request(r *epaxos.Request) {
+// encodeRequest encodes [session, number, payload, user]. CertIssuedAt and BudgetBytes follow unless they are 0.
+func (e *encoder) encodeRequest(r *epaxos.Request) {
 	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes))
-	e.sessionID(&r.Session)
+	e.encodeSessionID(&r.Session)
 	e.uint(r.Number)
-	e.userData(r.Payload)
+	e.encodeUserData(r.Payload)
 	e.text(r.User)
-	e.trailingNumbers(r.CertIssuedAt, r.BudgetBytes)
+	e.encodeTrailingNumbers(r.CertIssuedAt, r.BudgetBytes)
 }
 
-// requests decodes the requests of a command. Their payloads can share one allocation, because they have the same
+// decodeRequests decodes the requests of a command. Their payloads can share one allocation, because they have the same
 // lifetime. This isn't true for keys, because the conflict index keeps some of them for a long time.
-func (d *decoder) requests(field string, requests []epaxos.Request) {
+func (d *decoder) decodeRequests(field string, decodeRequests []epaxos.Request) {
 	size := 0
-	for i := 0; i < len(requests) && d.ok(); i++ {
+	for i := 0; i < len(decodeRequests) && d.ok(); i++ {
 		extra := d.minFields(field, 4)
-		requests[i] = epaxos.Request{
-			Session: d.sessionIDOrNone(field),
+		decodeRequests[i] = epaxos.Request{
+			Session: d.decodeSessionIDOrNone(field),
 			Number:  d.uint64(field),
 			Payload: d.bytesNoCopy(field, PeerFrameMax),
-			User:    d.userName(field),
+			User:    d.decodeUserName(field),
 		}
-		d.trailingNumbers(field, extra, &requests[i].CertIssuedAt, &requests[i].BudgetBytes)
-		size += len(requests[i].Payload)
+		d.decodeTrailingNumbers(field, extra, &decodeRequests[i].CertIssuedAt, &decodeRequests[i].BudgetBytes)
+		size += len(decodeRequests[i].Payload)
 	}
 	if !d.ok() {
-		clear(requests)
+		clear(decodeRequests)
 		return
 	}
 	memory := make([]byte, 0, size)
-	for i := range requests {
-		if payload := requests[i].Payload; payload != nil {
+	for i := range decodeRequests {
+		if payload := decodeRequests[i].Payload; payload != nil {
 			from := len(memory)
 			memory = append(memory, payload...)
-			requests[i].Payload = memory[from:len(memory):len(memory)]
+			decodeRequests[i].Payload = memory[from:len(memory):len(memory)]
 		}
 	}
 }
 
-// access encodes [mode, space, key, end]. For a single key, end is nil.
-func (e *encoder) access(a *epaxos.Access) {
+// encodeAccess encodes [mode, space, key, end]. For a single key, end is nil.
+func (e *encoder) encodeAccess(a *epaxos.Access) {
 	e.array(4)
 	e.uint(uint64(a.Mode))
 	e.uint(uint64(a.Space))
@@ -312,7 +313,7 @@ func (e *encoder) access(a *epaxos.Access) {
 	}
 }
 
-func (d *decoder) access(field string) epaxos.Access {
+func (d *decoder) decodeAccess(field string) epaxos.Access {
 	d.exactFields(field, 4)
 	a := epaxos.Access{
 		Mode:  epaxos.Mode(d.uint(field, uint64(epaxos.Read), uint64(epaxos.Everything))),
@@ -325,38 +326,38 @@ func (d *decoder) access(field string) epaxos.Access {
 	return a
 }
 
-// value encodes [kind, command] for Full, [kind] for the other kinds, or nil if there is no value.
-func (e *encoder) value(v epaxos.Value) {
+// encodeValue encodes [kind, command] for Full, [kind] for the other kinds, or nil if there is no value.
+func (e *encoder) encodeValue(v epaxos.Value) {
 	switch v.Kind {
 	case 0:
 		e.nil()
 	case epaxos.Full:
 		e.array(2)
 		e.uint(uint64(v.Kind))
-		e.command(v.Command)
+		e.encodeCommand(v.Command)
 	default:
 		e.array(1)
 		e.uint(uint64(v.Kind))
 	}
 }
 
-// value decodes a value. Kinds above limit are rejected, because only NoOp and Full are allowed in some messages.
-func (d *decoder) value(field string, limit epaxos.ValueKind) epaxos.Value {
+// decodeValue decodes a value. Kinds above limit are rejected, because only NoOp and Full are allowed in some messages.
+func (d *decoder) decodeValue(field string, limit epaxos.ValueKind) epaxos.Value {
 	fields := d.array(field, 1, 2)
 	v := epaxos.Value{Kind: epaxos.ValueKind(d.uint(field, uint64(epaxos.NoOp), uint64(limit)))}
 	switch {
 	case !d.ok():
 	case v.Kind == epaxos.Full && fields == 2:
-		v.Command = d.command(field)
+		v.Command = d.decodeCommand(field)
 	case v.Kind == epaxos.Full || fields != 1:
 		d.fail(field, "a value of kind %d has %d fields", v.Kind, fields)
 	}
 	return v
 }
 
-func (d *decoder) valueOrNone(field string, limit epaxos.ValueKind) epaxos.Value {
+func (d *decoder) decodeValueOrNone(field string, limit epaxos.ValueKind) epaxos.Value {
 	if d.skipNil(field) {
 		return epaxos.Value{}
 	}
-	return d.value(field, limit)
+	return d.decodeValue(field, limit)
 }

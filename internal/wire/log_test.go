@@ -28,9 +28,9 @@ var groupCodec = codec[Group]{
 				},
 			},
 			Executed: []epaxos.InstanceID{instanceID(3, 40), instanceID(3, 41)},
-			PeerPositions: []PeerPosition{
-				{Replica: 1, Incarnation: math.MaxUint64, Position: Position{Group: 17, Signature: 1 << 60}},
-				{Replica: 2, Position: Position{Group: 300}},
+			PeerPositions: []PeerLogPosition{
+				{Replica: 1, Incarnation: math.MaxUint64, LogPosition: LogPosition{Group: 17, Signature: 1 << 60}},
+				{Replica: 2, LogPosition: LogPosition{Group: 300}},
 			},
 		}},
 		{"a turn that deletes older ones", Group{
@@ -41,7 +41,7 @@ var groupCodec = codec[Group]{
 			Executed: []epaxos.InstanceID{instanceID(1, 7)}, ComponentRest: []epaxos.InstanceID{instanceID(2, 7)},
 		}},
 		{"a state taken over", Group{
-			PeerPositions: []PeerPosition{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
+			PeerPositions: []PeerLogPosition{{Replica: 1, Incarnation: 5, LogPosition: LogPosition{Group: 17}}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, OnProbation: true},
 		}},
 	},
@@ -53,10 +53,10 @@ var groupCodec = codec[Group]{
 		}
 		return Group{
 			Records: drawList(t, 4, drawRecord), Executed: drawInstances(t), ComponentRest: drawInstances(t),
-			PeerPositions: drawList(t, 4, func(t *rapid.T) PeerPosition {
-				return PeerPosition{
+			PeerPositions: drawList(t, 4, func(t *rapid.T) PeerLogPosition {
+				return PeerLogPosition{
 					Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64),
-					Position: drawPosition(t),
+					LogPosition: drawPosition(t),
 				}
 			}),
 			Truncated: drawDependencies(t), ExecutedPrefix: drawDependencies(t),

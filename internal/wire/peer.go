@@ -21,15 +21,15 @@ const (
 // Hello is the first message of each replica on a connection between two replicas.
 type Hello struct {
 	Cluster         [16]byte
-	History         epaxos.History // the history of the cluster
+	HistoryID       epaxos.HistoryID // the history of the cluster
 	Replica         epaxos.ReplicaID
 	Incarnation     uint64
 	FormatMin       uint32
 	FormatMax       uint32
-	Position                 // the end of the sender's log
-	PeerIncarnation uint64   // incarnation of the receiver, according to the sender's members
-	PeerPosition    Position // the newest position of the receiver's log that the sender knows
-	Members         *Members // current members of the sender; nil if it has no state yet
+	LogPosition                 // the end of the sender's log
+	PeerIncarnation uint64      // incarnation of the receiver, according to the sender's members
+	PeerLogPosition LogPosition // the newest position of the receiver's log that the sender knows
+	Members         *Members    // current members of the sender; nil if it has no state yet
 }
 
 // Epoch returns the current epoch of the sender, or 0 if it has no state yet.
@@ -40,15 +40,15 @@ func (h *Hello) Epoch() epaxos.Epoch {
 	return h.Members.Epoch
 }
 
-// Position is the newest durable group of a replica's log. The replica signs it, which allows it to verify the
+// LogPosition is the newest durable group of a replica's log. The replica signs it, which allows it to verify the
 // positions that its peers return (rule S8).
-type Position struct {
+type LogPosition struct {
 	Group     uint64
 	Signature uint64
 }
 
 // FrameHeader is the first part of each frame between replicas. It contains the position of the sender's log.
-type FrameHeader Position
+type FrameHeader LogPosition
 
 const (
 	helloFields    = 12
@@ -58,42 +58,42 @@ const (
 // AppendHello appends the hello of a replica.
 func AppendHello(dst []byte, h Hello) []byte {
 	e := newEncoder(dst)
-	e.messageHeader(TypeHello, helloFields)
+	e.encodeMessageHeader(TypeHello, helloFields)
 	e.bytes(h.Cluster[:])
-	e.history(h.History)
+	e.encodeHistory(h.HistoryID)
 	e.uint(uint64(h.Replica))
 	e.uint(h.Incarnation)
 	e.uint(uint64(h.FormatMin))
 	e.uint(uint64(h.FormatMax))
-	e.position(h.Position)
+	e.encodePosition(h.LogPosition)
 	e.uint(h.PeerIncarnation)
-	e.position(h.PeerPosition)
+	e.encodePosition(h.PeerLogPosition)
 	if h.Members == nil {
 		e.nil()
 	} else {
-		e.members(h.Members)
+		e.encodeMembers(h.Members)
 	}
 	return e.finish()
 }
 
 // DecodeHello decodes the output of AppendHello. It checks that the minimum format is not above the maximum.
-func DecodeHello(body []byte) (Hello, error) { return decode("Hello", body, (*decoder).hello) }
+func DecodeHello(body []byte) (Hello, error) { return decode("Hello", body, (*decoder).decodeHello) }
 
-func (d *decoder) hello() Hello {
-	extra := d.messageHeader(TypeHello, helloFields)
+func (d *decoder) decodeHello() Hello {
+	extra := d.decodeMessageHeader(TypeHello, helloFields)
 	h := Hello{
-		Cluster:         d.cluster(),
-		History:         d.history(),
-		Replica:         d.replica("replica"),
+		Cluster:         d.decodeCluster(),
+		HistoryID:       d.decodeHistory(),
+		Replica:         d.decodeReplica("replica"),
 		Incarnation:     d.uint64("incarnation"),
 		FormatMin:       uint32(d.uint("format min", 1, math.MaxUint32)),
 		FormatMax:       uint32(d.uint("format max", 1, math.MaxUint32)),
-		Position:        d.position(),
+		LogPosition:     d.decodePosition(),
 		PeerIncarnation: d.uint64("peer incarnation"),
-		PeerPosition:    d.position(),
+		PeerLogPosition: d.decodePosition(),
 	}
 	if !d.skipNil("members") {
-		m := d.members()
+		m := d.decodeMembers()
 		h.Members = &m
 	}
 	d.checkFormatRange(h.FormatMin, h.FormatMax)
@@ -101,29 +101,29 @@ func (d *decoder) hello() Hello {
 	return h
 }
 
-// messageHeader reads the header of an array with a message type and at least n fields. It returns the number of
+// decodeMessageHeader reads the header of an array with a message type and at least n fields. It returns the number of
 // additional fields.
-func (d *decoder) messageHeader(t MessageType, n int) (extra int) {
+func (d *decoder) decodeMessageHeader(t MessageType, n int) (extra int) {
 	extra = d.minFields("array", 1+n)
 	d.uint("type", uint64(t), uint64(t))
 	return extra
 }
 
-func (d *decoder) cluster() (id [16]byte) {
+func (d *decoder) decodeCluster() (id [16]byte) {
 	if b := d.bytesNoCopy("cluster", len(id)); copy(id[:], b) < len(id) {
 		d.fail("cluster", "%d bytes instead of %d", len(b), len(id))
 	}
 	return id
 }
 
-// position encodes the two fields of a position, without an array.
-func (e *encoder) position(p Position) {
+// encodePosition encodes the two fields of a position, without an array.
+func (e *encoder) encodePosition(p LogPosition) {
 	e.uint(p.Group)
 	e.uint(p.Signature)
 }
 
-func (d *decoder) position() Position {
-	return Position{Group: d.uint64("group"), Signature: d.uint64("seal")}
+func (d *decoder) decodePosition() LogPosition {
+	return LogPosition{Group: d.uint64("group"), Signature: d.uint64("seal")}
 }
 
 func (d *decoder) checkFormatRange(minimum, limit uint32) {
@@ -137,14 +137,14 @@ func (d *decoder) checkFormatRange(minimum, limit uint32) {
 func AppendFrameHeader(dst []byte, h FrameHeader) []byte {
 	e := newEncoder(dst)
 	e.array(positionFields)
-	e.position(Position(h))
+	e.encodePosition(LogPosition(h))
 	return e.finish()
 }
 
 // DecodeFrame decodes the body of a frame between replicas. If one message is malformed, the whole frame is rejected,
 // because we don't know where the next message begins.
 func DecodeFrame(body []byte) (FrameHeader, []epaxos.Message, error) {
-	f, err := decode("frame", body, (*decoder).frame)
+	f, err := decode("frame", body, (*decoder).decodeFrame)
 	return f.header, f.messages, err
 }
 
@@ -156,16 +156,16 @@ type frame struct {
 // typicalMessageBytes is the estimated size of a message, to avoid reallocations.
 const typicalMessageBytes = 48
 
-func (d *decoder) frame() frame {
+func (d *decoder) decodeFrame() frame {
 	extra := d.minFields("header", positionFields)
-	f := frame{header: FrameHeader(d.position())}
+	f := frame{header: FrameHeader(d.decodePosition())}
 	d.skip(extra)
 	if !d.ok() || d.remaining() == 0 {
 		return f
 	}
 	f.messages = make([]epaxos.Message, 0, 1+d.remaining()/typicalMessageBytes)
 	for d.ok() && d.remaining() > 0 {
-		f.messages = append(f.messages, d.peerMessage())
+		f.messages = append(f.messages, d.decodePeerMessage())
 	}
 	return f
 }
@@ -294,7 +294,7 @@ const (
 // AppendMessage appends a protocol message: an array with its type and its fields.
 func AppendMessage(dst []byte, m epaxos.Message) []byte {
 	e := newEncoder(dst)
-	e.peerMessage(m)
+	e.encodePeerMessage(m)
 	return e.finish()
 }
 
@@ -310,68 +310,68 @@ const SpanBytesMin = 1 << 10
 func AppendMessageWithSpans(dst []byte, spans []Span, m epaxos.Message) ([]byte, []Span) {
 	e := newEncoder(dst)
 	e.notesSpans, e.spans = true, spans
-	e.peerMessage(m)
+	e.encodePeerMessage(m)
 	spans, e.notesSpans, e.spans = e.spans, false, nil
 	return e.finish(), spans
 }
 
-func (e *encoder) peerMessage(m epaxos.Message) {
+func (e *encoder) encodePeerMessage(m epaxos.Message) {
 	switch m := m.(type) {
 	case epaxos.PreAccept:
-		e.preAccept(&m)
+		e.encodePreAccept(&m)
 	case epaxos.PreAcceptReply:
-		e.preAcceptReply(&m)
+		e.encodePreAcceptReply(&m)
 	case epaxos.Accept:
-		e.accept(&m)
+		e.encodeAccept(&m)
 	case epaxos.AcceptReply:
-		e.acceptReply(&m)
+		e.encodeAcceptReply(&m)
 	case epaxos.Commit:
-		e.commit(&m)
+		e.encodeCommit(&m)
 	case epaxos.Recover:
-		e.recover(&m)
+		e.encodeRecover(&m)
 	case epaxos.RecoverReply:
-		e.recoverReply(&m)
+		e.encodeRecoverReply(&m)
 	case epaxos.Validate:
-		e.validate(&m)
+		e.encodeValidate(&m)
 	case epaxos.ValidateReply:
-		e.validateReply(&m)
+		e.encodeValidateReply(&m)
 	case epaxos.Waiting:
-		e.waiting(&m)
+		e.encodeWaiting(&m)
 	case epaxos.Refusal:
-		e.refusal(&m)
+		e.encodeRefusal(&m)
 	case epaxos.TryRecover:
-		e.tryRecover(&m)
+		e.encodeTryRecover(&m)
 	case epaxos.Fetch:
-		e.fetch(&m)
+		e.encodeFetch(&m)
 	case epaxos.Pending:
-		e.pending(&m)
+		e.encodePending(&m)
 	case epaxos.Gossip:
-		e.gossip(&m)
+		e.encodeGossip(&m)
 	case epaxos.Truncated:
-		e.truncated(&m)
+		e.encodeTruncated(&m)
 	case epaxos.Ended:
-		e.ended(&m)
+		e.encodeEnded(&m)
 	case epaxos.StateRequest:
-		e.stateRequest(&m)
+		e.encodeStateRequest(&m)
 	case epaxos.StateChunk:
-		e.stateChunk(&m)
+		e.encodeStateChunk(&m)
 	case epaxos.ReadQuery:
-		e.readQuery(&m)
+		e.encodeReadQuery(&m)
 	case epaxos.ReadReply:
-		e.readReply(&m)
+		e.encodeReadReply(&m)
 	case epaxos.Probe:
-		e.probe(&m)
+		e.encodeProbe(&m)
 	case epaxos.Checksum:
-		e.checksum(&m)
+		e.encodeChecksum(&m)
 	case epaxos.Forward:
-		e.forward(&m)
+		e.encodeForward(&m)
 	default:
 		panic(fmt.Sprintf("wire: message type %T of the core has no encoding", m))
 	}
 }
 
-// peerMessage decodes a protocol message.
-func (d *decoder) peerMessage() epaxos.Message {
+// decodePeerMessage decodes a protocol message.
+func (d *decoder) decodePeerMessage() epaxos.Message {
 	d.messageName = "message"
 	fields := d.minFields("array", 1)
 	kind := MessageType(d.uint("type", 1, math.MaxUint16))
@@ -399,28 +399,28 @@ var messageDecoders = [...]struct {
 	fields int
 	read   func(*decoder) epaxos.Message
 }{
-	TypePreAccept:      {"PreAccept", 4, (*decoder).preAccept},
-	TypePreAcceptReply: {"PreAcceptReply", 2, (*decoder).preAcceptReply},
-	TypeAccept:         {"Accept", 4, (*decoder).accept},
-	TypeAcceptReply:    {"AcceptReply", 2, (*decoder).acceptReply},
-	TypeCommit:         {"Commit", 4, (*decoder).commit},
-	TypeRecover:        {"Recover", 2, (*decoder).recover},
-	TypeRecoverReply:   {"RecoverReply", 7, (*decoder).recoverReply},
-	TypeValidate:       {"Validate", 4, (*decoder).validate},
-	TypeValidateReply:  {"ValidateReply", 3, (*decoder).validateReply},
-	TypeWaiting:        {"Waiting", 2, (*decoder).waiting},
-	TypeRefusal:        {"Refusal", 2, (*decoder).refusal},
-	TypeTryRecover:     {"TryRecover", 1, (*decoder).tryRecover},
-	TypeFetch:          {"Fetch", 2, (*decoder).fetch},
-	TypeGossip:         {"Gossip", 6, (*decoder).gossip},
-	TypeTruncated:      {"Truncated", 1, (*decoder).truncated},
-	TypeEnded:          {"Ended", 2, (*decoder).ended},
-	TypeStateRequest:   {"StateRequest", 6, (*decoder).stateRequest},
-	TypeStateChunk:     {"StateChunk", 10, (*decoder).stateChunk},
-	TypeReadQuery:      {"ReadQuery", 3, (*decoder).readQuery},
-	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},
-	TypeForward:        {"Forward", 2, (*decoder).forward},
-	TypeProbe:          {"Probe", 4, (*decoder).probe},
-	TypeChecksum:       {"Checksum", 2, (*decoder).checksum},
-	TypePending:        {"Pending", 1, (*decoder).pending},
+	TypePreAccept:      {"PreAccept", 4, (*decoder).decodePreAccept},
+	TypePreAcceptReply: {"PreAcceptReply", 2, (*decoder).decodePreAcceptReply},
+	TypeAccept:         {"Accept", 4, (*decoder).decodeAccept},
+	TypeAcceptReply:    {"AcceptReply", 2, (*decoder).decodeAcceptReply},
+	TypeCommit:         {"Commit", 4, (*decoder).decodeCommit},
+	TypeRecover:        {"Recover", 2, (*decoder).decodeRecover},
+	TypeRecoverReply:   {"RecoverReply", 7, (*decoder).decodeRecoverReply},
+	TypeValidate:       {"Validate", 4, (*decoder).decodeValidate},
+	TypeValidateReply:  {"ValidateReply", 3, (*decoder).decodeValidateReply},
+	TypeWaiting:        {"Waiting", 2, (*decoder).decodeWaiting},
+	TypeRefusal:        {"Refusal", 2, (*decoder).decodeRefusal},
+	TypeTryRecover:     {"TryRecover", 1, (*decoder).decodeTryRecover},
+	TypeFetch:          {"Fetch", 2, (*decoder).decodeFetch},
+	TypeGossip:         {"Gossip", 6, (*decoder).decodeGossip},
+	TypeTruncated:      {"Truncated", 1, (*decoder).decodeTruncated},
+	TypeEnded:          {"Ended", 2, (*decoder).decodeEnded},
+	TypeStateRequest:   {"StateRequest", 6, (*decoder).decodeStateRequest},
+	TypeStateChunk:     {"StateChunk", 10, (*decoder).decodeStateChunk},
+	TypeReadQuery:      {"ReadQuery", 3, (*decoder).decodeReadQuery},
+	TypeReadReply:      {"ReadReply", 3, (*decoder).decodeReadReply},
+	TypeForward:        {"Forward", 2, (*decoder).decodeForward},
+	TypeProbe:          {"Probe", 4, (*decoder).decodeProbe},
+	TypeChecksum:       {"Checksum", 2, (*decoder).decodeChecksum},
+	TypePending:        {"Pending", 1, (*decoder).decodePending},
 }

@@ -25,10 +25,10 @@ var helloCodec = codec[Hello]{
 		{"first", Hello{Cluster: clusterID, Replica: 1, FormatMin: 1, FormatMax: 1}},
 		{"later", Hello{
 			Cluster: clusterID, Replica: 300, Incarnation: math.MaxUint64, FormatMin: 1, FormatMax: 2,
-			Position: Position{Group: 70000, Signature: math.MaxUint64}, PeerIncarnation: 1 << 40,
-			PeerPosition: Position{Group: 200, Signature: 1 << 63},
-			Members:      &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
-			History:      0x694427c1a1b2c3d4,
+			LogPosition: LogPosition{Group: 70000, Signature: math.MaxUint64}, PeerIncarnation: 1 << 40,
+			PeerLogPosition: LogPosition{Group: 200, Signature: 1 << 63},
+			Members:         &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
+			HistoryID:       0x694427c1a1b2c3d4,
 		}},
 	},
 	generate: func(t *rapid.T) Hello {
@@ -39,18 +39,18 @@ var helloCodec = codec[Hello]{
 			members = &m
 		}
 		return Hello{
-			Cluster: drawCluster(t), History: drawHistory(t), Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)),
+			Cluster: drawCluster(t), HistoryID: drawHistory(t), Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)),
 			Incarnation: drawNumber(t, 0, math.MaxUint64),
 			FormatMin:   minimum, FormatMax: uint32(drawNumber(t, uint64(minimum), math.MaxUint32)),
-			Position: drawPosition(t), PeerIncarnation: drawNumber(t, 0, math.MaxUint64), PeerPosition: drawPosition(t),
+			LogPosition: drawPosition(t), PeerIncarnation: drawNumber(t, 0, math.MaxUint64), PeerLogPosition: drawPosition(t),
 			Members: members,
 		}
 	},
 	encode: AppendHello, decode: DecodeHello,
 }
 
-func drawPosition(t *rapid.T) Position {
-	return Position{Group: drawNumber(t, 0, math.MaxUint64), Signature: drawNumber(t, 0, math.MaxUint64)}
+func drawPosition(t *rapid.T) LogPosition {
+	return LogPosition{Group: drawNumber(t, 0, math.MaxUint64), Signature: drawNumber(t, 0, math.MaxUint64)}
 }
 
 func drawCluster(t *rapid.T) [16]byte {

@@ -7,166 +7,166 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func (e *encoder) preAccept(m *epaxos.PreAccept) {
-	e.messageHeader(TypePreAccept, 4)
-	e.instance(m.ID)
-	e.command(m.Command)
-	e.dependencies(m.Initial)
-	e.requestSenders(m.Senders)
+func (e *encoder) encodePreAccept(m *epaxos.PreAccept) {
+	e.encodeMessageHeader(TypePreAccept, 4)
+	e.encodeInstance(m.ID)
+	e.encodeCommand(m.Command)
+	e.encodeDependencies(m.Initial)
+	e.encodeRequestSenders(m.Senders)
 }
 
-func (d *decoder) preAccept() epaxos.Message {
+func (d *decoder) decodePreAccept() epaxos.Message {
 	return epaxos.PreAccept{
-		ID:      d.instance("id"),
-		Command: d.command("command"),
-		Initial: d.dependencies("initial"),
-		Senders: d.requestSenders("senders"),
+		ID:      d.decodeInstance("id"),
+		Command: d.decodeCommand("command"),
+		Initial: d.decodeDependencies("initial"),
+		Senders: d.decodeRequestSenders("senders"),
 	}
 }
 
-func (e *encoder) preAcceptReply(m *epaxos.PreAcceptReply) {
-	e.messageHeader(TypePreAcceptReply, 2)
-	e.instance(m.ID)
-	e.dependencies(m.Deps)
+func (e *encoder) encodePreAcceptReply(m *epaxos.PreAcceptReply) {
+	e.encodeMessageHeader(TypePreAcceptReply, 2)
+	e.encodeInstance(m.ID)
+	e.encodeDependencies(m.Deps)
 }
 
-func (d *decoder) preAcceptReply() epaxos.Message {
-	return epaxos.PreAcceptReply{ID: d.instance("id"), Deps: d.dependencies("deps")}
+func (d *decoder) decodePreAcceptReply() epaxos.Message {
+	return epaxos.PreAcceptReply{ID: d.decodeInstance("id"), Deps: d.decodeDependencies("deps")}
 }
 
-func (e *encoder) accept(m *epaxos.Accept) {
-	e.messageHeader(TypeAccept, 4)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
-	e.value(m.Value)
-	e.dependencies(m.Deps)
+func (e *encoder) encodeAccept(m *epaxos.Accept) {
+	e.encodeMessageHeader(TypeAccept, 4)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
+	e.encodeValue(m.Value)
+	e.encodeDependencies(m.Deps)
 }
 
-func (d *decoder) accept() epaxos.Message {
+func (d *decoder) decodeAccept() epaxos.Message {
 	return epaxos.Accept{
-		ID:     d.instance("id"),
-		Ballot: d.ballot("ballot"),
-		Value:  d.value("value", epaxos.Known),
-		Deps:   d.dependencies("deps"),
+		ID:     d.decodeInstance("id"),
+		Ballot: d.decodeBallot("ballot"),
+		Value:  d.decodeValue("value", epaxos.Known),
+		Deps:   d.decodeDependencies("deps"),
 	}
 }
 
-func (e *encoder) acceptReply(m *epaxos.AcceptReply) {
-	e.messageHeader(TypeAcceptReply, 2)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
+func (e *encoder) encodeAcceptReply(m *epaxos.AcceptReply) {
+	e.encodeMessageHeader(TypeAcceptReply, 2)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
 }
 
-func (d *decoder) acceptReply() epaxos.Message {
-	return epaxos.AcceptReply{ID: d.instance("id"), Ballot: d.ballot("ballot")}
+func (d *decoder) decodeAcceptReply() epaxos.Message {
+	return epaxos.AcceptReply{ID: d.decodeInstance("id"), Ballot: d.decodeBallot("ballot")}
 }
 
-func (e *encoder) commit(m *epaxos.Commit) {
-	e.messageHeader(TypeCommit, 4)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
-	e.value(m.Value)
-	e.dependencies(m.Deps)
+func (e *encoder) encodeCommit(m *epaxos.Commit) {
+	e.encodeMessageHeader(TypeCommit, 4)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
+	e.encodeValue(m.Value)
+	e.encodeDependencies(m.Deps)
 }
 
-func (d *decoder) commit() epaxos.Message {
+func (d *decoder) decodeCommit() epaxos.Message {
 	return epaxos.Commit{
-		ID:     d.instance("id"),
-		Ballot: d.ballot("ballot"),
-		Value:  d.value("value", epaxos.Known),
-		Deps:   d.dependencies("deps"),
+		ID:     d.decodeInstance("id"),
+		Ballot: d.decodeBallot("ballot"),
+		Value:  d.decodeValue("value", epaxos.Known),
+		Deps:   d.decodeDependencies("deps"),
 	}
 }
 
-func (e *encoder) recover(m *epaxos.Recover) {
-	e.messageHeader(TypeRecover, 2)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
+func (e *encoder) encodeRecover(m *epaxos.Recover) {
+	e.encodeMessageHeader(TypeRecover, 2)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
 }
 
-func (d *decoder) recover() epaxos.Message {
-	return epaxos.Recover{ID: d.instance("id"), Ballot: d.ballot("ballot")}
+func (d *decoder) decodeRecover() epaxos.Message {
+	return epaxos.Recover{ID: d.decodeInstance("id"), Ballot: d.decodeBallot("ballot")}
 }
 
-func (e *encoder) recoverReply(m *epaxos.RecoverReply) {
-	e.messageHeader(TypeRecoverReply, 7)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
+func (e *encoder) encodeRecoverReply(m *epaxos.RecoverReply) {
+	e.encodeMessageHeader(TypeRecoverReply, 7)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
 	e.uint(uint64(m.Phase))
-	e.ballot(m.Accepted)
-	e.value(m.Value)
-	e.dependencies(m.Deps)
-	e.dependencies(m.Initial)
+	e.encodeBallot(m.Accepted)
+	e.encodeValue(m.Value)
+	e.encodeDependencies(m.Deps)
+	e.encodeDependencies(m.Initial)
 }
 
-func (d *decoder) recoverReply() epaxos.Message {
+func (d *decoder) decodeRecoverReply() epaxos.Message {
 	return epaxos.RecoverReply{
-		ID:       d.instance("id"),
-		Ballot:   d.ballot("ballot"),
-		Phase:    d.phase("phase"),
-		Accepted: d.ballot("accepted"),
-		Value:    d.valueOrNone("value", epaxos.Full),
-		Deps:     d.dependencies("deps"),
-		Initial:  d.dependencies("initial"),
+		ID:       d.decodeInstance("id"),
+		Ballot:   d.decodeBallot("ballot"),
+		Phase:    d.decodePhase("phase"),
+		Accepted: d.decodeBallot("accepted"),
+		Value:    d.decodeValueOrNone("value", epaxos.Full),
+		Deps:     d.decodeDependencies("deps"),
+		Initial:  d.decodeDependencies("initial"),
 	}
 }
 
-func (d *decoder) phase(field string) epaxos.Phase {
+func (d *decoder) decodePhase(field string) epaxos.Phase {
 	return epaxos.Phase(d.uint(field, uint64(epaxos.Initial), uint64(epaxos.Committed)))
 }
 
-func (e *encoder) tryRecover(m *epaxos.TryRecover) {
-	e.messageHeader(TypeTryRecover, 1)
-	e.instances(m.IDs)
+func (e *encoder) encodeTryRecover(m *epaxos.TryRecover) {
+	e.encodeMessageHeader(TypeTryRecover, 1)
+	e.encodeInstances(m.IDs)
 }
 
-func (d *decoder) tryRecover() epaxos.Message {
-	return epaxos.TryRecover{IDs: d.instances("ids")}
+func (d *decoder) decodeTryRecover() epaxos.Message {
+	return epaxos.TryRecover{IDs: d.decodeInstances("ids")}
 }
 
-func (e *encoder) refusal(m *epaxos.Refusal) {
-	e.messageHeader(TypeRefusal, 2)
-	e.instance(m.ID)
-	e.ballot(m.Promised)
+func (e *encoder) encodeRefusal(m *epaxos.Refusal) {
+	e.encodeMessageHeader(TypeRefusal, 2)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Promised)
 }
 
-func (d *decoder) refusal() epaxos.Message {
-	return epaxos.Refusal{ID: d.instance("id"), Promised: d.ballot("promised")}
+func (d *decoder) decodeRefusal() epaxos.Message {
+	return epaxos.Refusal{ID: d.decodeInstance("id"), Promised: d.decodeBallot("promised")}
 }
 
 const conflictMinBytes = 2 + instanceIDMinBytes
 
-func (e *encoder) validate(m *epaxos.Validate) {
-	e.messageHeader(TypeValidate, 4)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
-	e.command(m.Command)
-	e.dependencies(m.Initial)
+func (e *encoder) encodeValidate(m *epaxos.Validate) {
+	e.encodeMessageHeader(TypeValidate, 4)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
+	e.encodeCommand(m.Command)
+	e.encodeDependencies(m.Initial)
 }
 
-func (d *decoder) validate() epaxos.Message {
+func (d *decoder) decodeValidate() epaxos.Message {
 	return epaxos.Validate{
-		ID:      d.instance("id"),
-		Ballot:  d.ballot("ballot"),
-		Command: d.command("command"),
-		Initial: d.dependencies("initial"),
+		ID:      d.decodeInstance("id"),
+		Ballot:  d.decodeBallot("ballot"),
+		Command: d.decodeCommand("command"),
+		Initial: d.decodeDependencies("initial"),
 	}
 }
 
-func (e *encoder) validateReply(m *epaxos.ValidateReply) {
-	e.messageHeader(TypeValidateReply, 3)
-	e.instance(m.ID)
-	e.ballot(m.Ballot)
+func (e *encoder) encodeValidateReply(m *epaxos.ValidateReply) {
+	e.encodeMessageHeader(TypeValidateReply, 3)
+	e.encodeInstance(m.ID)
+	e.encodeBallot(m.Ballot)
 	e.array(len(m.Conflicts))
 	for _, c := range m.Conflicts {
 		e.array(2)
-		e.instance(c.ID)
+		e.encodeInstance(c.ID)
 		e.bool(c.Committed)
 	}
 }
 
-func (d *decoder) validateReply() epaxos.Message {
-	m := epaxos.ValidateReply{ID: d.instance("id"), Ballot: d.ballot("ballot")}
+func (d *decoder) decodeValidateReply() epaxos.Message {
+	m := epaxos.ValidateReply{ID: d.decodeInstance("id"), Ballot: d.decodeBallot("ballot")}
 	n := d.array("conflicts", conflictMinBytes, math.MaxInt)
 	if n == 0 {
 		return m
@@ -175,84 +175,84 @@ func (d *decoder) validateReply() epaxos.Message {
 	for i := 0; i < n && d.ok(); i++ {
 		d.exactFields("conflict", 2)
 		m.Conflicts = append(m.Conflicts, epaxos.Conflict{
-			ID: d.instance("conflict"), Committed: d.bool("committed"),
+			ID: d.decodeInstance("conflict"), Committed: d.bool("committed"),
 		})
 	}
 	return m
 }
 
-func (e *encoder) waiting(m *epaxos.Waiting) {
-	e.messageHeader(TypeWaiting, 2)
-	e.instance(m.ID)
+func (e *encoder) encodeWaiting(m *epaxos.Waiting) {
+	e.encodeMessageHeader(TypeWaiting, 2)
+	e.encodeInstance(m.ID)
 	e.uint(uint64(m.InitialVotes))
 }
 
-func (d *decoder) waiting() epaxos.Message {
-	return epaxos.Waiting{ID: d.instance("id"), InitialVotes: int(d.uint("count", 0, epaxos.VotersMax))}
+func (d *decoder) decodeWaiting() epaxos.Message {
+	return epaxos.Waiting{ID: d.decodeInstance("id"), InitialVotes: int(d.uint("count", 0, epaxos.VotersMax))}
 }
 
-func (e *encoder) fetch(m *epaxos.Fetch) {
-	e.messageHeader(TypeFetch, 2)
-	e.instances(m.IDs)
+func (e *encoder) encodeFetch(m *epaxos.Fetch) {
+	e.encodeMessageHeader(TypeFetch, 2)
+	e.encodeInstances(m.IDs)
 	e.bool(m.OmitCommands)
 }
 
-func (d *decoder) fetch() epaxos.Message {
-	return epaxos.Fetch{IDs: d.instances("ids"), OmitCommands: d.bool("omit commands")}
+func (d *decoder) decodeFetch() epaxos.Message {
+	return epaxos.Fetch{IDs: d.decodeInstances("ids"), OmitCommands: d.bool("omit commands")}
 }
 
-func (e *encoder) pending(m *epaxos.Pending) {
-	e.messageHeader(TypePending, 1)
-	e.instances(m.IDs)
+func (e *encoder) encodePending(m *epaxos.Pending) {
+	e.encodeMessageHeader(TypePending, 1)
+	e.encodeInstances(m.IDs)
 }
 
-func (d *decoder) pending() epaxos.Message {
-	return epaxos.Pending{IDs: d.instances("ids")}
+func (d *decoder) decodePending() epaxos.Message {
+	return epaxos.Pending{IDs: d.decodeInstances("ids")}
 }
 
-func (e *encoder) gossip(m *epaxos.Gossip) {
-	e.messageHeader(TypeGossip, 6)
+func (e *encoder) encodeGossip(m *epaxos.Gossip) {
+	e.encodeMessageHeader(TypeGossip, 6)
 	e.uint(uint64(m.Epoch))
-	e.dependencies(m.Executed)
-	e.dependencies(m.HighestSlots)
-	e.dependencies(m.Stable)
-	e.roundTrips(m.RoundTrips)
-	e.duration(m.Stall)
+	e.encodeDependencies(m.Executed)
+	e.encodeDependencies(m.HighestSlots)
+	e.encodeDependencies(m.Stable)
+	e.encodeRoundTrips(m.RoundTrips)
+	e.duration(m.TypicalStall)
 }
 
-func (d *decoder) gossip() epaxos.Message {
+func (d *decoder) decodeGossip() epaxos.Message {
 	return epaxos.Gossip{
-		Epoch:        d.epoch("epoch"),
-		Executed:     d.dependencies("executed"),
-		HighestSlots: d.dependencies("tops"),
-		Stable:       d.dependencies("stable"),
-		RoundTrips:   d.roundTrips("trips"),
-		Stall:        d.duration("stall"),
+		Epoch:        d.decodeEpoch("epoch"),
+		Executed:     d.decodeDependencies("executed"),
+		HighestSlots: d.decodeDependencies("tops"),
+		Stable:       d.decodeDependencies("stable"),
+		RoundTrips:   d.decodeRoundTrips("trips"),
+		TypicalStall: d.duration("stall"),
 	}
 }
 
-func (e *encoder) truncated(m *epaxos.Truncated) {
-	e.messageHeader(TypeTruncated, 1)
-	e.instance(m.ID)
+func (e *encoder) encodeTruncated(m *epaxos.Truncated) {
+	e.encodeMessageHeader(TypeTruncated, 1)
+	e.encodeInstance(m.ID)
 }
 
-func (d *decoder) truncated() epaxos.Message {
-	return epaxos.Truncated{ID: d.instance("id")}
+func (d *decoder) decodeTruncated() epaxos.Message {
+	return epaxos.Truncated{ID: d.decodeInstance("id")}
 }
 
-func (e *encoder) forward(m *epaxos.Forward) {
-	e.messageHeader(TypeForward, 2)
+func (e *encoder) encodeForward(m *epaxos.Forward) {
+	e.encodeMessageHeader(TypeForward, 2)
 	e.uint(uint64(m.Epoch))
-	e.command(m.Command)
+	e.encodeCommand(m.Command)
 }
 
-func (d *decoder) forward() epaxos.Message {
-	return epaxos.Forward{Epoch: d.epoch("epoch"), Command: d.command("command")}
+func (d *decoder) decodeForward() epaxos.Message {
+	return epaxos.Forward{Epoch: d.decodeEpoch("epoch"), Command: d.decodeCommand("command")}
 }
 
-// requestSenders encodes PreAccept.Senders: for each request, the replica that received it from its client. An empty
-// list is encoded as nil.
-func (e *encoder) requestSenders(ids []epaxos.ReplicaID) {
+// encodeRequestSenders encodes PreAccept.Senders: for each request, the replica that received it from its client. An
+// empty list is encoded as nil.
+func (e *encoder) encodeRequestSenders(ids []epaxos.ReplicaID) {
 	if len(ids) == 0 {
 		e.nil()
 		return
@@ -263,19 +263,19 @@ func (e *encoder) requestSenders(ids []epaxos.ReplicaID) {
 	}
 }
 
-func (d *decoder) requestSenders(field string) []epaxos.ReplicaID {
+func (d *decoder) decodeRequestSenders(field string) []epaxos.ReplicaID {
 	if d.skipNil(field) {
 		return nil
 	}
 	var ids []epaxos.ReplicaID
 	for range d.array(field, 1, RequestsMax) {
-		ids = append(ids, d.replica(field))
+		ids = append(ids, d.decodeReplica(field))
 	}
 	return ids
 }
 
-// roundTrips encodes round-trip times in microseconds, or nil if they are unknown.
-func (e *encoder) roundTrips(trips []time.Duration) {
+// encodeRoundTrips encodes round-trip times in microseconds, or nil if they are unknown.
+func (e *encoder) encodeRoundTrips(trips []time.Duration) {
 	if len(trips) == 0 {
 		e.nil()
 		return
@@ -286,7 +286,7 @@ func (e *encoder) roundTrips(trips []time.Duration) {
 	}
 }
 
-func (d *decoder) roundTrips(field string) []time.Duration {
+func (d *decoder) decodeRoundTrips(field string) []time.Duration {
 	if d.skipNil(field) {
 		return nil
 	}
@@ -297,17 +297,17 @@ func (d *decoder) roundTrips(field string) []time.Duration {
 	return trips
 }
 
-func (e *encoder) probe(m *epaxos.Probe) {
-	e.messageHeader(TypeProbe, 4)
+func (e *encoder) encodeProbe(m *epaxos.Probe) {
+	e.encodeMessageHeader(TypeProbe, 4)
 	e.uint(uint64(m.Epoch))
 	e.uint(uint64(m.SentAt))
 	e.bool(m.IsReply)
 	e.bool(m.Ordered)
 }
 
-func (d *decoder) probe() epaxos.Message {
+func (d *decoder) decodeProbe() epaxos.Message {
 	return epaxos.Probe{
-		Epoch: d.epoch("epoch"), SentAt: time.Duration(d.uint("sent", 0, math.MaxInt64)), IsReply: d.bool("reply"),
+		Epoch: d.decodeEpoch("epoch"), SentAt: time.Duration(d.uint("sent", 0, math.MaxInt64)), IsReply: d.bool("reply"),
 		Ordered: d.bool("ordered"),
 	}
 }
@@ -319,36 +319,36 @@ func (d *decoder) duration(field string) time.Duration {
 	return time.Duration(d.uint(field, 0, uint64(time.Hour/time.Microsecond))) * time.Microsecond
 }
 
-func (e *encoder) readQuery(m *epaxos.ReadQuery) {
-	e.messageHeader(TypeReadQuery, 3)
+func (e *encoder) encodeReadQuery(m *epaxos.ReadQuery) {
+	e.encodeMessageHeader(TypeReadQuery, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
 	e.array(len(m.Footprint))
 	for i := range m.Footprint {
-		e.access(&m.Footprint[i])
+		e.encodeAccess(&m.Footprint[i])
 	}
 }
 
-func (d *decoder) readQuery() epaxos.Message {
-	m := epaxos.ReadQuery{Epoch: d.epoch("epoch"), Number: d.uint("number", 1, math.MaxUint64)}
+func (d *decoder) decodeReadQuery() epaxos.Message {
+	m := epaxos.ReadQuery{Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64)}
 	if n := d.array("footprint", accessMinBytes, FootprintMax); n > 0 {
 		m.Footprint = make(epaxos.Footprint, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			m.Footprint = append(m.Footprint, d.access("footprint"))
+			m.Footprint = append(m.Footprint, d.decodeAccess("footprint"))
 		}
 	}
 	return m
 }
 
-func (e *encoder) readReply(m *epaxos.ReadReply) {
-	e.messageHeader(TypeReadReply, 3)
+func (e *encoder) encodeReadReply(m *epaxos.ReadReply) {
+	e.encodeMessageHeader(TypeReadReply, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
-	e.dependencies(m.Deps)
+	e.encodeDependencies(m.Deps)
 }
 
-func (d *decoder) readReply() epaxos.Message {
+func (d *decoder) decodeReadReply() epaxos.Message {
 	return epaxos.ReadReply{
-		Epoch: d.epoch("epoch"), Number: d.uint("number", 1, math.MaxUint64), Deps: d.dependencies("deps"),
+		Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64), Deps: d.decodeDependencies("deps"),
 	}
 }

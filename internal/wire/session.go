@@ -110,7 +110,7 @@ func AppendSession(dst []byte, s *Session) []byte {
 	e.uint(s.KeyCount)
 	e.uint(s.KeyBytes)
 	e.text(s.User)
-	e.trailingNumbers(s.UserRevocationCount)
+	e.encodeTrailingNumbers(s.UserRevocationCount)
 	return e.finish()
 }
 
@@ -127,22 +127,22 @@ func DecodeSession(body []byte) (Session, error) {
 			Floor: d.uint64("floor"), Version: d.uint64("version"), TTLMillis: d.uint64("ttl"),
 			Holder: d.text("holder", HolderBytesMax), IsLease: d.bool("lease"),
 			KeyCount: d.uint("keys", 0, LeaseKeysMax), KeyBytes: d.uint("key bytes", 0, LeaseBytesMax),
-			User: d.userName("user"),
+			User: d.decodeUserName("user"),
 		}
-		d.trailingNumbers("session", extra, &s.UserRevocationCount)
+		d.decodeTrailingNumbers("session", extra, &s.UserRevocationCount)
 		return s
 	})
 }
 
-// session encodes the part of a session that is visible to clients.
-func (e *encoder) session(s *Session) {
+// encodeSession encodes the part of a session that is visible to clients.
+func (e *encoder) encodeSession(s *Session) {
 	e.array(sessionFields)
 	e.uint(s.Floor)
 	e.uint(s.Version)
 	e.uint(s.TTLMillis)
 }
 
-func (d *decoder) session() Session {
+func (d *decoder) decodeSession() Session {
 	d.exactFields("session", sessionFields)
 	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTLMillis: d.uint64("ttl")}
 }
@@ -153,8 +153,8 @@ func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := newEncoder(dst)
 	e.array(sessionResultFields + min(1, len(r.Keys)))
 	e.bool(r.NotFound)
-	e.sessionID(&r.ID)
-	e.session(&r.Session)
+	e.encodeSessionID(&r.ID)
+	e.encodeSession(&r.Session)
 	e.uint(uint64(r.Outcome))
 	e.bytes(r.Result)
 	e.array(len(r.NotApplied))
@@ -175,7 +175,7 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 	return decode("SessionResult", body, func(d *decoder) SessionResult {
 		n := d.array("array", 1, sessionResultFields+1)
 		r := SessionResult{
-			NotFound: d.bool("gone"), ID: d.sessionIDOrNone("id"), Session: d.session(),
+			NotFound: d.bool("gone"), ID: d.decodeSessionIDOrNone("id"), Session: d.decodeSession(),
 			Outcome: Outcome(d.uint("outcome", 0, uint64(OutcomeUnknown))), Result: d.bytes("result", ClientFrameMax),
 		}
 		if n := d.array("missing", 1, math.MaxInt); n > 0 {
@@ -187,7 +187,7 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 		switch n {
 		case sessionResultFields:
 		case sessionResultFields + 1:
-			r.Keys = d.keys("keys")
+			r.Keys = d.decodeKeys("keys")
 		default:
 			d.fail("array", "%d fields, want %d or one more", n, sessionResultFields)
 		}
@@ -195,7 +195,7 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 	})
 }
 
-func (d *decoder) keys(field string) []string {
+func (d *decoder) decodeKeys(field string) []string {
 	n := d.array(field, 1, LeaseKeysMax)
 	if n == 0 {
 		return nil
@@ -282,7 +282,7 @@ func AppendSessionsRequest(dst []byte, r *SessionsRequest) []byte {
 	e := newEncoder(dst)
 	e.array(2)
 	e.bool(r.ListLeases)
-	e.sessionID(&r.After)
+	e.encodeSessionID(&r.After)
 	return e.finish()
 }
 
@@ -290,7 +290,7 @@ func AppendSessionsRequest(dst []byte, r *SessionsRequest) []byte {
 func DecodeSessionsRequest(body []byte) (SessionsRequest, error) {
 	return decode("SessionsRequest", body, func(d *decoder) SessionsRequest {
 		d.exactFields("array", 2)
-		return SessionsRequest{ListLeases: d.bool("leases"), After: d.sessionIDOrNone("after")}
+		return SessionsRequest{ListLeases: d.bool("leases"), After: d.decodeSessionIDOrNone("after")}
 	})
 }
 
@@ -302,7 +302,7 @@ func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
 	for i := range p.Sessions {
 		s := &p.Sessions[i]
 		e.array(sessionInfoFields)
-		e.sessionID(&s.ID)
+		e.encodeSessionID(&s.ID)
 		e.text(s.Holder)
 		e.uint(s.TTLMillis)
 		e.uint(s.IdleMillis)
@@ -322,7 +322,7 @@ func DecodeSessionsPage(body []byte) (SessionsPage, error) {
 			for i := 0; i < n && d.ok(); i++ {
 				d.exactFields("session", sessionInfoFields)
 				p.Sessions = append(p.Sessions, SessionInfo{
-					ID: d.sessionID("id"), Holder: d.text("holder", HolderBytesMax),
+					ID: d.decodeSessionID("id"), Holder: d.text("holder", HolderBytesMax),
 					TTLMillis: d.uint64("ttl"), IdleMillis: d.uint64("silent"), KeyCount: d.uint64("keys"),
 				})
 			}

@@ -6,18 +6,18 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func (e *encoder) ended(m *epaxos.Ended) {
-	e.messageHeader(TypeEnded, 2)
+func (e *encoder) encodeEnded(m *epaxos.Ended) {
+	e.encodeMessageHeader(TypeEnded, 2)
 	e.uint(uint64(m.Epoch))
 	e.bool(m.ServesFetch)
 }
 
-func (d *decoder) ended() epaxos.Message {
-	return epaxos.Ended{Epoch: d.epoch("epoch"), ServesFetch: d.bool("decided")}
+func (d *decoder) decodeEnded() epaxos.Message {
+	return epaxos.Ended{Epoch: d.decodeEpoch("epoch"), ServesFetch: d.bool("decided")}
 }
 
-func (e *encoder) stateRequest(m *epaxos.StateRequest) {
-	e.messageHeader(TypeStateRequest, 6)
+func (e *encoder) encodeStateRequest(m *epaxos.StateRequest) {
+	e.encodeMessageHeader(TypeStateRequest, 6)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.SinceGroup)
 	e.uint(m.AtGroup)
@@ -26,9 +26,9 @@ func (e *encoder) stateRequest(m *epaxos.StateRequest) {
 	e.bool(m.Repeat)
 }
 
-func (d *decoder) stateRequest() epaxos.Message {
+func (d *decoder) decodeStateRequest() epaxos.Message {
 	return epaxos.StateRequest{
-		Epoch: d.epochOrNone("epoch"), SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"),
+		Epoch: d.decodeEpochOrNone("epoch"), SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"),
 		AfterKey: d.bytes("after", PeerFrameMax), AnyBase: d.bool("any base"), Repeat: d.bool("repeat"),
 	}
 }
@@ -38,8 +38,8 @@ const (
 	stateWriteMinBytes = 1 + stateWriteFields
 )
 
-func (e *encoder) stateChunk(m *epaxos.StateChunk) {
-	e.messageHeader(TypeStateChunk, 10)
+func (e *encoder) encodeStateChunk(m *epaxos.StateChunk) {
+	e.encodeMessageHeader(TypeStateChunk, 10)
 	e.uint(m.SinceGroup)
 	e.uint(m.AtGroup)
 	e.uint(uint64(m.Epoch))
@@ -50,7 +50,7 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 		w := &m.Writes[i]
 		e.array(stateWriteFields)
 		e.bytes(w.Key)
-		e.userData(w.Value)
+		e.encodeUserData(w.Value)
 		e.bool(w.Delete)
 	}
 	e.uint(m.Checksum)
@@ -59,10 +59,11 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 	e.uint(m.TotalBytes)
 }
 
-func (d *decoder) stateChunk() epaxos.Message {
+func (d *decoder) decodeStateChunk() epaxos.Message {
 	m := epaxos.StateChunk{
-		SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"), Epoch: d.epochOrNone("epoch"), EpochStart: d.bool("boundary"),
-		AfterKey: d.bytes("after", PeerFrameMax),
+		SinceGroup: d.uint64("since"), AtGroup: d.uint64("at"), Epoch: d.decodeEpochOrNone("epoch"),
+		EpochStart: d.bool("boundary"),
+		AfterKey:   d.bytes("after", PeerFrameMax),
 	}
 	if n := d.array("writes", stateWriteMinBytes, PeerFrameMax); n > 0 {
 		m.Writes = make([]epaxos.StateWrite, 0, n)
@@ -78,14 +79,14 @@ func (d *decoder) stateChunk() epaxos.Message {
 	return m
 }
 
-func (e *encoder) checksum(m *epaxos.Checksum) {
-	e.messageHeader(TypeChecksum, 2)
-	e.instance(m.Snapshot)
+func (e *encoder) encodeChecksum(m *epaxos.Checksum) {
+	e.encodeMessageHeader(TypeChecksum, 2)
+	e.encodeInstance(m.Snapshot)
 	e.uint(m.Sum)
 }
 
-func (d *decoder) checksum() epaxos.Message {
-	return epaxos.Checksum{Snapshot: d.instance("snapshot"), Sum: d.uint("sum", 0, math.MaxUint64)}
+func (d *decoder) decodeChecksum() epaxos.Message {
+	return epaxos.Checksum{Snapshot: d.decodeInstance("snapshot"), Sum: d.uint("sum", 0, math.MaxUint64)}
 }
 
 // StagingProgress describes a state that is being staged. It contains the origin of the state, and how much of it is
@@ -111,7 +112,7 @@ const (
 func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e := newEncoder(dst)
 	e.array(stagingProgressFields)
-	e.origin(&n.Origin)
+	e.encodeOrigin(&n.Origin)
 	e.uint(uint64(n.Epoch))
 	e.bool(n.EpochStart)
 	e.bytes(n.LastKey)
@@ -128,7 +129,7 @@ func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 	return decode("Note", body, func(d *decoder) StagingProgress {
 		extra := d.minFields("array", stagingProgressFieldsMin)
 		n := StagingProgress{
-			Origin: d.origin(), Epoch: d.epoch("epoch"), EpochStart: d.bool("boundary"),
+			Origin: d.decodeOrigin(), Epoch: d.decodeEpoch("epoch"), EpochStart: d.bool("boundary"),
 			LastKey: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),
 		}
 		if later := stagingProgressFields - stagingProgressFieldsMin; extra >= later {
@@ -174,8 +175,8 @@ const (
 func AppendSnapshotExtension(dst []byte, x SnapshotExtension) []byte {
 	e := newEncoder(dst)
 	e.array(3)
-	e.history(x.Snapshot.History)
-	e.instance(x.Snapshot.Instance)
+	e.encodeHistory(x.Snapshot.HistoryID)
+	e.encodeInstance(x.Snapshot.Instance)
 	e.uint(x.TTLMillis)
 	return e.finish()
 }
@@ -185,7 +186,7 @@ func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 	return decode("Extension", body, func(d *decoder) SnapshotExtension {
 		d.exactFields("extension", 3)
 		return SnapshotExtension{
-			Snapshot:  SnapshotID{History: d.history(), Instance: d.instance("instance")},
+			Snapshot:  SnapshotID{HistoryID: d.decodeHistory(), Instance: d.decodeInstance("instance")},
 			TTLMillis: d.uint("ttl", 0, SnapshotTTLMillisMax),
 		}
 	})
@@ -200,7 +201,7 @@ func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
 	} else {
 		e.array(2)
 		e.bytes(p.Header.Cluster[:])
-		e.members(&p.Header.Members)
+		e.encodeMembers(&p.Header.Members)
 	}
 	e.array(len(p.Entries))
 	for i := range p.Entries {
@@ -214,15 +215,15 @@ func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
 
 // DecodeSnapshotPart decodes the output of AppendSnapshotPart. The members are not validated.
 func DecodeSnapshotPart(body []byte) (SnapshotPart, error) {
-	return decode("SnapshotPart", body, (*decoder).snapshotPart)
+	return decode("SnapshotPart", body, (*decoder).decodeSnapshotPart)
 }
 
-func (d *decoder) snapshotPart() SnapshotPart {
+func (d *decoder) decodeSnapshotPart() SnapshotPart {
 	d.exactFields("array", 3)
 	var p SnapshotPart
 	if !d.skipNil("head") {
 		d.exactFields("head", 2)
-		p.Header = &SnapshotHeader{Cluster: d.cluster(), Members: d.members()}
+		p.Header = &SnapshotHeader{Cluster: d.decodeCluster(), Members: d.decodeMembers()}
 	}
 	if n := d.array("entries", snapshotEntryMinBytes, ClientFrameMax); n > 0 {
 		p.Entries = make([]SnapshotEntry, 0, n)

@@ -53,8 +53,8 @@ type WatchEvent struct {
 // WatchToken contains the changes of a range of keys that a client has received: those of the instances in Delivered.
 // It can be used with any replica.
 type WatchToken struct {
-	History   epaxos.History // history of the cluster
-	RangeHash uint64         // the range, see RangeHash; the token is only valid for this range
+	HistoryID epaxos.HistoryID // history of the cluster
+	RangeHash uint64           // the range, see RangeHash; the token is only valid for this range
 	Delivered InstanceSet
 	// Partial is set if the client has received only some of the changes of an instance.
 	Partial *PartialInstance
@@ -144,7 +144,7 @@ func AppendWatchResult(dst []byte, r *WatchResult) []byte {
 	e.array(watchResultFields)
 	e.array(len(r.Events))
 	for i := range r.Events {
-		e.watchEvent(&r.Events[i])
+		e.encodeWatchEvent(&r.Events[i])
 	}
 	e.bytes(r.Token)
 	e.bool(r.Resync)
@@ -153,10 +153,10 @@ func AppendWatchResult(dst []byte, r *WatchResult) []byte {
 	return e.finish()
 }
 
-func (e *encoder) watchEvent(event *WatchEvent) {
+func (e *encoder) encodeWatchEvent(event *WatchEvent) {
 	e.array(watchEventFields)
 	e.uint(uint64(event.Kind))
-	e.instance(event.Instance)
+	e.encodeInstance(event.Instance)
 	e.uint(uint64(event.Index))
 	e.bytes(event.Key)
 	e.bytes(event.Value)
@@ -172,7 +172,7 @@ func DecodeWatchResult(body []byte) (WatchResult, error) {
 		if n := d.array("events", watchEventMinBytes, WatchEventsMax); n > 0 {
 			r.Events = make([]WatchEvent, 0, n)
 			for i := 0; i < n && d.ok(); i++ {
-				r.Events = append(r.Events, d.watchEvent())
+				r.Events = append(r.Events, d.decodeWatchEvent())
 			}
 		}
 		r.Token, r.Resync = d.bytes("token", WatchTokenMax), d.bool("resync")
@@ -182,11 +182,11 @@ func DecodeWatchResult(body []byte) (WatchResult, error) {
 	})
 }
 
-func (d *decoder) watchEvent() WatchEvent {
+func (d *decoder) decodeWatchEvent() WatchEvent {
 	extra := d.minFields("event", watchEventFields)
 	event := WatchEvent{
 		Kind:     WatchEventKind(d.uint("kind", uint64(WatchPut), uint64(watchKindLast))),
-		Instance: d.instanceOrNone("instance"),
+		Instance: d.decodeInstanceOrNone("instance"),
 		Index:    uint32(d.uint("index", 0, math.MaxUint32)),
 		Key:      d.bytes("key", KeyMax),
 		Value:    d.bytes("value", ValueMax),
@@ -202,10 +202,10 @@ func (d *decoder) watchEvent() WatchEvent {
 func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 	e := newEncoder(dst)
 	e.array(6)
-	e.history(t.History)
+	e.encodeHistory(t.HistoryID)
 	e.uint(t.RangeHash)
 	e.uint(uint64(t.Delivered.Epoch))
-	e.instanceColumns(t.Delivered.Columns)
+	e.encodeInstanceColumns(t.Delivered.Columns)
 	if t.Partial == nil {
 		e.nil()
 	} else {
@@ -223,13 +223,13 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 func DecodeWatchToken(body []byte) (WatchToken, error) {
 	return decode("WatchToken", body, func(d *decoder) WatchToken {
 		d.exactFields("array", 6)
-		t := WatchToken{History: d.history(), RangeHash: d.uint64("span")}
-		t.Delivered.Epoch = d.epochOrNone("epoch")
-		t.Delivered.Columns = d.instanceColumns()
+		t := WatchToken{HistoryID: d.decodeHistory(), RangeHash: d.uint64("span")}
+		t.Delivered.Epoch = d.decodeEpochOrNone("epoch")
+		t.Delivered.Columns = d.decodeInstanceColumns()
 		if !d.skipNil("part") {
 			d.exactFields("part", 3)
 			t.Partial = &PartialInstance{
-				Replica: d.replica("part replica"), Slot: d.boundedSlot("part slot", 1),
+				Replica: d.decodeReplica("part replica"), Slot: d.decodeBoundedSlot("part slot", 1),
 				NextChange: uint32(d.uint("part index", 0, math.MaxUint32)),
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// RecordBytes limits the recorded results in all sessions of one user (rule O10).
-const RecordBytes = 128 << 20
+// RecordedResultBytesMax limits the recorded results in all sessions of one user (rule O10).
+const RecordedResultBytesMax = 128 << 20
 
 // ErrTooManyRecords means that the sessions of a user hold too many results.
 var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions " +

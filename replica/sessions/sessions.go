@@ -41,9 +41,9 @@ const (
 	// otherHistoryTTL is how long a session of an earlier history exists after a start. It cannot be kept alive by a
 	// client (rule O8).
 	otherHistoryTTL = time.Second
-	// revokedTTL limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
+	// revokedTTLMax limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
 	// their holders stop before anybody else can take them (rule T6).
-	revokedTTL = 10 * time.Second
+	revokedTTLMax = 10 * time.Second
 	// expiryRetryDelay is the time after which the end of a session is proposed again, because the first proposal may have
 	// been lost.
 	expiryRetryDelay = 5 * time.Second
@@ -65,8 +65,8 @@ const (
 type Tracker struct {
 	state      *state.State
 	machine    execution.StateMachine
-	history    epaxos.History // the history of the current epoch
-	voterCount int            // number of voters in the current epoch
+	historyID  epaxos.HistoryID // the history of the current epoch
+	voterCount int              // number of voters in the current epoch
 
 	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
@@ -98,15 +98,15 @@ type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
 // NewTracker returns a tracker that limits the recorded results of each user to recordBytes, or to RecordBytes if that
 // is 0. The caller must call SetState, BeginEpoch and Load before any other method.
 func NewTracker(machine execution.StateMachine, recordBytes int) *Tracker {
-	return &Tracker{machine: machine, recordBytesMax: cmp.Or(recordBytes, RecordBytes)}
+	return &Tracker{machine: machine, recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax)}
 }
 
 // SetState sets the applied state that contains the sessions.
 func (t *Tracker) SetState(applied *state.State) { t.state = applied }
 
 // BeginEpoch sets the history and the number of voters of a new epoch.
-func (t *Tracker) BeginEpoch(history epaxos.History, voters int) {
-	t.history, t.voterCount = history, voters
+func (t *Tracker) BeginEpoch(history epaxos.HistoryID, voters int) {
+	t.historyID, t.voterCount = history, voters
 }
 
 // Counts returns the number of open sessions, not including leases, and the number of leases.
@@ -201,7 +201,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		t.open[id] = timer
 	}
 	timer.ttl = time.Duration(min(session.TTLMillis, wire.LeaseTTLMillisMax)) * time.Millisecond
-	if !id.InHistory(t.history) {
+	if !id.InHistory(t.historyID) {
 		timer.ttl = min(timer.ttl, otherHistoryTTL)
 	}
 	usable, err := t.state.SessionUsable(id, &session)
@@ -209,7 +209,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		return err
 	}
 	if !usable {
-		timer.ttl = min(timer.ttl, revokedTTL)
+		timer.ttl = min(timer.ttl, revokedTTLMax)
 	}
 	timer.version = session.Version
 	switch {
@@ -228,7 +228,7 @@ func (t *Tracker) Revoke(user string) {
 	//lint:ordered each entry is handled independently
 	for _, timer := range t.open {
 		if timer.user == user {
-			timer.ttl = min(timer.ttl, revokedTTL)
+			timer.ttl = min(timer.ttl, revokedTTLMax)
 		}
 	}
 }

@@ -63,12 +63,12 @@ var (
 //
 // Invariant: the store has one pin for each element of pinned.
 type Registry struct {
-	config     Config
-	store      storage.Store
-	pinned     []snapshot
-	pending    []snapshot // executed by the last command, whose state is not saved yet
-	dropped    []droppedSnapshot
-	savedBytes uint64 // total bytes saved since the start
+	config           Config
+	store            storage.Store
+	pinnedSnapshots  []snapshot
+	pending          []snapshot // executed by the last command, whose state is not saved yet
+	droppedSnapshots []droppedSnapshot
+	savedBytes       uint64 // total bytes saved since the start
 
 	checksum epaxos.Checksum // checksum of the state at the last snapshot that the voters compare
 }
@@ -100,7 +100,7 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 	if i < 0 {
 		return 0, "", false
 	}
-	return r.pinned[i].logGroup, r.pinned[i].user.Name, true
+	return r.pinnedSnapshots[i].logGroup, r.pinnedSnapshots[i].user.Name, true
 }
 
 // Checksum returns the checksum of the state at the last snapshot of an administrator.
@@ -113,12 +113,12 @@ func (r *Registry) NoteSaved(bytes int) { r.savedBytes += uint64(bytes) }
 func (r *Registry) HasPending() bool { return len(r.pending) > 0 }
 
 func (r *Registry) find(id epaxos.InstanceID) int {
-	return slices.IndexFunc(r.pinned, func(s snapshot) bool { return s.id == id })
+	return slices.IndexFunc(r.pinnedSnapshots, func(s snapshot) bool { return s.id == id })
 }
 
 // DropReason returns the reason why a snapshot is missing.
 func (r *Registry) DropReason(id epaxos.InstanceID) error {
-	for _, g := range slices.Backward(r.dropped) {
+	for _, g := range slices.Backward(r.droppedSnapshots) {
 		if g.id == id {
 			return g.reason
 		}
@@ -127,17 +127,17 @@ func (r *Registry) DropReason(id epaxos.InstanceID) error {
 }
 
 func (r *Registry) recordDrop(id epaxos.InstanceID, reason error) {
-	if len(r.dropped) == droppedMax {
-		r.dropped = slices.Delete(r.dropped, 0, 1)
+	if len(r.droppedSnapshots) == droppedMax {
+		r.droppedSnapshots = slices.Delete(r.droppedSnapshots, 0, 1)
 	}
-	r.dropped = append(r.dropped, droppedSnapshot{id, reason})
+	r.droppedSnapshots = append(r.droppedSnapshots, droppedSnapshot{id, reason})
 }
 
 // Admit returns an error if a user may not create another snapshot now.
 func (r *Registry) Admit(u *wire.User) error {
 	pool := share.NewPool(r.config.CountMax)
-	for i := range r.pinned {
-		pool.Add(r.pinned[i].user.Name, 1)
+	for i := range r.pinnedSnapshots {
+		pool.Add(r.pinnedSnapshots[i].user.Name, 1)
 	}
 	return pool.CheckRoom(u.Name, u.Admin, ErrTooMany)
 }
@@ -163,7 +163,7 @@ func (r *Registry) DropPending(reason error) {
 
 // drop drops all snapshots that match a condition.
 func (r *Registry) drop(reason error, matches func(*snapshot) bool) {
-	r.pinned = slices.DeleteFunc(r.pinned, func(s snapshot) bool {
+	r.pinnedSnapshots = slices.DeleteFunc(r.pinnedSnapshots, func(s snapshot) bool {
 		if !matches(&s) {
 			return false
 		}
@@ -206,7 +206,7 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 	if i < 0 {
 		return r.DropReason(id)
 	}
-	s := &r.pinned[i]
+	s := &r.pinnedSnapshots[i]
 	s.expiresAt = max(s.expiresAt, now+ttl)
 	if s.user.Admin { // any reader could otherwise fill the disk with what others overwrite
 		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
@@ -227,7 +227,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
-		r.pinned = append(r.pinned, s)
+		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
 	r.pending = r.pending[:0]
 }
@@ -241,8 +241,8 @@ type Status struct {
 
 // Status describes the pinned snapshots.
 func (r *Registry) Status(now time.Duration) []Status {
-	all := make([]Status, len(r.pinned))
-	for i, s := range r.pinned {
+	all := make([]Status, len(r.pinnedSnapshots))
+	for i, s := range r.pinnedSnapshots {
 		all[i] = Status{ID: s.id, TimeLeft: s.expiresAt - now, BytesSavedSince: r.savedBytes - s.savedBytesAtPin}
 	}
 	return all

@@ -29,12 +29,12 @@ const collectedPrefixesMax = 8
 // its version. If eager is set, a ninth of garbage is enough. If eager or idle is set, the steps are larger.
 func (s *Store) collectValues(number uint64, written int, eager, idle bool) error {
 	v := &s.values
-	for len(v.collected) > 0 && v.collected[0].firstKept <= s.meta.values.firstRecord {
+	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKept <= s.meta.values.firstRecord {
 		// No readable state needs the values before firstKept any more.
-		if err := v.log.Drop(v.collected[0].firstKept); err != nil {
+		if err := v.log.Drop(v.collectedPrefixes[0].firstKept); err != nil {
 			return err
 		}
-		v.collected = v.collected[1:]
+		v.collectedPrefixes = v.collectedPrefixes[1:]
 	}
 	if !s.mayCollectValues(eager) {
 		return nil
@@ -47,7 +47,8 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	next, _, err := v.log.Scrub(v.collectFrom, budget, func(at segment.Location, body []byte) error {
 		return eachValue(at, body, func(storedKey []byte, at segment.Location, value []byte) error {
 			generation := storedKey[1]
-			if generation != s.meta.generation && (!s.staged.record.active || generation != s.staged.record.generation) {
+			staged := &s.stagedState.record
+			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
 				return nil
 			}
 			p, found, err := s.pointerOf(storedKey)
@@ -61,7 +62,7 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	if err != nil {
 		return translateLogError(err)
 	}
-	for _, generation := range []byte{s.meta.generation, s.staged.record.generation} { // may be the same
+	for _, generation := range []byte{s.meta.generation, s.stagedState.record.generation} { // may be the same
 		err := s.commitWrites(lastVersion(number), generation, rewrites[generation])
 		if errors.Is(err, storage.ErrNoSpace) {
 			return nil // the next call tries again
@@ -72,7 +73,7 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 		delete(rewrites, generation)
 	}
 	if !next.SameSegment(v.collectFrom) { // otherwise there is nothing more to delete
-		v.collected = append(v.collected, collectedPrefix{next.Number(), number})
+		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number})
 	}
 	v.collectFrom = next
 	return nil
@@ -80,13 +81,13 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
 func (s *Store) mayCollectValues(eager bool) bool {
-	live := s.meta.values.liveBytes + s.staged.total.valueLogBytes
+	live := s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
 	tolerated := live
 	if eager {
 		tolerated = live / 8
 	}
 	v := &s.values
-	return len(v.collected) < collectedPrefixesMax &&
+	return len(v.collectedPrefixes) < collectedPrefixesMax &&
 		uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
 }
 

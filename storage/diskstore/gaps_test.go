@@ -44,7 +44,7 @@ func TestGapsHoldNoKey(t *testing.T) {
 				slices.Sort(places)
 				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])})
 			}
-			checkGaps(t, &g, states[len(states)-1])
+			checkGapsHaveNoKeys(t, &g, states[len(states)-1])
 		}
 	})
 }
@@ -80,7 +80,7 @@ func gapAt(state map[string]bool, pos string) gap {
 	return gap{pos, ""}
 }
 
-func checkGaps(t *rapid.T, g *gapCache, state map[string]bool) {
+func checkGapsHaveNoKeys(t *rapid.T, g *gapCache, state map[string]bool) {
 	for key := range state {
 		if next, ended := skipGaps(g.known, []byte(key)); ended || string(next) != key {
 			t.Fatalf("violation of integrity: key %q is in a gap: %q", key, g.known)

@@ -83,7 +83,7 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 
 // findStaleGenerations adds to staleGenerations those that have keys but are neither current nor staged.
 func (s *Store) findStaleGenerations() error {
-	staged := s.staged.record
+	staged := s.stagedState.record
 	for from := []byte{prefixState}; from != nil; {
 		start := from
 		from = nil
@@ -106,7 +106,7 @@ func (s *Store) findStaleGenerations() error {
 
 // emptyGeneration returns a generation that doesn't contain any keys.
 func (s *Store) emptyGeneration() (byte, error) {
-	next := s.staged.record.generation
+	next := s.stagedState.record.generation
 	for range 256 {
 		if next++; next != s.meta.generation && !s.staleGenerations.generations[next] {
 			return next, nil

@@ -19,7 +19,7 @@ func (s *Store) summary() summary {
 func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
 	total, generation := s.summary(), s.meta.generation
 	if batch.Adopt {
-		total, generation = s.staged.total, s.staged.record.generation
+		total, generation = s.stagedState.total, s.stagedState.record.generation
 	}
 	var storedKey []byte
 	replace := func(key []byte, next summary) error {
@@ -59,7 +59,7 @@ func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
 
 // visitStaged visits the staged keys as they are stored.
 func (s *Store) visitStaged(visit func(storedKey, stored []byte) error) error {
-	prefix := appendStateKey(nil, s.staged.record.generation, nil)
+	prefix := appendStateKey(nil, s.stagedState.record.generation, nil)
 	return s.iterate(prefix, prefix, visit)
 }
 

@@ -21,7 +21,8 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if _, stale := s.staleGenerations.first(); stale || s.mayCollectValues(false) {
 		return true
 	}
-	if c := s.values.collected; len(c) > 0 && (s.retention.FloorReached(c[0].sinceGroup) || awaits(c[0].sinceGroup)) {
+	c := s.values.collectedPrefixes
+	if len(c) > 0 && (s.retention.FloorReached(c[0].sinceGroup) || awaits(c[0].sinceGroup)) {
 		return true
 	}
 	f := &s.flattener
@@ -67,7 +68,7 @@ func (s *Store) padIfNeeded(number uint64) error {
 }
 
 // tableBytes returns about how large Badger's tables would be without garbage.
-func (s *Store) tableBytes() int64 { return int64(s.stateTableBytes + s.staged.total.tableBytes) }
+func (s *Store) tableBytes() int64 { return int64(s.stateTableBytes + s.stagedState.total.tableBytes) }
 
 // findDeletedTables lets the flattener know about data that was deleted before the store was opened.
 func (s *Store) findDeletedTables() {

@@ -75,19 +75,19 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.firstGroup); err != nil {
 		return result, err
 	}
-	if (batch.Adopt || batch.Merge) && !s.staged.record.active {
+	if (batch.Adopt || batch.Merge) && !s.stagedState.record.active {
 		return result, storage.ErrNotStaged
 	}
 	if err := s.retention.CheckKeep(number, batch); err != nil {
 		return result, err
 	}
-	reserve, bytes, collected := s.opts.FreeReserveBytes, batch.Bytes(), s.values.collected
+	reserve, bytes, collected := s.opts.FreeReserveBytes, batch.Bytes(), s.values.collectedPrefixes
 	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
 	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
 		reserve /= 2 // otherwise an old state, or what remains of it, could keep the disk full forever
 	}
 	if batch.Merge {
-		bytes += int(s.staged.total.bytes) * 2 / spaceFactor // they do not pass through the log
+		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // they do not pass through the log
 	}
 	if err := s.requireSpaceAbove(reserve, bytes); err != nil || !batch.Merge && batch.Checksum == nil {
 		return result, err
@@ -133,7 +133,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 		total = merged
 	}
 	if batch.Adopt {
-		c.generation, total = s.staged.record.generation, s.staged.total
+		c.generation, total = s.stagedState.record.generation, s.stagedState.total
 		clear(s.summaries.slots) // the numbers of generations are reused
 	}
 	if c.writes, err = s.saveValues(c.generation, lastWritePerKey(batch.Writes)); err != nil {
@@ -146,7 +146,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 		c.checksums.held = total.checksum
 	}
 	c.values.lastRecord = s.values.log.Last()
-	for _, p := range s.values.collected {
+	for _, p := range s.values.collectedPrefixes {
 		if !s.retention.FloorReached(p.sinceGroup) {
 			break
 		}
@@ -220,7 +220,7 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 	if err != nil {
 		return err
 	}
-	after, staged := s.meta, s.staged.record
+	after, staged := s.meta, s.stagedState.record
 	after.firstGroup += uint64(batch.DropGroups)
 	after.appliedGroup, after.values = number, c.values
 	after.heldGroup = batch.Hold.HeldAfter(after.heldGroup, number, batch.Adopt)
@@ -252,7 +252,7 @@ func (s *Store) applyBatch(number uint64, batch *storage.Batch, c preparedBatch)
 	s.staleGenerations.applySweep(swept)
 	if usesStaged {
 		s.staleGenerations.add(obsolete)
-		s.staged.set(staged)
+		s.stagedState.set(staged)
 	}
 	s.meta, s.attempt = after, commitAttempt{}
 	s.checksums, s.stateBytes, s.stateTableBytes = c.checksums, c.stateBytes, c.tableBytes

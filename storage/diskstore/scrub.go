@@ -20,8 +20,8 @@ import (
 // scrubCursor is the position of a scrub. The zero value is the beginning.
 type scrubCursor struct {
 	stage       scrubStage
-	lastTableID uint64           // tables up to this one are done
-	logPosition segment.Position // records before it are done
+	lastTableID uint64              // tables up to this one are done
+	logPosition segment.ScrubCursor // records before it are done
 }
 
 type scrubStage byte
@@ -224,7 +224,7 @@ func (s *scrubber) checkLog(log *segment.Log) error {
 		return translateLogError(err)
 	}
 	if s.cursor.logPosition = next; done {
-		s.cursor.logPosition = segment.Position{}
+		s.cursor.logPosition = segment.ScrubCursor{}
 		s.cursor.stage++
 	} else {
 		s.bytesLeft = 0

@@ -106,14 +106,14 @@ func (s *Store) loadStaged() error {
 	if err != nil {
 		return err
 	}
-	s.staged.set(r)
+	s.stagedState.set(r)
 	if !r.active {
 		return nil
 	}
 	prefix := appendStateKey(nil, r.generation, nil)
 	return s.iterate(prefix, prefix, func(key, stored []byte) error {
 		entry, err := summarizeStored(key, stored)
-		s.staged.add(key, entry)
+		s.stagedState.add(key, entry)
 		return err
 	})
 }
@@ -140,7 +140,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 }
 
 func (s *Store) stage(writes []storage.Write, note []byte) error {
-	r := s.staged.record
+	r := s.stagedState.record
 	r.seq++
 	if !r.active {
 		generation, err := s.emptyGeneration()
@@ -169,7 +169,7 @@ func (s *Store) stage(writes []storage.Write, note []byte) error {
 			return err
 		}
 		if rest = rest[n:]; last {
-			s.staged.set(r)
+			s.stagedState.set(r)
 			return nil
 		}
 	}
@@ -181,7 +181,7 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 	var key []byte
 	fresh := make([]storage.Write, 0, len(writes))
 	for _, w := range lastWritePerKey(writes) {
-		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.staged.highestKey) <= 0 {
+		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.stagedState.highestKey) <= 0 {
 			_, found, err := s.readNewest(key)
 			if err != nil {
 				return nil, err
@@ -198,14 +198,14 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 		if all[i].Delete { // a tombstone of Badger could disappear in a compaction
 			all[i] = storedWrite{Write: storage.Write{Key: all[i].Key}, kind: kindDeletion}
 		}
-		s.staged.add(key, summarize(key, all[i].Value, all[i].kind == kindPointer))
+		s.stagedState.add(key, summarize(key, all[i].Value, all[i].kind == kindPointer))
 	}
 	return all, err
 }
 
 // writeStagedRecord replaces the current stagedRecord with r in a transaction.
 func (s *Store) writeStagedRecord(txn *badger.Txn, r stagedRecord) error {
-	if err := txn.Delete(s.staged.record.key()); err != nil {
+	if err := txn.Delete(s.stagedState.record.key()); err != nil {
 		return err
 	}
 	return txn.Set(r.key(), r.encode())
@@ -216,7 +216,7 @@ func (s *Store) Staged() (note []byte, err error) {
 	if err := s.readers.err(); err != nil {
 		return nil, err
 	}
-	if r := s.staged.get(); r.active {
+	if r := s.stagedState.get(); r.active {
 		return append([]byte{}, r.note...), nil
 	}
 	return nil, nil
@@ -228,7 +228,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 		return err
 	}
 	defer s.readers.leave()
-	r := s.staged.get()
+	r := s.stagedState.get()
 	if !r.active {
 		return nil
 	}
@@ -269,7 +269,7 @@ func (s *Store) DropStaged() error {
 	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	old := s.staged.record
+	old := s.stagedState.record
 	if !old.active {
 		return nil
 	}
@@ -280,7 +280,7 @@ func (s *Store) DropStaged() error {
 	if err != nil {
 		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
-	s.staged.set(old.deactivated())
+	s.stagedState.set(old.deactivated())
 	s.staleGenerations.add(old.generation)
 	return nil
 }

@@ -41,7 +41,7 @@ type Store struct {
 
 	meta             meta
 	attempt          commitAttempt // the attempt with which the next group is committed
-	staged           stagedState
+	stagedState      stagedState
 	staleGenerations staleGenerations
 	values           valueLog
 	lastGroup        atomic.Uint64

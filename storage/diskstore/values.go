@@ -26,8 +26,8 @@ type valueLog struct {
 	log            *segment.Log
 	recordBytesMax int // a record does not grow beyond this size, unless a single value is larger
 
-	collectFrom segment.Position  // where collectValues continues
-	collected   []collectedPrefix // prefixes whose segments are not deleted yet, ascending
+	collectFrom       segment.ScrubCursor // where collectValues continues
+	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 
 // valuePointer specifies where a value is stored.

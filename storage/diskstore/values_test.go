@@ -25,7 +25,7 @@ func checkLiveBytes(b *Store) error {
 	if got, want := b.meta.values.liveBytes, live[b.meta.generation]; err == nil && got != want {
 		err = fmt.Errorf("the values of the state take %d bytes, want %d", got, want)
 	}
-	if got, want := b.staged.total.valueLogBytes, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
+	if got, want := b.stagedState.total.valueLogBytes, live[b.stagedState.record.generation]; err == nil && b.stagedState.record.active && got != want {
 		err = fmt.Errorf("the staged values take %d bytes, want %d", got, want)
 	}
 	return err
@@ -52,7 +52,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 		if err := m.check(b); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		live := int64(b.meta.values.liveBytes + b.staged.total.valueLogBytes)
+		live := int64(b.meta.values.liveBytes + b.stagedState.total.valueLogBytes)
 		if size, limit := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.heldGroup == 0 && size > limit {
 			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, limit)
 		}

@@ -45,7 +45,7 @@ type Store struct {
 	heldChecksum  uint64
 	stateBytes    uint64
 	oldValues     []oldValue
-	staged        *stagedState // nil if nothing is staged
+	stagedState   *stagedState // nil if nothing is staged
 }
 
 var _ storage.Store = (*Store)(nil)
@@ -113,7 +113,8 @@ func (s *Store) checksumAfter(batch storage.Batch) uint64 {
 
 // canAdopt reports whether there is a staged state that no unsynced batch is adopting.
 func (s *Store) canAdopt() bool {
-	return s.staged != nil && !slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt || b.Merge })
+	return s.stagedState != nil &&
+		!slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt || b.Merge })
 }
 
 func (s *Store) checkSpace() error {
@@ -151,10 +152,10 @@ func (s *Store) applyUnsynced() {
 			s.keys, s.state, s.stateBytes = nil, map[string][]byte{}, 0
 		}
 		if batch.Adopt || batch.Merge {
-			for _, w := range s.staged.writes {
+			for _, w := range s.stagedState.writes {
 				s.write(number, w)
 			}
-			s.staged = nil
+			s.stagedState = nil
 		}
 		for _, w := range batch.Writes {
 			s.write(number, w)
@@ -286,14 +287,14 @@ func (s *Store) Crash(keepUnsynced bool) *Store {
 	}
 	successor := &Store{
 		opts: s.opts, firstGroup: s.firstGroup, groups: s.groups, keys: s.keys, state: s.state,
-		damagedGroups: s.damagedGroups, diskFull: s.diskFull, staged: s.staged, oldValues: s.oldValues,
+		damagedGroups: s.damagedGroups, diskFull: s.diskFull, stagedState: s.stagedState, oldValues: s.oldValues,
 	}
 	successor.restart(s)
 	_ = s.fail(storage.ErrClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.groups, s.keys, s.state, s.damagedGroups, s.unsynced = nil, nil, nil, map[uint64]bool{}, nil
-	s.staged, s.oldValues = nil, nil
+	s.stagedState, s.oldValues = nil, nil
 	return successor
 }
 
@@ -308,8 +309,8 @@ func (s *Store) Clone() *Store {
 	}
 	c.oldValues = slices.Clone(s.oldValues)
 	c.restart(s)
-	if s.staged != nil {
-		c.staged = &stagedState{note: s.staged.note, writes: slices.Clone(s.staged.writes)}
+	if s.stagedState != nil {
+		c.stagedState = &stagedState{note: s.stagedState.note, writes: slices.Clone(s.stagedState.writes)}
 	}
 	for number := s.firstGroup; number <= s.LastGroup(); number++ {
 		if s.damagedGroups[number] {

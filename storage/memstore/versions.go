@@ -182,18 +182,18 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.staged == nil {
-		s.staged = &stagedState{}
+	if s.stagedState == nil {
+		s.stagedState = &stagedState{}
 	}
-	s.staged.note = append([]byte{}, note...)
+	s.stagedState.note = append([]byte{}, note...)
 	for _, w := range (storage.Batch{Writes: writes}).Clone().Writes {
-		at, found := slices.BinarySearchFunc(s.staged.writes, w, func(a, b storage.Write) int {
+		at, found := slices.BinarySearchFunc(s.stagedState.writes, w, func(a, b storage.Write) int {
 			return bytes.Compare(a.Key, b.Key)
 		})
 		if !found {
-			s.staged.writes = slices.Insert(s.staged.writes, at, w)
+			s.stagedState.writes = slices.Insert(s.stagedState.writes, at, w)
 		}
-		s.staged.writes[at] = w
+		s.stagedState.writes[at] = w
 	}
 	return nil
 }
@@ -202,10 +202,10 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 func (s *Store) Staged() (note []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sharedStopErr != nil || s.staged == nil {
+	if s.sharedStopErr != nil || s.stagedState == nil {
 		return nil, storage.StoppedError(s.sharedStopErr)
 	}
-	return append([]byte{}, s.staged.note...), nil
+	return append([]byte{}, s.stagedState.note...), nil
 }
 
 // ScanStaged implements storage.Staging.
@@ -213,8 +213,8 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	s.mu.Lock()
 	var writes []storage.Write
 	err := storage.StoppedError(s.sharedStopErr)
-	if err == nil && s.staged != nil {
-		for _, w := range s.staged.writes {
+	if err == nil && s.stagedState != nil {
+		for _, w := range s.stagedState.writes {
 			if after == nil || bytes.Compare(w.Key, after) > 0 {
 				writes = append(writes, storage.Write{Key: bytes.Clone(w.Key), Value: bytes.Clone(w.Value)})
 			}
@@ -234,7 +234,7 @@ func (s *Store) DropStaged() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.staged = nil
+	s.stagedState = nil
 	return nil
 }
 

@@ -31,9 +31,9 @@ type spareSegment struct {
 func (l *Log) prepareSpare() {
 	sequence := l.segments[len(l.segments)-1].sequence + 1
 	var unused *segment
-	if last := len(l.unused) - 1; last >= 0 {
-		s := l.unused[last] // a copy, because discardSegments may overwrite the element
-		unused, l.unused = &s, l.unused[:last]
+	if last := len(l.spareSegments) - 1; last >= 0 {
+		s := l.spareSegments[last] // a copy, because discardSegments may overwrite the element
+		unused, l.spareSegments = &s, l.spareSegments[:last]
 	}
 	l.spare = make(chan spareSegment, 1)
 	go func(result chan<- spareSegment) { result <- l.makeSpare(sequence, unused) }(l.spare)
@@ -123,8 +123,8 @@ func (l *Log) discardSegments(segments []segment) error {
 		limit = 1 // new ones are almost as good
 	}
 	for _, s := range segments {
-		if len(l.unused) < limit {
-			l.unused = append(l.unused, s)
+		if len(l.spareSegments) < limit {
+			l.spareSegments = append(l.spareSegments, s)
 		} else if err := os.Remove(l.path(s.sequence)); err != nil {
 			return fmt.Errorf("segment: %w", err)
 		}

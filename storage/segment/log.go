@@ -33,16 +33,16 @@ type Log struct {
 	options     Options
 	identitySum uint64 // the checksum of Options.Identity
 
-	file       *os.File          // the last segment
-	lastOffset int64             // where the last record is in this file
-	lastTag    uint64            // tag of the last record
-	spare      chan spareSegment // receives the next segment, if it is being prepared
-	unused     []segment         // files that can become the next segments
-	stopErr    error             // why the log cannot be used any more
+	file          *os.File          // the last segment
+	lastOffset    int64             // where the last record is in this file
+	lastTag       uint64            // tag of the last record
+	spare         chan spareSegment // receives the next segment, if it is being prepared
+	spareSegments []segment         // files that can become the next segments
+	stopErr       error             // why the log cannot be used any more
 
-	mu       sync.Mutex // guards what other goroutines read
-	segments []segment  // segments in use, never empty
-	end      Position   // where the next record goes
+	mu       sync.Mutex  // guards what other goroutines read
+	segments []segment   // segments in use, never empty
+	end      ScrubCursor // where the next record goes
 }
 
 // Append writes a record after the last one and returns its number. The record is durable when Append returns.
@@ -77,7 +77,7 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 	l.lastOffset, l.lastTag = l.end.offset, tag
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.end = Position{h.number + 1, l.end.sequence, l.end.offset + h.size(), h.sum}
+	l.end = ScrubCursor{h.number + 1, l.end.sequence, l.end.offset + h.size(), h.sum}
 	return h.number, nil
 }
 
@@ -202,7 +202,7 @@ func (l *Log) Bytes() int64 {
 }
 
 // BytesFrom returns the size of the segments in use, except for those before a position.
-func (l *Log) BytesFrom(p Position) int64 {
+func (l *Log) BytesFrom(p ScrubCursor) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var total int64

@@ -154,7 +154,7 @@ func TestReadAtLocation(t *testing.T) {
 	l = open(t, o, 1, 200)
 	defer closeLog(t, l)
 	wantBodies(1)
-	number, at := uint64(0), segment.Position{}
+	number, at := uint64(0), segment.ScrubCursor{}
 	for done := false; !done; {
 		var err error
 		at, done, err = l.Scrub(at, 10<<10, func(p segment.Location, b []byte) error {
@@ -235,7 +235,7 @@ func TestScrub(t *testing.T) {
 	l := create(t, options(t))
 	defer closeLog(t, l)
 	appendUpTo(t, l, 300)
-	var at segment.Position
+	var at segment.ScrubCursor
 	for calls := 1; ; calls++ {
 		next, done, err := l.Scrub(at, 10<<10, func(segment.Location, []byte) error { return nil })
 		require.NoError(t, err)

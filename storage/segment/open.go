@@ -91,7 +91,7 @@ func (l *Log) load(first, durable uint64) error {
 		}
 		return l.load(first, durable)
 	}
-	l.segments, l.unused = slices.Clone(segments[begin:tail+1]), nil
+	l.segments, l.spareSegments = slices.Clone(segments[begin:tail+1]), nil
 	if err := l.discardSegments(segments[:begin]); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (l *Log) listSegments() (segments []segment, tail int, err error) {
 // record was still being written. If there is a record after it, even in another segment, the log is damaged.
 func (l *Log) findEnd(segments []segment) (torn bool, err error) {
 	l.lastTag = 0
-	begin := Position{number: segments[0].firstRecord, sequence: segments[0].sequence}
+	begin := ScrubCursor{number: segments[0].firstRecord, sequence: segments[0].sequence}
 	l.end, _, err = l.readSegment(begin, math.MaxUint64, math.MaxInt64, func(r *reader) error {
 		l.lastOffset, l.lastTag = r.start, r.tag
 		return nil

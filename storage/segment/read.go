@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Position is where a Scrub continues. The zero value is the beginning.
-type Position struct {
+// ScrubCursor is where a Scrub continues. The zero value is the beginning.
+type ScrubCursor struct {
 	number      uint64 // number of the next record
 	sequence    uint64 // sequence number of that record's segment
 	offset      int64
@@ -29,7 +29,7 @@ func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte
 	if first := l.First(); from != 0 && from < first {
 		return fmt.Errorf("segment: record %d was dropped, and the log begins with %d", from, first)
 	}
-	at := Position{number: from}
+	at := ScrubCursor{number: from}
 	for done := false; !done && err == nil; {
 		at, done, err = l.read(at, math.MaxInt64, func(r *reader) error {
 			if r.number < from {
@@ -44,18 +44,20 @@ func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte
 // Scrub is like Read, but only reads about this many bytes. It returns where to continue and whether the end has been
 // reached. The data may come from the cache of the operating system instead of the disk. visit receives the location of
 // each body instead of its number.
-func (l *Log) Scrub(from Position, bytes int64, visit func(at Location, body []byte) error) (Position, bool, error) {
+func (l *Log) Scrub(
+	from ScrubCursor, bytes int64, visit func(at Location, body []byte) error,
+) (ScrubCursor, bool, error) {
 	return l.read(from, bytes, func(r *reader) error { return visit(Location{r.sequence, r.start + headerBytes}, r.body) })
 }
 
 // Number returns the number of the next record.
-func (p Position) Number() uint64 { return p.number }
+func (p ScrubCursor) Number() uint64 { return p.number }
 
 // SameSegment reports whether two positions are in one segment.
-func (p Position) SameSegment(other Position) bool { return p.sequence == other.sequence }
+func (p ScrubCursor) SameSegment(other ScrubCursor) bool { return p.sequence == other.sequence }
 
 // read reads the records of one segment, but stops when it has read enough bytes.
-func (l *Log) read(at Position, bytes int64, visit func(*reader) error) (Position, bool, error) {
+func (l *Log) read(at ScrubCursor, bytes int64, visit func(*reader) error) (ScrubCursor, bool, error) {
 	s, end, last := l.locate(at.number)
 	if s.sequence != at.sequence {
 		if s.firstRecord != at.number {
@@ -68,7 +70,7 @@ func (l *Log) read(at Position, bytes int64, visit func(*reader) error) (Positio
 		return next, next.number > last, err
 	}
 	if first := l.First(); first > next.number { // the segment was dropped, and may have been used again
-		return Position{number: first}, false, nil
+		return ScrubCursor{number: first}, false, nil
 	}
 	return next, false, fmt.Errorf("%w: record %d does not fit", ErrDamaged, next.number)
 }
@@ -89,8 +91,8 @@ func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 // readSegment visits the records of one segment from at on, and stops before record number end or after about this many
 // bytes. If intact is false, the next record is missing or has been changed.
 func (l *Log) readSegment(
-	at Position, end uint64, bytes int64, visit func(*reader) error,
-) (next Position, intact bool, err error) {
+	at ScrubCursor, end uint64, bytes int64, visit func(*reader) error,
+) (next ScrubCursor, intact bool, err error) {
 	r, err := l.openReader(at.sequence, at.offset)
 	if errors.Is(err, os.ErrNotExist) {
 		return at, false, nil

@@ -111,13 +111,13 @@ func (r *reader) readHeader() error {
 }
 
 // isNextRecord reports whether the header has the number and the previous sum that are expected at p.
-func (r *reader) isNextRecord(p Position) bool {
+func (r *reader) isNextRecord(p ScrubCursor) bool {
 	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0)
 }
 
 // next reads the next record. If intact is true, the record is complete and continues the log, and its body is valid
 // until the next call.
-func (r *reader) next(p Position) (intact bool, err error) {
+func (r *reader) next(p ScrubCursor) (intact bool, err error) {
 	if err := r.readHeader(); err != nil {
 		return false, err
 	}

@@ -133,7 +133,7 @@ var (
 	futureReads = flood{conns: 3, depth: 4000, request: func(c *rawConn) wire.ClientRequest {
 		r := read(wire.SessionConsistency, get("a/x"))
 		r.Token = wire.AppendReadToken(nil, &wire.ReadToken{
-			History: c.hello.History, Epoch: c.hello.Epoch, Deps: epaxos.Dependencies{1 << 30, 0, 0},
+			HistoryID: c.hello.HistoryID, Epoch: c.hello.Epoch, Deps: epaxos.Dependencies{1 << 30, 0, 0},
 		})
 		return r
 	}}

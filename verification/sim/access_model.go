@@ -189,7 +189,7 @@ func (m *accessModel) revocationCount(user string) int {
 // applyPut applies a permitted put (rules T1 and T2).
 func (m *accessModel) applyPut(at requestPosition, op *wire.Op) {
 	check, key := &m.sim.checker, string(op.Key)
-	check.keyHistories.recorded[at], m.putVersions[at] = true, 0
+	check.keyHistories.recordedRequests[at], m.putVersions[at] = true, 0
 	if o := m.owners[op.Lease]; o != nil {
 		if check.sessions.byID[op.Lease].ended || o.revocationsAtOpen != m.revocationCount(o.user) {
 			return

@@ -127,8 +127,8 @@ func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, highestSlots epaxos.
 	return nil
 }
 
-// checkIdle checks that no resources are in use when a replica has no open commands.
-func (b *boundsChecker) checkIdle(host int, s epaxos.Stats) *Violation {
+// checkResourcesReleased checks that no resources are in use when a replica has no open commands.
+func (b *boundsChecker) checkResourcesReleased(host int, s epaxos.Stats) *Violation {
 	h, id := b.hosts[host], replicaOf(host)
 	if s.InFlight+s.InFlightBytes+s.Queued != 0 || len(h.inFlight) != 0 {
 		return violationf("boundedness", "r%d is idle with %d instances of %d bytes in flight, %d queued; "+

@@ -49,7 +49,7 @@ func (c *client) maybeExceedBudget(i int) {
 	scans := slices.Repeat([]wire.Op{{Kind: wire.OpRange, Key: []byte("0"), End: []byte("1")}}, 16)
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.sharedKey())}, scans...)})
 	footprint, _ := kv.Machine{}.Footprint(payload)
-	sim.checker.cancelled[string(payload)] = true
+	sim.checker.cancelledPayloads[string(payload)] = true
 	for range 2*replica.DeferredBudgetFactor + 1 {
 		sim.seq++
 		id := epaxos.ProposalID(sim.seq)
@@ -118,8 +118,8 @@ func (r stateReader) Scan(from, to []byte, visit func(key, value []byte) error) 
 	return cmp.Or(fault, err)
 }
 
-// checkUnsaved checks that a replica does not begin a command with too many unsaved writes.
-func (o *checkedOrder) checkUnsaved() {
+// checkUnsavedWritesLimit checks that a replica does not begin a command with too many unsaved writes.
+func (o *checkedOrder) checkUnsavedWritesLimit() {
 	if pending := o.state.PendingBytes(); pending >= o.sim.setup.saveBytes {
 		o.sim.failf("boundedness", "r%d executes a command with %d unsaved bytes", replicaOf(o.host), pending)
 	}
@@ -146,7 +146,7 @@ func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation
 // checkRecordLimit compares the response to a proposal with the records in the state of the replica (rule O10).
 func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 	refused := errors.Is(err, sessions.ErrTooManyRecords)
-	if sim.setup.recordedResultBytes == 0 || r.Number == 0 || err != nil && !refused {
+	if sim.setup.recordedResultBytesMax == 0 || r.Number == 0 || err != nil && !refused {
 		return
 	}
 	state, recorded := sim.hosts[i].node.State(), 0
@@ -160,7 +160,8 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 		return true
 	})
 	session, found, _ := state.Session(r.Session)
-	if refused != (recorded >= sim.setup.recordedResultBytes && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
+	atLimit := recorded >= sim.setup.recordedResultBytesMax
+	if refused != (atLimit && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
 		sim.failf("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
 	}
 }

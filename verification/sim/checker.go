@@ -22,7 +22,7 @@ type checker struct {
 	results           map[requestPosition][]byte
 	positionByPayload map[string]requestPosition            // by payload: where a unique request was executed
 	durableRecords    []map[epaxos.InstanceID]epaxos.Record // by host: the newest record of each instance on its disk
-	cancelled         map[string]bool                       // payloads of cancelled requests, which must never be applied
+	cancelledPayloads map[string]bool                       // payloads of cancelled requests, which must never be applied
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	peerLogPositions  []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
@@ -52,7 +52,7 @@ type requestPosition struct {
 func (c *checker) init(sim *simulator) {
 	*c = checker{
 		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[requestPosition][]byte{},
-		positionByPayload: map[string]requestPosition{}, cancelled: map[string]bool{},
+		positionByPayload: map[string]requestPosition{}, cancelledPayloads: map[string]bool{},
 		effects: newEffectsChecker(sim.members),
 		bounds:  newBoundsChecker(), voterStateHashes: map[uint64]bool{0: true}, sessions: newSessionModel(),
 		keyHistories: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
@@ -123,7 +123,7 @@ func sameCommand(a, b *epaxos.Command) bool {
 // onApply checks the result of a request, which must be the same on all replicas and after a restart. If the payload is
 // unique, the request must be executed in one place only.
 func (c *checker) onApply(host int, at requestPosition, payload, result []byte) {
-	if c.cancelled[string(payload)] {
+	if c.cancelledPayloads[string(payload)] {
 		c.sim.failf("once", "r%d applies a request of %v that was cancelled", c.replicaID(host), at.id)
 	}
 	if other, unique := c.positionByPayload[string(payload)]; unique {
@@ -284,11 +284,11 @@ func (c *checker) reloadDisk(host int, d *disk) {
 		c.sim.failf("integrity", "the disk of r%d: %v", c.replicaID(host), err)
 		return
 	}
-	c.sim.failOn(c.checkPositions(host, heard))
+	c.sim.failOn(c.checkPeerLogPositionsRetained(host, heard))
 	epoch := c.diskEpoch[host]
 	adopted := installed && c.epochOnDisk(host, d) != epoch
 	if c.isVoter(host, epoch) && !adopted {
-		c.sim.failOn(c.checkLog(host, before, log))
+		c.sim.failOn(c.checkLogAfterCrash(host, before, log))
 		c.restoreVoter(host, log, state)
 	}
 	if after := c.epochOnDisk(host, d); c.sim.err == nil && after != c.diskEpoch[host] {
@@ -386,7 +386,7 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 	if v == nil {
 		return nil
 	}
-	o.checkUnsaved()
+	o.checkUnsavedWritesLimit()
 	o.sim.checker.bounds.onExecute(o.host, v.ID)
 	o.sim.failOn(o.sim.checker.bounds.checkComponent(1 + len(o.RestOfComponent())))
 	o.skippedPayloads, o.dueTimers = o.skippedPayloads[:0], o.dueTimers[:0]

@@ -141,7 +141,7 @@ func TestDetectsIgnoredConflicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sim := idleSimulator(1)
 			sim.checker.onDeliver(2, test.replies)
-			broken := sim.checker.checkValidated(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
+			broken := sim.checker.checkValidatedProposal(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
 				Value: epaxos.Value{Kind: epaxos.Full, Command: writeCommand("k")}})
 			if test.fine {
 				wantNoViolation(t, broken)
@@ -221,7 +221,7 @@ func TestDetectsWrongResults(t *testing.T) {
 	})
 	t.Run("a cancelled request", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.checker.cancelled["x"] = true
+		sim.checker.cancelledPayloads["x"] = true
 		sim.checker.onApply(0, a, []byte("x"), nil)
 		wantViolation(t, sim.err, "once", "r1", "1.1")
 	})
@@ -229,15 +229,15 @@ func TestDetectsWrongResults(t *testing.T) {
 
 func TestDetectsWrongHelloPositions(t *testing.T) {
 	sim := idleSimulator(1)
-	heard := wire.Group{PeerPositions: []wire.PeerPosition{{Replica: 2, Incarnation: 1, Position: wire.Position{Group: 5}}}}
+	heard := wire.Group{PeerPositions: []wire.PeerLogPosition{{Replica: 2, Incarnation: 1, LogPosition: wire.LogPosition{Group: 5}}}}
 	sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
-	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 6}})
+	sim.checker.checkHello(0, 1, &wire.Hello{PeerLogPosition: wire.LogPosition{Group: 6}})
 	sim.checker.checkHello(0, 2, &wire.Hello{})
 	wantNoViolation(t, sim.err)
-	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 4}})
+	sim.checker.checkHello(0, 1, &wire.Hello{PeerLogPosition: wire.LogPosition{Group: 4}})
 	wantViolation(t, sim.err, "durability", "r1", "r2", "4")
 	sim = idleSimulator(1)
-	sim.checker.checkHello(0, 1, &wire.Hello{Position: wire.Position{Group: 1}})
+	sim.checker.checkHello(0, 1, &wire.Hello{LogPosition: wire.LogPosition{Group: 1}})
 	wantViolation(t, sim.err, "durability", "r1", "r2")
 }
 
@@ -247,11 +247,11 @@ func TestDetectsRequestsWhileIdle(t *testing.T) {
 		h.lost = true // so that no replica has unfinished work
 	}
 	fetch := epaxos.Envelope{From: 1, To: 2, Message: epaxos.Fetch{}}
-	sim.checker.checkIdle(fetch)
+	sim.checker.checkNoRequestWhileIdle(fetch)
 	sim.checker.expectIdle = true
-	sim.checker.checkIdle(epaxos.Envelope{From: 1, To: 2, Message: epaxos.Gossip{}})
+	sim.checker.checkNoRequestWhileIdle(epaxos.Envelope{From: 1, To: 2, Message: epaxos.Gossip{}})
 	wantNoViolation(t, sim.err)
-	sim.checker.checkIdle(fetch)
+	sim.checker.checkNoRequestWhileIdle(fetch)
 	wantViolation(t, sim.err, "boundedness", "r1 -> r2 Fetch")
 }
 
@@ -585,9 +585,9 @@ func TestDetectsExceededLimits(t *testing.T) {
 	})
 	t.Run("at rest", func(t *testing.T) {
 		b := started()
-		wantNoViolation(t, b.checkIdle(0, epaxos.Stats{}))
-		wantViolation(t, b.checkIdle(0, epaxos.Stats{InFlight: 1}), "boundedness")
+		wantNoViolation(t, b.checkResourcesReleased(0, epaxos.Stats{}))
+		wantViolation(t, b.checkResourcesReleased(0, epaxos.Stats{InFlight: 1}), "boundedness")
 		wantNoViolation(t, b.onRecord(0, record(1, "a")))
-		wantViolation(t, b.checkIdle(0, epaxos.Stats{}), "boundedness", "1 led")
+		wantViolation(t, b.checkResourcesReleased(0, epaxos.Stats{}), "boundedness", "1 led")
 	})
 }

@@ -284,7 +284,7 @@ func (s *clientSession) finishUnknown(o *operation) {
 	sim := s.client.sim
 	sim.report.UnknownOutcomes++
 	sim.requestsLeft++
-	s.finish(o, sim.setup.thinkTime)
+	s.finish(o, sim.setup.thinkTimeMax)
 }
 
 // finishNotApplied ends a request that never takes effect.
@@ -312,7 +312,7 @@ func (s *clientSession) finishApplied(i int, o *operation, body []byte, token wi
 	sim.report.SessionRequests++
 	s.client.observeVersions(i, o, &result, token)
 	s.client.recordVersions(&o.op, &result)
-	s.finish(o, sim.setup.thinkTime)
+	s.finish(o, sim.setup.thinkTimeMax)
 }
 
 // answerSessionRequest processes the response to a sessionRequest.

@@ -102,9 +102,11 @@ func (h *hostEffects) replayGroup(g *wire.Group) {
 	}
 }
 
-// checkLog compares a log after a crash with the records that were durable before. All marks must still be there, and
-// all records above the truncated prefix must be complete.
-func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record, log *hostEffects) *Violation {
+// checkLogAfterCrash compares a log after a crash with the records that were durable before. All marks must still be
+// there, and all records above the truncated prefix must be complete.
+func (c *checker) checkLogAfterCrash(
+	host int, before map[epaxos.InstanceID]epaxos.Record, log *hostEffects,
+) *Violation {
 	for _, id := range c.effects.forHost(host).order {
 		if !log.markedExecuted[id] {
 			return violationf("durability", "r%d has lost the mark that it executed %v", c.replicaID(host), id)
@@ -130,8 +132,8 @@ func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record,
 		m.FormatRecord(c.replicaID(host), *lost), m.FormatRecord(c.replicaID(host), c.durableRecords[host][lost.ID]))
 }
 
-// checkPositions checks that a replica still knows the positions of its peers' logs.
-func (c *checker) checkPositions(host int, heard map[epaxos.ReplicaID]uint64) *Violation {
+// checkPeerLogPositionsRetained checks that a replica still knows the positions of its peers' logs.
+func (c *checker) checkPeerLogPositionsRetained(host int, heard map[epaxos.ReplicaID]uint64) *Violation {
 	for _, id := range c.members(c.diskEpoch[host]).Voters {
 		if now := c.peerLogPositions[host][id]; now < heard[id] {
 			return violationf("durability", "r%d knew group %d of r%d, and now only %d", c.replicaID(host), heard[id], id, now)
@@ -155,9 +157,9 @@ func (c *checker) checkInitialStateReleased(host int) *Violation {
 	return nil
 }
 
-// checkCompacted checks that an idle replica has truncated all executed instances, except for a short log that is not
-// worth a deletion.
-func (c *checker) checkCompacted(host int) *Violation {
+// checkIdleLogIsTruncated checks that an idle replica has truncated all executed instances, except for a short log that
+// is not worth a deletion.
+func (c *checker) checkIdleLogIsTruncated(host int) *Violation {
 	for _, voter := range c.newestEpoch().members.Voters {
 		if c.sim.hosts[hostOf(voter)].lost {
 			return nil // the others keep everything that it has missed
@@ -186,7 +188,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 	}
 	half.Raise(h.core.Watermarks().Truncated) // this much is already truncated
 	commands := c.newestEpoch().visibility.allDecisions
-	var before [][]epaxos.Position
+	var before [][]epaxos.ColumnSlot
 	for _, d := range commands {
 		before = append(before, h.conflictIndex.Above(d.Command.Footprint, half))
 	}

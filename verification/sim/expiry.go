@@ -63,8 +63,8 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 		o.sim.failf("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
 		return tombstone
 	}
-	if t, keys := o.dueTimers[i], o.sim.checker.keyHistories; !keys.recorded[t.requestPosition] {
-		keys.recorded[t.requestPosition] = true
+	if t, keys := o.dueTimers[i], o.sim.checker.keyHistories; !keys.recordedRequests[t.requestPosition] {
+		keys.recordedRequests[t.requestPosition] = true
 		keys.add(t.Key, keyWrite{id: t.id, kind: writeDelete, version: binary.BigEndian.Uint64(tombstone) &^ tombstoneBit})
 		o.sim.expiryDeletes = append(o.sim.expiryDeletes, &operation{
 			client: &client{number: 1 << 20}, op: wire.Op{Kind: wire.OpDelete, Key: []byte(t.Key)},

@@ -70,8 +70,8 @@ func (sim *simulator) unfinishedWork() string {
 // pinReleaseTimeout is the time after which a replica must have released the states of all snapshots and transfers.
 const pinReleaseTimeout = 2 * wire.SnapshotTTLMillisMax * time.Millisecond
 
-// checkEnd compares the states of all replicas and checks the histories of all keys.
-func (sim *simulator) checkEnd() {
+// checkFinalState compares the states of all replicas and checks the histories of all keys.
+func (sim *simulator) checkFinalState() {
 	if sim.err != nil {
 		return
 	}
@@ -85,8 +85,8 @@ func (sim *simulator) checkEnd() {
 		}
 		sim.failOn(sim.checker.checkInitialStateReleased(i))
 		if sim.options.protocol == nil {
-			sim.failOn(sim.checker.bounds.checkIdle(i, h.core.Stats()))
-			sim.failOn(sim.checker.checkCompacted(i))
+			sim.failOn(sim.checker.bounds.checkResourcesReleased(i, h.core.Stats()))
+			sim.failOn(sim.checker.checkIdleLogIsTruncated(i))
 		}
 		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // slow: one host only
 			sim.failOn(sim.checker.checkIndexTruncation(i))
@@ -136,8 +136,9 @@ const (
 	idleChecksMax   = 12
 )
 
-// checkIdle checks that no requests are sent when the cluster is idle. Replies may still arrive if they were delayed.
-func (c *checker) checkIdle(e epaxos.Envelope) {
+// checkNoRequestWhileIdle checks that no requests are sent when the cluster is idle. Replies may still arrive if they
+// were delayed.
+func (c *checker) checkNoRequestWhileIdle(e epaxos.Envelope) {
 	newest := c.newestEpoch().members.Epoch
 	if !c.expectIdle || c.sim.options.protocol != nil || !c.isVoter(hostOf(e.From), newest) ||
 		!c.isVoter(hostOf(e.To), newest) {
@@ -165,7 +166,7 @@ func (sim *simulator) checkBecomesIdle() {
 		decisions := len(sim.checker.decisions)
 		sim.runUntil(sim.now + idleCheckPeriod)
 		if len(sim.checker.decisions) == decisions && sim.unfinishedWork() == "" {
-			sim.checkQuiet()
+			sim.checkNoOpenInstances()
 			return
 		}
 		sim.runUntilDone()
@@ -174,7 +175,7 @@ func (sim *simulator) checkBecomesIdle() {
 		idleChecksMax*idleCheckPeriod)
 }
 
-func (sim *simulator) checkQuiet() {
+func (sim *simulator) checkNoOpenInstances() {
 	for i, h := range sim.hosts {
 		if sim.err == nil && sim.options.protocol == nil && sim.isCurrentVoter(i) && !h.core.Quiet() {
 			sim.failf("boundedness", "r%d is not quiet: %+v", replicaOf(i), h.core.Stats())

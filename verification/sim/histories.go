@@ -41,10 +41,10 @@ func (sim *simulator) checkHistories() {
 	if sim.setup.tombstonesMax > 0 {
 		check = history.CheckOrderWithVersionGaps
 	} else {
-		sim.failOn(checkSums(sums))
+		sim.failOn(checkCounterReads(sums))
 	}
 	sim.failOn(checkOrder(operations, check))
-	sim.failOn(checkValues(all))
+	sim.failOn(checkOneValuePerVersion(all))
 	sim.checkCounters(all)
 	if sim.err == nil && sim.options.Seed%searchSeedInterval == 0 && sim.setup.tombstonesMax == 0 {
 		sim.failOn(checkLinearizablePerKey(operations))
@@ -97,10 +97,10 @@ func checkLinearizablePerKey(operations []history.Operation) *Violation {
 	return nil
 }
 
-// checkSums checks the key with commuting increments. These do not return a result, so only a read can see a violation.
-// It must include all increments that had ended before it began, and those that earlier reads saw. It can also include
-// increments that began before it ended.
-func checkSums(all []*operation) *Violation {
+// checkCounterReads checks the key with commuting increments. These do not return a result, so only a read can see a
+// violation. It must include all increments that had ended before it began, and those that earlier reads saw. It can
+// also include increments that began before it ended.
+func checkCounterReads(all []*operation) *Violation {
 	var adds, gets []*operation
 	for _, o := range all {
 		switch {

@@ -149,8 +149,8 @@ func (sim *simulator) start(i int) {
 		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
 		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
-		Watches: sim.setup.watchConfig, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
-		RecordedResultBytes: sim.setup.recordedResultBytes, IsolationTimeout: sim.setup.isolateAfter,
+		Watches: sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		RecordedResultBytesMax: sim.setup.recordedResultBytesMax, IsolationTimeout: sim.setup.isolateAfter,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.handleStartError(i, err) {
@@ -342,7 +342,7 @@ func (sim *simulator) onHelloRejected(from, to int, err error) {
 		if role != replica.Joining && replicaOf(from) < members.NextReplica {
 			sim.network.deliver(delivery{from: to, to: from, onArrival: func() {
 				if sim.isRunnable(from) {
-					sim.hosts[from].node.NoteRejectedBy(sim.localTime(from), replicaOf(to))
+					sim.hosts[from].node.NoteRemovalReportedBy(sim.localTime(from), replicaOf(to))
 				}
 			}})
 		}

@@ -12,9 +12,9 @@ import (
 // keyHistories contains all writes to each key, in the order in which any replica first executed them. If writes
 // commute, they can be in a different order on other replicas.
 type keyHistories struct {
-	keys        map[string]*keyHistory
-	keysInOrder []string                 // the keys in the order of their first writes
-	recorded    map[requestPosition]bool // requests whose writes are already recorded
+	keys             map[string]*keyHistory
+	keysInOrder      []string                 // the keys in the order of their first writes
+	recordedRequests map[requestPosition]bool // requests whose writes are already recorded
 }
 
 // keyHistory contains the writes of one key.
@@ -38,7 +38,7 @@ const (
 )
 
 func newKeyHistories() *keyHistories {
-	return &keyHistories{keys: map[string]*keyHistory{}, recorded: map[requestPosition]bool{}}
+	return &keyHistories{keys: map[string]*keyHistory{}, recordedRequests: map[requestPosition]bool{}}
 }
 
 func (l *keyHistories) add(key string, d keyWrite) {
@@ -83,10 +83,10 @@ func (v *recordingView) Merge(key string, operand []byte) bool {
 
 // withRecording returns a view that records the writes of a request if they are not known yet.
 func (l *keyHistories) withRecording(at requestPosition, view execution.View) execution.View {
-	if l.recorded[at] {
+	if l.recordedRequests[at] {
 		return view
 	}
-	l.recorded[at] = true
+	l.recordedRequests[at] = true
 	return &recordingView{view, l, at.id}
 }
 

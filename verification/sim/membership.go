@@ -152,7 +152,7 @@ func (sim *simulator) abortRequest(i int, o *operation) {
 		if at := sim.checker.positionByPayload[string(o.payload)]; at != (requestPosition{}) {
 			sim.failf("once", "r%d reports a request as aborted that was executed as %v", replicaOf(i), at.id)
 		}
-		sim.checker.cancelled[string(o.payload)] = true
+		sim.checker.cancelledPayloads[string(o.payload)] = true
 	}
 	o.client.removeFromHistory(o)
 	sim.requestsLeft++
@@ -376,8 +376,8 @@ func (sim *simulator) unfinishedNonVoters() string {
 	return ""
 }
 
-// removedGrace is how long a removed replica continues to run, as in the server.
-const removedGrace = 3 * time.Second
+// removedGracePeriod is how long a removed replica continues to run, as in the server.
+const removedGracePeriod = 3 * time.Second
 
 // stopRemoved stops a removed replica for good when the other replicas no longer need it (rule M12). It reports whether
 // it has done so. Depending on the seed, some removed replicas keep running.
@@ -393,7 +393,7 @@ func (sim *simulator) stopRemoved(i int) bool {
 			sim.failOn(sim.checker.checkMayRetire(i))
 		}
 	}
-	if sim.now-h.retirableSince < removedGrace || h.role() == replica.Removed && (sim.options.Seed>>i)&1 == 0 {
+	if sim.now-h.retirableSince < removedGracePeriod || h.role() == replica.Removed && (sim.options.Seed>>i)&1 == 0 {
 		return false
 	}
 	sim.report.RetiredReplicas++

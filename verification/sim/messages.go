@@ -12,7 +12,7 @@ import (
 // quorum for each proposal (commit-votes), and that decisions are the same everywhere (agreement).
 func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
-		c.checkIdle(e)
+		c.checkNoRequestWhileIdle(e)
 		c.noteGuessedBase(host, e)
 		if reason := c.checkMaySend(host, e.Message); reason != nil {
 			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
@@ -33,7 +33,7 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	}
 	for _, e := range messages { // after all decisions of the turn are known
 		if m, ok := e.Message.(epaxos.Accept); ok && c.sim.options.protocol == nil && c.epoch(m.ID.Epoch) != nil {
-			c.sim.failOn(c.checkValidated(host, &m))
+			c.sim.failOn(c.checkValidatedProposal(host, &m))
 		}
 	}
 }
@@ -41,7 +41,7 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 // checkSentBeforeSave checks messages that are sent before the records of their turn are saved (rule S9).
 func (c *checker) checkSentBeforeSave(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
-		c.checkIdle(e)
+		c.checkNoRequestWhileIdle(e)
 		if reason := c.checkMaySend(host, e.Message); reason != nil {
 			c.sim.failf(reason.Invariant, "%s, but %s", c.formatEnvelope(e), reason.Text)
 			return
@@ -76,10 +76,10 @@ func (c *checker) onDeliver(from int, messages []epaxos.Message) {
 	}
 }
 
-// checkValidated checks a value that a recovery proposes after validation. If the recoverer has counted a conflict with
-// another command, this command must be a no-op, depend on the instance, or have been executed by all voters (rules W3
-// and K4).
-func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
+// checkValidatedProposal checks a value that a recovery proposes after validation. If the recoverer has counted a
+// conflict with another command, this command must be a no-op, depend on the instance, or have been executed by all
+// voters (rules W3 and K4).
+func (c *checker) checkValidatedProposal(host int, m *epaxos.Accept) *Violation {
 	l := c.epoch(m.ID.Epoch).votes
 	if low, known := l.lowestAccepted[m.ID]; m.Value.Kind == epaxos.NoOp || known && low.Less(m.Ballot) {
 		return nil // no command, or one that was already accepted
@@ -238,7 +238,7 @@ func reasonUnless(valid bool, reason string) string {
 }
 
 // savePositions records the positions of peers' logs that a replica has saved.
-func (c *checker) savePositions(host int, heard []wire.PeerPosition) {
+func (c *checker) savePositions(host int, heard []wire.PeerLogPosition) {
 	for _, h := range heard {
 		c.peerLogPositions[host][h.Replica] = max(c.peerLogPositions[host][h.Replica], h.Group)
 	}
@@ -249,9 +249,9 @@ func (c *checker) savePositions(host int, heard []wire.PeerPosition) {
 // (docs/protocol.md, rule S8).
 func (c *checker) checkHello(from, to int, h *wire.Hello) {
 	last, heard := c.sim.hosts[from].disk.LastGroup(), c.peerLogPositions[from][c.replicaID(to)]
-	if h.Group != last || h.PeerPosition.Group < heard {
+	if h.Group != last || h.PeerLogPosition.Group < heard {
 		c.sim.failf("durability", "r%d sends r%d a hello with its group %d and the peer's group %d, "+
 			"but it has saved %d and %d",
-			c.replicaID(from), c.replicaID(to), h.Group, h.PeerPosition.Group, last, heard)
+			c.replicaID(from), c.replicaID(to), h.Group, h.PeerLogPosition.Group, last, heard)
 	}
 }

@@ -19,15 +19,15 @@ type network struct {
 
 // link connects one replica to another, in one direction.
 type link struct {
-	rand               *rand.Rand
-	delay              time.Duration
-	lastOrderedArrival time.Duration // arrival of the last frame that no fault has delayed
-	lastArrival        time.Duration // arrival of the last frame
-	commandsSentAt     time.Duration // when a narrow link has sent all commands in its queue
-	bulkSentAt         time.Duration // the same for the chunks of transfers
-	sentBytes          int
-	queue              []delivery // frames that wait for a connection
-	redialRand         *rand.Rand // random source for the delay before a new connection
+	rand                 *rand.Rand
+	delay                time.Duration
+	lastOrderedArrivalAt time.Duration // arrival of the last frame that no fault has delayed
+	lastArrivalAt        time.Duration // arrival of the last frame
+	commandsSentAt       time.Duration // when a narrow link has sent all commands in its queue
+	bulkSentAt           time.Duration // the same for the chunks of transfers
+	sentBytes            int
+	queue                []delivery // frames that wait for a connection
+	redialRand           *rand.Rand // random source for the delay before a new connection
 }
 
 const (
@@ -110,14 +110,14 @@ func (n *network) deliver(d delivery) {
 	at := n.sim.now + l.delay + time.Duration(jitter*float64(n.sim.setup.jitter)) + effect.delay + d.queueDelay
 	if effect.delay+d.queueDelay == 0 {
 		if n.sim.setup.orderedLinks && effect.reorderFault == nil {
-			at = max(at, l.lastOrderedArrival)
+			at = max(at, l.lastOrderedArrivalAt)
 		}
-		l.lastOrderedArrival = max(l.lastOrderedArrival, at)
+		l.lastOrderedArrivalAt = max(l.lastOrderedArrivalAt, at)
 	}
-	if at < l.lastArrival && effect.reorderFault != nil {
+	if at < l.lastArrivalAt && effect.reorderFault != nil {
 		n.sim.markTriggered(effect.reorderFault)
 	}
-	l.lastArrival = max(l.lastArrival, at)
+	l.lastArrivalAt = max(l.lastArrivalAt, at)
 	n.sim.schedule(at-n.sim.now, d.onArrival)
 	if effect.duplicated {
 		n.sim.schedule(at-n.sim.now+time.Duration(again*again*float64(2*time.Second)), d.onArrival)

@@ -229,9 +229,9 @@ func (c *client) adoptToken() {
 	}
 }
 
-// checkValues checks that all reads return the same value for the same version of a key. Keys with commuting increments
-// are excluded, because replicas may apply them in different orders.
-func checkValues(operations []*operation) *Violation {
+// checkOneValuePerVersion checks that all reads return the same value for the same version of a key. Keys with
+// commuting increments are excluded, because replicas may apply them in different orders.
+func checkOneValuePerVersion(operations []*operation) *Violation {
 	type written struct {
 		key     string
 		version uint64

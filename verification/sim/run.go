@@ -48,7 +48,7 @@ func (sim *simulator) healAndFinish() {
 	sim.runUntilDone()
 	sim.watchingDone = true
 	sim.checkBecomesIdle()
-	sim.checkEnd()
+	sim.checkFinalState()
 }
 
 // runUntilDone runs until all requests are finished, or reports a violation if that takes too long.

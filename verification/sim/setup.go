@@ -62,26 +62,26 @@ type setup struct {
 	jitter             time.Duration
 	orderedLinks       bool // frames do not overtake each other, except by a fault
 
-	changesMembers      bool // the membership changes
-	retainBytes         int  // is so small that the voters often begin a new epoch; 0 is the default
-	watchConfig         replica.WatchConfig
-	tombstonesMax       int    // number of deleted keys that triggers a collection; 0 is the default
-	withExpiry          bool   // some keys have a TTL
-	withTenants         bool   // there are users and leases
-	turnWork            uint64 // limits the work of one turn; 0 is the default
-	saveBytes           int    // unsaved writes at which a replica saves, even within a component
-	recordedResultBytes int    // recorded results of a user; 0 is the default
-	budgets             state.Budgets
-	paddingBytes        int // some values are longer by this many bytes
-	hostCount           int // voters of epoch 1 and spare machines
-	transfer            replica.TransferConfig
+	changesMembers         bool // the membership changes
+	retainBytes            int  // is so small that the voters often begin a new epoch; 0 is the default
+	watchConfig            replica.WatchConfig
+	tombstonesMax          int    // number of deleted keys that triggers a collection; 0 is the default
+	withExpiry             bool   // some keys have a TTL
+	withTenants            bool   // there are users and leases
+	turnWork               uint64 // limits the work of one turn; 0 is the default
+	saveBytes              int    // unsaved writes at which a replica saves, even within a component
+	recordedResultBytesMax int    // recorded results of a user; 0 is the default
+	budgets                state.Budgets
+	paddingBytes           int // some values are longer by this many bytes
+	hostCount              int // voters of epoch 1 and spare machines
+	transfer               replica.TransferConfig
 
 	clientCount    int
 	sharedKeyShare float64       // share of requests for shared keys
 	readShare      float64       // share of reads without an instance
 	staleReads     bool          // reads without an instance may also be session reads or stale reads
 	sessionShare   float64       // share of clients with a session
-	thinkTime      time.Duration // longest pause of a client between two requests
+	thinkTimeMax   time.Duration // longest pause of a client between two requests
 }
 
 func randomDuration(r *rand.Rand, least, most time.Duration) time.Duration {
@@ -159,7 +159,7 @@ func (s *setup) drawExecution(o *Options) {
 	if o.Seed%8 == 2 || o.Seed%7 == 0 {
 		s.turnWork = 1 // each turn executes one command
 	}
-	s.saveBytes, s.budgets = replica.SaveBytes, state.DefaultBudgets()
+	s.saveBytes, s.budgets = replica.UnsavedBytesMax, state.DefaultBudgets()
 	if o.Seed%7 < 2 {
 		s.saveBytes = 1 + int(o.Seed%7)*100
 	}
@@ -168,7 +168,7 @@ func (s *setup) drawExecution(o *Options) {
 	case o.Seed%11 < 3:
 		s.budgets, s.paddingBytes = state.Budgets{PerCommand: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
 		if o.Seed%11 == 0 && !o.CountingWorkload {
-			s.recordedResultBytes = 1500
+			s.recordedResultBytesMax = 1500
 		}
 	case o.Seed%11 < 6 && o.Seed%11 > 3:
 		s.paddingBytes = 300 // messages omit such commands if they can (rule A4)
@@ -190,9 +190,9 @@ func (s *setup) drawClients(o *Options, r *rand.Rand) {
 		s.clientCount, s.sessionShare = countingClients, 1
 		s.limits.InFlight, s.limits.Queue = max(s.limits.InFlight, 30), max(s.limits.Queue, 50)
 	}
-	// Spread the requests over the time of the faults. The mean pause is half of thinkTime, which makes up for the delays
-	// that faults cause.
-	s.thinkTime = o.FaultDuration * time.Duration(s.clientCount) / time.Duration(o.Commands)
+	// Spread the requests over the time of the faults. The mean pause is half of thinkTimeMax, which makes up for the
+	// delays that faults cause.
+	s.thinkTimeMax = o.FaultDuration * time.Duration(s.clientCount) / time.Duration(o.Commands)
 }
 
 // drawMembers draws any valid f and e, since smaller values have quorums and recovery rules of their own.

@@ -55,7 +55,7 @@ func (sim *simulator) runTurn(i int) {
 	h := sim.hosts[i]
 	early := h.node.BeforeSave(sim.localTime(i))
 	sim.checker.checkSentBeforeSave(i, early)
-	sim.network.send(i, wire.FrameHeader(h.node.Position()), early)
+	sim.network.send(i, wire.FrameHeader(h.node.LogPosition()), early)
 	sim.armDiskFault(h, len(early) > 0)
 	saves := h.disk.saveCount
 	messages, err := h.node.Save(sim.localTime(i))
@@ -118,7 +118,7 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 // finishTurn runs the steps after the save.
 func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 	h := sim.hosts[i]
-	header := wire.FrameHeader(h.node.Position())
+	header := wire.FrameHeader(h.node.LogPosition())
 	crashes, sent := sim.crashesAfterSave(i, messages)
 	sim.network.send(i, header, messages[:sent])
 	if crashes {

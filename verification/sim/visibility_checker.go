@@ -35,7 +35,7 @@ func (v *visibilityChecker) onDecision(d *epaxos.Decision) *Violation {
 		return nil
 	}
 	wide := false
-	broken := v.checkAgainst(d, v.rangeDecisions)
+	broken := v.checkVisibleToOthers(d, v.rangeDecisions)
 	for i := range d.Command.Footprint {
 		access := &d.Command.Footprint[i]
 		if isWide(access) {
@@ -44,21 +44,21 @@ func (v *visibilityChecker) onDecision(d *epaxos.Decision) *Violation {
 		}
 		key := pointKey{access.Space, access.Key}
 		if broken == nil {
-			broken = v.checkAgainst(d, v.decisionsByKey[key])
+			broken = v.checkVisibleToOthers(d, v.decisionsByKey[key])
 		}
 		v.decisionsByKey[key] = append(v.decisionsByKey[key], d)
 	}
 	if wide {
 		v.rangeDecisions = append(v.rangeDecisions, d)
 		if broken == nil {
-			broken = v.checkAgainst(d, v.allDecisions)
+			broken = v.checkVisibleToOthers(d, v.allDecisions)
 		}
 	}
 	v.allDecisions = append(v.allDecisions, d)
 	return broken
 }
 
-func (v *visibilityChecker) checkAgainst(d *epaxos.Decision, others []*epaxos.Decision) *Violation {
+func (v *visibilityChecker) checkVisibleToOthers(d *epaxos.Decision, others []*epaxos.Decision) *Violation {
 	for _, other := range others {
 		if other == d || v.depends(d, other) || v.depends(other, d) ||
 			!d.Command.Footprint.Interferes(other.Command.Footprint) || v.exempt(other.ID) {

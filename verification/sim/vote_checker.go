@@ -87,7 +87,7 @@ func (vc *voteChecker) onRecord(host int, r *epaxos.Record) {
 func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
-		return vc.checkInitial(m.ID, m.Command, m.Initial)
+		return vc.checkOneInitialProposal(m.ID, m.Command, m.Initial)
 	case epaxos.PreAcceptReply:
 		if p := vc.initialProposals[m.ID]; p != nil && p.deps.Equal(m.Deps) {
 			vc.fastVotes[m.ID] |= 1 << host
@@ -104,7 +104,7 @@ func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 		vc.votesAt(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.Validate:
 		vc.votesAt(m.ID, m.Ballot).validated |= 1 << host
-		return vc.checkInitial(m.ID, m.Command, m.Initial)
+		return vc.checkOneInitialProposal(m.ID, m.Command, m.Initial)
 	case epaxos.Waiting:
 		if n := vc.fastVotes[m.ID].count(); m.InitialVotes > n {
 			return violationf("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d",
@@ -125,8 +125,8 @@ func (vc *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
 	votes.conflicts = append(votes.conflicts, m.Conflicts...)
 }
 
-// checkInitial implements rule P1: an instance has only one initial proposal.
-func (vc *voteChecker) checkInitial(
+// checkOneInitialProposal implements rule P1: an instance has only one initial proposal.
+func (vc *voteChecker) checkOneInitialProposal(
 	id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies,
 ) *Violation {
 	p := &proposal{command: command, deps: initial}

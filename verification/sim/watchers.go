@@ -205,7 +205,7 @@ func (w *watcher) handleResult(i int, body []byte) {
 	case w.readingState:
 		w.checkAbsentKeys(i)
 	case !result.More && !w.readingState:
-		w.checkComplete(i)
+		w.checkAllChangesReceived(i)
 	}
 }
 
@@ -241,14 +241,14 @@ func (w *watcher) checkAbsentKeys(i int) {
 	has := w.sim.executedOnHost(i)
 	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if w.watches(key) && w.cursor <= key && key < string(token.Cursor) && w.positions[key] == nil {
-			w.checkAbsent(i, key, has)
+			w.checkKeyAbsent(i, key, has)
 		}
 	}
 	w.cursor = string(token.Cursor)
 }
 
-// checkAbsent checks that a key does not exist.
-func (w *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
+// checkKeyAbsent checks that a key does not exist.
+func (w *watcher) checkKeyAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
 	history := w.sim.checker.keyHistories.keys[key]
 	at := history.positionOf(has)
 	if value, version, found := history.valueAt(&at); found {
@@ -355,8 +355,8 @@ func (l *keyHistory) apply(p *historyPosition, e *wire.WatchEvent) string {
 	return ""
 }
 
-// checkComplete checks that a watcher has received all changes that its replica has executed.
-func (w *watcher) checkComplete(i int) {
+// checkAllChangesReceived checks that a watcher has received all changes that its replica has executed.
+func (w *watcher) checkAllChangesReceived(i int) {
 	has := w.sim.executedOnHost(i)
 	for _, key := range w.sim.checker.keyHistories.keysInOrder {
 		if !w.watches(key) {
@@ -388,7 +388,7 @@ func (w *watcher) finishCurrentValues(i int) {
 		at := history.positionOf(has)
 		p := w.positions[key]
 		if p == nil && key >= w.cursor {
-			w.checkAbsent(i, key, has)
+			w.checkKeyAbsent(i, key, has)
 			continue
 		}
 		if p == nil {

@@ -61,7 +61,7 @@ func (sim *simulator) startClients() {
 	for i := range sim.setup.clientCount {
 		c := sim.newClient(randomStream(sim.options.Seed, streamWorkload, i+1))
 		c.newSession()
-		sim.schedule(randomDuration(c.rand, 0, sim.setup.thinkTime), c.nextRequests)
+		sim.schedule(randomDuration(c.rand, 0, sim.setup.thinkTimeMax), c.nextRequests)
 	}
 }
 
@@ -136,7 +136,7 @@ func (c *client) send(i int, op wire.Op) bool {
 	if err != nil {
 		sim.report.RefusedRequests++
 		if hasUniqueValue(&o.op) {
-			sim.checker.cancelled[string(o.payload)] = true
+			sim.checker.cancelledPayloads[string(o.payload)] = true
 		}
 		return false
 	}
@@ -204,7 +204,7 @@ func (sim *simulator) maybeCancel(i int, id epaxos.ProposalID, o *operation) {
 		if !sim.isRunnable(i) || h.bootCount != boot || h.requests[id] != o || !h.node.Cancel(id) {
 			return
 		}
-		sim.checker.cancelled[string(o.payload)] = true
+		sim.checker.cancelledPayloads[string(o.payload)] = true
 		delete(h.requests, id)
 		o.client.removeFromHistory(o)
 		sim.report.RefusedRequests++
@@ -250,7 +250,7 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 		if a.Unknown {
 			sim.report.UnknownOutcomes++
 			sim.requestsLeft++
-			o.client.finish(o, sim.setup.thinkTime)
+			o.client.finish(o, sim.setup.thinkTimeMax)
 			continue
 		}
 		result, err := wire.DecodeResult(a.Result)
@@ -273,7 +273,7 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 		}
 		sim.report.Answered++
 		o.client.recordVersions(&o.op, &result)
-		o.client.finish(o, sim.setup.thinkTime)
+		o.client.finish(o, sim.setup.thinkTimeMax)
 	}
 }
 

@@ -301,7 +301,7 @@ func (w *worker) nextOp() wire.Op {
 func (w *worker) uniqueValue() []byte {
 	w.valueCount++
 	value := fmt.Appendf(nil, "%d.%d.", w.number, w.valueCount)
-	longest := max(w.load.profile.ValueBytes-len(value), 0)
+	longest := max(w.load.profile.ValueBytesMax-len(value), 0)
 	return append(value, strings.Repeat("v", w.random.IntN(longest+1))...)
 }
 

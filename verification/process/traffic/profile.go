@@ -17,7 +17,7 @@ type Profile struct {
 	// workers at its site, which switch to other replicas if that is better.
 	PinnedWorkers, RoamingWorkers int
 	Mix                           []WeightedFamily
-	ValueBytes                    int // maximum size of values
+	ValueBytesMax                 int // maximum size of values
 	// Timeout limits an operation; 0 means operationTimeout. If no operation is allowed to fail, the timeout must be long,
 	// because a busy machine can be slow.
 	Timeout time.Duration
@@ -87,18 +87,18 @@ var (
 )
 
 var (
-	Mixed = Profile{Name: "mixed", PinnedWorkers: 2, RoamingWorkers: 3, ValueBytes: 64, Mix: []WeightedFamily{
+	Mixed = Profile{Name: "mixed", PinnedWorkers: 2, RoamingWorkers: 3, ValueBytesMax: 64, Mix: []WeightedFamily{
 		{coldRegister, 35}, {hotRegister, 20}, {counter, 15}, {compareAndSet, 10}, {scratch, 8}, {account, 12},
 	}}
-	Hot = Profile{Name: "hot", PinnedWorkers: 2, RoamingWorkers: 4, ValueBytes: 16, Mix: []WeightedFamily{
+	Hot = Profile{Name: "hot", PinnedWorkers: 2, RoamingWorkers: 4, ValueBytesMax: 16, Mix: []WeightedFamily{
 		{hotRegister, 55}, {counter, 25}, {compareAndSet, 10}, {account, 10},
 	}}
-	Cold = Profile{Name: "cold", PinnedWorkers: 4, RoamingWorkers: 4, ValueBytes: 256, Mix: []WeightedFamily{
+	Cold = Profile{Name: "cold", PinnedWorkers: 4, RoamingWorkers: 4, ValueBytesMax: 256, Mix: []WeightedFamily{
 		{coldRegister, 90}, {scratch, 10},
 	}}
 	// RoamingOnly only has roaming workers, so it can be used if replicas are removed.
-	RoamingOnly = Profile{Name: "followers", RoamingWorkers: 5, ValueBytes: 64, Mix: Mixed.Mix, Timeout: time.Minute}
-	Large       = Profile{Name: "large", PinnedWorkers: 1, RoamingWorkers: 2, ValueBytes: 64 << 10, Mix: []WeightedFamily{
+	RoamingOnly = Profile{Name: "followers", RoamingWorkers: 5, ValueBytesMax: 64, Mix: Mixed.Mix, Timeout: time.Minute}
+	Large       = Profile{Name: "large", PinnedWorkers: 1, RoamingWorkers: 2, ValueBytesMax: 65536, Mix: []WeightedFamily{
 		{coldRegister, 60}, {hotRegister, 20}, {scratch, 20},
 	}}
 )

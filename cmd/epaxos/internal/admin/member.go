@@ -200,7 +200,7 @@ func (c *memberChange) updateProfile() error {
 			endpoints = append(endpoints, r.Via)
 		}
 	}
-	changed, err := profile.Update(c.Profile, c.members.History, endpoints)
+	changed, err := profile.Update(c.Profile, c.members.HistoryID, endpoints)
 	if changed {
 		c.progressf("updated the addresses in %s for epoch %d; update its copies, too", c.Profile, c.members.Epoch)
 	}

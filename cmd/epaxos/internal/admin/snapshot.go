@@ -208,22 +208,22 @@ func printRestoredUsers(env *cli.Env, users []wire.User) error {
 
 // backupJSON describes a backup file. It is the JSON output of "snapshot save" and "snapshot verify".
 type backupJSON struct {
-	File    string         `json:"file"`
-	Created time.Time      `json:"created,omitzero"`
-	Cluster string         `json:"cluster"`
-	History epaxos.History `json:"history"`
-	Epoch   uint64         `json:"epoch"`
-	Voters  int            `json:"voters"`
-	Format  uint32         `json:"format"`
-	Parts   int            `json:"parts"`
-	Keys    uint64         `json:"keys"`
-	Bytes   uint64         `json:"bytes"`
+	File      string           `json:"file"`
+	Created   time.Time        `json:"created,omitzero"`
+	Cluster   string           `json:"cluster"`
+	HistoryID epaxos.HistoryID `json:"history"`
+	Epoch     uint64           `json:"epoch"`
+	Voters    int              `json:"voters"`
+	Format    uint32           `json:"format"`
+	Parts     int              `json:"parts"`
+	Keys      uint64           `json:"keys"`
+	Bytes     uint64           `json:"bytes"`
 }
 
 func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 	s := backupJSON{
 		File: file, Created: info.CreatedAt, Cluster: hex.EncodeToString(info.Cluster[:]),
-		History: info.Members.History, Epoch: uint64(info.Members.Epoch),
+		HistoryID: info.Members.HistoryID, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format,
 		Parts: info.PartCount, Keys: info.KeyCount, Bytes: info.Bytes,
 	}
@@ -235,6 +235,6 @@ func printBackup(env *cli.Env, output, file string, info backup.Info) error {
 		created = s.Created.Format(time.DateTime) + " UTC"
 	}
 	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, history %v, epoch %d\n", file, s.Keys,
-		formatBytes(s.Bytes), created, s.Cluster, s.History, s.Epoch)
+		formatBytes(s.Bytes), created, s.Cluster, s.HistoryID, s.Epoch)
 	return nil
 }

@@ -118,7 +118,7 @@ func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*cli
 // Dial connects to the cluster of a profile. Its errors have the exit code ExitUnavailable.
 func Dial(ctx context.Context, access profile.Profile, options ...clients.Option) (*clients.Client, error) {
 	options = append([]clients.Option{
-		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
+		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.HistoryID),
 		clients.WithName("epaxos command"),
 	}, options...)
 	client, err := clients.Dial(ctx, access.Endpoints, options...)
