@@ -57,6 +57,7 @@ type memberChange struct {
 	client       *clients.Client
 	members      clients.Members // newest members that any replica reported
 	statuses     []cli.ReplicaStatus
+	hasChanged   bool // a change of this command has taken effect
 }
 
 func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
@@ -71,14 +72,20 @@ func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quoru
 	cmd.Flags().BoolVar(&c.force, "force", false, "allow it even if too few voters are running, or only one remains")
 }
 
-// withMembers connects, fetches the members, and calls f.
+// withMembers connects, fetches the members, and calls f. If f fails after it has changed the members, the exit code
+// does not claim that nothing was changed.
 func (c *memberChange) withMembers(ctx context.Context, f func(context.Context) error) error {
 	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		c.client = client
 		if err := c.refreshStatuses(ctx); err != nil {
 			return err
 		}
-		return f(ctx)
+		err := f(ctx)
+		if c.hasChanged && err != nil && !errors.Is(err, clients.ErrOutcomeUnknown) {
+			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("the members have changed, but a later step failed; "+
+				"\"epaxos member list\" shows their state: %w", err)}
+		}
+		return err
 	})
 }
 
@@ -134,13 +141,13 @@ func (c *memberChange) propose(ctx context.Context, next clients.Members) error 
 	after, err := c.client.Admin().ChangeMembers(ctx, c.members, next, options...)
 	switch {
 	case errors.Is(err, clients.ErrSuperseded):
-		return &cli.ExitError{Code: cli.ExitSuperseded, Err: fmt.Errorf("nothing was changed: %w", err)}
+		return &cli.ExitError{Code: cli.ExitSuperseded, Err: fmt.Errorf("this change has no effect: %w", err)}
 	case clients.OutcomeOf(err) == clients.Unknown:
 		return fmt.Errorf("change the members; see \"epaxos member list\" for the current members: %w", err)
 	case err != nil:
 		return fmt.Errorf("change the members: %w", err)
 	}
-	c.members = after
+	c.members, c.hasChanged = after, true
 	return nil
 }
 

@@ -219,8 +219,7 @@ func (c *memberChange) awaitRole(ctx context.Context, id epaxos.ReplicaID, role 
 		}
 	})
 	if err != nil {
-		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("replica %d is a member now, but has not caught up; "+
-			"\"epaxos member list\" shows how far it is: %w", id, err)}
+		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("replica %d has not caught up: %w", id, err)}
 	}
 	return nil
 }

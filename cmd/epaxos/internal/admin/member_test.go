@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -29,9 +30,9 @@ func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded {
 			t.Errorf("the second of two changes: %v", err)
 		}
-		return nil
+		return err
 	})
-	if err != nil {
-		t.Error(err)
+	if failed, ok := errors.AsType[*cli.ExitError](err); !ok || failed.Code != cli.ExitFailed {
+		t.Errorf("a command that has made the first change: %v", err)
 	}
 }
