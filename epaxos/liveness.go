@@ -261,9 +261,9 @@ func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 	r.flushRequests()
 }
 
-// ExecutedDurably reports up to which slot each column has been executed and saved, including the time before a
+// NoteExecutedDurably records up to which slot each column has been executed and saved, including the time before a
 // restart.
-func (r *Replica) ExecutedDurably(prefix Dependencies) {
+func (r *Replica) NoteExecutedDurably(prefix Dependencies) {
 	r.executedDurably.Raise(prefix)
 	r.appliedPrefix.Raise(prefix)
 	r.raiseWatermarks()

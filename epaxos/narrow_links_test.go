@@ -166,7 +166,7 @@ func TestDecisionIsFetchedAlthoughItsLeaderLacksIt(t *testing.T) {
 	decided := w.replicas[2].Decided()
 	require.NotEqual(t, decided, w.replicas[1].Decided(), "the test shows nothing")
 	for _, r := range w.replicas {
-		r.ExecutedDurably(r.Decided())
+		r.NoteExecutedDurably(r.Decided())
 	}
 	w.shouldDrop = unheard
 	w.runFor(time.Minute)

@@ -163,7 +163,7 @@ func (r *Replica) leadBatch() {
 		switch {
 		case len(batch) == 1 || !p.command.isCombinable():
 			groups = append(groups, newCommandGroup(p))
-		case r.isCold(p.command):
+		case r.isUncontended(p.command):
 			if packed.add(p, r.admission.limits.Pack) {
 				continue
 			}
@@ -258,8 +258,8 @@ func (c *Command) isCombinable() bool {
 // the keys of the session.
 func (c *Command) key() pointKey { return pointKey{c.Footprint[0].Space, c.Footprint[0].Key} }
 
-// isCold reports whether this replica has executed all known commands that interfere on the key of the command.
-func (r *Replica) isCold(command *Command) bool {
+// isUncontended reports whether this replica has executed all known commands that interfere on the key of the command.
+func (r *Replica) isUncontended(command *Command) bool {
 	clear(r.scratchDeps)
 	// Ignore the key of the session, since it doesn't delay other commands.
 	r.index.Raise(command.Footprint[:1], r.scratchDeps)

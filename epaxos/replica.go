@@ -102,7 +102,7 @@ type Replica struct {
 	executedDurably Dependencies
 	watermarks
 
-	scratchDeps Dependencies // reused by isCold
+	scratchDeps Dependencies // reused by isUncontended
 
 	admission admission
 	homes     homeSelector

@@ -38,8 +38,8 @@ func newWatermarks(n int) watermarks {
 	}
 }
 
-// RestoreTruncated reports which records were deleted before the restart. It must be called before Restore. Every
-// voter has executed these instances.
+// RestoreTruncated tells the replica which records were deleted before the restart. It must be called before Restore.
+// Every voter has executed these instances.
 func (r *Replica) RestoreTruncated(floor Dependencies) error {
 	if !r.validVector(floor) {
 		return fmt.Errorf("saved truncation vector %v does not fit %d voters", floor, r.members.N())

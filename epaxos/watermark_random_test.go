@@ -48,7 +48,7 @@ func (c *cluster) restore(s *host) {
 	if err := s.replica.Restored(c.now); err != nil {
 		c.failf("integrity", "restore: %v", err)
 	}
-	s.replica.ExecutedDurably(s.graph.Executed())
+	s.replica.NoteExecutedDurably(s.graph.Executed())
 }
 
 // writeBack sometimes saves the applied state together with all records that it relies on, and deletes records that
@@ -61,7 +61,7 @@ func (c *cluster) writeBack(i int) {
 	c.failOn(s.disk.sync(len(s.disk.unsynced)))
 	s.durable.executedMarks = append(s.durable.executedMarks, s.durable.unsavedMarks...)
 	s.durable.order, s.durable.unsavedMarks = slices.Clone(s.executionOrder), nil
-	s.replica.ExecutedDurably(s.graph.Executed())
+	s.replica.NoteExecutedDurably(s.graph.Executed())
 	c.timeline.recordExecuted(s.graph.Executed(), i, c.members)
 	if c.rand.IntN(3) == 0 {
 		s.durable.truncatedPrefix = s.replica.Watermarks().Truncated

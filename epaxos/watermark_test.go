@@ -67,7 +67,7 @@ func (c *instantCluster) boot(i int, floor epaxos.Dependencies) {
 		require.NoError(c.t, r.Restore(record))
 	}
 	require.NoError(c.t, r.Restored(c.now))
-	r.ExecutedDurably(c.graphs[i].Executed())
+	r.NoteExecutedDurably(c.graphs[i].Executed())
 	c.processReady(i)
 }
 
@@ -90,7 +90,7 @@ func (c *instantCluster) processReady(i int) {
 		for g.PopComponent() != nil { // nothing is applied
 		}
 		r.Executed(c.now, g.TakeExecuted())
-		r.ExecutedDurably(g.Executed())
+		r.NoteExecutedDurably(g.Executed())
 		for _, e := range messages {
 			c.sent = append(c.sent, e)
 			if c.shouldHold(e) {

@@ -233,7 +233,7 @@ func (n *Node) saveBatch() error {
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()
 		if n.core != nil {
-			n.epaxos.ExecutedDurably(u.executedPrefix)
+			n.epaxos.NoteExecutedDurably(u.executedPrefix)
 		}
 		u.executedPrefix = nil
 	}

@@ -100,7 +100,7 @@ func (n *Node) replay() error {
 		return err
 	}
 	n.restartWatches(nil)
-	n.epaxos.ExecutedDurably(n.graph.Executed())
+	n.epaxos.NoteExecutedDurably(n.graph.Executed())
 	n.epaxos.Executed(0, n.graph.ExecutedAbove())
 	n.takeReady()
 	n.submitDecisions()

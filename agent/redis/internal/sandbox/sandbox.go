@@ -37,7 +37,7 @@ type Interpreter struct {
 	pcallThreads   []*lua.LState // one stack for each level of pcall
 	pcallDepth     int
 	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
-	err            error
+	abortErr       error                // why the script was aborted, or nil
 }
 
 // meteredContext is the context of the interpreter, which calls Done before each instruction.
@@ -110,13 +110,13 @@ func (vm *Interpreter) Abort(l *lua.LState, reason string) {
 }
 
 func (vm *Interpreter) stop(reason string) {
-	if vm.meter.cancel(); vm.err == nil {
-		vm.err = errors.New(reason)
+	if vm.meter.cancel(); vm.abortErr == nil {
+		vm.abortErr = errors.New(reason)
 	}
 }
 
 // Err returns why the script was aborted, or nil. The caller must discard the effects of an aborted script.
-func (vm *Interpreter) Err() error { return vm.err }
+func (vm *Interpreter) Err() error { return vm.abortErr }
 
 // DefineUnsupported adds functions that abort the script to a library. The names are separated by spaces.
 func (vm *Interpreter) DefineUnsupported(library *lua.LTable, names string) {

@@ -102,7 +102,7 @@ slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` +
 	return cmd
 }
 
-func memberRaiseCommand(env *cli.Env) *cobra.Command {
+func memberRaiseFormatCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
 	cmd := &cobra.Command{
 		Use:   "raise-format",
