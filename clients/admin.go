@@ -21,7 +21,7 @@ type SessionInfo struct {
 	ID     SessionID
 	Holder string // name (WithName) and address of the client that opened it
 	TTL    time.Duration
-	Idle   time.Duration // time since the last keep-alive that the replica knows
+	Idle   time.Duration // time since the last keep-alive that the replica has seen
 }
 
 // Sessions iterates over the sessions of the cluster, like Client.Leases.

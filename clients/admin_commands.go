@@ -31,22 +31,22 @@ type CommandInfo struct {
 	Leader   ReplicaID `json:"leader"`
 	Keys     []string  `json:"keys"`
 	MoreKeys int       `json:"more_keys,omitempty"` // number of keys that are not in Keys
-	Requests int       `json:"requests"`            // requests that are packed into it, or queued for the same reason
+	Requests int       `json:"requests"`            // number of requests in the command, or queued for the same reason
 	User     string    `json:"user,omitempty"`      // only its leader knows the user and the client
 	Client   string    `json:"client,omitempty"`
 	Began    time.Time `json:"began"`           // when it arrived, or when this replica learned of it
 	Micros   int64     `json:"us"`              // time from Began until its response, or until now
-	Phase    Phase     `json:"phase,omitempty"` // the current one; empty if the command is finished
+	Phase    Phase     `json:"phase,omitempty"` // the current phase; empty if the command is finished
 	// Phases contains the microseconds in each phase so far. Only the command leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
 
 	Limit         string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
-	StalledMicros int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
-	Fast          bool        `json:"fast,omitempty"`         // it was committed on the fast path
-	Disputed      bool        `json:"disputed,omitempty"`     // another write to the same key has forced the slow path
+	StalledMicros int64       `json:"stalled_us,omitempty"`   // time that its leader was blocked by the disk or the CPU
+	Fast          bool        `json:"fast,omitempty"`         // whether it was committed on the fast path
+	Disputed      bool        `json:"disputed,omitempty"`     // whether a write to the same key forced the slow path
 	LastVote      ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
 	MissingVotes  []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
-	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
+	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that took it over from its leader
 	WaitsFor      string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
 	WaitedFor     []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that delayed it most, longest first
 	MoreWaits     int         `json:"more_waits,omitempty"`   // number of dependencies that are not in WaitedFor

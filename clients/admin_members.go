@@ -49,7 +49,7 @@ func (m *Members) SameAs(other *Members) bool {
 		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners)
 }
 
-// Find returns a member, and whether it is a voter.
+// Find returns the member with this ID, whether it is a voter, and whether there is such a member.
 func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
 	is := func(one Member) bool { return one.Replica == id }
 	if i := slices.IndexFunc(m.Voters, is); i >= 0 {
@@ -127,7 +127,7 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 			}
 		}
 		switch known = newest; {
-		case !m.SameAs(&newest.Members): // ask the new voters
+		case !m.SameAs(&newest.Members): // the members have changed, so ask the new voters
 		case newest.Members.Epoch >= a.client.changedEpoch.Load():
 			return newest.Members, nil
 		case ctx.Err() != nil:
@@ -175,8 +175,8 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 
 // ChangeMembers begins the next epoch with different members, and returns them. current must be a result of Members,
 // and next a changed copy of it. If the cluster's members are no longer the same as current, nothing happens and
-// ErrSuperseded is returned. Epochs that began with the same members do not count. For most programs, AddMember,
-// PromoteMember, UpdateMember and RemoveMember are sufficient.
+// ErrSuperseded is returned. A new epoch with the same members does not count as a change. For most programs,
+// AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
 func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch = current.Epoch + 1
@@ -216,7 +216,7 @@ func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options
 // changeResult is the result of the last copy of a membership change.
 type changeResult struct {
 	wire.ControlResult
-	lost error // not nil if the response to another copy was lost, which may have taken effect
+	lost error // set if the response to an earlier copy was lost; that copy may have taken effect
 }
 
 // proposeChange sends a change for one epoch. If a replica fails, a copy goes to another one.
@@ -283,9 +283,9 @@ func (a Admin) checkQuorumAfterChange(ctx context.Context, next *Members) error 
 	return nil
 }
 
-// sameQuorums reports whether only addresses, names, learners or e differ. If a quorum is running now, it is also one
-// after the change. This matters when all replicas have moved, because the client cannot reach them at their old
-// addresses.
+// sameQuorums reports whether now and next have the same voters and the same F. In that case, a quorum that is running
+// now is also a quorum after the change, so the caller need not reach each voter. This matters when all replicas have
+// moved, because the client cannot reach them at their old addresses.
 func sameQuorums(now, next *Members) bool {
 	return now.F == next.F && slices.EqualFunc(now.Voters, next.Voters, func(a, b Member) bool {
 		return a.Replica == b.Replica
@@ -293,7 +293,8 @@ func sameQuorums(now, next *Members) bool {
 }
 
 // awaitChangeOutcome polls the members after all responses to a change were lost, until the epoch of the change has
-// begun. It returns the result that another copy would get, or the error lost if it cannot find out.
+// begun. It returns the result that another copy would get, which is a refusal with the current members. If ctx ends
+// first, it returns the argument lost as its error.
 func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost error) (changeResult, error) {
 	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {
 		members, err := a.Members(ctx)

@@ -76,7 +76,8 @@ func (m *fakeMembers) propose(request gateway.Request, done func(gateway.Answer)
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendControlResult(nil, &result)})
 }
 
-// beginEpoch begins an epoch in which replica 2 has a name. With its current name, the members stay the same.
+// beginEpoch begins an epoch in which replica 2 has the given name. If it already has this name, the members stay the
+// same.
 func (m *fakeMembers) beginEpoch(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,8 +98,8 @@ func (m *fakeMembers) undo() {
 // TestChangeMembersAmongOtherEpochs lets other epochs begin while replica 1 has a change, and lets that replica crash.
 func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 	for name, c := range map[string]struct {
-		steps   string // of replica 1: execute the change, undo it, renew the epoch, change the members, or crash
-		adds    bool   // the change also uses up an ID, so nothing can undo it
+		steps   string // what replica 1 does: execute the change, undo it, renew the epoch, change the members, or crash
+		adds    bool   // whether the change also uses up a replica ID, so that nothing can undo it
 		want    error
 		applied int
 	}{

@@ -33,17 +33,17 @@ type Status struct {
 	Role       Role      `json:"role"`
 	Members    Members   `json:"members"`
 	Formats    []uint32  `json:"formats"`           // lowest and highest supported format level
-	Admitted   bool      `json:"admitted"`          // has reached a quorum since the start
-	Isolated   bool      `json:"isolated"`          // no quorum replies, so it refuses writes and linearizable reads
+	Admitted   bool      `json:"admitted"`          // whether the probation after its start has ended
+	Isolated   bool      `json:"isolated"`          // whether no quorum replies, so it refuses requests that need one
 	DiskFull   string    `json:"no_room,omitempty"` // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
-	SlownessMS int64     `json:"slowness_ms"` // added to each write if it is much slower than the others, or 0
+	SlownessMS int64     `json:"slowness_ms"` // delay of each write due to being much slower than its peers, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.
 	Executed     []uint64 `json:"executed"`  // contiguous executed prefix of each column
 	HighestSlots []uint64 `json:"tops"`      // highest known slot of each column
-	Pending      int      `json:"pending"`   // committed, but waiting for dependencies
+	Pending      int      `json:"pending"`   // committed instances that wait for their dependencies
 	Led          uint64   `json:"led"`       // commands that this replica has led
 	Fast         uint64   `json:"fast"`      // commits on the fast path
 	Slow         uint64   `json:"slow"`      // commits on the slow path
@@ -61,20 +61,20 @@ type Status struct {
 	Groups       uint64   `json:"groups"`
 	// These fields show which part of the log can be truncated (docs/protocol.md, section K).
 	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
-	Truncated     []uint64         `json:"truncated"`   // prefix of each column for which every replica knows that
+	Truncated     []uint64         `json:"truncated"`   // part of Stable that every replica knows to be stable
 	GroupFirst    uint64           `json:"group_first"` // oldest group of the log
 	LogBytes      uint64           `json:"log_bytes"`
-	Collectable   int              `json:"collectable"`      // number of groups that can be deleted now
+	Collectable   int              `json:"collectable"`      // number of log groups that can be deleted now
 	HeldBy        ReplicaID        `json:"held_by"`          // the replica that is farthest behind; 0 if there is none
-	HeldInstances uint64           `json:"held_instances"`   // instances that it has not executed durably
-	HeldMS        int64            `json:"held_progress_ms"` // time since its last progress
+	HeldInstances uint64           `json:"held_instances"`   // instances that HeldBy has not executed durably
+	HeldMS        int64            `json:"held_progress_ms"` // time since the last progress of HeldBy
 	Lags          []LagStatus      `json:"lags,omitempty"`   // one entry for each other voter
 	Transfer      TransferStatus   `json:"transfer"`
 	Snapshots     []SnapshotStatus `json:"snapshots,omitempty"` // snapshots that can be read here
 	RetainedBytes uint64           `json:"retained_bytes"`      // memory for commands that some voter has not executed
 	OldStateBytes uint64           `json:"old_state_bytes"`     // disk space for old states that members need
-	Scrubs        uint64           `json:"scrubs"`              // number of finished scrubs since the start
-	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last one
+	Scrubs        uint64           `json:"scrubs"`              // finished checks of all data on disk since the start
+	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last scrub
 	DiskBytes     uint64           `json:"disk_bytes"`
 	DiskFree      uint64           `json:"disk_free"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
@@ -122,7 +122,7 @@ type PeerStatus struct {
 	SentBytes uint64    `json:"sent_bytes"` // bytes passed to QUIC, including heartbeats
 	LastError string    `json:"last_error,omitempty"`
 
-	Connections int     `json:"connections"` // on which this replica sends; more than one if packets are lost
+	Connections int     `json:"connections"` // number of connections for sending; more than one if packets are lost
 	LossRatio   float64 `json:"loss_ratio"`  // the part of the packets that was lost in the last seconds, from 0 to 1
 	SentPackets uint64  `json:"sent_packets"`
 	LostPackets uint64  `json:"lost_packets"`
@@ -182,14 +182,14 @@ const (
 // TransferStatus describes the state transfers from and to other replicas.
 type TransferStatus struct {
 	Source      ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
-	Full        bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
+	Full        bool      `json:"whole,omitempty"`  // whether the whole state is sent, not only the changes
 	Bytes       uint64    `json:"bytes,omitempty"`  // size of the current transfer, or else of the last one
 	TotalBytes  uint64    `json:"total,omitempty"`  // estimated size at the end of the current transfer
 	Keys        uint64    `json:"keys,omitempty"`   // number of keys in that transfer
 	Rate        uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
 	Rounds      uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
 	Failed      string    `json:"failed,omitempty"` // why the last transfer failed
-	LagGroups   uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead
+	LagGroups   uint64    `json:"lag_groups"`       // for learners: how many log groups the state is behind its source
 	LagMS       int64     `json:"lag_ms"`           // for learners: maximum age of the state
 	ServedBytes uint64    `json:"served_bytes"`     // bytes sent to others since the start
 }

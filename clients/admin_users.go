@@ -12,9 +12,9 @@ import (
 // the right to read. A range must be within a single prefix.
 type User struct {
 	Name  string   `json:"name"`
-	Admin bool     `json:"admin"`           // everything, also changes of members and users, and backups
-	Read  []string `json:"read,omitempty"`  // prefixes of keys; an empty string means all keys
-	Write []string `json:"write,omitempty"` // prefixes of keys, as in Read
+	Admin bool     `json:"admin"`           // whether the user may do everything, also change members and users
+	Read  []string `json:"read,omitempty"`  // prefixes of the keys that the user may read; "" means all keys
+	Write []string `json:"write,omitempty"` // prefixes of the keys that the user may write; "" means all keys
 
 	// Quota limits the bytes of all keys and values with a prefix of Write, see ErrQuota. Writes in flight may exceed it.
 	// Zero means no limit. Administrators cannot have one.

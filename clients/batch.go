@@ -14,7 +14,7 @@ type Batch struct {
 	ctx     context.Context
 	ops     []Op
 	futures []*Future
-	unsent  []*Future // ready, not sent yet
+	unsent  []*Future // operations that have been started and wait for the next flush
 }
 
 // BatchResult is the result of one operation of a Batch.
@@ -33,9 +33,9 @@ func (b *Batch) Add(ops ...Op) *Batch {
 	return b
 }
 
-// Do sends the operations in a single write, as far as allowed by WithInFlight, and waits for all of them. The
-// results are in the order in which the operations were added. The error is that of the first failed operation, or
-// nil.
+// Do sends the operations in a single write to the connection, as far as allowed by WithInFlight, and waits for all of
+// them. The results are in the order in which the operations were added. The error is that of the first failed
+// operation, or nil.
 func (b *Batch) Do() ([]BatchResult, error) {
 	for i := range b.ops {
 		op := &b.ops[i].op

@@ -31,7 +31,7 @@ type Client struct {
 	inFlightSlots chan struct{} // one token per unfinished operation
 
 	currentConn atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
-	timerIdle   atomic.Bool          // the timer loop only waits for the next probe
+	timerIdle   atomic.Bool          // whether the timer loop sleeps until the next probe
 	timerWake   chan struct{}        // wakes the timer loop
 
 	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.
@@ -47,10 +47,10 @@ type Client struct {
 	selector      selector
 	quorum        quorumTracker
 	waitingOps    []*Future // queued operations without a connection
-	forbiddenErr  *Error    // why a replica has rejected the user; nil if one has accepted the user since
+	forbiddenErr  *Error    // why a replica has rejected the user; nil once any replica has accepted the user
 
 	session            *session     // makes writes take effect exactly once
-	sessionOpsInFlight atomic.Int32 // session operations in flight; they take no slots
+	sessionOpsInFlight atomic.Int32 // number of session operations in flight; they take no inFlightSlots
 
 	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
 
@@ -212,8 +212,8 @@ type ReplicaInfo struct {
 	Name     string        // region or site
 	RTT      time.Duration // smoothed round trip
 	Draining bool
-	Learner  bool // only serves stale reads and operations that name it
-	Current  bool // serves operations that name no replica
+	Learner  bool // whether it is a learner, which only serves stale reads and operations that name it
+	Current  bool // whether it serves the operations that name no replica
 }
 
 // Replicas returns the connected replicas in the order of their IDs.

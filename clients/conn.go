@@ -23,8 +23,8 @@ const (
 	writeBytesMax = 12 << 10
 	// readBufferBytes is the size of the read buffer.
 	readBufferBytes = 32 << 10
-	// Probes are padded, because a restarted replica only responds to longer packets with a stateless reset. Thus, the
-	// next probe detects a restart.
+	// probePaddingBytes is the padding of a probe. A restarted replica answers a packet of an old connection with a QUIC
+	// stateless reset, but only if the packet is long enough. With the padding, the next probe detects a restart.
 	probePaddingBytes = 64
 	// frameOverheadBytes is an upper bound for the size of a request's frame without its payload.
 	frameOverheadBytes = 128
@@ -54,13 +54,13 @@ type conn struct {
 	closed           bool
 	queue            []*Future
 	inFlight         map[uint64]attempt
-	hedgedAttempts   map[uint64]attempt // sent here, but another connection is now responsible for them
+	hedgedAttempts   map[uint64]attempt // operations that were sent here, and then copied to another connection
 	lastProgressAt   time.Time          // time of the last result that needed a quorum
 	watchPollCount   int                // number of watches in inFlight; they normally stay open for long
 	lastID           uint64
 	probe            probe
 	earliestDeadline time.Time // no operation of this connection has an earlier deadline; zero if there is none
-	answeredCount    uint64    // operations that the replica executed or rejected, without failedCount
+	answeredCount    uint64    // number of responses that failedCount does not count
 	failedCount      uint64    // number of operations that timed out or that the replica could not serve
 }
 
@@ -163,7 +163,8 @@ type outgoingRequest struct {
 }
 
 // takeBatch moves queued operations, up to writeBytesMax, to inFlight. Since they may take effect from now on, their
-// state becomes stateSent here.
+// state becomes stateSent here. It appends them to batch, after a probe if one is due, and also reports whether
+// operations remain in the queue.
 func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -320,7 +321,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 		cn.answeredCount++
 	}
 	cn.mu.Unlock()
-	if open || succeeded { // an error of a hedged operation says nothing about its other copy
+	if open || succeeded { // after an error of a hedged operation, its other copy may still succeed
 		cn.client.hedger.recordResponse(f.Future, response.Code, now.Sub(f.sentAt))
 		cn.client.handleResponse(f.Future, response)
 	}
@@ -366,7 +367,7 @@ func (cn *conn) expireOverdue(now time.Time, full bool) connStats {
 
 type expiredOp struct {
 	future *Future
-	cause  error
+	cause  error // why the operation has expired
 }
 
 // collectExpired removes finished and overdue operations, returns the overdue ones, and updates earliestDeadline. mu

@@ -31,12 +31,12 @@ const (
 type dialer struct {
 	client       *Client
 	endpoint     string
-	isSeed       bool // passed to Dial, not announced by a replica
+	isSeed       bool // whether the endpoint was passed to Dial, and not announced by a replica
 	attemptCount int
 	wakeup       chan struct{} // signals that the result of dialStateOf may have changed
 
 	// Client.mu protects these fields.
-	refused bool      // the last attempt failed permanently
+	refused bool      // whether the last attempt failed permanently
 	lastErr error     // error of the last attempt
 	replica ReplicaID // last connected replica, or 0
 }
@@ -160,7 +160,7 @@ func (d *dialer) connect() (*conn, error) {
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
 		MaxIdleTimeout:        5 * time.Second,
-		KeepAlivePeriod:       2500 * time.Millisecond, // usually, a probe comes first
+		KeepAlivePeriod:       2500 * time.Millisecond, // rarely needed, because probes are more frequent
 		MaxIncomingStreams:    -1,
 		MaxIncomingUniStreams: -1,
 	})
@@ -216,8 +216,8 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	if err := c.checkHello(&hello); err != nil {
 		return nil, err
 	}
-	// The certificate only contains a replica ID if a cluster's authority issued it. For other certificates, the
-	// caller's TLS configuration is responsible.
+	// The certificate only contains a replica ID if a cluster's authority issued it. We do not check other certificates
+	// here, and rely on the caller's TLS configuration.
 	name, err := identity.NameOf(quicConn.ConnectionState().TLS.PeerCertificates[0])
 	if err == nil && name.Replica != hello.Replica {
 		return nil, fmt.Errorf("%w hello: it names replica %d, but the certificate belongs to replica %d", wire.ErrMalformed,

@@ -34,7 +34,7 @@ func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
 	}
 	removed = append(removed, c.drainConns(func(cn *conn) bool { return !c.isMember(cn.hello.Replica) })...)
 	for _, d := range c.dialers {
-		d.wake() // it checks whether we still need it
+		d.wake() // the dialer then checks whether it is still needed
 	}
 	return removed
 }

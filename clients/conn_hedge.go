@@ -32,7 +32,9 @@ const (
 type hedger struct {
 	mu             sync.Mutex
 	typicalLatency time.Duration // smoothed response time of operations that need a quorum; 0 if unknown
-	credit         int           // results that were not spent on copies; negative while hedgeBurstInitial is in use
+	// credit grows by 1 with each result, and a copy costs resultsPerHedge. It is negative while the client uses the
+	// hedgeBurstInitial copies that it starts with.
+	credit int
 }
 
 // recordResponse updates the typical response time and the budget for copies. CodeOverloaded empties the budget.
@@ -45,7 +47,7 @@ func (h *hedger) recordResponse(f *Future, code wire.Code, took time.Duration) {
 	if code != wire.CodeOK || !f.isHedgeable() {
 		return
 	}
-	if !f.finished() { // the second result of an operation earns nothing
+	if !f.finished() { // if both copies of an operation succeed, only the first one earns credit
 		h.credit = min(h.credit+1, hedgeBurstMax*resultsPerHedge)
 	}
 	switch {
@@ -77,7 +79,8 @@ func (h *hedger) trySpend() bool {
 	return true
 }
 
-// isHedgeable reports whether any healthy replica completes the operation in about the usual time.
+// isHedgeable reports whether a copy of the operation may help if it is late. This requires that every healthy replica
+// can serve it, and in about the usual time.
 func (f *Future) isHedgeable() bool {
 	r := &f.request
 	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.maintainsSession) &&
@@ -111,8 +114,9 @@ func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
 	return min(oldest, sinceProgress)
 }
 
-// hasLargeRequest reports whether a large request is in flight. On a slow link, the replica then seems to be stalled or
-// isolated, but a copy of the request would only block the links of another one.
+// hasLargeRequest reports whether a request of more than hedgeBytesMax is in flight. On a slow link, such a request
+// makes the replica seem stalled or isolated. A copy would not help, because it would block the links of the other
+// replica in the same way.
 func (cn *conn) hasLargeRequest() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()

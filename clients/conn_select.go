@@ -64,10 +64,10 @@ type replicaHealth struct {
 	rtt             time.Duration // smoothed; 0 before the first measurement
 	probeAge        time.Duration // age of the unanswered probe
 	extraWriteDelay time.Duration // how much longer writes take there, according to the replica
-	late            bool          // an operation takes much longer than usual
+	late            bool          // whether an operation takes much longer than usual there
 	draining        bool
-	isolated        bool      // does not reach a quorum
-	learner         bool      // never chosen
+	isolated        bool      // whether the replica is cut off from a quorum
+	learner         bool      // whether it is a learner, which choose never returns
 	avoidUntil      time.Time // end of the penalty for failed requests, see penalize
 	penaltyCount    int       // number of consecutive penalties
 	nearerStreak    int       // number of consecutive probes for which it was clearly nearer than current
@@ -147,7 +147,7 @@ func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
 }
 
 // penalize stops using a replica for a while because it does not execute requests. If more requests fail during that
-// time, the penalty is not extended, because they were sent before.
+// time, the penalty is not extended, because these requests were sent before the penalty began.
 func (s *selector) penalize(replica ReplicaID, now time.Time) {
 	r := s.lookup(replica)
 	if r == nil || now.Before(r.avoidUntil) {
@@ -349,8 +349,8 @@ func (s *selector) moveTo(replica ReplicaID) {
 	}
 }
 
-// faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because other
-// replicas can at least reject a request.
+// faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because a
+// replica with any other fault can at least reject a request.
 func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	switch {
 	case r.probeAge >= s.policy.SuspectAfter:

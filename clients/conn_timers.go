@@ -17,8 +17,8 @@ const (
 	// The first probes of a connection, initialProbeCount of them, are sent ten times as often as later ones. This allows
 	// a client to find its nearest replica within a second.
 	initialProbeCount = 5
-	// A replica that the client does not need only gets one in standbyProbeFactor probes. An isolated probe costs about as
-	// much CPU time as a write.
+	// A replica that the client does not need only gets one in standbyProbeFactor probes. A probe on an otherwise idle
+	// connection costs about as much CPU time as a write.
 	standbyProbeFactor = 4
 )
 
@@ -30,8 +30,8 @@ type connHealth struct {
 	probeCount      int
 	lastStats       connStats
 	stalledSince    time.Time // operations have been in flight without a response since then
-	almostLate      bool      // an operation will soon be late, so all replicas were probed
-	unresponsive    bool      // a probe is overdue, and the operations were moved to other replicas
+	almostLate      bool      // whether all replicas were probed because an operation will soon be late
+	unresponsive    bool      // whether a probe is overdue, so that the operations were moved to other replicas
 }
 
 // timerLoop runs all timers of the client: deadlines, retries, probes, suspicion and the choice of the replica.
@@ -241,7 +241,7 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	}
 	if len(c.conns) > 0 && !c.isMember(replica) {
 		c.mu.Unlock()
-		return nil, errNotMember // only members can introduce a replica, as long as we are connected to one
+		return nil, errNotMember // while we are connected to a member, only a member can announce a new replica
 	}
 	removed := c.updateMembers(&cn.hello)
 	other = c.connTo(replica)

@@ -24,7 +24,7 @@ const (
 
 	CodeSessionGone     = Code(wire.CodeSessionGone)     // the session expired or was closed
 	CodeSessionCovered  = Code(wire.CodeBelowCheckpoint) // the session no longer has a record of the request
-	CodeSessionWindow   = Code(wire.CodeAboveWindow)     // the request number is too far ahead of the last checkpoint
+	CodeSessionWindow   = Code(wire.CodeAboveWindow)     // the request number is too far ahead of the oldest recorded one
 	CodeSettled         = Code(wire.CodeSettled)         // Client.Outcome has ruled out that the request takes effect
 	CodeRequestIDReused = Code(wire.CodeRequestIDReused) // the request ID already belongs to another request
 
@@ -161,7 +161,7 @@ var (
 	// effect.
 	ErrRequestIDReused = errors.New("name used by another request")
 	// ErrOutcomeForgotten means that the outcome of a request can no longer be looked up, because a checkpoint of its
-	// session covers it.
+	// session has deleted the record of the request.
 	ErrOutcomeForgotten = errors.New("outcome forgotten")
 	// ErrSnapshotGone means that the snapshot is no longer available at any replica that can be reached.
 	ErrSnapshotGone = errors.New("snapshot gone")

@@ -39,7 +39,7 @@ type Request struct {
 type Reply struct {
 	Result  []byte    // owned by the caller
 	Replica ReplicaID // the replica that responded
-	Fast    bool      // the command was committed on the fast path
+	Fast    bool      // whether the command was committed on the fast path
 	Home    ReplicaID // the replica that led the command for Replica because its key is contended; usually 0
 	// Age is set for stale reads. The result includes every write that was acknowledged more than Age ago. It is negative
 	// if the replica cannot determine it.
@@ -64,10 +64,11 @@ type Future struct {
 	ctx              context.Context
 	request          Request
 	kind             wire.RequestKind
-	maintainsSession bool // a keep-alive or a checkpoint
-	endsEpoch        bool // a membership change; it names its epoch, so at most one copy takes effect (rule M1)
-	deadline         time.Time
-	id               atomic.Pointer[RequestID] // the request ID; nil if there is none
+	maintainsSession bool // whether it is a keep-alive or a checkpoint
+	// endsEpoch is set for a membership change. Since a change names its epoch, at most one copy takes effect (rule M1).
+	endsEpoch bool
+	deadline  time.Time
+	id        atomic.Pointer[RequestID] // the request ID; nil if there is none
 
 	// maybeApplied is set if an earlier copy was sent that may have taken effect.
 	maybeApplied atomic.Bool
@@ -76,7 +77,7 @@ type Future struct {
 	lastReplica atomic.Uint32 // the replica that it was last sent to
 	ready       chan struct{} // closed when finished; nil if Request.Done is set
 	reply       Reply
-	err         *Error
+	err         *Error // why the operation failed, or nil; set when it finishes
 
 	batch          *Batch // the batch it belongs to, or nil
 	notifyObserver func() // notifies the observer of the end; may be nil
@@ -87,7 +88,7 @@ type Future struct {
 	avoidReplica            ReplicaID
 	retryAt                 time.Time
 	replicasLackingSnapshot []ReplicaID           // replicas that do not have the snapshot that it reads
-	allLackSnapshot         bool                  // all connected replicas are in replicasLackingSnapshot
+	allLackSnapshot         bool                  // whether all connected replicas are in replicasLackingSnapshot
 	lastRefusal             atomic.Pointer[Error] // the last rejection that had no effect
 }
 
@@ -190,8 +191,8 @@ func (f *Future) start() {
 	}
 }
 
-// admit checks the operation, sets its deadline and waits for a slot. Since nothing has been sent yet, the outcome of
-// its errors is NotApplied.
+// admit checks the operation, sets its deadline and waits for a slot in Client.inFlightSlots. Since nothing has been
+// sent yet, the outcome of its errors is NotApplied.
 func (f *Future) admit() *Error {
 	c := f.client
 	if size := len(f.request.Payload); size > PayloadMax {
@@ -208,10 +209,10 @@ func (f *Future) admit() *Error {
 		return f.unsentError(err)
 	}
 	switch f.kind {
-	case wire.RequestSession: // operations that hold slots may be waiting for it
+	case wire.RequestSession: // takes no slot, because the operations that hold the slots may be waiting for it
 		c.sessionOpsInFlight.Add(1)
 		return nil
-	case wire.RequestWatch: // it may stay open for long and costs the timer loop nothing
+	case wire.RequestWatch: // takes no slot, because it may stay open for long and costs the timer loop nothing
 		return nil
 	default:
 	}
@@ -224,7 +225,7 @@ func (f *Future) admit() *Error {
 	default:
 	}
 	if f.batch != nil {
-		f.batch.flush() // its operations hold slots that others wait for
+		f.batch.flush() // the unsent operations of the batch hold slots, and only release them after they are sent
 	}
 	timer := time.NewTimer(deadline.Sub(now))
 	defer timer.Stop()
@@ -268,7 +269,7 @@ func (f *Future) deliver() {
 
 func (f *Future) finished() bool { return f.state.Load() == stateFinished }
 
-// finish delivers the result if the operation is still in state from.
+// finish delivers the result if the operation is still in state from, and reports whether it was.
 func (f *Future) finish(from uint32, reply Reply, err *Error) bool {
 	if !f.state.CompareAndSwap(from, stateFinished) {
 		return false
@@ -372,7 +373,7 @@ func (f *Future) requeue() bool {
 		return false
 	}
 	if !f.request.ReadOnly {
-		f.maybeApplied.Store(true) // first, because other goroutines may end the operation after the state has changed
+		f.maybeApplied.Store(true) // before the state changes, because another goroutine may then finish the operation
 	}
 	return f.state.CompareAndSwap(stateSent, stateQueued)
 }

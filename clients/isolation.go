@@ -34,9 +34,10 @@ func (c *Client) quorumLost() <-chan struct{} {
 	return c.quorum.lost.opened
 }
 
-// isFinalRefusal reports whether an operation ends because an isolated replica has refused it. It continues if an
-// earlier copy may still take effect, since only a result can reveal the outcome. It also continues if another replica
-// may serve it. A client that was cut off only recently may just be connecting to one.
+// isFinalRefusal reports whether an operation must end because an isolated replica has refused it. The operation
+// continues if an earlier copy may still take effect, since only a result can reveal the outcome. Unless it names its
+// replica, it also continues until the client has been cut off for Policy.SuspectAfter, because the client may just be
+// connecting to a replica that has a quorum.
 func (c *Client) isFinalRefusal(f *Future, refusal *Error) bool {
 	if refusal.Code != CodeIsolated || f.outcome(stateQueued) != NotApplied {
 		return false

@@ -41,7 +41,7 @@ type Result struct {
 	Page Page
 
 	Replica ReplicaID     // the command leader, or the replica that served the read
-	Fast    bool          // the command was committed on the fast path; false for reads that need no command
+	Fast    bool          // whether the command was committed on the fast path; false for reads that need no command
 	Home    ReplicaID     // the replica that led the command for a contended key, see Reply.Home
 	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }

@@ -30,7 +30,7 @@ type Page struct {
 	Next string
 
 	Replica ReplicaID     // which replica led the command
-	Fast    bool          // the command was committed on the fast path
+	Fast    bool          // whether the command was committed on the fast path
 	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }
 

@@ -164,7 +164,7 @@ func (t *Txn) Else(ops ...Op) *Txn {
 
 // TxnResult is the result of a transaction.
 type TxnResult struct {
-	Succeeded bool     // all conditions were true
+	Succeeded bool     // whether all conditions were true
 	Results   []Result // results of the executed operations, in their order
 	Replica   ReplicaID
 	Fast      bool
@@ -199,7 +199,7 @@ func (t *Txn) Commit() (TxnResult, error) {
 	for i := range result.Results {
 		txn.Results[i] = publicResult(&result.Results[i], reply)
 		if txn.Results[i].Omitted && branch[i].Kind == wire.OpCompareAndSet {
-			txn.Results[i].Succeeded = false // it only has a value to omit if its condition was false
+			txn.Results[i].Succeeded = false // a compare-and-set only returns a value if its condition was false
 		}
 	}
 	return txn, nil

@@ -73,7 +73,7 @@ type Lease struct {
 	mu          sync.Mutex
 	validUntil  time.Time // the lease exists at least until then
 	expiryTimer *time.Timer
-	err         error // the reason if done is closed
+	err         error // why the lease has ended; nil until done is closed
 }
 
 // GrantLease creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it
@@ -129,7 +129,7 @@ type LeaseInfo struct {
 	ID     LeaseID
 	Holder string // name (WithName) and address of the client that created it
 	TTL    time.Duration
-	Idle   time.Duration // time since the last keep-alive that the replica knows
+	Idle   time.Duration // time since the last keep-alive that the replica has seen
 	Count  int           // number of keys; for Client.Leases, it includes some that were detached recently
 	Keys   []string      // the attached keys, in ascending order
 }
@@ -207,7 +207,7 @@ func ttlOf(milliseconds uint64) time.Duration {
 	return time.Duration(min(milliseconds, wire.LeaseTTLMillisMax)) * time.Millisecond
 }
 
-// startLease starts to keep a lease alive that existed at some time after sent.
+// startLease starts to keep a lease alive. sent is when the request that granted or resumed the lease was sent.
 func (c *Client) startLease(id LeaseID, s *wire.Session, sent time.Time) (*Lease, error) {
 	l := &Lease{client: c, id: id, ttl: ttlOf(s.TTLMillis), done: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(c.ctx)
@@ -259,7 +259,7 @@ func (l *Lease) Close() { l.end(ErrLeaseClosed) }
 // Revoke closes the lease, ends it on the cluster and atomically deletes its keys. If there is an error, the lease may
 // exist until it expires, and Revoke can be called again.
 func (l *Lease) Revoke(ctx context.Context) error {
-	l.Close() // before another process can take what the lease protects
+	l.Close() // first, so that Done is closed before another process can take what the lease protects
 	return l.client.RevokeLease(ctx, l.id)
 }
 
@@ -328,7 +328,7 @@ func (l *Lease) keepAliveLoop(sent time.Time) {
 		case errors.Is(err, ErrLeaseGone):
 			l.end(ErrLeaseGone)
 			return
-		default: // there is time for a few attempts at other replicas
+		default: // retry soon; the rest of the TTL leaves time for a few attempts at other replicas
 			failures++
 			next = time.Now().Add(min(retryDelayMin<<min(failures-1, 16), interval/2, retryDelayMax))
 		}

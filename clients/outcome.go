@@ -31,7 +31,7 @@ func (r Resolution) Value() (Result, error) {
 //
 // Outcome is as expensive as a write. If the outcome can no longer be determined, ErrSessionExpired or
 // ErrOutcomeForgotten is returned. After other errors, you can try again. For requests of other clients, the outcome
-// is available until their session expires or covers them with a checkpoint. For its own requests, this client
+// is available until their session expires or deletes their records in a checkpoint. For its own requests, this client
 // remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results, unless its user reaches
 // the limit for recorded results (CodeTooManyRecords).
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
@@ -55,7 +55,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionCovered,
 				"the session has forgotten the request")
 		}
-		select { // a checkpoint that is in flight returns the outcome
+		select { // a checkpoint in flight has deleted the record, and its result may contain the outcome
 		case <-checkpointed:
 		case <-ctx.Done():
 			return Resolution{Outcome: Unknown}, ctx.Err()

@@ -60,7 +60,7 @@ func (c *Client) route(f *Future) {
 		waits = f.isWatchPoll()
 	}
 	c.mu.Unlock()
-	if waits && c.timerIdle.Load() { // otherwise the timer loop, which also calls route, would wake itself forever
+	if waits && c.timerIdle.Load() { // only wake an idle timer loop: it calls route itself, and would never sleep
 		c.wakeTimerLoop()
 	}
 }
@@ -172,7 +172,7 @@ func (c *Client) classifyError(f *Future, err *Error) {
 		err.Outcome = Unknown // another copy may have taken effect
 		err.Retryable = err.Retryable && !gone
 	case gone && f.usesClientSession():
-		f.id.Store(nil) // there is no other copy, so it gets an ID from the next session
+		f.id.Store(nil) // no copy has taken effect, so the retry gets an ID from the next session
 	}
 }
 
@@ -201,7 +201,7 @@ func (c *Client) retry(f *Future, refusal *Error) {
 	}
 	pause := min(retryDelayMin<<min(f.attemptCount-1, 16), retryDelayMax)
 	f.retryAt = time.Now().Add(pause/2 + rand.N(pause/2))
-	if f.deadline.Sub(f.retryAt) < pause/8 { // the response would be too late, and the outcome unknown
+	if f.deadline.Sub(f.retryAt) < pause/8 { // a retry this late would time out with an unknown outcome, so skip it
 		f.retryAt = f.deadline.Add(pause)
 	}
 	c.enqueueWaiting(f)

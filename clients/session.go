@@ -33,7 +33,8 @@ const (
 
 // session manages the client's session on the cluster. It numbers the writes, so that they take effect only once even
 // if several copies are sent (docs/protocol.md, section O). The session is opened when it is needed for the first
-// request, and replaced with a new one if it has expired.
+// request, and replaced with a new one if it has expired. The cluster keeps a record of each request until the client
+// sends a checkpoint, which deletes the records below a number, the floor.
 //
 // Invariants, under mu: numberStates has an entry for each number in [floor, nextNumber), which are at most
 // SessionWindow; all numbers below firstUnresolved have a response.
@@ -46,11 +47,11 @@ type session struct {
 	mu            sync.Mutex
 	id            SessionID // zero if no session is open
 	closing       bool
-	openRequested bool      // requests are waiting for a session
+	openRequested bool      // whether requests are waiting for a session
 	keepAliveAt   time.Time // time of the next keep-alive
 
 	// The window of request numbers: floor <= firstUnresolved <= nextNumber.
-	floor           uint64 // a checkpoint covers all lower numbers
+	floor           uint64 // a checkpoint has deleted the records of all lower numbers
 	firstUnresolved uint64 // all lower numbers have a response
 	nextNumber      uint64 // the number of the next request
 	numberStates    [wire.SessionWindow]numberState
@@ -58,9 +59,9 @@ type session struct {
 	recordedBytes   int                       // sum of resultSizes
 	unknownCount    int                       // how many numbers are in numberUnknown
 
-	checkpointAt          time.Time     // when the results are too old; zero if they are small
+	checkpointAt          time.Time     // when a checkpoint is due by checkpointAge; zero below checkpointBytesMin
 	forcedFloor           uint64        // a checkpoint must reach this number, see forceCheckpoint
-	checkpointUnconfirmed bool          // a checkpoint failed that may have been executed
+	checkpointUnconfirmed bool          // whether a checkpoint has failed that may have been executed anyway
 	checkpointed          chan struct{} // closed and replaced after each checkpoint, and when the session is gone
 
 	resolvedOutcomes map[RequestID]Outcome // outcomes that were unknown until a checkpoint reported them
@@ -113,7 +114,7 @@ func (s *session) assignID(f *Future) bool {
 	if due {
 		s.wakeLoop()
 	}
-	if f.finished() { // the operation ended before it had a number to release
+	if f.finished() { // the operation ended before it got the number, so finish has not released the number
 		s.finishRequest(*id, false, 0)
 	}
 	return true
@@ -151,7 +152,7 @@ func (s *session) skipResolved() {
 }
 
 // checkpointTarget returns the number below which the cluster can forget requests, and whether a checkpoint is due. As
-// long as there is space, requests with an unknown outcome are kept, so that the caller can look it up.
+// long as there is space, requests with an unknown outcome are kept, so that the caller can look up their outcomes.
 func (s *session) checkpointTarget() (to uint64, due bool) {
 	used := s.nextNumber - s.floor
 	to = max(s.firstUnresolved, s.forcedFloor)
@@ -172,7 +173,8 @@ func (s *session) firstInFlight() uint64 {
 }
 
 // forceCheckpoint requests a checkpoint up to the oldest request in flight, because the user has too many recorded
-// results. This request is then at the floor, where replicas still accept it (rule O10).
+// results. The oldest request is then the first one that the session remembers, and replicas exempt that request from
+// the limit (rule O10).
 func (s *session) forceCheckpoint() {
 	s.mu.Lock()
 	s.forcedFloor = s.firstInFlight()
@@ -285,7 +287,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 		// If the checkpoint was sent twice, it may have been executed twice. The outcomes are only contained in the first
 		// result, which is lost.
 		s.applyCheckpoint(result.Session.Floor, result.NotApplied, !f.maybeApplied.Load() && !s.checkpointUnconfirmed)
-		s.checkpointUnconfirmed = false // this one covers at least as much, so a late copy of the other has no effect
+		s.checkpointUnconfirmed = false // this one covers as much as the failed one, whose late copy is harmless
 	}
 	s.mu.Unlock()
 	s.client.wakeTimerLoop() // requests may be waiting for this
@@ -389,8 +391,10 @@ func (s *session) close() {
 	s.client.doSessionOp(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
 }
 
-// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint may return it, it
-// returns a channel that is closed after the next one.
+// lookupOutcome looks for the outcome of a request among those that checkpoints have reported. If it is there, the
+// result is (outcome, nil). If the request is in the window of the current session, a later checkpoint may still report
+// it, and the result is 0 and a channel that is closed after the next checkpoint. Otherwise, no checkpoint is going to
+// report it, and the result is (0, nil).
 func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -216,7 +216,7 @@ func (s *Snapshot) Release(ctx context.Context) error {
 const extendTimeout = 2 * time.Second
 
 // extend requests that all voters keep the snapshot for ttl, or drop it if ttl is 0. It returns the number of voters
-// that have done so.
+// that have done so, and the joined errors of the other voters.
 func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
@@ -248,7 +248,7 @@ func (c *Client) voters() (voters []ReplicaID) {
 	}
 	for _, cn := range c.conns {
 		if c.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
-			voters = append(voters, cn.hello.Replica) // the cluster does not announce its members
+			voters = append(voters, cn.hello.Replica) // needed if the cluster does not announce its members
 		}
 	}
 	return voters

@@ -120,14 +120,14 @@ type Watch struct {
 	span       Span
 	withState  bool
 	allowStale bool
-	isolated   bool           // the last poll has ended with ErrIsolated
-	started    bool           // token is valid
+	isolated   bool           // whether the last poll has ended with ErrIsolated
+	started    bool           // whether token is valid
 	values     *watchedValues // nil unless WithValues is used
 
 	token         WatchToken // covers the events that Next has returned
 	pendingEvents []wire.WatchEvent
-	pendingMarker EventType // follows pendingEvents; 0 for none
-	endToken      WatchToken
+	pendingMarker EventType  // EventCurrent or EventResync, to return after pendingEvents; 0 for none
+	endToken      WatchToken // the token after pendingEvents and pendingMarker
 }
 
 // Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch. The
@@ -228,7 +228,7 @@ func (w *Watch) advanceToken(e *wire.WatchEvent) {
 // poll requests the next events and buffers them. Before it accepts a resync, it asks the other replicas for the
 // discarded changes. After a retryable error, it returns nil without events, unless it must report ErrIsolated.
 func (w *Watch) poll(ctx context.Context) error {
-	if w.isolated { // the error returns at once, and callers repeat Next after it
+	if w.isolated { // a poll would fail at once again, so keep a caller that repeats Next from spinning
 		sleep(ctx, retryDelayMax)
 	}
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)

@@ -37,7 +37,7 @@ type watchReplica struct {
 	watches       *watch.Watches
 	openPolls     map[epaxos.ProposalID]func(gateway.Answer)
 	executedCount int  // number of commands that it has executed
-	lagging       bool // executes nothing
+	lagging       bool // whether the replica has stopped executing commands
 	lastPollID    epaxos.ProposalID
 	pollCount     int
 	refuses       bool

@@ -79,7 +79,7 @@ func (v *watchedValues) fillValue(e *Event) bool {
 		result := v.fetched[e.Key]
 		delete(v.fetched, e.Key)
 		if !result.Found {
-			return false // the key was deleted since, and the event of that follows
+			return false // the key was deleted after the addition, and an EventDelete follows
 		}
 		if v.deliveredVersions == nil {
 			v.deliveredVersions = map[string]uint64{}

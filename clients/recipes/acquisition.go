@@ -83,8 +83,8 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 // These are the positions of the results if the transaction has not acquired the lock.
 const (
 	holderResultIndex       = 0
-	ticketResultIndex       = 1 // the ticket, or the key in the queue
-	predecessorsResultIndex = 2 // first the queues, then the blockers
+	ticketResultIndex       = 1 // the new ticket, or the attempt's waiterKey
+	predecessorsResultIndex = 2 // the first result for blockingQueues; those for blockers follow them
 )
 
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it returns the token 0, and
@@ -139,7 +139,7 @@ func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error)
 		} else if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
 			return token, err
 		}
-		queued = r.Results[ticketResultIndex].Found // if someone has deleted it by hand, create it again
+		queued = r.Results[ticketResultIndex].Found // if someone has deleted waiterKey by hand, create it again
 		if err := a.awaitPredecessor(ctx, r); err != nil {
 			return 0, err
 		}
@@ -184,7 +184,7 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	if r.Succeeded {
 		for _, one := range r.Results[:len(a.acquireOps())] {
 			if err := leasedPutError(one); err != nil {
-				return 0, err // acquire removes the rest
+				return 0, err // acquire removes the keys that were written
 			}
 		}
 	}
@@ -211,8 +211,8 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	return again.Results[0].Version, nil
 }
 
-// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for a blocker. The key existed
-// in the result r, so no change after that is missed (rule F7).
+// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for a blocker. It waits until
+// that key no longer has the version in r, so it does not miss a change that happened after r was read (rule F7).
 func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) error {
 	for i := range a.blockingQueues {
 		if before := r.Results[predecessorsResultIndex+i].Page.Pairs; len(before) > 0 {

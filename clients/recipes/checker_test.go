@@ -135,7 +135,7 @@ func (c *checker) resource(lock string) *resource {
 type access struct {
 	lockName    string
 	token       uint64
-	hasReadLock bool // the caller holds a read lock
+	hasReadLock bool // whether the caller holds a read lock
 	isWrite     bool
 	value       int
 }
@@ -196,7 +196,7 @@ func (c *checker) recordTerm(token uint64, candidate string) {
 type item struct {
 	value                            string
 	enqueueStartedAt, enqueueEndedAt time.Duration
-	enqueued                         bool // Enqueue has returned nil
+	enqueued                         bool // whether Enqueue has returned nil
 	dequeueCount                     int
 }
 

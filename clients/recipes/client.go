@@ -38,7 +38,8 @@ func (c clientStore) commit(ctx context.Context, t txn) (clients.TxnResult, erro
 func (c clientStore) resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error) {
 	r, err := c.client.Outcome(ctx, id)
 	if errors.Is(err, clients.ErrSessionExpired) || errors.Is(err, clients.ErrOutcomeForgotten) {
-		// The outcome cannot be determined any more. For the same reason, no copy can take effect any more.
+		// The session has ended or has forgotten the request, so the outcome cannot be determined. However, replicas reject
+		// every further copy of such a request.
 		return clients.Unknown, nil
 	}
 	return r.Outcome, err

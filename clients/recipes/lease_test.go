@@ -21,7 +21,7 @@ type simLease struct {
 
 	mu         sync.Mutex
 	validUntil time.Time
-	err        error
+	err        error // why the lease has ended
 }
 
 func (p *process) grantLease(ctx context.Context, ttl time.Duration) (lease, error) {

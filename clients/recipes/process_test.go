@@ -24,7 +24,7 @@ type process struct {
 	// simulation.mu protects these fields.
 	partitioned         bool
 	pausedUntil         time.Duration
-	sessionless         bool // has no session on the cluster
+	sessionless         bool // whether the process has no session on the cluster
 	session             epaxos.SessionID
 	nextNumber          uint64
 	unresolved          map[uint64]bool // request numbers with an unknown outcome
@@ -100,8 +100,8 @@ func (p *process) killed() bool {
 }
 
 type callFailure struct {
-	cause        error
-	maybeApplied bool // a copy may have been executed, or may still be
+	cause        error // why the call failed
+	maybeApplied bool  // whether a copy may have been executed, or may still be
 }
 
 var (

@@ -52,7 +52,7 @@ func (q *Queue) enqueue(ctx context.Context, rcpt *receipt, value []byte) error 
 	_, _, err = q.commitOnce(ctx, rcpt, txn{then: []clients.Op{
 		clients.OpPut(q.itemKey(number), value), clients.OpPut(q.name+"/pulse", nil),
 	}})
-	return err // without an error, the item was added: the receipt is the only condition
+	return err // nil means that the item was added, because the transaction has no condition except the receipt
 }
 
 // stripUnknownOutcome reduces an unknownOutcomeError to its reason. It is for auxiliary writes, which neither add nor
@@ -104,7 +104,7 @@ func (q *Queue) dequeue(ctx context.Context, rcpt *receipt, wait bool) ([]byte, 
 			if done {
 				return first.Value, nil
 			}
-			observed = next // another taker was faster
+			observed = next // another consumer took the item first
 		}
 		if !wait {
 			return nil, ErrEmpty
@@ -128,7 +128,7 @@ func (q *Queue) itemKey(number uint64) string {
 type receipt struct {
 	key     string
 	value   string
-	invalid bool // its value is unknown
+	invalid bool // whether the value of the key is unknown, so that the receipt must not be reused
 }
 
 // withReceipt calls use with an idle or new receipt, and with a context that ends with the session. It keeps the
@@ -188,7 +188,7 @@ func (q *Queue) commitOnce(ctx context.Context, rcpt *receipt, t txn) (done bool
 	case r.Succeeded:
 		rcpt.value = id
 		return true, nil, nil
-	case !r.Results[0].Found: // deleted with the lease
+	case !r.Results[0].Found: // the receipt was deleted with the lease
 		rcpt.invalid = true
 		if r.earlierCopy != nil {
 			return false, nil, r.earlierCopy.withReason(ErrLost)

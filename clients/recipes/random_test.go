@@ -214,7 +214,7 @@ func (w *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller 
 type lockResult struct {
 	caller, name string
 	lock         *Lock
-	err          error
+	err          error // why the attempt failed, or nil
 	isWriter     bool
 }
 

@@ -116,10 +116,11 @@ func leasedPutError(r clients.Result) error {
 	return clients.ErrLimit // the lease has too many keys
 }
 
-// cleanUp removes the keys of a failed attempt. end is the last error of the attempt, and t is the transaction that
-// removes the keys. If there is an unknown outcome in end, it is settled in the background, and so is the removal.
-// This stops at the end of the lease, because the keys are then deleted anyway. cleanUp returns the error for the
-// caller. If the context has ended, this is its cause.
+// cleanUp removes the keys of a failed attempt in the background. end is the last error of the attempt, and t is the
+// transaction that removes the keys. If end contains a write with an unknown outcome, cleanUp first makes sure that
+// this write can no longer take effect. It stops when the lease ends, because the keys are then deleted anyway. It
+// returns the error for the caller: the cause of ctx if ctx has ended, and otherwise end. If the write has no request
+// ID, it ends the session instead, and returns the session's error.
 func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
 	if errors.Is(end, errNoRequestID) {
 		s.markLost(end) // at once, because the outcome cannot be found

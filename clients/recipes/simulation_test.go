@@ -40,8 +40,8 @@ type simulation struct {
 	store         *memstore.Store
 	node          *replica.Node // nil while it is stopped
 	incarnation   int
-	turnScheduled bool // a turn is scheduled
-	partitioned   bool // disconnected from all processes
+	turnScheduled bool // whether a turn is scheduled
+	partitioned   bool // whether the replica is disconnected from all processes
 	clock         clock
 	calls         map[epaxos.ProposalID]func(replica.Answer)
 	watches       []*keyWatch

@@ -38,7 +38,8 @@ type txn struct {
 	conditions []clients.Compare
 	then       []clients.Op
 	otherwise  []clients.Op
-	// endsIfIsolated is for callers without a lease. The others wait for the quorum until their lease ends.
+	// endsIfIsolated makes commit fail with clients.ErrIsolated if the client is cut off from a quorum. Callers without a
+	// lease set it. For callers with a lease, commit waits for the quorum until the lease ends.
 	endsIfIsolated bool
 }
 
@@ -78,7 +79,7 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 			if !clients.IsRetryable(err) || t.endsIfIsolated && errors.Is(err, clients.ErrIsolated) {
 				return commitResult{}, open.withReason(err)
 			}
-		default: // the result is malformed, so another one would be, too
+		default: // applied, but the result is malformed; a retry would get a malformed result, too
 			return commitResult{}, &unknownOutcomeError{cause: err, reason: err}
 		}
 		if err := sleep(ctx, backoff); err != nil {
@@ -110,7 +111,7 @@ func resolveOutcome(ctx context.Context, s store, cause error) (clients.Outcome,
 
 // unknownOutcomeError is the error of a write that may have taken effect or may still do so.
 type unknownOutcomeError struct {
-	cause  error // contains the request ID
+	cause  error // the error of the write, which contains its request ID
 	reason error // why the outcome was not found
 }
 
