@@ -158,7 +158,7 @@ func (f *File) commit() error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	// Unlike a rename, a link would not replace a file that was created in the meantime.
+	// Use a link and not a rename, because a rename would replace a file that was created at f.path in the meantime.
 	if err := os.Link(f.Name(), f.path); err != nil {
 		return err
 	}

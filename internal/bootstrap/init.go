@@ -48,8 +48,8 @@ type Options struct {
 	OldClusterDir string
 
 	// RaiseVersion is only used by Restore. It increases the version in a saved value, so that it is higher than all
-	// versions of the previous history. If it is called with nil, it returns the floor (rule X8 in docs/protocol.md). It
-	// is nil if the state machine has no versions.
+	// versions of the previous history. If it is called with nil, it returns the version floor, above which new keys start
+	// (rule X8 in docs/protocol.md). It is nil if the state machine has no versions.
 	RaiseVersion func(saved []byte) (after []byte, err error)
 
 	authority       *identity.Authority       // existing authority; nil creates a new one
@@ -251,7 +251,8 @@ func writeClient(
 }
 
 // NewUser creates a certificate, a key and a profile for a user, next to those of the first user in the directory of
-// a cluster. It returns the path of the profile. If it already exists, nothing is changed.
+// a cluster. It returns the path of the profile, and whether it has created it. If the profile already exists, nothing
+// is changed.
 func NewUser(dir, user string) (file string, made bool, err error) {
 	file = filepath.Join(dir, user+".yaml")
 	if _, err := os.Stat(file); err == nil {
@@ -273,7 +274,7 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 }
 
 // ReplaceRevoked replaces the key and the certificate that NewUser has created, if the certificate became valid before
-// notBefore. The new one becomes valid at notBefore.
+// notBefore. The new one becomes valid at notBefore. It reports whether it has replaced them.
 func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err error) {
 	nodeDir := filepath.Join(dir, user)
 	old, err := identity.LoadCredential(nodeDir)

@@ -28,8 +28,8 @@ type Config struct {
 	Join      bool     `mapstructure:"join"`       // whether to join a running cluster
 	Format    int      `mapstructure:"format"`     // format level of the first epoch
 	FormatMax int      `mapstructure:"format_max"` // highest format level to support; 0 is no limit
-	F         int      `mapstructure:"f"`          // Auto: from the number of members
-	E         int      `mapstructure:"e"`          // Auto: from the number of members and F
+	F         int      `mapstructure:"f"`          // tolerated crashes; Auto derives it from the members
+	E         int      `mapstructure:"e"`          // tolerated crashes on the fast path; may be Auto
 
 	TLS     TLS     `mapstructure:"tls"`
 	Limits  Limits  `mapstructure:"limits"`
@@ -94,7 +94,7 @@ type Storage struct {
 // Admin configures the HTTP server for metrics and health checks.
 type Admin struct {
 	Listen string `mapstructure:"listen"` // TCP host:port, AdminAuto or adminOff
-	PProf  bool   `mapstructure:"pprof"`  // serve profiles
+	PProf  bool   `mapstructure:"pprof"`  // whether to serve Go's runtime profiles
 }
 
 // These values of Admin.Listen are not addresses.

@@ -22,8 +22,8 @@ type kind struct {
 	yamlTags     []string                   // allowed YAML types
 	validate     func(text string) error    // validates a text from any source
 	itemKeys     *[]Key                     // if set, the YAML value is a list of groups with these keys
-	isScalarList bool                       // the YAML value is a list of texts
-	isPath       bool                       // the value is a path, relative to the file's directory
+	isScalarList bool                       // whether the YAML value is a list of texts
+	isPath       bool                       // whether the value is a path, relative to the file's directory
 	formatter    func(value any) (s string) // formats a value for the file; nil is fmt.Sprint
 }
 

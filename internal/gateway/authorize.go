@@ -37,8 +37,9 @@ func (c *conn) authorize(deadline time.Time) error {
 	}
 }
 
-// Disconnect ends the connections for whose certificates check returns an error. They receive no response that the
-// proposer gives afterwards. Their clients connect again, and Config.Authorize decides. Disconnect does not block.
+// Disconnect ends the connections for whose certificates check returns an error. Responses that the proposer gives
+// after the call are not sent on these connections. Their clients connect again, and Config.Authorize decides.
+// Disconnect does not block.
 func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
 	g.mu.Lock()
 	conns := g.connList()

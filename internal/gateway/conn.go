@@ -32,7 +32,7 @@ const (
 // conn is the connection to one client. The goroutine that called Serve reads it, and another one writes to it.
 //
 // Invariants, under mu: openRequests contains the requests that have not been responded to, by ID. The proposer may
-// have more, because the gateway responds by itself when a deadline has passed.
+// still be processing further requests, because the gateway responds by itself when a deadline has passed.
 type conn struct {
 	gateway      *Gateway
 	quic         *quic.Conn
@@ -58,7 +58,7 @@ type conn struct {
 	lingerTimer      *time.Timer
 
 	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
-	discarding  atomic.Bool  // we send nothing any more
+	discarding  atomic.Bool  // whether the connection no longer sends anything
 }
 
 type connState uint8
@@ -365,7 +365,7 @@ func (r *request) done(answer Answer) {
 		c.detachRequest(r)
 		c.enqueueResponse(r.id, &answer)
 	}
-	g.openRequestCount.Add(-1) // only now, so that the response is not lost after Drain
+	g.openRequestCount.Add(-1) // after the response is queued, so that Drain does not return before that
 	c.mu.Unlock()
 	c.flush()
 }
@@ -410,8 +410,8 @@ func (c *conn) checkTimeouts(now time.Time) {
 	}
 }
 
-// expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. mu must be
-// held.
+// expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. It reports
+// whether there were any. mu must be held.
 func (c *conn) expireRequests(now time.Time) bool {
 	answer := Answer{
 		Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown,

@@ -44,13 +44,13 @@ type Request struct {
 type Answer struct {
 	Code    wire.Code        // 0 means CodeInternal
 	Outcome wire.Outcome     // 0 means OutcomeUnknown
-	Retry   bool             // the client can safely repeat the request, here or at another replica
-	Fast    bool             // committed on the fast path
+	Retry   bool             // whether the client can safely repeat the request, here or at another replica
+	Fast    bool             // whether it was committed on the fast path
 	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result  []byte           // the state machine's result; must not be modified any more
 	Detail  string           // an explanation for people; empty for CodeOK
 	Token   []byte           // covers everything that the result may show; must not be modified any more
-	Age     uint64           // maximum age of a stale read, see wire.ClientResponse
+	Age     uint64           // maximum age of a stale read in microseconds, see wire.ClientResponse
 }
 
 // Proposer executes requests. It is implemented by package server.
@@ -78,7 +78,8 @@ type Config struct {
 	Status func() []byte
 	// IsAdmin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
 	IsAdmin func(user string) bool
-	// Congested reports whether requests wait for this replica, and not only for others. Nil means never.
+	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other
+	// replicas. Nil means never.
 	Congested func() bool
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
@@ -151,7 +152,7 @@ type Gateway struct {
 	slowness         atomic.Int64 // the duration that SetSlowness last announced
 	openRequestCount atomic.Int64 // requests that the proposer has
 	unsentBytes      atomic.Int64 // bytes of responses that clients have not read
-	timerIdle        atomic.Bool  // timerLoop sleeps until timerWake
+	timerIdle        atomic.Bool  // whether timerLoop sleeps for idleTickInterval, unless timerWake wakes it
 	timerWake        chan struct{}
 
 	mu      sync.Mutex
@@ -374,7 +375,7 @@ func (g *Gateway) timerLoop() {
 		for _, c := range conns {
 			c.checkTimeouts(now)
 		}
-		g.timerIdle.Store(true) // first, so that we either see a new request below or it wakes us
+		g.timerIdle.Store(true) // before the check below: a new request is either counted there, or sees the flag
 		if g.openRequestCount.Load() > 0 {
 			g.timerIdle.Store(false)
 			timer.Reset(tickInterval)

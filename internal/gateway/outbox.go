@@ -97,9 +97,9 @@ func (c *conn) flush() {
 	c.gateway.enforceUnsentLimit()
 }
 
-// enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose
-// size we only learn afterwards, so we choose the user with the most unread bytes, and this user's client with the
-// most.
+// enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot avoid this by refusing
+// requests, because we only learn the size of a response after the request was executed. We choose the user with the
+// most unread bytes, and then this user's client with the most unread bytes.
 func (g *Gateway) enforceUnsentLimit() {
 	for g.unsentBytes.Load() > int64(g.config.UnsentBytesMax) {
 		g.mu.Lock()
@@ -121,7 +121,7 @@ func (g *Gateway) enforceUnsentLimit() {
 				"and all clients together have not read %d", unsent, g.unsentBytes.Load()))
 		worst.mu.Unlock()
 		if unsent == 0 {
-			return // the rest is already being sent
+			return // closing connections frees no more bytes
 		}
 	}
 }
@@ -187,7 +187,8 @@ func (c *conn) writeOutbox() (state connState, err error) {
 	}
 }
 
-// takeFrames removes the next frames from the outbox.
+// takeFrames moves the next frames from the outbox to batch, until they reach writeBytesMax. It also returns the state
+// of the connection.
 func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,7 +200,7 @@ func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
 	left := copy(c.outbox, c.outbox[next:])
 	clear(c.outbox[left:])
 	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytesMax/outgoingOverheadBytes {
-		c.outbox = append([]outgoingFrame(nil), c.outbox...) // the memory of a past burst no longer counts as unsent
+		c.outbox = append([]outgoingFrame(nil), c.outbox...) // shrink it after a burst, since no limit counts its capacity
 	}
 	if next > 0 {
 		c.writeStartedAt = time.Now()

@@ -37,8 +37,8 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. Waiting would also
-	// delay the keep-alives behind it.
+	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. If we waited for
+	// room instead, we would also delay the keep-alives that follow on the stream.
 	if size <= readBufferBytes {
 		err = c.handleFrame(frame[wire.FrameLengthBytes:], 0)
 	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {

@@ -34,8 +34,8 @@ const (
 	ConnBytes = 192 << 10
 	// requestOverheadBytes is the approximate memory for an open request without its payload.
 	requestOverheadBytes = 1 << 10
-	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by
-	// at most one of windowGrowthDivisor parts of the room that its user has left.
+	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by at
+	// most 1/windowGrowthDivisor of the room that its user has left.
 	windowGrowthMax     = 4 << 20
 	windowGrowthDivisor = 8
 )

@@ -49,9 +49,10 @@ func (u *user) checkQueueDelay(ahead int, allowed time.Duration) error {
 	return nil
 }
 
-// updateServiceTime updates the service time with a request that is no longer open. See checkQueueDelay for ahead. A
-// fast response shows that the replica is at least this fast. A slow one only counts if requests wait at this replica.
-// Otherwise it has waited for other regions, and would not be faster if there were fewer requests.
+// updateServiceTime updates the service time with a request that is no longer open. ahead is the number of requests
+// that were open when it arrived, took is its response time, and allowed is its timeout. A fast response shows that the
+// replica is at least this fast. A slow one only counts if the replica is congested. Otherwise, the request has waited
+// for other regions, and would not be faster if there were fewer requests.
 func (u *user) updateServiceTime(ahead int, took, allowed time.Duration, congested bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

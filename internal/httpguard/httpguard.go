@@ -44,7 +44,7 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 func Throttle(h http.Handler) http.Handler {
 	busy := make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ContentLength != 0 { // before the end of a body, net/http does not notice that a waiting client has left
+		if r.ContentLength != 0 { // with an unread body, net/http does not notice that a waiting client has left
 			http.Error(w, "the request must not have a body", http.StatusBadRequest)
 			return
 		}

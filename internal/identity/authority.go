@@ -41,7 +41,7 @@ type Credential struct {
 	authority   *x509.Certificate
 	key         *ecdsa.PrivateKey
 	files       Files // where it was loaded from; may be empty
-	keyExposed  bool  // other users of this machine can read the key
+	keyExposed  bool  // whether other users of this machine can read the key
 
 	mu         sync.Mutex
 	newestCert *x509.Certificate // Certificate, or a renewed one with the same key

@@ -30,8 +30,8 @@ func NewCluster(addrs []string, now time.Time) (*Cluster, error) {
 	return authority.NewHistory(addrs, now, 0)
 }
 
-// NewHistory creates new replicas for an existing authority, and a history ID that is greater than before. Client
-// certificates stay valid.
+// NewHistory creates new replicas for an existing authority, and a history ID that is greater than the argument before.
+// Client certificates stay valid.
 func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.HistoryID) (*Cluster, error) {
 	if len(addrs) == 0 || len(addrs) > epaxos.VotersMax {
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",

@@ -54,7 +54,7 @@ func ParseClusterID(s string) (ClusterID, error) {
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
 // NewHistory returns the ID of a new history. It consists of the time in seconds, so that it is higher than those of
-// earlier histories, and 32 random bits.
+// earlier histories, and 32 random bits. It is higher than the argument before, even if the clock is behind.
 func NewHistory(now time.Time, before epaxos.HistoryID) (epaxos.HistoryID, error) {
 	var random [4]byte
 	if _, err := rand.Read(random[:]); err != nil {

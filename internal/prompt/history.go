@@ -62,7 +62,8 @@ func OpenHistory(path string) (*History, error) {
 	return h, nil
 }
 
-// readTail reads the last lines of a file, up to the maximum size of a history.
+// readTail reads the last lines of a file, up to the maximum size of a history. It also returns the size of the whole
+// file in bytes.
 func readTail(path string) ([]byte, int64, error) {
 	file, err := os.Open(path)
 	if err != nil {

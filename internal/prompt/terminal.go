@@ -16,7 +16,7 @@ import (
 // Candidate is a possible completion.
 type Candidate struct {
 	Text    string
-	Partial bool // the word is not complete, so no space follows
+	Partial bool // whether the word is incomplete, so that no space follows
 }
 
 // Completer returns the candidates for the last word. words contains the previous ones.

@@ -30,7 +30,7 @@ type Word struct {
 	Start   int    // start of the word in the line, in bytes
 	Text    string // the text so far, without quotes
 	Quote   byte   // the open quote, or 0
-	started bool   // the word has begun, even if it is ""
+	started bool   // whether the word has begun, even if it is ""
 }
 
 // SplitAtCursor splits the part of a line before the cursor into complete words and the word that is being typed. The
@@ -84,7 +84,8 @@ func scanWords(line string) ([]string, Word, error) {
 	return words, last, nil
 }
 
-// scanPiece reads one part of a word: a quoted string or a character.
+// scanPiece reads one part of a word: a quoted string or a character. It returns the part without quotes and escapes,
+// and the number of bytes that it has read.
 func scanPiece(rest string) (piece string, length int, err error) {
 	switch rest[0] {
 	case '\'':
@@ -107,7 +108,7 @@ func scanPiece(rest string) (piece string, length int, err error) {
 	}
 }
 
-// scanQuoted reads a string in double quotes.
+// scanQuoted reads a string in double quotes. The results are those of scanPiece.
 func scanQuoted(rest string) (string, int, error) {
 	end := 1
 	for end < len(rest) && rest[end] != '"' {

@@ -1,7 +1,8 @@
 package share
 
 // Budget divides the work of one turn between users whose requests are served in the order of their arrival. When the
-// budget is spent, each user may still reach a sixteenth of it, so nobody waits behind the backlog of another user.
+// budget is spent, a user who has spent less than a sixteenth of it is still served, so nobody waits behind the backlog
+// of another user.
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {

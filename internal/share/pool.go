@@ -16,7 +16,7 @@ type Pool struct {
 	capacity int
 	held     map[string]int
 	total    int
-	excess   int // the amount that users hold beyond the largest share
+	excess   int // the sum of excessOf for all users
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.
@@ -66,8 +66,8 @@ func (p *Pool) Add(user string, n int) {
 }
 
 // excessOf returns what a user holds beyond three quarters of the capacity. This part does not reduce the room of other
-// users. Some resources are checked when a request is proposed and added when it executes. A burst can thus exceed the
-// capacity, and must not lock others out.
+// users. An excess is possible because some resources are checked when a request is proposed, but only added when it
+// executes. A burst of one user can thus exceed the capacity, and this must not lock other users out.
 func (p *Pool) excessOf(user string, held int) int {
 	if user == "" {
 		return 0

@@ -28,7 +28,8 @@ func (q *Queue[T]) Push(user string, item T) {
 	f.items = append(f.items, item)
 }
 
-// Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready.
+// Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready. ok is false if no
+// user has such an item.
 func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 	for range q.order {
 		at := q.next % len(q.order)

@@ -53,8 +53,8 @@ func (x *pollIndex) remove(p *poll) {
 	}
 }
 
-// candidates returns the polls whose common prefix begins the key. The caller may remove the current one, which is why
-// we go backwards.
+// candidates returns the polls whose common prefix is a prefix of the key. It iterates backwards, so that the caller
+// may remove the current poll from the index.
 func (x *pollIndex) candidates(key string) iter.Seq[*poll] {
 	return func(yield func(*poll) bool) {
 		fit, _ := slices.BinarySearch(x.prefixLengths, len(key)+1)

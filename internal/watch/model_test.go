@@ -29,7 +29,7 @@ import (
 type instance struct {
 	id        epaxos.InstanceID
 	command   *epaxos.Command // nil for a no-op
-	endsEpoch bool            // ends its epoch
+	endsEpoch bool            // whether it ends its epoch
 	aborted   bool            // ordered after the end of its epoch, so it is never executed
 }
 
@@ -323,7 +323,7 @@ type watcher struct {
 	poll          epaxos.ProposalID
 	delivered     map[string]map[changeID]bool
 	view          map[string]versionedValue
-	synced        bool // the client knows the values of the whole range
+	synced        bool // whether the client knows the values of the whole range
 }
 
 // changeID identifies a change.

@@ -35,7 +35,7 @@ type responseBuilder struct {
 	state   StateReader
 	poll    *poll
 	result  wire.WatchResult
-	err     error
+	err     error // set if reading the state has failed; Serve returns it
 
 	rangeEnd          string // end of the range whose changes we return
 	bytes             int
@@ -58,13 +58,14 @@ func (b *responseBuilder) build() pollOutcome {
 			return b.startFromNow()
 		}
 	}
-	if p.wrongHistory { // the token refers to other instances (rule H7)
+	if p.wrongHistory { // the instances in the token are those of another history (rule H7)
 		return b.resync()
 	}
 	token := p.Token
 	b.rangeEnd = p.End
 	if token.Cursor != nil {
-		// The current values must include all changes that the token covers. Otherwise, the client would never receive them.
+		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
+		// changes, because the token says that it already has them. So we wait until this replica has executed them.
 		if !j.executed.Covers(&token.Delivered) {
 			return outcomeStall
 		}
@@ -119,8 +120,9 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	p, j := b.poll, b.journal
 	delivered := p.Token.Delivered.Clone()
 	if part := p.Token.Partial; part != nil {
-		// If the client has received only a part of an instance, we must return the rest of it first. If a command was
-		// executed before it here and is missing in the token, it does not interfere with this instance.
+		// If the client has received only a part of an instance, we must return the rest of it first. This may overtake
+		// commands that this replica executed earlier and that the token does not cover. That is safe: if they interfered
+		// with the instance, the client would have received them before it.
 		switch next, found := b.resumePartial(&delivered, part); {
 		case !found:
 			return next
@@ -148,7 +150,7 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	case stopped == j.nextPosition && p.Token.Cursor != nil:
 		return b.addCurrentValues(&delivered)
 	case len(b.result.Events) == 0 && stopped == j.nextPosition:
-		if p.Token.Partial != nil { // another replica has already sent all changes of the partial instance
+		if p.Token.Partial != nil { // the partial instance had no changes left, so the token now covers it
 			p.Token.Delivered, p.Token.Partial = delivered, nil
 		}
 		return outcomeWait
@@ -208,12 +210,14 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	return b.shrinkToken(delivered, token, position)
 }
 
-// shrinkToken creates a smaller token, by leaving out instances after a gap that the client does not need, or by
-// returning fewer changes. If this is impossible, the client must wait until the gaps have been filled.
+// shrinkToken finishes a response whose token is too large. A token grows with each gap in its set of instances.
+// shrinkToken first leaves out the instances after a gap that add no events to the response. If that is not enough, it
+// returns fewer changes. If that does not help either, the poll stalls until this replica has executed the instances in
+// the gaps.
 func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.WatchToken, position uint64) pollOutcome {
 	executed := b.journal.executedBefore(position)
 	prefixes := executed.Prefixes()
-	if delivered.Epoch == executed.Epoch { // otherwise nothing above the prefixes matters
+	if delivered.Epoch == executed.Epoch { // with different epochs, leaving out instances does not help
 		token.Delivered = delivered.Clone()
 		token.Delivered.Merge(&prefixes)
 		for _, id := range b.completeInstances {
@@ -236,7 +240,7 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
 		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
-			return outcomeStall // the changes are after the gap
+			return outcomeStall // all changes that the client needs come after the gap
 		}
 		return v
 	}

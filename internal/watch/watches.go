@@ -63,10 +63,10 @@ type Watches struct {
 type poll struct {
 	Poll
 	journalPosition  uint64
-	wrongHistory     bool // the token belongs to another history
-	deliveredOmitted bool // Token.Delivered is omitted: it is all that was executed before journalPosition
+	wrongHistory     bool // whether the token belongs to another history
+	deliveredOmitted bool // whether Token.Delivered was cleared; it stands for all before journalPosition
 	state            pollState
-	falseMatches     int // changes that it was a candidate for since it began to wait
+	falseMatches     int // number of changes that wakePolls has compared it with since it began to wait
 	listIndex        int // index in its list of pollIndex.byPrefix, while it waits
 }
 
@@ -172,7 +172,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 		return nil, nil
 	}
 	var responses []Response
-	var events []wire.WatchEvent // of the previous response, for reuse
+	var events []wire.WatchEvent // the events of the previous response, whose memory is reused
 	var budget share.Budget
 	var b responseBuilder // reused, because it escapes to the heap and stalled polls come back in every turn
 	due := slices.Concat(w.runnable, w.stalledPolls)
@@ -220,8 +220,9 @@ func (w *Watches) wait(p *poll) {
 	w.waiting.add(p)
 }
 
-// Expire removes a poll after its timeout. If there were no changes, it returns an empty result with a token that
-// covers all instances that have been executed here. Otherwise, it returns nil, and the client can poll any replica.
+// Expire removes a poll after its timeout. If the poll was waiting for a change, it returns an empty result with a
+// token that covers all instances that have been executed here. Otherwise, it returns nil, and the client can poll any
+// replica.
 func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	p := w.open[id]
 	if p == nil {

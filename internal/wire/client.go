@@ -25,7 +25,7 @@ type ServerHello struct {
 	Members   []MemberInfo
 	Epoch     epaxos.Epoch // the epoch of Members; 0 if unknown
 	HistoryID epaxos.HistoryID
-	Isolated  bool // the replica does not reach a quorum, so it can only serve stale reads
+	Isolated  bool // whether the replica is cut off from a quorum (rule L16)
 	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
 	Slowness time.Duration
 }
@@ -79,9 +79,9 @@ type ClientResponse struct {
 	ID        uint64
 	Code      Code
 	Outcome   Outcome
-	Retryable bool // the client can safely send the same request again, to any replica
+	Retryable bool // whether the client can safely send the same request again, to any replica
 	Replica   epaxos.ReplicaID
-	FastPath  bool             // the instance was committed on the fast path
+	FastPath  bool             // whether the instance was committed on the fast path
 	Home      epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result    []byte
 	Detail    string // an explanation for humans; empty with CodeOK
@@ -107,9 +107,9 @@ const (
 	// The following codes are only used for requests of sessions.
 
 	CodeSessionGone     // the session has expired or was closed
-	CodeBelowCheckpoint // the number is below the last checkpoint
-	CodeAboveWindow     // the number is too high
-	CodeSettled         // the request was settled before it was executed, so it never will be
+	CodeBelowCheckpoint // the request number is below Session.Floor, so its record was deleted
+	CodeAboveWindow     // the request number is SessionWindow or more above Session.Floor
+	CodeSettled         // SessionSettle has ruled out that the request is ever executed
 	CodeRequestIDReused // a different request with the same number was executed
 
 	CodeOtherHistory // a token or snapshot belongs to another history of the cluster

@@ -48,7 +48,7 @@ const (
 	WatchEventsMax = 512       // events in a response to a watch
 	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
 
-	SessionWindow = 1024 // request numbers that a session accepts, starting with its floor
+	SessionWindow = 1024 // how many request numbers a session accepts, starting with Session.Floor
 
 	LeaseKeysMax      = 512       // keys attached to one lease
 	LeaseBytesMax     = 64 << 10  // bytes of their names
@@ -158,7 +158,7 @@ func (e *encoder) encodeTrailingNumbers(values ...uint64) {
 	}
 }
 
-// trailingCount returns how many of the numbers trailingNumbers encodes.
+// trailingCount returns how many of the numbers encodeTrailingNumbers encodes.
 func trailingCount(values ...uint64) int {
 	n := len(values)
 	for n > 0 && values[n-1] == 0 {
@@ -180,7 +180,7 @@ type decoder struct {
 	msgpack     *msgpack.Decoder
 	in          sliceReader
 	messageName string // name of the message, for errors
-	err         error
+	err         error  // the first error
 
 	vectorArena epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
 }
@@ -310,7 +310,7 @@ func (d *decoder) minFields(field string, n int) (extra int) {
 	return got - n
 }
 
-// decodeTrailingNumbers reads the last n fields of an array, which encoder.trailingNumbers has written.
+// decodeTrailingNumbers reads the last n fields of an array, which encodeTrailingNumbers has written.
 func (d *decoder) decodeTrailingNumbers(field string, n int, values ...*uint64) {
 	if n > len(values) {
 		d.fail(field, "%d unknown fields", n-len(values))
@@ -477,7 +477,8 @@ func (d *decoder) skipOne(depth int) {
 // These values are used in many messages: IDs, ballots and dependency vectors. IDs and ballots must have a fixed
 // number of fields, because a decoder would get the wrong ID if it ignored one of them.
 
-// These are the minimum encoded sizes. Decoders check the length of an array against them before it is allocated.
+// These are the minimum encoded sizes in bytes. Decoders check the length of an array against them before it is
+// allocated.
 const (
 	instanceIDMinBytes = 4 // the array and three numbers
 	slotMinBytes       = 1
@@ -603,7 +604,7 @@ func (e *encoder) encodeDependencies(deps epaxos.Dependencies) {
 // similar lifetimes.
 const slotsPerChunk = 128
 
-// allocVector allocates a vector from the current chunk. The rest serves the next message.
+// allocVector allocates a vector of n slots from vectorArena. It replaces the arena if too little of it is left.
 func (d *decoder) allocVector(n int) epaxos.Dependencies {
 	if n == 0 {
 		return epaxos.Dependencies{} // nil would mean unknown

@@ -18,10 +18,10 @@ const (
 	// ControlSnapshot makes each replica keep the state at this point in the execution order, so that clients can read
 	// it. The instance identifies the snapshot.
 	ControlSnapshot
-	// ControlRaiseFloor raises the version floor of tombstones. Like ControlCollectTombstones, only replicas may propose
-	// it.
+	// ControlRaiseFloor raises the version floor, above which the versions of new keys start (rule X8). Like
+	// ControlCollectTombstones, only replicas may propose it.
 	ControlRaiseFloor
-	// ControlCollectTombstones deletes the tombstones in a range that are not above the floor.
+	// ControlCollectTombstones deletes the tombstones in a range that are not above the version floor.
 	ControlCollectTombstones
 	// ControlUser changes the rights of a user, and returns all users.
 	ControlUser
@@ -203,7 +203,7 @@ func (m *Members) Membership() epaxos.Membership {
 	return epaxos.Membership{Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E}
 }
 
-// Find returns the member with this ID.
+// Find returns the member with this ID, whether it is a voter, and whether there is such a member.
 func (m *Members) Find(id epaxos.ReplicaID) (member Member, votes, found bool) {
 	if i := memberIndex(m.Voters, id); i >= 0 {
 		return m.Voters[i], true, true
@@ -377,10 +377,10 @@ const (
 // User contains the rights of a user. A user without any rights does not exist.
 type User struct {
 	Name  string   // the name in the user's certificate
-	Admin bool     // may do everything, also change members and users
+	Admin bool     // whether the user may do everything, also change members and users
 	Read  []string // prefixes of the keys that the user may read
 	Write []string // prefixes of the keys that the user may read and write
-	Quota uint64   // bytes under the prefixes of Write from which the user cannot add data (rule U9); 0 is no limit
+	Quota uint64   // limit for the bytes under the prefixes of Write (rule U9); 0 is no limit
 
 	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
 	NotBefore       uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)

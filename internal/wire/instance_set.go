@@ -191,7 +191,7 @@ func (c *InstanceColumn) extendPrefix() {
 }
 
 func (c *InstanceColumn) covers(other *InstanceColumn) bool {
-	if other.Prefix > c.Prefix { // the slot after our prefix is missing
+	if other.Prefix > c.Prefix { // other contains slot c.Prefix+1, which c never does
 		return false
 	}
 	at := 0
@@ -233,7 +233,7 @@ func (c *InstanceColumn) merge(other *InstanceColumn) {
 	}
 }
 
-const instanceColumnMinBytes = 4 // the array, a number, a prefix, no runs
+const instanceColumnMinBytes = 4 // one byte each for the array, the replica, the prefix and an empty list of runs
 
 // encodeInstanceColumns encodes [replica, prefix, [gap, length...]] for each column. For each run, gap is the distance
 // from the end of the previous one, and length is the number of slots after the first.

@@ -83,9 +83,9 @@ type CompareTarget uint8
 const (
 	CompareValue   CompareTarget = iota + 1 // the value; a missing key is not equal to any value
 	CompareVersion                          // the version; 0 if the key is missing
-	CompareCount                            // the number of keys in [Key, End), against Version; only in transactions
-	CompareLease                            // SessionID.Key of the lease or empty, against Value; only in transactions
-	CompareNumber                           // the decimal value (0 if missing), against Number; only in transactions
+	CompareCount                            // compares the number of keys in [Key, End) with Version; only in transactions
+	CompareLease                            // compares the lease's SessionID.Key, or "", with Value; only in transactions
+	CompareNumber                           // compares the decimal value (0 if missing) with Number; only in transactions
 )
 
 // CompareRelation is the required relation between the current and the given value or version.
@@ -166,7 +166,7 @@ type Result struct {
 	// Version is the version after the operation, or 0 if the key does not exist. For a delete, it is the version of the
 	// delete itself. It is not set for additions.
 	Version   uint64
-	Succeeded bool // transactions: all comparisons were true
+	Succeeded bool // for transactions: whether all comparisons were true
 	Results   []Result
 	Pairs     []Pair           // keys and values of a range
 	Count     uint64           // number of keys that a range operation read, counted or deleted
@@ -187,10 +187,10 @@ type Pair struct {
 // Since an operation is part of a replicated command, there must be a fixed number of fields for each kind.
 
 const (
-	opMinBytes      = 3 // the array, the kind and one field
-	compareMinBytes = 5 // the array, a key, target, relation and operand
+	opMinBytes      = 3 // smallest encoded Op: the array, the kind and one field
+	compareMinBytes = 5 // smallest encoded Compare: the array, key, target, relation and operand
 
-	compareFields = 4 // in a transaction; a range has one more
+	compareFields = 4 // fields of an encoded Compare of a transaction; CompareCount has one more, for End
 )
 
 // AppendOp appends an operation: an array with its kind and the fields of that kind. For OpCompareAndSet, the key of
@@ -339,7 +339,7 @@ func (e *encoder) encodeCondition(c *Compare) {
 	}
 }
 
-// decodeOp decodes an operation. Transactions must not be nested.
+// decodeOp decodes an operation. txn is whether it may be a transaction, which is false inside another one.
 func (d *decoder) decodeOp(txn bool) Op {
 	fields := d.array("op", 1, math.MaxInt)
 	op := Op{Kind: OpKind(d.uint("kind", uint64(OpGet), uint64(OpLast)))}
@@ -454,8 +454,8 @@ func (d *decoder) decodeCondition(key []byte, last CompareTarget) Compare {
 const (
 	resultFields      = 6
 	resultMinBytes    = 1 + resultFields
-	rangeResultFields = resultFields + 3      // a result with pairs, count and next
-	leaseResultFields = rangeResultFields + 2 // a result with a lease and an expiry
+	rangeResultFields = resultFields + 3      // fields of a Result that includes Pairs, Count and NextKey
+	leaseResultFields = rangeResultFields + 2 // fields of a Result that also includes Lease and ExpiresAt
 	pairFields        = 3
 	pairMinBytes      = 1 + pairFields
 )
@@ -510,7 +510,7 @@ func (e *encoder) encodeResult(r *Result) {
 	}
 }
 
-// decodeResult decodes a result. Only a transaction contains other results.
+// decodeResult decodes a result. txn is whether it may contain other results, which is false for nested ones.
 func (d *decoder) decodeResult(txn bool) Result {
 	extra := d.minFields("result", resultFields)
 	r := Result{
@@ -569,7 +569,7 @@ const (
 	// TimersMax is the number of timers in one ControlExpire.
 	TimersMax = 256
 
-	timerMinBytes = 5 // the array, a key and three numbers
+	timerMinBytes = 5 // smallest encoded Timer: the array, a key and three numbers
 )
 
 // Expiry specifies when a key is deleted. The zero value means never.

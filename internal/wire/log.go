@@ -10,7 +10,7 @@ import (
 type Group struct {
 	Records       []epaxos.Record
 	Executed      []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
-	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
+	ComponentRest []epaxos.InstanceID // the unexecuted instances of a component that is partly executed (rule X10)
 	PeerPositions []PeerLogPosition   // the newest log positions of peers, if they have changed
 
 	// These are set if older groups were deleted with this one. In this case, the group must contain all executed marks
@@ -27,7 +27,7 @@ type Origin struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64
 	Group       uint64 // the group of that replica's log that completed the state
-	OnProbation bool   // the receiver was on probation
+	OnProbation bool   // whether the receiver was on probation
 }
 
 // PeerLogPosition is the newest known log position of a peer.
@@ -39,7 +39,7 @@ type PeerLogPosition struct {
 
 const (
 	groupFields          = 8
-	groupFieldsMin       = 5 // early versions have a single epoch and no state transfer
+	groupFieldsMin       = 5 // fields of a Group in early versions, which had no epoch and no origin
 	originFields         = 4
 	peerPositionFields   = 2 + positionFields
 	peerPositionMinBytes = 1 + peerPositionFields
@@ -200,8 +200,8 @@ func (d *decoder) decodeRecord() epaxos.Record {
 // Commands and everything in them have a fixed number of fields: see Compatibility in the package comment.
 
 const (
-	requestMinBytes = 5 // the array, no session, a number, no payload, no user
-	accessMinBytes  = 6 // the array, mode, space, an empty key in two bytes, no end
+	requestMinBytes = 5 // smallest encoded Request: the array, no session, a number, no payload, no user
+	accessMinBytes  = 6 // smallest encoded Access: the array, mode, space, an empty key in two bytes, no end
 )
 
 // encodeCommand encodes [[request...], [access...]], or nil if the command is unknown.

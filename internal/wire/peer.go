@@ -299,7 +299,7 @@ func AppendMessage(dst []byte, m epaxos.Message) []byte {
 }
 
 // Span is a range of bytes that contains the payload of one request, or one value of a state. It may be compressed, but
-// not together with anything else, because the size would tell one user about the data of another.
+// not together with anything else, because the compressed size would tell one user about the data of another.
 type Span struct{ Start, End int }
 
 // SpanBytesMin is the size from which compression is worth a try.

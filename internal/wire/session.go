@@ -54,7 +54,7 @@ type Session struct {
 	TTLMillis uint64 // the silence after which the session may expire
 	Holder    string // describes the client, for operators
 	User      string // who opened it
-	IsLease   bool   // keys can be attached to it
+	IsLease   bool   // whether it is a lease, to which keys can be attached
 	// For a lease: the number of attached keys, and the total length of their names.
 	KeyCount uint64
 	KeyBytes uint64
@@ -64,7 +64,7 @@ type Session struct {
 
 // SessionResult is the result of an operation on a session.
 type SessionResult struct {
-	NotFound   bool             // the session does not exist
+	NotFound   bool             // whether the session does not exist
 	ID         epaxos.SessionID // the new session, for SessionOpen
 	Session    Session          // the session after the operation, if it exists
 	Outcome    Outcome          // for SessionSettle; final unless the number is out of range
@@ -250,7 +250,7 @@ func DecodeSessionRecord(body []byte) (SessionRecord, error) {
 
 // SessionsRequest requests a list of sessions or leases from a replica.
 type SessionsRequest struct {
-	ListLeases bool             // list leases instead of sessions
+	ListLeases bool             // whether to list leases instead of sessions
 	After      epaxos.SessionID // the last ID of the previous page; zero for the first page
 }
 

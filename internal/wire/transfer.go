@@ -94,10 +94,10 @@ func (d *decoder) decodeChecksum() epaxos.Message {
 type StagingProgress struct {
 	Origin     Origin
 	Epoch      epaxos.Epoch // the epoch of the state
-	EpochStart bool         // the state at the beginning of the epoch
+	EpochStart bool         // whether it is the state at the beginning of the epoch
 	LastKey    []byte       // the last staged key
 	Checksum   uint64       // checksum of the complete state
-	Complete   bool         // all chunks have been staged
+	Complete   bool         // whether all chunks have been staged
 	SinceGroup uint64       // the staged keys are the changes since this group of the origin; 0 for a whole state
 	Bytes      uint64       // size of the staged keys and values
 	TotalBytes uint64       // an estimate of Bytes at the end
@@ -105,7 +105,7 @@ type StagingProgress struct {
 
 const (
 	stagingProgressFields    = 9
-	stagingProgressFieldsMin = 6 // early versions only stage whole states
+	stagingProgressFieldsMin = 6 // fields of a StagingProgress in early versions, which only stage whole states
 )
 
 // AppendStagingProgress appends [origin, epoch, epoch start, last key, checksum, complete, since, bytes, total bytes].

@@ -13,7 +13,7 @@ import (
 type WatchRequest struct {
 	From, End  []byte
 	Token      []byte // an encoded WatchToken; empty for a new watch
-	WithState  bool   // a new watch first returns the current values
+	WithState  bool   // whether a new watch first returns the current values
 	BytesMax   uint64 // approximate size of the events in the response; 0 is WatchBytesMax
 	WaitMillis uint64 // milliseconds until an empty response is sent
 }
@@ -22,9 +22,9 @@ type WatchRequest struct {
 type WatchResult struct {
 	Events        []WatchEvent
 	Token         []byte // the encoded token for the next request
-	Resync        bool   // some changes are no longer available; the next results contain the current values instead
-	StateComplete bool   // with these events, the client has received the current values of all keys
-	More          bool   // more events are available
+	Resync        bool   // whether changes were lost, so that the next results contain the current values
+	StateComplete bool   // whether these events complete the current values of all keys
+	More          bool   // whether more events are available
 }
 
 // WatchEventKind is the kind of a WatchEvent.
@@ -73,14 +73,14 @@ type PartialInstance struct {
 // Advance adds an event of a response to the token. following contains the remaining events of this response, and after
 // is the token of the complete response.
 func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *WatchToken) {
-	if e.Kind == WatchState { // a response lists all changes before its current values
+	if e.Kind == WatchState { // changes precede current values in a response, so the client has all of them
 		t.Delivered, t.Partial = after.Delivered.Clone(), nil
 		t.Cursor = append(bytes.Clone(e.Key), 0)
 		return
 	}
 	id := e.Instance
 	if p := t.Partial; p != nil && (epaxos.InstanceID{Epoch: t.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) != id {
-		t.Delivered.Add(p.Replica, p.Slot) // a response completes a partial instance before any other
+		t.Delivered.Add(p.Replica, p.Slot) // a response finishes a partial instance first, so this one is complete
 		t.Partial = nil
 	}
 	if id.Epoch > t.Delivered.Epoch {
