@@ -78,7 +78,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 	}
 	closeConnFor(conn, err)
 	if g.lane > 0 {
-		return // the first lane reports the end of the group
+		return // only the first lane logs and reports the end of the lane group
 	}
 	end := closeCause(conn, err)
 	if h.ctx.Err() == nil {
@@ -104,9 +104,9 @@ func (h *Host) checkNonMemberHello(conn *quic.Conn) {
 
 // incomingHello is the first frame of a connection that another replica dialed.
 type incomingHello struct {
-	stream      *quic.Stream // its deadline is still set
+	stream      *quic.Stream // the deadline for the hello is still set
 	frameReader *frameReader
-	hello       // its body is valid until the next frame
+	hello       // hello.body is only valid until the next frame is read
 }
 
 func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err error) {

@@ -23,7 +23,8 @@ const (
 	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
 	handshakeInterval = 2500 * time.Microsecond
-	// handshakeBackoffMax limits what busy processors add to it, because the whole process may have been paused.
+	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
+	// limit, a pause of the whole process would delay the next handshake by as much again.
 	handshakeBackoffMax = 100 * time.Millisecond
 	// handshakeWaitMax is how long a handshake may wait for its key exchange. Its caller is about to give up by then.
 	handshakeWaitMax = handshakeIdleTimeout / 2
@@ -53,11 +54,11 @@ type handshakeCounter struct {
 
 type sourceHandshakes struct {
 	count int
-	turn  chan struct{} // a semaphore for the one that waits for admission.turn
+	turn  chan struct{} // a semaphore, so that only one handshake of the source waits for admission.turn
 }
 
-// hasRoom reports whether a source is allowed to start another handshake. It can have as many handshakes as there are
-// free slots, so a single source can use at most half of the limit.
+// hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
+// free slots. Since each of its own also takes a slot, a single source can use at most half of the limit.
 func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 	return h.bySource[source].count < h.limit-h.total
 }
@@ -135,8 +136,9 @@ func (a *admission) paceHandshakes(ctx context.Context, config *tls.Config) *tls
 	return config
 }
 
-// awaitTurn reports whether a handshake may start its key exchange within handshakeWaitMax. Sources take turns, because
-// only one handshake of each waits for a.turn.
+// awaitTurn waits until a handshake may start its key exchange. It returns false if this takes longer than
+// handshakeWaitMax, or if ctx ends. Only one handshake of each source waits for a.turn, so a source with many
+// handshakes cannot keep other sources waiting.
 func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) bool {
 	ctx, cancel := context.WithTimeout(ctx, handshakeWaitMax)
 	defer cancel()
@@ -149,7 +151,8 @@ func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) bool {
 		}
 	}
 	time.Sleep(time.Until(a.nextTurnAt))
-	// No fixed rate suits all machines. If the processors are busy, it takes longer until we run again.
+	// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes, and
+	// we delay the next handshake by that time.
 	yieldedAt := time.Now()
 	a.yield()
 	a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))

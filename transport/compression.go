@@ -26,7 +26,7 @@ const (
 	inflatedBytesMax = 1 + dataFrameBytesMax
 	// compressionWindowBytes is the power of two above inflatedBytesMax.
 	compressionWindowBytes = 512 << 10
-	// sampleBytes is how much of a long span shows whether compression pays.
+	// sampleBytes is the size of the sample that we compress first, to find out whether a long span is worth it.
 	sampleBytes = 4 << 10
 	// compressorsMax limits the memory of the library, which is about 1 MiB for each concurrent call.
 	compressorsMax = 4
@@ -55,7 +55,8 @@ func newCompressor() (*compressor, error) {
 // compressionBuffers is the memory that one lane reuses.
 type compressionBuffers struct{ span, segments []byte }
 
-// appendPiece is like the function appendPiece, but compresses the spans of the piece for which it pays.
+// appendPiece is like the function appendPiece, but compresses each span of the piece if this saves enough, see
+// compress.
 func (c *compressor) appendPiece(b []byte, p *piece, buffers *compressionBuffers) []byte {
 	frameStart := len(b)
 	b = appendPiece(b, p)

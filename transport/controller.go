@@ -12,19 +12,22 @@ const (
 	// queueDelayMin is the smallest rise of the round trip that we blame on a full link. The scheduler or the garbage
 	// collector may cause a smaller one. On long paths, a quarter of the round trip applies instead.
 	queueDelayMin = 10 * time.Millisecond
-	// lossMemoryPackets is for how many packets a loss counts as the reason for a small congestion window.
+	// lossMemoryPackets is for how many sent packets we remember a loss that came without a rise in delay. During that
+	// time, we assume that random loss keeps the congestion window small, so that more lanes help.
 	lossMemoryPackets = 10_000
-	// overflowPacketsMin is the number of losses in an interval that shows a full link, if all come with a rise in delay.
+	// overflowPacketsMin is the number of lost packets in one interval from which we consider the link full, provided that
+	// the round trip was raised at each of these losses.
 	overflowPacketsMin = 8
-	// Above lossRatioHigh, we add no lanes, and above lossRatioMax, we use fewer. A link that drops packets instead of
-	// queueing them is full without a rise in delay.
+	// Above lossRatioHigh, we add no lanes, and above lossRatioMax, we use fewer. These limits are needed because a link
+	// that drops packets instead of queueing them can be full without a rise in delay.
 	lossRatioHigh = 0.05
 	lossRatioMax  = 0.1
 	// lossDecay is the weight that earlier packets keep in the loss ratio after each interval.
 	lossDecay = 0.8
 	// quietIntervalsMax is the number of intervals without a backlog after which half of the lanes are given up.
 	quietIntervalsMax = int(10 * time.Second / controlInterval)
-	// baseRTTIntervals is the period of the shortest round trip. We forget it after two, because routes change.
+	// baseRTTIntervals is the number of intervals in one period of laneControl.baseRTTs. We forget the shortest round trip
+	// after two periods, because routes change.
 	baseRTTIntervals = int(5 * time.Minute / controlInterval)
 )
 
@@ -32,16 +35,16 @@ const (
 type pathSample struct {
 	connectedLanes  int
 	queueBusyTime   time.Duration // how long the queue was not empty
-	sent, lost      uint64        // packets
+	sent, lost      uint64        // numbers of packets
 	rttMin, rttMean time.Duration // 0 if no lane has written anything
 	rttAtLoss       time.Duration // the shortest round trip that a lane had when it noticed a loss
 }
 
-// laneControl is the state of the decision.
+// laneControl is the state from which a sender decides how many lanes it uses.
 type laneControl struct {
 	lanes int // how many lanes take pieces
 
-	recentSent, recentLost float64 // packets, see lossDecay
+	recentSent, recentLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
 	lossMemory             uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
 	quietIntervals         int
 
@@ -52,9 +55,10 @@ type laneControl struct {
 // next returns the state after an interval.
 //
 // NewReno takes every loss for congestion, so random loss limits each connection to a few packets per round trip. If
-// the link is really full, the round trip rises before packets are lost. The mean shows this early, and stops the
-// growth. The minimum only rises if a queue stays for the whole interval, which a busy processor hardly causes. A short
-// burst that overflows the link raises neither, so we also look at the round trip at the moment of each loss.
+// the link is really full, the round trip rises before packets are lost. The mean round trip shows this early, so we
+// add no lanes if it is raised. The minimum round trip only rises if the link has a queue for the whole interval. A
+// busy processor hardly causes that, so we take it as a full link and use fewer lanes. A short burst that overflows the
+// link raises neither, so we also look at the round trip at the moment of each loss.
 func (c laneControl) next(s pathSample) laneControl {
 	c.recentSent = lossDecay*c.recentSent + float64(s.sent)
 	c.recentLost = lossDecay*c.recentLost + float64(s.lost)
@@ -107,7 +111,8 @@ func (c laneControl) baseRTT() time.Duration {
 	return min(c.baseRTTs[0], c.baseRTTs[1])
 }
 
-// lossRatio returns the part of the recent packets that was lost. A few packets do not make a high ratio.
+// lossRatio returns the part of the recent packets that was lost. It divides by at least 100 packets, so that a few
+// losses on a quiet path do not give a high ratio.
 func (c laneControl) lossRatio() float64 {
 	const packetsMin = 100
 	return min(1, c.recentLost/max(c.recentSent, packetsMin))

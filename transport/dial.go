@@ -27,7 +27,7 @@ const (
 // dialer keeps a peer connected. It dials the first lane of a lane group, and again when this group has ended.
 type dialer struct {
 	peer   *peer
-	redial chan struct{} // signals that the peer can be dialed
+	redial chan struct{} // signals that the peer is alive, so that we dial without a pause
 
 	failedDialCount int // failed dials; each further one may use another address of the peer
 

@@ -21,7 +21,7 @@ const (
 	frameEcho                            // the body of a heartbeat, sent back
 	frameHello                           // group uint64, lane byte, opaque hello; the first frame in each direction
 	framePiece                           // ID uint64, offset uint32, length of the body uint32, a part of the body
-	frameBarrier                         // a uvarint for each lane: the data frames to handle before the next one
+	frameBarrier                         // a uvarint per lane: how many of its data frames must precede the next frame
 	frameCompressed                      // a frameData or a framePiece, see compression.go
 )
 

@@ -19,15 +19,15 @@ import (
 const (
 	handshakeIdleTimeout = 5 * time.Second
 	idleTimeout          = 5 * time.Second
-	keepAlivePeriod      = idleTimeout / 2 // usually, a heartbeat or a probe comes first
+	keepAlivePeriod      = idleTimeout / 2 // rarely needed, because heartbeats and probes are more frequent
 	streamWindowBytes    = 8 << 20
 	connWindowBytes      = 12 << 20
 	helloTimeout         = 5 * time.Second
-	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the
-	// first congestion window, and grows at least as fast.
+	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It does not slow
+	// down a new connection: the receive window starts above the congestion window, and grows at least as fast.
 	initialWindowBytes = 64 << 10
-	// extraLaneWindowBytes limits the receive windows of all lanes but the first. These only exist if loss keeps the
-	// congestion windows far below this.
+	// extraLaneWindowBytes limits the receive windows of all lanes but the first. It costs no throughput, because such
+	// lanes only exist while packet loss keeps the congestion windows far below this size.
 	extraLaneWindowBytes = 512 << 10
 )
 

@@ -39,7 +39,7 @@ type lane struct {
 	pieces      []piece
 	batch       []byte
 	buffers     compressionBuffers
-	packetsSent uint64 // as far as the sender has counted them
+	packetsSent uint64 // packets of conn that sender.observe has counted so far
 	packetsLost uint64
 }
 
@@ -138,7 +138,8 @@ func (l *lane) writeLoop() error {
 		if len(l.batch) == 0 {
 			continue
 		}
-		// Write returns when all but the last packet have been sent, so the backlog stays in the queue.
+		// Write only returns when all but the last packet have been sent. Thus the backlog stays in our queue, where urgent
+		// bodies can overtake it, and does not build up in QUIC.
 		if _, err := l.stream.Write(l.batch); err != nil {
 			return err
 		}
@@ -157,7 +158,7 @@ func (l *lane) appendPieces() {
 		}
 		l.batch = p.host.compressor.appendPiece(l.batch, &l.pieces[i], &l.buffers)
 	}
-	clear(l.pieces) // or they would keep their bodies in memory
+	clear(l.pieces) // otherwise, the pieces would keep their bodies in memory
 	p.counters.bytesSent.Add(uint64(len(l.batch)))
 }
 

@@ -199,8 +199,8 @@ func (r *rttEstimate) get() (smoothed, least time.Duration) {
 type PeerStatus struct {
 	Replica   epaxos.ReplicaID
 	Addr      string
-	Up        bool          // at least one lane is connected
-	Suspected bool          // no frame has arrived for Config.SuspectAfter
+	Up        bool          // whether at least one lane is connected
+	Suspected bool          // whether no frame has arrived for Config.SuspectAfter
 	RTT       time.Duration // smoothed round trip of heartbeats; 0 if unknown
 	RTTMin    time.Duration // minimum since the peer was connected; 0 if unknown
 	LastHeard time.Time     // time of the last frame; zero if there was none

@@ -16,8 +16,8 @@ type Class uint8
 const (
 	// Control goes first. It is for short messages, such as votes.
 	Control Class = iota
-	// Small takes turns with Large, so that both get the same number of bytes. They share Config.QueueBytes, but neither
-	// can take the last quarter from the other.
+	// Small takes turns with Large, so that both get the same number of bytes. They share Config.QueueBytes, but each of
+	// them may always use a quarter of it, even if the other one has filled the queue.
 	Small
 	// Large is for long messages, and for those that are not urgent.
 	Large
@@ -36,8 +36,9 @@ const (
 	controlQueueBytesMax = 1 << 20
 	barrierQueueBytes    = 64 << 10
 	bulkQueueBytes       = 12 << 20
-	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. This is
-	// enough to bridge a handshake, and does not keep a link busy with old messages when it returns.
+	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. It is
+	// enough for the bodies that are queued during a handshake, but so small that old bodies do not keep the link busy
+	// after an outage.
 	disconnectedQueueBytesMax = 128 << 10
 	// entryOverheadBytes is what each body counts in addition to its length.
 	entryOverheadBytes = 100
@@ -59,7 +60,7 @@ type entry struct {
 // fifo contains the entries of one class.
 type fifo struct {
 	head, tail *entry
-	bytes      atomic.Int64 // not taken yet, with entryOverheadBytes; only changed under queue.mu
+	bytes      atomic.Int64 // bytes not taken yet, plus entryOverheadBytes for each entry; only changed under queue.mu
 }
 
 // laneCounts contains a number of data frames for each lane, counted from the start of their lane group.
@@ -69,7 +70,7 @@ type laneCounts [LanesMax]uint64
 type piece struct {
 	pieceHeader // zero if data is a whole body
 	data        []byte
-	spans       []wire.Span // of the whole body
+	spans       []wire.Span // the spans of the whole body, not only those in data
 	after       *laneCounts // only for a Barrier: the frames that must be handled first
 }
 
@@ -89,7 +90,7 @@ type queue struct {
 	taken      laneCounts
 	smallLead  int // how many more bytes Small has had than Large while both were waiting
 
-	busySince time.Time     // since when there are entries that backlog does not count yet
+	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
 }
 
@@ -188,7 +189,7 @@ func (q *queue) nextClass() Class {
 
 func (e *entry) precedes(other *entry) bool { return other == nil || e.number < other.number }
 
-// takePiece takes pieceBytes of the first entry, or all the rest if less than half of that would remain.
+// takePiece takes pieceBytes of the first entry, or all the rest if no more than half of pieceBytes would remain.
 func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 	e := f.head
 	p := piece{data: e.body[e.takenBytes:], spans: e.spans}

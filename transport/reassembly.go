@@ -21,7 +21,7 @@ type reassembler struct {
 	bodyBytesMax int
 	bodies       map[uint64]*splitBody
 	usedBytes    int
-	droppedID    uint64 // pieces up to this ID are ignored, unless their body is still there
+	droppedID    uint64 // ID of the last dropped body; pieces up to this ID are ignored unless their body is in bodies
 }
 
 // splitBody contains the pieces of a body that have arrived.

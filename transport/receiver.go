@@ -11,7 +11,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// receiver is the accepting end of a lane group. It joins pieces, and holds back barriers.
+// receiver is the accepting end of a lane group. It joins the pieces of split bodies, and delays each body of class
+// Barrier until the bodies before it have been handled.
 type receiver struct {
 	peer  *peer
 	group uint64
@@ -23,7 +24,7 @@ type receiver struct {
 	mu            sync.Mutex
 	open          [LanesMax]bool
 	handledFrames laneCounts    // data frames whose bodies have been delivered, dropped, or wait for other pieces
-	progress      chan struct{} // closed when handled changes; nil if no barrier waits
+	progress      chan struct{} // closed when handledFrames changes; nil if no barrier waits
 	reassembler   reassembler
 }
 
@@ -50,13 +51,13 @@ func (p *peer) receive(conn *quic.Conn, g incomingHello) error {
 	if errors.Is(err, io.EOF) && g.lane > 0 {
 		return closeReason{CloseIdle, errLaneUnused.Error()}
 	}
-	closeConnFor(conn, err) // before the end of the group closes it with a less specific reason
+	closeConnFor(conn, err) // first, because r.cancel would close conn with a less specific reason
 	r.cancel(closeCause(conn, err))
 	return err
 }
 
 // beginGroup ends the previous lane group of the peer. Either the peer was restarted, or it has noticed before us that
-// this group is broken.
+// the previous group is broken.
 //
 // It waits until the previous group delivers no more frames. Barriers rely on this, and so does rule S8: our hello
 // must cover all frames from the previous process of the peer.
@@ -107,7 +108,7 @@ func (r *receiver) leave(lane int) {
 	defer r.mu.Unlock()
 	r.open[lane] = false
 	if r.ctx.Err() != nil {
-		r.reassembler = reassembler{bodyBytesMax: r.reassembler.bodyBytesMax} // the other pieces never arrive
+		r.reassembler = reassembler{bodyBytesMax: r.reassembler.bodyBytesMax} // the missing pieces can no longer arrive
 	}
 }
 

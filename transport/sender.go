@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// sender is the dialing end of a lane group. It opens as many lanes as laneControl asks for. If one of them fails, all
-// are closed. So no frame is lost while a group lasts, and no piece or barrier waits for one that never comes.
+// sender is the dialing end of a lane group. It opens as many lanes as laneControl asks for. If one lane fails, the
+// frames on it may be lost, so the sender closes all lanes of the group. Otherwise, the receiver could wait forever for
+// a lost frame: for the missing piece of a split body, or for a frame that a Barrier must follow.
 type sender struct {
 	peer  *peer
 	group uint64
@@ -25,14 +26,14 @@ type sender struct {
 	slots     [LanesMax]laneSlot
 
 	mu       sync.Mutex
-	sample   pathSample // of the current interval
+	sample   pathSample // the statistics of the current interval
 	rttSum   time.Duration
 	rttCount int
 }
 
 // laneSlot is the place of one lane number.
 type laneSlot struct {
-	occupied atomic.Bool   // a goroutine dials, runs or closes the lane
+	occupied atomic.Bool   // whether a goroutine is dialing, running or closing the lane
 	resume   chan struct{} // signals that the lane is used again
 }
 
@@ -106,7 +107,7 @@ func (s *sender) dialLane(number int) (*lane, error) {
 // observe adds the statistics of a lane to the sample. The lane calls it after each write.
 func (s *sender) observe(l *lane) {
 	stats := l.conn.ConnectionStats()
-	// QUIC's count decreases if a packet was only late.
+	// QUIC's count of lost packets decreases if a packet turns out to be only late, so ignore decreases.
 	sent, lost := stats.PacketsSent-l.packetsSent, max(stats.PacketsLost, l.packetsLost)-l.packetsLost
 	l.packetsSent += sent
 	l.packetsLost += lost
@@ -114,7 +115,8 @@ func (s *sender) observe(l *lane) {
 	s.peer.counters.packetsLost.Add(lost)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The smoothed value still shows the queue of a burst that has just ended.
+	// Use the smoothed round trip if it is longer. It still shows the delay from a burst that has just ended, and that may
+	// have caused the loss.
 	if rtt := max(stats.LatestRTT, stats.SmoothedRTT); lost > 0 && (s.sample.lost == 0 || rtt < s.sample.rttAtLoss) {
 		s.sample.rttAtLoss = rtt
 	}
@@ -127,7 +129,7 @@ func (s *sender) observe(l *lane) {
 	s.rttCount++
 }
 
-// takeSample ends an interval.
+// takeSample returns the statistics of the current interval, and begins the next one.
 func (s *sender) takeSample() pathSample {
 	backlog := s.peer.queue.takeBusyTime()
 	s.mu.Lock()
