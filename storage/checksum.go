@@ -22,8 +22,8 @@ func EntryHash(key, value []byte) uint64 {
 
 // EntryHashFromCRC returns the same as EntryHash without reading the value, which has length bytes. The caller must
 // know a CRC-32C that covers the value: after is the CRC of some prefix followed by the value, and before is the CRC of
-// that prefix alone. A CRC is linear, so we can remove the effect of the prefix from after: it is the CRC of the prefix
-// followed by length zeros.
+// that prefix alone. A CRC is linear, so if we XOR after with the CRC of the prefix followed by length zeros, the
+// result no longer depends on the prefix.
 func EntryHashFromCRC(key []byte, length int, before, after uint32) uint64 {
 	for rest := length; rest > 0; rest -= len(zeroBytes) {
 		before = crc32.Update(before, castagnoli, zeroBytes[:min(rest, len(zeroBytes))])

@@ -38,8 +38,9 @@ type Store interface {
 	//
 	// The last step of a pass compares all keys with Checksum, whatever the budget is.
 	Scrub(from ScrubPosition, budget int) (next ScrubPosition, done bool, err error)
-	// Reclaim frees the space of deleted data while there are few writes. The caller must call it regularly. It reports
-	// whether this needs a batch now, even an empty one, whose KeepFrom is at least the given group.
+	// Reclaim frees the space of deleted data while there are few writes. The caller must call it regularly. It returns
+	// true if it can only continue after another Save. The caller must then save a batch, even an empty one, whose
+	// KeepFrom is at least keepFrom.
 	Reclaim(keepFrom uint64) (needsBatch bool)
 	// Usage returns the disk usage. It can be called from any goroutine.
 	Usage() Usage

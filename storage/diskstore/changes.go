@@ -58,8 +58,9 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 }
 
 // newStateIterator returns an iterator over the state at group at, and the prefix of its keys. If since is not 0, it
-// only has the writes after that group. The retention floor cannot rise until the iterator exists. After that, the
-// iterator keeps the tables that it needs. Unless all is set, it skips deleted keys and old versions.
+// only has the writes after that group. While it creates the iterator, no old state can be discarded. After that, the
+// open iterator keeps Badger from deleting the tables that it needs. Unless all is set, it skips deleted keys and old
+// versions.
 func (s *Store) newStateIterator(
 	txn *badger.Txn, since, at uint64, all bool,
 ) (it *badger.Iterator, prefix []byte, err error) {

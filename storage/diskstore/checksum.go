@@ -64,8 +64,9 @@ func summarizeStored(storedKey, stored []byte) (summary, error) {
 	return summarize(storedKey, value, isPointer), nil
 }
 
-// summaryCache holds the summaries of recently used keys of the current state. A write must subtract the entry that
-// it replaces, and has almost always read or written it shortly before. Each key has one possible slot.
+// summaryCache holds the summaries of recently used keys of the current state. For each write, we must subtract the
+// summary of the old value from that of the state. The key has almost always been read or written shortly before, so
+// the cache saves a lookup in Badger. Each key has one possible slot.
 type summaryCache struct {
 	slotSeed, tagSeed maphash.Seed // random, so that clients cannot construct collisions
 	slots             []summarySlot

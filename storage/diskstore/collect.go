@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// collectedPrefix records that the part of the value log before firstKept is no longer needed for the states from a
-// group on.
+// collectedPrefix records that the part of the value log before firstKept is no longer needed for the states from
+// sinceGroup on.
 type collectedPrefix struct {
 	firstKept  uint64
 	sinceGroup uint64
@@ -19,14 +19,16 @@ type collectedPrefix struct {
 // much garbage.
 const collectBytesMin = 256 << 10
 
-// collectedPrefixesMax limits the collected segments that an old state keeps us from deleting. Copying more values
-// would only take space, and add them to the changes since that state.
+// collectedPrefixesMax limits how many collected prefixes may wait for their deletion because an old state still needs
+// them. At the limit, collectValues pauses. Copying more values would free nothing, and the copies would take space and
+// count as changes since that old state.
 const collectedPrefixesMax = 8
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group
-// that was just saved. It must be called before other goroutines learn of this group, because the state is changed in
-// its version. If eager is set, a ninth of garbage is enough. If eager or idle is set, the steps are larger.
+// that was just saved. It must be called before other goroutines learn of this group, because it writes the new
+// pointers in the Badger version of this group. If eager is set, it already starts when a ninth of the value log is
+// garbage. If eager or idle is set, the steps are larger.
 func (s *Store) collectValues(number uint64, written int, eager, idle bool) error {
 	v := &s.values
 	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKept <= s.meta.values.firstRecord {
@@ -72,7 +74,7 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 		}
 		delete(rewrites, generation)
 	}
-	if !next.SameSegment(v.collectFrom) { // otherwise there is nothing more to delete
+	if !next.SameSegment(v.collectFrom) { // only whole segments can be deleted
 		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number})
 	}
 	v.collectFrom = next

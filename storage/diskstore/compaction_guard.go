@@ -38,7 +38,7 @@ type compactionGuard struct {
 	*badgerLogger
 	manifestPath string
 
-	unverified atomic.Bool // a compaction is running, and we have not seen its commit
+	unverified atomic.Bool // whether a compaction is running whose commit we have not seen
 
 	mu      sync.Mutex
 	ended   sync.Cond
@@ -50,7 +50,7 @@ type compactionGuard struct {
 type compaction struct {
 	compactorID int
 	tablesBuilt int              // tables with keys
-	inputs      *badger.Iterator // Badger does not delete the tables of an open iterator
+	inputs      *badger.Iterator // an open iterator, which keeps Badger from deleting the input tables
 
 	manifest       *os.File
 	manifestInfo   os.FileInfo // the manifest when we last read it
@@ -97,8 +97,8 @@ func (g *compactionGuard) Debugf(format string, args ...any) {
 	}
 }
 
-// admit returns when a compactor may write a table. After a failure it blocks forever, because only the last
-// compaction can be undone.
+// admit returns when a compactor may write a table. After a failure it blocks forever, because undoCompaction can only
+// undo the last compaction, so no other one may follow the failed one.
 func (g *compactionGuard) admit(compactor int, keys uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -138,10 +138,10 @@ func (g *compactionGuard) finish(compactor int) {
 	defer g.mu.Unlock()
 	c := g.running
 	if c == nil || c.compactorID != compactor {
-		return // it has built nothing
+		return // this compaction has built no table, so admit was not called
 	}
 	if g.verifyCommit(); g.unverified.Load() {
-		g.fail("a compaction is missing from the manifest") // unless verifyCommit has given another reason
+		g.fail("a compaction is missing from the manifest") // has no effect if verifyCommit has already failed
 		return
 	}
 	if c.inputs != nil {
@@ -230,7 +230,8 @@ func undoCompaction(o Options, log *badgerLogger) error {
 		} else if !errors.Is(err, storage.ErrDamaged) {
 			return err
 		}
-		// Badger may reuse the IDs of deleted tables after a start, so the next start must not see these compactions.
+		// Rewrite the manifest as a single record even if nothing was undone. Badger may reuse the IDs of deleted tables
+		// after a start, so the next start could mistake new tables for the inputs of an old compaction.
 		if err := writeManifest(o.Dir, header, records); err != nil {
 			return fmt.Errorf("storage: write the manifest: %w", err)
 		}

@@ -9,7 +9,8 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// compactionPauseMax limits the pause before a table, because the whole process may have been paused.
+// compactionPauseMax limits the pause before a table is written. Without a limit, a pause of the whole process would
+// delay the compaction by as much again.
 const compactionPauseMax = 250 * time.Millisecond
 
 // compactionPacer is a logger for Badger that slows down compactions while the processors are busy. Badger builds and

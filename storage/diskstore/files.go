@@ -88,7 +88,8 @@ func checkBadgerStopped(dir string) error {
 	}
 	defer file.Close()
 	if err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-		err = unix.Flock(int(file.Fd()), unix.LOCK_UN) // a child that is being started may share the descriptor
+		// Unlock explicitly. Close would not release the lock if a child process that is being started shares the descriptor.
+		err = unix.Flock(int(file.Fd()), unix.LOCK_UN)
 	}
 	switch {
 	case errors.Is(err, unix.EWOULDBLOCK):

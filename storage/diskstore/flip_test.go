@@ -25,7 +25,7 @@ type bitFlip struct {
 	offset  int64
 	bit     int
 	outcome string
-	err     error
+	err     error // the error that has revealed the flip, or nil
 }
 
 // These are the acceptable outcomes of a flipped bit. The test fails if a read returns wrong data or acknowledged

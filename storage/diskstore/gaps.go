@@ -13,14 +13,14 @@ import (
 
 // gapCache remembers ranges of the state that don't contain any key. Badger keeps deleted keys until they are
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
-// would take a tenth of a second without gaps.
+// would take a tenth of a second without this cache.
 type gapCache struct {
 	mu              sync.Mutex
 	known           []gap       // gaps in the newest group, ascending and disjoint; copied on write
 	newestGroup     uint64      // the group that is saved, or is being saved
 	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
 	recentPutsBytes int         // size of recentPuts
-	putsSinceGroup  uint64      // recentPuts contains the keys of all later groups
+	putsSinceGroup  uint64      // recentPuts contains all keys that were put after this group
 }
 
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
@@ -117,8 +117,8 @@ func (g *gapCache) addFound(group uint64, found []gap) {
 	g.splitAt(g.recentPuts[later:])
 }
 
-// mergeGaps returns the union of two ascending lists of gaps, without changing them. If it exceeds gapsBytesMax, the
-// result only has found gaps. Scans find the other ones again if necessary.
+// mergeGaps returns the union of two ascending lists of gaps, without changing them. If the union exceeds gapsBytesMax,
+// the result only contains gaps from found. Scans find those of known again if necessary.
 func mergeGaps(known, found []gap) []gap {
 	merged := make([]gap, 0, len(known)+len(found))
 	for a, b := known, found; len(a)+len(b) > 0; a = a[1:] {
@@ -144,14 +144,14 @@ func mergeGaps(known, found []gap) []gap {
 func firstGaps(gaps []gap, bytes int) []gap {
 	for i := range gaps {
 		if bytes -= gapBytes + len(gaps[i].from) + len(gaps[i].to); bytes < 0 {
-			return slices.Clone(gaps[:i]) // frees the rest
+			return slices.Clone(gaps[:i]) // a copy, so that the memory of the other gaps can be freed
 		}
 	}
 	return gaps
 }
 
-// splitAt removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last
-// key. Scans find the rest again if necessary.
+// splitAt splits each gap at the keys of puts that it contains. If the gaps already take more than half of
+// gapsBytesMax, it only keeps the part of a gap after the last such key. Scans find the other parts again if necessary.
 func (g *gapCache) splitAt(puts []recentPut) {
 	if len(puts) == 0 || len(g.known) == 0 {
 		return
@@ -180,8 +180,9 @@ func (g *gapCache) splitAt(puts []recentPut) {
 
 // scanner visits the keys of a state.
 //
-// Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one. It
-// also reads two keys ahead, so it would do that within known gaps and beyond the end of the range.
+// Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one.
+// Since Badger reads two keys ahead, it would even do this slow skipping within known gaps and beyond the end of the
+// range.
 type scanner struct {
 	it        *badger.Iterator
 	prefix    []byte // common prefix of the state keys
@@ -191,8 +192,8 @@ type scanner struct {
 	yield     func() // lets other goroutines run; may be nil
 
 	position     []byte // all keys before it are done
-	gapFrom      []byte // after the last key that exists
-	skippedCount int    // entries since gapFrom
+	gapFrom      []byte // start of the current gap: right after the last key that exists
+	skippedCount int    // deleted keys and old versions that the scan has read since gapFrom
 	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
 }
 

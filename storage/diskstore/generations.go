@@ -12,9 +12,10 @@ import (
 // gone after four thousand groups.
 const sweepKeysMax = 256
 
-// staleGenerations contains the generations of state keys that are no longer used. This can be a state that was
-// replaced or dropped, or one that had only been staged in part before a crash. Each Save deletes some of their keys.
-// Badger would be able to drop a whole prefix, but it would block all writes in the meantime.
+// staleGenerations contains the generations that are no longer used. A generation is a byte in each stored key, which
+// keeps the current state apart from a staged or replaced one. A stale one can belong to a state that was replaced or
+// dropped, or to one that had only been staged in part before a crash. Each Save deletes some of their keys. Badger
+// would be able to drop a whole prefix, but it would block all writes in the meantime.
 type staleGenerations struct {
 	generations [256]bool
 	nextKey     []byte // the stored key to continue from, or nil to begin with a generation
@@ -37,7 +38,7 @@ type sweepResult struct {
 	generation byte
 	keyCount   int
 	nextKey    []byte
-	done       bool // no keys of the generation remain
+	done       bool // whether no keys of the generation remain
 }
 
 func (g *staleGenerations) applySweep(s sweepResult) {
@@ -46,7 +47,7 @@ func (g *staleGenerations) applySweep(s sweepResult) {
 	}
 }
 
-// sweepStaleKeys deletes up to sweepKeysMax keys of a stale generation in txn, which may grow by spare bytes.
+// sweepStaleKeys deletes up to sweepKeysMax keys of a stale generation in txn, and adds at most spare bytes to txn.
 func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, err error) {
 	generation, found := s.staleGenerations.first()
 	result = sweepResult{generation: generation, nextKey: s.staleGenerations.nextKey}

@@ -16,8 +16,9 @@ import (
 // changes. It sets each key of this version back to its previous value. If the group is saved again, this is a new
 // attempt.
 
-// commitAttempt specifies which step of the versions of a group the next commit uses. It is also the content of a
-// record that is written before the first transaction of a large change, and again after it has been undone.
+// commitAttempt specifies the Badger version of the next commit, as a group and a step, see stepBits. It is also the
+// content of a record that is written before the first transaction of a large change, and again after it has been
+// undone.
 type commitAttempt struct {
 	group  uint64
 	step   uint64
@@ -71,7 +72,7 @@ func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite)
 
 // beginLarge records that the changes of a group need several transactions, and returns their version.
 func (s *Store) beginLarge(number uint64) (version uint64, err error) {
-	s.attempt = commitAttempt{group: number, step: s.attempt.step} // not undone, even if the one before was
+	s.attempt = commitAttempt{group: number, step: s.attempt.step} // clears undone, which an earlier attempt may have set
 	version = versionOf(number, s.attempt.step)
 	return version, s.transactAt(version, nil, func(w *txnWriter) error {
 		return w.txn.Set([]byte{prefixAttempt}, s.attempt.encode())

@@ -92,8 +92,8 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.SyncWrites = false // walSyncer syncs the commits instead
 	b.MemTableSize = o.MemTableBytes
 	b.NumMemtables = 3
-	// Use fewer compactions. With values of 16 KiB, two tables and a base level of 10 MiB would cost twice the disk
-	// writes.
+	// Use fewer compactions. With only two tables in level 0 and a base level of 10 MiB, values of 16 KiB would cause
+	// twice as many disk writes.
 	b.NumLevelZeroTables = 5
 	b.NumLevelZeroTablesStall = 10
 	b.BaseLevelSize = 64 << 20

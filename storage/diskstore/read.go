@@ -111,7 +111,8 @@ func (s *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badg
 	if err != nil {
 		return nil, err
 	}
-	if err := s.compactionGuard.checkNoTableLost(); err != nil { // the iterator keeps the tables that it has now
+	// One check suffices, because the iterator keeps the tables that it has now.
+	if err := s.compactionGuard.checkNoTableLost(); err != nil {
 		it.Close()
 		return nil, err
 	}

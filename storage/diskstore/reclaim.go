@@ -9,14 +9,16 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Garbage is normally collected along with new writes. This file frees the space of deleted data if there are none.
+// Garbage is normally collected along with new writes. This file frees the space of deleted data while there are no
+// writes.
 
 // Reclaim implements storage.Store.
 func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 	if s.checkRunning() != nil {
 		return false
 	}
-	// A group that the floor must reach only needs a batch if this would raise the floor.
+	// awaits reports whether a batch with KeepFrom set to keepFrom would release the kept states before a group. If it
+	// would not, a batch does not help the work that waits for this group.
 	awaits := func(group uint64) bool { return s.meta.keptGroup < group && group <= keepFrom }
 	if _, stale := s.staleGenerations.first(); stale || s.mayCollectValues(false) {
 		return true
@@ -39,9 +41,11 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 // paddingKeyBytes is close to the size of the longest key that Badger accepts.
 const paddingKeyBytes = 60_000
 
-// padIfNeeded deletes keys that never exist, on both sides of the state, until the memory table is flushed. The new
-// table overlaps all others, so Flatten also rewrites those of the last level. Deletions reach this level unapplied if
-// earlier states are kept at that time. Like collectValues, it writes in the version of the group that was just saved.
+// padIfNeeded writes the padding that makes Flatten rewrite all tables. The padding consists of deletions of keys that
+// never exist, before and after all keys of the state, and is large enough to make Badger flush its memory table. The
+// resulting table overlaps all others, so Flatten also rewrites the tables of the last level. This is needed because a
+// compaction moves deleted data to the last level, instead of dropping it, if an earlier state still needs it. Like
+// collectValues, padIfNeeded writes in the version of the group that was just saved.
 func (s *Store) padIfNeeded(number uint64) error {
 	f := &s.flattener
 	if !f.needsPadding {
@@ -90,24 +94,25 @@ type flattener struct {
 	quietPeriod   time.Duration
 
 	peakBytes    int64  // the largest size of the state in Badger since it was last flattened
-	roundsLeft   int    // each round saves padding, and then runs Flatten
-	dueGroup     uint64 // the next step waits until no earlier state is readable
+	roundsLeft   int    // each round writes padding (see padIfNeeded), and then runs Flatten
+	dueGroup     uint64 // the next padding or run waits until no state before this group is readable
 	needsPadding bool
 	padded       bool
 
 	periodStart  time.Time
-	writtenBytes int64 // since periodStart
+	writtenBytes int64 // bytes saved since periodStart
 
 	run *flattenRun // nil if none is under way
 }
 
-// flattenRounds is two because in the first round, tables of the levels in between may split the table of the padding.
+// flattenRounds is the number of times that we pad and flatten. One round is not enough: on its way to the last level,
+// the table with the padding may be split, and then no longer overlaps all tables there.
 const flattenRounds = 2
 
 // flattenRun is a call of Badger's Flatten.
 type flattenRun struct {
 	dueGroup uint64
-	finished bool // it was not cancelled; valid after done
+	finished bool // whether Flatten has completed; valid after done is closed
 	done     chan struct{}
 }
 
@@ -117,7 +122,7 @@ func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64)
 	if after < before && f.peakBytes > 2*after+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false
 	}
-	// With more writes, a run would keep rewriting the last level.
+	// Cancel the run if there are many new writes, because it would keep rewriting the last level.
 	if f.writtenBytes += int64(batchBytes); f.writtenBytes > f.memTableBytes && f.run != nil {
 		f.log.flattenCancelled.Store(true)
 	}

@@ -84,10 +84,10 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 	reserve, bytes, collected := s.opts.FreeReserveBytes, batch.Bytes(), s.values.collectedPrefixes
 	releases := batch.Hold == storage.HoldNone || batch.KeepFrom > s.meta.keptGroup && len(batch.Writes) == 0
 	if releases || len(collected) > 0 && s.retention.FloorReached(collected[0].sinceGroup) {
-		reserve /= 2 // otherwise an old state, or what remains of it, could keep the disk full forever
+		reserve /= 2 // this batch helps to free old states, so it may use half of the reserve
 	}
 	if batch.Merge {
-		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // they do not pass through the log
+		bytes += int(s.stagedState.total.bytes) * 2 / spaceFactor // staged keys are written twice, since they skip the log
 	}
 	if err := s.requireSpaceAbove(reserve, bytes); err != nil || !batch.Merge && batch.Checksum == nil {
 		return result, err
@@ -134,7 +134,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 	}
 	if batch.Adopt {
 		c.generation, total = s.stagedState.record.generation, s.stagedState.total
-		clear(s.summaries.slots) // the numbers of generations are reused
+		clear(s.summaries.slots) // the cache may have entries of an earlier generation with the same number
 	}
 	if c.writes, err = s.saveValues(c.generation, lastWritePerKey(batch.Writes)); err != nil {
 		return c, err

@@ -232,8 +232,8 @@ func (s *scrubber) checkLog(log *segment.Log) error {
 	return nil
 }
 
-// checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a
-// pin that lasts for hours could fill the disk.
+// checkState compares the state with its checksum. It reads the whole state in one call. The state must stay pinned
+// while it is read, and if we spread this over hours, the old versions could fill the disk.
 func (s *scrubber) checkState() error {
 	total, err := s.store.computeSummary(s.pinnedGroup)
 	found := total.checksum

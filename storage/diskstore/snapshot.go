@@ -17,8 +17,8 @@ type snapshot struct {
 	generation byte // generation of the state keys at this group
 	gaps       []gap
 	txn        *badger.Txn
-	// yield is runtime.Gosched. Callers cannot yield while a scan skips deleted keys, and a few such scans would leave
-	// little time for the goroutine that saves.
+	// yield is runtime.Gosched. A scan calls it regularly, because its caller gets no chance to yield while the scan skips
+	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func()
 }
 

@@ -19,7 +19,7 @@ import (
 // version.
 type stagedRecord struct {
 	seq        uint64
-	active     bool // false if the last staged state has been adopted or dropped
+	active     bool // whether a state is staged; false after it has been adopted or dropped
 	generation byte // generation of the staged keys
 	note       []byte
 }
@@ -96,7 +96,7 @@ func (s *stagedState) get() stagedRecord {
 	return s.record
 }
 
-// loadStaged restores s.staged from the newest stagedRecord and the staged keys.
+// loadStaged restores s.stagedState from the newest stagedRecord and the staged keys.
 func (s *Store) loadStaged() error {
 	r := stagedRecord{generation: s.meta.generation}
 	err := s.iterate([]byte{prefixStaged}, []byte{prefixStaged}, func(key, value []byte) (err error) {
@@ -195,7 +195,7 @@ func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 	all, err := s.saveValues(generation, fresh)
 	for i := range all {
 		key = appendStateKey(key[:0], generation, all[i].Key)
-		if all[i].Delete { // a tombstone of Badger could disappear in a compaction
+		if all[i].Delete { // store it as a value, because a compaction could drop a deletion of Badger
 			all[i] = storedWrite{Write: storage.Write{Key: all[i].Key}, kind: kindDeletion}
 		}
 		s.stagedState.add(key, summarize(key, all[i].Value, all[i].kind == kindPointer))
@@ -258,7 +258,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 		}
 		return visit(item.Key()[len(prefix):], value)
 	})
-	if errors.Is(err, storage.ErrDamaged) { // adopting the staged state ends the pin
+	if errors.Is(err, storage.ErrDamaged) { // no real damage if an adoption has ended the pin and freed the values
 		return cmp.Or(s.retention.CheckAvailable(pinned), err)
 	}
 	return err

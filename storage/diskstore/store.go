@@ -185,7 +185,7 @@ func (s *Store) openLog() (err error) {
 		}
 	}
 	last = s.log.Last()
-	if newest := s.db.MaxVersion(); newest >= lastVersion(last+1) { // an interrupted large change has smaller ones
+	if newest := s.db.MaxVersion(); newest >= lastVersion(last+1) { // an interrupted large change stays below this version
 		return fmt.Errorf("%w: the database was changed after group %d, but the log ends at group %d", storage.ErrDamaged,
 			newest>>stepBits-1, last)
 	}

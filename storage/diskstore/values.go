@@ -132,7 +132,8 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	return all, nil
 }
 
-// append saves the first n of some values in one record, and replaces them with pointers.
+// append saves as many values from the start of large as fit into one record, and replaces them with pointers. It
+// returns their number, which is at least 1 unless it fails.
 func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err error) {
 	header := make([]byte, recordHeaderBytes)
 	parts := [][]byte{nil} // the header, and the values

@@ -58,8 +58,8 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 }
 
 // renameEmptyLogs renames empty logs, because Badger refuses to open them. They are left behind if the process is
-// killed right after creating them. If such a file has lost its content, this is noticed because of the mark or a
-// missing number.
+// killed right after creating them. If such a file has lost its content, we notice later that Badger's state is older
+// than the log of groups says.
 func renameEmptyLogs(warn func(string, ...any), dir string) error {
 	return eachFile(dir, func(info os.FileInfo) error {
 		name := info.Name()

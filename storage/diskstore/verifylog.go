@@ -57,7 +57,8 @@ func removeFlushedLogs(dir string, flushed uint64) error {
 		path := filepath.Join(dir, names[i])
 		var data []byte
 		data, err = os.ReadFile(path)
-		// Groups ascend, except that the last version of one may follow an undone attempt of the next.
+		// Compare groups and not versions, and count the last version of a group as part of the next group. That version may
+		// be written after an undone attempt of the next group, so versions do not always ascend.
 		if last := scanMemTableLog(data).lastVersion; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
 			err = os.Remove(path)
 		}
@@ -151,7 +152,7 @@ func listMemTableLogs(dir string) (names []string, err error) {
 // scannedLog describes the part of a log that Badger would read.
 type scannedLog struct {
 	lastVersion uint64 // the highest version of a complete transaction
-	endsCleanly bool   // only zeros follow the last complete transaction
+	endsCleanly bool   // whether only zeros follow the last complete transaction
 	bytes       int    // size of this part
 }
 

@@ -40,7 +40,7 @@ func (w *walSyncer) sync() error {
 		}
 		w.fileNumber, w.file = next, file
 		useSmallPages(file)
-		if err := syncDir(w.dir); err != nil { // a log without a name would be lost
+		if err := syncDir(w.dir); err != nil { // otherwise, a power failure could lose the new file
 			return err
 		}
 	case w.file == nil || !errors.Is(err, os.ErrNotExist):

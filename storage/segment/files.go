@@ -20,11 +20,11 @@ func (l *Log) path(sequence uint64) string {
 	return filepath.Join(l.options.Dir, fmt.Sprintf("%016x.log", sequence))
 }
 
-// spareSegment is a segment without records, or the reason if there is none.
+// spareSegment is a segment without records, or the reason why it could not be prepared.
 type spareSegment struct {
 	segment
 	file *os.File
-	err  error
+	err  error // why the segment could not be prepared, or nil
 }
 
 // prepareSpare creates the next segment in the background. If possible, an unused one is reused.
@@ -120,7 +120,7 @@ const unusedSegmentsMax = 4
 func (l *Log) discardSegments(segments []segment) error {
 	limit := unusedSegmentsMax
 	if l.options.Sparse {
-		limit = 1 // new ones are almost as good
+		limit = 1 // a new sparse segment is almost as cheap as a reused one
 	}
 	for _, s := range segments {
 		if len(l.spareSegments) < limit {

@@ -132,7 +132,8 @@ type Location struct {
 func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
 // OpenSegment opens the file of a location for reading. If the segment has been dropped, the error wraps
-// os.ErrNotExist, or the file contains something else. This is also possible if the file was opened before.
+// os.ErrNotExist, or the file has been reused and contains other records. A file that is already open can also be
+// reused in this way.
 func (l *Log) OpenSegment(p Location) (*os.File, error) {
 	file, err := os.Open(l.path(p.Segment))
 	if err != nil {

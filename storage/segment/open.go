@@ -76,7 +76,7 @@ func (l *Log) load(first, durable uint64) error {
 	if oldest := segments[begin].firstRecord; first != 0 && oldest > first {
 		return fmt.Errorf("%w: it begins with record %d, but record %d was durable", ErrDamaged, oldest, first)
 	} else if oldest > 1 {
-		durable = max(durable, oldest) // Drop keeps the last record
+		durable = max(durable, oldest) // earlier segments were dropped, and Drop always keeps the last record
 	}
 	torn, err := l.findEnd(segments[tail:])
 	if err != nil {
@@ -85,7 +85,7 @@ func (l *Log) load(first, durable uint64) error {
 	if durable = max(durable, first-min(first, 1)); l.Last() < durable {
 		return fmt.Errorf("%w: it ends with record %d, but record %d was durable", ErrDamaged, l.Last(), durable)
 	}
-	if torn { // we remove its header, because there must be none behind the end of the log
+	if torn { // erase the incomplete record, because no header may follow the end of the log
 		if err := l.eraseHeader(l.end.offset); err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func (l *Log) load(first, durable uint64) error {
 	if err := l.discardSegments(segments[:begin]); err != nil {
 		return err
 	}
-	for _, s := range segments[tail+1:] { // the log reuses their names
+	for _, s := range segments[tail+1:] { // delete the unused segments after the end, because new ones get their names
 		if err := os.Remove(l.path(s.sequence)); err != nil {
 			return fmt.Errorf("segment: %w", err)
 		}
@@ -110,8 +110,8 @@ func (l *Log) load(first, durable uint64) error {
 	return nil
 }
 
-// listSegments returns the segments of the directory in order, and the last one that contains records of the log. The
-// ones after it are not in use. If they contain records, these are older.
+// listSegments returns the segments of the directory in order, and the index of the one with the newest records. The
+// segments after it are not in use. Any records in them are old ones, left from before the file was renamed for reuse.
 func (l *Log) listSegments() (segments []segment, tail int, err error) {
 	files, err := os.ReadDir(l.options.Dir) // sorted by name
 	if err != nil {

@@ -152,7 +152,7 @@ func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 		}
 		for at := 0; at+headerBytes <= n; at += alignment {
 			if binary.LittleEndian.Uint64(b[at+8:])-above-1 >= 1<<32 {
-				continue // not above, or too far: this saves us most of the checksums
+				continue // the number is not above, or implausibly far above; this skips most checksums
 			}
 			if h := decodeHeader(r.identitySum, b[at:]); h.number != 0 {
 				return h.number, nil
