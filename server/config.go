@@ -41,7 +41,7 @@ type Config struct {
 	Limits         epaxos.Limits
 	MemoryBytes    int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
 	ClientRequests int   // requests in flight per client connection
-	PeerQueueBytes int   // queued commands per member
+	PeerQueueBytes int   // bytes of commands that can be queued for each member
 	Watches        int   // maximum number of open watch requests; 0 means 16384
 	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
 	JournalBytes   int   // memory for recent changes, which watches read; 0 means 16 MiB; at most MemoryBytes/16
@@ -203,7 +203,7 @@ type memoryLimits struct {
 
 const (
 	clientBytesMax = 128 << 20
-	retainBytesMin = 32 << 20 // the commands in flight must not cause a renewal
+	retainBytesMin = 32 << 20 // large enough that the commands in flight alone do not cause a renewal
 )
 
 func (c *Config) memoryLimits() memoryLimits {

@@ -30,7 +30,7 @@ type Loss struct {
 	Replica epaxos.ReplicaID
 	From    epaxos.Slot // the first slot that is not executed
 	To      epaxos.Slot // the last known slot; below From if nothing is missing
-	Missing int         // how many of them are not executed
+	Missing int         // how many slots from From to To are not executed
 }
 
 // ErrNoSurvivor means that the cluster cannot be continued with this directory.

@@ -11,7 +11,8 @@ import (
 const (
 	// smallCommandBytesMax is the size of the largest command in class transport.Small.
 	smallCommandBytesMax = 32 << 10
-	// sharedMessageBytesMax is the size of the largest message that shares a frame with others. It has no spans.
+	// sharedMessageBytesMax is the size of the largest message that shares a frame with others. Such a message is too
+	// short to contain a wire.Span that is worth compressing.
 	sharedMessageBytesMax = wire.SpanBytesMin
 	// sharedFrameBytesMax keeps shared frames short, so that the receiver can vote while the rest is under way.
 	sharedFrameBytesMax = transport.BarrierBytesMax
@@ -29,7 +30,7 @@ func classOf(message epaxos.Message) transport.Class {
 			return transport.Barrier
 		}
 	case epaxos.Commit:
-		if m.Value.Command != nil { // the peer catches up, which must not delay new commands
+		if m.Value.Command != nil { // such a Commit is for a peer that catches up, and must not delay new commands
 			return transport.Large
 		}
 	}
@@ -53,8 +54,8 @@ type framer struct {
 	sender       frameSender
 	buffer       []byte // the frame header, followed by the newest message
 	headerBytes  int
-	spans        []wire.Span   // of the newest message
-	sharedFrames []sharedFrame // the buffers are reused, also beyond the length
+	spans        []wire.Span   // the compressible parts of the newest message
+	sharedFrames []sharedFrame // entries beyond the length keep their buffers for reuse
 }
 
 // sharedFrame collects short messages.
@@ -71,7 +72,7 @@ func (f *framer) begin(sender frameSender, header wire.FrameHeader) {
 }
 
 func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Message) {
-	if class == transport.Barrier { // it only waits for messages that the transport already has
+	if class == transport.Barrier { // a barrier only follows what the transport has, so send the rest first
 		for i := range f.sharedFrames {
 			if f.sharedFrames[i].to == to {
 				f.send(&f.sharedFrames[i])
@@ -113,7 +114,7 @@ func (f *framer) send(frame *sharedFrame) {
 	}
 }
 
-// flush ends a turn.
+// flush sends the shared frames that are still open, at the end of a turn.
 func (f *framer) flush() {
 	for i := range f.sharedFrames {
 		f.send(&f.sharedFrames[i])

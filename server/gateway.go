@@ -56,7 +56,8 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	}
 }
 
-// audit logs denied requests, and requests to change users or members. The latter may still have been refused.
+// audit logs denied requests, and requests to change users or members. A change that is logged may still have been
+// refused by the cluster.
 func (s *Server) audit(r *gateway.Request, code wire.Code) {
 	switch {
 	case code == wire.CodeForbidden:
@@ -98,7 +99,7 @@ func answerOf(reply Reply, err error) gateway.Answer {
 // errorCodes specifies what we return to clients for each error. The first matching entry is used. If retry is set, the
 // client can safely repeat the request. All other errors are internal.
 var errorCodes = []struct {
-	err   error
+	err   error // matched with errors.Is
 	code  wire.Code
 	retry bool
 }{
@@ -162,7 +163,8 @@ func (t userTable) checkCertificate(user string, issued uint64) error {
 }
 
 // publishUsers updates s.users and disconnects the clients that have lost their access. The event loop must call it
-// before it sends the answers of a turn, which may rest on the rights of a new user with the same name.
+// before it sends the answers of a turn. Otherwise, if a user was removed and added again, a client with the revoked
+// certificate could receive an answer that only the new user may see.
 func (s *Server) publishUsers() error {
 	all, err := s.node.TakeUsers()
 	if all == nil {

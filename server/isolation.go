@@ -12,8 +12,9 @@ const isolationFactor = 5
 const isolatedWarning = "no quorum replies, so the replica refuses writes, linearizable reads and watches: " +
 	"start the other voters, or repair the network"
 
-// refuseIfIsolated refuses the calls that an isolated node cannot refuse itself: those that wait in the scheduler,
-// whose windows are full of calls that never end, and commands that only read.
+// refuseIfIsolated refuses the calls that an isolated node cannot refuse itself. These are the open commands that only
+// read, and the calls that wait in the scheduler. The latter would never reach the node, because the windows are full
+// of calls that cannot end without a quorum.
 func (s *Server) refuseIfIsolated() {
 	if !s.node.Isolated() || s.node.DiskFull() != nil {
 		return

@@ -137,7 +137,7 @@ func (s *Server) tick(now time.Duration) error {
 func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved time.Duration, err error) {
 	if early := s.node.BeforeSave(start); len(early) > 0 {
 		s.outbox.send(early)
-		runtime.Gosched() // otherwise the writers of the transport may wait for this thread, which is about to sync
+		runtime.Gosched() // let the transport send first; its goroutines may need this thread, which the sync blocks
 	}
 	s.scheduler.busyTime += s.now() - start
 	if messages, err = s.node.Save(start); err != nil {
@@ -356,7 +356,7 @@ func (s *Server) reportStall(began, saved time.Duration) {
 }
 
 // reportedSlowness returns the slowness for the status, or 0 until ten long stalls have confirmed it. Clients learn of
-// it earlier, but the status triggers alerts.
+// the slowness at once, but the status must be more careful, because it triggers alerts.
 func (s *Server) reportedSlowness() time.Duration {
 	const evidence = 10
 	if s.stallMeter.longStallCount < evidence {

@@ -55,7 +55,7 @@ func (s *Server) publishMembers(now time.Duration) {
 	s.publishStatus()
 }
 
-// updatePublishedMembers copies the current members and peers of the node to s.published.
+// updatePublishedMembers copies the current members and peers of the node to s.publishedMembers.
 func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members, role replica.Role) {
 	f := &s.publishedMembers
 	before := f.peers

@@ -15,7 +15,7 @@ type outbox struct {
 	framer framer
 
 	commitDelay commitDelay
-	delayed     []epaxos.Envelope // messages that wait for the next message that cannot wait
+	delayed     []epaxos.Envelope // Commits that are held back until a message must be sent at once
 	delayTimer  *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
 }
 
@@ -111,7 +111,7 @@ func (s *Server) receiveFrame(from epaxos.ReplicaID, body []byte) {
 
 func (s *Server) peerUp(peer epaxos.ReplicaID, _ []byte) {
 	s.log.Info("peer is up", "peer", peer)
-	s.inbox.runOnLoop(s.publishHealth) // an idle replica would turn its clients away until the next tick
+	s.inbox.runOnLoop(s.publishHealth) // otherwise, an idle replica would turn clients away until the next tick
 }
 
 func (s *Server) peerDown(peer epaxos.ReplicaID, err error) {
@@ -123,7 +123,7 @@ const (
 	commitDelayMax = time.Millisecond
 	// peerActivePeriod is how long a peer receives each Commit at once after it has served a request itself.
 	peerActivePeriod = time.Second
-	// activePeersMax limits the peers that commitDelay remembers, because the members can change.
+	// activePeersMax limits the peers that commitDelay remembers, so that the entries of former members do not accumulate.
 	activePeersMax = 2 * epaxos.VotersMax
 )
 
@@ -132,7 +132,7 @@ const (
 // For the protocol, this is just a slower network.
 type commitDelay struct {
 	lastCommitAt time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
-	backToBack   bool                               // the last PreAccept followed a Commit within commitDelayMax
+	backToBack   bool                               // whether the last PreAccept followed a Commit within commitDelayMax
 	activeUntil  map[epaxos.ReplicaID]time.Duration // until when each peer receives Commits without a delay
 }
 

@@ -18,9 +18,9 @@ import (
 
 // slowSnapshot is a state with reads that take a second and may fail.
 type slowSnapshot struct {
-	storage.Snapshot // nil
+	storage.Snapshot // nil; only embedded to implement the interface
 
-	err       error
+	err       error // the error of each read, or nil
 	openCount *atomic.Int64
 }
 

@@ -124,7 +124,8 @@ func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := q.pinnedStateBytes
-	if q.memory.Held(user) > 0 && !unsaved.Same(q.newestUnsaved) { // the first read must fit however much is unsaved
+	// Do not count the unsaved writes for a user's first read, which must fit however large they are.
+	if q.memory.Held(user) > 0 && !unsaved.Same(q.newestUnsaved) {
 		bytes += unsaved.Bytes()
 	}
 	if !q.memory.Take(user, admin, bytes) {

@@ -37,7 +37,8 @@ const (
 	rangeLoad        = 16
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
-	// windowPauseMax limits the pause of a window, because a call may have waited a long time for a quorum.
+	// windowPauseMax limits the pause of a window, which is derived from the busy time during a call. That time can be
+	// very long if the call has waited for a quorum.
 	windowPauseMax = time.Second
 	// commandLifetime is about the time for which all replicas keep a command in memory (rules K). If a voter lags, they
 	// keep it until a renewal (rule M16).
@@ -45,7 +46,8 @@ const (
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
-	// unsaved writes, and Badger's tables and their indexes, which large values bypass.
+	// unsaved writes, and Badger's tables and their indexes. Large values are not copied as often, because they are not
+	// stored in Badger.
 	keyCopies = 6
 )
 
@@ -61,7 +63,7 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 		switch a := &f[i]; {
 		case a.Space == epaxos.SpaceSession:
 			continue
-		case a.Mode == epaxos.Everything: // all later commands wait for it
+		case a.Mode == epaxos.Everything: // count it as a whole minimal window, because all later commands wait for it
 			c.keyCount += windowMin
 		case a.Range:
 			c.rangeCount++
@@ -87,7 +89,7 @@ func footprintBytes(f epaxos.Footprint) (bytes int) {
 // to peers nor those inside the nodes, where they would be ahead of other users.
 type window struct {
 	size        int
-	load        int           // the last call may exceed size
+	load        int           // load of the calls in flight; the last one may take it above size
 	pausedUntil time.Duration // no call starts before this time
 }
 
@@ -150,8 +152,8 @@ func (s *scheduler) push(c *call) {
 	s.waitingCount++
 }
 
-// pop returns the next call that may start, or nil. A command counts once for each voter, because a replica also keeps
-// the commands that the user sends to the others.
+// pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
+// user may send as much to each of the other voters, and this replica keeps those commands in memory, too.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
 	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
 		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)

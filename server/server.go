@@ -74,7 +74,7 @@ type Server struct {
 	tasks           sync.WaitGroup // goroutines that serve clients or scrub
 	stop            chan stopMode
 	done            chan struct{}
-	err             error // set before done is closed
+	err             error // why the replica has stopped; set before done is closed
 	stopOnce        sync.Once
 }
 
@@ -138,7 +138,8 @@ func (s *Server) openNode() error {
 		return s.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
 	}
 	members, role := s.node.Members()
-	if role == replica.Removed && store.Held() == 0 { // otherwise a member may still need its state to enter the epoch
+	// A removed replica still starts if it holds a state, because a member may need that state to enter the epoch.
+	if role == replica.Removed && store.Held() == 0 {
 		return errors.Join(fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, members.Epoch), store.Close())
 	}
 	if err := s.publishUsers(); err != nil {

@@ -217,7 +217,7 @@ func (s *Server) noteProposed(proposed, synced time.Duration) {
 				continue
 			}
 			c.progress.instance = b.ID
-			if c.progress.proposedAt == 0 { // otherwise the previous instance has become a no-op
+			if c.progress.proposedAt == 0 { // keep the first times if it is proposed again after a no-op
 				c.progress.proposedAt, c.progress.syncedAt, c.progress.delayedBy = proposed, synced, b.Limit
 			}
 		}
@@ -247,7 +247,7 @@ func (s *Server) recordWriteMetrics(c *call, a *replica.Answer, executed time.Du
 type viewer struct {
 	node    *replica.Node
 	user    string
-	isAdmin bool // also sees which users and clients have sent the commands
+	isAdmin bool // whether the viewer also sees which users and clients have sent the commands
 }
 
 const (
@@ -391,7 +391,7 @@ func (s *Server) addDependencyWaits(one *clients.CommandInfo, d *graph.Delay, v 
 // BusyKey is a key that the clients of a replica write often.
 type BusyKey struct {
 	Key  string  `json:"key"`        // shortened
-	Rate float64 `json:"per_second"` // number of writes; the real rate may be slightly higher
+	Rate float64 `json:"per_second"` // writes per second; the real rate may be slightly higher
 }
 
 const (

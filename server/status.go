@@ -183,7 +183,7 @@ func (s *Server) logWarnings(before, now []string) {
 // must be equal.
 type Digest struct {
 	Executed []epaxos.Slot
-	Idle     bool // all known instances are executed
+	Idle     bool // whether all known instances are executed
 	State    [sha256.Size]byte
 }
 

@@ -35,7 +35,7 @@ const (
 // Reply is the result of a request.
 type Reply struct {
 	Result  []byte
-	Fast    bool    // the command was committed on the fast path
+	Fast    bool    // whether the command was committed on the fast path
 	Outcome Outcome // also valid if there is an error
 
 	token     []byte           // covers everything that the result may show
@@ -56,7 +56,7 @@ var (
 func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
 	type end struct {
 		reply Reply
-		err   error
+		err   error // the error for Execute to return
 	}
 	ends := make(chan end, 1)
 	deadline, _ := ctx.Deadline()
@@ -161,8 +161,9 @@ func (s *Server) submitControl(c *call) {
 		s.enqueueCommand(c)
 		return
 	}
-	// Confirm the user's rights first, even if they seem sufficient here. Only administrators may send these requests,
-	// which interfere with all commands, and nothing is proposed while there is a Reconfigure.
+	// Confirm the user's rights first, even if they seem sufficient here, because this replica may not know yet that the
+	// user is no longer an administrator. Such a request delays others even if its execution is refused: it interferes
+	// with all commands, and nothing is proposed while there is a Reconfigure.
 	s.confirmRights(c)
 }
 
@@ -213,10 +214,10 @@ type call struct {
 	deadline         time.Time              // zero if there is none
 	clientNotReading func() bool            // whether the client will not read a response soon; may be nil
 	done             func(Reply, error)
-	isSnapshotPart   bool   // reads the part of a snapshot after the key in read.Payload
+	isSnapshotPart   bool   // whether it reads the part of a snapshot after the key in read.Payload
 	client           string // name and address of the client, if known
 	progress         writeProgress
-	rightsConfirmed  bool // confirmRights has already run for this call
+	rightsConfirmed  bool // whether confirmRights has already run for this call
 
 	// These fields belong to the scheduler.
 	class         callClass
@@ -367,7 +368,7 @@ func (s *Server) expireCalls(now time.Time) {
 		return
 	}
 	s.calls.lastExpiryCheckAt = now
-	late := map[*call]bool{} // decided once, because clients leave concurrently
+	late := map[*call]bool{} // computed once, because clientNotReading can change at any time
 	for _, c := range s.calls.open {
 		if !c.deadline.IsZero() && now.After(c.deadline) ||
 			!c.isWrite() && c.clientNotReading != nil && c.clientNotReading() {
