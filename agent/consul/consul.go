@@ -112,7 +112,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
 // Without a token, the agent's own user applies.
 func (r *request) authenticate(req *http.Request) (err error) {
-	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
+	if req.ContentLength != 0 { // only set a deadline for a body, because net/http clears it at the end of one
 		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
 	}
 	if isDNSRebinding(req) {

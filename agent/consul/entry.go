@@ -38,7 +38,7 @@ type header struct {
 	LockIndex uint64 // must be the first field, see lockedValueMin
 	Flags     uint64
 	Holder    clients.LeaseID
-	Ephemeral bool // the key is attached to the lease of Holder
+	Ephemeral bool // whether the key is attached to the lease of Holder
 }
 
 // entry is a key as Consul's clients see it.

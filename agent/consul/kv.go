@@ -72,7 +72,7 @@ func (r *request) readTree(client *clients.Client, span clients.Span) (entries [
 	if err != nil {
 		return nil, 0, err
 	}
-	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these must not end a blocking query
+	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // hidden keys must not change the index
 		return isHiddenKey(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
 	})
 	return entriesOf(pairs), r.indexes.indexOf(r.user.Name, span, pairs), nil
@@ -141,7 +141,8 @@ func (r *request) executeSingle(op kvOp) error {
 }
 
 // writeBlind tries to execute an operation in one round trip. This is possible if the key has never been locked,
-// because the write then does not depend on the old value.
+// because the write then does not depend on the old value. If done is false and there is no error, nothing was written,
+// and the caller must use a transaction.
 func (r *request) writeBlind(op *kvOp) (done bool, err error) {
 	e := entry{header: header{Flags: op.Flags}, value: op.Value}
 	txn, write := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.encode())
@@ -174,7 +175,8 @@ func (r *request) deleteTree(prefix string) error {
 			} else if err != nil {
 				return err
 			}
-			// If the page ended at a marker, go back to its key. Somebody may have locked that again.
+			// If the page ended at a marker, continue at the marker's key, although that key is already deleted. Somebody may
+			// have locked it again, and we must not delete the marker without the key.
 			span.From, more, deleted = strings.TrimSuffix(page.Next, lockMarker), page.More(), true
 			span.From = strings.TrimSuffix(span.From, delayMarker)
 		}

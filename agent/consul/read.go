@@ -47,7 +47,7 @@ func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) 
 		if f != nil {
 			watch = *f.state.Load() // before the read, so that we miss no change after it
 		}
-		if errors.Is(watch.err, clients.ErrIsolated) { // the read could wait for a replica, and a lock expire meanwhile
+		if errors.Is(watch.err, clients.ErrIsolated) { // fail now: a lock could expire while the read waits for a replica
 			return nil, watch.err
 		}
 		// A stale read must use the replica of the watch. Others may not have the change yet.
@@ -111,7 +111,7 @@ func (r *request) readRange(
 	if err := r.acquireLargeReadSlot(); err != nil {
 		return nil, err
 	}
-	detached := context.WithoutCancel(r.ctx) // a cluster has few snapshots, so we must not leak one
+	detached := context.WithoutCancel(r.ctx) // always release the snapshot, since a cluster can only have a few
 	snapshot, err := client.CreateSnapshot(detached, time.Minute)
 	if err != nil {
 		return nil, err
@@ -200,7 +200,8 @@ func (x *indexTable) indexOf(user string, span clients.Span, pairs []clients.Pai
 		return known.index
 	}
 	if n := len(x.spans[user]); n == 0 || n >= indexesPerUserMax {
-		x.spans[user] = map[uint64]spanIndex{} // each blocking query returns once without a change, which Consul allows
+		// Forget all indexes of the user. Each blocking query then returns once without a change, which Consul allows.
+		x.spans[user] = map[uint64]spanIndex{}
 	}
 	x.lastIndex = max(x.lastIndex+1, uint64(time.Now().UnixMicro()))
 	x.spans[user][name] = spanIndex{content.Sum64(), x.lastIndex}

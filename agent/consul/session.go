@@ -61,7 +61,7 @@ func (d *lockDelay) UnmarshalJSON(data []byte) error {
 	var text string
 	if string(data) != "null" && json.Unmarshal(data, &text) == nil {
 		parsed, err := time.ParseDuration(text)
-		*d = lockDelay(parsed.Truncate(time.Microsecond)) // we would read less than that back as seconds
+		*d = lockDelay(parsed.Truncate(time.Microsecond)) // a stored value below 1000 ns would be read back as seconds
 		return err
 	}
 	err := json.Unmarshal(data, (*int64)(d))
@@ -248,7 +248,7 @@ func (r *request) destroySession(client *clients.Client, text string) error {
 		return err
 	}
 	if s != nil && !s.DelayLease.IsZero() {
-		_ = r.startLockDelay(client, id, s) // otherwise the delay lasts as long as if the session had expired
+		_ = r.startLockDelay(client, id, s) // if this fails, the delay lasts as long as if the session had expired
 	}
 	return r.reply(true)
 }

@@ -47,7 +47,7 @@ type txnResult struct{ KV kvPair }
 type txnFailure struct {
 	OpIndex int
 	What    string
-	err     error
+	err     error // the error that What describes
 }
 
 func (r *request) serveTxn(string) error {
@@ -96,7 +96,7 @@ type transaction struct {
 	*request
 	fetched         map[string]clients.Result // the keys that were read, not all at the same moment
 	readSet         map[string]bool           // the keys of fetched that the outcome depends on
-	countGuards     []clients.Compare         // the sizes of the trees to delete
+	countGuards     []clients.Compare         // conditions on the number of keys in each tree to delete
 	staged          map[string]*stagedEntry
 	deletedPrefixes []string                 // prefixes that have been deleted
 	growingLeases   map[clients.LeaseID]bool // leases that get more keys
@@ -127,7 +127,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 		switch done, err := t.commit(); {
 		case errors.Is(err, clients.ErrLimit) && pruned:
 			return nil, errorf(http.StatusRequestEntityTooLarge, "Session holds too many keys: release some, or use another")
-		case errors.Is(err, clients.ErrLimit): // released keys count until the lease is inspected
+		case errors.Is(err, clients.ErrLimit): // released keys count against the limit until LeaseInfo cleans them up
 			pruned = true
 			for id := range t.growingLeases {
 				_, _ = r.user.Client.LeaseInfo(r.ctx, id) // the next attempt reports any problem
@@ -171,9 +171,10 @@ func (t *transaction) prepare(ops []kvOp) error {
 	return t.checkSize(ops)
 }
 
-// readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve the first.
+// readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve memory for the
+// first one.
 func (t *transaction) readKeys(keys []string) error {
-	const keysOfOneOp = 4 // a single lock must work when the user's memory is exhausted
+	const keysOfOneOp = 4 // not charged, so that a single lock works when the user's memory is exhausted
 	if err := t.reserveMemory(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
 		return err
 	}

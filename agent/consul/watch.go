@@ -39,7 +39,7 @@ type sharedWatch struct {
 type watchKey struct {
 	user  *agent.User
 	span  clients.Span
-	stale bool // the watch continues while the agent is cut off from a quorum
+	stale bool // whether the watch continues while the agent is cut off from a quorum
 }
 
 // watchState is the state of a shared watch between two changes.

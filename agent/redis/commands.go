@@ -9,7 +9,7 @@ import (
 
 type command struct {
 	name  string
-	arity int // the number of arguments including the name, or its negated minimum
+	arity int // the number of arguments including the name; -n means at least n
 	flags commandFlags
 	keys  keyPositions
 	parse func(request) step
@@ -21,7 +21,7 @@ const (
 	flagRead commandFlags = 1 << iota
 	flagWrite
 	flagBarrier    // runs after all earlier commands, and not in transactions or scripts
-	flagNoQueue    // runs immediately after MULTI, and not in scripts
+	flagNoQueue    // is executed at once even between MULTI and EXEC; does not run in scripts
 	flagNoScript   // does not run in scripts
 	flagSplittable // runs in parts if it has too many keys
 )

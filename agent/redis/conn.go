@@ -33,24 +33,24 @@ type conn struct {
 	out      encoder
 
 	user            *userState
-	assignedToUser  bool // Server.sockets counts the connection for user
+	assignedToUser  bool // whether Server.sockets counts the connection for user
 	db              int
 	multi           *multiState       // nil outside of MULTI
 	watchedVersions map[string]uint64 // the version of each key at WATCH
-	watchFailed     bool              // a WATCH has failed, so EXEC must not succeed
+	watchFailed     bool              // whether a WATCH has failed, so that EXEC must not succeed
 	closing         bool
 
 	pendingSteps     []step // commands that are parsed, but not executed
 	pendingBytes     int
-	midCommand       bool          // a part of a command has arrived
+	midCommand       bool          // whether a part of a command has arrived
 	commandBytesRead int           // received bytes of that command
 	commandWaitTime  time.Duration // time spent waiting for the rest of that command
-	bufferFilled     bool          // the last read filled the buffer
+	bufferFilled     bool          // whether the last read filled the buffer
 
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
 
-	mu     sync.Mutex // CLIENT LIST reads the labels of other connections
+	mu     sync.Mutex // protects labels, which CLIENT LIST reads from other connections
 	labels clientLabels
 }
 
@@ -80,8 +80,8 @@ func (c *conn) setUser(user *agent.User) error {
 func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
-		// Restart the timeout for each command, except inside a large transaction. That holds a part of Server.memory, so all
-		// of it must arrive within one timeout.
+		// Restart the timeout for each command, except inside a large transaction. Such a transaction holds a part of
+		// Server.memory, so all its commands must arrive within one timeout.
 		if c.midCommand, c.commandBytesRead = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
 			c.commandWaitTime = 0
 		}
@@ -145,7 +145,7 @@ func (c *conn) reserveInput() bool {
 func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
 	if c.server.acceptCtx.Err() != nil {
-		return 0, ErrServerClosed // we may have replaced the deadline of Shutdown
+		return 0, ErrServerClosed // SetReadDeadline may have overwritten the deadline that Shutdown has set
 	}
 	n, err := c.socket.Read(p)
 	c.commandBytesRead += n

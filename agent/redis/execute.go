@@ -116,7 +116,7 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	}
 	if slices.ContainsFunc(p.ops, func(o op) bool { return o.needsOldValue && o.isWrite() }) &&
 		!c.workMemory.Fits(valueBytesMax) {
-		return nil, errOutOfMemory // the old value would be lost
+		return nil, errOutOfMemory // there is no room for the old value, and the write would destroy it
 	}
 	result, err := p.commit(ctx, v.client, keys)
 	if err != nil {
@@ -225,8 +225,10 @@ func (c *conn) fetchOmittedValues(ctx context.Context, ops []op, results []clien
 
 // executeOnView repeats a step until it has run on the current versions of its keys.
 //
-// The writers of a user take turns, so they only compete with one writer of each other agent. There is no
-// backoff. A failed commit returns the new values, so the loser needs one round trip and the winner's successor two.
+// Within an agent, the writers of a user take turns on each key, so a writer only competes with one writer of each
+// other agent. There is no backoff, because the loser of a conflict has an advantage. Its failed commit returns the new
+// values, so it can commit again in one round trip. The next writer at the winner's agent needs two, because its first
+// attempt is based on old values.
 func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply, error) {
 	locked := false
 	for v.err == nil {
@@ -258,7 +260,7 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 			return r, nil
 		}
 		if s.isPipeline && v.err == nil {
-			return nil, errSplitPipeline // on their own, most of its steps cannot conflict
+			return nil, errSplitPipeline // executed separately, most steps of the pipeline cannot conflict
 		}
 	}
 	return nil, v.err

@@ -213,7 +213,7 @@ func matchGlob(pattern, name string) bool {
 	return strings.Trim(pattern, "*") == ""
 }
 
-// matchByte compares a byte with the first element of a pattern.
+// matchByte reports whether a byte matches the first element of a pattern, and returns the pattern after that element.
 func matchByte(pattern string, b byte) (rest string, ok bool) {
 	switch {
 	case pattern == "":

@@ -25,14 +25,14 @@ type outbox struct {
 	mu              sync.Mutex
 	unsentDecreased sync.Cond // signalled when unsentBytes has decreased
 	queue           []byte
-	unsentBytes     int // bytes in the queue or being written; sendLoop runs as long as there are any
-	err             error
+	unsentBytes     int   // bytes in the queue or being written; sendLoop runs as long as there are any
+	err             error // why sending has failed, or nil
 }
 
 func (o *outbox) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for part := range slices.Chunk(p, allowanceBytes) { // an empty outbox always has room for one
+	for part := range slices.Chunk(p, allowanceBytes) { // an empty outbox always has room for one such part
 		for o.err == nil && (o.unsentBytes > unsentBytesMax || !o.memory.Take(len(part))) {
 			o.unsentDecreased.Wait()
 		}

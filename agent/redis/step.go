@@ -19,7 +19,7 @@ type step struct {
 
 	run func(*view) reply
 
-	isPipeline bool // it consists of independent steps that need no view
+	isPipeline bool // whether it consists of independent steps that need no view
 }
 
 // opsStep returns a step whose operations do not depend on what they read.
@@ -88,7 +88,7 @@ type op struct {
 	value         []byte
 	delta         int64
 	expiry        expiry
-	needsOldValue bool // the reply needs the value that the key had before
+	needsOldValue bool // whether the reply needs the value that the key had before
 }
 
 // toClientOp converts the operation for the cluster. Some operations also need the conditions of txnPlan.add.
@@ -136,7 +136,7 @@ type txnPlan struct {
 	ops           []op
 	keys          map[string]keyUse
 	valueBytes    int  // total size of the values
-	returnsValues bool // an operation may return a large value
+	returnsValues bool // whether an operation may return a large value
 }
 
 // keyUse is what the operations of a plan have done with a key so far.
@@ -162,8 +162,9 @@ func (p *txnPlan) add(o op) bool {
 	if o.kind != opGet && (use.fetched || o.needsOldValue && p.returnsValues) {
 		return false
 	}
-	// Refuse operations that depend on a change of expiry, and such a change after large writes. The cluster may reject it
-	// for large values, see conn.expireLargeValues.
+	// Refuse an operation that depends on an earlier change of the key's expiry, and refuse a change of expiry after large
+	// writes. In both cases, the reason is that the cluster may reject the change of expiry for large values, see
+	// conn.expireLargeValues.
 	p.valueBytes += len(o.value)
 	if use.expiryChanged && !(o.kind == opGet && o.needsOldValue) || o.kind == opExpire && p.valueBytes > pendingBytesMax {
 		return false

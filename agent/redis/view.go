@@ -22,7 +22,7 @@ type view struct {
 	ctx           context.Context
 	client        *clients.Client
 	memory        *memory.Reservation
-	reservedBytes int // taken from memory; a further attempt uses it again
+	reservedBytes int // bytes taken from memory; they stay reserved for the next attempt
 	entries       map[string]*entry
 	readCount     int   // reads from the cluster; after two, the entries may be from different moments
 	chargedBytes  int   // the used part of budgetBytes
@@ -34,7 +34,7 @@ type entry struct {
 	version uint64 // the key's version in the cluster
 	found   bool
 	value   []byte
-	expiry  expiry // keep is set until it is changed
+	expiry  expiry // expiry.keep is set until a step changes the expiry
 	written bool
 }
 
@@ -119,7 +119,7 @@ func (v *view) chargeBudget(bytes int) bool {
 		return false
 	}
 	v.chargedBytes += bytes
-	switch more := v.chargedBytes - v.reservedBytes + 1024; { // a script must not lock the pool for each instruction
+	switch more := v.chargedBytes - v.reservedBytes + 1024; { // 1 KiB extra, to lock the pool less often
 	case v.chargedBytes > budgetBytes:
 		v.err = errOverBudget
 	case v.chargedBytes <= v.reservedBytes:

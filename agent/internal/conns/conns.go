@@ -33,8 +33,9 @@ func NewPool(capacity int) *Pool {
 	return &Pool{capacity: capacity, shares: share.NewPool(capacity), entries: map[net.Conn]entry{}}
 }
 
-// Add adds an anonymous connection. If the pool is full, it closes the oldest anonymous one. It returns false if there
-// is none, which requires a capacity below 16.
+// Add adds an anonymous connection. If the pool is full, it closes the oldest anonymous one. It returns false if the
+// pool is full and has no anonymous connection. This can only happen with a capacity below 16, because share.Pool keeps
+// a sixteenth of the capacity from the users.
 func (p *Pool) Add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

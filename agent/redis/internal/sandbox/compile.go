@@ -13,10 +13,12 @@ import (
 )
 
 const (
-	sourceBytesMax      = 128 << 10
-	syntaxDepthMax      = 500
-	functionsMax        = 256
-	constantSearchesMax = 20e6 // the compiler cannot be stopped, and may search all constants for each node
+	sourceBytesMax = 128 << 10
+	syntaxDepthMax = 500
+	functionsMax   = 256
+	// constantSearchesMax limits the work of the compiler, which cannot be stopped, and may search all constants for each
+	// node of the syntax tree.
+	constantSearchesMax = 20e6
 )
 
 // Rewritten programs call these global functions. Scripts cannot shadow them, because they are not identifiers.
@@ -68,7 +70,8 @@ func Compile(name, source string) (program *Program, err error) {
 	return &Program{Bytes: 16*len(source) + (w.functionCount+1)*(16<<10), proto: proto}, nil
 }
 
-// removeArgTable removes the table "arg" of Lua 5.0, which each call would allocate without being charged.
+// removeArgTable removes the table "arg" of Lua 5.0, which each call would allocate without being charged. It reports
+// whether proto or a function in it had such a table.
 func removeArgTable(proto *lua.FunctionProto) (removed bool) {
 	removed = proto.IsVarArg&lua.VarArgNeedsArg != 0
 	proto.IsVarArg &^= lua.VarArgNeedsArg
@@ -121,8 +124,9 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 	}
 }
 
-// declareFunctions splits "local function f" into a declaration and an assignment. The parser returns the same node
-// for "local f = function", in which f is not yet visible, but without a last line.
+// declareFunctions splits "local function f" into a declaration and an assignment. We must not split "local f =
+// function", because f is not visible inside that function. The parser returns the same type of node for both, but only
+// sets LastLine for "local function f".
 func declareFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	for _, statement := range block {
 		split = append(split, statement)
@@ -195,8 +199,9 @@ func rewrite(node any) any {
 	return node
 }
 
-// rewriteTable gives each field a key. If the last one has none, it can have any number of values, which the hook
-// appends. This also avoids bugs of the compiler in lists that end with a call.
+// rewriteTable gives each field of a table constructor a key. If the last field has no key, it may be a call with any
+// number of results, so it is passed to hookTable, which appends them. This also avoids bugs of the compiler in lists
+// that end with a call.
 func rewriteTable(n *ast.TableExpr) ast.Expr {
 	var rest []ast.Expr
 	if last := len(n.Fields) - 1; last >= 0 && n.Fields[last].Key == nil {
