@@ -34,7 +34,7 @@ type repl struct {
 	lineNumber       int          // number of the current line
 	lastExitCode     int          // exit code of the last command
 	firstFailureCode int          // first exit code that was not 0
-	exited           bool         // the user entered "exit"
+	exited           bool         // whether the user has entered "exit"
 }
 
 // loop runs commands until the input ends. Unless the shell is interactive or --keep-going is set, it stops when a
@@ -149,7 +149,7 @@ func (r *repl) runLine(ctx context.Context, line string) {
 // runInterruptible cancels the context of f when the user presses Ctrl-C.
 func (r *repl) runInterruptible(ctx context.Context, f func(context.Context) error) error {
 	select {
-	case <-r.interrupts: // meant for the previous command
+	case <-r.interrupts: // discard an interrupt that was meant for the previous command
 	default:
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -96,7 +96,8 @@ func replaceRevokedCertificate(
 	ctx context.Context, client *clients.Client, clusterDir, name string,
 ) (replaced bool, err error) {
 	users, err := client.Admin().Users(ctx)
-	if errors.Is(err, clients.ErrForbidden) { // the caller has changed its own rights, so its certificate is valid
+	// If the caller may no longer list the users, it has just changed its own rights, so its certificate is valid.
+	if errors.Is(err, clients.ErrForbidden) {
 		return false, nil
 	}
 	at := slices.IndexFunc(users, func(u clients.User) bool { return u.Name == name })

@@ -81,7 +81,7 @@ func newExplanation(all []commandList, status *server.Status) *explanation {
 				known[command.ID] = len(e.commands)
 				e.commands = append(e.commands, command)
 			case leads, len(command.MissingVotes) > 0 && e.commands[at].Leader != one.Replica:
-				e.commands[at] = command // its leader knows most, and then the replica that finishes it
+				e.commands[at] = command // prefer the report of its leader, and then that of a recovering replica
 			}
 		}
 	}

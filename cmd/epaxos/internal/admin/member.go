@@ -57,7 +57,7 @@ type memberChange struct {
 	client       *clients.Client
 	members      clients.Members // newest members that any replica reported
 	statuses     []cli.ReplicaStatus
-	hasChanged   bool // a change of this command has taken effect
+	hasChanged   bool // whether a change of this command has taken effect
 }
 
 func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
@@ -99,8 +99,8 @@ func (c *memberChange) refreshStatuses(ctx context.Context) error {
 	return nil
 }
 
-// awaitEpoch waits until a replica reports an epoch. The first replica to execute the change may be the one that is
-// being removed.
+// awaitEpoch waits until a replica reports an epoch. This can take a while after the change was confirmed, because the
+// confirmation may come from the replica that is being removed.
 func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

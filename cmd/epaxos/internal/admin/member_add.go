@@ -25,8 +25,8 @@ type memberAddition struct {
 	clusterDir string
 	outDir     string
 	addr, name string
-	asLearner  bool // do not promote it
-	asVoter    bool // add it as a voter
+	asLearner  bool // whether the new replica stays a learner
+	asVoter    bool // whether it is added directly as a voter
 	noWait     bool
 	joinResult bootstrap.JoinResult
 }

@@ -62,7 +62,7 @@ type memberJSON struct {
 	Formats          []uint32         `json:"formats,omitempty"`
 	Lag              uint64           `json:"lag_instances"`
 	LagMS            int64            `json:"lag_progress_ms"` // time since its last progress, if it is behind
-	BlocksTruncation bool             `json:"holds_back"`      // the others keep their logs for it
+	BlocksTruncation bool             `json:"holds_back"`      // whether the others keep their logs for it
 	AgeMS            int64            `json:"age_ms"`          // maximum age of a learner's state
 }
 

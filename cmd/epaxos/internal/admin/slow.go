@@ -71,8 +71,8 @@ type commandList struct {
 	Commands  []clients.CommandInfo `json:"commands"`
 }
 
-// fetchCommandLists calls list for all members in parallel, or just for the replica only if that is not 0. It also
-// returns the status of the nearest replica.
+// fetchCommandLists calls list for all members in parallel. If the argument only is not 0, it calls list just for that
+// replica. It also returns the status of the nearest replica.
 func fetchCommandLists(
 	ctx context.Context, client *clients.Client, only epaxos.ReplicaID,
 	list func(context.Context, epaxos.ReplicaID) ([]clients.CommandInfo, error),
@@ -185,7 +185,7 @@ func formatMicros(micros int64) string {
 
 func formatKeys(keys []string, more int) string {
 	if len(keys) == 0 {
-		return "(session)" // or keys that the user may not read
+		return "(session)" // a write has no keys if it is on a session, or if the user may not read them
 	}
 	names := make([]string, len(keys))
 	for i, key := range keys {

@@ -102,7 +102,7 @@ func saveSnapshot(
 		_ = snapshot.Release(context.WithoutCancel(ctx)) // if this fails, the snapshot expires
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
-		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // it names the signal
+		err = fmt.Errorf("save the backup: %w", context.Cause(ctx)) // the cause names the signal
 	}
 	switch {
 	case file == nil:

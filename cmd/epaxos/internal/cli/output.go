@@ -18,12 +18,12 @@ import (
 type checkedWriter struct {
 	w   io.Writer
 	mu  sync.Mutex
-	err error
+	err error // the first error of w
 }
 
 func (w *checkedWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
-		return 0, nil // a full device would return an error
+		return 0, nil // skip it, because a full device fails even an empty write
 	}
 	n, err := w.w.Write(p)
 	if err != nil {

@@ -36,8 +36,8 @@ func FetchStatus(ctx context.Context, client *clients.Client, replica epaxos.Rep
 }
 
 // FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them knows newer members, it
-// starts again with these. A newer epoch with the same members is no reason for that: while a voter is absent, each
-// round takes StatusTimeout, and there may be a new epoch in every one.
+// starts again with these. It does not start again for a newer epoch with the same members, or it might never end.
+// While a voter is absent, each round takes StatusTimeout, and a renewal may begin a new epoch during every round.
 func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaStatus, error) {
 	known, err := FetchStatus(ctx, client, 0)
 	if err != nil {

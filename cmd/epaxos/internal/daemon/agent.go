@@ -74,7 +74,8 @@ Consul token or Redis password.`,
 // agentProtocol is a protocol that the agent can serve.
 type agentProtocol struct {
 	name, address string
-	// start serves a listener in the background, and reports when this ends. stop lets open requests finish.
+	// start serves a listener in the background, and sends the error to ended when serving ends. The returned function
+	// stops the server, and lets open requests finish.
 	start func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context))
 }
 

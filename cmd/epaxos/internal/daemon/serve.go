@@ -203,7 +203,7 @@ const retireAdvice = "Never start this replica again, neither on this directory 
 var adviceByError = []struct {
 	fault   error
 	text    string
-	retired bool // the replica must never be started again
+	retired bool // whether the replica must never be started again
 }{
 	{server.ErrDataLost, "What to do: " + retireAdvice, true},
 	{server.ErrDamaged, "What to do: check the disk. " + retireAdvice, true},

@@ -15,15 +15,15 @@ const (
 
 // init lets Linux delay the timers of a replica by half a millisecond. While a process is busy, a thread of Go's
 // runtime wakes up after every 20 microseconds plus the slack. With the default slack, it uses a tenth of our CPU time.
-// A thread inherits the slack of its creator, and the runtime's thread is already running. So we start the program
-// again, in the same process.
+// A thread inherits the slack of its creator, so a change does not reach the runtime's thread, which is already
+// running. We therefore set the slack and then execute the program again, in the same process.
 func init() {
 	if len(os.Args) < 2 || os.Args[1] != "serve" {
 		return
 	}
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	program, unknown := os.Executable()
-	if err != nil || unknown != nil || slack != timerSlackDefaultNanos { // already set, perhaps before our Exec
+	if err != nil || unknown != nil || slack != timerSlackDefaultNanos { // another slack may be ours, from before the Exec
 		return
 	}
 	runtime.LockOSThread()

@@ -58,8 +58,8 @@ type lockRunner struct {
 	cli.ClientFlags
 	ttl         time.Duration
 	waitTimeout time.Duration
-	readLock    bool // --read
-	writeLock   bool // --write
+	readLock    bool // value of --read
+	writeLock   bool // value of --write
 }
 
 func (r *lockRunner) addLockFlags(cmd *cobra.Command) {

@@ -61,9 +61,9 @@ func (g *processGroup) close(grace time.Duration) {
 // runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a
 // signal. When it returns, there are no processes left in the group. It returns the exit code of the command.
 func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
-	// The times between SIGTERM and SIGKILL must end before the lock has a new holder. The loss of a lock is noticed a
-	// tenth of its TTL before another process can acquire it. If this process crashes, there is at least half of the TTL
-	// left.
+	// The command must be killed before the lock has a new holder, which limits the time between SIGTERM and SIGKILL. The
+	// loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes, there
+	// is at least half of the TTL left.
 	graceLost, graceDead := min(killDelay, r.ttl/20), min(killDelay, r.ttl/4)
 	group, err := newProcessGroup(graceDead)
 	if err != nil {

@@ -236,7 +236,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 
 func (c *keyCommand) deletePrefix(prefix string, deleteRange func(clients.Span) (clients.Page, error)) error {
 	page, err := readPages(clients.Prefix(prefix), true, deleteRange)
-	if err != nil && page.Count > 0 { // the error only describes the last step
+	if err != nil && page.Count > 0 { // err may say "not applied", but earlier pages were deleted
 		err = &cli.ExitError{
 			Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("some keys were deleted, so repeat the command: %w", err),
 		}

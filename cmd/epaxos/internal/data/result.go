@@ -66,7 +66,7 @@ type resultJSON struct {
 	Succeeded bool    `json:"succeeded"`
 	Found     bool    `json:"found"`
 	valueJSON
-	Omitted bool             `json:"omitted,omitempty"` // the value did not fit into the response
+	Omitted bool             `json:"omitted,omitempty"` // whether the value did not fit into the response
 	Version uint64           `json:"version"`
 	Lease   string           `json:"lease,omitempty"` // the lease to which the key is attached
 	Expires time.Time        `json:"expires,omitzero"`

@@ -78,11 +78,11 @@ func (r *keyRange) validate(needed bool) error {
 
 // stepKind describes a type of operation.
 type stepKind struct {
-	needsValue  bool // requires a value
-	allowsDelta bool // supports a delta
-	usesRange   bool // uses a range instead of a key
-	allowsLimit bool // supports a limit
-	allowsLease bool // supports a lease
+	needsValue  bool // whether it requires a value
+	allowsDelta bool // whether it supports a delta
+	usesRange   bool // whether it uses a range instead of a key
+	allowsLimit bool // whether it supports a limit
+	allowsLease bool // whether it supports a lease
 	newOp       func(s *step) clients.Op
 }
 

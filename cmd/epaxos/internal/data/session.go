@@ -113,7 +113,7 @@ func sessionCloseCommand(env *cli.Env) *cobra.Command {
 		Use: "close SESSION", Short: "End a session", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, args []string) error {
 		return changeSession(c, args[0], "closed", func(id clients.SessionID) error {
-			if err := client.Raw().KeepSession(ctx, id); err != nil { // closing a session that does not exist is no error
+			if err := client.Raw().KeepSession(ctx, id); err != nil { // unlike CloseSession, this fails for a missing session
 				return err
 			}
 			return client.Raw().CloseSession(ctx, id)
