@@ -23,7 +23,8 @@ func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dep
 	r.concludeAccept(in)
 }
 
-// sharedCommandWith reports whether this round has sent the command to a voter, or has received it from there.
+// sharedCommandWith reports whether this round has sent the command to a voter, or has received the command from that
+// voter.
 func (o *round) sharedCommandWith(column int) bool {
 	return o.stage == preAccepting || o.quorum.has(column) ||
 		o.replies[column] != nil && o.replies[column].Value.Kind == Full
@@ -53,7 +54,9 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == Accepted && in.accepted == m.Ballot:
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
-	case !complete: // a vote must include the command, which the sender adds if it has to repeat the Accept (rule A4)
+	case !complete:
+		// This replica lacks the command, so it cannot vote yet. The sender includes the command when it repeats the Accept
+		// (rule A4).
 		r.scheduleTimeout(in)
 	default:
 		r.abandonRoundBelow(in, m.Ballot)

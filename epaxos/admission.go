@@ -51,9 +51,9 @@ func (c *keyAdmission) conflictingCount(mode Mode) int {
 	return busy
 }
 
-// userQueue is a queue that supports cancellation. Cancelled entries are removed as soon as they are the majority.
-// Otherwise, the queue would grow without limit if the replica is unable to commit commands while clients time out
-// and retry.
+// userQueue contains the waiting commands of one user, which can be cancelled. Cancelled entries are removed as soon as
+// they are the majority. Otherwise, the queue would grow without limit if the replica is unable to commit commands
+// while clients time out and retry.
 type userQueue struct {
 	awaitedLimit   Limit // the limit that its entries wait for
 	user           string
@@ -131,8 +131,8 @@ func (q *fairQueue) pop() {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits        Limits
-	paused        bool // there is a Reconfigure whose outcome is not known yet
-	held          bool // see HoldProposals
+	paused        bool // whether there is a Reconfigure whose outcome is not known yet
+	held          bool // whether HoldProposals keeps all requests in the queue
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
@@ -235,8 +235,8 @@ func (a *admission) acquireWindows(p *pendingCommand) *keyAdmission {
 }
 
 // needsWindow reports whether the number of commands in flight is limited for this key. There is no limit for the keys
-// of a session. Its requests don't conflict with each other, and a command that changes the session would have to wait
-// until the client is idle.
+// of a session. The requests of a session don't conflict with each other, so they need none. With a limit, a command
+// that changes the session itself would have to wait for these requests until the client is idle.
 func (a *Access) needsWindow() bool {
 	return !a.Range && a.Mode != Everything && a.Space != SpaceSession
 }

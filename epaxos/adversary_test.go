@@ -146,7 +146,7 @@ func (a *adversary) propose(at int) bool {
 	id := epaxos.InstanceID{Epoch: 1, Replica: a.cluster.members.Voters[at], Slot: slot}
 	early := slices.ContainsFunc(a.heldMessages, func(e epaxos.Envelope) bool { return epaxos.InstanceOf(e.Message) == id })
 	if s.replica == nil && early && a.chance(0.8) {
-		a.cluster.restart(at) // it has forgotten this instance
+		a.cluster.restart(at) // the leader crashed before the save, so it has forgotten this instance
 		if a.chance(0.7) {
 			a.deliverProposal(id)
 			defer a.propose(at)
@@ -243,8 +243,8 @@ func (a *adversary) recover(id epaxos.InstanceID) {
 	}
 }
 
-// forceRecovery forces a replica to start a recovery. It receives TryRecover from the other replicas, and only its time
-// advances.
+// forceRecovery forces a replica to start a recovery. The replica receives TryRecover twice while time passes, and no
+// other replica ticks. It returns false if the replica is down.
 func (a *adversary) forceRecovery(id epaxos.InstanceID, at int) bool {
 	s := a.cluster.hosts[at]
 	nominate := epaxos.Envelope{

@@ -8,7 +8,8 @@ import (
 
 // This file contains what is needed to catch up with decisions that a replica has missed (docs/protocol.md, L).
 
-// fetchBytesMax limits the response to a Fetch. The other replica requests the rest again.
+// fetchBytesMax limits the bytes of the commands in the response to a Fetch. The sender of the Fetch requests the rest
+// again.
 const fetchBytesMax = 4 << 20
 
 func (r *Replica) onFetch(from int, m Fetch) bool {
@@ -32,7 +33,7 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 			r.sendDecision(from, in, in.value())
 		case m.OmitCommands:
 			r.sendDecision(from, in, Value{Kind: Known})
-		case bytes < fetchBytesMax: // a single command can be larger
+		case bytes < fetchBytesMax: // the last command that is sent may exceed the limit
 			bytes += in.command.Size()
 			r.sendDecision(from, in, in.value())
 		}
@@ -129,17 +130,18 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	}
 	p := &r.peers[from]
 	if !m.Stable.CoversAll(p.stable) {
-		// The peer has been restarted. Send gossip now, because its proposals take the slow path until it has received our
-		// vectors.
+		// The peer reports a lower Stable than before, so it has been restarted. Send gossip now, because its proposals take
+		// the slow path until it has received our vectors.
 		r.lastGossip = Gossip{}
 	}
-	// It is safe to use the vector of any peer: if every replica has executed an instance, this stays true. If we only
-	// used our own knowledge, a restarted replica would not be able to use the fast path while another replica is down,
-	// since it would have to wait for the E of that replica (rule K5).
+	// It is safe to adopt the Stable vector of any peer: if every replica has executed an instance, this stays true. If we
+	// only used our own knowledge, a restarted replica would not be able to use the fast path while another replica is
+	// down, since it would have to wait until the absent replica reports what it has executed (rule K5).
 	for column, slot := range m.Stable {
 		r.stable[column] = max(r.stable[column], min(slot, r.executedDurably[column]))
 	}
-	p.behind = p.behind && p.executed.CoversAll(m.Executed) // a peer that makes progress gets a new behindSince
+	// If the peer has made progress, clear behind, so that raiseWatermarks restarts behindSince.
+	p.behind = p.behind && p.executed.CoversAll(m.Executed)
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
@@ -154,9 +156,10 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 // this above the committed prefix of the column. No leader ever has that many instances in flight.
 const slotLookaheadMax = 1 << 16
 
-// learnSlots records that slots exist, so that they are recovered if nobody else commits them. A number that is too
-// high only determines what to fetch. Otherwise, a single wrong number would start recoveries of all the slots below
-// it, and would stop the replica that owns the column (rule G5).
+// learnSlots records that slots exist, so that they are recovered if nobody else commits them. It ignores a slot that
+// is more than slotLookaheadMax above the committed prefix; fillGaps only uses such a number to decide what to fetch.
+// Otherwise, a single wrong number would start recoveries of all the slots below it, and would stop the replica that
+// owns the column (rule G5).
 func (r *Replica) learnSlots(slots Dependencies) {
 	for column, slot := range slots {
 		if slot <= r.decidedPrefix[column]+slotLookaheadMax {

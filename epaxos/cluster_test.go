@@ -34,7 +34,7 @@ type cluster struct {
 	healed          bool
 	settleTime      time.Duration // time from the end of all faults until everything was executed
 	faults          faultConfig
-	tracing         bool // formatting takes most of the time, so we only trace a run that has failed
+	tracing         bool // whether to trace; formatting is slow, so only a failed run is repeated with it
 	trace           []string
 	votes           *voteChecker
 	timeline        executionTimeline
@@ -47,10 +47,10 @@ type cluster struct {
 type faultConfig struct {
 	lossRate, duplicateRate, crashRate float64 // probabilities
 
-	crashAfterFast       bool    // leaders may crash between a commit on the fast path and its broadcast
+	crashAfterFast       bool    // whether leaders may crash between a commit on the fast path and its broadcast
 	crashBeforeSaveShare float64 // share of crashes between an early PreAccept and the save
-	shortTimeouts        bool    // recoveries start early
-	truncateOften        bool    // watermarks advance fast, and disks delete records
+	shortTimeouts        bool    // whether recoveries start early
+	truncateOften        bool    // whether watermarks advance fast, and disks delete records
 
 	typeDelays   map[string]time.Duration // additional delay by message type
 	delayedShare [10]float64              // by message type: share of (instance, sender, receiver) with a delay
@@ -67,8 +67,8 @@ type host struct {
 	waitChecker    *waitChecker
 	executionOrder []epaxos.InstanceID
 	applied        map[uint64]bool // executed requests: since the last restart, and in the saved state
-	dead           bool            // the replica never restarts
-	started        bool            // the replica has started at least once
+	dead           bool            // whether the replica is down for good
+	started        bool            // whether the replica has started at least once
 	durable        savedState
 }
 
@@ -389,8 +389,9 @@ func (c *cluster) deliver(to int, e epaxos.Envelope) {
 	}
 }
 
-// extraDelay returns the additional delay of a message. It depends on the type, the instance and the link. So the
-// replicas see different instances, even if messages are sent again.
+// extraDelay returns the additional delay of a message. It depends on the type, the instance and the link, so a message
+// that is sent again is delayed like the first copy. Thus, repetitions do not end a situation in which the replicas
+// know different instances.
 func (c *cluster) extraDelay(e epaxos.Envelope) time.Duration {
 	var late time.Duration
 	if len(c.faults.typeDelays) > 0 {

@@ -14,9 +14,9 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 		r.homes.observeCommand(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)),
 			in.disputed)
 	}
-	sent := value.abbreviated() // every voter was sent the Accept
+	sent := value.abbreviated() // every voter was sent the Accept, so a large command is not repeated
 	if ballot.IsZero() && in.column == r.column && value.Kind == Full {
-		sent = Value{Kind: Known} // every voter was sent the PreAccept
+		sent = Value{Kind: Known} // every voter was sent the PreAccept, which contains the command
 	}
 	r.broadcast(0, Commit{ID: in.id, Ballot: ballot, Value: sent, Deps: deps})
 	if in.proposals == nil {

@@ -1,9 +1,9 @@
 package epaxos
 
 // A PreAccept can leave before its record is synced (docs/protocol.md, rule S9). A crash may then erase an instance
-// that other replicas know. This can only be the slot after those in the log. A restarted replica does not know
-// whether it has used this slot. So it never uses it again, and behaves as if it contained a command that interferes
-// with everything.
+// that other replicas know. This can only be the slot after the last one in the log, which we call the lost slot. A
+// restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves as if
+// the slot contained a command that interferes with everything.
 
 // skipLostSlot marks the first slot after the log as lost, so that it is never used again.
 func (r *Replica) skipLostSlot() {
@@ -24,7 +24,7 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 }
 
 // recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
-// execute before that.
+// execute until it is decided.
 func (r *Replica) recoverLostSlot() {
 	if r.lostSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
 		in := r.getOrCreate(r.members.ID(r.column, r.lostSlot), r.column)
@@ -33,9 +33,11 @@ func (r *Replica) recoverLostSlot() {
 	}
 }
 
-// notePeerLostSlot detects the lost slot of a voter: its vote adds a slot of its own column that this replica has
-// executed and knows not to interfere. Later initial dependencies include that slot. Otherwise, no command could take
-// the fast path with this voter.
+// notePeerLostSlot detects the lost slot of a voter from its vote, deps. The sign is that the vote adds a slot of the
+// voter's own column which this replica has already executed. If that slot interfered, the initial dependencies would
+// have included it. The voter adds its lost slot to every vote, so this replica includes it in later initial
+// dependencies. Otherwise, the votes would always differ from them, and no command could take the fast path with this
+// voter.
 func (r *Replica) notePeerLostSlot(in *instance, from int, deps Dependencies) {
 	if slot := deps[from]; in.column == r.column && !in.initialDeps.Covers(from, slot) &&
 		r.appliedPrefix.Covers(from, slot) {

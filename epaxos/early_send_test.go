@@ -6,8 +6,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule S9: a restarted replica reports the slot that it may have forgotten in all votes. Other leaders learn this, so
-// their commands take the fast path again, even if another replica is down and the watermarks do not advance.
+// Rule S9: a restarted replica reports the slot that it may have forgotten in all votes. Other leaders learn the slot
+// from a vote and add it to their initial dependencies, so their commands take the fast path again, even if another
+// replica is down and the watermarks do not advance.
 func TestS9FastPathAfterRestart(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")
@@ -30,8 +31,9 @@ func TestS9FastPathAfterRestart(t *testing.T) {
 	}
 }
 
-// Rule S9: nothing in a lost slot can have a known result unless a quorum has accepted it since. So reads do not have
-// to wait for its recovery.
+// Rule S9: a client can only have received a result for the command in a lost slot if a quorum has accepted that
+// command, and a read finds such a command like any other. So reads do not have to wait for the recovery of the lost
+// slot.
 func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")

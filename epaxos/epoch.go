@@ -38,10 +38,11 @@ func (r *Replica) updatePause() {
 	}
 }
 
-// EndEpoch ends the epoch. The caller must call it when it has executed a Reconfigure as the last of these instances.
-// It returns the commands of this replica that have not been executed, because they can no longer be executed in this
-// epoch (rule M3). They are ordered by slot, and those without an instance by proposal. After EndEpoch, only Step with
-// a Fetch or a Probe may be called.
+// EndEpoch ends the epoch. The caller must call it when it has executed a Reconfigure. executed lists the executed
+// instances that it has not reported yet, with the Reconfigure last. It returns the commands of this replica that have
+// not been executed, because they can no longer be executed in this epoch (rule M3). Commands with an instance come
+// first, ordered by slot. The others follow, ordered by proposal ID. After EndEpoch, only Step with a Fetch or a Probe
+// may be called.
 func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinished {
 	r.epochEnded = true
 	r.advanceClock(now)

@@ -110,7 +110,7 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		outcome func(l *singleReplica)
-		want    []epaxos.Slot // slots for which it has sent PreAccept
+		want    []epaxos.Slot // slots for which the replica has sent PreAccept
 	}{
 		"nothing more is heard": {func(*singleReplica) {}, []epaxos.Slot{1}},
 		"it is decided":         {func(l *singleReplica) { l.deliver(2, decided) }, []epaxos.Slot{1}},
@@ -120,7 +120,7 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 			l.commit(ownInstance(1))
 			l.Executed(0, []epaxos.InstanceID{ownInstance(1), reconfigureID})
 			l.turn()
-		}, []epaxos.Slot{1, 2}}, // both in one instance, because no command that interferes is in progress
+		}, []epaxos.Slot{1, 2}}, // y and z share slot 2, because no interfering command is in progress
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newWithPendingReconfigure(t)

@@ -20,7 +20,7 @@ type localGraph struct {
 	restrictedStates map[restrictionKey]localID
 	stepIndex        map[uint64]int32 // local state and input -> index of steps; -1 if the input is impossible
 	violation        string           // the first violation
-	violatingInput   []inputID        // the input that caused it, if it happened in a local step
+	violatingInput   []inputID        // the input that caused the violation, if it happened in a local step
 }
 
 func newLocalGraph(x *exploration) *localGraph {

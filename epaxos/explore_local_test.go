@@ -22,20 +22,20 @@ type exploration struct {
 	quorums            quorumConfig
 	leaders            []epaxos.ReplicaID // the leader of each command, in proposal order; all commands interfere
 	recoveriesMax      int                // the number of recoveries that may start
-	recoverEachOnce    bool               // one recovery for each command, instead of recoveriesMax
+	recoverEachOnce    bool               // whether each command gets one recovery, instead of recoveriesMax
 	crashesMax         int                // the number of crashes with a restart
-	noDuplicates       bool               // each message arrives at most once
-	unreduced          bool               // disables the reductions of the state space
+	noDuplicates       bool               // whether each message arrives at most once
+	unreduced          bool               // whether to disable the reductions of the state space
 	prefixSteps        []string           // the initial steps; see runPrefixStep
 	crashedAfterPrefix []epaxos.ReplicaID // these replicas crash after the initial steps
 	statesMax          int                // stop after this number of states
-	checkLiveness      bool               // check that everything is committed at the end
-	crashBeforeSave    bool               // a leader can crash between an early PreAccept and the save (rule S9)
-	loseDisk           bool               // planted bug: a crash loses the whole disk
+	checkLiveness      bool               // whether to check that everything is committed at the end
+	crashBeforeSave    bool               // whether a leader can crash between an early PreAccept and the save (rule S9)
+	loseDisk           bool               // whether a crash loses the whole disk, as a planted bug
 }
 
-// recoveryBudget returns the number of recoveries. If each command can be recovered only once, it returns a set of
-// commands.
+// recoveryBudget returns the number of recoveries that may start. With recoverEachOnce, it instead returns a bit set of
+// the commands that may still be recovered.
 func (x *exploration) recoveryBudget() uint8 {
 	if x.recoverEachOnce {
 		return 1<<len(x.leaders) - 1
@@ -68,9 +68,9 @@ func (x *exploration) instance(command int) epaxos.InstanceID {
 	return epaxos.InstanceID{Epoch: 1, Replica: leader, Slot: slot}
 }
 
-// inFlightLimit returns the number of instances that a replica can have in flight, which is its number of commands.
-// Since nothing is executed here, a command that became a no-op stays in the queue. It must not be proposed again,
-// because this would add another command.
+// inFlightLimit returns the number of instances that a replica can have in flight, which is its number of commands. The
+// explorer never reports an instance as executed, so the limit stays reached, and a command that became a no-op stays
+// in the queue. This is intended: proposing it again would add another instance to the exploration.
 func (x *exploration) inFlightLimit(leader epaxos.ReplicaID) int {
 	count := 0
 	for _, l := range x.leaders {
@@ -103,8 +103,8 @@ type input struct {
 	fromColumn      int // column of the sender of a message
 	isRefusal       bool
 	isCommit        bool
-	isReply         bool // a message that stays irrelevant once it is irrelevant
-	isRequest       bool // a message to which a replica that knows the decision responds with it
+	isReply         bool // whether it is a reply; a reply that is ignored once is ignored forever
+	isRequest       bool // whether a replica that knows the decision responds to the message with a Commit
 	subjectCommand  int  // the command that a message is about
 }
 
@@ -130,8 +130,8 @@ type localState struct {
 // possibleEvents specifies which events besides messages are still possible. If there are fewer events, fewer parts of
 // the state matter.
 type possibleEvents struct {
-	mayCrash   bool // it may crash, so its disk is part of the state
-	mayRecover bool // it may start a recovery
+	mayCrash   bool // whether the replica may still crash; if so, its disk is part of the state
+	mayRecover bool // whether the replica may still start a recovery
 }
 
 // action is a vote or proposal of one replica that proposals and decisions rely on. It must be part of the state,
@@ -157,7 +157,7 @@ const actionPropose actionKind = 100
 // quorumClaim is a message or decision that relies on the actions of several replicas.
 type quorumClaim struct {
 	isDecision   bool
-	waitingVotes int // the count of a Waiting, or 0
+	waitingVotes int // InitialVotes if the claim is a Waiting, or 0
 	commandIndex int
 	ballot       epaxos.Ballot
 	noOp         bool
@@ -168,7 +168,7 @@ type quorumClaim struct {
 // step is the effect of an input on a local state.
 type step struct {
 	nextState localID
-	noEffect  bool // changes nothing and sends nothing
+	noEffect  bool // whether the input changes nothing and sends nothing
 	sent      []inputID
 	claims    []quorumClaim
 }

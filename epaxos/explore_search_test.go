@@ -68,7 +68,7 @@ type decision struct {
 type search struct {
 	*localGraph
 	limits            searchLimits
-	decisions         []decision // [0] is unused
+	decisions         []decision // the distinct decisions seen so far; index 0 is unused, and means undecided
 	visited           *stateSet
 	parents           parentTable
 	currentLevel      *stateQueue
@@ -82,7 +82,7 @@ type search struct {
 	prefixInputs      []inputID // the inputs that lead to the first state
 	encodedState      []byte    // encoding of state
 	encodedSuccessor  []byte    // encoding of successor
-	key               []byte
+	key               []byte    // reused buffer for a key of result.outcomes
 	replacements      []inputID // messages that replace others
 	startedAt         time.Time
 	cpuSecondsAtStart float64
@@ -106,7 +106,7 @@ type searchResult struct {
 	messageCount    int
 	terminalCount   int
 	allDecidedCount int // terminal states in which every command is committed
-	depth           int // the greatest distance; we know all states up to here
+	depth           int // the greatest number of steps from the first state; all closer states are known
 	complete        bool
 	seconds         float64
 	cpuSeconds      float64
@@ -347,7 +347,7 @@ func (s *search) followInput(in inputID) {
 		return
 	}
 	s.encodedSuccessor = s.successor.encode(s.encodedSuccessor[:0])
-	if !bytes.Equal(s.encodedSuccessor, s.encodedState) { // otherwise it only repeats messages that are not needed
+	if !bytes.Equal(s.encodedSuccessor, s.encodedState) { // equal if the input only repeats messages that are not needed
 		s.result.transitionCount++
 		s.pushSuccessor(s.stateIndex, in)
 	}
@@ -382,7 +382,7 @@ func (s *search) apply(in inputID) bool {
 	case inputCrash:
 		g.crashesLeft--
 		if f := s.config.possibleEvents(g.recoveriesLeft, g.crashesLeft); s.restrictEvents(done.nextState, f) == s.restrictEvents(from, f) {
-			return false // nothing was lost
+			return false // the crash lost nothing, so it does not lead to a new state
 		}
 	case inputMessage:
 		if s.config.noDuplicates {

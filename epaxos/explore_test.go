@@ -162,7 +162,7 @@ var fiveVoterExplorations = []exploration{
 			"lose Commit", "lose PreAccept", "lose Accept",
 		},
 	},
-	{ // A has one more vote, and its leader has only lost all replies: one of two waiting recoveries ends by line 74
+	{ // A has one more vote, and its leader is up but got no replies. Both recoveries wait, and line 74 ends one
 		name: "n=5,f=2,e=2,fast-quorum-ruled-out", quorums: fiveVoters, leaders: replicas{1, 5}, crashedAfterPrefix: replicas{5},
 		recoverEachOnce: true, checkLiveness: true,
 		prefixSteps: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},

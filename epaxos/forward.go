@@ -13,7 +13,7 @@ import (
 const InternalProposal ProposalID = 1 << 63
 
 // The home proposes a forwarded command under a new ProposalID, which consists of forwardedFlag, the ID of the sender
-// and a sequence number. So does the sender if it leads a copy later.
+// and a sequence number. If the home is late and the sender leads a copy itself, the copy gets such an ID as well.
 const (
 	forwardedFlag             = InternalProposal | 1<<62
 	senderShift               = 30
@@ -38,7 +38,7 @@ func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
 // forwardTracker contains the requests that this replica has forwarded, until it has executed one of their copies.
 type forwardTracker struct {
 	open         map[requestID]*openForward
-	awaitingHome []*openForward  // requests that this replica does not lead itself, oldest first
+	awaitingHome []*openForward  // open requests of which this replica has not led a copy yet, oldest first
 	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded to that voter
 	sequence     uint64
 }
@@ -52,7 +52,7 @@ type openForward struct {
 }
 
 // isSameRequest reports whether another request is a copy of this one. A client may reuse a request ID, but only the
-// first of the two takes effect (rule O2).
+// first request with that ID takes effect (rule O2).
 func (f *openForward) isSameRequest(other *Request) bool {
 	own := &f.command.Requests[0]
 	return own.User == other.User && own.CertIssuedAt == other.CertIssuedAt && bytes.Equal(own.Payload, other.Payload)
@@ -141,8 +141,9 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 	r.admit(newPendingCommand(command, []ProposalID{id}))
 }
 
-// leadOverdueForwards leads the requests whose home is late (rule N4). While the home still executes other requests of
-// this replica, it gets more time. Otherwise, a busy home would become slower because of the copies.
+// leadOverdueForwards leads the requests whose home is late (rule N4). The home gets more time as long as other
+// requests that we have forwarded to it are being executed. Otherwise, our copies would add work for a home that is
+// only busy, and make it even slower.
 func (r *Replica) leadOverdueForwards() {
 	w := &r.forwards
 	var late []*openForward
@@ -168,7 +169,7 @@ func (r *Replica) leadOverdueForwards() {
 type ForwardedRequest struct {
 	Index    int // position of the request in the command
 	Proposal ProposalID
-	Fast     bool // the command was probably committed on the fast path
+	Fast     bool // whether the command was probably committed on the fast path
 }
 
 // TakeForwarded returns the requests of a command that this replica has forwarded. The caller must call it for each
@@ -206,8 +207,8 @@ func (r *Replica) AbandonForwarded(request *Request) (id ProposalID, ok bool) {
 	return f.proposal, true
 }
 
-// senders returns the replicas that received the requests of a command from their clients, or nil if it was always this
-// one.
+// senders returns the replicas that received the requests of a command from their clients, one for each proposal. It
+// returns nil if this replica received all of them.
 func (r *Replica) senders(proposals []ProposalID) []ReplicaID {
 	if !slices.ContainsFunc(proposals, isForwarded) {
 		return nil

@@ -28,7 +28,7 @@ type fuzzedReplica struct {
 	lastProposal epaxos.ProposalID
 	decided      map[epaxos.InstanceID]epaxos.Decision
 	sent         []epaxos.Envelope // the last messages, for replies
-	invalidLog   bool              // the disk contains records that no replica writes, so we only check for panics
+	invalidLog   bool              // whether the disk has impossible records; if so, we only check for panics
 }
 
 func newFuzzedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
@@ -164,7 +164,8 @@ func (g *fuzzedReplica) applyInput(h *hostile.FuzzInput) {
 }
 
 // applyAllInputs performs all actions of a script, unless the replica finds out that data has been lost by its disk
-// (rule S8). It starts with proposals, so that peers can be right about the first slots of the replica.
+// (rule S8). It starts with some proposals, so that the first slots of the replica exist. Otherwise, any message that
+// mentions one of them would look like a loss of data.
 func (g *fuzzedReplica) applyAllInputs(h *hostile.FuzzInput) {
 	for i := range 6 - h.IntN(3)*h.IntN(3) {
 		g.lastProposal++
@@ -309,7 +310,8 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 // the replies, must be proportional to what was sent.
 func TestPeerCannotExhaustMemory(t *testing.T) {
 	kinds := unknownInstanceMessages()
-	if all := int(wire.TypeTruncated - wire.TypePreAccept + 1); len(kinds) != all { // Pending instead of Hello
+	// The range includes Hello, which is no protocol message, and lacks Pending, which is one.
+	if all := int(wire.TypeTruncated - wire.TypePreAccept + 1); len(kinds) != all {
 		t.Errorf("%d types are tried, the protocol has %d", len(kinds), all)
 	}
 	for name, message := range kinds {

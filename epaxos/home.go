@@ -11,7 +11,8 @@ import (
 // replica may lead any command at any time, and replicas may disagree about the home.
 
 const (
-	// homeDecayTime determines how fast earlier commands lose their influence: after this time, one counts only 1/e.
+	// homeDecayTime determines how fast earlier commands lose their influence: after this time, a command has only 1/e of
+	// its weight.
 	homeDecayTime = 3 * time.Second
 	// contentionConflictsMin and contentionRequestsMin are the limits for the recent conflicts and for the recent
 	// requests from replicas other than the busiest one. A key becomes contended above both limits. It remains so until
@@ -19,20 +20,23 @@ const (
 	contentionConflictsMin = 0.5
 	contentionRequestsMin  = 1.5
 	contentionEndThreshold = 0.1
-	// priorRequests is the number of typical requests that we add to those of a key. Most contended keys have only a few
-	// recent requests, which say little about the region of the next one. We add none if one replica has received
-	// localityFactor times as many as all others.
+	// priorRequests is the number of assumed requests that we add to the real ones of a key. They are spread over the
+	// replicas like the requests of all contended keys together. Most contended keys have only a few recent requests,
+	// which say little about the region of the next one. We add none if one replica has received localityFactor times as
+	// many requests for the key as all others.
 	priorRequests  = 20
 	localityFactor = 4
 	// initialRequests is the number of requests of each replica that we assume when contention begins.
 	initialRequests = 100
-	// currentLeaderMargin and commonHomeMargin keep the home in place unless another replica is clearly better. They favor
-	// the replica that leads most commands on the key, and the one that is best for all contended keys together.
+	// currentLeaderMargin and commonHomeMargin keep the home in place unless another replica is clearly better. They are
+	// factors for the response time of, respectively, the replica that leads most commands on the key, and the common
+	// home: the replica that is best for all contended keys together.
 	currentLeaderMargin = 0.96
 	commonHomeMargin    = 0.93
-	// roundTripNoise is added to all response times, so that the margins exceed the noise of round trips within a site.
+	// roundTripNoise is added to all response times, because the margins are relative. Within a site, round trips are so
+	// short that their noise would otherwise exceed the margins.
 	roundTripNoise = 20 * time.Millisecond
-	// homeChoiceTTL is how long a choice is valid.
+	// homeChoiceTTL is how long the chosen home of a key is used before it is chosen again.
 	homeChoiceTTL = 100 * time.Millisecond
 	// forwardTimeoutFactor limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
 	forwardTimeoutFactor = 4
@@ -172,8 +176,9 @@ func (h *homeSelector) lookup(now time.Duration, key string, healthy func(column
 	return k.homeColumn
 }
 
-// choose returns the column with the lowest mean response time for the recent requests. So that all replicas agree, it
-// prefers the common home, and a replica that already leads most commands.
+// choose returns the column with the lowest mean response time for the recent requests. If times are close, replicas
+// might choose differently. To make them agree, choose prefers common, the best home for all contended keys together,
+// and a replica that already leads most commands on the key. It returns -1 if no column qualifies.
 func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) bool) int {
 	total := sum(k.ledByColumn)
 	best, least := -1, math.Inf(1)
@@ -215,7 +220,8 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 	if len(trips) == 0 {
 		return math.Inf(1)
 	}
-	// Without a fast quorum, commands take the slow path. A home still keeps them from waiting for each other.
+	// If too few voters are healthy for a fast quorum, use the farthest healthy one. Commands then take the slow path, but
+	// a home is still useful, because it keeps them from waiting for each other.
 	slices.Sort(trips)
 	return mean + float64(trips[max(min(h.fastQuorumSize-1, len(trips))-1, 0)])
 }

@@ -141,7 +141,7 @@ func TestHomeFollowsTheRequests(t *testing.T) {
 	w.runWriteLoad(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
 	clear(w.ledByColumn)
 	w.runWriteLoad(time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
-	if w.ledByColumn[3] < 40 { // it is next to replica 5, and closer to the others
+	if w.ledByColumn[3] < 40 { // replica 4 is next to replica 5, which gets most requests, and nearer to the rest
 		t.Errorf("the replicas have led %v commands, but replica 4 should be the home", w.ledByColumn)
 	}
 	w.runFor(time.Second)
@@ -262,7 +262,7 @@ func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
 	}
 }
 
-// Rule X12: a forwarded request keeps its place in the queue until its deferred copy executes.
+// Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.
 func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.InFlight, limits.Queue = 1, 1

@@ -24,20 +24,22 @@ type instance struct {
 	initialDeps Dependencies
 	deps        Dependencies
 
-	commandSaved    bool          // a record already contains the command
-	recordIndex     int           // index in Ready.Records, valid if recordTurn is the current turn
-	recordTurn      uint64        // the turn that recordIndex refers to
-	hasTimeout      bool          // is in Replica.timeouts
-	executed        bool          // this replica has executed it
-	led             bool          // proposed by this replica since it started: in flight until executed
-	disputed        bool          // took the slow path because a voter knew other dependencies
+	commandSaved bool   // whether a record already contains the command
+	recordIndex  int    // index in Ready.Records, valid if recordTurn is the current turn
+	recordTurn   uint64 // the turn that recordIndex refers to
+	hasTimeout   bool   // whether the instance is in Replica.timeouts
+	executed     bool   // whether this replica has executed it
+	// led is set if this replica has proposed the instance since it started. It then counts as in flight until it is
+	// executed.
+	led             bool
+	disputed        bool          // whether it took the slow path because a voter knew other dependencies
 	knownAt         time.Duration // when it became known
 	progressAt      time.Duration // when it became known or last made progress
 	fetchedAt       time.Duration // when this replica last requested its decision
 	tryRecoverAt    time.Duration // when this replica last sent TryRecover for it
 	backOffUntil    time.Duration // no recovery before this time (back-off)
 	highestRefusal  Ballot        // the highest ballot in a Refusal
-	maxWaitingVotes int           // the largest count in a Waiting
+	maxWaitingVotes int           // the largest InitialVotes of any Waiting for this instance
 	earlyCommit     *Commit       // a Commit that has arrived before the command (rule C3)
 	round           *round        // the current attempt of this replica, or nil
 	proposals       []ProposalID  // one for each request, if proposed by this replica since it started

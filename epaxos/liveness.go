@@ -165,7 +165,9 @@ func (r *Replica) considerRecovery(in *instance) {
 	switch {
 	case !in.promised.IsZero() && in.promised.Replica != r.id:
 		delay += 2 * r.timing.Stagger // another replica already recovers it
-	case in.column == r.column: // no delay: this replica must not continue at ballot 0 (rule S4)
+	case in.column == r.column:
+		// This is our own instance, but we no longer lead it, for example after a restart. We must not continue at ballot 0
+		// (rule S4), so nobody else is expected to finish it, and we add no delay.
 	case leader.suspected && rank == 0:
 		since = 0
 	case leader.suspected:
@@ -244,8 +246,8 @@ func (r *Replica) updateSuspicion(column int) {
 	r.flushRequests()
 }
 
-// ReportBlockers reports the unknown or undecided instances that committed commands are waiting for. They are fetched
-// or recovered first.
+// ReportBlockers tells the replica about the unknown or undecided instances that committed commands are waiting for.
+// They are fetched or recovered first.
 func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 	r.advanceClock(now)
 	for _, id := range ids {
@@ -282,7 +284,7 @@ func (r *Replica) highestReportedSlot(column int) Slot {
 
 // gapState tracks the instances of a column that this replica has heard of and has not committed.
 type gapState struct {
-	firstSlot  Slot // the first undecided slot, and since when
+	firstSlot  Slot // the first undecided slot; it has been the first since firstSince
 	firstSince time.Duration
 	seenSlot   Slot // the slots up to here existed at seenAt
 	seenAt     time.Duration
@@ -321,7 +323,8 @@ func (r *Replica) fetchColumn(column int, first, last Slot) {
 	p := &r.peers[column]
 	from := r.fetchSource(column, first)
 	p.gap.fetchedUpTo, p.gap.fetchedAt, p.gap.fetchedFrom = last, r.now, from
-	r.peers[from].probes.nextOrderedAt = 0 // its reply marks the end of the response
+	// Probe now: the reply to an ordered probe shows that the response to the Fetch is complete.
+	r.peers[from].probes.nextOrderedAt = 0
 	orphaned := r.now-p.gap.firstSince >= r.timing.Recover || p.suspected || column == r.column
 	for slot := first; slot <= last; slot++ {
 		id := r.members.ID(column, slot)

@@ -110,7 +110,7 @@ type Validate struct {
 // Conflict is an instance that may rule out a validated proposal.
 type Conflict struct {
 	ID        InstanceID
-	Committed bool // committed without the validated instance in its dependencies
+	Committed bool // whether it is committed, without the validated instance in its dependencies
 }
 
 // ValidateReply lists the conflicts with the proposal.
@@ -142,7 +142,7 @@ type TryRecover struct {
 // with Pending for those that it is about to commit.
 type Fetch struct {
 	IDs          []InstanceID
-	OmitCommands bool // the sender has the commands, or they may still be on their way to it
+	OmitCommands bool // whether to leave out the commands: the sender has them, or they are on their way
 }
 
 // Pending reports that the sender leads an attempt for each of these instances, and that it can reach a quorum. There
@@ -166,8 +166,8 @@ type Probe struct {
 	Epoch   Epoch
 	SentAt  time.Duration // the time on the clock of the replica that asks
 	IsReply bool
-	// Ordered probes and their replies should not overtake earlier messages to the same peer (rule L14). If they do,
-	// commands are repeated needlessly.
+	// Ordered is set for a probe that waits in line: such probes and their replies should not overtake earlier messages to
+	// the same peer (rule L14). If they do, commands are repeated needlessly.
 	Ordered bool
 }
 

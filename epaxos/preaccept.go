@@ -14,8 +14,9 @@ func (r *Replica) leadCommand(command *Command, proposals []ProposalID, limit Li
 	in := r.getOrCreate(id, r.column)
 	in.initialDeps = make(Dependencies, r.members.N())
 	r.addDependencies(in.initialDeps, command.Footprint)
-	// Voters that have deleted instances report all of them up to G, which S covers (rule K2). If they were not included
-	// in the initial dependencies, the replies would differ and the instance could not be committed on the fast path.
+	// A voter that has deleted instances adds its whole truncated vector (G) to its vote (rule K2). Our stable vector (S)
+	// is at least as high. If these slots were not included in the initial dependencies, the replies would differ and the
+	// instance could not be committed on the fast path.
 	in.initialDeps.Raise(r.stable)
 	r.addPeerLostSlots(in.initialDeps)
 	in.deps = in.initialDeps

@@ -33,15 +33,15 @@ type probeState struct {
 	roundTrips  durationSamples
 	nextProbeAt time.Duration // when to measure the round trip again
 	waitTime    time.Duration // how long we have needed the peer since its last message
-	silent      bool
+	silent      bool          // whether the peer is suspected because waitTime has exceeded the timeout
 	repliedAt   time.Duration // when the last reply to an unordered probe arrived
 
 	nextOrderedAt time.Duration // when to send the next ordered probe
 	drainedUpTo   time.Duration // requests from before this time, and their replies, have arrived or are lost
 }
 
-// isDrained reports whether the messages that this replica sent to a peer up to a time, and all that the peer had sent
-// when they arrived, have arrived or are lost.
+// isDrained reports whether nothing from sentAt or earlier is still in transit to a peer. It also covers the other
+// direction: everything that the peer had sent by the time our messages reached it has arrived here, or is lost.
 func (r *Replica) isDrained(column int, sentAt time.Duration) bool {
 	return r.peers[column].probes.drainedUpTo > sentAt
 }
@@ -61,7 +61,8 @@ func (r *Replica) isInTransit(column int, sentAt time.Duration) bool {
 
 // probePeers sends the probes that are due, and suspects peers that we have been waiting for in vain.
 func (r *Replica) probePeers() {
-	// If this replica was paused itself, the messages of its peers may still be in the socket.
+	// Count only a small part of a long pause between two ticks. If this replica was paused itself, the messages of its
+	// peers may still be in the socket, so the peers were not silent.
 	elapsed := min(r.now-r.tickedAt, r.timing.Silence/5)
 	r.tickedAt = r.now
 	probeAfter, needed := r.timing.Silence/3, r.neededPeers()
@@ -85,7 +86,8 @@ func (r *Replica) probePeers() {
 			p.nextOrderedAt = r.now + r.timing.Resend/2
 			r.send(column, Probe{Epoch: r.members.Epoch, SentAt: r.now, Ordered: true})
 		}
-		// A late reply increases the longest round trip, so we do not keep interrupting a peer that is only slow.
+		// A late reply increases the longest round trip, and thus this timeout. So a peer that is only slow is not suspected
+		// again and again.
 		if p.roundTrips.count > 0 && p.waitTime >= r.timing.Silence+p.roundTrips.longest() {
 			p.silent = true
 			r.updateSuspicion(column)
@@ -124,7 +126,7 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 	case !m.IsReply:
 		m.IsReply = true
 		r.send(from, m)
-	case m.SentAt > r.now: // we sent it before a restart
+	case m.SentAt > r.now: // ignore the reply to a probe that we sent before a restart
 	case m.Ordered:
 		p.drainedUpTo = max(p.drainedUpTo, m.SentAt)
 	default:

@@ -9,7 +9,7 @@ type Progress struct {
 	KnownAt      time.Duration // since when this replica knows the instance
 	CommittedAt  time.Duration // since when this replica knows the decision, or 0
 	RecoveredBy  ReplicaID     // the replica that has continued after the command leader, or 0
-	Leads        bool          // this replica leads the current attempt to commit the instance
+	Leads        bool          // whether this replica leads the current attempt to commit the instance
 	MissingVotes []ReplicaID   // voters that have not responded in this attempt
 }
 

@@ -26,7 +26,7 @@ type pendingCommand struct {
 	command         *Command
 	proposals       []ProposalID
 	cancelled       bool
-	queue           *userQueue // the queue that contains it
+	queue           *userQueue // the queue that contains the command
 	windows         []keyWindow
 	windowsAcquired int // number of windows that it has taken, from the first one on
 }
@@ -130,8 +130,8 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 		if !next.command.isCombinable() || next.command.key() != first.command.key() {
 			break
 		}
-		// Commands with different modes are combined into a write, which commutes with fewer modes. So we check the limit
-		// again.
+		// Commands with different modes are combined into a write, which conflicts with more of the instances in flight. So
+		// we check InFlightPerKey again for a write.
 		others := key.conflictingCount(Write) - len(g.commands)
 		if mixed := next.command.Footprint[0].Mode != first.command.Footprint[0].Mode; mixed &&
 			others >= r.admission.limits.InFlightPerKey || !g.add(next, r.admission.limits.Gather) {
@@ -187,7 +187,7 @@ func (r *Replica) leadGroup(g *commandGroup) {
 	command, proposals := g.commands[0].command, g.commands[0].proposals
 	if len(g.commands) > 1 {
 		command, proposals = g.combine()
-		r.admission.reserve(command) // before release, which would remove the keys
+		r.admission.reserve(command) // reserve first, because release would otherwise remove the state of the keys
 		for _, p := range g.commands {
 			r.admission.release(p.command)
 		}
@@ -243,7 +243,8 @@ func (g *commandGroup) combine() (*Command, []ProposalID) {
 }
 
 // isCombinable reports whether a command accesses only one key besides its session, and can thus share an instance with
-// other commands. A deferred request never does, because a command is executed and saved at once.
+// other commands. A deferred request never shares an instance. A command is executed and saved as a whole, so several
+// large budgets in one command could be too much for one turn.
 func (c *Command) isCombinable() bool {
 	for i := range c.Footprint {
 		a := &c.Footprint[i]

@@ -23,7 +23,7 @@ type ReadPoint struct {
 // readBatch contains the reads of one turn.
 type readBatch struct {
 	queryNumber uint64
-	reads       []ReadPoint // Deps are still unset
+	reads       []ReadPoint // the reads of the batch, whose Deps are still unset
 	footprint   Footprint   // the union of their footprints
 	votes       columnSet
 	depsUnion   Dependencies
@@ -50,14 +50,14 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 }
 
 // CancelReads drops reads that still wait for replies. Without a quorum, they would accumulate and be sent again and
-// again. Ready.Reads may still contain those of the current turn.
+// again. Ready.Reads may still contain cancelled reads that have got their replies in the current turn.
 func (r *Replica) CancelReads(ids map[ProposalID]struct{}) {
 	r.reads.open = slices.DeleteFunc(r.reads.open, func(q *readBatch) bool {
 		q.reads = slices.DeleteFunc(q.reads, func(p ReadPoint) bool {
 			_, cancelled := ids[p.Proposal]
 			return cancelled
 		})
-		q.footprint = nil // messages share the old one
+		q.footprint = nil // build a new footprint, because messages that were sent share the old slice
 		for i := range q.reads {
 			q.footprint = append(q.footprint, q.reads[i].Footprint...)
 		}

@@ -33,7 +33,7 @@ type ProposalID uint64
 // set; then send Messages; then pass Learned and Committed to the executor.
 type Ready struct {
 	Records  []Record
-	MustSync bool // messages or decisions rely on a record: sync before you continue
+	MustSync bool // whether messages or decisions rely on a record, so that the caller must sync first
 	Messages []Envelope
 	// EarlySlot is an own slot whose PreAccepts may be sent before Records are saved, provided that all earlier records
 	// are synced (rule S9). It is 0 if there is none.
@@ -72,7 +72,7 @@ type Led struct {
 	ID        InstanceID
 	Proposals []ProposalID
 	Fast      bool
-	Disputed  bool          // it took the slow path because a voter knew other dependencies
+	Disputed  bool          // whether it took the slow path because a voter knew other dependencies
 	DecidedAt time.Duration // when this replica committed it
 	LastVoter ReplicaID     // the voter whose answer completed the quorum; 0 if another replica has committed it
 }

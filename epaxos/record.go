@@ -7,7 +7,7 @@ type Record struct {
 	Phase    Phase
 	Promised Ballot
 	Accepted Ballot
-	NoOp     bool         // the value is a no-op and not the initial command
+	NoOp     bool         // whether the value is a no-op and not the initial command
 	Command  *Command     // the initial command; nil if unknown or if an earlier record contains it
 	Initial  Dependencies // nil if unknown
 	Deps     Dependencies // nil if Phase is Initial

@@ -184,8 +184,8 @@ func (r *Replica) onRefusal(from int, m Refusal) bool {
 	}
 	r.stats.Refusals++
 	if round.ballot.IsZero() {
-		// If a single replica wrongly suspects this one, it must not stop an instance that the other replicas can still
-		// commit.
+		// Continue at ballot 0 as long as the voters that have not refused can form a quorum. A single replica that wrongly
+		// suspects this one and starts a recovery must not stop an instance that the others can still commit.
 		round.refusals = round.refusals.with(from)
 		if round.votes.count()+r.outstandingVoters(round.votes|round.refusals) >= r.members.SlowQuorum() {
 			if round.stage == preAccepting {

@@ -70,7 +70,7 @@ type Replica struct {
 	rand       *rand.Rand
 	timing     Timing
 	now        time.Duration
-	epochEnded bool // EndEpoch was called
+	epochEnded bool // whether EndEpoch was called
 	turnNumber uint64
 	ready      Ready
 	spareReady Ready // buffers of the previous turn
@@ -102,7 +102,7 @@ type Replica struct {
 	executedDurably Dependencies
 	watermarks
 
-	scratchDeps Dependencies // reused by isUncontended
+	scratchDeps Dependencies // temporary vector of isUncontended, kept to avoid allocations
 
 	admission admission
 	homes     homeSelector
@@ -115,7 +115,7 @@ type Replica struct {
 	reconfigures       []*instance                // Reconfigures whose outcome may be unknown
 	restoredInstances  []*instance                // instances found by Restore, in the order of their records
 	timeouts           timeoutQueue               // undecided instances, by the time of the next check
-	awaitingFastQuorum []*instance                // have a slow quorum and wait for a fast one
+	awaitingFastQuorum []*instance                // instances that have a slow quorum and wait for a fast one
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
 	peers              []peer                     // all voters, by column
 	lastGossip         Gossip                     // the last Gossip that was sent
@@ -129,20 +129,20 @@ type Replica struct {
 type peer struct {
 	probes         probeState
 	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
-	down           bool          // the caller has reported it with Suspect
-	suspected      bool          // it is down or silent
+	down           bool          // whether the caller has reported it with Suspect
+	suspected      bool          // whether it is down or silent
 	suspectedSince time.Duration
-	executed       Dependencies // its highest reported E
-	stable         Dependencies // its highest reported S
+	executed       Dependencies // the highest Gossip.Executed that it has reported
+	stable         Dependencies // the highest Gossip.Stable that it has reported
 	highestSlots   Dependencies // the highest slots in its last Gossip
 	lostSlot       Slot         // it reports its own slots up to here in every vote (rule S9)
-	behind         bool         // it has not executed everything that this replica has executed
+	behind         bool         // whether it has not executed everything that this replica has executed
 	behindSince    time.Duration
 	gap            gapState // what this replica lacks in the peer's column
 
 	// Requests that are sent at the end of the current input.
-	toFetch      []InstanceID // decisions with their commands
-	toFetchKnown []InstanceID // decisions alone
+	toFetch      []InstanceID // decisions to fetch with their commands
+	toFetchKnown []InstanceID // decisions to fetch without their commands
 	toTryRecover []InstanceID
 }
 
@@ -154,7 +154,7 @@ type Stats struct {
 	Refusals, Malformed, Fetched           uint64 // refused ballots, invalid messages, and fetched instances
 	Forwarded, ForwardTimeouts             uint64 // requests sent to a home, and how many of them were led here after all
 	Truncated                              uint64 // instances deleted because all voters have executed them
-	Queued, InFlight, InFlightBytes        int    // current values
+	Queued, InFlight, InFlightBytes        int    // not counters: waiting requests, and instances in flight now
 }
 
 // New returns a replica without any state.
@@ -209,7 +209,7 @@ func (r *Replica) Restore(record Record) error {
 			record.ID, r.members.Epoch, r.members.Voters, ErrOtherMembers)
 	}
 	if r.isTruncated(record.ID) {
-		return nil // its record was only kept because the log group also contains a later one
+		return nil // the record is obsolete, and was only kept because its log group contains one that is still needed
 	}
 	known := r.lookup(record.ID) != nil
 	in := r.getOrCreate(record.ID, column)

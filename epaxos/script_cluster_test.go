@@ -28,7 +28,7 @@ type scriptedCluster struct {
 	decided       map[epaxos.InstanceID]epaxos.Decision
 	earlierOrders [][]epaxos.InstanceID // execution orders of replicas before their restarts
 	votes         *voteChecker
-	printGossip   bool // print Gossip, too
+	printGossip   bool // whether to print Gossip, too
 	restarted     bool
 	healed        bool
 	muted         bool
@@ -49,7 +49,7 @@ type scriptedHost struct {
 type clientRequest struct {
 	predecessors []*clientRequest // requests whose result was known when this one was proposed
 	executedIn   epaxos.InstanceID
-	done         bool // the client has received the result
+	done         bool // whether the client has received the result
 }
 
 // violationPanic is the panic value that ends a script. It describes the violated invariant.
@@ -180,7 +180,8 @@ func (p *scriptedCluster) send(messages []epaxos.Envelope) {
 	for i := 0; i < len(messages); {
 		e := messages[i]
 		if probe, isProbe := e.Message.(epaxos.Probe); isProbe {
-			// Only the script decides who is suspected, and a request is repeated even if the script still holds a copy.
+			// Probes do not enter the network. Unordered ones are dropped, so that only the script decides who is suspected.
+			// Ordered ones are answered at once, so that a replica repeats a request even if the script still holds a copy.
 			if probe.IsReply = true; probe.Ordered {
 				p.host(e.From).Step(p.now, epaxos.Envelope{From: e.To, To: e.From, Message: probe})
 			}

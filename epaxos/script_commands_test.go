@@ -328,7 +328,7 @@ type messageFilter struct {
 	from, to   epaxos.ReplicaID
 	id         epaxos.InstanceID // any if zero
 	ballot     string            // any if empty
-	oldestOnly bool              // only the oldest one
+	oldestOnly bool              // whether to select only the oldest matching message
 }
 
 func (p *scriptedCluster) parseFilter(args []string) (f messageFilter, receivers []epaxos.ReplicaID, err error) {

@@ -129,13 +129,13 @@ var (
 	ruleID      = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
-// TestEveryRuleIsCited checks that a script or test cites each rule of these sections, and that all cited rules
-// exist.
+// TestEveryRuleIsCited checks that a script or test cites each rule of the listed sections of docs/protocol.md, and
+// that all cited rules exist.
 func TestEveryRuleIsCited(t *testing.T) {
 	const sections = "PACRVWDLG"
 	document, err := os.ReadFile("../docs/protocol.md")
 	require.NoError(t, err)
-	cited := map[string]string{} // by rule: the first file
+	cited := map[string]string{} // by rule: the first file that cites it
 	scripts, _ := filepath.Glob("testdata/*.txt")
 	executions, _ := filepath.Glob("../execution/graph/testdata/*.txt")
 	tests, _ := filepath.Glob("*_test.go")

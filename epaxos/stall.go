@@ -5,13 +5,13 @@ import "time"
 // Each replica measures how long it stalls, and shares the result in gossip (rule L12).
 
 const (
-	// stallPeriod is the time from which we take the longest stall as one sample.
+	// stallPeriod is the length of a sampling period. The longest stall of each period is one sample.
 	stallPeriod = 250 * time.Millisecond
 	// A voter is slow if it stalls for at least slowStallMin, and slowFactor times as long as a quorum of other voters.
 	slowStallMin = 20 * time.Millisecond
 	slowFactor   = 5
-	// stallsPerWrite is how many stalls a write meets at its leader. It needs two turns, and each of them first waits for
-	// half of the previous one.
+	// stallsPerWrite is the duration of a write at its leader, in stalls. A write needs two turns of one stall each.
+	// Before each of them, it waits on average for half of the turn that is already running.
 	stallsPerWrite = 3
 )
 
@@ -34,7 +34,8 @@ func (r *Replica) ReportStall(now, d time.Duration) {
 	s.longestPerPeriod.add(s.longest)
 	s.periodStart, s.longest = r.now, 0
 	if s.longestPerPeriod.count >= len(s.longestPerPeriod.recent) {
-		// The result only changes if all samples agree, so a single long or short stall has no effect.
+		// The typical stall only changes if all samples are above it or all are below it, so a single long or short stall has
+		// no effect.
 		usual := &r.peers[r.column].typicalStall
 		*usual = min(max(*usual, s.longestPerPeriod.shortest()), s.longestPerPeriod.longest())
 	}

@@ -7,7 +7,7 @@ package epaxos
 // report what was committed in it.
 type Ended struct {
 	Epoch       Epoch // the current epoch of the sender
-	ServesFetch bool  // the sender still responds to Fetch for the previous epoch
+	ServesFetch bool  // whether the sender still responds to Fetch for the previous epoch
 }
 
 // StateRequest begins a transfer of the receiver's applied state, or acknowledges its chunks.
@@ -19,7 +19,7 @@ type StateRequest struct {
 	AnyBase    bool
 	AtGroup    uint64 // the state that is being transferred; 0 begins a transfer
 	AfterKey   []byte // the sender has all chunks up to this key
-	Repeat     bool   // the next chunk is overdue
+	Repeat     bool   // whether the next chunk is overdue and must be sent again
 }
 
 // StateChunk is a part of the applied state: the changes between two groups of the sender's log. Chunks may arrive in
@@ -29,13 +29,13 @@ type StateChunk struct {
 	AtGroup     uint64
 	AfterKey    []byte // the last key of the previous chunk; nil in the first one
 	Writes      []StateWrite
-	Last        bool // no chunks follow
-	Unavailable bool // the state is no longer available: start again
+	Last        bool // whether this is the last chunk
+	Unavailable bool // whether the state is no longer available, so that the transfer must start again
 
 	// These describe the state at AtGroup, and only count in the first chunk.
 	Epoch      Epoch
-	EpochStart bool   // the epoch began with this state
-	Checksum   uint64 // see rule S10
+	EpochStart bool   // whether the epoch began with this state
+	Checksum   uint64 // checksum of the whole state (rule S10)
 	TotalBytes uint64 // an estimate of the keys and values in all chunks
 }
 

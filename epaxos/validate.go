@@ -72,7 +72,8 @@ func rulesOut(other, in *instance) bool {
 	if other.phase == Committed {
 		return !other.noOp && !other.deps.Covers(in.column, in.id.Slot)
 	}
-	// If other has never been pre-accepted or validated here, this replica is not part of any of its witness quorums.
+	// If other has never been pre-accepted or validated here, this replica has not supported its initial proposal, and has
+	// nothing to report. If other does rule out in, a replica that has supported it reports this.
 	return other.initialDeps != nil && !other.initialDeps.Covers(in.column, in.id.Slot)
 }
 
@@ -133,8 +134,10 @@ func (r *Replica) concludeValidation(in *instance) {
 }
 
 // ruledOut reports whether the proposal cannot have been committed (lines 65-66). The first case is that a conflicting
-// instance is committed. The second case applies if as few replicas as possible reported equal dependencies. A fast
-// quorum would then have to include the leader of the conflicting instance, which would therefore depend on this one.
+// instance is committed. In the second case, so few members of the recovery quorum reported the initial dependencies
+// that a fast quorum must have included every voter outside the recovery quorum. If the leader of a conflicting
+// instance is among those voters, it cannot have voted that way: it would have reported its instance as a dependency,
+// or made that instance depend on this one.
 func (r *Replica) ruledOut(round *round) bool {
 	fewest := round.initialVotes == round.quorum.count()-r.members.E
 	outside := false
@@ -168,7 +171,8 @@ func (r *Replica) onWaiting(m Waiting) bool {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
-	// Keep the largest count. It stays valid at later ballots, and even if the instance becomes a no-op (rule W6).
+	// Keep the largest number of initial votes. It stays valid at later ballots, and even if the instance becomes a no-op
+	// (rule W6).
 	in.maxWaitingVotes = max(in.maxWaitingVotes, m.InitialVotes)
 	r.scheduleTimeout(in)
 	r.wakeWaiters(in)

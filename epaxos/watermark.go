@@ -15,7 +15,8 @@ const (
 	sweepEntriesMin      = 512
 	// sweepTicks is the number of ticks in which the whole index is checked, as long as there is something to delete.
 	sweepTicks = 64
-	// sweepEntriesPerInsert is the number of entries checked for each new one. Under load, ticks are too rare to keep up.
+	// sweepEntriesPerInsert is the number of index entries checked for each new one. Under load, ticks are so rare that a
+	// fixed number per tick would not keep up with the new entries.
 	sweepEntriesPerInsert = 4
 )
 
@@ -23,12 +24,12 @@ const (
 //
 // Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
 type watermarks struct {
-	stable       Dependencies // S: the lowest E of all voters, as far as we know
+	stable       Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
 	truncated    Dependencies // G: the lowest S of all voters, as far as we know
 	dropped      Dependencies // deleted from the table; reaches truncated after some ticks
 	sweepFloor   Dependencies // the floor when the current or last pass through the index began
-	sweeping     bool
-	lastIndexLen int // entries of the index after the last tick
+	sweeping     bool         // whether a pass through the index is in progress
+	lastIndexLen int          // entries of the index after the last tick
 }
 
 func newWatermarks(n int) watermarks {
