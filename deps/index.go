@@ -43,9 +43,10 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 	}
 }
 
-// Raise raises each column of into to the highest instance that interferes with the footprint. After a call to
-// Truncate, the result is exact above the floor, but may be any value up to the floor. The rules for watermarks in
-// docs/protocol.md keep this from causing different results on different replicas.
+// Raise raises each column of into to the highest instance that interferes with the footprint. If that instance is
+// above the floor of Truncate, the result is exact. Otherwise, it may have been removed, and the result may be any slot
+// up to the floor. The rules for watermarks in docs/protocol.md keep this from causing different results on different
+// replicas.
 func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 	if len(footprint) == 0 {
 		return
@@ -95,9 +96,9 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.ColumnSlot {
 	return found
 }
 
-// Truncate removes instances up to floor, which must be the truncation vector G of the replica and must never decrease.
-// To spread the cost over several turns, one call only looks at the given number of keys and ranges. The next call
-// continues there. It returns true when it has reached the end of a pass through the index.
+// Truncate removes instances up to floor, which must be the truncation vector of the replica (G in rule K5) and must
+// never decrease. To spread the cost over several turns, one call only looks at the given number of keys and ranges.
+// The next call continues there. It returns true when it has reached the end of a pass through the index.
 func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 	x.floor.Raise(floor)
 	for column := range x.allSlots {

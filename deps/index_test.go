@@ -144,7 +144,7 @@ func TestHotPathAllocatesNothing(t *testing.T) {
 		index.Raise(footprint, into)
 		index.Insert(2, slot, footprint)
 	}
-	for range 5000 { // the list of older slots doubles, so it seldom grows when it is long
+	for range 5000 { // warm up: the capacity of the list of slots doubles, so a long list seldom allocates
 		step()
 	}
 	if n := testing.AllocsPerRun(1000, step); n >= 1 {

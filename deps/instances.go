@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// keyInstances contains the instances that use a key, a range or everything. One replica usually uses it in one mode,
-// so the first list can be stored without an allocation.
+// keyInstances contains the instances that use a key, a range or everything. It has one list for each column and mode.
+// A key is usually used by one replica in one mode, so the first list is stored inline to avoid an allocation.
 type keyInstances struct {
 	firstList  slotList
 	otherLists []slotList
@@ -130,7 +130,7 @@ func (l *slotList) truncate(floor epaxos.Dependencies) bool {
 	}
 	if len(l.older) > 0 && l.older[0] <= covered {
 		from, _ := slices.BinarySearch(l.older, covered+1)
-		l.older = l.older[from:] // the next append that grows the list releases the memory before it
+		l.older = l.older[from:] // the removed slots stay in memory until an append reallocates the list
 	}
 	return true
 }
@@ -153,7 +153,7 @@ type slotRun struct{ from, to epaxos.Slot }
 
 func (r *slotRuns) add(slot epaxos.Slot) {
 	all := *r
-	// the first run that ends at slot-1 or later, which slot may extend
+	// Find the first run that ends at slot-1 or later. This is the run that the slot may extend.
 	after := len(all)
 	for after > 0 && all[after-1].to+1 >= slot {
 		after--

@@ -6,14 +6,14 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// chunkEntriesMax is the size at which a chunk is split.
+// chunkEntriesMax is the number of entries at which a chunk is split.
 const chunkEntriesMax = 512
 
-// sortedEntries contains sorted entries in sorted chunks.
+// sortedEntries is a sorted list of entries, divided into chunks of neighbouring entries.
 type sortedEntries struct {
 	chunks      []*chunk
 	columnCount int
-	pointsOnly  bool // there are no ranges, so each key belongs to exactly one chunk
+	pointsOnly  bool // whether all entries are single keys, so that each key belongs to exactly one chunk
 }
 
 // chunk contains neighbouring entries.
@@ -25,7 +25,7 @@ type chunk struct {
 	entries      []*entry
 	highestSlots []epaxos.Slot // highest slot by mode and column
 	maxEnd       string        // the highest end of an entry
-	unbounded    bool          // an entry has no upper bound
+	unbounded    bool          // whether some entry is a range without an upper bound
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.

@@ -24,7 +24,7 @@ type spaceIndex struct {
 	columnCount int
 	keys        map[string]*entry
 	ranges      map[keyRange]*entry
-	lastUsed    *entry // the last key used, because Raise and Insert of one command follow each other
+	lastUsed    *entry // the entry of the last key, cached because Insert usually follows Raise
 
 	blocks         []*[entriesPerBlock]entry
 	allocatedCount int // number of entries used so far, including free ones
@@ -32,7 +32,7 @@ type spaceIndex struct {
 
 	sortedKeys   sortedEntries // all keys, if sorted is true
 	sortedRanges sortedEntries // all ranges
-	sorted       bool
+	sorted       bool          // whether sortedKeys and sortedRanges have been built
 }
 
 func newSpaceIndex(columns int) spaceIndex {
@@ -193,8 +193,8 @@ func (s *spaceIndex) shrink() {
 }
 
 const (
-	shrinkEntriesMin = 1 << 14 // smaller tables are never shrunk
-	shrinkFactor     = 64      // few entries are left, so moving them is fast
+	shrinkEntriesMin = 1 << 14 // a spaceIndex with fewer allocated entries is never shrunk
+	shrinkFactor     = 64      // shrink only if at most one in this many entries is in use, so that few are moved
 )
 
 func (s *spaceIndex) allocate() *entry {
