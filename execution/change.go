@@ -8,7 +8,7 @@ type ChangeKind uint8
 const (
 	ChangePut ChangeKind = iota + 1 // View.Put: Value is the new value
 	ChangeDelete
-	ChangeMerge // Value is the operand; only if the merge succeeded
+	ChangeMerge // View.Merge: Value is the operand; a failed merge is not reported
 )
 
 // Change is a change of one key by a request. It is the same on all replicas. This isn't true for the value of a key

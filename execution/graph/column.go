@@ -14,9 +14,9 @@ type page [pageSlots]*vertex
 
 // column contains the instances of one replica.
 //
-// Invariants: knownUpTo, orderedUpTo and executedUpTo end the longest prefixes in which each instance is known, ordered
-// (or executed), and executed. So executedUpTo <= orderedUpTo <= knownUpTo. A page exists only if it contains a known
-// slot above executedUpTo.
+// Invariants: all instances up to knownUpTo are known, all up to orderedUpTo are ordered or executed, and all up to
+// executedUpTo are executed. Each of the three is as high as possible. So executedUpTo <= orderedUpTo <= knownUpTo. A
+// page exists only if it contains a known slot above executedUpTo.
 type column struct {
 	pages           map[epaxos.Slot]*page
 	executedUpTo    epaxos.Slot

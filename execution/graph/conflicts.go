@@ -7,7 +7,8 @@ import "github.com/epaxos/epaxos/epaxos"
 // the size of the footprint and the number of pending commands that access ranges or everything, but not on the number
 // of other commands.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
-	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
+	// This cheap check comes first, because a read that is ahead of this replica repeats the call in every turn.
+	for i := range g.columns {
 		if slotAt(upTo, i) > g.columns[i].knownUpTo {
 			return false // an unknown command may interfere
 		}
@@ -31,7 +32,8 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	if isWide(footprint) {
 		return g.wideConflictsExecuted(footprint, upTo)
 	}
-	if len(g.componentSizes)+len(g.currentComponent) > 0 { // ordered commands are no longer in the lists of their keys
+	// Commands that are ordered but not executed may interfere, and cannot be found by key any more.
+	if len(g.componentSizes)+len(g.currentComponent) > 0 {
 		return false
 	}
 	for i := range footprint {

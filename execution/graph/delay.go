@@ -60,8 +60,9 @@ func (d *Delay) endWait(now time.Duration) *Delay {
 	return d
 }
 
-// inheritCause is called when a command stops waiting for another one, whose delay is front. If the latest wait of
-// front lasted more than half as long as the current wait of d, its instance becomes the blocker of d.
+// inheritCause is called when the command of d stops waiting for another command, whose delay is front. That command
+// may have been waiting itself. If its latest wait lasted more than half as long as the current wait of d, the instance
+// that it waited for is the real cause, and becomes the blocker of d.
 func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 	if front == nil {
 		return
@@ -88,13 +89,14 @@ func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
 	d := *v.delay
 	d.LongestWaits = slices.Clone(d.LongestWaits)
 	current := d.CurrentBlocker
-	for range delayChainMax { // the instance may have been committed, and wait for another one now
+	for range delayChainMax { // follow the chain: a blocker may be committed by now, and have a blocker itself
 		v = g.findVertex(current)
 		if v == nil || v.delay == nil || v.delay.CurrentBlocker.IsZero() {
 			break
 		}
 		current = v.delay.CurrentBlocker
-		if 2*(g.now-v.delay.waitingSince) > g.now-d.waitingSince { // as in inheritCause, the longer part of the wait counts
+		// As in inheritCause, this blocker counts as the cause if it accounts for more than half of the wait.
+		if 2*(g.now-v.delay.waitingSince) > g.now-d.waitingSince {
 			d.CurrentBlocker = current
 		}
 	}

@@ -40,7 +40,7 @@ type Graph struct {
 	searchID    uint64        // number of the current search; it invalidates what earlier ones stored in vertices
 	path        []searchFrame // the depth-first path of the current search
 	stack       []*vertex     // visited vertices whose component is not complete yet
-	chainBuffer []*vertex     // buffer of isBlocked
+	chainBuffer []*vertex     // the waiting vertices that isBlocked has followed; reused between calls
 	now         time.Duration
 }
 
@@ -53,16 +53,16 @@ type vertex struct {
 	keys              []*keyEntry  // one entry for each access; nil if wide
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
 	state             vertexState
-	wide              bool // accesses a range or everything
-	awaitsUnknownSlot bool // waits for an unknown slot of some column
-	isBlocker         bool // is in Graph.blockers
+	wide              bool // whether it accesses a range or everything
+	awaitsUnknownSlot bool // whether it waits for an unknown slot of some column
+	isBlocker         bool // whether it is in Graph.blockers
 
 	waitsFor          *vertex   // the vertex that this one waits for, if state is waiting and awaitsUnknownSlot is false
 	root              waitRoot  // the last known end of the chain of waiting vertices
-	waiters           []*vertex // may contain vertices that no longer wait for this one
+	waiters           []*vertex // vertices that wait for this one, and maybe some that no longer do
 	unblockedInSearch uint64    // the last search that found this vertex not to be blocked
 
-	resolvedCount int // how often the vertex has stopped being missing
+	resolvedCount int // how often isMissing has turned from true to false; see waitRoot
 	delay         *Delay
 
 	index, lowLink int32 // Tarjan's numbers in the current search
@@ -153,8 +153,8 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 }
 
 const (
-	// severalUsers names the search queue for commands without a single user, and for all commands above fairBacklogMax.
-	// It is not a valid user name.
+	// severalUsers names the search queue for commands without a single user, and for all commands while more than
+	// fairBacklogMax are pending. It is not a valid user name.
 	severalUsers = "*"
 	// fairBacklogMax is the number of pending commands up to which users take turns. Each command that is overtaken is a
 	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them.
@@ -350,8 +350,8 @@ func (g *Graph) addVertex(v *vertex) {
 	g.advanceColumn(c)
 }
 
-// commitNoop marks a no-op as executed at once, since it has no dependencies. If the instance already has a vertex,
-// known, it is removed and its waiters are woken.
+// commitNoop marks a no-op as executed at once, since it has no dependencies. known is the vertex of the instance, or
+// nil if it has none. That vertex is removed and its waiters are woken.
 func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 	c := &g.columns[column]
 	c.set(id.Slot, executedVertex)

@@ -45,8 +45,8 @@ func (s *graphTest) expectExecuted(want string) {
 	}
 }
 
-// If a vertex in the middle of a visited list is ordered, its low link must be removed as well, so that the later ones
-// still belong to their prefixes.
+// If a vertex in the middle of a visited list is ordered, its entry in prefixMins must be removed as well. Otherwise,
+// the later entries would no longer line up with their vertices.
 func TestSlotListRemovesFromTheMiddle(t *testing.T) {
 	var l slotList
 	indexes := []int32{5, 9, 2, 7}

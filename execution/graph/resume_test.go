@@ -9,7 +9,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule X10. In the cycle 1.1 → 2.1 → 3.1 → 1.1, the dependencies that are left without 1.1 put 3.1 before 2.1.
+// Rule X10: a component must keep its order across a restart. The cycle 1.1 → 2.1 → 3.1 → 1.1 executes in the order of
+// its IDs. Once 1.1 is executed, the rest is no longer a cycle, so a new search would put 3.1 before 2.1.
 func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	m := epaxos.NewMembership(1, 1, 2, 3)
 	command := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}}

@@ -198,8 +198,9 @@ func (g *Graph) orderComponent(begin int) {
 	g.stack = g.stack[:begin]
 }
 
-// blockStackOn makes all vertices on the stack wait for a blocked dependency. They all lead to the vertex that depends
-// on it, so they cannot be executed before it.
+// blockStackOn makes all vertices on the stack wait for a blocked dependency. The last vertex on the path depends on
+// it, and all others on the stack depend on that vertex, directly or indirectly. So none of them can be executed before
+// the dependency.
 func (g *Graph) blockStackOn(dependency *vertex) {
 	end := dependency.root
 	if dependency.isMissing() {
@@ -239,8 +240,8 @@ func (g *Graph) wakeWaiters(v *vertex) {
 
 // waitRoot is the missing vertex at the end of a chain. A vertex can be missing twice: first because it is undecided,
 // and later because there is a gap in its dependencies. In between, the vertices that were waiting for it may have
-// started to wait for something else. We must not confuse the two cases, because vertices could then wait for each
-// other forever.
+// started to wait for something else. resolvedCount tells the two times apart. If we confused them, vertices could wait
+// for each other forever.
 type waitRoot struct {
 	vertex        *vertex
 	resolvedCount int

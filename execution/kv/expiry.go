@@ -9,12 +9,13 @@ import (
 
 // expiry is the part of a keyState that determines when the key is deleted.
 type expiry struct {
-	// stamp is the version that the key had when its expiry was set. Additions have no agreed order, so for them it is
-	// the version after the first one, whether or not that one had a TTL (rule E3).
+	// stamp is the version that the key had when its expiry was set. Replicas may execute additions in different orders.
+	// So the first addition to a key without a stamp sets it to the new version, whether or not that addition has a TTL,
+	// and later ones keep it (rule E3).
 	stamp     uint64
 	ttlMillis uint64 // time to live in milliseconds; 0 if the key does not expire
 	deadline  uint64 // end of the TTL by the client's clock, see wire.Expiry
-	fromAdd   bool   // ttlMillis is from an addition
+	fromAdd   bool   // whether ttlMillis was set by an addition
 }
 
 // expiryBytesMax is the maximum size of an encoded expiry.
@@ -74,7 +75,7 @@ func (e *executor) setExpiry(op *wire.Op) wire.Result {
 	}
 	switch {
 	case !rec.found || op.Expiry.TTLMillis == 0 && rec.expiry.ttlMillis == 0:
-	case e.grownBytes+rec.valueSize > wire.GrowthBytesMax: // the value is written again
+	case e.grownBytes+rec.valueSize > wire.GrowthBytesMax: // a new expiry rewrites the whole value, which counts as growth
 		result.Status = wire.OpLimitExceeded
 	default:
 		e.grownBytes += rec.valueSize

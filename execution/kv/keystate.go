@@ -97,8 +97,8 @@ func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, a
 const restoreVersionGap = 1_000_000_000_000
 
 // AdvanceVersion converts a saved value, or a tombstone, for a restored cluster. The version is increased so much that
-// it is higher than all versions that clients have seen since the snapshot. To get the floor, above which the versions
-// of new keys start, pass nil.
+// it is higher than all versions that clients have seen since the snapshot. If saved is nil, it returns the tombstone
+// floor of the restored cluster, above which the versions of new keys start.
 func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
 	if saved == nil {
 		return encodeTombstone(restoreVersionGap), nil

@@ -46,7 +46,7 @@ func (Machine) Apply(view execution.View, payload []byte) ([]byte, error) {
 // executor is the execution of one request.
 type executor struct {
 	view execution.View
-	err  error // the first error
+	err  error // the first error of the request, which Apply returns
 
 	copyBuffer []byte // keys and values in the result of a range
 
@@ -120,7 +120,8 @@ func (e *executor) getHead(key []byte) keyState {
 	return rec
 }
 
-// resultWithValue returns a result with the state of a key, given its head. The value is only read if it fits.
+// resultWithValue returns a result with the state of a key, given rec from getHead. The value is only read if it fits
+// into the result.
 func (e *executor) resultWithValue(key []byte, rec keyState, status wire.OpStatus) wire.Result {
 	switch {
 	case !rec.found:
@@ -261,8 +262,9 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 }
 
 // attachToLeases adds the keys of all unconditional puts to the lists of their leases. It returns false if a lease is
-// full. A transaction cannot check this with a condition, and could otherwise write without the lock that it wants to
-// take. Additional keys in a list are harmless (rule T2).
+// full. The transaction must then fail before it writes anything. No condition can test for a full lease, so the put
+// that takes a lock could otherwise fail while the other writes take effect. Additional keys in a list are harmless
+// (rule T2).
 func (e *executor) attachToLeases(ops []wire.Op) bool {
 	for i := range ops {
 		op := &ops[i]

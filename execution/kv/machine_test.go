@@ -328,7 +328,7 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 			if err := validate(&test.op); err == nil {
 				t.Error("valid")
 			}
-			// This operation cannot be encoded. Footprint must reject all others.
+			// The operation of this one case cannot be encoded, so it never reaches Footprint. Footprint must reject all others.
 			if test.name == "compares another key" {
 				return
 			}

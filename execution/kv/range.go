@@ -12,8 +12,8 @@ import (
 // length. It covers the tombstone and the overhead of two writes.
 const deleteOverheadBytes = versionBytes + 2*128
 
-// scanKeyBytes is the length for which a key counts once more towards wire.ScanKeysMax. A page of long keys thus ends
-// before it exceeds the budget.
+// scanKeyBytes makes long keys count as several towards wire.ScanKeysMax: a key counts once, and once more for each
+// scanKeyBytes bytes of its length. A page of long keys thus ends before it exceeds the budget.
 const scanKeyBytes = 256
 
 // copyBufferBytes is how much memory we allocate at once for copies of keys and values.
@@ -98,7 +98,8 @@ func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, ke
 		pair.Value = both[len(key):]
 	}
 	if n := len(result.Pairs); n == cap(result.Pairs) {
-		result.Pairs = slices.Grow(result.Pairs, min(3*n, e.scanKeysLeft+1)) // append would copy a long page five times
+		// Grow fourfold; the small steps of append would copy a long page about five times over.
+		result.Pairs = slices.Grow(result.Pairs, min(3*n, e.scanKeysLeft+1))
 	}
 	result.Pairs = append(result.Pairs, pair)
 	return true

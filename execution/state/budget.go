@@ -51,7 +51,8 @@ func (b Budgets) exceededResult(r *epaxos.Request, needs int) Result {
 	}
 }
 
-// checkBudget returns Deferred if an attempt needs more bytes than it has. The largest budget is always enough.
+// checkBudget returns Deferred if an attempt needs more bytes than it has. It caps needs at the largest budget, so it
+// never returns OverBudget.
 func (s *State) checkBudget(a attempt, needs int) Result {
 	if needs = min(needs, s.budgets.Max); needs > a.budget {
 		return s.budgets.exceededResult(a.Request, needs)
@@ -157,7 +158,7 @@ func (s *State) rollBack() {
 		w := &u.writes[i]
 		c := w.entry
 		c.value, c.valueSize, c.found, c.dirty = w.value, len(w.value), w.found, w.dirty
-		if !c.dirty && !c.saving { // the store has its value
+		if !c.dirty && !c.saving { // the store has the old value of the key, so the entry can go
 			delete(s.entries, c.key)
 		}
 		if epaxos.Space(c.key[0]) == epaxos.SpaceSession {

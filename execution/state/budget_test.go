@@ -212,7 +212,8 @@ func TestBudgetLimitsAnyStateMachine(t *testing.T) {
 	}
 }
 
-// Rule X11: a few bytes can end a session with a thousand records, and thousands of these can be committed at once.
+// Rule X11: deleted records must count towards the budget. A request of a few bytes can end a session with a thousand
+// records, and thousands of such requests can be committed at once.
 func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultBytesMax)}
 	for _, kind := range []wire.SessionOpKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {

@@ -206,7 +206,8 @@ func (o *sessionOperation) keys() ([]string, error) {
 	return o.AttachedKeys(o.id)
 }
 
-// checkAttached reports whether a key is attached to the session, and its tombstone if the session ends.
+// checkAttached reports whether a key is attached to the session. If so, after is the tombstone that the key gets when
+// the session ends.
 func (o *sessionOperation) checkAttached(key string) (after []byte, isAttached bool, err error) {
 	m, implements := o.machine.(execution.Leaser)
 	if !implements {

@@ -96,10 +96,10 @@ func (s *State) putPackedRecord(id epaxos.SessionID, number uint64, record wire.
 	return nil
 }
 
-// dropPacks deletes the packs that are entirely below the new floor.
+// dropPacks deletes the packs that are entirely below the new floor of the session. before is its old floor.
 func (s *State) dropPacks(id epaxos.SessionID, w *recordWindow, before, floor uint64) error {
 	for first := before / recordsPerPack * recordsPerPack; first+recordsPerPack <= floor; first += recordsPerPack {
-		kept := first < before // an earlier checkpoint may have deleted some of the records
+		kept := first < before // the window does not cover numbers below the old floor, so assume that their pack exists
 		for number := first; number < first+recordsPerPack && !kept; number++ {
 			kept = w.packedNumbers.has(number)
 		}

@@ -81,7 +81,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 			return errStopScan
 		}
 		if len(unsaved) > 0 && unsaved[0].key == key {
-			return nil // it was written since; before visits the new value
+			return nil // the key has an unsaved write, which the next call to before visits instead
 		}
 		if !visit(scanEntry{key[1:], head, length, load}) {
 			return errStopScan

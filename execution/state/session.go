@@ -16,8 +16,8 @@ import (
 // copies of it. The records of a session are part of the applied state. They are thus saved together with the effects
 // of the requests, and are included in snapshots and in the next epoch.
 
-// SessionWindow is the number of request numbers that a session accepts, starting with its floor. It limits the number
-// of records.
+// SessionWindow is the number of request numbers that a session accepts, starting with its floor: the lowest number
+// whose record has not been deleted by a checkpoint. It limits the number of records.
 const SessionWindow = wire.SessionWindow
 
 // Status is the outcome of a request of a session.
@@ -201,7 +201,8 @@ func (s *State) checkRecordBudget(request attempt, number uint64) (Result, error
 }
 
 // checkSessionOpBudget returns Deferred if an operation on a session needs a larger budget for the record that it
-// returns, or for those that it deletes. Packs are free, because a session has few of them.
+// returns, or for those that it deletes. Deleting a pack (see pack.go) costs no budget, because a session has few of
+// them.
 func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Result, error) {
 	below := uint64(math.MaxUint64)
 	switch op.Kind {
@@ -314,8 +315,9 @@ func endsOrInspects(kind wire.SessionOpKind) bool {
 	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
 }
 
-// checkpoint raises the floor and deletes the records below it (rule O3). It returns the numbers that don't have a
-// record. These requests have not been executed, and never will be.
+// checkpoint raises the floor of a session and deletes the records below it (rule O3). It returns the numbers between
+// the old and the new floor that have no record of an execution. These requests have not been executed, and never will
+// be.
 func (s *State) checkpoint(id epaxos.SessionID, session *wire.Session, floor uint64) (missing []uint64, err error) {
 	floor = min(floor, session.Floor+SessionWindow) // higher numbers were never accepted
 	w, err := s.window(id)
@@ -380,7 +382,8 @@ func (s *State) Session(id epaxos.SessionID) (session wire.Session, found bool, 
 	if err != nil || !found {
 		return session, false, err
 	}
-	if session, err = wire.DecodeSession(body); err != nil { // the checksum is correct, so it was written like this
+	// The store has verified its checksum, so this is a wrong format and not damage.
+	if session, err = wire.DecodeSession(body); err != nil {
 		return session, false, fmt.Errorf("saved session %v: %w", id, err)
 	}
 	return session, true, nil

@@ -69,7 +69,7 @@ type State struct {
 	undo      undoLog
 	view      view
 	entries   map[string]*cacheEntry // cached and unsaved entries, by storage key
-	keyBuffer []byte                 // reused by storageKey
+	keyBuffer []byte                 // the last result of storageKey, whose memory is reused
 
 	windows   map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
 	historyID epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable
@@ -78,8 +78,8 @@ type State struct {
 
 	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
 	pendingBytes int
-	saving       []*cacheEntry
-	unsavedCopy  Unsaved // copies of dirty and saving; nil after a change
+	saving       []*cacheEntry // entries that TakeWrites has returned, until MarkSaved
+	unsavedCopy  Unsaved       // copies of dirty and saving; nil after a change
 
 	lru           cacheEntry // ring of clean entries, most recently used first
 	cacheBytes    int
@@ -93,7 +93,7 @@ type State struct {
 	recordedBytes     int // by how many bytes the current request has grown the records of its session
 	work              uint64
 	tombstonesWritten uint64
-	noTombstones      bool // no key has a tombstone, see DetectTombstones
+	noTombstones      bool // whether no key has a tombstone, see DetectTombstones
 }
 
 // cacheEntry is a key of the state in memory.
@@ -101,11 +101,11 @@ type State struct {
 // Invariant: an entry is in dirty, in saving, or in both. Otherwise it is in the ring of clean entries.
 type cacheEntry struct {
 	key          string // storage key, which begins with the space
-	value        []byte // in a clean entry, this may be only the head
+	value        []byte // in a clean entry, this may be only the beginning of the value
 	valueSize    int    // size of the whole value
 	found        bool
-	dirty        bool // written since the last TakeWrites
-	saving       bool // not saved yet
+	dirty        bool // whether it was written since the last TakeWrites
+	saving       bool // whether TakeWrites has returned it, and MarkSaved is still to come
 	older, newer *cacheEntry
 }
 
@@ -226,7 +226,7 @@ func (s *State) TakeWrites() []Write {
 	return writes
 }
 
-// MarkSaved reports that the store has the writes that TakeWrites returned, so that the cache may evict them.
+// MarkSaved tells the state that the store has the writes that TakeWrites returned, so that the cache may evict them.
 func (s *State) MarkSaved() {
 	if len(s.saving) > 0 {
 		s.unsavedCopy = nil

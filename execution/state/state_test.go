@@ -17,7 +17,7 @@ import (
 type fakeStore struct {
 	values    map[string]string
 	readCount int
-	err       error
+	err       error // if set, reads fail with this error
 }
 
 func newFakeStore() *fakeStore { return &fakeStore{values: make(map[string]string)} }

@@ -14,7 +14,7 @@ const KeyOverhead = 32
 // usage counts the bytes under the prefixes that users with a quota may write (rule U9). It is only kept in memory,
 // and no result depends on it.
 type usage struct {
-	upToDate      bool // the counters match the users
+	upToDate      bool // whether the counters match the current users and their prefixes
 	byPrefix      map[string]*prefixUsage
 	byUser        map[string][]*prefixUsage
 	prefixLengths []int          // lengths of the prefixes, ascending
@@ -55,7 +55,7 @@ func (s *State) Usage(user string) (bytes uint64) {
 }
 
 // MeasureUsage reads keys that Usage does not cover yet, for about the given units of Work. It reports whether there
-// are none left. There are new ones after a start, and when a user gets a quota or another prefix.
+// are none left. There are uncounted keys after a start, and when a user gets a quota or another prefix.
 func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 	u := &s.usage
 	if !u.upToDate {
@@ -125,7 +125,7 @@ func (s *State) countWrite(key string, value []byte, found bool) {
 		}
 		old, err := s.load(epaxos.SpaceState, key)
 		if err != nil {
-			s.usage = usage{} // a write cannot fail, so we count again
+			s.usage = usage{} // Put and Delete cannot return an error, so drop the counters; MeasureUsage rebuilds them
 			return
 		}
 		growth := storedBytes(key, len(value), found) - storedBytes(key, old.valueSize, old.found)

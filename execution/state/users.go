@@ -36,7 +36,7 @@ func (s *State) User(name string) (*wire.User, error) {
 	if err != nil {
 		return nil, fmt.Errorf("rights of user %q: %w", name, err)
 	}
-	if len(s.users) >= wire.UsersMax { // some of these names belong to nobody
+	if len(s.users) >= wire.UsersMax { // bound the cache, which also contains names without any rights
 		clear(s.users)
 	}
 	s.users[name] = u
@@ -66,7 +66,7 @@ func (s *State) Users() (all []wire.User, err error) {
 	return all, nil
 }
 
-// SetUser changes the rights of a user. If nothing was changed, the reason is returned. u.NotBefore only counts for a
+// SetUser changes the rights of a user. If it refuses the change, refused is the reason. u.NotBefore only counts for a
 // removal, and u.RevocationCount is ignored.
 func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	all, err := s.Users()
@@ -90,7 +90,7 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 		return "there are too many users", nil
 	case !u.HasNoRights() &&
 		len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
-		return "all users together have too many prefixes", nil // nobody could list them
+		return "all users together have too many prefixes", nil // the list of all users would not fit into a response
 	}
 	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
 	clear(s.users)
@@ -105,7 +105,7 @@ func changedUser(old *wire.User, u wire.User) *wire.User {
 		u.NotBefore = old.NotBefore
 	case old.HasNoRights():
 		u.NotBefore = max(u.NotBefore, old.NotBefore)
-	default: // even if the clock has not advanced since the last removal
+	default: // a removal must raise NotBefore, even if the clock has not advanced since the last one
 		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
 	}
 	u.RevocationCount = old.RevocationCount
@@ -174,7 +174,7 @@ func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool,
 			continue
 		}
 		lease, ok := epaxos.ParseSessionKey(footprint[i].Key)
-		if !ok { // the record of a request
+		if !ok { // the key names the record of a request, not a session or lease
 			continue
 		}
 		session, found, err := s.Session(lease)
@@ -206,7 +206,7 @@ func permits(u *wire.User, footprint epaxos.Footprint) bool {
 		a := &footprint[i]
 		includes := func(prefix string) bool { return withinPrefix(a, prefix) }
 		switch {
-		case a.Space != epaxos.SpaceState: // a lease, see DeniesFootprint
+		case a.Space != epaxos.SpaceState: // a session or lease, which DeniesFootprint checks
 		case slices.ContainsFunc(u.Write, includes):
 		case a.Mode == epaxos.Read && slices.ContainsFunc(u.Read, includes):
 		default:

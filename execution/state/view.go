@@ -20,7 +20,7 @@ var ErrFootprint = errors.New("execution: access outside the footprint; fix the 
 type view struct {
 	state                  *State
 	machine                execution.StateMachine
-	expirer                execution.Expirer // machine, if its keys can expire
+	expirer                execution.Expirer // machine as an Expirer; nil if its keys cannot expire
 	footprint              epaxos.Footprint
 	sortedKeys             []epaxos.Access // the keys of the state machine in a large footprint, sorted
 	budgetBytes, usedBytes int
@@ -190,7 +190,7 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 		return v.Remaining() >= 0 && visit(e)
 	})
 	v.err = cmp.Or(v.err, err)
-	v.charge(0) // not earlier, because a panic must not pass through the store
+	v.charge(0) // check the budget only after the scan, because the panic of charge must not pass through the store
 }
 
 // permitsScan reports whether the footprint contains a single entry that allows to read all of [from, to).

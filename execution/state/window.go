@@ -17,7 +17,7 @@ type recordWindow struct {
 	session       wire.Session
 	standalone    numberSet // numbers with a record in its own key
 	packedNumbers numberSet // numbers with a record in a pack
-	notExecuted   numberSet // subset of both: settled before they were executed
+	notExecuted   numberSet // numbers of either set that were settled before they were executed
 }
 
 // windowsMax limits the number of windows in memory. A window takes about 450 bytes. It is rare for a cluster to have
