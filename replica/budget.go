@@ -8,7 +8,7 @@ import (
 
 // TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about 10 milliseconds. The
 // rest is left for the next turns (see Busy), so that the replica keeps responding to its peers. turnResultBytesMax
-// limits the size of the results.
+// limits the size of the results of that call.
 const (
 	TurnWork           = 16 << 10
 	turnResultBytesMax = 8 << 20
@@ -21,10 +21,11 @@ type turnBudget struct {
 	bytesLeft int
 }
 
-// NoteTurnTimes reports how long the last call to Execute took, and how much time has passed since. If work was left,
-// the next call executes commands for about as long as this pause, within one to ten times TurnWork. Otherwise, clients
-// that make the rest of each turn slow would leave a replica too little time for what the others commit. We must not
-// assume how long TurnWork takes, because it takes longest when turns are already long.
+// NoteTurnTimes tells the node how long the last call to Execute took, and how much time has passed since (pause). If
+// work was left, the next call executes commands for about as long as the pause, but does between one and ten times
+// TurnWork. Without this, clients that make the rest of each turn slow would leave the replica too little time to
+// execute what the other replicas commit. The factor comes from the measured time and not from a constant, because the
+// same work takes longer on a busy machine, which is when turns are long.
 func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 	const factorMax = 10
 	factor := pause * time.Duration(max(n.workFactor, 1)) / max(executing, 1)

@@ -32,7 +32,7 @@ const (
 const (
 	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
 	rewriteRecordsMax   = 512     // records rewritten in one turn; a single group may exceed it
-	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above a gap
+	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above an unexecuted one
 	rewriteLookahead    = 1024    // segments that worthRewriting examines
 )
 
@@ -56,7 +56,7 @@ type compactor struct {
 	config       CompactionConfig
 	store        storage.Store
 	members      epaxos.Membership
-	segments     []logSegment        // the last one can still grow
+	segments     []logSegment        // oldest first; the last one can still grow
 	pendingSlots epaxos.Dependencies // highest slots of the records that are not in a group yet
 	logBytes     int
 	plan         *truncationPlan
@@ -140,8 +140,8 @@ func (c *compactor) worthTruncating(groups, bytes int) bool {
 	return groups >= c.config.GroupsMin || groups > 0 && bytes >= c.config.BytesMin
 }
 
-// worthRewriting reports whether there are only a few records in the oldest segment that prevent us from deleting
-// enough of the segments after it.
+// worthRewriting reports whether enough of the segments after the oldest one are obsolete. It is then worth saving the
+// live records of the oldest segment again, so that they no longer prevent the deletion.
 func (c *compactor) worthRewriting(floor epaxos.Dependencies) bool {
 	groups, bytes := 0, 0
 	for i := 1; i < min(len(c.segments)-1, rewriteLookahead); i++ {
@@ -165,8 +165,9 @@ func (c *compactor) planTruncation(e *epoch) error {
 		return nil
 	}
 	if len(e.executedAbovePrefix()) > executedAboveGapMax {
-		// Wait until the gap in the executed instances closes, since the group would have to list all those above it. This
-		// check comes first, because records would otherwise be rewritten again in each tick.
+		// Wait until the gap in the executed instances closes, since the group that truncates the log would have to list all
+		// executed instances above the gap. This check comes before the rewrite. Otherwise, each tick would rewrite the same
+		// records and then delete nothing.
 		return nil
 	}
 	if strays {
@@ -220,7 +221,7 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 // takeTruncation returns the additional data that must be saved with a group which deletes older ones (rule K7).
 func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	for _, p := range n.peers.all {
-		// If a group that contained the position of a peer is deleted, the position must be saved again.
+		// The deleted groups may contain the only copy of a peer's log position, so save all positions again.
 		p.positionUnsaved = p.positionUnsaved || p.logPosition.Group > 0
 	}
 	plan := n.compactor.plan

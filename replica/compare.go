@@ -20,7 +20,7 @@ type Comparison struct {
 	ReportedAt      time.Duration      // when this replica reported it
 	EqualVoters     []epaxos.ReplicaID // voters with the same checksum, including this one
 	DifferentVoters []epaxos.ReplicaID // voters with another checksum
-	InMajority      bool               // EqualVoters are a majority of the voters
+	InMajority      bool               // whether EqualVoters are a majority of the voters
 }
 
 // stateComparer holds the last checksum that this replica has reported, the last snapshot that it has proposed for a
@@ -30,7 +30,7 @@ type stateComparer struct {
 	reportedAt       time.Duration
 	snapshotProposal epaxos.ProposalID
 	proposedAt       time.Duration
-	result           Comparison // the newest one with a majority or a difference
+	result           Comparison // the newest comparison that found a majority or a difference
 }
 
 // compareStates reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it
@@ -46,16 +46,18 @@ func (n *Node) compareStates() error {
 		for _, id := range n.membership.Voters {
 			n.send(id, own)
 		}
-		return nil // the reports must leave before this replica can stop
+		return nil // evaluate later: it may stop this replica, and our report must be sent before that
 	}
-	// Each snapshot postpones the next one everywhere, so only the first live voter proposes as a rule.
+	// Voters with a higher rank are due later. Every voter reports a checksum for each snapshot, which restarts its
+	// period. So as a rule, only the first live voter reaches its due time and proposes.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.ownRank())*period/4
 	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil {
 		n.core.Cancel(c.snapshotProposal)
 		c.snapshotProposal, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}
 		request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
-		// Node.Propose would refuse this while clients keep many snapshots. After an error, we wait for the next period.
+		// Propose to the core directly, because Node.Propose would refuse this while clients keep many snapshots. After an
+		// error, we wait for the next period.
 		_ = n.core.Propose(n.now, c.snapshotProposal, request, control.Footprint())
 	}
 	return c.evaluate(n.peers.all, n.membership.N())

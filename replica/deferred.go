@@ -14,14 +14,15 @@ import (
 const DeferredBudgetFactor = 4
 
 // deferredRequests holds the requests that need a larger budget, from their deferral until they are executed again
-// (rule X12). Their budgets bound the work that is committed and not executed, and thus how long other commands wait.
+// (rule X12). Limiting the sum of their budgets in flight bounds the work that is committed and not executed, and thus
+// how long other commands wait.
 type deferredRequests struct {
 	machine         execution.StateMachine
 	budgetMax       int // largest budget of one request
 	byProposal      map[epaxos.ProposalID]*deferredRequest
 	waiting         []*deferredRequest // oldest first; some may have been removed from byProposal
-	budgetsInFlight *share.Pool        // budgets in bytes
-	needsCheck      bool               // something has changed since we last looked at waiting
+	budgetsInFlight *share.Pool        // the sum of the budgets of proposed requests, in bytes, by user
+	needsCheck      bool               // whether something has changed since we last looked at waiting
 }
 
 type deferredRequest struct {
@@ -29,7 +30,7 @@ type deferredRequest struct {
 	request   epaxos.Request
 	footprint epaxos.Footprint
 	weight    int  // the bytes that it takes from budgetsInFlight
-	proposed  bool // it was passed to the core again
+	proposed  bool // whether it was passed to the core again
 }
 
 func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferredRequests {
@@ -88,7 +89,7 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 	if len(c.Requests) > 1 { // the retry must not interfere with the keys of the other requests
 		r.footprint = d.footprintOf(&r.request)
 	}
-	// A scan also spends time on deleted keys, which no budget can count.
+	// A scan also spends time on deleted keys, which no budget can count. So it takes the largest budget from the pool.
 	scans := func(a epaxos.Access) bool { return a.Range && a.Space == epaxos.SpaceState }
 	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
 		r.weight = d.budgetMax
@@ -115,7 +116,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 		return answers
 	}
 	d.needsCheck = false
-	full := map[string]bool{} // smaller budgets must not overtake a larger one forever
+	full := map[string]bool{} // users with a request that did not fit; their later, smaller ones must not overtake it
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
 		user, budget := r.request.User, r.weight
 		if d.byProposal[r.proposal] != r {

@@ -26,7 +26,7 @@ type diskSpace uint8
 const (
 	spaceAmple    diskSpace = iota
 	spaceLow                // nobody may add data
-	spaceScarce             // other users than administrators may only keep and close their sessions
+	spaceScarce             // users who are not administrators may only keep and close their sessions
 	spaceCritical           // only administrators may propose, because every command needs space in the log
 )
 

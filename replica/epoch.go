@@ -56,7 +56,7 @@ type epoch struct {
 	nextMembers     *wire.Members       // set by an executed Reconfigure until the change is saved
 	lastExecuted    []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
 	renewalProposed bool
-	startedAt       time.Duration // when this replica began the epoch, or started
+	startedAt       time.Duration // when this replica began the epoch, or restarted in it
 }
 
 // membersKey is the key of the members in the applied state. The first Reconfigure creates it.
@@ -226,14 +226,14 @@ func (n *Node) markEpochEnd() {
 	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
 	n.unsaved.holdAction = storage.HoldThis // the store must keep the state at the end of the epoch (rule M9)
 	n.unsaved.markDirty(n.now)
-	n.compactor.plan = nil // the next epoch needs no record of this one, so plan again then
+	n.compactor.plan = nil // the next epoch needs no record of this one, so a new plan can delete more
 }
 
 // endEpoch saves the executed commands together with the new members, and begins their epoch. If the disk is full, the
 // next turn repeats this.
 func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	n.setTokens(answers) // before we save, because these answers are returned even if the disk is full
-	n.takeReady()        // we must save decisions before the previous epoch's core sends them
+	n.takeReady()        // save all decisions too: this core still sends them to lagging peers after the epoch has ended
 	if err := n.flush(true); err != nil {
 		return answers, n.handleSaveError(err)
 	}

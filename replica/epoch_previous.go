@@ -53,8 +53,9 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	}
 }
 
-// asQuery returns the Fetch for the decisions that answer a message (rule C2), or nil if there are none. A probe is
-// returned as it is, because the peer needs the reply to fetch more (rule L14).
+// asQuery converts a message of an ended epoch into a Fetch, because the only response that is still allowed is the
+// decision (rule C2). It returns nil if the message needs no such response. A probe is returned as it is, because the
+// peer needs the reply to fetch more (rule L14).
 func asQuery(m epaxos.Message) epaxos.Message {
 	switch m := m.(type) {
 	case epaxos.Fetch, epaxos.Probe:
@@ -70,9 +71,9 @@ func asQuery(m epaxos.Message) epaxos.Message {
 	}
 }
 
-// releasePreviousEpoch releases what is kept of the previous epoch. The decisions are no longer needed when all its
-// voters have left it, and must make room for the commands of this epoch (rule M16). The state at its end is no longer
-// needed when all voters of this epoch have begun (rule M9).
+// releasePreviousEpoch releases what is kept of the previous epoch. Its decisions are released when all its members
+// have left it, after previousEpochRetention, or when the commands of this epoch need the memory (rule M16). The state
+// at its end is no longer needed when all voters of this epoch have begun (rule M9).
 func (n *Node) releasePreviousEpoch() {
 	behind, absent := false, false
 	for _, p := range n.peers.all {
@@ -122,9 +123,10 @@ func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {
 	}
 }
 
-// MayRetire reports whether the other members no longer need a removed replica. If it has executed its removal, the
-// next epoch must have been begun by a quorum (rule M12). Otherwise, there must not be enough voters that still accept
-// it to form a quorum with it, because they may need it to finish the epoch.
+// MayRetire reports whether the other members no longer need a removed replica. If this replica has executed its
+// removal, this is the case once a quorum has begun the next epoch (rule M12). If it has only been told of its removal,
+// the others may still need its vote to finish the epoch. It may then only retire when too few voters still accept it
+// to form a quorum with it.
 func (n *Node) MayRetire() bool {
 	begun, left, rejected := 0, 0, false
 	for _, p := range n.peers.all {

@@ -9,7 +9,7 @@ import (
 )
 
 // A voter that is down or too slow keeps the others from deleting commands. A renewal, which is a new epoch with the
-// same members, frees them. The voter then needs a state instead (rule M16 in docs/protocol.md).
+// same members, frees them. The absent voter must then catch up by a state transfer (rule M16 in docs/protocol.md).
 
 // RetainBytes is the default of Config.RetainBytes.
 const RetainBytes = 256 << 20
@@ -41,7 +41,7 @@ func (n *Node) retainedBytes() (bytes int) {
 const epochSwitchTimeout = time.Second
 
 // dropUseless removes the commands and decisions for peers that are not about to begin this epoch. These peers would
-// drop them, and need the link for a state.
+// drop them anyway, and need the bandwidth for a state transfer.
 func (n *Node) dropUseless(messages []epaxos.Envelope) []epaxos.Envelope {
 	behind := func(p *peer) bool {
 		return p.isVoter && p.Replica != n.config.ID && p.epoch < n.members.Epoch &&

@@ -103,7 +103,7 @@ func TestOldStatesCauseARenewal(t *testing.T) {
 
 // The outage includes several renewals, deletions, and a restart of all replicas.
 func TestShortOutageOnlyCostsTheChanges(t *testing.T) {
-	for _, changed := range []int{5, 60} { // in memory, and staged
+	for _, changed := range []int{5, 60} { // few changes stay in the receiver's memory; many are staged in its store
 		c := newRenewingCluster(t, 3)
 		c.overwrite(400, 400)
 		c.runFor(3 * time.Second)

@@ -36,7 +36,7 @@ type Answer struct {
 	Led   epaxos.Led   // the command that contained the request, if there was one
 	Delay *graph.Delay // the reason why this command had to wait
 
-	readsSnapshot bool // reads an earlier state, so it needs no token
+	readsSnapshot bool // whether the request reads an earlier state, and thus needs no token
 }
 
 // Execute applies committed commands as soon as all their dependencies are known. It returns the results of requests
@@ -55,7 +55,7 @@ func (n *Node) execute() ([]Answer, error) {
 		return nil, n.fatalErr
 	}
 	if n.diskFullErr != nil {
-		return n.AbortWatches(), nil // the decisions may rely on records that we could not save
+		return n.AbortWatches(), nil // execute nothing: the decisions may rely on records that we could not save
 	}
 	n.workLeft = false
 	if n.core == nil {
@@ -106,7 +106,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			if !n.probationOver { // nothing may be saved on probation (rule S8)
 				break
 			}
-			n.markExecuted() // the no-ops of this turn
+			n.markExecuted() // so that the group also has the marks of the no-ops of this turn
 			if err := n.flush(true); err != nil {
 				return answers, n.handleSaveError(err)
 			}

@@ -48,7 +48,7 @@ func TestExpiry(t *testing.T) {
 		name  string
 		first wire.OpKind
 		then  func(*testCluster)
-		left  time.Duration // in seconds; 0 is never
+		left  time.Duration // seconds until the key expires; 0 if it never does
 	}{
 		{"increment", wire.OpPut, do(withTTL(wire.OpIncrement, "k", 0)), 3},
 		{"keep", wire.OpPut, do(wire.Op{Kind: wire.OpPut, Key: []byte("k"), Expiry: wire.Expiry{Keep: true}}), 3},

@@ -7,16 +7,17 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// A voter that is cut off from its quorum says so (rule L16). We only count replies to our own messages. Heartbeats and
-// gossip also arrive over a link that works in one direction, and heartbeats from a peer that cannot vote.
+// A voter that is cut off from its quorum refuses requests with ErrIsolated (rule L16). Only replies to our own
+// messages show that a peer can be reached. Heartbeats and gossip do not: they also arrive over a link that only works
+// in one direction, and even a peer that cannot vote sends heartbeats.
 
 // ErrIsolated is returned while no quorum has replied for Config.IsolationTimeout.
 var ErrIsolated = errors.New("the replica is cut off from a quorum")
 
-// isolation tracks whether a quorum replies. The time since the last reply of each voter is in peer.silence.
+// isolation tracks whether a quorum replies. The time since the last reply of each voter is in peer.silenceTime.
 type isolation struct {
 	isolated    bool
-	holding     bool // the core proposes nothing
+	holding     bool // whether the core holds back all proposals
 	tickedAt    time.Duration
 	nextProbeAt time.Duration
 }
@@ -31,7 +32,8 @@ func (n *Node) trackIsolation() {
 	if timeout == 0 {
 		return
 	}
-	elapsed := min(n.now-i.tickedAt, timeout/5) // after a pause of this replica, replies may still be in the socket
+	// A long pause of this replica hardly counts as silence, because replies may be waiting in the socket.
+	elapsed := min(n.now-i.tickedAt, timeout/5)
 	i.tickedAt = n.now
 	for _, p := range n.peers.all {
 		if p.silenceTime += elapsed; n.core == nil || !p.isVoter || p.Replica == n.config.ID {

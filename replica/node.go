@@ -40,23 +40,23 @@ type Node struct {
 	epoch
 	previousEpoch     previousEpoch   // the previous epoch, while peers may still ask for its decisions
 	nextEpochBuffer   nextEpochBuffer // requests of the next epoch
-	hasState          bool            // the applied state belongs to a later epoch than the first
-	holdsInitialState bool            // the store keeps the state at the beginning of this epoch
+	hasState          bool            // whether the applied state belongs to a later epoch than the first
+	holdsInitialState bool            // whether the store keeps the state at the beginning of this epoch
 
 	// What the current turn has produced, or has left for the next one.
 	pendingReady      epaxos.Ready // messages and decisions of the current turn
 	unsaved           unsavedChanges
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
-	workLeft          bool              // the last turn reached its limit, so decisions or reads are left
+	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
-	mustAbortWatches  bool              // the rights of a user have changed
-	usersChanged      bool              // TakeUsers has a new result
-	measuringUsage    bool              // state.State.MeasureUsage has more to do
+	mustAbortWatches  bool              // whether the rights of a user have changed, so that watches must restart
+	usersChanged      bool              // whether TakeUsers has a new result
+	measuringUsage    bool              // whether state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
-	probationOver bool  // a quorum has sent hellos that show no loss of data
+	probationOver bool  // whether a quorum has sent hellos that show no loss of data
 	fatalErr      error // why this replica must stop
-	diskFullErr   error // why it accepts no work at the moment
+	diskFullErr   error // the error of the last save while the disk is full; otherwise nil
 	diskSpace     diskSpace
 	isolation     isolation
 
@@ -130,7 +130,8 @@ func (n *Node) checkAvailable() error {
 	switch {
 	case n.core == nil:
 		return ErrNotVoter
-	case n.isolation.isolated && n.diskFullErr == nil: // a full disk is the reason for the isolation
+	case n.isolation.isolated && n.diskFullErr == nil:
+		// A full disk also isolates a replica. In that case, we return the cause, ErrDiskFull, instead.
 		return ErrIsolated
 	case !n.probationOver:
 		return ErrProbation

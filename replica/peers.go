@@ -13,20 +13,20 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	isMember         bool             // is a member of this epoch
-	isVoter          bool             // is a voter in this epoch
-	wasMember        bool             // was a member of the previous epoch
-	newcomer         bool             // claims to be a member of a later epoch, and is unknown in this one
-	reportsUsRemoved bool             // claims that this replica was removed
-	hasDecisions     bool             // can still send the decisions of the epoch before its own
-	lacksState       bool             // has left our epoch, and could not send us the state of its own
+	isMember         bool             // whether it is a member of this epoch
+	isVoter          bool             // whether it is a voter in this epoch
+	wasMember        bool             // whether it was a member of the previous epoch
+	newcomer         bool             // whether it is unknown in this epoch, and claims to belong to a later one
+	reportsUsRemoved bool             // whether it claims that this replica was removed
+	hasDecisions     bool             // whether it can still send the decisions of the epoch before its own
+	lacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
 	epoch            epaxos.Epoch     // the newest epoch that it has reported
-	inEpochAt        time.Duration    // when it had last begun our epoch, as far as we knew
-	isBehind         bool             // has not begun our epoch within epochSwitchTimeout
+	inEpochAt        time.Duration    // the last time at which we knew it to be in the same epoch as we were
+	isBehind         bool             // whether it has failed to begin our epoch within epochSwitchTimeout
 	endedSentAt      time.Duration    // when we last sent it Ended; 0 if never
-	logPosition      wire.LogPosition // the newest one that we know; we send it back in case the peer loses its log
-	positionUnsaved  bool             // logPosition is newer than the one in our log
-	helloAccepted    bool             // we have accepted its hello since this replica started
+	logPosition      wire.LogPosition // the newest end of its log that we know; we send it back to reveal a loss
+	positionUnsaved  bool             // whether logPosition is newer than the one in our log
+	helloAccepted    bool             // whether we have accepted its hello since this replica started
 
 	base     savedState // a state of this replica that the peer includes; zero if we keep none
 	outgoing outgoing
@@ -40,7 +40,7 @@ type peer struct {
 // newcomers, and for a while the members of the previous epoch.
 type peerSet struct {
 	all     []*peer
-	version int // how often all has changed
+	version int // how often the slice all has changed
 
 	self       epaxos.ReplicaID
 	epoch      epaxos.Epoch       // the epoch of this replica
@@ -107,8 +107,8 @@ func (ps *peerSet) dropRemoved() {
 	}
 }
 
-// noteEpoch records that a peer has reached an epoch. If a replica was removed, it cannot have seen later epochs than
-// ours.
+// noteEpoch records that a peer has reached an epoch. A removed replica takes no part in later epochs, so its claim is
+// capped at our epoch.
 func (ps *peerSet) noteEpoch(p *peer, e epaxos.Epoch) {
 	if !p.isMember && !p.newcomer {
 		e = min(e, ps.epoch)
@@ -162,7 +162,8 @@ func (ps *peerSet) takePositions() []wire.PeerLogPosition {
 }
 
 // ownRank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
-// has to do. A voter that is behind cannot propose this work, and may stay behind for any time (rule M16).
+// has to do. A voter that is behind does not count as live, because it cannot propose this work, and may stay behind
+// for any time (rule M16).
 func (ps *peerSet) ownRank() (rank int) {
 	for _, id := range ps.voters {
 		if id == ps.self {

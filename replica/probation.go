@@ -73,8 +73,8 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 const newcomerTimeout = 5 * time.Second
 
 // addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
-// while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted.
-// Thus, a stolen key that never belonged to a member is useless.
+// while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted. So
+// while the cluster works, an attacker cannot pose as a newcomer with a stolen key that never belonged to a member.
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
@@ -155,7 +155,7 @@ func (n *Node) maybeEndProbation() {
 	n.forwardSuspicions()
 }
 
-// forwardSuspicions reports the suspected voters to a new core.
+// forwardSuspicions tells a new core which voters are suspected.
 func (n *Node) forwardSuspicions() {
 	if n.core == nil || n.nextMembers != nil {
 		return

@@ -34,9 +34,9 @@ type Read struct {
 	Consistency    wire.Consistency
 	Token          wire.ReadToken    // the writes that a session read must include
 	Snapshot       epaxos.InstanceID // the snapshot to read with SnapshotConsistency
-	CheckAdminOnly bool              // only check that the user is an administrator
+	CheckAdminOnly bool              // whether to only check that the user is an administrator
 
-	budgetBytes int // a read that is a command moves to another goroutine above this size; 0 for other reads
+	budgetBytes int // for a read that is a command: the bytes above which it moves to another goroutine; otherwise 0
 }
 
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.
@@ -45,7 +45,8 @@ const (
 	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
 )
 
-// turnReadBytesMax limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
+// turnReadBytesMax limits the results of the reads in one turn. A write takes several turns, so it is delayed by the
+// reads of each of them.
 const turnReadBytesMax = 2 << 20
 
 // readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a
@@ -60,19 +61,19 @@ type readQueue struct {
 	waiting          []pendingRead                  // reads in order of arrival
 	cancelled        map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
 	executedAdds     []epaxos.Access                // additions executed since we last served reads
-	freshAsOf        time.Duration                  // our state includes every write acknowledged before; 0 if unknown
-	probingStaleness bool                           // we are determining freshAsOf
+	freshAsOf        time.Duration                  // our state has all writes acknowledged before this time; 0 if unknown
+	probingStaleness bool                           // whether we are determining freshAsOf
 }
 
 // pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
 type pendingRead struct {
 	Read
-	hasReadPoint     bool          // Token contains what we have to execute first
+	hasReadPoint     bool          // whether Token contains what we have to execute first
 	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
-	isStalenessProbe bool          // reads nothing, see probeStaleness
+	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 
 	attempts    int  // how often we have requested another read point
-	invalidated bool // an addition to its key was executed since its last request
+	invalidated bool // whether an addition to its key was executed since it requested its read point
 }
 
 // Read submits a read. Execute returns its answer, perhaps many turns later. If this replica is no longer able to serve
@@ -100,7 +101,8 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		}
 		n.reads.waiting = append(n.reads.waiting, pending)
 		return nil
-	// A learner is unable to create a token for its result. Without it, a session may go back in time with its next read.
+	// Only a voter (core != nil) serves a session read. A learner cannot create a token for the result, and without a
+	// token, the next read of the session may return an older value.
 	case r.Consistency == wire.Stale, r.Consistency == wire.SessionConsistency && n.core != nil &&
 		n.fromEarlierEpoch(r.Token):
 		if r.Consistency == wire.Stale {

@@ -18,7 +18,7 @@ const UnsavedBytesMax = 4 << 20
 
 // unsavedChanges contains the records and changes that have not been saved yet.
 type unsavedChanges struct {
-	encodedRecords []byte // encoded, in order
+	encodedRecords []byte // the unsaved records, encoded and in order
 	recordCount    int
 	executed       []epaxos.InstanceID // marks of the commands whose writes are pending
 	dirtySince     time.Duration       // when the oldest unsaved data was added; valid if dirty
@@ -27,7 +27,7 @@ type unsavedChanges struct {
 	buffer         []byte              // the buffer of the previous group, for reuse
 	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
 	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
-	releaseStates  bool                // save a group with applied state, so that the store can delete old states
+	releaseStates  bool                // whether to save the state just so that the store can delete old states
 }
 
 func (u *unsavedChanges) markDirty(now time.Duration) {
@@ -41,7 +41,8 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 	n.advanceClock(now)
 	p := &n.pendingReady
-	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // MustSync: an earlier turn has unsynced records
+	// With MustSync, an earlier turn has unsynced records, and rule S9 allows no early send.
+	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync {
 		return nil
 	}
 	p.EarlySlot = 0
@@ -108,7 +109,7 @@ func (n *Node) trace(messages []epaxos.Envelope) {
 func (n *Node) Flush() error {
 	n.takeReady()
 	if n.fatalErr != nil || !n.probationOver {
-		return n.fatalErr // on probation a replay restores everything
+		return n.fatalErr // nothing may be saved on probation, and the next replay restores what is in memory
 	}
 	return n.flush(true)
 }

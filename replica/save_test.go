@@ -50,8 +50,8 @@ func preAcceptSlots(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 	return slots
 }
 
-// Rule S9: in each turn, the PreAccepts of one instance leave before the save, but not those of the first instance. On
-// a full disk, all of them wait.
+// Rule S9: in each turn, the PreAccepts of one instance leave before the save, except for the very first instance that
+// the replica proposes. On a full disk, all of them wait.
 func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	c := newTestCluster(t, 3)
 	n := c.nodes[0]

@@ -107,7 +107,7 @@ func (n *Node) replay() error {
 	if err := n.graph.Resume(rest); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
 	}
-	for n.workLeft = true; n.workLeft && err == nil; { // a Survivor has no further turns
+	for n.workLeft = true; n.workLeft && err == nil; { // execute everything now, because a Survivor has no further turns
 		_, err = n.Execute(0)
 	}
 	return err

@@ -16,7 +16,7 @@ type Status struct {
 	Members          wire.Members
 	ProbationOver    bool
 	DiskFullReason   string // why the replica accepts no work, or empty
-	DiskLow          bool   // the replica refuses new data with ErrDiskLow
+	DiskLow          bool   // whether the replica refuses new data with ErrDiskLow
 	Executed         epaxos.Dependencies
 	HighestSlots     epaxos.Dependencies
 	PendingInstances int // committed instances that wait for others
@@ -63,7 +63,8 @@ func (n *Node) Status() Status {
 	s.ObsoleteGroups, _ = c.obsoletePrefix(n.truncatedPrefix())
 	for i := range s.Watermarks.Lags {
 		lag := &s.Watermarks.Lags[i]
-		if p := n.peers.find(lag.Replica); p.epoch < n.members.Epoch && p.inEpochAt > 0 { // a renewal does not end a lag
+		// A voter in an earlier epoch still lags, although the watermarks start again in each epoch.
+		if p := n.peers.find(lag.Replica); p.epoch < n.members.Epoch && p.inEpochAt > 0 {
 			lag.Instances, lag.Duration = max(lag.Instances, 1), max(lag.Duration, n.now-p.inEpochAt)
 		}
 		if lag.Instances > s.LargestLag.Instances {

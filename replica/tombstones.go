@@ -24,7 +24,7 @@ const (
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
 type tombstoneCollector struct {
-	due               bool // there may be something to collect
+	due               bool // whether there may be something to collect
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
@@ -44,7 +44,8 @@ func (n *Node) collectTombstones() error {
 			return nil
 		}
 		c.due, c.tombstonesAtStart, c.aboveFloorCount, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
-		for _, id := range c.proposals { // still waiting without a quorum; this round proposes them again
+		// Cancel those that are still queued, for lack of a quorum; this round proposes them again.
+		for _, id := range c.proposals {
 			n.core.Cancel(id)
 		}
 		c.proposals = c.proposals[:0]
@@ -72,7 +73,7 @@ func (n *Node) collectTombstones() error {
 		return err
 	}
 	if covered {
-		c.due = true // until a round finds nothing to collect
+		c.due = true // repeat the rounds until one finds nothing to collect
 		n.proposeCleanup(&wire.Control{
 			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: []byte(from), End: []byte(c.cursor),
 		})

@@ -53,7 +53,7 @@ func chunkBytes(c *epaxos.StateChunk) int {
 // TransferStatus describes the incoming and outgoing state transfers.
 type TransferStatus struct {
 	Source          epaxos.ReplicaID // the sender of the current transfer, or 0
-	Full            bool             // a full transfer, not only the changes
+	Full            bool             // whether the whole state is transferred, and not only the changes
 	Bytes           uint64           // size of keys and values in the current or last transfer
 	TotalBytes      uint64           // an estimate of Bytes at the end of the current transfer; 0 if unknown
 	Keys            uint64

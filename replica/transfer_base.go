@@ -29,16 +29,17 @@ type baseTracker struct {
 	retainBytes uint64 // see Config.RetainBytes
 
 	writtenBytes uint64     // size of all saved writes, since an arbitrary time
-	writtenGroup uint64     // no later group has changed a key
+	writtenGroup uint64     // the last group that may have changed a key
 	kept         savedState // the oldest state that the store keeps
-	epochStart   savedState // valid while the store holds a state
+	epochStart   savedState // the first state of this epoch; valid while the store holds it
 
-	sharedBase     savedState          // every voter that has begun this epoch includes it
-	candidate      savedState          // replaces shared when all voters have executed candidateSlots
+	sharedBase     savedState          // the base of every voter that has begun this epoch
+	candidate      savedState          // replaces sharedBase when all voters have executed candidateSlots
 	candidateSlots epaxos.Dependencies // covers all commands in candidate
 }
 
-// followerTimeout is how long we keep the base of a running learner that requests nothing. It has another source.
+// followerTimeout is how long we keep the base of a running learner that requests nothing. Such a learner presumably
+// copies from another member.
 const followerTimeout = 10 * time.Minute
 
 // newest returns the current state of the store.
@@ -71,7 +72,8 @@ func (b *baseTracker) restore(first wire.Members) error {
 		}
 		b.sharedBase = b.kept
 	} else {
-		// We have not counted the garbage before the start. Without this estimate, frequent restarts would lift its limit.
+		// The garbage from before the start was not counted, so estimate it from the disk usage. Otherwise, each restart
+		// would reset the count, and a replica that restarts often would never reach garbageMax.
 		b.writtenBytes = max(b.store.Usage().DiskBytes, b.kept.stateBytes) - b.kept.stateBytes
 		b.epochStart.writtenBytes, b.sharedBase.writtenBytes = b.writtenBytes, b.writtenBytes
 	}
@@ -101,8 +103,9 @@ func (b *baseTracker) garbageSince(s savedState) uint64 {
 	return total - min(total, b.store.StateBytes())
 }
 
-// garbageMax limits garbageSince. If a link is faster than the writes, less than the size of the state is written
-// during a full transfer, and less again during the next one, at whose end the first is no longer needed.
+// garbageMax limits garbageSince. With ample space, it allows twice the size of the state, which is enough for a member
+// whose link is faster than the writes. Less than the size of the state is written while that member receives the whole
+// state, and less again while it receives the changes since. After that, the first state is no longer needed.
 func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 	if space != spaceAmple {
 		return b.retainBytes / 16
@@ -119,7 +122,9 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		switch {
 		case b.candidate.group != 0:
 		case b.sharedBase.group != 0 && b.sharedBase.group >= b.writtenGroup:
-			b.sharedBase = b.newest() // later groups have the same state, and the store may have moved its values in them
+			// No key has changed since sharedBase, so the newest group has the same state. Prefer it, because the store may have
+			// moved values since, and would have to keep their old copies.
+			b.sharedBase = b.newest()
 		default:
 			b.candidate, b.candidateSlots = b.newest(), e.graph.HighestExecuted()
 		}

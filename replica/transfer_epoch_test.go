@@ -83,7 +83,8 @@ func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 // installed, because other commands have been executed since.
 func TestExecutingEpochEndCancelsTransfer(t *testing.T) {
 	c := newTestCluster(t, 5)
-	isolated := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so the initial state stays held
+	// Replica 5 never begins the next epoch, so the others keep holding its first state.
+	isolated := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 }
 	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 150}
 	for i := range c.nodes {
 		c.crash(i)

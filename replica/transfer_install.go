@@ -91,7 +91,7 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.probationOver() && !votes
 	switch {
-	case members.HistoryID != r.epoch.members.HistoryID: // it was staged before this replica continued alone
+	case members.HistoryID != r.epoch.members.HistoryID: // the state was staged before ForceNewEpoch began a new history
 		return fmt.Errorf("%w: it belongs to history %v, and this replica to history %v",
 			errNotInstallable, members.HistoryID, r.epoch.members.HistoryID)
 	case members.Epoch != r.progress.Epoch:
@@ -140,8 +140,9 @@ func (n *Node) saveReceived(votes bool) error {
 	switch {
 	case votes:
 		batch.Hold = storage.HoldThis
-	case n.config.Store.Held() != 0: // also if the release is among the unsaved changes, which a new epoch drops
-		batch.Hold = storage.HoldNone // this replica no longer votes
+	case n.config.Store.Held() != 0:
+		// Ask the store, because a release among the unsaved changes is dropped with the old epoch.
+		batch.Hold = storage.HoldNone // release the held state, because this replica no longer votes
 	}
 	if err := n.bases.save(batch, false); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
@@ -166,7 +167,8 @@ func (n *Node) saveReceived(votes bool) error {
 // finishTransfer resets the receiver after a successful transfer.
 func (r *stateReceiver) finishTransfer(now time.Duration) {
 	r.freshAsOf, r.nextTransferAt = r.startedAt, now
-	if r.epoch.role == Learner && r.peers.newestEpoch() <= r.progress.Epoch { // otherwise more changes are waiting
+	// A learner pauses between rounds, unless a peer is already in a later epoch.
+	if r.epoch.role == Learner && r.peers.newestEpoch() <= r.progress.Epoch {
 		r.nextTransferAt += learnerRoundInterval
 	}
 	r.needsFullState, r.failedSource, r.lastError = false, 0, ""

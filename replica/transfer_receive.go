@@ -31,16 +31,16 @@ type stateReceiver struct {
 	incoming
 
 	timeout        time.Duration    // how long we wait for the next chunk
-	mustDropStaged bool             // delete the staged state
+	mustDropStaged bool             // whether the staged state must be deleted
 	nextTransferAt time.Duration    // earliest start of the next transfer
 	failedSource   epaxos.ReplicaID // the source that failed last
-	needsFullState bool             // the last changes did not lead to the state of their source
+	needsFullState bool             // whether the last changes failed to produce the state of their source
 
-	origin               *wire.Origin  // the origin of a learner's state
+	origin               *wire.Origin  // the replica and log group that a learner's state was copied from
 	freshAsOf            time.Duration // when the learner requested its current state
-	installedOnProbation bool          // the newest group was installed on probation
+	installedOnProbation bool          // whether the newest group was installed on probation
 
-	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
+	executedSlots epaxos.Slot   // sum of the executed prefixes; measures progress in an epoch that has ended elsewhere
 	progressAt    time.Duration // when executedSlots last increased
 
 	lastTransfer    TransferStatus
@@ -56,7 +56,7 @@ type incoming struct {
 	chunks     []epaxos.StateChunk // received, and not in writes yet; in any order
 	writes     []storage.Write     // not staged yet
 	writeBytes int
-	hasStaged  bool // the store contains a part of the writes
+	hasStaged  bool // whether the store contains a part of the writes
 
 	startedAt    time.Duration
 	requestedAt  time.Duration
@@ -69,10 +69,10 @@ type incoming struct {
 func (in *incoming) stateChosen() bool { return in.progress.Origin.Group != 0 }
 
 const (
-	requestTimeout       = time.Second // doubles with each repetition
+	requestTimeout       = time.Second // time until we ask for a chunk again; doubles with each repetition
 	requestTimeoutMax    = 8 * time.Second
 	sourceTimeout        = 3 * time.Second  // time before we replace a source that does not respond
-	activeSourceTimeout  = 30 * time.Second // replaces sourceTimeout if we lose something by replacing it
+	activeSourceTimeout  = 30 * time.Second // used instead of sourceTimeout if a new source would have to start over
 	transferRetryDelay   = time.Second
 	learnerRoundInterval = 250 * time.Millisecond
 	catchUpTimeout       = time.Second     // time without progress, before a lagging voter requests a state
@@ -212,7 +212,8 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 		}
 		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch &&
 			now-r.progressAt >= catchUpTimeoutMax
-		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch { // our source may stay behind
+		// A learner prefers its current source, unless it is late: that source may be stuck in the old epoch.
+		if !late && r.followsAsLearner(p) || late && p.epoch > r.epoch.members.Epoch {
 			w += 2
 		}
 		if p.Replica == r.failedSource {
@@ -261,7 +262,8 @@ func (r *stateReceiver) retryChunk(now time.Duration) {
 		return
 	}
 	limit := sourceTimeout
-	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.suspected { // a new source means a new transfer
+	// Wait longer, because a new source would have to start over.
+	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.suspected {
 		limit = activeSourceTimeout
 	}
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
@@ -311,7 +313,8 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 		return
 	}
 	r.answeredAt = now
-	// Chunks only wait if an earlier one is late. More than a window of them means that some are of earlier transfers.
+	// Chunks only stay in this buffer if an earlier one is late. The source sends at most one window ahead, so if the
+	// buffer holds more, some of them belong to earlier transfers.
 	buffered := 0
 	for i := range r.chunks {
 		c := &r.chunks[i]

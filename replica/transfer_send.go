@@ -29,12 +29,12 @@ type stateSender struct {
 // outgoing is the current or last transfer to a peer.
 type outgoing struct {
 	target       savedState // the state that we have last chosen for the peer
-	isEpochStart bool       // target began its epoch
+	isEpochStart bool       // whether target is the first state of its epoch
 	requestedAt  time.Duration
 
 	next         epaxos.StateChunk // the next chunk, without its writes
-	active       bool              // the last chunk has not been sent yet
-	unacked      []sentChunk       // oldest first
+	active       bool              // whether the last chunk has yet to be sent
+	unacked      []sentChunk       // chunks that are not acknowledged yet, oldest first
 	unackedBytes int
 }
 
@@ -73,7 +73,8 @@ func (o *outgoing) acknowledge(key []byte) {
 		o.unackedBytes -= o.unacked[0].bytes
 		o.unacked = o.unacked[1:]
 	}
-	if bytes.Compare(key, o.next.AfterKey) > 0 { // we went back, but the receiver had kept later chunks
+	// We went back to repeat a lost chunk, but the receiver had kept the later ones.
+	if bytes.Compare(key, o.next.AfterKey) > 0 {
 		o.next.AfterKey = key
 	}
 }
@@ -103,7 +104,7 @@ func (s *stateSender) firstChunk(p *peer, m *epaxos.StateRequest) epaxos.StateCh
 	}
 	if c.SinceGroup > 0 {
 		c.TotalBytes = min(c.TotalBytes, o.target.writtenBytes-p.base.writtenBytes)
-	} else if s.store.Kept() > 0 { // otherwise the store drops the state with the next group
+	} else if s.store.Kept() > 0 { // it can only become a base if the store keeps earlier states
 		p.base = o.target
 	}
 	return c

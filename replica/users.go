@@ -94,7 +94,8 @@ func (n *Node) changeUser(u *wire.User) []byte {
 	return wire.AppendUsersResult(nil, &result)
 }
 
-// setUser changes the rights of a user. If the user loses one, it ends what the user holds (rule U13).
+// setUser changes the rights of a user. If the user loses a right, setUser lets the user's sessions and leases expire
+// and drops the user's snapshots (rule U13). If it refuses the change, refused is the reason.
 func (n *Node) setUser(u *wire.User) (refused string, err error) {
 	before, err := n.state.User(u.Name)
 	if err != nil {

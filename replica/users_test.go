@@ -83,7 +83,8 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	for range 6 {
 		c.sessionOpAs("eve", lease, wire.SessionKeepAlive)
 		c.sessionOpAs("owner", lease, wire.SessionKeepAlive)
-		c.putAs("owner", "locks/b", lease, epaxos.SessionID{}) // was executed before
+		// A retry of a request that was executed before must not renew the lease either.
+		c.putAs("owner", "locks/b", lease, epaxos.SessionID{})
 		c.runFor(3 * time.Second)
 	}
 	if c.exists(0, "locks/a") {
@@ -167,7 +168,7 @@ func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 // TestRevokedCertificate checks rule U11 for requests that a replica has accepted because it was behind.
 func TestRevokedCertificate(t *testing.T) {
 	c := newTestCluster(t, 1)
-	for range 2 { // within one second
+	for range 2 { // remove the user twice with the same timestamp, as if within one second
 		c.setUser(wire.User{Name: "shop", NotBefore: 100})
 		c.setUser(wire.User{Name: "shop", Admin: true})
 	}

@@ -25,9 +25,10 @@ func (t *Tracker) addRecordedBytes(timer *sessionTimer, bytes int) {
 	}
 }
 
-// AdmitRecord returns ErrTooManyRecords if the result of a request must not be recorded now. A client can only make a
-// checkpoint once it has the result of its oldest request, so this one may exceed the limit: up to twice, and without
-// a limit for an administrator, who must be able to clean up.
+// AdmitRecord returns ErrTooManyRecords if the result of a request must not be recorded now. A client frees recorded
+// results with a checkpoint, but can only make one once it has the result of its oldest request. So the oldest request
+// of a session is still admitted at up to twice the limit. For an administrator, who must be able to clean up, it is
+// always admitted.
 func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 	recorded := t.recordedBytes[r.User]
 	if recorded < t.recordBytesMax || r.Number == 0 {

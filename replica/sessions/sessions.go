@@ -41,8 +41,9 @@ const (
 	// otherHistoryTTL is how long a session of an earlier history exists after a start. It cannot be kept alive by a
 	// client (rule O8).
 	otherHistoryTTL = time.Second
-	// revokedTTLMax limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
-	// their holders stop before anybody else can take them (rule T6).
+	// revokedTTLMax limits the TTL of a session whose user has lost a right (rule U13). It equals the default TTL of
+	// locks. So the holder of such a lock, which can no longer renew its lease, has stopped by the time the lease ends and
+	// somebody else can take the lock (rule T6).
 	revokedTTLMax = 10 * time.Second
 	// expiryRetryDelay is the time after which the end of a session is proposed again, because the first proposal may have
 	// been lost.
@@ -75,7 +76,7 @@ type Tracker struct {
 	sessionPool   *share.Pool // counts the open sessions that are not leases
 	leasePool     *share.Pool
 	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
-	expiryNear    bool               // the last scan found a session that is about to end
+	expiryNear    bool               // whether the last scan found a session that is about to end
 	leasesToCheck []epaxos.SessionID // leases that CleanUpLeases examines next
 }
 
@@ -95,8 +96,8 @@ type sessionTimer struct {
 // ProposeFunc proposes an operation on a session. It returns false if the replica is overloaded.
 type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
 
-// NewTracker returns a tracker that limits the recorded results of each user to recordBytes, or to RecordBytes if that
-// is 0. The caller must call SetState, BeginEpoch and Load before any other method.
+// NewTracker returns a tracker that limits the recorded results of each user to recordBytes, or to
+// RecordedResultBytesMax if that is 0. The caller must call SetState, BeginEpoch and Load before any other method.
 func NewTracker(machine execution.StateMachine, recordBytes int) *Tracker {
 	return &Tracker{machine: machine, recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax)}
 }
@@ -214,7 +215,8 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	timer.version = session.Version
 	switch {
 	case kind == wire.SessionExpire && known:
-		timer.retryAt = min(timer.retryAt, now) // we proposed to end it too early, or without one of its keys
+		// The expiry had no effect (too early, or a key was missing), so allow a retry.
+		timer.retryAt = min(timer.retryAt, now)
 	case kind == wire.SessionInspect && known: // anyone can inspect a session, so this is not a sign of life
 	case !usable && known:
 	default:

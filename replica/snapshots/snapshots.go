@@ -208,7 +208,7 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 	}
 	s := &r.pinnedSnapshots[i]
 	s.expiresAt = max(s.expiresAt, now+ttl)
-	if s.user.Admin { // any reader could otherwise fill the disk with what others overwrite
+	if s.user.Admin { // only for an administrator: others could keep extending until overwritten data fills the disk
 		s.savedBytesLimit = r.savedBytes + r.config.SavedBytesMax
 	}
 	return nil
@@ -218,10 +218,10 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 // replicas, because a snapshot interferes with every other command.
 func (r *Registry) PinPending(now time.Duration) {
 	for _, s := range r.pending {
-		if s.user.Admin { // otherwise any user could replace each checksum before it is compared
+		if s.user.Admin { // only for an administrator: others could keep replacing the checksum before it is compared
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
-		if r.Admit(s.user) != nil { // many may have been proposed at the same time
+		if r.Admit(s.user) != nil { // check the limit again: many may have been proposed before the first was pinned
 			r.recordDrop(s.id, errCountLimit)
 			continue
 		}

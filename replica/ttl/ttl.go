@@ -44,7 +44,7 @@ type timer struct {
 	wire.Timer
 	user      string // who first gave the key a TTL; empty if that was before our start
 	expiresAt time.Duration
-	dueAt     time.Duration // expiresAt, or the next checkpoint if that is earlier
+	dueAt     time.Duration // expiresAt, or the next time to store the remaining TTL, if that is earlier
 	heapIndex int           // position in the queue, or -1
 }
 
@@ -53,13 +53,13 @@ type timer struct {
 // Invariant: each timer of byKey is in queue, or in proposedBatches.
 type Timers struct {
 	config          Config
-	byKey           map[string]*timer // nil before the first tick
+	byKey           map[string]*timer // the timers by key; nil before the first tick
 	queue           timerQueue
 	proposedBatches []expiryBatch
 	memoryPool      *share.Pool
 
 	loadCursor    string        // where load continues
-	loaded        bool          // we have read all timers of the state
+	loaded        bool          // whether we have read all timers of the state
 	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
 }
 
@@ -79,7 +79,7 @@ func NewTimers(c Config) *Timers {
 func (ts *Timers) Len() int { return len(ts.byKey) }
 
 // load starts up to timersLoadedPerTick more of the timers in the state. We don't know how long we were down, so they
-// continue at their last checkpoint (rule E4).
+// continue with the remaining time that was last stored (rule E4).
 func (ts *Timers) load(now time.Duration, applied *state.State) error {
 	if ts.loaded {
 		return nil
