@@ -49,7 +49,7 @@ func randomRedisCommand(random *rand.Rand) (args []any) {
 func startRedis(t *testing.T) string {
 	requireCommand(t, "sh", "-c", "redis-server --version | grep -F v=7.0.") // other versions have other error messages
 	addr := freeAddr(t)
-	t.Setenv("LC_ALL", "C") // Lua compares strings in the locale
+	t.Setenv("LC_ALL", "C") // Lua in Redis compares strings by the locale, and we want byte order
 	startProcess(t, addr, "redis-server", "--bind", "127.0.0.1", "--port", portOf(addr), "--save", "", "--dir", t.TempDir())
 	return addr
 }

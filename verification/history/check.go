@@ -16,7 +16,8 @@ import (
 // Verdict is the result of Check.
 type Verdict uint8
 
-// Undecided means that the time limit expired.
+// These are the verdicts. Undecided means that the time limit expired, and Illegal that the history is not
+// linearizable.
 const (
 	Undecided Verdict = iota
 	Linearizable

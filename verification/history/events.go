@@ -59,7 +59,7 @@ func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 		})
 	case op.Kind == wire.OpAdd && ok:
 		t.unknownWriteCount++
-	case op.Kind == wire.OpAdd: // not a number, so the result has no version
+	case op.Kind == wire.OpAdd: // the add failed because the value is not a number; its result has no version
 	case op.Kind == wire.OpIncrement || op.Kind == wire.OpAppend || r.Status == wire.OpResultTooLarge || !r.Found:
 		t.addVersionRead(node, r.Version)
 	default:
@@ -91,7 +91,7 @@ type span struct {
 	node      int
 	from, end []byte
 	pairs     []wire.Pair // all keys found, unless deletes is set
-	deletes   bool        // may have deleted any key of the range
+	deletes   bool        // whether the operation may have deleted any key of the range
 }
 
 func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {

@@ -13,8 +13,8 @@ import (
 // Since a transaction is atomic, we must search all of its keys together. If a chain of transactions connects keys,
 // they form a group.
 
-// keysOf returns the distinct keys of an operation in ascending order. A range contributes the elements of all that it
-// contains.
+// keysOf returns the distinct keys of an operation in ascending order. The argument all lists every key of the history,
+// and a range contributes those of them that it contains.
 func keysOf(op *wire.Op, all []string) []string {
 	if op.Kind != wire.OpTxn && !op.Kind.Ranged() {
 		return []string{string(op.Key)}

@@ -16,7 +16,7 @@ import (
 type keyState struct {
 	version uint64 // version of the last change
 	value   string
-	deleted bool // the last change was a delete
+	deleted bool // whether the last change was a delete
 }
 
 func (s keyState) exists() bool { return s.version > 0 && !s.deleted }
@@ -56,7 +56,8 @@ func keyModel(initial keyState) porcupine.Model {
 			want, after := now.apply(&operation.Op)
 			now.keyState = after
 			if operation.Outcome == wire.OutcomeUnknown {
-				return true, now // it may take effect last, when no operation can observe it
+				// Accept any result; if it never took effect, the search can put it last, where nothing observes it.
+				return true, now
 			}
 			return equalResults(&want, &operation.Result), now
 		},
@@ -95,7 +96,7 @@ func (s keyState) apply(op *wire.Op) (wire.Result, keyState) {
 			return s.readResult(wire.OpCompareFailed), s
 		}
 		return s.write(string(op.Value))
-	default: // increment and add; Check rejects transactions here, and groups split them
+	default: // increment and add; transactions never get here, because keyGroup.apply splits them
 		return s.increment(op)
 	}
 }

@@ -62,7 +62,7 @@ type precedenceGraph struct {
 	spans            []span // results of operations on ranges
 	edges            [][]edge
 	keys             map[string]*timeline
-	allowVersionGaps bool // versions are not dense
+	allowVersionGaps bool // whether a key may skip versions
 }
 
 // edge leads to a later node. It contains the reason for the order.
@@ -85,7 +85,7 @@ const (
 // timeline is the history of one key.
 type timeline struct {
 	key               string
-	maybeDeleted      bool // if set, a read that finds the key absent has no known position
+	maybeDeleted      bool // whether a delete is possible; if so, a read that finds no key has no known position
 	writes            []versionAccess
 	reads             []versionAccess
 	unknownPuts       map[string][]int // operations of unknown outcome, by the value that they put
@@ -97,11 +97,11 @@ type versionAccess struct {
 	node        int
 	version     uint64
 	value       string
-	hasValue    bool  // value is known
+	hasValue    bool  // whether value is known
 	delta       int64 // the amount that an increment added
 	isIncrement bool
 	suffix      string // the bytes that an append added
-	absent      bool   // the write deleted the key, or the read did not find it
+	absent      bool   // whether the write deleted the key, or the read did not find it
 }
 
 func (o *precedenceGraph) addNode() int {
@@ -162,7 +162,7 @@ type version struct {
 	readers  []int
 	value    string
 	hasValue bool
-	absent   bool // it is a delete
+	absent   bool // whether the write of this version is a delete
 }
 
 // addEdges adds the order of a key's versions to the graph. If there is a contradiction between the versions, a
@@ -306,7 +306,7 @@ func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceG
 }
 
 // addRealTimeEdges adds the order that the clock gives. To keep the number of edges linear, operations are connected by
-// a chain of instants, one for each return.
+// a chain of instants: extra nodes, one for the time of each return.
 func (o *precedenceGraph) addRealTimeEdges() {
 	count := len(o.operations)
 	byEnd := make([]int, 0, count)

@@ -11,12 +11,12 @@ import (
 type segment struct {
 	initial    keyState
 	operations []*Operation
-	ordered    bool     // the operations are in the only possible order
-	keys       keyGroup // if there are several, initial is ignored: no key exists at the beginning
+	ordered    bool     // whether the operations are in the only possible order
+	keys       keyGroup // with several keys, initial is ignored and no key exists at the beginning
 }
 
 // segmentOperationsMin is the minimum length of a segment. Segments are short, because Porcupine needs a bit set over
-// all operations for each operation. However, there is a cost for each cut.
+// all operations for each operation. They are not shorter, because each segment also has a fixed cost.
 const segmentOperationsMin = 512
 
 // versionsDetermineOrder reports whether we can determine the order of a key's operations from the versions alone. This
@@ -118,9 +118,9 @@ func splitIntoSegments(operations []*Operation) []segment {
 	return segments
 }
 
-// findRealTimeViolation returns an operation that returned before an operation of an earlier segment was called, and
-// the latter. It returns nil if there is none. Adjacent segments are sufficient, because early is the minimum over all
-// later segments.
+// findRealTimeViolation looks for two operations whose times contradict the order of the segments: early returned
+// before late was called, but is in a later segment. It returns nil if there are none. It goes backwards and keeps in
+// early the first return of all later segments, so it need not compare all pairs of segments.
 func findRealTimeViolation(segments []segment) (early, late *Operation) {
 	for i := len(segments) - 1; i > 0; i-- {
 		for _, o := range segments[i].operations {

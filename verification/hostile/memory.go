@@ -15,8 +15,8 @@ const (
 	AllocSlack  = 64 << 10
 )
 
-// AllocatedBytes returns the number of bytes that are allocated during a call, including those of other goroutines. All
-// goroutines must be stopped twice for each call.
+// AllocatedBytes returns the number of bytes that are allocated during a call, including those of other goroutines. It
+// is slow, because it stops all goroutines twice to read the statistics.
 func AllocatedBytes(call func()) int {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

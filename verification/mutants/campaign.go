@@ -28,7 +28,7 @@ type result struct {
 	detector  detector
 	violation *violation // nil if no detector found the bug
 	cpuTime   time.Duration
-	notes     []string // other failures
+	notes     []string // failures of detectors that are not violations of an invariant
 }
 
 // runMutants runs one mutant on each processor at a time, and sorts the results by name.

@@ -16,7 +16,7 @@ type mutant struct {
 	description       string // a description in one sentence
 	knownFrom         string // an implementation or paper with this bug
 	equivalenceReason string // why the edits change no behavior that a detector could see; usually empty
-	inShortSet        bool   // also runs with -short
+	inShortSet        bool   // whether it also runs with -short
 	detectors         []detector
 	edits             []edit
 }
@@ -76,7 +76,7 @@ func parseMutant(text string) (mutant, error) {
 			return m, fmt.Errorf("an edit needs \"--- file\", \"--- old\" and \"--- new\", but is:\n%s", part)
 		}
 		if replacement != "" && !strings.HasSuffix(replacement, "\n") {
-			replacement += "\n" // we have removed it with the mark of the next edit
+			replacement += "\n" // the split at the next "--- file" has consumed this newline
 		}
 		m.edits = append(m.edits, edit{file, old, replacement})
 	}

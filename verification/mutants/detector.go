@@ -19,7 +19,7 @@ import (
 type detector struct {
 	dir, test string
 	flags     []string
-	runsFlag  string // the last flag if it has a number, which limits the search
+	runsFlag  string // the name of the last flag, if its value is a number that limits the search
 	runCount  int
 }
 
@@ -149,7 +149,8 @@ func (runner *testRunner) build(dir string) (string, error) {
 		arguments = append(arguments, "-overlay", runner.overlayPath)
 	}
 	command := exec.Command("go", append(arguments, "./"+dir)...)
-	command.Dir, command.Env = runner.root, append(os.Environ(), "GOGC=800") // most of a campaign is spent compiling
+	// Let the compiler collect garbage less often, because most of a campaign is spent compiling.
+	command.Dir, command.Env = runner.root, append(os.Environ(), "GOGC=800")
 	if output, err := command.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w\n%s", dir, err, output)
 	}
@@ -160,7 +161,7 @@ func (runner *testRunner) build(dir string) (string, error) {
 // outcome is the result of a detector.
 type outcome struct {
 	violation *violation
-	failure   string // another failure: the end of its output
+	failure   string // the end of the output, if the test failed without a violation
 	cpuTime   time.Duration
 }
 

@@ -49,12 +49,12 @@ var attacks = []attack{
 
 // flood sends requests without a pause, and connects again if it is disconnected.
 type flood struct {
-	conns   int // at each replica
+	conns   int // connections to each replica
 	depth   int // requests in flight on each connection
 	request func(c *rawConn) wire.ClientRequest
 
-	firstOnly bool // only attacks the first replica
-	unread    bool // never reads a response
+	firstOnly bool // whether it only attacks the first replica
+	unread    bool // whether it never reads a response
 }
 
 func (f flood) atFirst() flood {
@@ -84,7 +84,8 @@ var (
 	hotKey = commands(1024, func(*rawConn) wire.Op { // each copies a large value
 		return wire.Op{Kind: wire.OpAppend, Key: []byte("a/large")}
 	})
-	leasedKeys = commands(1024, func(c *rawConn) wire.Op { // they all interfere, but have no common window
+	// They all interfere through their lease, which has no limit per key.
+	leasedKeys = commands(1024, func(c *rawConn) wire.Op {
 		if c.lease.IsZero() {
 			c.openLease()
 		}
@@ -124,7 +125,8 @@ var (
 	countingReads = flood{conns: 2, depth: 64, request: always(read(wire.Stale, txn(wire.OpsMax, func(int) wire.Op {
 		return wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
 	})))}
-	longKeyReads = flood{conns: 1, depth: 4, request: func(*rawConn) wire.ClientRequest { // maps all tables
+	// Scans from random keys, so that the store maps all its table files into memory.
+	longKeyReads = flood{conns: 1, depth: 4, request: func(*rawConn) wire.ClientRequest {
 		return read(wire.Stale, wire.Op{Kind: wire.OpRange, Key: []byte(randomKey(16)), End: []byte("a0"), Options: wire.RangeCount})
 	}}
 	watches = flood{conns: 3, depth: 4000, request: always(wire.ClientRequest{

@@ -42,7 +42,7 @@ type drill struct {
 	router  *wan.Router
 	clients []*clients.Client // one for each region
 	memory  worstCase
-	written atomic.Int64 // large values
+	written atomic.Int64 // number of large values written so far
 }
 
 // TestDrill takes one region down for a long time, lets it return, and then takes down another one. No operator acts.
@@ -55,7 +55,8 @@ func TestDrill(t *testing.T) {
 	d := newDrill(t)
 	d.step("write the data", func() {
 		d.writeLarge(d.ctx, *drillFlag, 0)
-		for _, r := range d.cluster.Replicas { // a quorum can write faster than the longest link carries
+		// Wait for all: the farthest replica may lag, because a quorum is faster than its link.
+		for _, r := range d.cluster.Replicas {
 			d.awaitWrite(r.ID)
 		}
 	})

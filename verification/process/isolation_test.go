@@ -140,7 +140,7 @@ type worstCase struct {
 	mu                     sync.Mutex
 	delay                  time.Duration
 	delayed                string // the probe with this delay
-	err                    error  // of any probe
+	err                    error  // the error of a probe that has failed, or nil
 	totalMiB, anonymousMiB int
 }
 

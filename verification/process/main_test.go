@@ -37,7 +37,7 @@ func testMain(m *testing.M) int {
 	defer os.RemoveAll(dir)
 	binary = filepath.Join(dir, "epaxos")
 	args := []string{"build", "-o", binary}
-	if raceDetector { // it then also checks the replicas
+	if raceDetector { // build with -race too, so that the race detector also checks the replicas
 		args = append(args, "-race")
 	}
 	build := exec.Command("go", append(args, "github.com/epaxos/epaxos/cmd/epaxos")...)

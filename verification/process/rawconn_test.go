@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Replicas pace handshakes by address.
+// Replicas limit the rate of handshakes for each address, so the victim needs another address than the attacker.
 var victimIP, attackerIP = net.IPv4(127, 0, 0, 2), net.IPv4(127, 0, 0, 3)
 
 // rawConn is a connection to one replica, without the limits, retries and failovers of package clients.
@@ -131,7 +131,7 @@ func (c *rawConn) openLease() error {
 
 func get(key string) wire.Op { return wire.Op{Kind: wire.OpGet, Key: []byte(key)} }
 
-// randomValue returns the largest value, which does not compress.
+// randomValue returns a value of the maximum size. It is random, so that it does not compress.
 var randomValue = sync.OnceValue(func() []byte {
 	value := make([]byte, wire.ValueMax)
 	rand.Read(value)

@@ -111,7 +111,8 @@ func (d *bashShell) run(command string) ([]string, string) {
 func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	d.t.Helper()
 	line := d.adaptCommand(command)
-	// Lines after the prompt of `epaxos shell` are its input. There is no prompt here.
+	// In the README, the text after each prompt of `epaxos shell` is its input. The shell prints no prompt in this test,
+	// so these lines are not part of the expected output.
 	var typed []string
 	want = slices.DeleteFunc(slices.Clone(want), func(shown string) bool {
 		line, prompted := strings.CutPrefix(shown, "epaxos> ")
@@ -151,7 +152,7 @@ var (
 func (d *bashShell) adaptCommand(command string) string {
 	command = commentPattern.ReplaceAllString(command, "")
 	if command == "go build -o bin/epaxos ./cmd/epaxos" || command == "go test ./..." {
-		return ":" // already done, or running now
+		return ":" // skip it: the binary is already built, and the tests are what is running now
 	}
 	command = strings.Replace(command, "go run ./cmd/epaxos", "bin/epaxos", 1)
 	command = portPattern.ReplaceAllStringFunc(command, func(s string) string {

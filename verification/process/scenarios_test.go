@@ -41,7 +41,7 @@ type scenario struct {
 	traffic      traffic.Profile
 	wanProfile   string   // a named network profile that replaces the default of the failure
 	settings     settings // flags of the replicas; may be empty
-	inShortSet   bool     // also runs without -robustness
+	inShortSet   bool     // whether it also runs without -robustness
 }
 
 // settings are additional flags of serve.

@@ -13,8 +13,8 @@ import (
 )
 
 // accessModel is a model of leases and users (rules T and U), on top of sessionModel. Like sessionModel, it evaluates
-// each request when the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers
-// check them, too.
+// each request when the first replica executes it. Tenants are the restricted users of tenants.go. The model predicts
+// all puts and deletes of their keys, so the events that watchers receive for these keys can be checked, too.
 type accessModel struct {
 	sim              *simulator
 	rightsHistory    [][len(tenantNames)]userRights // the rights of all users at the start, and after each change
@@ -23,7 +23,7 @@ type accessModel struct {
 	keys             map[string]leasedKey
 	takesEffect      map[requestPosition]bool   // whether the state machine gets the request
 	putVersions      map[requestPosition]uint64 // the version that a put returns; 0 if its lease is gone
-	clockSkewed      bool                       // some clock has been wrong
+	clockSkewed      bool                       // whether some clock has been wrong
 }
 
 // userRights contains what one user may read and write, and the revocations of the user.
@@ -101,8 +101,8 @@ func (m *accessModel) applyControl(v *graph.Vertex) {
 	}
 }
 
-// authorize returns Executed if a request of a tenant is permitted with some rights, and otherwise its status. recorded
-// reports whether a denial also rules out other copies (rule U4).
+// authorize returns Executed if a request of a tenant is permitted with the rights r, and otherwise the status of the
+// denial. recorded reports whether the session records the denial, which also rules out other copies (rule U4).
 func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status state.Status, recorded bool) {
 	foreign := func(id epaxos.SessionID) bool {
 		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.checker.sessions.byID[id].ended
@@ -125,9 +125,9 @@ func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status s
 	return state.Executed, false
 }
 
-// checkStatus checks the status of an answer against rightsHistory[since:]. A request may only succeed if some of these
-// rights permit it, and a read may only be denied if some forbid it (rules U1 and U5). Writes are checked exactly when
-// they execute.
+// checkStatus checks the status of an answer against rightsHistory[since:]. A request may only succeed if one of these
+// versions of the rights permits it, and a read may only be denied if one of them forbids it (rules U1 and U5). Writes
+// are checked exactly when they execute.
 func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, got state.Status) {
 	if got == state.Forbidden {
 		m.sim.report.DeniedRequests++
@@ -223,7 +223,8 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 		o.renewedAt = m.sim.now
 	case op.Kind == wire.SessionInspect &&
 		(tenantOf(request.User) < 0 || o.revocationsAtOpen == m.revocationCount(o.user)):
-		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool { // detached and in the footprint
+		// An inspection removes the keys that are detached and in its footprint.
+		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool {
 			return m.keys[key].lease != id && v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}})
 		})
 	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):

@@ -39,7 +39,7 @@ func (sim *simulator) faultTypeOf(m epaxos.Message) messageType {
 	return typeOf(m)
 }
 
-// injectCutOffMessages delivers the beginnings of messages again. The replica must drop them.
+// injectCutOffMessages delivers truncated copies of messages. The replica must drop them.
 func (sim *simulator) injectCutOffMessages(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
 	for _, m := range messages {

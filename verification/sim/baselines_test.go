@@ -23,9 +23,9 @@ type baseline struct {
 	name            string
 	kind            paxos.Kind
 	quorums         func(n int) paxos.Quorums
-	skipQuorumCheck bool // the quorums need not intersect
-	noRestore       bool // a restart loses everything
-	noSync          bool // votes are sent before they are synced
+	skipQuorumCheck bool // whether the quorums need not intersect
+	noRestore       bool // whether a restart loses everything
+	noSync          bool // whether votes are sent before they are synced
 }
 
 func baselines() []baseline {

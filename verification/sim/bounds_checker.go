@@ -36,7 +36,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 
 // onRecord counts a new proposal as in flight and checks the limits. A new proposal is the first saved record of an own
 // instance to contain the command. A replica can also learn a proposal that it lost in a crash (rule S9), but only from
-// a recovery.
+// a recovery. Such a record has a promise above ballot 0, and does not count.
 func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	h := b.hosts[host]
 	own := r.ID.Replica == replicaOf(host) && r.Promised.IsZero()

@@ -17,8 +17,9 @@ import (
 )
 
 // The budgets of requests and the bounds of execution (rules X10 to X12). Before any replica executes a command, a dry
-// run on a copy of its state determines which requests exceed their budgets. The models ignore these requests. So they
-// notice if one of them leaves a trace, or if a replica counts differently.
+// run on a copy of its state determines which requests exceed their budgets. The models treat these requests as having
+// no effect. So a replica differs from the models if such a request leaves a trace, or if the replica counts the bytes
+// differently.
 
 // smallBudgetMax is enough for the ordinary requests of a run with scaled-down budgets.
 const smallBudgetMax = 32 << 10
@@ -54,7 +55,8 @@ func (c *client) maybeExceedBudget(i int) {
 		sim.seq++
 		id := epaxos.ProposalID(sim.seq)
 		sim.hosts[i].abandoned[id] = true
-		_ = sim.hosts[i].node.Propose(sim.localTime(i), id, epaxos.Request{Payload: payload}, footprint) // may be refused
+		// The replica may refuse the request, which does not matter here.
+		_ = sim.hosts[i].node.Propose(sim.localTime(i), id, epaxos.Request{Payload: payload}, footprint)
 	}
 }
 
@@ -136,7 +138,8 @@ func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation
 			sum += int(c.Requests[0].BudgetBytes)
 		}
 	}
-	// A command that has become a no-op counts twice until the executor has seen this.
+	// Allow twice the limit: if a command becomes a no-op and is proposed again, we count both instances until the
+	// executor has seen the no-op.
 	if sum > 2*replica.DeferredBudgetFactor*b.budgetMax {
 		return violationf("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
 	}

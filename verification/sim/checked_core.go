@@ -19,7 +19,7 @@ type checkedCore struct {
 
 	sinceRequest      map[epaxos.InstanceID]time.Duration // by missing instance: time since the last request
 	blockedAt         time.Duration
-	hasUnsentMessages bool // messages have waited for the next turn since the last tick
+	hasUnsentMessages bool // whether messages have waited for the next turn since the last tick
 	suspected         map[epaxos.ReplicaID]bool
 	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
 
@@ -73,9 +73,9 @@ func (c *checkedCore) checkBlockersRequested(now time.Duration, ids []epaxos.Ins
 		alone = alone && (id == replicaOf(c.host) || c.suspected[id] || silent)
 	}
 	t, tick := &c.sim.setup.timing, c.sim.setup.tickIntervalMax
-	passed := min(now-c.blockedAt, 2*tick) // the clock may jump
+	passed := min(now-c.blockedAt, 2*tick) // a jump of the clock must not count as time without a request
 	if c.hasUnsentMessages {
-		passed = 0 // the replica is slow, and the request may be among the messages
+		passed = 0 // the replica is slow, and the request may be among its unsent messages
 	}
 	idle := map[epaxos.InstanceID]time.Duration{}
 	for _, id := range ids {
@@ -120,7 +120,8 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 	}
 }
 
-// noteReceived records replies. Progress of another replica's attempt restarts the delay of a request (rule L15).
+// noteReceived records replies. A Pending or a Commit shows that another replica is finishing an instance, so the
+// replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
 	delete(c.unanswered[id], e.From)
@@ -154,7 +155,7 @@ func (c *checkedCore) Read(now time.Duration, id epaxos.ProposalID, footprint ep
 }
 
 // Propose implements replica.Core. If a read has waited too long and becomes a command, Propose marks its operation as
-// one.
+// a command, by clearing its consistency.
 func (c *checkedCore) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
 	if o := c.sim.hosts[c.host].requests[id]; o != nil {
 		o.consistency = 0

@@ -26,7 +26,7 @@ type checker struct {
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	peerLogPositions  []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
-	expectIdle        bool                                  // only gossip is allowed now
+	expectIdle        bool                                  // whether only gossip is allowed now
 	epochs            []*epochState                         // all epochs, starting with epoch 1
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
 	diskStates        []stateHash                           // hash of the saved state, by host
@@ -364,7 +364,7 @@ type checkedOrder struct {
 type expectedRequest struct {
 	requestPosition
 	payload    []byte
-	overBudget bool // it exceeds its budget
+	overBudget bool // whether it exceeds its budget
 }
 
 func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) {

@@ -38,18 +38,18 @@ type requestID struct {
 	session   epaxos.SessionID
 	number    uint64
 	footprint epaxos.Footprint // the footprint without the keys of the session
-	abandoned bool             // the client has stopped retrying and asks only for the outcome
-	done      bool             // the client has the outcome, or can never learn it
-	resolved  bool             // a settlement has reported that the request was applied
+	abandoned bool             // whether the client has stopped retrying and asks only for the outcome
+	done      bool             // whether the client has the outcome, or can never learn it
+	resolved  bool             // whether a settlement has reported that the request was applied
 }
 
 // sessionRequest is a message from a client to a replica, which waits for a response.
 type sessionRequest struct {
 	owner          *clientSession
 	session        epaxos.SessionID
-	operation      *operation     // a copy of this request; nil for an operation on the session
+	operation      *operation     // the request of which this message is a copy; nil for an operation on the session
 	op             wire.SessionOp // the operation on the session, if operation is nil
-	onlyCheckpoint bool           // no other checkpoint was in flight
+	onlyCheckpoint bool           // whether no other checkpoint was in flight
 }
 
 // newSession gives a session to the first client, and to others with the probability sessionShare.
@@ -231,7 +231,7 @@ func (s *clientSession) retry(i int, o *operation) {
 		s.restart()
 		return
 	case draw < 9 && !s.needsEveryOutcome() && o.id.session == s.id &&
-		o.id.number < s.nextNumber: // gives up all requests up to this one
+		o.id.number < s.nextNumber: // give up all requests up to this one
 		s.checkpoint(i, o.id.number+1)
 	case o.id.abandoned || draw < 25:
 		o.id.abandoned = true

@@ -57,7 +57,7 @@ func (d *disk) Save(batch storage.Batch) error {
 		return errCrash
 	}
 	if faulty && d.fault == FailedWrite {
-		return errDisk // the disk would accept the next batch, so the replica itself must stop
+		return errDisk // only this save fails, so we can check that the replica stops by itself
 	}
 	switches := changesMembers(&batch)
 	if switches {

@@ -19,7 +19,7 @@
 //  4. The checker (checker.go) is called for each save, message, decision and execution. The run
 //     ends at the first violation.
 //  5. After Options.FaultDuration, heal ends all faults. The cluster must then be able to finish all
-//     requests in limited time, and become idle. Finally, checkEnd (final_checks.go) compares the
+//     requests in limited time, and become idle. Finally, checkFinalState (final_checks.go) compares the
 //     states of the replicas and the histories of the clients.
 //
 // # Faults

@@ -45,7 +45,7 @@ func newMembershipScenario(t *testing.T, replicas int, adapt ...func(*setup)) *s
 // put proposes a write at a host.
 func (s *scenario) put(host int, key string) *operation {
 	c := s.newClient(randomStream(s.options.Seed, streamWorkload, host+8))
-	c.conflictBurst = &activeFault{} // a single request
+	c.conflictBurst = &activeFault{} // makes the client send only a single request
 	c.send(host, wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: c.uniqueValue()})
 	s.turn(host)
 	return c.history[0]

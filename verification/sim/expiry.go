@@ -16,7 +16,7 @@ import (
 const (
 	// rateLimitKey is a counter whose additions have different TTLs.
 	rateLimitKey = deletableKey + "9"
-	// ttlCheckpointInterval is short enough for the longer TTLs to need checkpoints.
+	// ttlCheckpointInterval is short enough for the longer TTLs to have their remaining time stored before they end.
 	ttlCheckpointInterval = 700 * time.Millisecond
 )
 
@@ -31,7 +31,8 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 	if !op.Kind.Expirable() || !bytes.HasPrefix(op.Key, []byte(deletableKey)) {
 		return op
 	}
-	if n := uint64(c.rand.IntN(5)); n > 0 { // each key has its own TTLs, see checkedMachine.Expired
+	// The TTL includes the last byte of the key, so checkedMachine.Expired can tell the key from it.
+	if n := uint64(c.rand.IntN(5)); n > 0 {
 		op.Expiry.TTLMillis = (n-1)*(n-1)*256 + uint64(op.Key[len(op.Key)-1])
 	}
 	return op

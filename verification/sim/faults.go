@@ -9,7 +9,7 @@ import (
 type activeFault struct {
 	Fault
 	planIndex    int
-	triggered    bool   // it has had an effect
+	triggered    bool   // whether it has had an effect
 	skipsLeft    int    // opportunities to skip before it triggers
 	crashedHosts uint64 // bit set of hosts that it has already crashed
 }
@@ -24,7 +24,7 @@ func (sim *simulator) scheduleFaults() {
 		sim.keptFaults = append(sim.keptFaults, i)
 		fault := &activeFault{Fault: f, planIndex: i, skipsLeft: int(f.Intensity * 6)}
 		if f.Kind == CrashAfterAnswer {
-			fault.skipsLeft /= 3 // fast commits are rare if requests conflict
+			fault.skipsLeft /= 3 // this fault needs a fast commit, which is rare if requests conflict
 		}
 		sim.schedule(f.At, func() { sim.startFault(fault) })
 	}
@@ -57,7 +57,7 @@ func (sim *simulator) startFault(fault *activeFault) {
 	sim.applyFault(fault)
 	duration := fault.Duration
 	if fault.crashesReplica() {
-		duration += faultTriggerTimeout // Duration is the downtime after the crash
+		duration += faultTriggerTimeout // Duration only covers the downtime, so add the wait for the crash
 	}
 	sim.schedule(duration, func() {
 		if sim.faultsActive {
@@ -247,10 +247,12 @@ func (c *clock) jump(now, by time.Duration) {
 	c.baseReading += by
 }
 
-// simulatedTime returns the last time at which the clock cannot have shown more than read.
+// simulatedTime converts a reading of the clock to simulated time. Up to the returned time, the clock has shown at most
+// read.
 func (c *clock) simulatedTime(read time.Duration) time.Duration {
 	if read < c.baseReading && c.previous != nil {
 		return min(c.previous.simulatedTime(read), c.changedAt)
 	}
-	return c.changedAt + time.Duration(float64(read-c.baseReading)/c.rate) - 1 // may be rounded up
+	// Subtract 1 ns, because the division may round up.
+	return c.changedAt + time.Duration(float64(read-c.baseReading)/c.rate) - 1
 }

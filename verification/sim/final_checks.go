@@ -128,8 +128,8 @@ func dumpState(d *disk) []byte {
 	return out
 }
 
-// Replicas may send requests for idleGracePeriod after the last client has ended. The cluster must then be idle for one
-// of at most idleChecksMax periods.
+// Replicas may send requests for idleGracePeriod after the last client has ended. We then watch up to idleChecksMax
+// periods of idleCheckPeriod, and the cluster must be idle throughout one of them.
 const (
 	idleGracePeriod = 5 * time.Second
 	idleCheckPeriod = 5 * time.Second
@@ -146,7 +146,8 @@ func (c *checker) checkNoRequestWhileIdle(e epaxos.Envelope) {
 	}
 	switch e.Message.(type) {
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate, epaxos.Waiting, epaxos.Fetch, epaxos.TryRecover:
-		// An instance of a crashed replica may have been created just now by a PreAccept that was delayed.
+		// The request is legitimate if there is new work: a delayed PreAccept of a crashed replica may just have created an
+		// instance.
 		if c.sim.unfinishedWork() == "" {
 			c.sim.failf("boundedness", "a replica still sends %s, but everything is decided and executed", c.formatEnvelope(e))
 		}

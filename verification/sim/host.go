@@ -23,12 +23,12 @@ type host struct {
 	initialMembers   wire.Members  // the members that it knows before it has a state
 	node             *replica.Node // nil while it is down
 	bootCount        int
-	keptAtStart      uint64          // the oldest state that its disk kept when it last started
+	keptAtStart      uint64          // the log group of the oldest state that its disk kept when it last started
 	core             *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
 	order            *checkedOrder
 	conflictIndex    *deps.Index
 	rand             *rand.Rand
-	lost             bool            // it never restarts
+	lost             bool            // whether it never restarts
 	lastHeardAt      []time.Duration // by host: the local time of the last message
 	requests         map[epaxos.ProposalID]*operation
 	pendingChanges   map[epaxos.ProposalID]*pendingChange
@@ -40,16 +40,16 @@ type host struct {
 	clock            clock
 
 	pausedUntil time.Duration
-	syncing     bool     // the turn waits for the disk
+	syncing     bool     // whether the turn waits for the disk
 	backlog     []func() // inputs that arrive while it is syncing
-	turnDue     bool     // a turn of a slow replica is scheduled
+	turnDue     bool     // whether a turn of a slow replica is scheduled
 
-	crashFault     *activeFault  // crashes the replica at the right moment of a turn
+	crashFault     *activeFault  // the fault that waits for the right moment of a turn to crash it
 	crashCause     *activeFault  // the transition fault that is crashing it
 	retirableSince time.Duration // when the other replicas stopped needing it; 0 if they still do
-	wipeFault      *activeFault  // has emptied its disk
-	secondCrash    *activeFault  // crashes it again soon after its restart
-	corruptFault   *activeFault  // has changed its log, which the next start must notice
+	wipeFault      *activeFault  // the fault that has emptied its disk
+	secondCrash    *activeFault  // the fault that crashes it again soon after its restart
+	corruptFault   *activeFault  // the fault that has changed its log; the next start must notice
 	fullDisk       *activeFault
 	slowSync       *activeFault
 	slowTurns      *activeFault
@@ -298,7 +298,8 @@ func (sim *simulator) sendHellos(i, boot int) {
 // sendHello sends a hello. If reply is set, the receiver sends one back. A hello is lost if the receiver restarts in
 // the meantime, since this would close the connection.
 func (sim *simulator) sendHello(from, to int, reply bool) {
-	h, boot := sim.hosts[from], max(1, sim.hosts[to].bootCount) // all hosts start at the same time, one after the other
+	// At the start of a run, the receiver may not have booted yet; its first boot has the number 1.
+	h, boot := sim.hosts[from], max(1, sim.hosts[to].bootCount)
 	reported := h.node.Hello(replicaOf(to))
 	sim.checker.checkHello(from, to, &reported)
 	body := wire.AppendHello(nil, reported)

@@ -33,7 +33,7 @@ func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, mes
 		}
 		floor := h.core.Watermarks().Truncated
 		malformed := slices.DeleteFunc(corrupter{members}.corrupt(m), func(m epaxos.Message) bool {
-			id := epaxos.InstanceOf(m) // messages about truncated instances are not validated (rule K6)
+			id := epaxos.InstanceOf(m) // skip truncated instances: the core does not validate their messages (rule K6)
 			column, votes := members.Column(id.Replica)
 			return votes && id.Epoch == members.Epoch && id.Slot > 0 && floor.Covers(column, id.Slot)
 		})
@@ -122,7 +122,7 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 func withWrongID[M epaxos.Message](m M, id epaxos.InstanceID, idField func(*M) *epaxos.InstanceID) []epaxos.Message {
 	var all []epaxos.Message
 	for _, wrong := range []epaxos.InstanceID{
-		{Epoch: id.Epoch + 2, Replica: id.Replica, Slot: id.Slot}, // the next epoch would be valid
+		{Epoch: id.Epoch + 2, Replica: id.Replica, Slot: id.Slot}, // +2, because the next epoch would be valid
 		{Epoch: id.Epoch, Replica: math.MaxUint32, Slot: id.Slot},
 		{Epoch: id.Epoch, Replica: id.Replica, Slot: 0},
 		{Epoch: id.Epoch, Replica: id.Replica, Slot: math.MaxUint64},

@@ -22,7 +22,7 @@ type membershipChange struct {
 	rand         *rand.Rand
 	attemptsLeft int // remaining attempts to propose the change
 
-	invalid bool // the cluster must refuse it
+	invalid bool // whether the cluster must refuse it
 }
 
 // pendingChange is a Reconfigure without a response.

@@ -9,7 +9,7 @@ import (
 // networkEffect is what the current faults do to one delivery.
 type networkEffect struct {
 	lost, duplicated bool
-	queued           bool // the frame waits for the next connection
+	queued           bool // whether the frame waits for the next connection
 	delay            time.Duration
 	reorderFault     *activeFault
 }

@@ -17,7 +17,7 @@ type workloadMix struct {
 	burstRate      float64 // probability of several requests at once
 	widenRate      float64 // probability of a footprint that is too wide
 	largeTxnRate   float64 // probability of a transaction with many keys
-	readsSumKey    bool    // most reads are of the key with commuting increments
+	readsSumKey    bool    // whether most reads are of the key with commuting increments
 	weights        [actionCount]int
 }
 

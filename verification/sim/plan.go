@@ -109,8 +109,8 @@ type planner struct {
 	faults          []Fault
 }
 
-// drawPlan returns all faults of a run, in no particular order. Each kind of run adds its faults at the end, so that
-// the others are the same without them.
+// drawPlan returns all faults of a run, in no particular order. Optional groups of faults, such as membership changes,
+// are appended at the end. So the other faults keep their indices if such a group is left out.
 func drawPlan(o Options, s *setup) []Fault {
 	plan := drawFirstEpoch(o, s)
 	p := &planner{
@@ -222,7 +222,7 @@ func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	}
 	p.normalizeTargets(&f)
 	if kind <= FailedSync && f.Intensity < 0.3 {
-		f.Duration /= 10 // a restart before the others suspect the replica
+		f.Duration /= 10 // so that the replica restarts before the others suspect it
 	}
 	p.faults = append(p.faults, f)
 	return &p.faults[len(p.faults)-1]

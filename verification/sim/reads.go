@@ -180,7 +180,8 @@ func (c *client) observeVersions(i int, o *operation, r *wire.Result, token wire
 	}
 }
 
-// keepSmallestViolation keeps the smallest violation, since we have to report the same one each time.
+// keepSmallestViolation keeps the violation whose text sorts first. The required versions come from maps, so their
+// order is random, but a seed must report the same violation each time.
 func (sim *simulator) keepSmallestViolation(v *Violation) {
 	if sim.smallestViolation == nil || v.Text < sim.smallestViolation.Text {
 		sim.smallestViolation = v

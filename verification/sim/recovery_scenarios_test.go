@@ -20,7 +20,7 @@ type scenario struct {
 	*simulator
 	instanceA, instanceB epaxos.InstanceID
 	shouldDrop           func(from, to int, m epaxos.Message) bool
-	recoveryWaiting      bool // the recovery of a is waiting
+	recoveryWaiting      bool // whether the recovery of a is waiting
 }
 
 // messageFilter matches messages of one type about one instance between some replicas.
@@ -41,8 +41,8 @@ func anyOf(patterns ...messageFilter) func(from, to int, m epaxos.Message) bool 
 	}
 }
 
-// newScenario starts five replicas that are close to each other, using the default timeouts. To run a scenario with
-// different delays, use another number.
+// newScenario starts five replicas that are close to each other, using the default timeouts. It uses the number-th seed
+// that draws such a cluster, counted from 0, so each number gives different delays.
 func newScenario(t *testing.T, e, number int) *scenario {
 	t.Helper()
 	s := &scenario{shouldDrop: func(int, int, epaxos.Message) bool { return false }}
@@ -64,7 +64,7 @@ func newScenario(t *testing.T, e, number int) *scenario {
 		s.simulator = newSimulator(o)
 		break
 	}
-	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour // suspicions come only from suspect
+	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour // only scenario.suspect causes suspicions
 	s.instanceA, s.instanceB = s.members.ID(0, 1), s.members.ID(3, 1)
 	for i := range s.members.Voters {
 		s.start(i)
@@ -84,7 +84,7 @@ func (s *scenario) propose(knowA, knowB []int, lost ...messageFilter) {
 	)...)
 	for _, i := range []int{3, 0} {
 		c := s.newClient(randomStream(s.options.Seed, streamWorkload, i))
-		c.conflictBurst = &activeFault{} // a single request
+		c.conflictBurst = &activeFault{} // makes the client send only a single request
 		c.send(i, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: c.uniqueValue()})
 		s.turn(i)
 		s.runUntil(s.now + 200*time.Millisecond)
@@ -320,7 +320,7 @@ func TestCatchUpNeedsSeveralFetches(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	s.shouldDrop = func(_, to int, _ epaxos.Message) bool { return to == 4 }
 	c := s.newClient(randomStream(s.options.Seed, streamWorkload, 0))
-	c.conflictBurst = &activeFault{} // a client without pauses
+	c.conflictBurst = &activeFault{} // keeps the client from scheduling further requests by itself
 	for i := 0; s.hosts[0].core.HighestSlots()[0] < 1100 && s.err == nil; s.runUntil(s.now + 50*time.Millisecond) {
 		for range 40 {
 			i++

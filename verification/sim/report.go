@@ -48,10 +48,11 @@ type Report struct {
 	FloorsRaised       int                 // collections of deleted keys, counted on one replica
 	GroupsTruncated    int                 // deleted groups of logs
 	Faults             [faultKindCount]int // faults that had an effect, by kind
-	Finished           bool                // all requests have finished after the last fault, and all checks have passed
-	Stats              epaxos.Stats
-	SimulatedTime      time.Duration // total duration of the runs on the simulated clock
-	Trace              []string      // the trace, with Options.Trace
+	// Finished is set if all requests have finished after the last fault, and all checks have passed.
+	Finished      bool
+	Stats         epaxos.Stats
+	SimulatedTime time.Duration // total duration of the runs on the simulated clock
+	Trace         []string      // the trace, with Options.Trace
 }
 
 // The minimum for a meaningful run.

@@ -26,7 +26,7 @@ type sessionModel struct {
 
 type modelSession struct {
 	floor, version uint64
-	mustExpire     bool // it must have ended at the end of the run
+	mustExpire     bool // whether it must have ended at the end of the run
 	ended          bool
 	outcomes       map[uint64]outcome
 }
@@ -34,7 +34,7 @@ type modelSession struct {
 // outcome is the final outcome of a request.
 type outcome struct {
 	at      requestPosition // position of the copy that took effect
-	applied bool            // false if a settlement has ruled it out
+	applied bool            // whether it took effect; false if a settlement has ruled it out
 }
 
 // shortTTLMillisMax is the longest TTL, in milliseconds, of sessions that must have ended at the end of a run.

@@ -60,14 +60,14 @@ type setup struct {
 
 	delayMin, delayMax time.Duration // shortest and longest delay of a link
 	jitter             time.Duration
-	orderedLinks       bool // frames do not overtake each other, except by a fault
+	orderedLinks       bool // whether frames do not overtake each other, except by a fault
 
-	changesMembers         bool // the membership changes
-	retainBytes            int  // is so small that the voters often begin a new epoch; 0 is the default
+	changesMembers         bool // whether the membership changes
+	retainBytes            int  // if set, a RetainBytes so small that renewals are frequent
 	watchConfig            replica.WatchConfig
 	tombstonesMax          int    // number of deleted keys that triggers a collection; 0 is the default
-	withExpiry             bool   // some keys have a TTL
-	withTenants            bool   // there are users and leases
+	withExpiry             bool   // whether some keys have a TTL
+	withTenants            bool   // whether there are users and leases
 	turnWork               uint64 // limits the work of one turn; 0 is the default
 	saveBytes              int    // unsaved writes at which a replica saves, even within a component
 	recordedResultBytesMax int    // recorded results of a user; 0 is the default
@@ -79,7 +79,7 @@ type setup struct {
 	clientCount    int
 	sharedKeyShare float64       // share of requests for shared keys
 	readShare      float64       // share of reads without an instance
-	staleReads     bool          // reads without an instance may also be session reads or stale reads
+	staleReads     bool          // whether reads without an instance may also be session reads or stale reads
 	sessionShare   float64       // share of clients with a session
 	thinkTimeMax   time.Duration // longest pause of a client between two requests
 }
@@ -134,7 +134,8 @@ func (o *Options) drawSetup() setup {
 		s.isolateAfter = []time.Duration{0, 0, 2, 5}[o.Seed/3%4] * s.suspectAfter
 	}
 	s.drawLimits(r)
-	if o.Seed%2 == 0 && !o.Contended { // we also need the conflicts that homes avoid
+	// Half of the runs have no homes, because homes avoid the conflicts that we want to test.
+	if o.Seed%2 == 0 && !o.Contended {
 		s.limits.Homes = 0
 	}
 	s.drawCompaction(o, randomStream(o.Seed, streamCompaction, 0))
@@ -144,7 +145,7 @@ func (o *Options) drawSetup() setup {
 		s.tombstonesMax = 1 + int(o.Seed/4%8)
 	}
 	s.withExpiry = o.Seed%5 == 3 && o.protocol == nil
-	// Tenants exclude the collection of tombstones, which changes the versions that accessModel predicts.
+	// Runs with tenants do not collect tombstones, because this changes the versions that accessModel predicts.
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
 	s.drawExecution(o)
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
@@ -171,7 +172,7 @@ func (s *setup) drawExecution(o *Options) {
 			s.recordedResultBytesMax = 1500
 		}
 	case o.Seed%11 < 6 && o.Seed%11 > 3:
-		s.paddingBytes = 300 // messages omit such commands if they can (rule A4)
+		s.paddingBytes = 300 // so large that messages leave out a command if the receiver has it (rule A4)
 	case o.Seed%11 == 3 && !s.hasEpochs(): // the transfers of the simulator are too slow for such values
 		s.paddingBytes = 65 << 10 // too large to be forwarded (rule N2)
 	}
@@ -190,8 +191,8 @@ func (s *setup) drawClients(o *Options, r *rand.Rand) {
 		s.clientCount, s.sessionShare = countingClients, 1
 		s.limits.InFlight, s.limits.Queue = max(s.limits.InFlight, 30), max(s.limits.Queue, 50)
 	}
-	// Spread the requests over the time of the faults. The mean pause is half of thinkTimeMax, which makes up for the
-	// delays that faults cause.
+	// Spread the requests over the time of the faults. The mean pause is half of thinkTimeMax, so the pauses alone fill
+	// half of that time. The rest is left for the delays that faults cause.
 	s.thinkTimeMax = o.FaultDuration * time.Duration(s.clientCount) / time.Duration(o.Commands)
 }
 
@@ -268,7 +269,8 @@ func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	}
 	s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
 	if r.IntN(2) == 0 {
-		s.transfer.ChunkBytes = 1 + s.transfer.ChunkBytes/20 // so that changes do not fit into memory, or into a window
+		// Make chunks so small that a transfer of changes must be staged, and needs several windows.
+		s.transfer.ChunkBytes = 1 + s.transfer.ChunkBytes/20
 	}
 	if often := r.IntN(3) == 0; o.Renewals || often && o.Epochs != EpochsOne && !o.CountingWorkload {
 		s.retainBytes = 8000 << r.IntN(4)
@@ -286,6 +288,7 @@ func (s *setup) drawLimits(r *rand.Rand) {
 		s.limits = epaxos.DefaultLimits()
 	}
 	if s.profile == profileRecovery {
-		s.limits.InFlight = max(s.limits.InFlight, 8) // so that blocked requests do not prevent the next episode
+		// Allow enough instances, so that blocked requests leave room for those of the next conflict burst.
+		s.limits.InFlight = max(s.limits.InFlight, 8)
 	}
 }

@@ -126,7 +126,7 @@ func keptFaults(t *testing.T) []int {
 type outcome struct {
 	options sim.Options
 	report  sim.Report
-	err     error
+	err     error // the violation that ended the run
 }
 
 // seedRunner runs seeds in parallel until one fails, all are done, or the user interrupts it.

@@ -16,11 +16,11 @@ type Options struct {
 	FaultDuration    time.Duration // how long faults may happen, in simulated time
 	KeepFaults       []int         // indices of the faults to keep; nil keeps all
 	Epochs           EpochMode
-	WatchWorkload    bool // many watchers that often change their replica
-	CountingWorkload bool // clients in five regions that only increment counters
-	Contended        bool // only shared keys, with homes, and most clients have a session
-	Renewals         bool // so little memory for absent voters that epochs are short; in a third of the seeds by default
-	Trace            bool // record a trace; this does not change the run
+	WatchWorkload    bool // whether to run many watchers that often change their replica
+	CountingWorkload bool // whether to run clients in five regions that only increment counters
+	Contended        bool // whether all keys are shared and have homes, and most clients have a session
+	Renewals         bool // whether to force frequent renewals; otherwise a third of the seeds have them
+	Trace            bool // whether to record a trace; this does not change the run
 
 	protocol       *baselineProtocol                         // replaces EPaxos*; may be nil
 	plantViolation func(*Report) string                      // called after each fault; may return a planted violation
@@ -58,7 +58,7 @@ type simulator struct {
 	clients           []*client
 	mix               workloadMix
 	watchers          []*watcher
-	watchingDone      bool // watchers have stopped
+	watchingDone      bool // whether watchers have stopped
 	requestsLeft      int  // requests that no client has sent yet
 	tenantActionsLeft int
 	observedVersions  map[string][]observedVersion // by key: the versions that clients have seen

@@ -15,11 +15,12 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// In some runs, two users read and write keys with leases while an administrator changes their rights. They also use
-// each other's keys and leases, and revoked certificates. They do not retry. accessModel checks the results.
+// In some runs, two users, the tenants, read and write keys with leases while an administrator changes their rights.
+// They also use each other's keys and leases, and revoked certificates. They do not retry. accessModel checks the
+// results.
 
 const (
-	tenantKeyPrefix   = "~" // all their keys begin with it, and sort after those of other clients
+	tenantKeyPrefix   = "~" // the prefix of all keys of tenants, which thus sort after other keys
 	tenantActionCount = 60
 )
 
@@ -49,8 +50,10 @@ func (sim *simulator) startTenants() {
 	sim.schedule(0, t.run)
 }
 
-// run sends two requests and schedules itself again, until tenantActionsLeft is used up. It slows down while earlier
-// requests are stuck, because most new ones would then come from a user without rights or without a lease.
+// run sends two requests and schedules itself again, until tenantActionsLeft is used up. While faults are active and
+// earlier requests have no answer, it mostly skips its turn. The stuck requests may be the ones that grant rights or
+// leases. If we continued at full speed, most of the remaining requests would then come from a user without rights or
+// without a lease, and would only be denied.
 func (t *tenantWorkload) run() {
 	sim := t.sim
 	stuck := slices.ContainsFunc(sim.hosts, func(h *host) bool { return len(h.tenantRequests) > 0 })
@@ -219,7 +222,9 @@ func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.Session
 	}
 	since, first := t.acknowledgedChange, t.changeAtLastPut
 	t.propose(i, request, footprint, func(a *replica.Answer) {
-		if request.Number != 0 && a.Led.Proposals == nil { // it was forwarded, so an earlier copy may answer (rule N3)
+		// The put was forwarded, so the answer may be that of an earlier copy (rule N3). That copy was executed with the
+		// rights of its time.
+		if request.Number != 0 && a.Led.Proposals == nil {
 			since = first
 		}
 		t.statusChecker(i, request, since)(a)

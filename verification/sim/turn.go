@@ -78,8 +78,8 @@ func (sim *simulator) runTurn(i int) {
 	sim.finishTurn(i, messages)
 }
 
-// armDiskFault makes the save of this turn fail if a fault requires it. Half of the crashes before a save wait for a
-// turn that has already sent a message.
+// armDiskFault makes the save of this turn fail if a fault requires it. sent is whether the turn has already sent a
+// message before its save (rule S9). Half of the CrashBeforeSave faults wait for such a turn.
 func (sim *simulator) armDiskFault(h *host, sent bool) {
 	if fault := h.crashFault; fault != nil && sim.faultsActive {
 		switch fault.Kind {
@@ -232,7 +232,7 @@ func (sim *simulator) onNodeError(i int, err error) {
 
 // crashOptions describes a crash.
 type crashOptions struct {
-	keepUnsynced bool          // data that was written but not synced survives
+	keepUnsynced bool          // whether data that was written but not synced survives
 	downtime     time.Duration // time until the restart; negative if the replica never restarts
 }
 

@@ -19,7 +19,7 @@ type visibilityChecker struct {
 	decisionsByKey map[pointKey][]*epaxos.Decision
 	rangeDecisions []*epaxos.Decision
 	allDecisions   []*epaxos.Decision
-	exempt         func(epaxos.InstanceID) bool // below the watermark, later commands may ignore an instance
+	exempt         func(epaxos.InstanceID) bool // reports whether later commands need not depend on an instance (rule K4)
 }
 
 func newVisibilityChecker(m epaxos.Membership) *visibilityChecker {

@@ -18,14 +18,14 @@ type watcher struct {
 	number     int
 	rand       *rand.Rand
 	from, end  string
-	withValues bool // the watch begins with the current values
+	withValues bool // whether the watch begins with the current values
 
 	token            []byte // empty before the first response
 	lastHost         int
 	connID           int // the last replica and its boot count, to count reconnects
 	pendingPoll      epaxos.ProposalID
 	begun            bool
-	readingState     bool   // it receives the current values
+	readingState     bool   // whether it receives the current values
 	cursor           string // all keys before this one are complete
 	positions        map[string]*historyPosition
 	requiredVersions map[string]uint64 // versions that the first response must include
@@ -302,7 +302,8 @@ func (w *watcher) apply(i int, e *wire.WatchEvent) {
 	if e.Kind == wire.WatchState {
 		at := history.positionOf(sim.executedOnHost(i))
 		value, version, found := history.valueAt(&at)
-		if sim.setup.tombstonesMax > 0 { // adds to a missing key do not record a version, so the floor determines it
+		// An add to a missing key continues at the tombstone floor, which we do not track, so accept a higher version.
+		if sim.setup.tombstonesMax > 0 {
 			version = max(version, e.Version)
 		}
 		if !w.readingState || p != nil || !found || value != string(e.Value) || version != e.Version {

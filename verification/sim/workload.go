@@ -22,7 +22,7 @@ type operation struct {
 	footprint      epaxos.Footprint     // the keys to read, if consistency is not 0; used by checkRead
 	executedBefore map[epaxos.Epoch]int // how many commands any replica had executed before, by epoch
 	endedAt        time.Duration
-	hasResult      bool       // the result is known
+	hasResult      bool       // whether the result is known
 	id             *requestID // nil without a session
 
 	consistency      wire.Consistency  // 0 unless it is a read without an instance
@@ -39,7 +39,7 @@ type client struct {
 	conflictBurst *activeFault // if set, this fault has created the client for a single request
 	indexInBurst  int          // position among the clients of conflictBurst
 	inFlight      int          // requests without a response
-	done          bool         // there were no requests left
+	done          bool         // whether there were no requests left
 	valueCount    int
 	versions      map[string]uint64 // by key: the last version in a result
 	history       []*operation
@@ -181,7 +181,7 @@ func (c *client) chooseReplica() int {
 		c.lastHost = i
 	}
 	switch {
-	case !c.sim.faultsActive: // the replica of a conflict burst may have been removed
+	case !c.sim.faultsActive: // after the faults, ignore the targets of a conflict burst: they may have been removed
 		return c.lastHost
 	case c.conflictBurst != nil && c.indexInBurst == 0:
 		return c.conflictBurst.HostA
@@ -277,7 +277,8 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 	}
 }
 
-// dispatchAnswer handles a response that does not belong to an operation in host.requests, and reports whether it has.
+// dispatchAnswer handles a response that does not belong to an operation in host.requests, and returns true. It returns
+// false if the response is of no such kind.
 func (sim *simulator) dispatchAnswer(i int, a *replica.Answer) bool {
 	h, id := sim.hosts[i], a.Proposal
 	if c := h.pendingChanges[id]; c != nil {

@@ -114,7 +114,7 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	}
 	r.settings, r.Addr, r.DataDir = settings, settings.Listen, settings.Dir
 	r.flags = slices.Clone(c.options.Flags)
-	if c.options.Router != nil { // the settings only have the port
+	if c.options.Router != nil { // the configuration file only has the port, so pass the address at the site
 		r.Addr, _ = c.newAddr(int(id) - 1) // never fails with a router
 		r.flags = append(r.flags, "--listen", r.Addr)
 	}

@@ -72,7 +72,8 @@ func (c *Cluster) Status(ctx context.Context) ([]ReplicaStatus, error) {
 }
 
 // AwaitConvergence waits until all replicas have executed the same commands and none is waiting. There must be no load.
-// In this case, one status of each replica is sufficient, even if it is slightly outdated.
+// Without load, the replicas stay equal once they are, so one status of each replica is sufficient, even if it is
+// slightly outdated.
 func (c *Cluster) AwaitConvergence(ctx context.Context) ([]ReplicaStatus, error) {
 	var last []ReplicaStatus
 	for {
@@ -87,7 +88,7 @@ func (c *Cluster) AwaitConvergence(ctx context.Context) ([]ReplicaStatus, error)
 			return all, nil
 		}
 		if !Sleep(ctx) {
-			text, _ := json.Marshal(last) // it was decoded from JSON
+			text, _ := json.Marshal(last) // cannot fail, because it was decoded from JSON
 			return nil, fmt.Errorf("violation of progress: the replicas do not become equal: %w\n%s",
 				context.Cause(ctx), text)
 		}

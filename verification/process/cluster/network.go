@@ -14,8 +14,9 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// These are the margins within which a client keeps its replica: smaller than the distance to the next site, or larger
-// than any delay.
+// A client only switches to another replica if that one is nearer by more than a margin. siteMargin is smaller than the
+// distance to the next site, so that a client uses the replica at its site. loopbackMargin is larger than any delay, so
+// that a client without emulation keeps its replica.
 const (
 	siteMargin     = time.Millisecond
 	loopbackMargin = time.Second
@@ -114,7 +115,7 @@ func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
 		}
 		udp, ok := source.(*net.UDPAddr)
 		if err != nil || !ok || udp.AddrPort().Port() != sender.Port() {
-			continue // an ICMP error, or a client that has received this address
+			continue // an ICMP error, or a datagram of a client to which a replica has announced this relay
 		}
 		if detached := n.detached.Load(); detached != nil && (*detached == sender || *detached == receiver) {
 			continue
@@ -139,8 +140,8 @@ func (n *Network) clientConn(site int) func() (net.PacketConn, error) {
 	}
 }
 
-// clientConn only sends to replicas. Datagrams to relays are dropped, because their addresses are announced to
-// clients by replicas.
+// clientConn only sends to replicas. It drops datagrams to relays. Replicas announce the addresses of relays to clients
+// as those of their peers, but relays are only for traffic between replicas.
 type clientConn struct {
 	*wan.Conn
 	replicas []netip.AddrPort

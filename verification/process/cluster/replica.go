@@ -125,7 +125,7 @@ func (r *Replica) reap(p *process) {
 	select {
 	case r.cluster.crashes <- fmt.Errorf("violation of progress: replica %d exited unexpectedly: %w; see %s",
 		r.ID, errors.Join(err, errExited), r.LogFile):
-	default: // one is enough
+	default: // the channel is full, and one crash is enough to fail the test
 	}
 }
 

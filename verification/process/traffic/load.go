@@ -275,9 +275,10 @@ type worker struct {
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		op := w.nextOp()
-		// Wait for the last operation, because a result is more useful for the checker than an unknown outcome.
+		// Do not cancel an operation when the load stops, because a result is more useful for the checker than an unknown
+		// outcome.
 		if err := w.execute(context.WithoutCancel(ctx), &op); err != nil {
-			cluster.Sleep(ctx) // operations can fail immediately
+			cluster.Sleep(ctx) // avoid a busy loop, because operations can fail immediately
 		}
 	}
 }
@@ -322,7 +323,7 @@ func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	case clients.OutcomeOf(err) == clients.NotApplied:
 		l.refusedCount.Add(1)
 		return l.recordUnexpected(err)
-	default: // also if it was applied, because we do not know the result
+	default: // the outcome is unknown, or the operation was applied but its result was lost
 		l.unknownCount.Add(1)
 	}
 	l.recorder.Add(o)
