@@ -12,15 +12,15 @@ import (
 // conflictModel predicts the latency of EPaxos* commands in milliseconds if some of them use a shared key. It only uses
 // round trips and request rates. It does not simulate messages, turns or windows.
 //
-// A command takes the round trip to the nearest fast quorum, and the syncs of the voters and of the
-// leader's commit. It conflicts with a command of another region if that one reaches a member of the quorum first but
-// reaches the command's leader too late. The command then also needs the round trip to the nearest slow quorum. In both
-// cases, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
+// A command takes the round trip to the nearest fast quorum, and the syncs of the voters and of the leader's commit. It
+// conflicts with a command of another region that reaches a member of the quorum before it does, but that its own
+// leader had not seen when it proposed. The command then also needs the round trip to the nearest slow quorum. With or
+// without a conflict, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
 type conflictModel struct {
 	hotKeyShare              float64 // fraction of requests that use the shared key
 	hotKeyRate               float64 // requests on the shared key, per region and millisecond
 	fastLatency, slowLatency []float64
-	oneWayDelays             [][]float64 // one-way delays
+	oneWayDelays             [][]float64 // [i][j]: the delay from i to j in milliseconds
 	conflictWindow           [][]float64 // [i][j]: how long after i sends, a command of j can still reach i's quorum first
 	slowPathChance           []float64   // probability that a command on the shared key takes the slow path
 	rand                     *rand.Rand
@@ -84,7 +84,8 @@ func (m *conflictModel) quantiles(region int) (p50, p99 float64) {
 	}
 	slices.Sort(shared)
 	at := func(quantile float64) float64 {
-		// Commands on other keys take the fast path, which is always the fastest.
+		// Commands on other keys always take the fast path, so they fill the lower quantiles. Only the quantiles above them
+		// come from the samples of the shared key.
 		if rank := (quantile - (1 - m.hotKeyShare)) / m.hotKeyShare; m.hotKeyShare > 0 && rank > 0 {
 			return shared[min(int(rank*modelSampleCount), modelSampleCount-1)]
 		}

@@ -274,7 +274,7 @@ func leaderText(r *measure.Result) string {
 	return r.Leader
 }
 
-// shortRunClientsMin is the number of clients from which we use a shorter measured time.
+// shortRunClientsMin is the number of clients above which we use a shorter measured time.
 const shortRunClientsMin = 100
 
 func scalePoints(o *Options) ([]measure.Point, error) {
@@ -292,7 +292,7 @@ func scalePoints(o *Options) ([]measure.Point, error) {
 		growing.Load = workload.Load{ClientCount: clients}.String()
 		err := growing.forEachBasePoint(func(p measure.Point) {
 			p.Workload.ConflictPercent = o.firstConflictPercent()
-			if clients > shortRunClientsMin { // they send enough requests in a second
+			if clients > shortRunClientsMin { // this many clients send enough requests in a second
 				p.Warmup, p.Duration = min(p.Warmup, 2*time.Second), min(p.Duration, time.Second)
 			}
 			p.Experiment = "scale: clients"

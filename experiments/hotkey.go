@@ -16,11 +16,11 @@ const (
 	hotPutsOpenLoop = "hot-key: puts, one key, open loop"
 )
 
-// unlimitedWindow is a window that is too large for any run to fill.
+// unlimitedWindow is a value of Tuning.Window, the limit of commands in flight on a key, that no run reaches.
 const unlimitedWindow = 1 << 20
 
 // hotTunings vary the number of commands on a key that can be in flight, and whether waiting requests are batched. This
-// matters most if several replicas lead them.
+// matters most if several replicas lead commands on the key.
 var hotTunings = []struct {
 	name   string
 	tuning measure.Tuning

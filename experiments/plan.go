@@ -159,7 +159,7 @@ func planReport(o *Options, results []measure.Result) report.Report {
 	for _, n := range o.ReplicaCounts {
 		all, err := o.predictions(n)
 		if err != nil {
-			continue // planPoints has reported it
+			continue // planPoints has already reported this error
 		}
 		table := report.Table{
 			Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"},

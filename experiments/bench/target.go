@@ -19,7 +19,7 @@ type Target interface {
 type Answer struct {
 	FailureCause string          // why there is no response, as a label for tables; empty if the operation was executed
 	Outcome      clients.Outcome // whether the operation took effect
-	IsCommand    bool            // the operation needed an instance, so FastPath is valid
+	IsCommand    bool            // whether the operation needed an instance, so FastPath is valid
 	FastPath     bool
 	Result       wire.Result // result of the state machine, if the operation was executed
 	// Resolve looks up an unknown outcome. It is nil if that is impossible.

@@ -136,7 +136,7 @@ func (c *cluster) dialEpaxos(ctx context.Context, access profile.Profile, member
 		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
 			return router.ListenPacket(member)
 		}))
-	} else { // all members are equally near, and it must stay at this one
+	} else { // on loopback, all members are equally near, so keep the client from switching
 		options = append(options, clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour}))
 	}
 	if noSession {

@@ -33,14 +33,14 @@ type scenario struct {
 	kind            scenarioKind
 	memberCount     int // 0 means three
 	clientCount     int
-	connCount       int // each connects to one member; 0 means one per client, but at most 100
+	connCount       int // connections, each to one member; 0 means one per client, but at most 100
 	valueBytes      int
 	backgroundBytes int  // size of the values that one more client puts, ten times per second
 	keyCount        int  // 0 means 100,000
-	noSession       bool // without sessions, so that a write may take effect twice, as with etcd
+	noSession       bool // whether to use no sessions, so that a write may take effect twice, as with etcd
 	firstRoundOnly  bool
 
-	results [2][]measurement // ours, etcd's
+	results [2][]measurement // the measurements of epaxos (index 0) and of etcd (index 1)
 }
 
 // measurement is the result of one scenario on one side. CPU time and bytes are the sum over all members.
@@ -72,7 +72,8 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		defer stores[i].Close()
 	}
 	load := load{scenario: s, stores: stores, seed: uint64(seed)}
-	// Our clients connect to all members, and new connections are busy with handshakes and probes for a while.
+	// Our clients connect to all members, and new connections are busy with handshakes and probes for a while. So the
+	// warm-up grows with the number of connections.
 	warmUp := max(length/5, time.Duration(connections*len(side.members))*4*time.Millisecond)
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,7 +118,7 @@ type load struct {
 	stores  []store
 	watches []iter.Seq[[]byte]
 	seed    uint64
-	timeout time.Duration // of an operation; 0 means opTimeout
+	timeout time.Duration // timeout of an operation; 0 means opTimeout
 
 	mu           sync.Mutex // guards the fields below while clients are running
 	failedCount  int
@@ -266,7 +267,7 @@ func (s *source) StartDelay() time.Duration { return 0 }
 type target struct {
 	load  *load
 	store store
-	async bool // Start returns before the result, as an open loop requires
+	async bool // whether Start returns before the result, as an open loop requires
 }
 
 func (t *target) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {

@@ -138,7 +138,7 @@ func compareLoopback(ctx context.Context, o options, filter *regexp.Regexp) (err
 	}
 	if len(chosen) > 0 {
 		fmt.Println()
-		printTable(os.Stdout, chosen, o.otherSide()) // even if it is not complete
+		printTable(os.Stdout, chosen, o.otherSide()) // print the table even if it is not complete
 	}
 	return err
 }

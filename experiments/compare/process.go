@@ -90,7 +90,7 @@ func (c *cluster) usage() (usage, error) {
 		if fields[0] == "Z" {
 			return sum, fmt.Errorf("a member of %s has ended", c.name)
 		}
-		const ticks = 100 // per second, for each architecture
+		const ticks = 100 // /proc counts CPU time in 1/100 s on all architectures
 		sum.cpuSeconds += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
 		sum.residentBytes += m.memoryBytes("VmRSS")
 	}

@@ -123,8 +123,9 @@ func throughput(valueBytes, clientCount int, loss float64) measureFunc {
 	}
 }
 
-// burst writes faster than the links allow. The outage lasts from the end of the burst until a small put takes less
-// than a second in each region. Each value that was stored needs to reach two other members.
+// burst writes faster than the links allow, and returns two cells. The first is the outage: the time from the end of
+// the burst until a small put takes less than a second in each region. The second is the bytes sent, relative to the
+// minimum, which is two copies of each stored value: one for each other member.
 func (r *regionRun) burst(ctx context.Context) ([]string, error) {
 	const valueBytes, duration = 4096, 3 * time.Second
 	if err := r.router.SetLinks(wan.Link{BitsPerSecond: 5_000_000}); err != nil {

@@ -16,7 +16,7 @@ import (
 type regionSide struct {
 	name              string
 	program           string
-	congestionControl string // of TCP; only set for etcd
+	congestionControl string // the congestion control algorithm of TCP; only set for etcd
 }
 
 // compareRegions runs each scenario for each side, on a new cluster and a new network.
@@ -29,7 +29,7 @@ func compareRegions(ctx context.Context, o options, filter *regexp.Regexp) error
 	for _, side := range sides {
 		rows[0], rows[1] = append(rows[0], side.name), append(rows[1], "--:")
 	}
-	defer func() { // even if it is not complete
+	defer func() { // print the table even if it is not complete
 		if len(rows) > 2 {
 			fmt.Println()
 			printRows(os.Stdout, rows)

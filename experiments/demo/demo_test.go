@@ -195,7 +195,7 @@ func TestReportErr(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(r *Report)
-		why    string // empty is none
+		why    string // a part of the expected error; empty if there must be none
 	}{
 		{"all proved", func(*Report) {}, ""},
 		{"errors in other regions", func(r *Report) { r.Errors = 2 }, "2 operations had no definite result"},

@@ -37,13 +37,14 @@ type Options struct {
 	WritePercent     float64       // percentage of puts; the other operations are gets
 	RTTProfile       string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
 	Kill             *Kill         // the replica to crash, or nil
-	Verify           bool          // check that the history is linearizable and that all replicas have the same state
-	KeepRunning      bool          // keep the cluster running after the report, until the context ends
-	JSONPath         string        // file for the report, if not empty
-	TracePath        string        // file for all messages and records of the replicas, if not empty
-	Seed             uint64        // seed for the operations and the emulated network
-	Version          string        // version of the program; part of the report
-	Out              io.Writer     // receives progress and tables
+	// Verify selects a check that the history is linearizable and that all replicas have the same state.
+	Verify      bool
+	KeepRunning bool      // whether to keep the cluster running after the report, until the context ends
+	JSONPath    string    // file for the report, if not empty
+	TracePath   string    // file for all messages and records of the replicas, if not empty
+	Seed        uint64    // seed for the operations and the emulated network
+	Version     string    // version of the program; part of the report
+	Out         io.Writer // receives progress and tables
 }
 
 // Kill specifies which replica crashes, and when.

@@ -96,7 +96,7 @@ func (r *run) start(ctx context.Context) error {
 	dial := []clients.Option{
 		clients.WithInFlight(inFlightMax), clients.WithTimeout(p.Warmup + p.Duration + 2*measure.DrainTimeout),
 	}
-	if p.Protocol.Family != "epaxos" { // only homes need sessions
+	if p.Protocol.Family != "epaxos" { // sessions are only needed for forwarding to homes, which only EPaxos* has
 		dial = append(dial, clients.WithoutSession())
 	}
 	if p.Protocol.Family != "epaxos" || p.Fault.SlowReplica == 0 {

@@ -226,8 +226,8 @@ func (c *Cluster) dialLocalReplica(
 		if len(infos) < len(c.Replicas) {
 			return false, nil
 		}
-		// A replica that has just started may still tell clients that it has no quorum. With a large margin, they have
-		// no reason to come back.
+		// A replica that has just started may still tell clients that it has no quorum. The client then picks another
+		// replica, and with its large margin, it would never switch back. So close it and dial again.
 		if !infos[i].Current {
 			err, client = client.Close(), nil
 		}

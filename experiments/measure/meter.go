@@ -49,7 +49,7 @@ type Call struct {
 
 // Commit describes how a request was committed.
 type Commit struct {
-	Fast               bool // decided by a fast quorum
+	Fast               bool // whether it was decided by a fast quorum
 	UnexecutedDepCount int  // interfering instances that were not executed at that time; -1 for other protocols
 }
 

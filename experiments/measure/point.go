@@ -24,7 +24,7 @@ type Tuning struct {
 	Window       int           // our own commands on one key that are proposed and not executed
 	FastPathWait time.Duration // how long a slow quorum waits for a fast one
 	Gather       int           // waiting requests for a key that are combined into one command; 1 disables this
-	NoHomes      bool          // every replica leads its own commands, even on contended keys
+	NoHomes      bool          // whether every replica leads its own commands, even on contended keys
 }
 
 // Apply changes the settings for which t has a value.
@@ -58,7 +58,7 @@ type Point struct {
 	Profile       wan.Profile // one site for each replica
 	Workload      workload.Spec
 	ActiveRegions []int // regions with clients, counted from 0; nil means all
-	MovingDemand  bool  // one region after the other has most of the load
+	MovingDemand  bool  // whether one region after the other has most of the load
 	Emulation     Emulation
 	Tuning        Tuning
 	Fault         Fault

@@ -22,8 +22,8 @@ type Adapter struct {
 	core             Core
 	restoredRecords  []Record // records from before the restart, until Restored
 	startNumber      uint32   // number of this start, after Restored
-	startNumberSaved bool     // Ready has returned the record with startNumber
-	hasProposed      bool     // this start may have created command IDs, so its number must be saved
+	startNumberSaved bool     // whether Ready has returned the record with startNumber
+	hasProposed      bool     // whether this start may have created command IDs; if so, its number must be saved
 
 	executedCount epaxos.Slot                // number of commands that the log has executed
 	decidedFast   map[epaxos.ProposalID]bool // unexecuted commands that a fast quorum decided, by first proposal
@@ -136,7 +136,7 @@ func (a *Adapter) Tick(now time.Duration) {
 	a.core.Tick(now)
 }
 
-// Suspect reports that a member seems to have crashed or to be alive again.
+// Suspect tells the core that a member seems to have crashed or to be alive again.
 func (a *Adapter) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	a.core.Suspect(now, id, suspected)
 }

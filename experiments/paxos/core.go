@@ -73,7 +73,7 @@ type Config struct {
 	Rand               *rand.Rand // randomizes timeouts
 	Limits             Limits
 	Timing             Timing
-	AllowUnsafeQuorums bool // allow quorums that do not intersect, so that tests can provoke violations
+	AllowUnsafeQuorums bool // whether to allow quorums that do not intersect, so that tests can provoke violations
 }
 
 // Limits bounds the work in progress. All values must be at least 1.
@@ -111,7 +111,7 @@ type Record struct {
 	Voted          bool
 	Round          Round // round of the vote
 	Entry          Entry // the value that was voted for or, if Decided, decided
-	EntryUnchanged bool  // Entry equals that of an earlier record of the slot, so we do not write it again
+	EntryUnchanged bool  // whether Entry equals that of an earlier record of the slot, so we do not write it again
 	Decided        bool
 }
 
@@ -127,13 +127,13 @@ type Execution struct {
 // executed.
 type Chosen struct {
 	Proposals []epaxos.ProposalID
-	Fast      bool // decided by a fast quorum
+	Fast      bool // whether it was decided by a fast quorum
 }
 
 // Ready contains the outputs of a core.
 type Ready struct {
 	Records  []Record
-	MustSync bool // a message or decision depends on a record
+	MustSync bool // whether a message or decision depends on a record
 	Messages []Envelope
 	Chosen   []Chosen
 	Execute  []Execution

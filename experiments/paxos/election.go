@@ -8,7 +8,7 @@ import "time"
 func (m *multiPaxos) maybeStartElection() {
 	if m.leading || m.isCandidate {
 		if m.isCandidate && m.now-m.leaderChangedAt >= 4*m.config.Timing.Resend {
-			m.startElection() // a replica must have promised a higher ballot, and its refusal was lost
+			m.startElection() // retry: probably a replica has promised a higher ballot, and its refusal was lost
 		}
 		return
 	}

@@ -138,7 +138,7 @@ func (m *multiPaxos) onVote(from int, msg Vote) {
 		return // the ballot is outdated, or we missed the promise of a newer one and receive it later
 	}
 	if s.decided {
-		return // replicas without the decision request it
+		return // no reply is needed, because a replica that lacks the decision fetches it
 	}
 	m.countFastVote(s, from, msg.ID)
 }
@@ -155,7 +155,9 @@ func (m *multiPaxos) countFastVote(s *slot, column int, id CommandID) {
 	tally.votedFor[column] = id
 	if _, done := m.executed[id]; done && m.leading && !tally.fillSent {
 		tally.fillSent = true
-		m.broadcastFill(s) // the others may not have voted for this slot, which blocks the log
+		// The command is already executed, so other replicas do not vote for it again. Without their votes, this slot would
+		// block the log.
+		m.broadcastFill(s)
 	}
 	m.checkFastQuorum(s)
 }

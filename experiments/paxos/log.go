@@ -43,7 +43,7 @@ type slot struct {
 
 	votes     columnSet     // replicas that accepted our proposal
 	sentAt    time.Duration // when we last sent the proposal
-	inFlight  bool          // proposed by this replica and not decided
+	inFlight  bool          // whether it was proposed by this replica and not decided
 	fastVotes *voteTally    // only for Fast Paxos
 }
 
@@ -307,7 +307,8 @@ func (l *replicatedLog) onDecide(from int, m Decide) {
 	case s == nil || s.decided:
 	case m.HasEntry:
 		l.decide(s, m.Entry, false)
-	case s.voted && s.round == m.Round && m.Round.Classic: // votes of one fast round may differ
+	case s.voted && s.round == m.Round && m.Round.Classic:
+		// Only in a classic round is our vote certain to be the decided value.
 		l.decide(s, s.entry, false)
 	default:
 		l.send(from, Fetch{From: m.Slot, To: m.Slot})
@@ -333,7 +334,7 @@ func (l *replicatedLog) catchUp() {
 		}
 	}
 	if len(sources) == 0 {
-		return // the replicas that have it are unreachable, or send it to others
+		return // no replica that has reported these decisions is reachable
 	}
 	l.fetchedAt = l.now
 	to := min(l.peerDecidedUpTo, l.decidedUpTo+fetchSlotsMax)

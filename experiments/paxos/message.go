@@ -9,7 +9,7 @@ type Message interface{ message() }
 type Envelope struct {
 	From, To       epaxos.ReplicaID
 	Message        Message
-	SameAsPrevious bool // the message equals that of the previous envelope in this Ready
+	SameAsPrevious bool // whether the message equals that of the previous envelope in this Ready
 }
 
 // Forward sends commands to the leader, which proposes them.

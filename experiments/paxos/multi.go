@@ -14,7 +14,7 @@ type multiPaxos struct {
 	leaderColumn    int           // column of the owner of promised, initially of the first replica in LeaderOrder
 	leaderChangedAt time.Duration // when the leader last changed or was last suspected
 
-	isCandidate   bool // this replica is running phase 1
+	isCandidate   bool // whether this replica is running phase 1
 	leading       bool
 	ballot        Ballot // ballot of our candidacy or term
 	firstSlot     Slot   // first slot of our term

@@ -21,8 +21,8 @@ type Section struct {
 	Note      string // parameters and explanations
 	Chart     *Chart
 	Table     Table
-	Collapsed bool // too long for the terminal, and collapsed on the page
-	PageOnly  bool // too wide for the terminal
+	Collapsed bool // whether it is too long for the terminal, and collapsed on the page
+	PageOnly  bool // whether it is too wide for the terminal
 }
 
 // Table contains text in its first column and mostly numbers in the other columns.

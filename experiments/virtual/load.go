@@ -103,8 +103,8 @@ func (l *load) sendRequest(r *region) {
 	l.afterLinkDelay(r.column, h.column, func() { l.sim.propose(h, id, request, footprint) })
 }
 
-// newRequest assigns a request ID, as clients do by default. Instead of making checkpoints, a region gets a new session
-// when it has used up the window of the previous one.
+// newRequest assigns a request ID, as clients do by default. A session only accepts wire.SessionWindow numbers until
+// its client makes a checkpoint. To avoid checkpoints, a region gets a new session when it has used up these numbers.
 func (l *load) newRequest(r *region, payload []byte) epaxos.Request {
 	number := r.sentCount%wire.SessionWindow + 1
 	r.sentCount++

@@ -38,8 +38,8 @@ type envelope struct {
 	to         int
 	message    any
 	bytes      int
-	beforeSync bool // leaves before the sync (rule S9)
-	background bool // also sent when there is no work
+	beforeSync bool // whether it leaves before the sync (rule S9)
+	background bool // whether it is also sent when there is no work
 }
 
 // answer reports that a proposal was chosen or, later, executed.
@@ -144,7 +144,7 @@ func (p *paxosReplica) execute(time.Duration) ([]answer, error) {
 		}
 	}
 	p.pending = paxos.Ready{}
-	if p.state.PendingBytes() > 1<<20 { // the cache has them too
+	if p.state.PendingBytes() > 1<<20 { // discard the pending writes; the unlimited cache keeps their values
 		p.state.TakeWrites()
 		p.state.MarkSaved()
 	}

@@ -33,7 +33,7 @@ type simulation struct {
 	links  [][]link
 	load   *load
 	meter  *measure.Meter
-	err    error
+	err    error // the error that ends the run, or nil
 }
 
 // host is a replica with its emulated machine.

@@ -27,7 +27,7 @@ type Conn struct {
 	socket    *net.UDPConn
 	localAddr netip.AddrPort
 	now       func() time.Time
-	alarm     alarm         // set only while holding mu, and never after closing it
+	alarm     alarm         // alarm.set may only be called with mu held, and not after the alarm is closed
 	done      chan struct{} // closed when the delivery goroutine has ended
 
 	mu     sync.Mutex

@@ -27,12 +27,12 @@ type Router struct {
 // namespace is the network namespace of a site.
 type namespace struct {
 	calls  chan func() // run by a thread that stays in the namespace
-	device *os.File    // its only route to other sites
+	device *os.File    // the TUN device, which is its only route to other sites
 }
 
 const (
 	deviceName         = "wan"
-	packetsInFlightMax = 1 << 15 // in one direction of a link
+	packetsInFlightMax = 1 << 15 // limit of packets in flight in one direction of a link
 )
 
 // NewRouter creates the namespaces. It needs the program ip of iproute2. The caller must close the router.

@@ -15,7 +15,7 @@ type Spec struct {
 	Load            Load
 	ConflictPercent float64 // percentage of requests that use the hot key
 	ZipfExponent    float64 // exponent of the Zipf distribution of shared keys; 0 means uniform
-	ShareAllKeys    bool    // regions share all keys, even if ZipfExponent is 0
+	ShareAllKeys    bool    // whether regions share all keys, even if ZipfExponent is 0
 	SharedKeyCount  int     // number of shared keys
 	OwnKeyCount     int     // number of keys of each region; 0 means a million
 	WritePercent    float64 // percentage of puts
