@@ -61,7 +61,7 @@ type TransferStatus struct {
 	CompletedRounds uint64 // transfers completed since the start
 	LastError       string // why the last transfer failed; empty if it succeeded
 
-	LagGroups uint64        // how many groups a learner's state is behind its source
+	LagGroups uint64        // how many log groups a learner's state is behind its source
 	Lag       time.Duration // the maximum age of a learner's state
 	SentBytes uint64        // bytes of keys and values sent since the start
 }
