@@ -91,6 +91,12 @@ func (b *baseTracker) beginEpoch() {
 	if b.epoch.role == Voter {
 		b.sharedBase = b.epochStart
 	}
+	// Whichever state a new learner copies includes this one. So if its source fails, it only needs our changes since.
+	for _, p := range b.peers.all {
+		if !p.isVoter && p.epoch == 0 && p.base.group == 0 {
+			p.base = b.epochStart
+		}
+	}
 }
 
 // garbageSince estimates the disk space that the store needs to keep a state: all that was overwritten or deleted
@@ -130,6 +136,9 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		}
 	}
 	for _, p := range b.peers.all {
+		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
+			p.outgoing.requestedAt = now
+		}
 		switch {
 		case p.Replica == b.peers.self || !p.isMember:
 			p.base = savedState{}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -399,4 +400,29 @@ func TestLearnerReleasesTheHeldStateWhenItInstallsChanges(t *testing.T) {
 	c.runFor(20 * time.Second)
 	require.Equal(t, replica.Learner, c.role(2))
 	require.Zero(t, c.stores[2].Held(), "violation of boundedness")
+}
+
+// If the source of a new learner crashes, another voter must only send the changes. During a full copy, the learner
+// could not vote after its promotion, although the quorum would need it.
+func TestNewLearnerOnlyGetsChangesFromAnotherSource(t *testing.T) {
+	for _, promoted := range []bool{false, true} {
+		c := newTestCluster(t, 3)
+		c.putKeys(90, strings.Repeat("v", 1000))
+		member := c.addReplica()
+		c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+		c.exchangeHellos()
+		c.runFor(3 * time.Second)
+		c.exchangeHellos()
+		c.putKeys(3, "later")
+		require.Greater(t, c.nodes[0].Status().Transfer.SentBytes, uint64(90_000), "the first voter is the source")
+
+		c.nodes[0] = nil
+		c.put(1, "after", "the crash")
+		if promoted {
+			c.reconfigure(1, func(m *wire.Members) { addVoter(m, member) })
+		}
+		c.runFor(time.Minute)
+		c.checkSameState(1, 2, 3)
+		require.Less(t, c.nodes[1].Status().Transfer.SentBytes+c.nodes[2].Status().Transfer.SentBytes, uint64(10_000))
+	}
 }

@@ -119,7 +119,8 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 // the state of the source.
 func (n *Node) saveReceived(votes bool) error {
 	r := &n.stateReceiver
-	if r.progress.SinceGroup == r.progress.Origin.Group && n.config.Store.Checksum() == r.progress.Checksum {
+	if r.hasStateOf(r.source) && r.progress.SinceGroup == r.progress.Origin.Group &&
+		n.config.Store.Checksum() == r.progress.Checksum {
 		return nil // the source has saved nothing since the last round of this learner
 	}
 	origin := r.progress.Origin

@@ -184,9 +184,7 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 
 // followsAsLearner reports whether this replica is a learner that just needs the changes of this peer.
 func (r *stateReceiver) followsAsLearner(p *peer) bool {
-	o := r.origin
-	return r.epoch.role == Learner && !r.needsFullState && o != nil && o.Replica == p.Replica &&
-		o.Incarnation == p.Incarnation
+	return r.epoch.role == Learner && !r.needsFullState && r.hasStateOf(p.Replica) && r.origin.Incarnation == p.Incarnation
 }
 
 // pickSource chooses the peer from which to request the state. A learner prefers the source of its current state.
@@ -250,8 +248,16 @@ func (r *stateReceiver) request(now time.Duration, repeat bool) {
 	})
 }
 
-// acceptsAnyBase reports whether the source may choose a state that this replica includes (rule M17).
-func (r *stateReceiver) acceptsAnyBase() bool { return r.epoch.role == Voter && !r.needsFullState }
+// acceptsAnyBase reports whether the source may choose a state that this replica includes (rule M17). A learner
+// only allows this if it cannot name a state of that source.
+func (r *stateReceiver) acceptsAnyBase() bool {
+	return !r.needsFullState && (r.epoch.role == Voter || r.epoch.role == Learner && !r.hasStateOf(r.source))
+}
+
+// hasStateOf reports whether this learner has copied its state from a replica.
+func (r *stateReceiver) hasStateOf(id epaxos.ReplicaID) bool {
+	return r.origin != nil && r.origin.Replica == id
+}
 
 // retryChunk asks again for the next chunk. If the source has been silent for too long, it is replaced with another
 // one.

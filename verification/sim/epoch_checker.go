@@ -344,18 +344,27 @@ func (c *checker) durablyExecuted(host int, e epaxos.Epoch) epaxos.Dependencies 
 // stateTransfer identifies the transfers of one state to one replica.
 type stateTransfer struct {
 	from, to epaxos.ReplicaID
-	atGroup  uint64
+	atGroup  uint64 // 0 stands for any state
 }
 
-// noteGuessedBase records the transfers whose base is the state that their source has found after a restart.
+// noteGuessedBase records the transfers whose source cannot know that the base is right. Either it has found the base
+// after a restart, or the receiver is a learner that has copied the state of another member.
 func (c *checker) noteGuessedBase(host int, e epaxos.Envelope) {
-	if m, is := e.Message.(epaxos.StateChunk); is && m.SinceGroup > 0 && m.SinceGroup <= c.sim.hosts[host].keptAtStart {
-		c.guessedBases[stateTransfer{e.From, e.To, m.AtGroup}] = true
+	switch m := e.Message.(type) {
+	case epaxos.StateRequest:
+		if _, role := c.sim.hosts[host].node.Members(); m.AnyBase && role == replica.Learner {
+			c.guessedBases[stateTransfer{from: e.To, to: e.From}] = true
+		}
+	case epaxos.StateChunk:
+		changesSource := c.guessedBases[stateTransfer{from: e.From, to: e.To}]
+		if m.SinceGroup > 0 && (changesSource || m.SinceGroup <= c.sim.hosts[host].keptAtStart) {
+			c.guessedBases[stateTransfer{e.From, e.To, m.AtGroup}] = true
+		}
 	}
 }
 
 // onChecksumMismatch checks a received state that the store has refused. Changes must lead to the state of their source
-// (rule M17), unless the source has restarted and had to guess their base.
+// (rule M17), unless the source had to guess their base.
 func (c *checker) onChecksumMismatch(host int, batch storage.Batch) {
 	g, err := wire.DecodeGroup(batch.Group)
 	if err != nil || batch.Adopt || !c.guessedBases[stateTransfer{g.Origin.Replica, c.replicaID(host), g.Origin.Group}] {
