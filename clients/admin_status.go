@@ -139,6 +139,9 @@ func (s *Status) Behind() uint64 {
 	return sum
 }
 
+// IsCatchingUp reports whether the replica is a voter that receives a state or changes. It cannot vote meanwhile.
+func (s *Status) IsCatchingUp() bool { return s.Role == RoleVoter && s.Transfer.Source != 0 }
+
 // NotReady returns the reason why the replica is currently unable to serve requests, or an empty string if it is
 // ready.
 func (s *Status) NotReady() string {
@@ -147,6 +150,8 @@ func (s *Status) NotReady() string {
 		return "disk full"
 	case s.Role == RoleJoining, s.Role == RoleRemoved:
 		return string(s.Role)
+	case s.IsCatchingUp():
+		return "catching up"
 	case !s.Admitted:
 		return "waiting for a quorum"
 	case s.Isolated, s.Role == RoleVoter && !s.reachesQuorum():
@@ -208,6 +213,9 @@ func (t *TransferStatus) Progress() string {
 		return fmt.Sprintf("waits for replica %d to send its state", t.Source)
 	}
 	const mib = 1 << 20
+	if t.Bytes < min(mib, t.TotalBytes/10) { // too early for an estimate
+		return fmt.Sprintf("begins to receive the %s of replica %d: about %d MiB", what, t.Source, t.TotalBytes/mib)
+	}
 	left := time.Duration((max(t.TotalBytes, t.Bytes)-t.Bytes)/t.Rate+1) * time.Second
 	return fmt.Sprintf("receives the %s of replica %d: %d of about %d MiB at %.1f MiB/s, %v left", what, t.Source,
 		t.Bytes/mib, t.TotalBytes/mib, float64(t.Rate)/mib, left)

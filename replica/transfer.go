@@ -86,8 +86,8 @@ func (in *incoming) status(now time.Duration) TransferStatus {
 		Source: in.source, Full: in.stateChosen() && in.progress.SinceGroup == 0, Bytes: in.progress.Bytes,
 		TotalBytes: max(in.progress.TotalBytes, in.progress.Bytes), Keys: in.keyCount,
 	}
-	if took := now - in.startedAt; took > 0 {
-		s.BytesPerSecond = uint64(float64(in.progress.Bytes-in.bytesAtStart) / took.Seconds())
+	if took := now - in.startedAt; took > 0 { // the first burst exceeds the rate, so average over a second
+		s.BytesPerSecond = uint64(float64(in.progress.Bytes-in.bytesAtStart) / max(took, time.Second).Seconds())
 	}
 	return s
 }

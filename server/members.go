@@ -248,7 +248,7 @@ const (
 func (s *Server) warnAboutLag(now time.Duration, lag epaxos.Lag) {
 	if lag.Duration >= lagWarningDelay && (s.lagWarnedAt == 0 || now-s.lagWarnedAt >= lagWarningInterval) {
 		s.lagWarnedAt = now
-		s.log.Warn("a voter is behind, so the cluster tolerates one failure less: start, repair or replace it",
+		s.log.Warn("a voter is behind, so the cluster tolerates one failure less: \"epaxos check\" says what to do",
 			"voter", lag.Replica, "for", lag.Duration.Truncate(time.Second))
 	}
 }

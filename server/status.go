@@ -127,17 +127,35 @@ func (s *Server) publishStatus() {
 	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)
 	}
-	if status.Isolated = s.node.Isolated(); status.Isolated {
+	if status.Isolated = s.node.Isolated(); status.Isolated && !status.IsCatchingUp() {
 		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)
 	if before := s.status.Swap(status); before != nil {
 		s.logWarnings(before.Warnings, status.Warnings)
+		s.logTransfer(&before.Transfer, &status.Transfer)
 	} else {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.warnAboutLag(s.now(), n.LargestLag)
+}
+
+// logTransfer logs the beginning and the end of a transfer. It omits short ones, such as the rounds of a learner.
+func (s *Server) logTransfer(before, now *clients.TransferStatus) {
+	wasRunning, isRunning := before.Progress() != "", now.Progress() != ""
+	same := wasRunning && isRunning && before.Source == now.Source && before.Rounds == now.Rounds
+	switch {
+	case same:
+		return
+	case wasRunning && now.Rounds > before.Rounds:
+		s.log.Info("a state transfer has finished", "source", before.Source)
+	case wasRunning:
+		s.log.Info("a state transfer was given up", "source", before.Source, "reason", now.Failed)
+	}
+	if isRunning {
+		s.log.Info("a state transfer has begun", "source", now.Source)
+	}
 }
 
 func slots(d epaxos.Dependencies) []uint64 {

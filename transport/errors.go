@@ -167,7 +167,7 @@ func closeCodeFor(err error) CloseCode {
 
 // Reasons for the end of a connection.
 var (
-	errRestarted          = errors.New("the peer has restarted")
+	errRestarted          = errors.New("the peer has forgotten the connection: it was restarted or paused")
 	errSilent             = errors.New("the peer does not respond")
 	errCertRefused        = errors.New("the peer rejected this replica's certificate; see the peer's log for the reason")
 	errPeerHandshakeLimit = errors.New("the peer has too many handshakes in progress")

@@ -101,12 +101,15 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	if newest == nil {
 		return []finding{{"cluster", "no replica responds", "start the replicas, or repair the network"}}
 	}
-	serving, versions, old := 0, map[string]bool{}, []string{}
+	serving, catchingUp, versions, old := 0, 0, map[string]bool{}, []string{}
 	all := make([]finding, 1, 2+len(replicas))
 	for i := range replicas {
 		one := &replicas[i]
 		if canServeWrites(*one) {
 			serving++
+		}
+		if one.Reachable && one.Status.IsCatchingUp() {
+			catchingUp++
 		}
 		if one.Reachable {
 			versions[one.Status.Version] = true
@@ -119,6 +122,9 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	all[0] = finding{subject: "quorum", detail: fmt.Sprintf("%d voters can serve writes, %d are required",
 		serving, newest.SlowQuorum)}
 	switch spare := serving - newest.SlowQuorum; {
+	case spare <= 0 && catchingUp > 0 && spare+catchingUp >= 0:
+		all[0].advice = cli.Choose(spare < 0, "writes are blocked", "the next failure will block writes") +
+			" until a voter has caught up"
 	case spare < 0:
 		all[0].advice = "writes are blocked: start the replicas that are down, or repair the network between them. " +
 			"If too many of them are lost forever, see \"epaxos member force-new-cluster --help\""
@@ -173,13 +179,18 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 	}
 	s := one.Status
 	var advice []string
-	if reason := s.NotReady(); reason != "" {
+	if s.IsCatchingUp() {
+		advice = append(advice, "wait until it has caught up; it "+s.Transfer.Progress())
+	} else if reason := s.NotReady(); reason != "" {
 		advice = append(advice, "it cannot serve requests: "+cli.Sanitize(reason))
 	}
 	if s.Members.Epoch < newest.Members.Epoch && !s.Members.SameAs(&newest.Members) {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
-	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold {
+	laggardCatchesUp := slices.ContainsFunc(all, func(r cli.ReplicaStatus) bool {
+		return r.Reachable && r.Replica == s.HeldBy && r.Status.IsCatchingUp()
+	})
+	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > lagThreshold && !laggardCatchesUp {
 		advice = append(advice, fmt.Sprintf("replica %d is behind and makes no progress: start, repair or replace it",
 			s.HeldBy))
 	}

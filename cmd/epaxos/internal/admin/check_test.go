@@ -41,6 +41,7 @@ func TestCheckCluster(t *testing.T) {
 		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "the next failure will block writes: start or replace"},
 		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "writes are blocked"},
 		{"all are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 1); stop(all, 2) }, "start the replicas"},
+		{"one catches up", func(all []cli.ReplicaStatus) { all[2].Status.Transfer.Source = 1 }, "until a voter has caught up"},
 		{"old epoch", func(all []cli.ReplicaStatus) { all[2].Status.Members.Epoch = 1 }, ""},
 		{"old members", func(all []cli.ReplicaStatus) {
 			m := &all[2].Status.Members
@@ -76,5 +77,19 @@ func TestCheckCluster(t *testing.T) {
 		if (advice == "") != (c.advice == "") || !strings.Contains(advice, c.advice) {
 			t.Errorf("%s: %q, want %q", c.name, advice, c.advice)
 		}
+	}
+}
+
+// An operator must not be told to replace a voter that is catching up, or to repair the ones that wait for it.
+func TestCheckWaitsForAVoterThatCatchesUp(t *testing.T) {
+	healthy := &clients.Status{Role: clients.RoleLearner, Admitted: true, Time: time.Now(), HeldBy: 2, HeldMS: 60_000}
+	behind := &clients.Status{Role: clients.RoleVoter, Admitted: true, Time: time.Now()}
+	behind.Transfer.Source = 1
+	all := []cli.ReplicaStatus{{Replica: 1, Reachable: true, Status: healthy}, {Replica: 2, Reachable: true, Status: behind}}
+	if f := checkReplica(&all[0], healthy, all); f.advice != "" {
+		t.Errorf("the healthy replica: %+v", f)
+	}
+	if f := checkReplica(&all[1], healthy, all); !strings.HasPrefix(f.advice, "wait until it has caught up") {
+		t.Errorf("the voter that is behind: %+v", f)
 	}
 }
