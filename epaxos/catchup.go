@@ -184,7 +184,7 @@ func (r *Replica) Restored(now time.Duration) error {
 	}
 	r.restoredInstances = nil
 	if r.nextSlot > 1 && r.members.N() > 1 {
-		r.skipLostSlot()
+		r.skipPossiblyUsedSlot()
 	}
 	return nil
 }

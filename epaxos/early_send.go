@@ -1,52 +1,52 @@
 package epaxos
 
 // A PreAccept can leave before its record is synced (docs/protocol.md, rule S9). A crash may then erase an instance
-// that other replicas know. This can only be the slot after the last one in the log, which we call the lost slot. A
+// that other replicas know. This can only be the slot after the last one in the log, which we call the skipped slot. A
 // restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves as if
 // the slot contained a command that interferes with everything.
 
-// skipLostSlot marks the first slot after the log as lost, so that it is never used again.
-func (r *Replica) skipLostSlot() {
-	r.lostSlot = r.nextSlot
+// skipPossiblyUsedSlot marks the first slot after the log as lost, so that it is never used again.
+func (r *Replica) skipPossiblyUsedSlot() {
+	r.skippedSlot = r.nextSlot
 	r.nextSlot++
 }
 
 // mayBeLost reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
 func (r *Replica) mayBeLost(id InstanceID) bool {
 	column, possible := r.columnOf(id)
-	return possible && column == r.column && id.Slot <= r.lostSlot && r.lookup(id) == nil
+	return possible && column == r.column && id.Slot <= r.skippedSlot && r.lookup(id) == nil
 }
 
 // addDependencies adds the interfering instances that this replica knows, and the one that it may have forgotten.
 func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	r.index.Raise(footprint, deps)
-	deps[r.column] = max(deps[r.column], r.lostSlot)
+	deps[r.column] = max(deps[r.column], r.skippedSlot)
 }
 
-// recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
+// recoverSkippedSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
 // execute until it is decided.
-func (r *Replica) recoverLostSlot() {
-	if r.lostSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
-		in := r.getOrCreate(r.members.ID(r.column, r.lostSlot), r.column)
+func (r *Replica) recoverSkippedSlot() {
+	if r.skippedSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.skippedSlot) == nil {
+		in := r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column)
 		r.scheduleTimeout(in)
 		r.considerRecovery(in)
 	}
 }
 
-// notePeerLostSlot detects the lost slot of a voter from its vote, deps. The sign is that the vote adds a slot of the
-// voter's own column which this replica has already executed. If that slot interfered, the initial dependencies would
-// have included it. The voter adds its lost slot to every vote, so this replica includes it in later initial
+// notePeerSkippedSlot detects the skipped slot of a voter from its vote, deps. The sign is that the vote adds a slot of
+// the voter's own column which this replica has already executed. If that slot interfered, the initial dependencies
+// would have included it. The voter adds its skipped slot to every vote, so this replica includes it in later initial
 // dependencies. Otherwise, the votes would always differ from them, and no command could take the fast path with this
 // voter.
-func (r *Replica) notePeerLostSlot(in *instance, from int, deps Dependencies) {
+func (r *Replica) notePeerSkippedSlot(in *instance, from int, deps Dependencies) {
 	if slot := deps[from]; in.column == r.column && !in.initialDeps.Covers(from, slot) &&
 		r.appliedPrefix.Covers(from, slot) {
-		r.peers[from].lostSlot = max(r.peers[from].lostSlot, slot)
+		r.peers[from].skippedSlot = max(r.peers[from].skippedSlot, slot)
 	}
 }
 
-func (r *Replica) addPeerLostSlots(initial Dependencies) {
+func (r *Replica) addPeerSkippedSlots(initial Dependencies) {
 	for column := range r.peers {
-		initial[column] = max(initial[column], r.peers[column].lostSlot)
+		initial[column] = max(initial[column], r.peers[column].skippedSlot)
 	}
 }

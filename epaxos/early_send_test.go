@@ -31,10 +31,10 @@ func TestS9FastPathAfterRestart(t *testing.T) {
 	}
 }
 
-// Rule S9: a client can only have received a result for the command in a lost slot if a quorum has accepted that
+// Rule S9: a client can only have received a result for the command in a skipped slot if a quorum has accepted that
 // command, and a read finds such a command like any other. So reads do not have to wait for the recovery of the lost
 // slot.
-func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
+func TestS9ReadsDoNotWaitForTheSkippedSlot(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")
 	c.shouldHold = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
@@ -69,7 +69,7 @@ func (p *scriptedCluster) proposeAndCrashBeforeSave(at epaxos.ReplicaID, f epaxo
 // Rule S9: r1 forgets 1.2, which only r4 knows, and recovers it as a no-op. If its votes did not include 1.2 from then
 // on, 2.1 would be committed on the fast path. r4 still reports 1.2 as a conflict, so r5 would make 2.1 a no-op (line
 // 66).
-func TestS9LostSlotIsReportedAfterItsRecovery(t *testing.T) {
+func TestS9SkippedSlotIsReportedAfterItsRecovery(t *testing.T) {
 	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
 		s := &script{scriptedCluster: p}
 		do := func(lines ...string) {

@@ -40,9 +40,9 @@ func (r *Replica) ExpireFastQuorumWait(id InstanceID) bool {
 // test rule S9.
 func (r *Replica) AssumeEarlierProposals(restarted bool) {
 	switch {
-	case r.lostSlot > 0 || r.members.N() == 1:
+	case r.skippedSlot > 0 || r.members.N() == 1:
 	case restarted:
-		r.skipLostSlot()
+		r.skipPossiblyUsedSlot()
 	default:
 		r.earlySlot = r.nextSlot
 	}
@@ -76,7 +76,7 @@ func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
 	e := digest{bytes: b, DigestOptions: options}
 	e.number(uint64(r.nextSlot))
 	e.number(uint64(r.earlySlot))
-	e.number(uint64(r.lostSlot))
+	e.number(uint64(r.skippedSlot))
 	e.number(uint64(r.admission.queuedCount))
 	e.number(uint64(r.admission.inFlightCount))
 	waitingMatters := e.Unreduced || !e.NoMoreRecoveries || r.leadsRecovery()
@@ -247,7 +247,7 @@ var DigestedTypes = []reflect.Type{
 
 // DigestedFields lists the fields that AppendDigest encodes.
 var DigestedFields = []string{
-	"Replica.instances", "Replica.nextSlot", "Replica.earlySlot", "Replica.lostSlot", "Replica.waiters",
+	"Replica.instances", "Replica.nextSlot", "Replica.earlySlot", "Replica.skippedSlot", "Replica.waiters",
 	"admission.queuedCount", "admission.inFlightCount",
 	"instance.id", "instance.phase", "instance.noOp", "instance.promised", "instance.accepted", "instance.command",
 	"instance.initialDeps", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal",

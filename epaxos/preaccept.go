@@ -18,7 +18,7 @@ func (r *Replica) leadCommand(command *Command, proposals []ProposalID, limit Li
 	// is at least as high. If these slots were not included in the initial dependencies, the replies would differ and the
 	// instance could not be committed on the fast path.
 	in.initialDeps.Raise(r.stable)
-	r.addPeerLostSlots(in.initialDeps)
+	r.addPeerSkippedSlots(in.initialDeps)
 	in.deps = in.initialDeps
 	in.phase = PreAccepted
 	in.proposals, in.led = proposals, true
@@ -83,7 +83,7 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 	if in == nil || !r.validVector(m.Deps) {
 		return r.validVector(m.Deps) && r.mayBeLost(m.ID)
 	}
-	r.notePeerLostSlot(in, from, m.Deps)
+	r.notePeerSkippedSlot(in, from, m.Deps)
 	round := in.round
 	if round == nil || round.stage != preAccepting || round.votes.has(from) {
 		return true

@@ -79,7 +79,7 @@ type Replica struct {
 	retainedBytes int  // estimated memory of the instances, with their commands and index entries
 	nextSlot      Slot // slot of the next instance that this replica leads
 	earlySlot     Slot // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
-	lostSlot      Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
+	skippedSlot   Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
 
 	// The following vectors track the life of instances: each one becomes known, is committed, executed, saved, and
 	// finally truncated. No vector ever decreases. Once the log is restored, in every column:
@@ -135,7 +135,7 @@ type peer struct {
 	executed       Dependencies // the highest Gossip.Executed that it has reported
 	stable         Dependencies // the highest Gossip.Stable that it has reported
 	highestSlots   Dependencies // the highest slots in its last Gossip
-	lostSlot       Slot         // it reports its own slots up to here in every vote (rule S9)
+	skippedSlot    Slot         // it reports its own slots up to here in every vote (rule S9)
 	behind         bool         // whether it has not executed everything that this replica has executed
 	behindSince    time.Duration
 	gap            gapState // what this replica lacks in the peer's column
@@ -323,7 +323,7 @@ func (r *Replica) Tick(now time.Duration) {
 	r.advanceClock(now)
 	r.probePeers()
 	r.expireFastQuorumWaits()
-	r.recoverLostSlot()
+	r.recoverSkippedSlot()
 	r.handleTimeouts()
 	r.truncate()
 	r.gossip()

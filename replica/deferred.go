@@ -99,7 +99,8 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 
 // footprintOf returns the footprint of a deferred request.
 func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
-	if r.Session.IsZero() || r.Number != 0 { // an operation on a session that shared a command uses no other keys
+	// An operation on a session has the number 0, and no payload for the state machine. It only uses the session's keys.
+	if r.Session.IsZero() || r.Number != 0 {
 		f, _ = d.machine.Footprint(r.Payload) // Footprint is pure, and has accepted this payload before
 	}
 	if !r.Session.IsZero() {

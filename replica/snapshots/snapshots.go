@@ -66,7 +66,7 @@ type Registry struct {
 	config           Config
 	store            storage.Store
 	pinnedSnapshots  []snapshot
-	pending          []snapshot // executed by the last command, whose state is not saved yet
+	pending          []snapshot // created by the last command; they are pinned once its writes are saved
 	droppedSnapshots []droppedSnapshot
 	savedBytes       uint64 // total bytes saved since the start
 

@@ -14,16 +14,16 @@ import (
 
 // operation is one request of a client with its result.
 type operation struct {
-	client         *client
-	host           *host // the host that has yet to answer; otherwise nil
-	op             wire.Op
-	payload        []byte
-	startedAt      time.Duration
-	footprint      epaxos.Footprint     // the keys to read, if consistency is not 0; used by checkRead
-	executedBefore map[epaxos.Epoch]int // how many commands any replica had executed before, by epoch
-	endedAt        time.Duration
-	hasResult      bool       // whether the result is known
-	id             *requestID // nil without a session
+	client          *client
+	host            *host // the host that has yet to answer; otherwise nil
+	op              wire.Op
+	payload         []byte
+	startedAt       time.Duration
+	footprint       epaxos.Footprint     // the keys to read, if consistency is not 0; used by checkRead
+	executedAtStart map[epaxos.Epoch]int // by epoch: how many commands at least one replica had executed when it began
+	endedAt         time.Duration
+	hasResult       bool       // whether the result is known
+	id              *requestID // nil without a session
 
 	consistency      wire.Consistency  // 0 unless it is a read without an instance
 	requiredVersions []requiredVersion // minimum versions for a read that may return old values
@@ -128,7 +128,7 @@ func (c *client) send(i int, op wire.Op) bool {
 		h = sim.hosts[i]
 	}
 	if o.consistency != 0 {
-		o.footprint, o.executedBefore = footprint, sim.checker.executedSoFar()
+		o.footprint, o.executedAtStart = footprint, sim.checker.executedSoFar()
 		err = c.read(i, id, o, footprint)
 	} else {
 		err = h.node.Propose(sim.localTime(i), id, epaxos.Request{Payload: o.payload}, c.widenFootprint(footprint))
@@ -261,7 +261,7 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 		sim.hashEvent(eventAnswer, i, a.Result)
 		if o.consistency == wire.Linearizable {
 			epoch := sim.checker.epoch(sim.checker.diskEpoch[i])
-			sim.failOn(epoch.orderChecker.checkRead(i, o.footprint, o.executedBefore[epoch.wireMembers.Epoch]))
+			sim.failOn(epoch.orderChecker.checkRead(i, o.footprint, o.executedAtStart[epoch.wireMembers.Epoch]))
 		}
 		if o.consistency == wire.Stale && a.AsOf > 0 {
 			o.requiredVersions = sim.requiredVersions(&o.op, h.clock.simulatedTime(a.AsOf))
