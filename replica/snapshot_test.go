@@ -342,3 +342,20 @@ func (c *testCluster) releaseSnapshot(i int, snapshot epaxos.InstanceID) {
 	c.t.Helper()
 	require.NoError(c.t, c.nodes[i].ExtendSnapshot(c.now, snapshot, 0))
 }
+
+// Installing changes must end all snapshots, like a full copy. Neither their byte limit nor a revocation would see what
+// these changes write (rules Q6 and U13).
+func TestInstalledChangesEndSnapshots(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.putKeys(3, "before") // an empty store has no base
+	c.snapshot(0, 10*time.Minute)
+	c.runFor(time.Second)
+	require.Len(t, c.nodes[2].Status().Snapshots, 1)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) {
+		m.Voters, m.Learners, m.F, m.E = m.Voters[:2], m.Voters[2:], 0, 0
+	}))
+	c.put(0, "a", "after")
+	c.runFor(5 * time.Second)
+	c.checkSameState(0, 2)
+	require.Empty(t, c.nodes[2].Status().Snapshots)
+}

@@ -148,9 +148,7 @@ func (n *Node) saveReceived(votes bool) error {
 	if err := n.bases.save(batch, false); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
 	}
-	if batch.Adopt {
-		n.snapshots.DropAll(snapshots.ErrStateReplaced)
-	}
+	n.snapshots.DropAll(snapshots.ErrStateReplaced) // their limits and revocations only see executed commands (rule Q6)
 	if batch.Merge {
 		n.bases.writtenBytes += r.progress.Bytes
 	}
