@@ -101,15 +101,12 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	if newest == nil {
 		return []finding{{"cluster", "no replica responds", "start the replicas, or repair the network"}}
 	}
-	serving, catchingUp, versions, old := 0, 0, map[string]bool{}, []string{}
+	serving, versions, old := 0, map[string]bool{}, []string{}
 	all := make([]finding, 1, 2+len(replicas))
 	for i := range replicas {
 		one := &replicas[i]
 		if canServeWrites(*one) {
 			serving++
-		}
-		if one.Reachable && one.Status.IsCatchingUp() {
-			catchingUp++
 		}
 		if one.Reachable {
 			versions[one.Status.Version] = true
@@ -122,7 +119,7 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 	all[0] = finding{subject: "quorum", detail: fmt.Sprintf("%d voters can serve writes, %d are required",
 		serving, newest.SlowQuorum)}
 	switch spare := serving - newest.SlowQuorum; {
-	case spare <= 0 && catchingUp > 0 && spare+catchingUp >= 0:
+	case spare <= 0 && awaitsCatchUp(replicas, newest.SlowQuorum):
 		all[0].advice = cli.Choose(spare < 0, "writes are blocked", "the next failure will block writes") +
 			" until a voter has caught up"
 	case spare < 0:
@@ -141,6 +138,18 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 			"raise-format\" to use new features", newest.Members.Format)
 	}
 	return append(all, checkDataComparison(replicas), version)
+}
+
+// awaitsCatchUp reports whether a voter is catching up, and a quorum is running if we count that voter. The others may
+// report that they have no quorum until it has caught up.
+func awaitsCatchUp(replicas []cli.ReplicaStatus, quorum int) bool {
+	running, catchingUp := 0, false
+	for _, one := range replicas {
+		if one.Reachable && one.Status.Role == clients.RoleVoter && one.Status.DiskFull == "" {
+			running, catchingUp = running+1, catchingUp || one.Status.IsCatchingUp()
+		}
+	}
+	return catchingUp && running >= quorum
 }
 
 // checkDataComparison reports a difference that any replica has found in its last comparison, or else the newest

@@ -42,6 +42,10 @@ func TestCheckCluster(t *testing.T) {
 		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "writes are blocked"},
 		{"all are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 1); stop(all, 2) }, "start the replicas"},
 		{"one catches up", func(all []cli.ReplicaStatus) { all[2].Status.Transfer.Source = 1 }, "until a voter has caught up"},
+		{"one is down and one catches up", func(all []cli.ReplicaStatus) {
+			stop(all, 1)
+			all[0].Status.Isolated, all[2].Status.Transfer.Source = true, 1
+		}, "writes are blocked until a voter has caught up"},
 		{"old epoch", func(all []cli.ReplicaStatus) { all[2].Status.Members.Epoch = 1 }, ""},
 		{"old members", func(all []cli.ReplicaStatus) {
 			m := &all[2].Status.Members
