@@ -22,6 +22,10 @@ func (n *Node) renewIfDue() {
 	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskSpace) {
 		return
 	}
+	// Open commands are aborted and proposed again. If they alone exceed the limit, renewals could abort them forever.
+	if !slices.ContainsFunc(n.graph.HighestExecuted(), func(slot epaxos.Slot) bool { return slot > 0 }) {
+		return
+	}
 	next := n.members.Clone()
 	next.Epoch++
 	_, n.renewalProposed = n.proposeControl(&wire.Control{Kind: wire.ControlReconfigure, Members: &next})

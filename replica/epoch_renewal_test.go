@@ -229,3 +229,15 @@ func TestRestartDoesNotAdvanceTheBase(t *testing.T) {
 	c.overwrite(100, 5)
 	require.Less(t, c.awaitReturn(), uint64(10*valueBytes), "violation of boundedness: a full copy")
 }
+
+// A renewal that is ordered before the open commands aborts them. They are proposed again, so it would free nothing.
+func TestOpenCommandsAloneCauseNoRenewal(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool { return !epaxos.InstanceOf(e.Message).IsZero() }
+	id := c.put(0, "large", strings.Repeat("v", 2*smallRetainBytes))
+	c.runFor(500 * time.Millisecond)
+	require.Equal(t, 1, c.nodes[0].Status().Stats.InFlight, "violation of progress: commands in flight")
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	c.mustAnswer(id)
+}
