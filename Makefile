@@ -73,7 +73,7 @@ soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz
 	$(MAKE) campaign NAME=schedules RUNS=100000
 	$(MAKE) fuzz INPUTS=10000000
 
-drill: ## let regions fail for a long time under load, with 2 GiB of data: 20 minutes; needs root or "unshare -r"
+drill: ## let regions fail for a long time under load, with 2 GiB of data: 25 minutes; needs root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestDrill ./verification/process -args -drill=2048 $(test_flags)
 
 campaign: ## run one long test; NAME= is one of:

@@ -50,7 +50,7 @@ type drill struct {
 // measures what an operator does with that much data (docs/operations.md).
 func TestDrill(t *testing.T) {
 	if *drillFlag == 0 {
-		t.Skip("takes a quarter of an hour, and needs network namespaces: run it with make drill")
+		t.Skip("takes 25 minutes, and needs network namespaces: run it with make drill")
 	}
 	d := newDrill(t)
 	d.step("write the data", func() {
