@@ -203,7 +203,7 @@ type memoryLimits struct {
 
 const (
 	clientBytesMax = 128 << 20
-	retainBytesMin = 32 << 20 // large enough that the commands in flight alone do not cause a renewal
+	retainBytesMin = 32 << 20 // above the commands in flight, unless many voters lead large transactions at once
 )
 
 func (c *Config) memoryLimits() memoryLimits {
