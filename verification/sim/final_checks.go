@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // unfinishedWork describes the first thing that is not finished yet, or returns an empty string.
@@ -91,13 +92,8 @@ func (sim *simulator) checkFinalState() {
 		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // slow: one host only
 			sim.failOn(sim.checker.checkIndexTruncation(i))
 		}
-		saved := h.disk.LastGroup()
-		if err := h.node.Flush(); err != nil {
-			sim.failf("integrity", "r%d cannot save at the end: %v", replicaOf(i), err)
+		if sim.checkEverythingIsSaved(i); sim.err != nil {
 			return
-		}
-		if h.disk.LastGroup() != saved {
-			sim.failf("durability", "r%d was idle, but still had something to save", replicaOf(i))
 		}
 		if key := h.expiringKey(); key != "" {
 			sim.failf("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
@@ -116,6 +112,29 @@ func (sim *simulator) checkFinalState() {
 		}
 	}
 	sim.checkHistories()
+}
+
+// checkEverythingIsSaved checks that an idle replica has saved its work by itself. It may still be about to release
+// earlier states: a learner can change its source at any time, and then needs a newer base (rule M17).
+func (sim *simulator) checkEverythingIsSaved(i int) {
+	h := sim.hosts[i]
+	onSync := h.disk.onSync
+	defer func() { h.disk.onSync = onSync }()
+	h.disk.onSync = func(batch storage.Batch) {
+		onSync(batch)
+		if !onlyReleasesStates(&batch) {
+			sim.failf("durability", "r%d was idle, but still had something to save", replicaOf(i))
+		}
+	}
+	if err := h.node.Flush(); err != nil {
+		sim.failf("integrity", "r%d cannot save at the end: %v", replicaOf(i), err)
+	}
+}
+
+func onlyReleasesStates(batch *storage.Batch) bool {
+	group, err := wire.DecodeGroup(batch.Group)
+	return err == nil && batch.KeepFrom != 0 && len(group.Records) == 0 && len(group.Executed) == 0 &&
+		len(batch.Writes) == 0 && batch.DropGroups == 0 && batch.Hold == storage.HoldKeep
 }
 
 func dumpState(d *disk) []byte {
