@@ -59,10 +59,10 @@ func (w *narrowWAN) checkSentOnce(bytes int) {
 	w.t.Helper()
 	w.checkAnswers()
 	for _, r := range w.replicas {
-		require.Equal(w.t, w.replicas[0].HighestSlots(), r.Decided(), "violation of progress")
-		require.Zero(w.t, r.Stats().Recoveries, "a command that was making progress was recovered")
+		require.Equal(w.t, w.replicas[0].HighestSlots(), r.Decided(), "violation of progress: an instance is undecided")
+		require.Zero(w.t, r.Stats().Recoveries, "violation of boundedness: a command that was making progress was recovered")
 	}
-	require.InEpsilon(w.t, bytes*(len(w.replicas)-1), w.commandBytes, 0.01, "violation of boundedness")
+	require.InEpsilon(w.t, bytes*(len(w.replicas)-1), w.commandBytes, 0.01, "violation of boundedness: commands were repeated")
 }
 
 // Rules L14 and L15: however long the queues are, nothing is sent again or recovered. With five replicas, the first
@@ -80,6 +80,21 @@ func TestCommandsCrossNarrowLinksOnce(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Rule L14: the leader commits with a fast replica, so it could answer a Fetch while its PreAccept is still in a queue.
+func TestCommittedCommandCrossesANarrowLinkOnce(t *testing.T) {
+	w := newNarrowWAN(t, 3)
+	narrow := w.queueDelay
+	w.queueDelay = func(e epaxos.Envelope) time.Duration {
+		if delay := narrow(e); e.To == 3 {
+			return delay
+		}
+		return 0
+	}
+	w.writeLarge(0)
+	w.runFor(time.Minute)
+	w.checkSentOnce(1 << 20)
 }
 
 // Rule A4: the Accept of the slow path does not contain the command again.
@@ -113,7 +128,7 @@ func TestLargeCommandOfSilentLeaderIsRecovered(t *testing.T) {
 	w.writeBytes(0, "large", 4<<20)
 	w.shouldDrop = func(e epaxos.Envelope) bool { return e.From == 1 }
 	w.runFor(time.Second)
-	require.Equal(t, w.replicas[0].HighestSlots(), w.replicas[1].Decided(), "violation of progress")
+	require.Equal(t, w.replicas[0].HighestSlots(), w.replicas[1].Decided(), "violation of progress: the instance is undecided")
 }
 
 // Rule L15: a leader that cannot reach a quorum must not keep others from recovering its commands.
@@ -122,7 +137,7 @@ func TestLeaderWithoutQuorumDoesNotPostponeRecovery(t *testing.T) {
 	w.shouldDrop = func(e epaxos.Envelope) bool { return e.To == 1 && e.From != 2 }
 	w.write(0)
 	w.runFor(15 * time.Second)
-	require.NotZero(t, w.replicas[1].Stats().Recoveries, "violation of progress")
+	require.NotZero(t, w.replicas[1].Stats().Recoveries, "violation of progress: the instance is not recovered")
 }
 
 func TestLostLargeCommandIsRepeatedSoon(t *testing.T) {
@@ -170,5 +185,5 @@ func TestDecisionIsFetchedAlthoughItsLeaderLacksIt(t *testing.T) {
 	}
 	w.shouldDrop = unheard
 	w.runFor(time.Minute)
-	require.Equal(t, decided, w.replicas[1].Decided(), "violation of progress")
+	require.Equal(t, decided, w.replicas[1].Decided(), "violation of progress: the instance is undecided")
 }

@@ -63,6 +63,31 @@ func TestLinearizableRead(t *testing.T) {
 	}
 }
 
+// A write can be acknowledged while the replies to a staleness probe are in transit, so the state is only known to be as
+// new as the query.
+func TestAgeOfStaleReadCountsFromTheQuery(t *testing.T) {
+	c := newTestCluster(t, 3)
+	var late []epaxos.Envelope
+	c.drop = func(e epaxos.Envelope) bool {
+		if _, reply := e.Message.(epaxos.ReadReply); reply {
+			late = append(late, e)
+		}
+		return e.To == 3
+	}
+	c.read(2, "k", wire.Stale, wire.ReadToken{})
+	c.runFor(100 * time.Millisecond)
+	write, writtenAt := c.put(0, "k", "new"), c.now
+	c.runFor(100 * time.Millisecond)
+	c.mustAnswer(write)
+	c.nodes[2].Deliver(c.now, late[0].From, wire.FrameHeader{}, []epaxos.Message{late[0].Message})
+	c.runFor(0)
+	read := c.read(2, "k", wire.Stale, wire.ReadToken{})
+	c.runFor(0)
+	asOf := c.mustAnswer(read).AsOf
+	require.NotZero(t, asOf)
+	require.Less(t, asOf, writtenAt, "violation of linearizability: the state claims to include a write that it lacks")
+}
+
 // If a reply belongs to a query that was sent before a restart, it must not count for a new query (rule Q1).
 func TestReadIgnoresRepliesFromBeforeRestart(t *testing.T) {
 	c := newTestCluster(t, 3)

@@ -113,5 +113,5 @@ func TestTombstonesAreCollectedWhileTheFirstVoterIsBehind(t *testing.T) {
 		c.submit(1, wire.Op{Kind: wire.OpDelete, Key: fmt.Append(nil, i)}, false)
 		c.runFor(100 * time.Millisecond)
 	}
-	require.Less(t, c.countTombstones(1), 200, "violation of boundedness")
+	require.Less(t, c.countTombstones(1), 200, "violation of boundedness: tombstones are not collected")
 }

@@ -399,7 +399,7 @@ func TestLearnerReleasesTheHeldStateWhenItInstallsChanges(t *testing.T) {
 	c.drop = nil
 	c.runFor(20 * time.Second)
 	require.Equal(t, replica.Learner, c.role(2))
-	require.Zero(t, c.stores[2].Held(), "violation of boundedness")
+	require.Zero(t, c.stores[2].Held(), "violation of boundedness: a state is still held")
 }
 
 // If the source of a new learner crashes, another voter must only send the changes. During a full copy, the learner

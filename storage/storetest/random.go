@@ -166,7 +166,11 @@ func (m *versionsModel) saveRandom(t *testing.T, s storage.Store, r *rand.Rand) 
 		}
 		b.Checksum = &checksum
 	}
-	saveBatch(t, s, b)
+	if err := s.Save(b); errors.Is(err, storage.ErrChecksum) {
+		t.Fatalf("violation of durability: the batch leads to another state than in the model: %v", err)
+	} else if err != nil {
+		t.Fatalf("save: %v", err)
+	}
 }
 
 // checkSnapshot compares an earlier state with the model.

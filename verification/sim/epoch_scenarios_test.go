@@ -370,6 +370,6 @@ func TestBurstCrossesNarrowLinksOnce(t *testing.T) {
 	}
 	s.runUntil(s.now + 40*time.Second)
 	require.Nil(t, s.err)
-	require.False(t, slices.ContainsFunc(all, func(o *operation) bool { return !o.hasResult }), "violation of progress")
-	require.InEpsilon(t, puts*valueBytes, s.network.links[0][1].sentBytes, 0.3, "violation of boundedness")
+	require.False(t, slices.ContainsFunc(all, func(o *operation) bool { return !o.hasResult }), "violation of progress: a put has no result")
+	require.InEpsilon(t, puts*valueBytes, s.network.links[0][1].sentBytes, 0.3, "violation of boundedness: commands were repeated")
 }
