@@ -11,6 +11,7 @@ func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dep
 		votes: columnSet(0).with(r.column), lastVoter: r.id, value: value, deps: deps,
 	}
 	r.accept(in, ballot, value, deps)
+	r.countGrants(in.round, r.runningGrants(in))
 	for to := range r.peers {
 		m := Accept{ID: in.id, Ballot: ballot, Value: value, Deps: deps}
 		if previous.sharedCommandWith(to) {
@@ -53,7 +54,7 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 	case m.Ballot.Less(in.promised):
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == Accepted && in.accepted == m.Ballot:
-		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
+		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot, Grants: r.runningGrants(in)})
 	case !complete:
 		// This replica lacks the command, so it cannot vote yet. The sender includes the command when it repeats the Accept
 		// (rule A4).
@@ -62,7 +63,7 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 		r.abandonRoundBelow(in, m.Ballot)
 		r.accept(in, m.Ballot, value, m.Deps)
 		in.progressAt = r.now
-		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
+		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot, Grants: r.runningGrants(in)})
 		r.scheduleTimeout(in)
 	}
 	return true
@@ -70,13 +71,17 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 
 func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 	in := r.lookup(m.ID)
-	if in == nil {
+	if in == nil || !r.validGrants(m.Grants) {
 		return false
 	}
 	round := in.round
-	if round == nil || round.stage != accepting || round.ballot != m.Ballot {
+	if round == nil || round.stage != accepting || round.ballot != m.Ballot || round.votes.has(from) {
 		return true
 	}
+	if round.value.Kind == Full {
+		in.knownBy = in.knownBy.with(from)
+	}
+	r.countGrants(round, m.Grants)
 	round.votes = round.votes.with(from)
 	round.lastVoter = r.members.Voters[from]
 	r.concludeAccept(in)
@@ -85,7 +90,7 @@ func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 
 func (r *Replica) concludeAccept(in *instance) {
 	round := in.round
-	if round.votes.count() >= r.members.SlowQuorum() {
+	if round.votes.count() >= r.members.SlowQuorum() && !r.awaitsReaders(in) {
 		r.decide(in, round.ballot, round.value, round.deps)
 	}
 }

@@ -183,6 +183,7 @@ func (r *Replica) Restored(now time.Duration) error {
 		r.scheduleTimeout(in)
 	}
 	r.restoredInstances = nil
+	r.assumeGrants()
 	if r.nextSlot > 1 && r.members.N() > 1 {
 		r.skipPossiblyUsedSlot()
 	}

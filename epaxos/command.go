@@ -99,11 +99,18 @@ func (c *Command) Size() int {
 
 // Interferes reports whether two commands with these footprints do not commute. It is symmetric.
 func (f Footprint) Interferes(other Footprint) bool {
+	for i := range other {
+		if f.interferesWith(&other[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+func (f Footprint) interferesWith(a *Access) bool {
 	for i := range f {
-		for j := range other {
-			if f[i].interferes(&other[j]) {
-				return true
-			}
+		if f[i].interferes(a) {
+			return true
 		}
 	}
 	return false
@@ -135,5 +142,10 @@ func (a *Access) overlaps(b *Access) bool {
 }
 
 func (a *Access) contains(key string) bool { return a.Key <= key && (a.End == "" || key < a.End) }
+
+// includes reports whether the range a contains all keys of b.
+func (a *Access) includes(b *Access) bool {
+	return a.contains(b.Key) && (!b.Range || a.End == "" || b.End != "" && b.End <= a.End)
+}
 
 func (a *Access) isEmpty() bool { return a.End != "" && a.End <= a.Key }

@@ -4,7 +4,7 @@ package epaxos
 
 // decide commits an instance that was led or recovered by this replica, and sends Commit to all voters.
 func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependencies) {
-	fast, last := in.round.stage == preAccepting, in.round.lastVoter
+	fast, last, wait := in.round.stage == preAccepting, in.round.lastVoter, in.round.readerWait
 	in.round = nil
 	// Under the optimised rules, other replicas cannot distinguish a commit on the fast path from an instance that was
 	// only pre-accepted. If this replica forgot the commit and joined a recovery quorum, a no-op would be chosen. To avoid
@@ -19,14 +19,14 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 		sent = Value{Kind: Known} // every voter was sent the PreAccept, which contains the command
 	}
 	r.broadcast(0, Commit{ID: in.id, Ballot: ballot, Value: sent, Deps: deps})
-	if in.proposals == nil {
+	if in.proposals == nil || value.Kind != Full {
 		return
 	}
-	if value.Kind == Full {
-		r.ready.Led = append(r.ready.Led, Led{
-			ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, DecidedAt: r.now, LastVoter: last,
-		})
+	led := Led{ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, DecidedAt: r.now, LastVoter: last}
+	if wait.started {
+		led.AwaitedReader, led.ReaderWait = wait.reader, r.now-wait.startedAt
 	}
+	r.ready.Led = append(r.ready.Led, led)
 }
 
 // commit records a decision, made by this replica or by another one.

@@ -50,6 +50,7 @@ type homeSelector struct {
 	keysMax        int               // limit for the number of keys
 	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
 	fastQuorumSize int               // size of a fast quorum
+	localRanges    localRanges
 	sweptAt        time.Duration
 }
 
@@ -60,7 +61,8 @@ type keyUsage struct {
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
 	conflicts        float64   // commands whose leader did not know a concurrent one
 	contended        bool
-	homeColumn       int // the column of the home, or -1
+	readers          columnSet // the local readers that its writes wait for
+	homeColumn       int       // the column of the home, or -1
 	chosenAt         time.Duration
 }
 
@@ -71,7 +73,7 @@ func newKeyUsage(n int) *keyUsage {
 func newHomeSelector(m Membership, limit int) homeSelector {
 	h := homeSelector{
 		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()),
-		fastQuorumSize: m.FastQuorum(),
+		fastQuorumSize: m.FastQuorum(), localRanges: newLocalRanges(m),
 	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
@@ -102,6 +104,7 @@ func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int
 				h.assumeEqualDemand(now)
 			}
 			k = newKeyUsage(len(h.roundTrips))
+			k.readers = h.localRanges.affectedReaders(f[i : i+1])
 			h.keys[a.Key] = k
 		}
 		k.addCommand(now, leader, senders)
@@ -198,13 +201,14 @@ func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) 
 }
 
 // responseTime returns the mean response time of the recent requests if this column led all of them: the round trip to
-// the home, and one from there to its nearest fast quorum. It is infinite if these round trips are not known.
+// the home, and one from there to its nearest fast quorum and to all local readers. It is infinite if these round trips
+// are not known.
 func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
 	mean, total, prior := 0.0, sum(k.requestsByColumn), 0.0
 	if slices.Max(k.requestsByColumn) < localityFactor*(k.competingRequests()+1) {
 		total, prior = total+priorRequests, priorRequests/sum(h.totalUsage.requestsByColumn)
 	}
-	trips := make([]time.Duration, 0, len(h.roundTrips))
+	trips, farthestReader := make([]time.Duration, 0, len(h.roundTrips)), time.Duration(0)
 	for column, requests := range k.requestsByColumn {
 		if column == home || !healthy(column) {
 			continue
@@ -215,6 +219,9 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 		} else if requests > 0 {
 			return math.Inf(1)
 		}
+		if k.readers.has(column) {
+			farthestReader = max(farthestReader, trip)
+		}
 		mean += (requests + prior*h.totalUsage.requestsByColumn[column]) / total * float64(trip)
 	}
 	if len(trips) == 0 {
@@ -223,7 +230,7 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 	// If too few voters are healthy for a fast quorum, use the farthest healthy one. Commands then take the slow path, but
 	// a home is still useful, because it keeps them from waiting for each other.
 	slices.Sort(trips)
-	return mean + float64(trips[max(min(h.fastQuorumSize-1, len(trips))-1, 0)])
+	return mean + float64(max(trips[max(min(h.fastQuorumSize-1, len(trips))-1, 0)], farthestReader))
 }
 
 // roundTrip returns the round-trip time between two columns, or 0 if neither of them has measured it.

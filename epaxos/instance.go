@@ -33,6 +33,7 @@ type instance struct {
 	// executed.
 	led             bool
 	disputed        bool          // whether it took the slow path because a voter knew other dependencies
+	knownBy         columnSet     // voters that have voted for the command, and thus have it on disk (rule B4)
 	knownAt         time.Duration // when it became known
 	progressAt      time.Duration // when it became known or last made progress
 	fetchedAt       time.Duration // when this replica last requested its decision
@@ -105,6 +106,8 @@ type round struct {
 	votes     columnSet // voters that have responded in this stage
 	lastVoter ReplicaID // preAccepting, accepting: the voter that responded last
 	refusals  columnSet // voters that have refused ballot 0
+
+	readerWait readerWait // preAccepting, accepting
 
 	depsUnion     Dependencies  // preAccepting: the union of all replies
 	matchingVotes int           // preAccepting: replies with exactly the initial dependencies

@@ -14,6 +14,15 @@ type Membership struct {
 	Voters []ReplicaID // ascending; the index of a voter is its column in every vector
 	F      int         // the cluster makes progress with up to F crashed replicas
 	E      int         // commands without conflicts take the fast path with up to E crashed replicas
+
+	LocalReads []LocalRange // the ranges that have local readers; they may overlap
+}
+
+// LocalRange names the voters that serve linearizable reads of the state machine's keys in [Key, End) by themselves
+// (docs/protocol.md, B). An empty End means that the range has no upper bound.
+type LocalRange struct {
+	Key, End string
+	Readers  []ReplicaID
 }
 
 // NewMembership sorts the voters and uses the default quorums: the largest possible f, and then the largest possible

@@ -54,8 +54,15 @@ type PreAccept struct {
 
 // PreAcceptReply is a vote at ballot 0. Deps contains the initial dependencies and the ones that the sender added.
 type PreAcceptReply struct {
-	ID   InstanceID
-	Deps Dependencies
+	ID     InstanceID
+	Deps   Dependencies
+	Grants []RunningGrant
+}
+
+// RunningGrant is a read grant that a voter has given, and that covers keys of the command that it votes for (rule B3).
+type RunningGrant struct {
+	Reader   ReplicaID
+	TimeLeft time.Duration
 }
 
 // Accept requests a vote on the slow path or in a recovery (lines 20-27).
@@ -70,6 +77,7 @@ type Accept struct {
 type AcceptReply struct {
 	ID     InstanceID
 	Ballot Ballot
+	Grants []RunningGrant
 }
 
 // Commit announces a decision. It is final, regardless of what the receiver has promised.
@@ -194,6 +202,28 @@ type ReadReply struct {
 	Epoch  Epoch
 	Number uint64
 	Deps   Dependencies
+	Final  bool // whether the sender is a local reader with grants, so that no other reply is needed (rule B10)
+}
+
+// GrantRequest asks for a read grant on all ranges of which the sender is a local reader (rule B1).
+type GrantRequest struct {
+	Epoch  Epoch
+	BootID uint64        // a random number that differs after each restart of the sender
+	SentAt time.Duration // the time on the clock of the sender
+}
+
+// Grant is the reply to a GrantRequest. For Timing.ReadGrant, the votes of the sender name the receiver.
+type Grant struct {
+	Epoch       Epoch
+	BootID      uint64        // as in the request
+	RequestedAt time.Duration // SentAt of the request
+	Deps        Dependencies  // as in a ReadReply for the ranges of the receiver
+}
+
+// LateReader asks the receiver to give a local reader no grants for a while, because it delays writes (rule B9).
+type LateReader struct {
+	Epoch  Epoch
+	Reader ReplicaID
 }
 
 func (Forward) message()        {}
@@ -216,6 +246,9 @@ func (Gossip) message()         {}
 func (Truncated) message()      {}
 func (ReadQuery) message()      {}
 func (ReadReply) message()      {}
+func (GrantRequest) message()   {}
+func (Grant) message()          {}
+func (LateReader) message()     {}
 
 // CommandOf returns the command that a message contains, or nil.
 func CommandOf(message Message) *Command {

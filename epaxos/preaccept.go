@@ -32,6 +32,7 @@ func (r *Replica) leadCommand(command *Command, proposals []ProposalID, limit Li
 		stage: preAccepting, sentAt: r.now, startedAt: r.now,
 		votes: columnSet(0).with(r.column), lastVoter: r.id, depsUnion: in.initialDeps.Clone(), matchingVotes: 1,
 	}
+	r.countGrants(in.round, r.runningGrants(in))
 	r.broadcast(0, PreAccept{ID: id, Command: command, Initial: in.initialDeps, Senders: r.senders(proposals)})
 	if id.Slot == r.earlySlot {
 		r.ready.EarlySlot = id.Slot
@@ -57,7 +58,7 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 	case !in.promised.IsZero():
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	case in.phase == PreAccepted:
-		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps})
+		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps, Grants: r.runningGrants(in)})
 	case in.phase == Initial:
 		in.initialDeps = m.Initial
 		in.deps = m.Initial.Clone()
@@ -72,20 +73,25 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 		r.homes.observeCommand(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
 		r.learnCommand(in, m.Command)
 		r.queueRecord(in, true)
-		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps})
+		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps, Grants: r.runningGrants(in)})
 		r.scheduleTimeout(in)
 	}
 	return true
 }
 
 func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
+	if !r.validVector(m.Deps) || !r.validGrants(m.Grants) {
+		return false
+	}
 	in := r.lookup(m.ID)
-	if in == nil || !r.validVector(m.Deps) {
-		return r.validVector(m.Deps) && r.mayBeLost(m.ID)
+	if in == nil {
+		return r.mayBeLost(m.ID)
 	}
 	r.notePeerSkippedSlot(in, from, m.Deps)
+	in.knownBy = in.knownBy.with(from)
 	round := in.round
 	if round == nil || round.stage != preAccepting || round.votes.has(from) {
+		r.resumeAfterReaders(in)
 		return true
 	}
 	if !m.Deps.CoversAll(in.initialDeps) || m.Deps[in.column] != in.initialDeps[in.column] {
@@ -94,6 +100,7 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 	round.votes = round.votes.with(from)
 	round.lastVoter = r.members.Voters[from]
 	round.depsUnion.Raise(m.Deps)
+	r.countGrants(round, m.Grants)
 	if m.Deps.Equal(in.initialDeps) {
 		round.matchingVotes++
 	}
@@ -107,8 +114,10 @@ func (r *Replica) concludePreAccept(in *instance) {
 	round := in.round
 	switch {
 	case round.matchingVotes >= r.members.FastQuorum():
-		r.stats.FastCommits++
-		r.decide(in, Ballot{}, in.value(), in.initialDeps)
+		if !r.awaitsReaders(in) {
+			r.stats.FastCommits++
+			r.decide(in, Ballot{}, in.value(), in.initialDeps)
+		}
 	case round.votes.count() < r.members.SlowQuorum():
 	case round.matchingVotes+r.outstandingVoters(round.votes|round.refusals) < r.members.FastQuorum():
 		r.takeSlowPath(in)
@@ -156,7 +165,7 @@ func (r *Replica) expireFastQuorumWaits() {
 	kept := r.awaitingFastQuorum[:0]
 	for _, in := range r.awaitingFastQuorum {
 		round := in.round
-		if round == nil || round.stage != preAccepting {
+		if round == nil || round.stage != preAccepting || round.readerWait.started {
 			continue
 		}
 		if r.outstandingVoters(round.votes|round.refusals)+round.matchingVotes < r.members.FastQuorum() ||

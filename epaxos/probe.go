@@ -129,6 +129,7 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 	case m.SentAt > r.now: // ignore the reply to a probe that we sent before a restart
 	case m.Ordered:
 		p.drainedUpTo = max(p.drainedUpTo, m.SentAt)
+		r.noteDrained(from, m.SentAt)
 	default:
 		p.repliedAt = r.now
 		p.roundTrips.add(min(max(r.now-m.SentAt, time.Microsecond), r.timing.Recover))

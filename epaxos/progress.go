@@ -4,13 +4,14 @@ import "time"
 
 // Progress is what this replica knows about an instance, for operators.
 type Progress struct {
-	ID           InstanceID
-	Command      *Command      // nil if unknown
-	KnownAt      time.Duration // since when this replica knows the instance
-	CommittedAt  time.Duration // since when this replica knows the decision, or 0
-	RecoveredBy  ReplicaID     // the replica that has continued after the command leader, or 0
-	Leads        bool          // whether this replica leads the current attempt to commit the instance
-	MissingVotes []ReplicaID   // voters that have not responded in this attempt
+	ID            InstanceID
+	Command       *Command      // nil if unknown
+	KnownAt       time.Duration // since when this replica knows the instance
+	CommittedAt   time.Duration // since when this replica knows the decision, or 0
+	RecoveredBy   ReplicaID     // the replica that has continued after the command leader, or 0
+	Leads         bool          // whether this replica leads the current attempt to commit the instance
+	MissingVotes  []ReplicaID   // voters that have not responded in this attempt
+	AwaitedReader ReplicaID     // the local reader that the attempt waits for although it has a quorum, or 0
 }
 
 // Progress returns what this replica knows about an instance. It returns false if it knows nothing, or has deleted it.
@@ -26,7 +27,7 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 		p.CommittedAt, p.RecoveredBy = max(in.progressAt, 1), in.accepted.Replica
 	}
 	if in.round != nil {
-		p.Leads = true
+		p.Leads, p.AwaitedReader = true, in.round.readerWait.reader
 		for column, voter := range r.members.Voters {
 			if column != r.column && !in.round.votes.has(column) {
 				p.MissingVotes = append(p.MissingVotes, voter)

@@ -149,7 +149,8 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 // leadBatch proposes the commands of this turn. We try to use as few instances as possible, because each of them
 // requires messages, votes and records. Commands with a single key can be combined if their keys are cold, i.e. all
 // known interfering commands have been executed. Commands on the same hot key share a separate instance. They are not
-// combined with other commands, which would then have to wait for the same conflicts.
+// combined with other commands, which would then have to wait for the same conflicts. For the same reason, commands
+// only share an instance if they wait for the same local readers.
 func (r *Replica) leadBatch() {
 	batch := r.admission.batch
 	if len(batch) == 0 {
@@ -157,18 +158,19 @@ func (r *Replica) leadBatch() {
 	}
 	r.admission.batch = nil
 	var groups []*commandGroup
-	var packed *commandGroup
+	packed := map[columnSet]*commandGroup{}
 	hot := map[pointKey]*commandGroup{}
 	for _, p := range batch {
 		switch {
 		case len(batch) == 1 || !p.command.isCombinable():
 			groups = append(groups, newCommandGroup(p))
 		case r.isUncontended(p.command):
-			if packed.add(p, r.admission.limits.Pack) {
+			readers := r.grants.ranges.affectedReaders(p.command.Footprint)
+			if packed[readers].add(p, r.admission.limits.Pack) {
 				continue
 			}
-			packed = newCommandGroup(p)
-			groups = append(groups, packed)
+			packed[readers] = newCommandGroup(p)
+			groups = append(groups, packed[readers])
 		default:
 			key := p.command.key()
 			if hot[key].add(p, r.admission.limits.Gather) {

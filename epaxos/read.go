@@ -18,33 +18,47 @@ type ReadPoint struct {
 	Proposal  ProposalID
 	Footprint Footprint
 	Deps      Dependencies
+	Local     bool // whether this replica has found it without a query (rule B6)
 }
 
-// readBatch contains the reads of one turn.
+// readBatch contains the reads of one turn that have the same local readers.
 type readBatch struct {
+	readers     columnSet
 	queryNumber uint64
 	reads       []ReadPoint // the reads of the batch, whose Deps are still unset
 	footprint   Footprint   // the union of their footprints
 	votes       columnSet
+	final       bool // whether a local reader has replied
 	depsUnion   Dependencies
 	sentAt      time.Duration
 }
 
 // readTracker contains the open queries, the oldest one first.
 type readTracker struct {
-	lastQueryNumber uint64    // number of the last query; starts at random, to differ after a restart (rule Q1)
-	batch           readBatch // the reads of this turn
+	lastQueryNumber uint64       // number of the last query; starts at random, to differ after a restart (rule Q1)
+	batches         []*readBatch // the reads of this turn
 	open            []*readBatch
 }
 
 // Read determines when this replica can serve a linearizable read with this footprint. The result is returned in
-// Ready.Reads. It includes every command that was acknowledged to a client before this call.
+// Ready.Reads. It includes every command that was acknowledged to a client before the read arrived. The caller must have
+// read now from its clock after that, or a local reader could use grants that have ended (rule B6).
 func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	r.advanceClock(now)
-	q := &r.reads.batch
-	if len(q.footprint) > 0 && len(q.footprint)+len(footprint) > readAccessesMax {
-		r.sendReadQuery()
+	if deps := r.localReadPoint(footprint); deps != nil {
+		r.stats.LocalReads++
+		r.ready.Reads = append(r.ready.Reads, ReadPoint{Proposal: id, Footprint: footprint, Deps: deps, Local: true})
+		return
 	}
+	readers := r.grants.ranges.capableReaders(footprint)
+	at := slices.IndexFunc(r.reads.batches, func(q *readBatch) bool {
+		return q.readers == readers && len(q.footprint)+len(footprint) <= readAccessesMax
+	})
+	if at < 0 {
+		at = len(r.reads.batches)
+		r.reads.batches = append(r.reads.batches, &readBatch{readers: readers})
+	}
+	q := r.reads.batches[at]
 	q.reads = append(q.reads, ReadPoint{Proposal: id, Footprint: footprint})
 	q.footprint = append(q.footprint, footprint...)
 }
@@ -65,27 +79,28 @@ func (r *Replica) CancelReads(ids map[ProposalID]struct{}) {
 	})
 }
 
-// sendReadQuery sends a query for the reads of this turn.
-func (r *Replica) sendReadQuery() {
-	if len(r.reads.batch.reads) == 0 {
+// sendReadQueries sends the queries for the reads of this turn.
+func (r *Replica) sendReadQueries() {
+	if len(r.reads.batches) == 0 {
 		return
 	}
-	q := r.reads.batch
-	r.reads.batch = readBatch{}
 	if r.reads.lastQueryNumber == 0 {
 		r.reads.lastQueryNumber = r.rand.Uint64() >> 1
 	}
-	r.reads.lastQueryNumber++
-	q.queryNumber, q.sentAt, q.votes = r.reads.lastQueryNumber, r.now, columnSet(0).with(r.column)
-	q.depsUnion = r.readDependencies(q.footprint)
-	r.reads.open = append(r.reads.open, &q)
-	r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
+	for _, q := range r.reads.batches {
+		r.reads.lastQueryNumber++
+		q.queryNumber, q.sentAt, q.votes = r.reads.lastQueryNumber, r.now, columnSet(0).with(r.column)
+		q.depsUnion = r.Conflicts(q.footprint)
+		r.reads.open = append(r.reads.open, q)
+		r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
+	}
+	r.reads.batches = nil
 	r.concludeReads()
 }
 
-// readDependencies returns the interfering instances that this replica has seen, and all that have been deleted (rule
-// Q1).
-func (r *Replica) readDependencies(footprint Footprint) Dependencies {
+// Conflicts returns a vector that covers the interfering instances that this replica has seen, and all that it has
+// deleted (rule Q1). The caller owns it.
+func (r *Replica) Conflicts(footprint Footprint) Dependencies {
 	deps := r.truncated.Clone()
 	r.index.Raise(footprint, deps)
 	return deps
@@ -95,7 +110,11 @@ func (r *Replica) onReadQuery(from int, m ReadQuery) bool {
 	if m.Epoch != r.members.Epoch || len(m.Footprint) == 0 {
 		return false
 	}
-	r.send(from, ReadReply{Epoch: m.Epoch, Number: m.Number, Deps: r.readDependencies(m.Footprint)})
+	reply := ReadReply{Epoch: m.Epoch, Number: m.Number, Deps: r.localReadPoint(m.Footprint)}
+	if reply.Final = reply.Deps != nil; !reply.Final {
+		reply.Deps = r.Conflicts(m.Footprint)
+	}
+	r.send(from, reply)
 	return true
 }
 
@@ -106,7 +125,7 @@ func (r *Replica) onReadReply(from int, m ReadReply) bool {
 	r.learnSlots(m.Deps) // so that we fetch or recover instances that the read waits for
 	for _, q := range r.reads.open {
 		if q.queryNumber == m.Number && !q.votes.has(from) {
-			q.votes = q.votes.with(from)
+			q.votes, q.final = q.votes.with(from), m.Final && q.readers.has(from)
 			q.depsUnion.Raise(m.Deps)
 			r.concludeReads()
 			break
@@ -115,11 +134,11 @@ func (r *Replica) onReadReply(from int, m ReadReply) bool {
 	return true
 }
 
-// concludeReads moves the reads for which n-f replicas have responded to Ready.Reads.
+// concludeReads moves the reads for which n-f replicas or a local reader have responded to Ready.Reads.
 func (r *Replica) concludeReads() {
 	open := r.reads.open[:0]
 	for _, q := range r.reads.open {
-		if q.votes.count() < r.members.SlowQuorum() {
+		if q.votes.count() < r.members.SlowQuorum() && !q.final {
 			open = append(open, q)
 			continue
 		}

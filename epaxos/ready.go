@@ -75,4 +75,7 @@ type Led struct {
 	Disputed  bool          // whether it took the slow path because a voter knew other dependencies
 	DecidedAt time.Duration // when this replica committed it
 	LastVoter ReplicaID     // the voter whose answer completed the quorum; 0 if another replica has committed it
+
+	AwaitedReader ReplicaID     // the local reader that the commit has waited for last (rule B4); 0 if there is none
+	ReaderWait    time.Duration // the time between the quorum and the commit, if AwaitedReader is set
 }

@@ -28,7 +28,7 @@ type Limits struct {
 	Homes          int // contended keys that can have a home; 0 disables this
 }
 
-// Timing contains delays. They affect progress but never safety. All of them must be positive.
+// Timing contains delays. Except for ReadGrant, they affect progress but never safety. All of them must be positive.
 type Timing struct {
 	Resend       time.Duration // time until we send a request again
 	Fetch        time.Duration // time until we fetch an undecided or unknown instance
@@ -37,6 +37,10 @@ type Timing struct {
 	Gossip       time.Duration // time between two Gossip messages to the same peer
 	Silence      time.Duration // time until we suspect a peer that we are waiting for, in addition to its round trip
 	FastPathWait time.Duration // the longest time that a slow quorum waits for a fast one
+
+	// ReadGrant is the duration of a read grant, and thus the longest time that a failed local reader delays a write. It
+	// must be the same on all replicas and after every restart. Otherwise, local reads may return old values.
+	ReadGrant time.Duration
 }
 
 // DefaultLimits returns limits that are suitable for the default storage options.
@@ -56,6 +60,7 @@ func DefaultTiming() Timing {
 		Gossip:       250 * time.Millisecond,
 		Silence:      200 * time.Millisecond,
 		FastPathWait: 100 * time.Millisecond,
+		ReadGrant:    2 * time.Second,
 	}
 }
 
@@ -108,6 +113,7 @@ type Replica struct {
 	homes     homeSelector
 	forwards  forwardTracker
 	stalls    stallTracker
+	grants    grantTracker
 
 	lostInstance       InstanceID // evidence that the disk has lost data; see LostInstance
 	truncatedBy        columnSet  // peers that have deleted an instance which this replica has not executed
@@ -128,6 +134,7 @@ type Replica struct {
 // peer contains the state of another voter, as far as it has been reported to this replica.
 type peer struct {
 	probes         probeState
+	grants         peerGrants
 	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // whether the caller has reported it with Suspect
 	suspected      bool          // whether it is down or silent
@@ -153,6 +160,7 @@ type Stats struct {
 	NoOps, Reproposed                      uint64 // own instances that became no-ops, and requests proposed again
 	Refusals, Malformed, Fetched           uint64 // refused ballots, invalid messages, and fetched instances
 	Forwarded, ForwardTimeouts             uint64 // requests sent to a home, and how many of them were led here after all
+	LocalReads, ReaderWaits                uint64 // read points found without a query, and commits that waited for a local reader
 	Truncated                              uint64 // instances deleted because all voters have executed them
 	Queued, InFlight, InFlightBytes        int    // not counters: waiting requests, and instances in flight now
 }
@@ -177,7 +185,7 @@ func New(config Config) (*Replica, error) {
 		return nil, fmt.Errorf("limits %+v: an instance holds at most %d requests", l, combinedRequestsMax)
 	}
 	t := config.Timing
-	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.Silence, t.FastPathWait) <= 0 {
+	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.Silence, t.FastPathWait, t.ReadGrant) <= 0 {
 		return nil, fmt.Errorf("timing %+v: all must be positive", t)
 	}
 	n := config.Membership.N()
@@ -189,6 +197,7 @@ func New(config Config) (*Replica, error) {
 		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
 		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
+		grants: grantTracker{ranges: newLocalRanges(config.Membership)},
 	}
 	for i := range r.peers {
 		p := &r.peers[i]
@@ -312,6 +321,12 @@ func (r *Replica) dispatch(from int, message Message) bool {
 		return r.onReadQuery(from, m)
 	case ReadReply:
 		return r.onReadReply(from, m)
+	case GrantRequest:
+		return r.onGrantRequest(from, m)
+	case Grant:
+		return r.onGrant(from, m)
+	case LateReader:
+		return r.onLateReader(m)
 	default:
 		return false
 	}
@@ -323,6 +338,8 @@ func (r *Replica) Tick(now time.Duration) {
 	r.advanceClock(now)
 	r.probePeers()
 	r.expireFastQuorumWaits()
+	r.expireReaderWaits()
+	r.renewGrants()
 	r.recoverSkippedSlot()
 	r.handleTimeouts()
 	r.truncate()
@@ -337,7 +354,7 @@ func (r *Replica) Tick(now time.Duration) {
 // call. There are two sets of buffers, so that one can be filled while the other one is being used.
 func (r *Replica) Ready() Ready {
 	r.leadBatch()
-	r.sendReadQuery()
+	r.sendReadQueries()
 	if r.stats.Led > 0 {
 		r.earlySlot = r.nextSlot
 	}
@@ -355,7 +372,7 @@ func (r *Replica) Ready() Ready {
 // HasReady reports whether Ready would return any work.
 func (r *Replica) HasReady() bool {
 	y := &r.ready
-	return len(r.admission.batch)+len(r.reads.batch.reads)+
+	return len(r.admission.batch)+len(r.reads.batches)+
 		len(y.Records)+len(y.Messages)+len(y.Learned)+len(y.Committed)+len(y.Led)+len(y.Reads) > 0
 }
 

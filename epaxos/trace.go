@@ -33,11 +33,11 @@ func (m Membership) FormatMessage(message Message) string {
 	case PreAccept:
 		return fmt.Sprintf("PreAccept %v deps=%s %v", v.ID, m.FormatDeps(v.Initial), v.Command)
 	case PreAcceptReply:
-		return fmt.Sprintf("PreAcceptReply %v deps=%s", v.ID, m.FormatDeps(v.Deps))
+		return fmt.Sprintf("PreAcceptReply %v deps=%s%s", v.ID, m.FormatDeps(v.Deps), formatGrants(v.Grants))
 	case Accept:
 		return fmt.Sprintf("Accept %v @%v deps=%s %v", v.ID, v.Ballot, m.FormatDeps(v.Deps), v.Value)
 	case AcceptReply:
-		return fmt.Sprintf("AcceptReply %v @%v", v.ID, v.Ballot)
+		return fmt.Sprintf("AcceptReply %v @%v%s", v.ID, v.Ballot, formatGrants(v.Grants))
 	case Commit:
 		return fmt.Sprintf("Commit %v @%v deps=%s %v", v.ID, v.Ballot, m.FormatDeps(v.Deps), v.Value)
 	case Recover:
@@ -71,10 +71,23 @@ func (m Membership) FormatMessage(message Message) string {
 	case ReadQuery:
 		return fmt.Sprintf("ReadQuery %d %v", v.Number, v.Footprint)
 	case ReadReply:
-		return fmt.Sprintf("ReadReply %d deps=%s", v.Number, m.FormatDeps(v.Deps))
+		return fmt.Sprintf("ReadReply %d deps=%s%s", v.Number, m.FormatDeps(v.Deps), labelIf(v.Final, " final"))
+	case GrantRequest:
+		return fmt.Sprintf("GrantRequest %v", v.SentAt)
+	case Grant:
+		return fmt.Sprintf("Grant %v deps=%s", v.RequestedAt, m.FormatDeps(v.Deps))
+	case LateReader:
+		return fmt.Sprintf("LateReader r%d", v.Reader)
 	default:
 		return fmt.Sprintf("%T", message)
 	}
+}
+
+func formatGrants(running []RunningGrant) (text string) {
+	for _, g := range running {
+		text += fmt.Sprintf(" grant=r%d/%v", g.Reader, g.TimeLeft)
+	}
+	return text
 }
 
 func labelIf(set bool, label string) string {

@@ -78,6 +78,12 @@ func EpochOf(message Message) Epoch {
 		return m.Epoch
 	case ReadReply:
 		return m.Epoch
+	case GrantRequest:
+		return m.Epoch
+	case Grant:
+		return m.Epoch
+	case LateReader:
+		return m.Epoch
 	default:
 		return InstanceOf(message).Epoch
 	}

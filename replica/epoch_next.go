@@ -51,7 +51,7 @@ func (n *Node) deliverBuffered() {
 // bufferedSize returns the size of the command in a message, and whether the message is worth buffering.
 func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
 	switch m.(type) {
-	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.ReadQuery:
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.ReadQuery, epaxos.GrantRequest:
 	default:
 		return 0, false
 	}

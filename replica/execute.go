@@ -17,6 +17,7 @@ type Answer struct {
 	Result   []byte
 	Status   state.Status   // status of a session's request
 	Token    wire.ReadToken // covers everything that the result may show
+	Local    bool           // whether a linearizable read has needed no other replica (rule B6)
 	AsOf     time.Duration  // a stale read includes every write acknowledged before this time; 0 if unknown
 	// Aborted means that this replica has given up the request, which never takes effect. Without a Cause, the epoch ended
 	// before the request was executed, and this replica cannot propose it again.

@@ -54,7 +54,7 @@ func (n *Node) trackIsolation() {
 // noteReply ends the silence of a voter if its message is a reply.
 func (n *Node) noteReply(p *peer, m epaxos.Message) {
 	switch m := m.(type) {
-	case epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.ReadReply:
+	case epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.ReadReply, epaxos.Grant:
 	case epaxos.Probe:
 		if !m.IsReply {
 			return

@@ -72,6 +72,7 @@ type pendingRead struct {
 	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 
+	local       bool // whether this replica has found the read point by itself
 	attempts    int  // how often we have requested another read point
 	invalidated bool // whether an addition to its key was executed since it requested its read point
 }
@@ -168,13 +169,15 @@ func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
 	if len(points) == 0 {
 		return
 	}
-	deps := make(map[epaxos.ProposalID]epaxos.Dependencies, len(points))
-	for _, p := range points {
-		deps[p.Proposal] = p.Deps
+	byProposal := make(map[epaxos.ProposalID]*epaxos.ReadPoint, len(points))
+	for i := range points {
+		byProposal[points[i].Proposal] = &points[i]
 	}
 	for i := range rs.waiting {
-		if r := &rs.waiting[i]; deps[r.Proposal] != nil {
-			r.hasReadPoint, r.Token = true, wire.ReadToken{HistoryID: m.HistoryID, Epoch: m.Epoch, Deps: deps[r.Proposal]}
+		r := &rs.waiting[i]
+		if p := byProposal[r.Proposal]; p != nil {
+			r.hasReadPoint, r.local = true, p.Local
+			r.Token = wire.ReadToken{HistoryID: m.HistoryID, Epoch: m.Epoch, Deps: p.Deps}
 		}
 	}
 }
@@ -284,7 +287,7 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	}
 	ready = r.hasReadPoint &&
 		(r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
-	return Answer{Proposal: r.Proposal}, ready
+	return Answer{Proposal: r.Proposal, Local: r.local}, ready
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added

@@ -140,7 +140,7 @@ type commitDelay struct {
 func (d *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, messages []epaxos.Message) {
 	for _, m := range messages {
 		switch m.(type) {
-		case epaxos.PreAccept, epaxos.Forward, epaxos.ReadQuery:
+		case epaxos.PreAccept, epaxos.Forward, epaxos.ReadQuery, epaxos.GrantRequest:
 			if d.activeUntil == nil || len(d.activeUntil) > activePeersMax {
 				d.activeUntil = map[epaxos.ReplicaID]time.Duration{}
 			}

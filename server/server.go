@@ -101,7 +101,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	}
 	s := &Server{
 		config: config, machine: machine,
-		log: slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", config.Replica), startedAt: time.Now(),
+		log:     slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", config.Replica),
 		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
 		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
 		stop: make(chan stopMode, 1), done: make(chan struct{}),
@@ -132,7 +132,8 @@ func (s *Server) openNode() error {
 	if err != nil {
 		return s.retireIfDamaged(err)
 	}
-	s.store = store
+	// The clock starts only now. We hold the lock of the directory, so the previous process gives no more grants (rule B7).
+	s.store, s.startedAt = store, time.Now()
 	s.node, err = replica.New(s.nodeConfig(store))
 	if err != nil {
 		return s.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))

@@ -189,6 +189,7 @@ type Members struct {
 	Learners    []Member         // sorted by replica ID
 	NextReplica epaxos.ReplicaID // all lower IDs have been used
 	HistoryID   epaxos.HistoryID // the history of the cluster
+	LocalReads  []LocalPrefix    // sorted by prefix
 }
 
 // LearnersMax is the maximum number of learners.
@@ -200,7 +201,11 @@ func (m *Members) Membership() epaxos.Membership {
 	for i := range m.Voters {
 		voters[i] = m.Voters[i].Replica
 	}
-	return epaxos.Membership{Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E}
+	var ranges []epaxos.LocalRange
+	for _, l := range m.LocalReads {
+		ranges = append(ranges, epaxos.LocalRange{Key: l.Prefix, End: PrefixEnd(l.Prefix), Readers: l.Readers})
+	}
+	return epaxos.Membership{Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E, LocalReads: ranges}
 }
 
 // Find returns the member with this ID, whether it is a voter, and whether there is such a member.
@@ -225,6 +230,10 @@ func (m *Members) All() []Member { return append(slices.Clone(m.Voters), m.Learn
 func (m *Members) Clone() Members {
 	c := *m
 	c.Voters, c.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
+	c.LocalReads = slices.Clone(m.LocalReads)
+	for i := range c.LocalReads {
+		c.LocalReads[i].Readers = slices.Clone(c.LocalReads[i].Readers)
+	}
 	return c
 }
 
@@ -253,7 +262,7 @@ func (m *Members) Validate() error {
 				member.Replica, EndpointMax, NameMax)
 		}
 	}
-	return nil
+	return m.validateLocalReads()
 }
 
 // ValidateNext returns an error if next is not allowed to follow m (rule M1 in docs/protocol.md).
@@ -292,7 +301,7 @@ const (
 )
 
 // AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history]. A member is [replica,
-// incarnation, fingerprint, address, name].
+// incarnation, fingerprint, address, name]. If there are local readers, [[prefix, [replica...]]...] follows.
 func AppendMembers(dst []byte, m *Members) []byte {
 	e := newEncoder(dst)
 	e.encodeMembers(m)
@@ -305,7 +314,7 @@ func DecodeMembers(body []byte) (Members, error) {
 }
 
 func (e *encoder) encodeMembers(m *Members) {
-	e.array(membersFields)
+	e.array(membersFields + min(len(m.LocalReads), 1))
 	e.uint(uint64(m.Epoch))
 	e.uint(uint64(m.F))
 	e.uint(uint64(m.E))
@@ -314,6 +323,9 @@ func (e *encoder) encodeMembers(m *Members) {
 	e.encodeFullMembers(m.Learners)
 	e.uint(uint64(m.NextReplica))
 	e.encodeHistory(m.HistoryID)
+	if len(m.LocalReads) > 0 {
+		e.encodeLocalReads(m.LocalReads)
+	}
 }
 
 func (e *encoder) encodeFullMembers(members []Member) {
@@ -330,14 +342,21 @@ func (e *encoder) encodeFullMembers(members []Member) {
 }
 
 func (d *decoder) decodeMembers() Members {
-	d.exactFields("members", membersFields)
-	return Members{
+	extra := d.minFields("members", membersFields)
+	m := Members{
 		Epoch: d.decodeEpoch("epoch"), F: int(d.uint("f", 0, epaxos.VotersMax)), E: int(d.uint("e", 0, epaxos.VotersMax)),
 		Format:   uint32(d.uint("format", 0, math.MaxUint32)),
 		Voters:   d.decodeFullMembers("voters", epaxos.VotersMax),
 		Learners: d.decodeFullMembers("learners", LearnersMax), NextReplica: d.decodeReplica("next replica"),
 		HistoryID: d.decodeHistory(),
 	}
+	if extra > 0 {
+		m.LocalReads = d.decodeLocalReads()
+	}
+	if extra > min(len(m.LocalReads), 1) {
+		d.fail("members", "%d fields instead of %d", membersFields+extra, membersFields)
+	}
+	return m
 }
 
 func (d *decoder) decodeFullMembers(field string, limit int) []Member {

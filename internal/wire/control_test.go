@@ -32,6 +32,9 @@ func drawMembers(t *rapid.T) Members {
 		Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), F: int(drawNumber(t, 0, 31)), E: int(drawNumber(t, 0, 31)),
 		Format: uint32(drawNumber(t, 0, math.MaxUint32)), Voters: drawList(t, 4, draw), Learners: drawList(t, 3, draw),
 		NextReplica: drawReplica(t), HistoryID: drawHistory(t),
+		LocalReads: drawList(t, 2, func(t *rapid.T) LocalPrefix {
+			return LocalPrefix{Prefix: drawString(t), Readers: drawList(t, 3, drawReplica)}
+		}),
 	}
 }
 
@@ -91,6 +94,8 @@ func FuzzDecodeControlResult(f *testing.F) { controlResultCodec.fuzz(f) }
 // TestValidateNext has a case for each reason to refuse a membership change, because all replicas rely on ValidateNext
 // for this decision.
 func TestValidateNext(t *testing.T) {
+	type ids = []epaxos.ReplicaID
+	withLocalReads := func(all ...LocalPrefix) func(*Members) { return func(m *Members) { m.LocalReads = all } }
 	for _, test := range []struct {
 		name   string
 		change func(*Members)
@@ -103,6 +108,11 @@ func TestValidateNext(t *testing.T) {
 		{"a new id", func(m *Members) {
 			m.Learners, m.NextReplica = append(m.Learners, Member{Replica: 7}), 8
 		}, ""},
+		{"local readers", withLocalReads(LocalPrefix{"", ids{1}}, LocalPrefix{"a", ids{1, 2}}), ""},
+		{"a learner reads locally", withLocalReads(LocalPrefix{"a", ids{sampleMembers.Learners[0].Replica}}), "not a voter"},
+		{"a prefix without readers", withLocalReads(LocalPrefix{"a", nil}), "at least one"},
+		{"a prefix twice", withLocalReads(LocalPrefix{"a", ids{1}}, LocalPrefix{"a", ids{2}}), "distinct"},
+		{"a reader twice", withLocalReads(LocalPrefix{"a", ids{1, 1}}), "distinct"},
 		{"the same epoch again", func(m *Members) { m.Epoch = 4 }, "superseded"},
 		{"an epoch too many", func(m *Members) { m.Epoch = 6 }, "superseded"},
 		{"an id of one that left", func(m *Members) { m.Learners[0].Replica = 5 }, "used before"},

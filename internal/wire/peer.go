@@ -281,6 +281,12 @@ const (
 	TypeProbe
 	TypeChecksum
 	TypePending
+	TypeGrantRequest
+	TypeGrant
+	TypeLateReader
+	TypePreAcceptReplyWithGrants
+	TypeAcceptReplyWithGrants
+	TypeFinalReadReply
 )
 
 // Messages between a client and a replica.
@@ -365,6 +371,12 @@ func (e *encoder) encodePeerMessage(m epaxos.Message) {
 		e.encodeChecksum(&m)
 	case epaxos.Forward:
 		e.encodeForward(&m)
+	case epaxos.GrantRequest:
+		e.encodeGrantRequest(&m)
+	case epaxos.Grant:
+		e.encodeGrant(&m)
+	case epaxos.LateReader:
+		e.encodeLateReader(&m)
 	default:
 		panic(fmt.Sprintf("wire: message type %T of the core has no encoding", m))
 	}
@@ -423,4 +435,11 @@ var messageDecoders = [...]struct {
 	TypeProbe:          {"Probe", 4, (*decoder).decodeProbe},
 	TypeChecksum:       {"Checksum", 2, (*decoder).decodeChecksum},
 	TypePending:        {"Pending", 1, (*decoder).decodePending},
+
+	TypeGrantRequest:             {"GrantRequest", 3, (*decoder).decodeGrantRequest},
+	TypeGrant:                    {"Grant", 4, (*decoder).decodeGrant},
+	TypeLateReader:               {"LateReader", 2, (*decoder).decodeLateReader},
+	TypePreAcceptReplyWithGrants: {"PreAcceptReply", 3, (*decoder).decodePreAcceptReplyWithGrants},
+	TypeAcceptReplyWithGrants:    {"AcceptReply", 3, (*decoder).decodeAcceptReplyWithGrants},
+	TypeFinalReadReply:           {"ReadReply", 3, (*decoder).decodeFinalReadReply},
 }

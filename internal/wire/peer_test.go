@@ -304,13 +304,17 @@ func TestMessageTypes(t *testing.T) {
 		}
 		seen[kind] = c.name
 	}
-	for kind := TypePreAccept; kind <= TypePending; kind++ {
+	for _, s := range grantCodec.samples {
+		seen[MessageType(AppendMessage(nil, s.value)[1])] = grantCodec.name
+	}
+	const last = TypeFinalReadReply
+	for kind := TypePreAccept; kind <= last; kind++ {
 		if seen[kind] == "" && kind != TypeHello {
 			t.Errorf("type %d has no test", kind)
 		}
 	}
-	if len(messageDecoders) != int(TypePending)+1 || messageDecoders[TypeHello].read != nil {
-		t.Errorf("%d types can be decoded, %d exist", len(messageDecoders)-1, TypePending)
+	if len(messageDecoders) != int(last)+1 || messageDecoders[TypeHello].read != nil {
+		t.Errorf("%d types can be decoded, %d exist", len(messageDecoders)-1, last)
 	}
 }
 

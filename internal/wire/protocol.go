@@ -25,6 +25,10 @@ func (d *decoder) decodePreAccept() epaxos.Message {
 }
 
 func (e *encoder) encodePreAcceptReply(m *epaxos.PreAcceptReply) {
+	if len(m.Grants) > 0 {
+		e.encodePreAcceptReplyWithGrants(m)
+		return
+	}
 	e.encodeMessageHeader(TypePreAcceptReply, 2)
 	e.encodeInstance(m.ID)
 	e.encodeDependencies(m.Deps)
@@ -52,6 +56,10 @@ func (d *decoder) decodeAccept() epaxos.Message {
 }
 
 func (e *encoder) encodeAcceptReply(m *epaxos.AcceptReply) {
+	if len(m.Grants) > 0 {
+		e.encodeAcceptReplyWithGrants(m)
+		return
+	}
 	e.encodeMessageHeader(TypeAcceptReply, 2)
 	e.encodeInstance(m.ID)
 	e.encodeBallot(m.Ballot)
@@ -341,14 +349,22 @@ func (d *decoder) decodeReadQuery() epaxos.Message {
 }
 
 func (e *encoder) encodeReadReply(m *epaxos.ReadReply) {
-	e.encodeMessageHeader(TypeReadReply, 3)
+	kind := TypeReadReply
+	if m.Final {
+		kind = TypeFinalReadReply
+	}
+	e.encodeMessageHeader(kind, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
 	e.encodeDependencies(m.Deps)
 }
 
-func (d *decoder) decodeReadReply() epaxos.Message {
+func (d *decoder) decodeReadReply() epaxos.Message      { return d.decodeReadReplyFields(false) }
+func (d *decoder) decodeFinalReadReply() epaxos.Message { return d.decodeReadReplyFields(true) }
+
+func (d *decoder) decodeReadReplyFields(final bool) epaxos.ReadReply {
 	return epaxos.ReadReply{
 		Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64), Deps: d.decodeDependencies("deps"),
+		Final: final,
 	}
 }

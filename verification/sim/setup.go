@@ -228,7 +228,7 @@ func (s *setup) drawTiming(r *rand.Rand) {
 		Resend: randomDuration(r, trip, trip+time.Second), Fetch: randomDuration(r, trip/2, trip+600*time.Millisecond),
 		Recover: randomDuration(r, 2*trip, 4*time.Second), Stagger: randomDuration(r, trip, trip+700*time.Millisecond),
 		Gossip:       randomDuration(r, 120*time.Millisecond, 500*time.Millisecond),
-		FastPathWait: randomDuration(r, time.Millisecond, trip),
+		FastPathWait: randomDuration(r, time.Millisecond, trip), ReadGrant: epaxos.DefaultTiming().ReadGrant,
 	}
 	s.suspectAfter = randomDuration(r, trip+200*time.Millisecond, trip+2*time.Second)
 	if s.profile == profileRecovery {
