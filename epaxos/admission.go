@@ -17,18 +17,25 @@ type pointKey struct {
 // wideKey is a pseudo-key that all wide commands share.
 var wideKey = pointKey{space: math.MaxUint8}
 
+// multiReadKey is a pseudo-key that all multi-reads share.
+var multiReadKey = pointKey{space: math.MaxUint8 - 1}
+
+// isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys cannot
+// limit the cycles that it forms with writes, because each of these may have another key (rule L5).
+func (f Footprint) isMultiRead() bool { return f.ReadsOnly() && !f.IsSingleKey() }
+
 // wideAccessesMin is the number of accesses from which a command is considered wide.
 const wideAccessesMin = 256
 
-// isWide reports whether a command may take long to execute and thus delay other commands on every replica. This is the
-// case if it writes and accesses a range, everything, or a large number of keys (rule L10).
+// isWide reports whether a command that writes may take long to execute and thus delay other commands on every replica.
+// This is the case if it accesses a range, everything, or a large number of keys (rule L10).
 func (f Footprint) isWide() bool {
 	if len(f) >= wideAccessesMin {
 		return true
 	}
 	for i := range f {
 		if f[i].Range || f[i].Mode == Everything {
-			return !f.ReadsOnly() && !f.EndsEpoch()
+			return !f.EndsEpoch()
 		}
 	}
 	return false
@@ -190,6 +197,9 @@ type keyWindow struct {
 // windows returns the windows that are required for a command, one per key. They are always taken in the same order, so
 // that no two commands wait for each other (rule L5).
 func (f Footprint) windows() []keyWindow {
+	if f.isMultiRead() {
+		return []keyWindow{{multiReadKey, Write}}
+	}
 	var all []keyWindow
 	for i := range f {
 		if a := &f[i]; a.needsWindow() {
@@ -220,18 +230,28 @@ func (f Footprint) windows() []keyWindow {
 // acquireWindows takes the windows that a command still needs. If a window is full or other commands are already
 // waiting for it, acquireWindows returns the state of its key, and otherwise nil. The windows that have already been
 // taken are kept.
-func (a *admission) acquireWindows(p *pendingCommand) *keyAdmission {
+func (r *Replica) acquireWindows(p *pendingCommand) *keyAdmission {
+	a := &r.admission
 	for ; p.windowsAcquired < len(p.windows); p.windowsAcquired++ {
 		w := p.windows[p.windowsAcquired]
 		if key := a.keys[w.key]; key != nil {
 			first := key.queue.head()
-			if first != nil && first != p || key.conflictingCount(w.mode) >= a.limits.InFlightPerKey {
+			if first != nil && first != p || r.isWindowFull(w, key) {
 				return key
 			}
 		}
 		a.enterWindow(w)
 	}
 	return nil
+}
+
+// isWindowFull reports whether a key has no place for another command. Commands that commute do not count, or a key
+// would limit its adds and reads even without conflicts. But adds and reads of a key can form a cycle with each other, so
+// adds do count while an interfering command is pending.
+func (r *Replica) isWindowFull(w keyWindow, key *keyAdmission) bool {
+	limit := r.admission.limits.InFlightPerKey
+	return key.conflictingCount(w.mode) >= limit || w.mode == Add && key.conflictingCount(Write) >= limit &&
+		!r.isUncontended(Footprint{{Mode: Add, Space: w.key.space, Key: w.key.key}})
 }
 
 // needsWindow reports whether the number of commands in flight is limited for this key. There is no limit for the keys

@@ -53,8 +53,8 @@ func (f Footprint) EndsEpoch() bool { return len(f) == 1 && f[0].Space == SpaceE
 // IsControl reports whether the service executes the command, and not the state machine.
 func (f Footprint) IsControl() bool { return len(f) > 0 && f[0].Space >= SpaceControl }
 
-// ReadsOnly reports whether the command only reads keys of the state machine. Only the command leader executes such a
-// command.
+// ReadsOnly reports whether the command only reads keys of the state machine. Only the replica that has received
+// such a request executes it.
 func (f Footprint) ReadsOnly() bool {
 	for i := range f {
 		if f[i].Mode != Read || f[i].Space != SpaceState {

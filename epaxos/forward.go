@@ -3,6 +3,7 @@ package epaxos
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"slices"
 	"time"
 )
@@ -41,6 +42,7 @@ type forwardTracker struct {
 	awaitingHome []*openForward  // open requests of which this replica has not led a copy yet, oldest first
 	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded to that voter
 	sequence     uint64
+	readSession  SessionID // see nextReadID
 }
 
 // openForward is a forwarded request of which this replica has not executed a copy yet.
@@ -63,21 +65,17 @@ func newForwardTracker(n int) forwardTracker {
 }
 
 // homeOf returns the column that is to lead a command with this request. It is another replica only if the request has
-// an ID, and if all contended keys that it writes have the same home (rule N2).
+// an ID or is a multi-read, and if all its contended keys and ranges have the same home (rules N2 and N6).
 func (r *Replica) homeOf(request *Request, f Footprint) int {
-	if len(r.homes.keys) == 0 || !request.hasID() || request.BudgetBytes > 0 {
+	if r.homes.isEmpty() || !request.hasID() && !f.isMultiRead() || request.BudgetBytes > 0 {
 		return r.column
 	}
 	home := -1
 	for i := range f {
 		a := &f[i]
-		if a.Range || a.Mode == Everything {
+		switch of := r.homes.lookup(r.now, a, r.isHealthy); {
+		case a.Mode == Everything, of < 0 && a.Range:
 			return r.column
-		}
-		if !a.affectsHome() {
-			continue
-		}
-		switch of := r.homes.lookup(r.now, a.Key, r.isHealthy); {
 		case of < 0:
 		case home >= 0 && home != of:
 			return r.column
@@ -106,6 +104,9 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	if command.Size() > forwardBytesMax {
 		return false
 	}
+	if request := &command.Requests[0]; !request.hasID() {
+		request.Session, request.Number = r.nextReadID()
+	}
 	name := requestIDOf(&command.Requests[0])
 	if r.forwards.open[name] != nil {
 		return false
@@ -116,6 +117,18 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	r.stats.Forwarded++
 	r.send(home, Forward{Epoch: r.members.Epoch, Command: command})
 	return true
+}
+
+// nextReadID returns an ID by which this replica recognizes the copies of a read that it forwards (rule N6). The session
+// does not exist. It is random, because a copy from before a restart has its place in the order too early.
+func (r *Replica) nextReadID() (SessionID, uint64) {
+	w := &r.forwards
+	for w.readSession.IsZero() {
+		binary.BigEndian.PutUint64(w.readSession[:], r.rand.Uint64())
+		binary.BigEndian.PutUint64(w.readSession[8:], r.rand.Uint64())
+	}
+	w.sequence++
+	return w.readSession, w.sequence
 }
 
 // onForward leads a command for another replica. If the queue is half full, the command is dropped, and the sender

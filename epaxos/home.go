@@ -46,7 +46,8 @@ const (
 // same commands and share their round-trip times.
 type homeSelector struct {
 	keys           map[string]*keyUsage
-	totalUsage     *keyUsage         // the total usage of all these keys
+	ranges         []*rangeUsage
+	totalUsage     *keyUsage         // the total usage of all these keys and ranges
 	keysMax        int               // limit for the number of keys
 	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
 	fastQuorumSize int               // size of a fast quorum
@@ -60,6 +61,7 @@ type keyUsage struct {
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
 	conflicts        float64   // commands whose leader did not know a concurrent one
+	scans            float64   // for a range: commands that access exactly this range
 	contended        bool
 	readers          columnSet // the local readers that its writes wait for
 	homeColumn       int       // the column of the home, or -1
@@ -87,9 +89,10 @@ func (a *Access) affectsHome() bool { return !a.Range && a.Mode == Write && a.Sp
 // observeCommand counts a command. If some of its requests were forwarded, senders contains the columns that received
 // them. conflict is set if a voter knew a concurrent command that the leader did not know.
 func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
-	if len(h.keys) == 0 && !conflict {
+	if h.isEmpty() && !conflict {
 		return
 	}
+	h.observeRanges(now, f, leader, senders, conflict)
 	for i := range f {
 		a := &f[i]
 		if !a.affectsHome() {
@@ -100,20 +103,33 @@ func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int
 			if !conflict || len(h.keys) >= h.keysMax {
 				continue
 			}
-			if len(h.keys) == 0 {
-				h.assumeEqualDemand(now)
-			}
-			k = newKeyUsage(len(h.roundTrips))
-			k.readers = h.localRanges.affectedReaders(f[i : i+1])
+			k = h.newUsage(now, a)
 			h.keys[a.Key] = k
 		}
-		k.addCommand(now, leader, senders)
-		h.totalUsage.addCommand(now, leader, senders)
-		if conflict {
-			k.conflicts++
-		}
-		k.contended = k.contended || k.competingRequests() >= contentionRequestsMin && k.conflicts >= contentionConflictsMin
+		h.countCommand(now, k, leader, senders, conflict)
 	}
+}
+
+func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges) == 0 }
+
+// newUsage returns the usage of a key or range that has just had its first conflict.
+func (h *homeSelector) newUsage(now time.Duration, a *Access) *keyUsage {
+	if h.isEmpty() {
+		h.assumeEqualDemand(now)
+	}
+	k, write := newKeyUsage(len(h.roundTrips)), *a
+	write.Mode = Write
+	k.readers = h.localRanges.affectedReaders(Footprint{write})
+	return k
+}
+
+func (h *homeSelector) countCommand(now time.Duration, k *keyUsage, leader int, senders []int, conflict bool) {
+	k.addCommand(now, leader, senders)
+	h.totalUsage.addCommand(now, leader, senders)
+	if conflict {
+		k.conflicts++
+	}
+	k.contended = k.contended || k.competingRequests() >= contentionRequestsMin && k.conflicts >= contentionConflictsMin
 }
 
 // assumeEqualDemand gives all replicas the same number of requests when contention begins. If the first few requests
@@ -142,6 +158,7 @@ func (k *keyUsage) decay(now time.Duration) {
 	factor := math.Exp(-float64(max(now-k.updatedAt, 0)) / float64(homeDecayTime))
 	k.updatedAt = max(k.updatedAt, now)
 	k.conflicts *= factor
+	k.scans *= factor
 	for i := range k.requestsByColumn {
 		k.requestsByColumn[i] *= factor
 		k.ledByColumn[i] *= factor
@@ -161,12 +178,20 @@ func sum(values []float64) float64 {
 	return total
 }
 
-// lookup returns the column of the home of a key, or -1 if it doesn't have one.
-func (h *homeSelector) lookup(now time.Duration, key string, healthy func(column int) bool) int {
-	k := h.keys[key]
-	if k == nil {
-		return -1
+// lookup returns the column of the home for an access, or -1 if it doesn't have one. The home of a range comes before
+// that of a key.
+func (h *homeSelector) lookup(now time.Duration, a *Access, healthy func(column int) bool) int {
+	if home := h.lookupRange(now, a, healthy); home >= 0 || !a.affectsHome() {
+		return home
 	}
+	if k := h.keys[a.Key]; k != nil {
+		return h.currentHome(now, k, healthy)
+	}
+	return -1
+}
+
+// currentHome returns the column of the home of a key or range, or -1 if it is not contended.
+func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, healthy func(column int) bool) int {
 	if k.chosenAt > 0 && now-k.chosenAt < homeChoiceTTL && (k.homeColumn < 0 || healthy(k.homeColumn)) {
 		return k.homeColumn
 	}
@@ -241,7 +266,7 @@ func (h *homeSelector) roundTrip(a, b int) time.Duration {
 	return h.roundTrips[b][a]
 }
 
-// dropUncontended deletes the keys that are no longer contended.
+// dropUncontended deletes the keys and ranges that are no longer contended.
 func (h *homeSelector) dropUncontended(now time.Duration) {
 	if now-h.sweptAt < homeDecayTime {
 		return
@@ -253,6 +278,10 @@ func (h *homeSelector) dropUncontended(now time.Duration) {
 			delete(h.keys, name)
 		}
 	}
+	h.ranges = slices.DeleteFunc(h.ranges, func(u *rangeUsage) bool {
+		u.decay(now)
+		return u.scans < contentionEndThreshold
+	})
 }
 
 // columnsOf returns the columns of some replicas, without those that do not vote.

@@ -21,6 +21,9 @@ const combinedRequestsMax = 512
 // combinedBytesMax limits the size of requests that can be combined in an instance.
 const combinedBytesMax = 64 << 10
 
+// combinedAccessesMax limits the accesses of these requests. It leaves room for a key, a session and a lease for each.
+const combinedAccessesMax = 4 * combinedRequestsMax
+
 // pendingCommand is a command that has not been proposed yet.
 type pendingCommand struct {
 	command         *Command
@@ -112,7 +115,7 @@ func (r *Replica) admit(p *pendingCommand) {
 		a.queue.push(p, LimitInFlight)
 		return
 	}
-	if key := a.acquireWindows(p); key != nil {
+	if key := r.acquireWindows(p); key != nil {
 		a.markCancellable(p)
 		key.queue.push(p, LimitPerKey)
 		return
@@ -122,7 +125,7 @@ func (r *Replica) admit(p *pendingCommand) {
 }
 
 // leadWaiting proposes the first command in the queue of a key. It is combined with the following ones that only use
-// the same key (rule L6).
+// the same key (rule L6), or that are multi-reads like itself.
 func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 	r.admission.markAdmitted(first)
 	g := newCommandGroup(first)
@@ -164,7 +167,9 @@ func (r *Replica) leadBatch() {
 		switch {
 		case len(batch) == 1 || !p.command.isCombinable():
 			groups = append(groups, newCommandGroup(p))
-		case r.isUncontended(p.command):
+		// Reads of different keys would form a multi-read, which has another window. We ignore the key of the session, since
+		// it doesn't delay other commands.
+		case !p.command.Footprint.ReadsOnly() && r.isUncontended(p.command.Footprint[:1]):
 			readers := r.grants.ranges.affectedReaders(p.command.Footprint)
 			if packed[readers].add(p, r.admission.limits.Pack) {
 				continue
@@ -201,36 +206,41 @@ func (r *Replica) leadGroup(g *commandGroup) {
 type commandGroup struct {
 	commands     []*pendingCommand
 	requestCount int
+	accessCount  int
 	bytes        int
 }
 
 func newCommandGroup(first *pendingCommand) *commandGroup {
+	c := first.command
 	return &commandGroup{
-		commands: []*pendingCommand{first}, requestCount: len(first.command.Requests), bytes: first.command.Size(),
+		commands: []*pendingCommand{first}, requestCount: len(c.Requests), accessCount: len(c.Footprint), bytes: c.Size(),
 	}
 }
 
 // add adds a command and returns true. It returns false if g is nil or a limit would be exceeded.
 func (g *commandGroup) add(p *pendingCommand, limit int) bool {
-	if g == nil || g.requestCount+len(p.command.Requests) > limit || g.bytes+p.command.Size() > combinedBytesMax {
+	if g == nil || g.requestCount+len(p.command.Requests) > limit || g.bytes+p.command.Size() > combinedBytesMax ||
+		g.accessCount+len(p.command.Footprint) > combinedAccessesMax {
 		return false
 	}
 	g.commands = append(g.commands, p)
 	g.requestCount += len(p.command.Requests)
+	g.accessCount += len(p.command.Footprint)
 	g.bytes += p.command.Size()
 	return true
 }
 
-// combine returns a command with all requests in order, and with each key only once.
+// combine returns a command with all requests in order, and with each key and range only once.
 func (g *commandGroup) combine() (*Command, []ProposalID) {
 	command := &Command{Requests: make([]Request, 0, g.requestCount)}
 	proposals := make([]ProposalID, 0, g.requestCount)
-	indexOf := make(map[pointKey]int, len(g.commands))
+	indexOf := make(map[Access]int, len(g.commands))
 	for _, p := range g.commands {
 		command.Requests = append(command.Requests, p.command.Requests...)
 		proposals = append(proposals, p.proposals...)
 		for _, access := range p.command.Footprint {
-			key := pointKey{access.Space, access.Key}
+			key := access
+			key.Mode = 0
 			at, known := indexOf[key]
 			switch {
 			case !known:
@@ -241,13 +251,21 @@ func (g *commandGroup) combine() (*Command, []ProposalID) {
 			}
 		}
 	}
+	// A multi-read may name one key twice. The combined command must stay in the same window, or nothing would wake the
+	// commands that wait for it.
+	if first := g.commands[0].command.Footprint; first.isMultiRead() && command.Footprint.IsSingleKey() {
+		command.Footprint = first
+	}
 	return command, proposals
 }
 
-// isCombinable reports whether a command accesses only one key besides its session, and can thus share an instance with
-// other commands. A deferred request never shares an instance. A command is executed and saved as a whole, so several
-// large budgets in one command could be too much for one turn.
+// isCombinable reports whether a command can share an instance with other commands: it must access only one key besides
+// its session, or be a multi-read. A deferred request never shares an instance. A command is executed and saved as a
+// whole, so several large budgets in one command could be too much for one turn.
 func (c *Command) isCombinable() bool {
+	if c.Footprint.isMultiRead() {
+		return true
+	}
 	for i := range c.Footprint {
 		a := &c.Footprint[i]
 		if a.Range || a.Mode == Everything || i > 0 && a.Space != SpaceSession {
@@ -259,13 +277,17 @@ func (c *Command) isCombinable() bool {
 
 // key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
 // the keys of the session.
-func (c *Command) key() pointKey { return pointKey{c.Footprint[0].Space, c.Footprint[0].Key} }
+func (c *Command) key() pointKey {
+	if c.Footprint.isMultiRead() {
+		return multiReadKey
+	}
+	return pointKey{c.Footprint[0].Space, c.Footprint[0].Key}
+}
 
-// isUncontended reports whether this replica has executed all known commands that interfere on the key of the command.
-func (r *Replica) isUncontended(command *Command) bool {
+// isUncontended reports whether this replica has executed all known commands that interfere with a footprint.
+func (r *Replica) isUncontended(f Footprint) bool {
 	clear(r.scratchDeps)
-	// Ignore the key of the session, since it doesn't delay other commands.
-	r.index.Raise(command.Footprint[:1], r.scratchDeps)
+	r.index.Raise(f, r.scratchDeps)
 	return r.appliedPrefix.CoversAll(r.scratchDeps)
 }
 
@@ -319,7 +341,7 @@ func (r *Replica) admitKeyWaiters(name pointKey) {
 func (r *Replica) admitFromKeyQueue(key *keyAdmission) {
 	a := &r.admission
 	for next := key.queue.head(); next != nil; next = key.queue.head() {
-		blocking := a.acquireWindows(next)
+		blocking := r.acquireWindows(next)
 		if blocking == key {
 			return
 		}

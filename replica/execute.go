@@ -153,8 +153,8 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	return answers, n.pinSnapshot()
 }
 
-// apply executes the requests of one command. It returns nil for a command that only reads. Only the leader needs its
-// result, which is computed by appendAnswers.
+// apply executes the requests of one command. It returns nil for a command that only reads. Only the replica that has
+// received such a request needs its result, which is computed by setResult.
 func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	switch {
 	case v.Command.Footprint.ReadsOnly():
@@ -185,14 +185,13 @@ func (n *Node) submitDecisions() {
 }
 
 func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
-	if results != nil {
-		deferred := func(i int) bool { return results[i].Status == state.Deferred }
-		for _, a := range n.epaxos.TakeForwarded(v.ID, v.Command, deferred) {
-			answers = append(answers, Answer{
-				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
-				Result: results[a.Index].Value, Status: results[a.Index].Status,
-			})
+	deferred := func(i int) bool { return results != nil && results[i].Status == state.Deferred }
+	for _, a := range n.epaxos.TakeForwarded(v.ID, v.Command, deferred) {
+		answer := Answer{Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay}
+		if err := n.setResult(&answer, v.Command, a.Index, results); err != nil {
+			return answers, err
 		}
+		answers = append(answers, answer)
 	}
 	led, here := n.led[v.ID]
 	if !here {
@@ -203,7 +202,7 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 		if v.Command.Requests[i].BudgetBytes > 0 {
 			n.deferred.remove(proposal)
 		}
-		if results != nil && results[i].Status == state.Deferred {
+		if deferred(i) {
 			n.deferred.add(proposal, v.Command, i, results[i].NextBudget)
 			continue
 		}
@@ -212,19 +211,26 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 			continue
 		}
 		answer := Answer{Proposal: proposal, Led: led, Delay: v.Delay}
-		if results == nil {
-			request := &v.Command.Requests[i]
-			read := Read{Payload: request.Payload, User: request.User, Footprint: v.Command.Footprint}
-			read.budgetBytes = n.config.Budgets.Of(v.Command, i)
-			if err := n.executeRead(&read, &answer); err != nil {
-				return answers, err
-			}
-		} else {
-			answer.Result, answer.Status = results[i].Value, results[i].Status
+		if err := n.setResult(&answer, v.Command, i, results); err != nil {
+			return answers, err
 		}
 		answers = append(answers, answer)
 	}
 	return answers, nil
+}
+
+// setResult sets the result of the i-th request of a command that has just been applied. If the command only reads, it
+// has no results, and setResult performs the read.
+func (n *Node) setResult(answer *Answer, command *epaxos.Command, i int, results []state.Result) error {
+	if results != nil {
+		answer.Result, answer.Status = results[i].Value, results[i].Status
+		return nil
+	}
+	request := &command.Requests[i]
+	return n.executeRead(&Read{
+		Payload: request.Payload, User: request.User, Footprint: command.Footprint,
+		budgetBytes: n.config.Budgets.Of(command, i),
+	}, answer)
 }
 
 // markExecuted adds the executed instances to the next group, and reports them to the core, which may be able to

@@ -73,8 +73,16 @@ type pendingRead struct {
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 
 	local       bool // whether this replica has found the read point by itself
-	attempts    int  // how often we have requested another read point
-	invalidated bool // whether an addition to its key was executed since it requested its read point
+	attempts    int  // how often we have requested a read point
+	invalidated bool // whether the state has changed since then in a way that the read must not show (rules Q2 and Q10)
+	// executedAtStart covers the interfering instances that were executed when a read of several keys requested its read
+	// point. It is nil if others were pending then.
+	executedAtStart epaxos.Dependencies
+}
+
+// showsOneMoment reports whether a read must show the state of the moment at which it began (rule Q10).
+func (r *pendingRead) showsOneMoment() bool {
+	return r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.Footprint.IsSingleKey()
 }
 
 // Read submits a read. Execute returns its answer, perhaps many turns later. If this replica is no longer able to serve
@@ -84,9 +92,6 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	n.advanceClock(now)
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
 		return errors.New("a read must not write, and can only read keys of the state machine")
-	}
-	if r.Consistency == wire.Linearizable && !r.Footprint.IsSingleKey() {
-		return errors.New("a linearizable read of several keys must be a command")
 	}
 	switch {
 	case r.Consistency == wire.SessionConsistency && n.fromOtherHistory(&r.Token):
@@ -120,11 +125,16 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	case n.peers.epochSuperseded():
 		return ErrBehind
 	case r.Consistency == wire.Linearizable:
-		n.core.Read(n.now, r.Proposal, r.Footprint)
+		pending := pendingRead{Read: r}
+		waits, err := n.attemptRead(&pending)
+		if waits {
+			n.reads.waiting = append(n.reads.waiting, pending)
+		}
+		return err
 	case r.Token.Epoch > n.members.Epoch || len(r.Token.Deps) != n.membership.N():
 		return ErrBehind
 	}
-	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: r.Consistency == wire.SessionConsistency})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true})
 	return nil
 }
 
@@ -150,7 +160,11 @@ func (n *Node) probeStaleness() {
 func (e *epoch) fromEarlierEpoch(t wire.ReadToken) bool { return t.Epoch < e.members.Epoch }
 
 // CancelRead removes a read. Its result is not returned.
-func (n *Node) CancelRead(id epaxos.ProposalID) { n.reads.cancelled[id] = struct{}{} }
+func (n *Node) CancelRead(id epaxos.ProposalID) {
+	if !n.Cancel(id) { // it may have become a command that still waits for its window
+		n.reads.cancelled[id] = struct{}{}
+	}
+}
 
 // dropCancelled removes the cancelled reads.
 func (rs *readQueue) dropCancelled() {
@@ -165,7 +179,7 @@ func (rs *readQueue) dropCancelled() {
 }
 
 // setReadPoints stores the read points that the core has determined.
-func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
+func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 	if len(points) == 0 {
 		return
 	}
@@ -173,13 +187,21 @@ func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
 	for i := range points {
 		byProposal[points[i].Proposal] = &points[i]
 	}
-	for i := range rs.waiting {
-		r := &rs.waiting[i]
+	for i := range n.reads.waiting {
+		r := &n.reads.waiting[i]
 		if p := byProposal[r.Proposal]; p != nil {
 			r.hasReadPoint, r.local = true, p.Local
-			r.Token = wire.ReadToken{HistoryID: m.HistoryID, Epoch: m.Epoch, Deps: p.Deps}
+			r.Token = wire.ReadToken{HistoryID: n.members.HistoryID, Epoch: n.members.Epoch, Deps: p.Deps}
+			r.invalidated = r.invalidated || !r.local && n.hasNewConflicts(r)
 		}
 	}
+}
+
+// hasNewConflicts reports whether a read of several keys interferes with a known instance that was not executed when
+// the read began. Otherwise, its keys are still in the state of that moment (rule Q10).
+func (n *Node) hasNewConflicts(r *pendingRead) bool {
+	return r.showsOneMoment() &&
+		(r.executedAtStart == nil || !r.executedAtStart.CoversAll(n.epaxos.Conflicts(r.Footprint)))
 }
 
 // serveReads executes the reads that don't have to wait any more, within the budget of a turn.
@@ -202,18 +224,20 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			answers = append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: ErrIsolated})
 			continue
 		}
+		if n.mustRepeat(&r, ready) {
+			if waits, err := n.attemptRead(&r); waits {
+				waiting = append(waiting, r)
+			} else if err != nil {
+				answers = append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: err})
+			}
+			continue
+		}
 		if !ready {
 			waiting = append(waiting, r)
 			continue
 		}
 		if r.isStalenessProbe {
 			n.reads.probingStaleness, n.reads.freshAsOf = false, max(r.startedAt, 1)
-			continue
-		}
-		if r.invalidated {
-			if !n.retryRead(&r) {
-				waiting = append(waiting, r)
-			}
 			continue
 		}
 		if r.Consistency == wire.Stale {
@@ -253,7 +277,7 @@ func (rs *readQueue) markInvalidated() {
 		keys[rs.executedAdds[i].Key], wide = struct{}{}, wide || rs.executedAdds[i].Range
 	}
 	for i := range rs.waiting {
-		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && !r.isStalenessProbe && !r.CheckAdminOnly {
+		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && r.Footprint.IsSingleKey() && !r.CheckAdminOnly {
 			_, added := keys[r.Footprint[0].Key]
 			r.invalidated = r.invalidated || added || wide
 		}
@@ -262,22 +286,52 @@ func (rs *readQueue) markInvalidated() {
 	rs.executedAdds = rs.executedAdds[:0]
 }
 
-// retryRead requests a new read point. After several attempts, the read is proposed as a command instead, and
-// retryRead returns true.
-func (n *Node) retryRead(r *pendingRead) bool {
-	r.attempts++
-	if r.attempts >= readAttemptsMax && n.checkAvailable() == nil &&
-		n.core.Propose(n.now, r.Proposal, epaxos.Request{Payload: r.Payload, User: r.User}, r.Footprint) == nil {
-		return true
-	}
-	n.requestReadPoint(r)
-	return false
+// mustRepeat reports whether the current attempt of a read has failed. ready is the result of prepareRead. A read that
+// is denied shows no state, so it only has to wait for its read point.
+func (n *Node) mustRepeat(r *pendingRead, ready bool) bool {
+	// After a query, a read of several keys becomes a command anyway, so it does not wait for its read point.
+	failed := ready && (r.invalidated || n.hasNewConflicts(r)) || r.invalidated && r.showsOneMoment()
+	return failed && !n.isDenied(r)
 }
 
-// requestReadPoint requests the read point of a linearizable read.
-func (n *Node) requestReadPoint(r *pendingRead) {
-	r.hasReadPoint, r.invalidated = false, false
+func (n *Node) isDenied(r *pendingRead) bool {
+	denied, err := n.deniesRead(&r.Read)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
+	return denied
+}
+
+// attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
+// succeed, it proposes the read as a command instead, and returns the error of Propose.
+func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
+	request := epaxos.Request{Payload: r.Payload, User: r.User}
+	n.noteStart(r)
+	needsCommand := r.attempts >= readAttemptsMax
+	if r.showsOneMoment() {
+		conflicts := r.executedAtStart == nil
+		if n.epaxos.ReadsLocally(n.now, r.Footprint) {
+			needsCommand = needsCommand || conflicts && (r.attempts > 0 || n.Contended(&request, r.Footprint))
+		} else {
+			needsCommand = conflicts || r.attempts > 0
+		}
+	}
+	if needsCommand && !n.isDenied(r) { // a forbidden request must not be replicated (rule U2)
+		return false, n.Propose(n.now, r.Proposal, request, r.Footprint)
+	}
+	r.attempts++
 	n.core.Read(n.now, r.Proposal, r.Footprint)
+	return true, nil
+}
+
+// noteStart resets a linearizable read before it requests a read point.
+func (n *Node) noteStart(r *pendingRead) {
+	r.hasReadPoint, r.invalidated, r.executedAtStart = false, false, nil
+	if !r.showsOneMoment() {
+		return
+	}
+	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {
+		known.Raise(n.graph.Executed())
+		r.executedAtStart = known
+	}
 }
 
 // prepareRead reports whether a read can be served now. For a snapshot, the answer is already complete.
@@ -349,7 +403,8 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			waiting = append(waiting, r) // we have executed everything that its token covers
 		case n.core != nil:
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
-			n.requestReadPoint(&r)
+			n.noteStart(&r)
+			n.core.Read(n.now, r.Proposal, r.Footprint)
 			waiting = append(waiting, r)
 		case r.isStalenessProbe:
 			n.reads.probingStaleness = false

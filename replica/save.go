@@ -160,7 +160,7 @@ func (n *Node) takeReady() {
 	p.Committed = concat(p.Committed, ready.Committed)
 	p.Proposed = concat(p.Proposed, ready.Proposed)
 	p.Led = concat(p.Led, ready.Led)
-	n.reads.setReadPoints(&n.members, ready.Reads)
+	n.setReadPoints(ready.Reads)
 }
 
 // concat appends b to a. In most cases, a is empty and the core's own slice can be used. If a turn is kept for later,

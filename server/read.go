@@ -20,22 +20,14 @@ import (
 
 // Reads without a command (docs/protocol.md, section Q).
 
-// submitRead passes a read to the event loop, see submit. A linearizable read of several keys becomes a command,
-// because it needs a single position in the order of commands.
+// submitRead passes a read to the event loop, see submit.
 func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 	read, err := s.parseRead(r)
 	if err != nil {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	c := &call{deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done}
-	if read.Consistency == wire.Linearizable && !read.Footprint.IsSingleKey() {
-		c.request, c.footprint = epaxos.Request{Payload: r.Payload, User: r.User}, read.Footprint
-		s.enqueueCommand(c)
-		return
-	}
-	c.read = read
-	s.enqueue(c)
+	s.enqueue(&call{read: read, deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done})
 }
 
 func (s *Server) parseRead(r *gateway.Request) (*replica.Read, error) {
@@ -48,7 +40,9 @@ func (s *Server) parseRead(r *gateway.Request) (*replica.Read, error) {
 	}
 	read := &replica.Read{Payload: r.Payload, User: r.User, Footprint: footprint, Consistency: r.Consistency}
 	switch r.Consistency {
-	case wire.Linearizable, wire.Stale:
+	case wire.Linearizable: // it may become a command (rules Q2 and Q10)
+		err = wire.CheckCommand(&epaxos.Command{Requests: []epaxos.Request{{Payload: r.Payload}}, Footprint: footprint})
+	case wire.Stale:
 	case wire.SessionConsistency:
 		if read.Token, err = wire.DecodeReadToken(r.Token); err != nil {
 			err = fmt.Errorf("its token: %w", err)

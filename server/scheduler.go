@@ -24,8 +24,12 @@ const (
 	classCount
 )
 
-// countsAsRecent reports whether the calls of a class count towards scheduler.recentBytes.
-func (c callClass) countsAsRecent() bool { return c == classCommand || c == classContended }
+// countsAsRecent reports whether a call counts towards scheduler.recentBytes. A linearizable read of several keys does,
+// because it becomes a command whenever these keys are being written (rule Q10).
+func (c *call) countsAsRecent() bool {
+	return c.class == classCommand || c.class == classContended ||
+		c.read != nil && c.read.Consistency == wire.Linearizable && !c.read.Footprint.IsSingleKey()
+}
 
 const (
 	// These are the bounds and the initial value of window.size, in units of load. A unit takes each replica about 10 µs.
@@ -164,7 +168,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		c.cost = s.costOf(c)
-		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
+		return !c.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
 			s.recentBytes.Held(c.user()) == 0
 	}
 	for range classCount {
@@ -185,7 +189,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
-	if !c.class.countsAsRecent() {
+	if !c.countsAsRecent() {
 		return
 	}
 	next := memoryCharge{c.user(), voters * c.cost.bytes, now}
