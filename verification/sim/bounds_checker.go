@@ -13,11 +13,12 @@ type boundsChecker struct {
 // hostBounds holds the limits of one replica and our count of its commands in flight. A restart or a new epoch resets
 // it.
 type hostBounds struct {
-	limits       epaxos.Limits
-	inFlight     map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writerCounts map[pointKey]int                      // commands of inFlight that write a key, not counting adds
-	lastStats    epaxos.Stats
-	highestSlots epaxos.Dependencies
+	limits         epaxos.Limits
+	inFlight       map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
+	writerCounts   map[pointKey]int                      // commands of inFlight that write a key, not counting adds
+	multiReadCount int                                   // commands of inFlight that only read, and read several keys
+	lastStats      epaxos.Stats
+	highestSlots   epaxos.Dependencies
 }
 
 func newBoundsChecker() *boundsChecker { return &boundsChecker{} }
@@ -53,6 +54,12 @@ func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 			h.writerCounts[key]++
 		}
 	}
+	if isMultiRead(r.Command) {
+		if h.multiReadCount++; h.multiReadCount > h.limits.InFlightPerKey {
+			return violationf("boundedness", "r%d leads %d reads of several keys that are not executed; at most %d",
+				r.ID.Replica, h.multiReadCount, h.limits.InFlightPerKey)
+		}
+	}
 	if v := b.checkBudgets(h, r); v != nil {
 		return v
 	}
@@ -71,11 +78,18 @@ func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 		return
 	}
 	delete(h.inFlight, id)
+	if isMultiRead(command) {
+		h.multiReadCount--
+	}
 	for key, mode := range modesOf(command) {
 		if mode == epaxos.Write {
 			h.writerCounts[key]--
 		}
 	}
+}
+
+func isMultiRead(c *epaxos.Command) bool {
+	return c.Footprint.ReadsOnly() && !c.Footprint.IsSingleKey()
 }
 
 // modesOf returns the keys that a command changes, without ranges.

@@ -25,6 +25,9 @@ type checkedCore struct {
 
 	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
 	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
+
+	reported       epaxos.Dependencies // the union of what grants have reported
+	checkedCommits int                 // how much of the commitLog checkAwareOfCommits has checked
 }
 
 func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *graph.Graph) *checkedCore {
@@ -33,6 +36,7 @@ func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *grap
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
 		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
 		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
+		reported:   make(epaxos.Dependencies, core.Membership().N()),
 	}
 }
 
@@ -46,6 +50,10 @@ func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
 	c.lastHeardAt[e.From] = now
 	c.noteReceived(e)
 	c.Replica.Step(now, e)
+	if m, ok := e.Message.(epaxos.Grant); ok && len(m.Deps) == len(c.reported) {
+		c.reported.Raise(m.Deps)
+		c.checkAwareOfCommits()
+	}
 }
 
 func (c *checkedCore) Tick(now time.Duration) {
@@ -154,15 +162,6 @@ func (c *checkedCore) Read(now time.Duration, id epaxos.ProposalID, footprint ep
 	c.Replica.Read(now, id, footprint)
 }
 
-// Propose implements replica.Core. If a read has waited too long and becomes a command, Propose marks its operation as
-// a command, by clearing its consistency.
-func (c *checkedCore) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
-	if o := c.sim.hosts[c.host].requests[id]; o != nil {
-		o.consistency = 0
-	}
-	return c.Replica.Propose(now, id, r, f) //nolint:wrapcheck // the node needs the original error
-}
-
 func (c *checkedCore) Ready() epaxos.Ready {
 	c.hasUnsentMessages = false
 	ready := c.Replica.Ready()
@@ -173,6 +172,7 @@ func (c *checkedCore) Ready() epaxos.Ready {
 	for i := range ready.Records {
 		orders.onPropose(c.host, ready.Records[i].ID)
 	}
+	c.noteCommitted(ready.Committed)
 	for _, p := range ready.Reads {
 		for _, id := range orders.firstExecuted[:c.executedAtReadStart[p.Proposal]] {
 			column, _ := members.Column(id.Replica)
@@ -226,5 +226,8 @@ func (o *orderChecker) checkRead(host int, read epaxos.Footprint, began int) *Vi
 				"was proposed", replicaOf(host), last, read, id)
 		}
 	}
-	return nil
+	if read.IsSingleKey() {
+		return nil
+	}
+	return o.checkOneMoment(host, read)
 }

@@ -162,7 +162,7 @@ func (sim *simulator) endFault(fault *activeFault) {
 			h.disk.Store.SetFull(false)
 		}
 	case ClockRate:
-		h.clock.setRate(sim.now, 1)
+		h.clock.setRate(sim.now, sim.baseClockRate(fault.HostA))
 	}
 	for _, slot := range []**activeFault{&h.crashFault, &h.slowSync, &h.slowTurns} {
 		if *slot == fault {
@@ -183,7 +183,7 @@ func (sim *simulator) heal() {
 	sim.networkFaults, sim.suspicions, sim.transitionFaults = nil, nil, nil
 	for i, h := range sim.hosts {
 		h.pausedUntil, h.crashFault, h.slowTurns, h.slowSync, h.fullDisk = 0, nil, nil, nil, nil
-		h.clock.setRate(sim.now, 1)
+		h.clock.setRate(sim.now, sim.baseClockRate(i))
 		h.disk.Store.SetFull(false)
 		if h.node == nil && !h.lost && h.bootCount > 0 {
 			sim.start(i)
@@ -216,11 +216,14 @@ func (sim *simulator) changeClock(fault *activeFault) {
 		return
 	}
 	sim.markTriggered(fault)
-	if fault.Kind == ClockJump {
+	switch {
+	case sim.setup.withLocalReads: // they rely on the rates of clocks
+		h.clock.setRate(sim.now, 1+slowClockRate-sim.baseClockRate(fault.HostA))
+	case fault.Kind == ClockJump:
 		h.clock.jump(sim.now, time.Duration(fault.Intensity*fault.Intensity*float64(5*time.Minute)))
-		return
+	default:
+		h.clock.setRate(sim.now, 0.5+1.5*fault.Intensity)
 	}
-	h.clock.setRate(sim.now, 0.5+1.5*fault.Intensity)
 }
 
 // clock is the clock of a replica since its start.

@@ -25,6 +25,7 @@ type host struct {
 	bootCount        int
 	keptAtStart      uint64          // the log group of the oldest state that its disk kept when it last started
 	core             *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
+	checkedCore      *checkedCore    // wraps core
 	order            *checkedOrder
 	conflictIndex    *deps.Index
 	rand             *rand.Rand
@@ -58,13 +59,13 @@ type host struct {
 func (sim *simulator) newHost(i int) *host {
 	return &host{
 		disk: newDisk(memstore.New(memstore.Options{})), rand: randomStream(sim.options.Seed, streamHost, i),
-		clock: clock{rate: 1}, initialMembers: sim.firstMembers(),
+		clock: clock{rate: sim.baseClockRate(i)}, initialMembers: sim.firstMembers(),
 	}
 }
 
 // firstMembers returns the members of epoch 1.
 func (sim *simulator) firstMembers() wire.Members {
-	members := wire.Members{Epoch: 1, F: sim.members.F, E: sim.members.E, Format: wire.Format}
+	members := wire.Members{Epoch: 1, F: sim.members.F, E: sim.members.E, Format: wire.Format, LocalReads: sim.setup.localReads}
 	for j, voter := range sim.members.Voters {
 		members.Voters = append(members.Voters, wire.Member{Replica: voter, Incarnation: incarnation(j)})
 		members.NextReplica = max(members.NextReplica, voter+1)
@@ -142,8 +143,8 @@ func (sim *simulator) start(i int) {
 				baselineCore, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
 				return baselineCore, order, err
 			}
-			h.core = core
-			return sim.newCheckedCore(i, core, graph), order, nil
+			h.core, h.checkedCore = core, sim.newCheckedCore(i, core, graph)
+			return h.checkedCore, order, nil
 		},
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
 		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},

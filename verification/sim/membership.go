@@ -194,6 +194,7 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 	if e := change.rand.IntN(next.E + 1); change.rand.IntN(3) == 0 {
 		next.E = e
 	}
+	sim.changeLocalReads(&next, change.rand)
 	if base.ValidateNext(&next) != nil || sim.lostVoters(next.Membership()) > next.F {
 		return nil
 	}

@@ -15,6 +15,7 @@ type orderChecker struct {
 	firstExecuted        []epaxos.InstanceID       // instances in the order in which any replica first executed them
 	answerable           []epaxos.InstanceID       // instances that their leaders have executed, in this order
 	answerableAtProposal map[epaxos.InstanceID]int // length of answerable when the instance was proposed
+	commitLog            commitLog
 	hosts                []*hostOrder
 }
 
@@ -55,7 +56,7 @@ type executedAccess struct {
 func newOrderChecker() *orderChecker {
 	o := &orderChecker{
 		positions: map[epaxos.InstanceID]orderPosition{}, commands: map[epaxos.InstanceID]*epaxos.Command{},
-		answerableAtProposal: map[epaxos.InstanceID]int{},
+		answerableAtProposal: map[epaxos.InstanceID]int{}, commitLog: commitLog{contains: map[epaxos.InstanceID]bool{}},
 	}
 	return o
 }

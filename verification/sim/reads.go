@@ -31,14 +31,14 @@ func (sim *simulator) consistencyOf(o *operation) wire.Consistency {
 	draw := fingerprint(sim.options.Seed)
 	draw.add(uint64(sim.seq))
 	draw.add(streamReads)
-	ranged := o.op.Kind == wire.OpRange && o.op.Limit == 0 && o.op.Options == 0
-	if o.op.Kind != wire.OpGet && !ranged || float64(draw>>40)/(1<<24) >= sim.setup.readShare {
+	footprint, _ := kv.Machine{}.Footprint(o.payload)
+	if !footprint.ReadsOnly() || float64(draw>>40)/(1<<24) >= sim.setup.readShare {
 		return 0
 	}
+	// We only know which versions a read must return if it returns all of its keys.
+	complete := o.op.Kind == wire.OpGet || o.op.Kind == wire.OpRange && o.op.Limit == 0 && o.op.Options == 0
 	switch {
-	case (draw&3 < 2 || !sim.setup.staleReads) && ranged:
-		return 0 // a linearizable read of a range must be a command
-	case draw&3 < 2 || !sim.setup.staleReads:
+	case draw&3 < 2 || !sim.setup.staleReads || !complete:
 		return wire.Linearizable
 	case draw&3 == 2:
 		return wire.SessionConsistency
@@ -56,6 +56,22 @@ func (c *client) read(i int, id epaxos.ProposalID, o *operation, footprint epaxo
 		o.requiredVersions = c.requiredVersions(&o.op)
 	}
 	return sim.hosts[i].node.Read(sim.localTime(i), r)
+}
+
+// checkLinearizableRead checks the state on which a replica has just based a linearizable read without an instance.
+func (sim *simulator) checkLinearizableRead(i int, o *operation, a *replica.Answer) {
+	if o.executedAtStart == nil || o.consistency != wire.Linearizable || a.Aborted || a.Unknown || !a.Led.ID.IsZero() {
+		return
+	}
+	epoch := sim.checker.epoch(sim.checker.diskEpoch[i])
+	sim.failOn(epoch.orderChecker.checkRead(i, o.footprint, o.executedAtStart[epoch.wireMembers.Epoch]))
+	o.executedAtStart = nil // after runQuery, the answer is handled again, and the replica has a later state
+	if a.Local {
+		sim.report.LocalReads++
+	}
+	if !o.footprint.IsSingleKey() {
+		sim.report.MultiKeyReads++
+	}
 }
 
 // mayBeStale reports whether a read may return old values.

@@ -19,6 +19,8 @@ type Report struct {
 	RefusedRequests    int
 	SessionReads       int
 	StaleReads         int
+	LocalReads         int
+	MultiKeyReads      int // linearizable reads of several keys that have needed no command
 	SessionRequests    int // answered requests of sessions
 	DuplicateResponses int // responses to copies of requests that were already done
 	SettledAsApplied   int // abandoned requests that were applied
@@ -81,6 +83,8 @@ func (r *Report) Add(o Report) {
 	r.RefusedRequests += o.RefusedRequests
 	r.SessionReads += o.SessionReads
 	r.StaleReads += o.StaleReads
+	r.LocalReads += o.LocalReads
+	r.MultiKeyReads += o.MultiKeyReads
 	r.SessionRequests += o.SessionRequests
 	r.DuplicateResponses += o.DuplicateResponses
 	r.SettledAsApplied += o.SettledAsApplied
@@ -138,13 +142,15 @@ func addStats(t *epaxos.Stats, s epaxos.Stats) {
 	t.Malformed += s.Malformed
 	t.Fetched += s.Fetched
 	t.Truncated += s.Truncated
+	t.ReaderWaits += s.ReaderWaits
 }
 
 // String returns a summary in one line.
 func (r Report) String() string {
 	s := r.Stats
 	text := fmt.Sprintf("%d of %d runs are meaningful; answered %d, unknown %d, refused %d; of sessions %d, "+
-		"duplicates %d, settled %d, not applied %d, clients restarted %d, reads by token %d, stale %d; increments %d; "+
+		"duplicates %d, settled %d, not applied %d, clients restarted %d, reads by token %d, stale %d, "+
+		"local %d, of several keys %d, waits for readers %d; increments %d; "+
 		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d, deferred %d; "+
@@ -153,7 +159,8 @@ func (r Report) String() string {
 		"retired %d; faults",
 		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
 		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
-		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
+		r.ClientRestarts, r.SessionReads, r.StaleReads, r.LocalReads, r.MultiKeyReads, s.ReaderWaits,
+		r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.WatchReconnects, r.WatchResyncs, r.WatchEvents, r.DeniedRequests, r.LeasedKeysDeleted,
 		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
 		s.Forwarded, s.ForwardTimeouts,

@@ -7,6 +7,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -25,6 +26,7 @@ const (
 	streamSessions
 	streamWatchers
 	streamTenants
+	streamLocalReads
 )
 
 // randomStream returns a random number generator for one part of a run.
@@ -65,12 +67,14 @@ type setup struct {
 	changesMembers         bool // whether the membership changes
 	retainBytes            int  // if set, a RetainBytes so small that renewals are frequent
 	watchConfig            replica.WatchConfig
-	tombstonesMax          int    // number of deleted keys that triggers a collection; 0 is the default
-	withExpiry             bool   // whether some keys have a TTL
-	withTenants            bool   // whether there are users and leases
-	turnWork               uint64 // limits the work of one turn; 0 is the default
-	saveBytes              int    // unsaved writes at which a replica saves, even within a component
-	recordedResultBytesMax int    // recorded results of a user; 0 is the default
+	tombstonesMax          int                // number of deleted keys that triggers a collection; 0 is the default
+	withExpiry             bool               // whether some keys have a TTL
+	withTenants            bool               // whether there are users and leases
+	withLocalReads         bool               // whether there are local readers
+	localReads             []wire.LocalPrefix // those of epoch 1
+	turnWork               uint64             // limits the work of one turn; 0 is the default
+	saveBytes              int                // unsaved writes at which a replica saves, even within a component
+	recordedResultBytesMax int                // recorded results of a user; 0 is the default
 	budgets                state.Budgets
 	paddingBytes           int // some values are longer by this many bytes
 	hostCount              int // voters of epoch 1 and spare machines
@@ -152,6 +156,7 @@ func (o *Options) drawSetup() setup {
 	s.staleReads = true
 	s.sessionShare = []float64{0, 0.4, 0.8}[randomStream(o.Seed, streamSessions, 0).IntN(3)]
 	s.drawClients(o, r)
+	s.drawLocalReads(o, randomStream(o.Seed, streamLocalReads, 0))
 	return s
 }
 

@@ -135,6 +135,9 @@ func (o Options) ReplayCommand() string {
 	if o.Renewals {
 		command += " -renewals"
 	}
+	if o.LocalReads {
+		command += " -local-reads"
+	}
 	switch o.Epochs {
 	case EpochsMany:
 		command += " -epochs=many"

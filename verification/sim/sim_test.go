@@ -30,6 +30,7 @@ var (
 	epochs     = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
 	contended  = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
 	renewals   = flag.Bool("renewals", false, "begin new epochs often, and take a voter down for long")
+	localReads = flag.Bool("local-reads", false, "give some prefixes local readers in every run")
 	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
 
@@ -87,7 +88,7 @@ func TestSeeds(t *testing.T) {
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
 		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
-		Trace: *printTrace, Contended: *contended, Renewals: *renewals,
+		Trace: *printTrace, Contended: *contended, Renewals: *renewals, LocalReads: *localReads,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -186,7 +187,10 @@ func (s *seedRunner) work() {
 			s.mu.Unlock()
 			return
 		}
-		options := sim.Options{Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals}
+		options := sim.Options{
+			Seed: s.firstSeed + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended, Renewals: *renewals,
+			LocalReads: *localReads,
+		}
 		s.next++
 		s.mu.Unlock()
 		report, err := sim.Run(options)

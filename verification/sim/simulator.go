@@ -20,6 +20,7 @@ type Options struct {
 	CountingWorkload bool // whether to run clients in five regions that only increment counters
 	Contended        bool // whether all keys are shared and have homes, and most clients have a session
 	Renewals         bool // whether to force frequent renewals; otherwise a third of the seeds have them
+	LocalReads       bool // whether to force local readers; otherwise a third of the seeds have them
 	Trace            bool // whether to record a trace; this does not change the run
 
 	protocol       *baselineProtocol                         // replaces EPaxos*; may be nil

@@ -239,7 +239,7 @@ func (t *tenantWorkload) footprint(payload []byte) epaxos.Footprint {
 	return footprint
 }
 
-// read reads a prefix with a command, or a counter without one.
+// read reads a prefix or a counter, in most cases without a command.
 func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	request.CertIssuedAt = 0 // for reads, the server checks the certificate (rule U12)
 	prefix, kind := t.randomPrefix(), t.rand.IntN(4)
@@ -254,8 +254,10 @@ func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	check := t.statusChecker(i, request, t.acknowledgedChange)
 	switch kind {
 	case 0:
-		t.propose(i, request, read.Footprint, check)
-		return
+		if t.rand.IntN(2) == 0 {
+			t.propose(i, request, read.Footprint, check)
+			return
+		}
 	case 1:
 		read.Consistency, check = wire.Stale, t.statusChecker(i, request, 0)
 	case 2:

@@ -238,6 +238,7 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 			sim.failf("once", "r%d answers proposal %d, which has no waiting client", replicaOf(i), a.Proposal)
 			return
 		}
+		sim.checkLinearizableRead(i, o, &a)
 		if a.Snapshot != nil {
 			sim.runQuery(i, o, a)
 			continue
@@ -259,10 +260,6 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 			return
 		}
 		sim.hashEvent(eventAnswer, i, a.Result)
-		if o.consistency == wire.Linearizable {
-			epoch := sim.checker.epoch(sim.checker.diskEpoch[i])
-			sim.failOn(epoch.orderChecker.checkRead(i, o.footprint, o.executedAtStart[epoch.wireMembers.Epoch]))
-		}
 		if o.consistency == wire.Stale && a.AsOf > 0 {
 			o.requiredVersions = sim.requiredVersions(&o.op, h.clock.simulatedTime(a.AsOf))
 		}
