@@ -25,6 +25,7 @@ type Members struct {
 	HistoryID   epaxos.HistoryID `json:"history"`      // changes with each restore
 	Voters      []Member         `json:"voters"`
 	Learners    []Member         `json:"learners"`
+	LocalReads  []LocalPrefix    `json:"local_reads,omitempty"`
 }
 
 // Member is a voter or a learner.
@@ -40,13 +41,15 @@ type Member struct {
 func (m *Members) Clone() Members {
 	next := *m
 	next.Voters, next.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
+	next.LocalReads = sortedLocalReads(m.LocalReads)
 	return next
 }
 
 // SameAs reports whether m and other differ at most in their epochs. Both must come from the cluster, which sorts them.
 func (m *Members) SameAs(other *Members) bool {
 	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
-		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners)
+		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
+		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal)
 }
 
 // Find returns the member with this ID, whether it is a voter, and whether there is such a member.
@@ -82,6 +85,9 @@ func (m *Members) SetFaultTolerance(f, e int) {
 func (m *Members) toWire() (wire.Members, error) {
 	r := wire.Members{
 		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, HistoryID: m.HistoryID,
+	}
+	for _, l := range sortedLocalReads(m.LocalReads) {
+		r.LocalReads = append(r.LocalReads, wire.LocalPrefix(l))
 	}
 	var err error
 	if r.Voters, err = membersToWire(m.Voters); err == nil {
@@ -177,13 +183,20 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 // and next a changed copy of it. If the cluster's members are no longer the same as current, nothing happens and
 // ErrSuperseded is returned. A new epoch with the same members does not count as a change. For most programs,
 // AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
+//
+// A voter that is removed or becomes a learner is no longer a local reader.
 func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch = current.Epoch + 1
 	from, invalid := current.toWire()
 	to, err := next.toWire()
-	if err = cmp.Or(invalid, err, to.Validate()); err != nil {
+	to.PruneLocalReads()
+	if err = cmp.Or(invalid, err, checkLocalReads(&current, &next), to.Validate()); err != nil {
 		return Members{}, changeRefusedError(err.Error())
+	}
+	next.LocalReads = nil
+	for _, l := range to.LocalReads {
+		next.LocalReads = append(next.LocalReads, LocalPrefix(l))
 	}
 	var o changeOptions
 	for _, option := range options {

@@ -213,10 +213,14 @@ func idsOf(members []wire.Member) []epaxos.ReplicaID {
 }
 
 func membersStatus(m *wire.Members) clients.Members {
-	return clients.Members{
+	status := clients.Members{
 		Epoch: uint64(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica,
 		HistoryID: m.HistoryID, Voters: memberStatuses(m.Voters), Learners: memberStatuses(m.Learners),
 	}
+	for _, l := range m.LocalReads {
+		status.LocalReads = append(status.LocalReads, clients.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})
+	}
+	return status
 }
 
 func memberStatuses(members []wire.Member) []clients.Member {

@@ -1,0 +1,125 @@
+package clients
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+const (
+	// LocalPrefixesMax is the maximum number of prefixes with local readers.
+	LocalPrefixesMax = wire.LocalPrefixesMax
+	// LocalPrefixBytesMax is the maximum length of such a prefix.
+	LocalPrefixBytesMax = wire.LocalPrefixBytesMax
+)
+
+// LocalPrefix names the local readers of a prefix: the voters that serve linearizable reads of its keys without asking
+// other replicas. In return, each write of these keys waits until all of them know it. See docs/local-reads.md.
+type LocalPrefix struct {
+	Prefix  string      `json:"prefix"` // valid UTF-8; the empty prefix contains all keys
+	Readers []ReplicaID `json:"readers"`
+}
+
+func (l LocalPrefix) equal(other LocalPrefix) bool {
+	return l.Prefix == other.Prefix && slices.Equal(l.Readers, other.Readers)
+}
+
+// LocalReaders returns the prefixes that have local readers, in ascending order.
+func (a Admin) LocalReaders(ctx context.Context) ([]LocalPrefix, error) {
+	members, err := a.Members(ctx)
+	return members.LocalReads, err
+}
+
+// SetLocalReaders makes these voters the only local readers of a prefix. Other prefixes keep their readers, even if
+// they overlap with this one. It is a membership change, unless the prefix already has exactly these readers.
+//
+// Local reads are only linearizable if no clock of a replica runs more than 10 % faster than another.
+func (a Admin) SetLocalReaders(
+	ctx context.Context, prefix string, readers []ReplicaID, options ...ChangeOption,
+) (Members, error) {
+	if len(readers) == 0 {
+		return Members{}, changeRefusedError("a prefix needs at least one local reader: use RemoveLocalReaders")
+	}
+	return a.changeLocalReaders(ctx, prefix, readers, options)
+}
+
+// RemoveLocalReaders ends the local reads of a prefix. It changes nothing if the prefix has no local readers.
+func (a Admin) RemoveLocalReaders(ctx context.Context, prefix string, options ...ChangeOption) (Members, error) {
+	return a.changeLocalReaders(ctx, prefix, nil, options)
+}
+
+func (a Admin) changeLocalReaders(
+	ctx context.Context, prefix string, readers []ReplicaID, options []ChangeOption,
+) (Members, error) {
+	current, err := a.Members(ctx)
+	if err != nil {
+		return Members{}, err
+	}
+	next := current.Clone()
+	if next.SetLocalReaders(prefix, readers); next.SameAs(&current) {
+		return current, nil
+	}
+	return a.ChangeMembers(ctx, current, next, options...)
+}
+
+// SetLocalReaders replaces the local readers of a prefix. Without readers, it removes the prefix.
+func (m *Members) SetLocalReaders(prefix string, readers []ReplicaID) {
+	all := slices.DeleteFunc(slices.Clone(m.LocalReads), func(l LocalPrefix) bool { return l.Prefix == prefix })
+	if len(readers) > 0 {
+		all = append(all, LocalPrefix{Prefix: prefix, Readers: readers})
+	}
+	m.LocalReads = sortedLocalReads(all)
+}
+
+// ReplaceLocalReader lets a replica take the place of another one as the local reader of all its prefixes.
+func (m *Members) ReplaceLocalReader(old, replacement ReplicaID) {
+	for _, l := range m.LocalReads {
+		if i := slices.Index(l.Readers, old); i >= 0 {
+			l.Readers[i] = replacement
+		}
+	}
+	m.LocalReads = sortedLocalReads(m.LocalReads)
+}
+
+// IsLocalReader reports whether a replica is a local reader of any prefix.
+func (m *Members) IsLocalReader(id ReplicaID) bool {
+	return slices.ContainsFunc(m.LocalReads, func(l LocalPrefix) bool { return slices.Contains(l.Readers, id) })
+}
+
+// sortedLocalReads returns a deep copy in the order of the cluster, without repeated readers.
+func sortedLocalReads(all []LocalPrefix) (sorted []LocalPrefix) {
+	for _, l := range all {
+		l.Readers = slices.Compact(slices.Sorted(slices.Values(l.Readers)))
+		sorted = append(sorted, l)
+	}
+	slices.SortFunc(sorted, func(a, b LocalPrefix) int { return cmp.Compare(a.Prefix, b.Prefix) })
+	return sorted
+}
+
+// checkLocalReads returns an error if next has a local reader that votes neither before nor after the change, or a
+// prefix that is not text. Members reach clients as JSON, so the next change would alter such a prefix.
+func checkLocalReads(current, next *Members) error {
+	for _, l := range next.LocalReads {
+		if !utf8.ValidString(l.Prefix) {
+			return fmt.Errorf("prefix %q cannot have local readers: it is not valid UTF-8", l.Prefix)
+		}
+		if len(l.Readers) == 0 {
+			return fmt.Errorf("prefix %q needs at least one local reader", l.Prefix)
+		}
+		for _, id := range l.Readers {
+			_, wasVoter, _ := current.Find(id)
+			switch _, isVoter, found := next.Find(id); {
+			case wasVoter, isVoter:
+			case found:
+				return fmt.Errorf("replica %d is a learner: only voters can be local readers", id)
+			default:
+				return fmt.Errorf("replica %d is not a member: only voters can be local readers", id)
+			}
+		}
+	}
+	return nil
+}
