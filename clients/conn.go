@@ -309,7 +309,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 		delete(cn.hedgedAttempts, response.ID)
 	}
 	now, succeeded := time.Now(), f.Future != nil && response.Code == wire.CodeOK
-	if succeeded && f.needsQuorum() {
+	if succeeded && f.provesQuorum(response) {
 		cn.lastProgressAt = now
 	}
 	switch response.Code {
@@ -322,7 +322,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	}
 	cn.mu.Unlock()
 	if open || succeeded { // after an error of a hedged operation, its other copy may still succeed
-		cn.client.hedger.recordResponse(f.Future, response.Code, now.Sub(f.sentAt))
+		cn.client.hedger.recordResponse(f.Future, response, now.Sub(f.sentAt))
 		cn.client.handleResponse(f.Future, response)
 	}
 }

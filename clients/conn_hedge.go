@@ -38,22 +38,23 @@ type hedger struct {
 }
 
 // recordResponse updates the typical response time and the budget for copies. CodeOverloaded empties the budget.
-func (h *hedger) recordResponse(f *Future, code wire.Code, took time.Duration) {
+func (h *hedger) recordResponse(f *Future, response *wire.ClientResponse, took time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if code == wire.CodeOverloaded {
+	if response.Code == wire.CodeOverloaded {
 		h.credit = -hedgeBurstInitial * resultsPerHedge
 	}
-	if code != wire.CodeOK || !f.isHedgeable() {
+	if response.Code != wire.CodeOK || !f.isHedgeable() {
 		return
 	}
 	if !f.finished() { // if both copies of an operation succeed, only the first one earns credit
 		h.credit = min(h.credit+1, hedgeBurstMax*resultsPerHedge)
 	}
 	switch {
+	case response.Local: // it says nothing about the time of a write, not even as a first estimate
 	case h.typicalLatency == 0:
 		h.typicalLatency = max(took, 1)
-	case f.needsQuorum():
+	case f.provesQuorum(response):
 		h.typicalLatency += (took - h.typicalLatency) / 8
 	}
 }
@@ -87,8 +88,11 @@ func (f *Future) isHedgeable() bool {
 		r.Replica == 0 && r.Snapshot.IsZero() && len(r.Payload) <= hedgeBytesMax
 }
 
-// needsQuorum reports whether a result proves that the replica reaches a quorum.
-func (f *Future) needsQuorum() bool {
+// provesQuorum reports whether a successful response proves that the replica reaches a quorum.
+func (f *Future) provesQuorum(response *wire.ClientResponse) bool {
+	if response.Local {
+		return false
+	}
 	r := &f.request
 	return f.kind == wire.RequestCommand ||
 		f.kind == wire.RequestRead && r.Snapshot.IsZero() && r.Consistency != SessionConsistent && r.Consistency != Stale

@@ -84,7 +84,7 @@ func TestLateRefusalIsIgnored(t *testing.T) {
 	})
 }
 
-func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
+func TestStaleReadsDoNotHideALostQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)
 		wantServedBy(t, c, 1)
@@ -103,6 +103,52 @@ func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 		default:
 			t.Error("the linearizable read is still waiting")
 		}
+	})
+}
+
+// serveLocally responds to reads with the payload "local" like a local reader, and passes other requests on.
+func serveLocally(others func(gateway.Request, func(gateway.Answer))) func(gateway.Request, func(gateway.Answer)) {
+	return func(r gateway.Request, done func(gateway.Answer)) {
+		if string(r.Payload) != "local" {
+			others(r, done)
+			return
+		}
+		done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Local: true})
+	}
+}
+
+func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
+		w.replicas[1].proposer.setHandler(serveLocally(neverRespond))
+		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
+		for began := time.Now(); time.Since(began) < 300*ms; {
+			reply, err := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true, Payload: []byte("local"), Replica: 1}).Wait()
+			require.NoError(t, err)
+			require.True(t, reply.Local)
+		}
+		select {
+		case <-read.Done():
+		default:
+			t.Error("the read that needs a quorum is still waiting")
+		}
+	})
+}
+
+func TestLocalReadsDoNotShortenTheTypicalResponseTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].proposer.setHandler(serveLocally(echoAfter(400 * ms)))
+		for range 2 { // first without an estimate, and then with one
+			for range 50 {
+				_, err := c.Raw().Query(t.Context(), []byte("local"))
+				require.NoError(t, err)
+			}
+			_, err := c.Raw().Query(t.Context(), nil)
+			require.NoError(t, err)
+		}
+		require.Zero(t, w.replicas[2].proposer.requestCount()+w.replicas[3].proposer.requestCount(), "copies")
 	})
 }
 

@@ -116,6 +116,8 @@
 //     is not available in the first response of a replica, and never from a learner.
 //   - Snapshot: the state at one moment, see below.
 //
+// Linearizable reads need no round trip at a local reader of their keys, see Admin.SetLocalReaders and Result.Local.
+//
 // A read never returns a write that may still be undone.
 //
 // # Snapshots

@@ -40,6 +40,7 @@ type Reply struct {
 	Result  []byte    // owned by the caller
 	Replica ReplicaID // the replica that responded
 	Fast    bool      // whether the command was committed on the fast path
+	Local   bool      // whether Replica is a local reader and has served this linearizable read by itself
 	Home    ReplicaID // the replica that led the command for Replica because its key is contended; usually 0
 	// Age is set for stale reads. The result includes every write that was acknowledged more than Age ago. It is negative
 	// if the replica cannot determine it.

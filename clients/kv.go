@@ -42,6 +42,7 @@ type Result struct {
 
 	Replica ReplicaID     // the command leader, or the replica that served the read
 	Fast    bool          // whether the command was committed on the fast path; false for reads that need no command
+	Local   bool          // whether a local reader has served this linearizable read, see Reply.Local
 	Home    ReplicaID     // the replica that led the command for a contended key, see Reply.Home
 	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }
@@ -209,6 +210,6 @@ func publicResult(r *wire.Result, reply Reply) Result {
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge, Omitted: r.Status == wire.OpResultTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
 		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.ExpiresAt),
-		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home, Age: reply.Age,
+		Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Home: reply.Home, Age: reply.Age,
 	}
 }

@@ -31,6 +31,7 @@ type Page struct {
 
 	Replica ReplicaID     // which replica led the command
 	Fast    bool          // whether the command was committed on the fast path
+	Local   bool          // whether a local reader has served this linearizable read, see Reply.Local
 	Age     time.Duration // maximum age of a stale read, see Reply.Age
 }
 
@@ -113,7 +114,7 @@ func (c *Client) DeleteRange(ctx context.Context, span Span) (Page, error) {
 func publicPage(r *wire.Result, reply Reply) Page {
 	page := Page{
 		Count: int(r.Count), Next: string(r.NextKey),
-		Replica: reply.Replica, Fast: reply.Fast, Age: reply.Age,
+		Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Age: reply.Age,
 	}
 	if len(r.Pairs) > 0 {
 		page.Pairs = make([]Pair, 0, len(r.Pairs))

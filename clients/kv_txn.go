@@ -168,6 +168,7 @@ type TxnResult struct {
 	Results   []Result // results of the executed operations, in their order
 	Replica   ReplicaID
 	Fast      bool
+	Local     bool      // whether a local reader has served a transaction that only reads, see Reply.Local
 	Home      ReplicaID // the replica that led the command for a contended key, see Reply.Home
 }
 
@@ -194,7 +195,7 @@ func (t *Txn) Commit() (TxnResult, error) {
 	}
 	txn := TxnResult{
 		Succeeded: result.Succeeded, Results: make([]Result, len(result.Results)),
-		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home,
+		Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Home: reply.Home,
 	}
 	for i := range result.Results {
 		txn.Results[i] = publicResult(&result.Results[i], reply)

@@ -113,7 +113,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
 			Result: response.Result, Replica: response.Replica, Fast: response.FastPath, Home: response.Home,
-			Age: ageOf(response.AgeMicros),
+			Local: response.Local, Age: ageOf(response.AgeMicros),
 		})
 		return
 	}

@@ -46,6 +46,7 @@ type Answer struct {
 	Outcome wire.Outcome     // 0 means OutcomeUnknown
 	Retry   bool             // whether the client can safely repeat the request, here or at another replica
 	Fast    bool             // whether it was committed on the fast path
+	Local   bool             // whether a linearizable read has needed no other replica
 	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result  []byte           // the state machine's result; must not be modified any more
 	Detail  string           // an explanation for people; empty for CodeOK

@@ -42,7 +42,7 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retryable: answer.Retry,
 		Outcome: cmp.Or(answer.Outcome, wire.OutcomeUnknown),
 		Replica: c.gateway.config.Replica, FastPath: answer.Fast, Result: answer.Result, Detail: answer.Detail,
-		Home: answer.Home, Token: answer.Token, AgeMicros: answer.Age,
+		Home: answer.Home, Local: answer.Local, Token: answer.Token, AgeMicros: answer.Age,
 	}
 	if len(response.Detail) > wire.DetailMax {
 		response.Detail = strings.ToValidUTF8(response.Detail[:wire.DetailMax], "")

@@ -82,6 +82,7 @@ type ClientResponse struct {
 	Retryable bool // whether the client can safely send the same request again, to any replica
 	Replica   epaxos.ReplicaID
 	FastPath  bool             // whether the instance was committed on the fast path
+	Local     bool             // whether a local reader has served a linearizable read without asking other replicas
 	Home      epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result    []byte
 	Detail    string // an explanation for humans; empty with CodeOK
@@ -338,7 +339,7 @@ func (d *decoder) decodeClientRequest() ClientRequest {
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e := newEncoder(dst)
-	e.encodeMessageHeader(TypeClientResponse, 11)
+	e.encodeMessageHeader(TypeClientResponse, 12)
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
 	e.uint(uint64(r.Outcome))
@@ -350,6 +351,7 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e.bytes(r.Token)
 	e.uint(r.AgeMicros)
 	e.uint(uint64(r.Home))
+	e.bool(r.Local)
 	return e.finish()
 }
 
@@ -377,6 +379,10 @@ func (d *decoder) decodeClientResponse() ClientResponse {
 		extra -= 2
 		if extra > 0 {
 			r.Home = epaxos.ReplicaID(d.uint("home", 0, math.MaxUint32))
+			extra--
+		}
+		if extra > 0 {
+			r.Local = d.bool("local")
 			extra--
 		}
 	}

@@ -163,6 +163,7 @@ var clientResponseCodec = codec[ClientResponse]{
 			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, AgeMicros: 70_000,
 			Token: AppendReadToken(nil, &readTokenCodec.samples[1].value),
 		}},
+		{"local read", ClientResponse{ID: 5, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Local: true}},
 		{"of an expired session", ClientResponse{
 			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
 		}},
@@ -172,7 +173,7 @@ var clientResponseCodec = codec[ClientResponse]{
 			ID: drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
 			Outcome:   Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
 			Retryable: rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), FastPath: rapid.Bool().Draw(t, "fast"),
-			Home:   drawReplica(t),
+			Home: drawReplica(t), Local: rapid.Bool().Draw(t, "local"),
 			Result: drawBytes(t), Detail: drawString(t), Token: drawBytes(t), AgeMicros: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
@@ -193,6 +194,16 @@ const oldestClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
 func TestOldestClientResponseDecodes(t *testing.T) {
 	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, FastPath: true, Result: []byte("x")}
 	got, err := DecodeClientResponse([]byte(oldestClientResponse))
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+func TestClientResponseWithoutLocalDecodes(t *testing.T) {
+	want := ClientResponse{
+		ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Home: 3, Result: []byte("x"), Token: []byte("t"),
+	}
+	got, err := DecodeClientResponse([]byte("\x9c\x43\x07\x01\x01\xc2\x02\xc2\xc4\x01x\xa0\xc4\x01t\x00\x03"))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
