@@ -16,7 +16,7 @@ type Phase string
 const (
 	PhaseQueue     Phase = "queue"     // from its arrival until it is proposed
 	PhaseSync      Phase = "sync"      // until the replica has saved it
-	PhaseVotes     Phase = "votes"     // until a quorum has voted, so that it is committed
+	PhaseVotes     Phase = "votes"     // until a quorum and the local readers have voted, so that it is committed
 	PhaseExecution Phase = "execution" // until the commit is saved and the write is executed, after all its dependencies
 	PhaseReply     Phase = "reply"     // until the response is ready to be sent
 )
@@ -50,6 +50,11 @@ type CommandInfo struct {
 	WaitsFor      string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
 	WaitedFor     []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that delayed it most, longest first
 	MoreWaits     int         `json:"more_waits,omitempty"`   // number of dependencies that are not in WaitedFor
+
+	// AwaitedReader is the local reader that the command waits for although it has a quorum, or has waited for last.
+	AwaitedReader ReplicaID `json:"awaited_reader,omitempty"`
+	// ReaderWaitMicros is the part of PhaseVotes that a finished command has spent waiting for local readers.
+	ReaderWaitMicros int64 `json:"reader_wait_us,omitempty"`
 }
 
 // WaitInfo describes a command that another one has waited for.

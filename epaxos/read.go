@@ -46,7 +46,6 @@ type readTracker struct {
 func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	r.advanceClock(now)
 	if deps := r.localReadPoint(footprint); deps != nil {
-		r.stats.LocalReads++
 		r.ready.Reads = append(r.ready.Reads, ReadPoint{Proposal: id, Footprint: footprint, Deps: deps, Local: true})
 		return
 	}

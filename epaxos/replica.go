@@ -160,7 +160,7 @@ type Stats struct {
 	NoOps, Reproposed                      uint64 // own instances that became no-ops, and requests proposed again
 	Refusals, Malformed, Fetched           uint64 // refused ballots, invalid messages, and fetched instances
 	Forwarded, ForwardTimeouts             uint64 // requests sent to a home, and how many of them were led here after all
-	LocalReads, ReaderWaits                uint64 // read points found without a query, and commits that waited for a local reader
+	ReaderWaits                            uint64 // commits that waited for a local reader
 	Truncated                              uint64 // instances deleted because all voters have executed them
 	Queued, InFlight, InFlightBytes        int    // not counters: waiting requests, and instances in flight now
 }

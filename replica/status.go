@@ -15,6 +15,7 @@ type Status struct {
 	Role             Role
 	Members          wire.Members
 	ProbationOver    bool
+	HasGrants        bool   // whether this replica is a local reader with enough read grants
 	DiskFullReason   string // why the replica accepts no work, or empty
 	DiskLow          bool   // whether the replica refuses new data with ErrDiskLow
 	Executed         epaxos.Dependencies
@@ -53,7 +54,7 @@ func (n *Node) Status() Status {
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
-		s.PendingInstances = n.graph.Pending()
+		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.epaxos.HasGrants(n.now)
 	}
 	c := &n.compactor
 	s.FirstGroup, s.LogBytes = s.LastGroup+1, c.logBytes

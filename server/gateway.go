@@ -75,7 +75,7 @@ func (s *Server) audit(r *gateway.Request, code wire.Code) {
 func answerOf(reply Reply, err error) gateway.Answer {
 	answer := gateway.Answer{
 		Code: wire.CodeOK, Outcome: wire.Outcome(reply.Outcome), Fast: reply.Fast, Result: reply.Result,
-		Token: reply.token, Age: reply.ageMicros, Home: reply.home,
+		Token: reply.token, Age: reply.ageMicros, Home: reply.home, Local: reply.local,
 	}
 	if err == nil {
 		return answer

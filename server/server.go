@@ -65,6 +65,7 @@ type Server struct {
 	phaseHistograms phaseHistograms
 	slowLog         slowLog        // owned by the event loop
 	busyKeys        busyKeyCounter // owned by the event loop
+	localReadCount  uint64         // owned by the event loop
 	lastTurnEnd     time.Duration  // end of the last turn; owned by the event loop
 	lastExecuteTime time.Duration  // how long the last turn took after its save; owned by the event loop
 	stallMeter      stallMeter

@@ -338,7 +338,7 @@ func (s *Server) addTiming(one *clients.CommandInfo, from, to time.Duration) {
 func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
 	one := clients.CommandInfo{
 		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes,
-		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes,
+		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes, AwaitedReader: p.AwaitedReader,
 	}
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.visibleKeys(p.Command.Footprint)
@@ -357,6 +357,7 @@ func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Durati
 	everything := &viewer{node: s.node, isAdmin: true}
 	one := clients.CommandInfo{
 		ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVoter,
+		AwaitedReader: a.Led.AwaitedReader, ReaderWaitMicros: a.Led.ReaderWait.Microseconds(),
 	}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
 		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy

@@ -88,7 +88,7 @@ func (s *Server) publishStatus() {
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: s.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
-		Forwarded:  n.Stats.Forwarded,
+		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: s.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
 		ExpiringKeys: n.ExpiringKeys,

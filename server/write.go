@@ -40,6 +40,7 @@ type Reply struct {
 
 	token     []byte           // covers everything that the result may show
 	home      epaxos.ReplicaID // the leader, if it is another replica
+	local     bool             // whether a linearizable read has needed no other replica
 	ageMicros uint64           // maximum age of a stale read, in microseconds
 }
 
@@ -289,7 +290,10 @@ func (s *Server) respond(answers []replica.Answer) {
 		c.window.adjust(executed, c.load, s.scheduler.busyTime-c.startBusyTime)
 		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
-		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
+		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
+		if a.Local && err == nil {
+			s.localReadCount++
+		}
 		if leader := a.Led.ID.Replica; leader != s.config.Replica {
 			reply.home = leader
 		}
