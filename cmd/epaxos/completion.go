@@ -71,6 +71,7 @@ var flagCompleters = map[string]completer{
 	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",
 		"session\teverything covered by --token", "stale\tthe state of the nearest replica"),
+	"at":        completeVoters,
 	"log-level": completeWords("debug", "info", "warn", "error"), "log-format": completeWords("text", "json"),
 }
 
@@ -217,6 +218,25 @@ func completeReplicas(req *completionRequest, _ string) ([]cobra.Completion, cob
 		for _, one := range all {
 			about := strings.TrimSpace(one.Name + " " + one.Addr)
 			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), cli.Sanitize(about)))
+		}
+	})
+	return found, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeVoters completes the last ID in a list of voters that are separated by commas.
+func completeVoters(req *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	var found []cobra.Completion
+	before := prefix[:strings.LastIndexByte(prefix, ',')+1]
+	req.withClient(func(ctx context.Context, client *clients.Client) {
+		status, err := cli.FetchStatus(ctx, client, 0)
+		if err != nil {
+			return
+		}
+		listed := strings.Split(before, ",")
+		for _, m := range status.Members.Voters {
+			if id := strconv.FormatUint(uint64(m.Replica), 10); !slices.Contains(listed, id) {
+				found = append(found, cobra.CompletionWithDesc(before+id, cli.Sanitize(strings.TrimSpace(m.Name+" "+m.Addr))))
+			}
 		}
 	})
 	return found, cobra.ShellCompDirectiveNoFileComp

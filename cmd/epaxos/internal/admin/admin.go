@@ -1,5 +1,5 @@
 // Package admin contains the commands of operators: they create and inspect a cluster, and manage its members,
-// users, certificates and backups.
+// local readers, users, certificates and backups.
 package admin
 
 import (
@@ -17,6 +17,7 @@ func Commands(env *cli.Env) []*cobra.Command {
 		explainCommand(env),
 		checkCommand(env),
 		memberCommand(env),
+		readsCommand(env),
 		accessCommand(env),
 		certificateCommand(env),
 		snapshotCommand(env),

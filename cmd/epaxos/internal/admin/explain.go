@@ -125,6 +125,8 @@ func (e *explanation) describeState(c *clients.CommandInfo) string {
 		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.RecoveredBy)
 	case leaderDown:
 		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
+	case c.AwaitedReader != 0:
+		return describeReaderWait(c)
 	case len(c.MissingVotes) > 0:
 		return "waits for votes; none yet from " + formatReplicas(c.MissingVotes)
 	default:

@@ -114,6 +114,16 @@ func TestSlowReason(t *testing.T) {
 			spent(clients.PhaseExecution, clients.CommandInfo{WaitedFor: []clients.WaitInfo{wait}, MoreWaits: 9}),
 			"waited for a write of replica 3 to other, which replica 1 had to finish (0.4ms), and for 9 others",
 		},
+		{
+			spent(clients.PhaseVotes, clients.CommandInfo{AwaitedReader: 3, ReaderWaitMicros: 700}),
+			"had a quorum, and waited 0.7ms for replica 3, a local reader",
+		},
+		{
+			spent(clients.PhaseVotes, clients.CommandInfo{
+				Phase: clients.PhaseVotes, AwaitedReader: 3, MissingVotes: []clients.ReplicaID{3},
+			}),
+			"has a quorum; waits for replica 3, a local reader",
+		},
 		{spent(clients.PhaseReply, clients.CommandInfo{}), "no CPU time"},
 	} {
 		if got := slowReason(&c.command); !strings.Contains(got, c.want) {

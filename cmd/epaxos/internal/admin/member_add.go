@@ -78,7 +78,8 @@ func memberReplaceCommand(env *cli.Env) *cobra.Command {
 		Short: "Replace a replica with a new one",
 		Long: `Replaces a replica that is lost or retires by a new one, like "epaxos member add" and
 "epaxos member remove" in one step. If the old replica still runs, it stays until the new
-one has caught up. If it is down, the new one can use its address.` + cli.ExitHelpSuffix,
+one has caught up. If it is down, the new one can use its address. If the old one is a local
+reader, the new one takes over its prefixes.` + cli.ExitHelpSuffix,
 		Example: "  epaxos member replace 3 --addr c.example:7400",
 		Args:    cobra.ExactArgs(1),
 	}
@@ -110,6 +111,7 @@ func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 	next.NextReplica = id + 1
 	if final {
 		next.Remove(old)
+		next.ReplaceLocalReader(old, id)
 	}
 	own := a.joinResult.Member
 	if a.asVoter {
@@ -136,6 +138,9 @@ func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
 		if !final && old != 0 {
 			a.progressf("then remove the old one:\n  epaxos member remove %d", old)
 		}
+		if !final && a.members.IsLocalReader(old) {
+			a.progressf("replica %d is a local reader: give its prefixes to replica %d with \"epaxos reads set\"", old, id)
+		}
 		return a.finish(ctx)
 	}
 	if err := a.awaitRole(ctx, id, role); err != nil {
@@ -159,6 +164,7 @@ func (c *memberChange) promote(ctx context.Context, id, old epaxos.ReplicaID) er
 	next := c.members.Clone()
 	next.Remove(id)
 	next.Remove(old)
+	next.ReplaceLocalReader(old, id)
 	next.Voters = append(next.Voters, own)
 	if err := c.applyQuorumFlags(&next); err != nil {
 		return err

@@ -39,6 +39,9 @@ again.` + cli.ExitHelpSuffix,
 				return err
 			}
 			c.progressf("removed replica %d in epoch %d", old.Replica, c.members.Epoch)
+			if next.IsLocalReader(old.Replica) {
+				c.progressf("it was a local reader: \"epaxos reads list\" shows the remaining ones")
+			}
 			if isVoter && next.F == 0 {
 				c.progressf("the cluster stops if any replica fails now: add one with \"epaxos member add\"")
 			}

@@ -30,7 +30,8 @@ all replicas. Each replica remembers the 32 slowest writes that it has led.
 
   QUEUE    until the replica has proposed the write
   SYNC     until it was on the disk of this replica
-  VOTES    until a quorum had voted: one round trip, or two on the slow path
+  VOTES    until a quorum had voted: one round trip, or two on the slow path;
+           for a key with local readers, also until they knew the write
   EXECUTE  until the commit was on disk and all earlier writes were executed
   WHY      what took longest
 
@@ -217,6 +218,8 @@ func slowReason(c *clients.CommandInfo) string {
 		return "too many writes at this replica at once (" + c.Limit + ")"
 	case longest == clients.PhaseQueue:
 		return "the replica was busy with earlier writes, probably its disk"
+	case longest == clients.PhaseVotes && c.AwaitedReader != 0:
+		return describeReaderWait(c)
 	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
 		return "no vote yet from " + formatReplicas(c.MissingVotes)
 	case longest == clients.PhaseVotes && c.RecoveredBy != 0:
@@ -234,6 +237,15 @@ func slowReason(c *clients.CommandInfo) string {
 	default:
 		return "the disk of this replica"
 	}
+}
+
+// describeReaderWait describes a write that waits for a local reader, or has waited for one.
+func describeReaderWait(c *clients.CommandInfo) string {
+	if c.Phase == clients.PhaseVotes {
+		return fmt.Sprintf("has a quorum; waits for replica %d, a local reader", c.AwaitedReader)
+	}
+	return fmt.Sprintf("had a quorum, and waited %s for replica %d, a local reader", formatMicros(c.ReaderWaitMicros),
+		c.AwaitedReader)
 }
 
 // describeWaits describes the commands that a write has waited for.

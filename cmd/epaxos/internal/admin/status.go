@@ -30,6 +30,12 @@ func statusCommand(env *cli.Env) *cobra.Command {
   FORWARDED  requests that it has sent to the home of a key that several replicas write
   WAITING    commands and requests that are not finished
 
+If there are local readers (see "epaxos reads"), another table follows:
+
+  GRANTS        whether the local reader has enough read grants now
+  LOCAL READS   linearizable reads that it has served without asking other replicas
+  READER WAITS  commands that had a quorum and waited for a local reader
+
 The exit code is 4 if no replica can serve writes.` +
 			cli.ExitHelpSuffix,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
@@ -86,6 +92,9 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		return err
 	}
 	if err := printRoundTrips(env, all); err != nil {
+		return err
+	}
+	if err := printLocalReadStatus(env, all); err != nil {
 		return err
 	}
 	for _, one := range all {

@@ -70,7 +70,7 @@ func getCommand(env *cli.Env) *cobra.Command {
 			return c.printRawValue(args[0], result)
 		}
 		s := newResultJSON("get", args[0], result)
-		s.pathLabel, s.AgeMS = opts.keySource(result.Age), opts.ageMillis(result.Age)
+		s.pathLabel, s.AgeMS = opts.keySource(&result), opts.ageMillis(result.Age)
 		if err := c.printResult(s); err != nil {
 			return err
 		}

@@ -58,6 +58,7 @@ type pageJSON struct {
 	Next    keyJSON          `json:"next,omitempty"`
 	Replica epaxos.ReplicaID `json:"replica"`
 	Fast    bool             `json:"fast"`
+	Local   bool             `json:"local,omitempty"`  // whether a local reader has served a linearizable read
 	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
 }
 
@@ -122,6 +123,7 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 			whole.Pairs = append(whole.Pairs, next.Pairs...)
 			whole.Count += next.Count
 			whole.Next, whole.Replica, whole.Fast = next.Next, next.Replica, whole.Fast && next.Fast
+			whole.Local = whole.Local && next.Local
 			if whole.Age >= 0 && (next.Age < 0 || next.Age > whole.Age) {
 				whole.Age = next.Age
 			}
@@ -133,7 +135,7 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
 	s := pageJSON{
 		Pairs: newPairsJSON(page.Pairs), Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
-		AgeMS: opts.ageMillis(page.Age),
+		Local: page.Local, AgeMS: opts.ageMillis(page.Age),
 	}
 	if page.Replica == 0 { // there was no response
 		return nil

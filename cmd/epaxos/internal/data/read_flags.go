@@ -79,25 +79,28 @@ func (r *readFlags) parse() ([]clients.ReadOption, error) {
 	return options, nil
 }
 
-// rangeSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, or a
-// command on the fast or slow path.
+// rangeSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, a
+// local reader, or a command on the fast or slow path.
 func (r *readFlags) rangeSource(page clients.Page) string {
 	switch {
 	case r.snapshot != "":
 		return "from the snapshot"
 	case r.consistency != "linearizable":
 		return "locally" + r.ageSuffix(page.Age)
+	case page.Local:
+		return "as a local reader"
 	default:
 		return "on the " + pathName(page.Fast) + " path"
 	}
 }
 
-// keySource returns the PATH column of "epaxos get": "quorum" for a linearizable read, and otherwise "local".
-func (r *readFlags) keySource(age time.Duration) string {
+// keySource returns the PATH column of "epaxos get": "quorum" or "local reader" for a linearizable read, and otherwise
+// "local".
+func (r *readFlags) keySource(result *clients.Result) string {
 	if r.consistency == "linearizable" && r.snapshot == "" {
-		return "quorum"
+		return cli.Choose(result.Local, "local reader", "quorum")
 	}
-	return "local" + r.ageSuffix(age)
+	return "local" + r.ageSuffix(result.Age)
 }
 
 // ageSuffix returns the age of a stale read in a readable form.

@@ -75,6 +75,7 @@ type resultJSON struct {
 	Next    keyJSON          `json:"next,omitempty"` // first key of the next page
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	Fast    bool             `json:"fast"`
+	Local   bool             `json:"local,omitempty"` // whether a local reader has served a linearizable read
 	Home    epaxos.ReplicaID `json:"home,omitempty"`
 	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
 	Token   string           `json:"token,omitempty"`  // read token, for later session reads
@@ -104,7 +105,7 @@ func newPairsJSON(pairs []clients.Pair) []pairJSON {
 func newResultJSON(op, key string, r clients.Result) resultJSON {
 	s := resultJSON{
 		Op: op, Key: keyJSON(key), Succeeded: r.Succeeded, Found: r.Found, Omitted: r.Omitted, Version: r.Version,
-		Replica: r.Replica, Fast: r.Fast, Home: r.Home,
+		Replica: r.Replica, Fast: r.Fast, Local: r.Local, Home: r.Home,
 	}
 	if !r.Lease.IsZero() {
 		s.Lease = r.Lease.String()

@@ -189,13 +189,15 @@ type txnJSON struct {
 	Succeeded bool             `json:"succeeded"`
 	Replica   epaxos.ReplicaID `json:"replica"`
 	Fast      bool             `json:"fast"`
+	Local     bool             `json:"local,omitempty"` // whether a local reader has served a linearizable read
 	Home      epaxos.ReplicaID `json:"home,omitempty"`
 	Results   []resultJSON     `json:"results"`
 }
 
 func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult) error {
 	s := txnJSON{
-		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Home: result.Home, Results: []resultJSON{},
+		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Local: result.Local, Home: result.Home,
+		Results: []resultJSON{},
 	}
 	for i, r := range result.Results {
 		s.Results = append(s.Results, newResultJSON(steps[i].Op, steps[i].displayKey(), r))
@@ -203,9 +205,12 @@ func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult) error 
 	if c.Output == cli.FormatJSON {
 		return cli.PrintJSON(c.Env.Stdout, s)
 	}
-	fmt.Fprintf(c.Env.Stdout, "%s, led by replica %d on the %s path\n",
-		cli.Choose(s.Succeeded, "then: all conditions held", "else: a condition did not hold"),
-		cmp.Or(s.Home, s.Replica), pathName(s.Fast))
+	source := fmt.Sprintf("led by replica %d on the %s path", cmp.Or(s.Home, s.Replica), pathName(s.Fast))
+	if s.Local {
+		source = fmt.Sprintf("read by replica %d as a local reader", s.Replica)
+	}
+	fmt.Fprintf(c.Env.Stdout, "%s, %s\n",
+		cli.Choose(s.Succeeded, "then: all conditions held", "else: a condition did not hold"), source)
 	if len(s.Results) == 0 {
 		return nil
 	}

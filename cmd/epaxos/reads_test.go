@@ -1,0 +1,53 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+// TestReadsCommands sets local readers, and follows them through membership changes.
+func TestReadsCommands(t *testing.T) {
+	t.Parallel()
+	c := servertest.NewCluster(t, 3)
+	c.StartAll()
+	try := func(code int, wantText, line string) (commandResult, bool) {
+		got := runCommand(t.Context(), "", map[string]string{cli.ProfileEnv: c.Profile}, strings.Fields(line)...)
+		return got, got.exitCode == code && strings.Contains(collapseSpaces(got.stdout+got.stderr), wantText)
+	}
+	do := func(code int, wantText, line string) {
+		t.Helper()
+		if got, ok := try(code, wantText, line); !ok {
+			t.Fatalf("%s: %+v, want code %d and %q", line, got, code, wantText)
+		}
+	}
+	await := func(wantText, line string) {
+		t.Helper()
+		poll.Until(t, wantText, func() (commandResult, bool) { return try(cli.ExitOK, wantText, line) })
+	}
+	do(0, "no prefix has local readers", "reads list")
+	do(0, `"prefixes":`, "reads list -o json")
+	do(0, "", "member update 1 --name va")
+	do(2, `"at" not set`, "reads set config/")
+	do(2, "must be a list of IDs or names", "reads set config/ --at 1,")
+	do(1, `no replica has the ID or name "mars": the voters are 1 (va), 2`, "reads set config/ --at va,mars")
+	do(0, `prefix "config/" is read locally at replicas 1, 3 from epoch 3 on`, "reads set config/ --at 3,va")
+	do(0, "nothing was changed", "reads set config/ --at 1,3")
+	do(0, "ok", "put config/a blue")
+	await("1 local reader", "get config/a --replica 1")
+	await(`"local":`, "get config/a --replica 1 -o json")
+	await("PREFIX READER NAME GRANTS config/ 1 va yes config/ 3", "reads list")
+	await("REPLICA LOCAL READER GRANTS LOCAL READS READER WAITS 1 yes yes", "status")
+
+	addReplica(t.Context(), t, c, 3, "becomes a voter", "member", "replace", "3", "--name", "va", "--addr", servertest.FreeAddr(t))
+	await("config/ 1 va yes config/ 4 va yes", "reads list")
+	do(1, `replicas 1, 4 have the name "va": use IDs`, "reads set config/ --at va")
+	do(0, "it was a local reader", "member remove 4")
+	do(0, "nothing was changed", "reads set config/ --at 1")
+	do(0, `prefix "config/" has no local readers from epoch`, "reads remove config/")
+	do(0, "nothing was changed", "reads remove config/")
+	do(0, "1 quorum", "get config/a --replica 1")
+}
