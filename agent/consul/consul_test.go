@@ -472,3 +472,16 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 	require.Equal(t, "200 new", <-stale)
 }
+
+func TestGetIsOneLocalRead(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 1)
+	cluster.StartAll()
+	a := startAgent(t, cluster.Profile)
+	_, err := a.client.Admin().SetLocalReaders(t.Context(), "config/", []clients.ReplicaID{1})
+	require.NoError(t, err)
+	a.wantResponse("PUT kv/config/a blue", "200 true")
+	before := cluster.Servers[0].StatusNow()
+	a.wantResponse("GET kv/config/a?raw", "200 blue")
+	require.Equal(t, before.LocalReads+1, cluster.Servers[0].StatusNow().LocalReads)
+}

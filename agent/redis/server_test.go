@@ -606,3 +606,18 @@ func TestIsolatedReplicaRefusesCommands(t *testing.T) {
 	c.expect("set k refused", "NOTAPPLIED")
 	c.expect("get k", "NOTAPPLIED")
 }
+
+func TestGetIsOneLocalRead(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 1)
+	cluster.StartAll()
+	_, err := cluster.Dial(t.Context()).Admin().SetLocalReaders(t.Context(), "redis/0/config:", []clients.ReplicaID{1})
+	check(t, err)
+	f := startFixtureWithProfile(t, cluster.Profile, Options{Timeout: time.Minute})
+	c := f.dial()
+	c.expect("set config:a 1", "OK")
+	requests, reads := f.requestCount.Load(), cluster.Servers[0].StatusNow().LocalReads
+	c.expect("get config:a", "1")
+	require.Equal(t, requests+1, f.requestCount.Load())
+	require.Equal(t, reads+1, cluster.Servers[0].StatusNow().LocalReads)
+}
