@@ -108,8 +108,9 @@
 //
 // For each read, you can choose between consistency and latency:
 //
-//   - Linearizable, the default: every write that was acknowledged before the read began. A Get takes one round trip
-//     between the replica and the nearest majority. Ranges and transactions cost as much as a write.
+//   - Linearizable, the default: every write that was acknowledged before the read began. It takes one round trip
+//     between the replica and the nearest majority. While the keys of a range or a transaction are being written, it
+//     costs as much as a write.
 //   - SessionConsistent: everything that this client has written and read. The replica responds at once, unless it is
 //     behind. To include what another client has seen, pass its Client.ReadToken as an option.
 //   - Stale: the current state of the nearest replica, which may be a learner. Result.Age limits how old it is. The age

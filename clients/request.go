@@ -80,9 +80,9 @@ type callerRequestID struct {
 type Consistency uint8
 
 const (
-	// Linearizable is the default. The read includes every write that was acknowledged before the read began. To read a
-	// single key, one round trip between the replica and the nearest majority is required, without disk access. Reads of
-	// several keys or a range are as expensive as a write.
+	// Linearizable is the default. The read includes every write that was acknowledged before the read began. It takes one
+	// round trip between the replica and the nearest majority, without disk access. A read of several keys or a range is
+	// as expensive as a write while these keys are being written.
 	Linearizable = Consistency(wire.Linearizable)
 	// SessionConsistent reads include all writes that this client has sent or seen, and those that a given ReadToken
 	// covers. The replica can respond immediately, unless it is behind the client.

@@ -41,7 +41,7 @@ func (r *request) getKV(key string) error {
 }
 
 // readKey reads the key span.From and returns its entry and index. It only reads the rest of the span, the markers, if
-// the key uses a lock marker, because a range read costs a command.
+// the key uses a lock marker, because a range read may cost a command.
 func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
 	result, err := client.Get(r.ctx, span.From, r.consistency())
 	if err = cmp.Or(err, r.reserveMemory(bufferCopies*len(result.Value))); err != nil {

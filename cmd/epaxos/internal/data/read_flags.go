@@ -80,7 +80,7 @@ func (r *readFlags) parse() ([]clients.ReadOption, error) {
 }
 
 // rangeSource says for the last line of "epaxos range" where a page came from: a snapshot, the local state, a
-// local reader, or a command on the fast or slow path.
+// local reader, or a quorum.
 func (r *readFlags) rangeSource(page clients.Page) string {
 	switch {
 	case r.snapshot != "":
@@ -90,7 +90,7 @@ func (r *readFlags) rangeSource(page clients.Page) string {
 	case page.Local:
 		return "as a local reader"
 	default:
-		return "on the " + pathName(page.Fast) + " path"
+		return "with a quorum"
 	}
 }
 

@@ -120,7 +120,8 @@ func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s s
 	if !result.Succeeded {
 		steps = s.Else
 	}
-	if err := printTxn(c, steps, result); err != nil {
+	footprint, _ := kv.Machine{}.Footprint(txn.Payload()) // the replica has accepted the payload
+	if err := printTxn(c, steps, result, footprint.ReadsOnly()); err != nil {
 		return err
 	}
 	return failUnless(result.Succeeded)
@@ -194,7 +195,7 @@ type txnJSON struct {
 	Results   []resultJSON     `json:"results"`
 }
 
-func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult) error {
+func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult, readsOnly bool) error {
 	s := txnJSON{
 		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Local: result.Local, Home: result.Home,
 		Results: []resultJSON{},
@@ -206,8 +207,8 @@ func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult) error 
 		return cli.PrintJSON(c.Env.Stdout, s)
 	}
 	source := fmt.Sprintf("led by replica %d on the %s path", cmp.Or(s.Home, s.Replica), pathName(s.Fast))
-	if s.Local {
-		source = fmt.Sprintf("read by replica %d as a local reader", s.Replica)
+	if readsOnly {
+		source = fmt.Sprintf("read by replica %d %s", s.Replica, cli.Choose(s.Local, "as a local reader", "with a quorum"))
 	}
 	fmt.Fprintf(c.Env.Stdout, "%s, %s\n",
 		cli.Choose(s.Succeeded, "then: all conditions held", "else: a condition did not hold"), source)

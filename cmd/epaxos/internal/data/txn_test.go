@@ -22,13 +22,13 @@ func TestOmittedValuesAreMarked(t *testing.T) {
 		{Succeeded: true, Found: true, Omitted: true, Version: 4},
 		{Succeeded: true},
 	}}
-	require.NoError(t, printTxn(c, steps, result))
+	require.NoError(t, printTxn(c, steps, result, false))
 	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
 		t.Errorf("%s", out.String())
 	}
 	out.Reset()
 	c.Output = cli.FormatJSON
-	require.NoError(t, printTxn(c, steps, result))
+	require.NoError(t, printTxn(c, steps, result, false))
 	var body struct{ Results []map[string]any }
 	require.NoError(t, json.Unmarshal(out.Bytes(), &body))
 	if b := body.Results[1]; b["omitted"] != true || b["value"] != nil || body.Results[0]["omitted"] != nil {
