@@ -17,8 +17,8 @@ type pointKey struct {
 // wideKey is a pseudo-key that all wide commands share.
 var wideKey = pointKey{space: math.MaxUint8}
 
-// multiReadKey is a pseudo-key that all multi-reads share.
-var multiReadKey = pointKey{space: math.MaxUint8 - 1}
+// multiReadSpace contains a pseudo-key for each user, which all multi-reads of this user share.
+const multiReadSpace Space = math.MaxUint8 - 1
 
 // isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys cannot
 // limit the cycles that it forms with writes, because each of these may have another key (rule L5).
@@ -196,9 +196,10 @@ type keyWindow struct {
 
 // windows returns the windows that are required for a command, one per key. They are always taken in the same order, so
 // that no two commands wait for each other (rule L5).
-func (f Footprint) windows() []keyWindow {
+func (c *Command) windows() []keyWindow {
+	f := c.Footprint
 	if f.isMultiRead() {
-		return []keyWindow{{multiReadKey, Write}}
+		return []keyWindow{{c.key(), Write}}
 	}
 	var all []keyWindow
 	for i := range f {
@@ -274,7 +275,7 @@ func (a *admission) markAdmitted(p *pendingCommand) {
 // reserve marks a command and its keys as being in flight.
 func (a *admission) reserve(command *Command) {
 	a.inFlightBytes += command.Size()
-	for _, w := range command.Footprint.windows() {
+	for _, w := range command.windows() {
 		a.enterWindow(w)
 	}
 }
@@ -291,7 +292,7 @@ func (a *admission) enterWindow(w keyWindow) {
 // release undoes reserve and returns the windows that are free now.
 func (a *admission) release(command *Command) []keyWindow {
 	a.inFlightBytes -= command.Size()
-	windows := command.Footprint.windows()
+	windows := command.windows()
 	for _, w := range windows {
 		a.leaveWindow(w)
 	}

@@ -87,12 +87,18 @@ type Command struct {
 
 // Size returns the number of bytes in payloads and keys. It is used for all byte limits.
 func (c *Command) Size() int {
-	size := 0
+	size := c.Footprint.Size()
 	for i := range c.Requests {
 		size += len(c.Requests[i].Payload)
 	}
-	for i := range c.Footprint {
-		size += len(c.Footprint[i].Key) + len(c.Footprint[i].End)
+	return size
+}
+
+// Size returns the number of bytes in the keys.
+func (f Footprint) Size() int {
+	size := 0
+	for i := range f {
+		size += len(f[i].Key) + len(f[i].End)
 	}
 	return size
 }

@@ -17,6 +17,10 @@ const (
 	clockDriftPercent = 10
 )
 
+// GrantRenewalInterval is how often a local reader requests new grants. While there are local readers, the caller should
+// call Tick at least this often, even if the replica is quiet.
+func (t Timing) GrantRenewalInterval() time.Duration { return t.ReadGrant / grantRenewals }
+
 // localRange is a LocalRange in the form that we compare with footprints.
 type localRange struct {
 	access  Access
@@ -107,7 +111,7 @@ type readerWait struct {
 // renewGrants requests new grants if this replica is a local reader (rule B1), and reports the local readers that are
 // late (rule B9).
 func (r *Replica) renewGrants() {
-	g, interval := &r.grants, r.timing.ReadGrant/grantRenewals
+	g, interval := &r.grants, r.timing.GrantRenewalInterval()
 	if len(g.ranges) == 0 || r.now < g.nextRenewalAt {
 		return
 	}
@@ -233,10 +237,12 @@ func (r *Replica) validGrants(running []RunningGrant) bool {
 	})
 }
 
-// countGrants adds the grants that a vote names to its round. It must be called only once for each voter, or repeated
-// votes could extend the wait forever.
+// countGrants adds the grants that a vote names to its round.
 func (r *Replica) countGrants(o *round, running []RunningGrant) {
 	w := &o.readerWait
+	if w.started {
+		return // the first quorum is enough, and a later vote may name a grant that has been renewed since
+	}
 	for _, g := range running {
 		if w.grantEnds == nil {
 			w.grantEnds = make([]time.Duration, r.members.N())
@@ -281,26 +287,26 @@ func (r *Replica) awaitsReaders(in *instance) bool {
 	return true
 }
 
-// resumeAfterReaders commits an instance if it has only been waiting for local readers, and need not any longer. It
-// reports whether the instance still waits for them.
-func (r *Replica) resumeAfterReaders(in *instance) (waits bool) {
-	switch o := in.round; {
-	case o == nil || !o.readerWait.started:
-		return false
-	case o.stage == preAccepting:
+// isWaitingForReaders reports whether an instance has a quorum in its current round, and has had to wait.
+func (in *instance) isWaitingForReaders() bool { return in.round != nil && in.round.readerWait.started }
+
+// resumeAfterReaders commits an instance if it has only been waiting for local readers, and need not any longer.
+func (r *Replica) resumeAfterReaders(in *instance) {
+	switch {
+	case !in.isWaitingForReaders():
+	case in.round.stage == preAccepting:
 		r.concludePreAccept(in)
 	default:
 		r.concludeAccept(in)
 	}
-	return in.round != nil
 }
 
 // expireReaderWaits commits the instances that wait for local readers whose grants have ended.
 func (r *Replica) expireReaderWaits() {
-	waiting := r.grants.waiting
-	r.grants.waiting = nil // a commit can propose further commands, which may begin to wait
-	waiting = slices.DeleteFunc(waiting, func(in *instance) bool { return !r.resumeAfterReaders(in) })
-	r.grants.waiting = append(waiting, r.grants.waiting...)
+	for _, in := range r.grants.waiting {
+		r.resumeAfterReaders(in)
+	}
+	r.grants.waiting = slices.DeleteFunc(r.grants.waiting, func(in *instance) bool { return !in.isWaitingForReaders() })
 }
 
 // noteDrained ends the lateness of a local reader that has returned an ordered probe in time (rule B9).

@@ -61,7 +61,7 @@ type keyUsage struct {
 	requestsByColumn []float64 // by column: requests received from clients
 	ledByColumn      []float64 // by column: commands on the key that this voter has led
 	conflicts        float64   // commands whose leader did not know a concurrent one
-	scans            float64   // for a range: commands that access exactly this range
+	scans            float64   // for a range: commands that read or delete exactly this range
 	contended        bool
 	readers          columnSet // the local readers that its writes wait for
 	homeColumn       int       // the column of the home, or -1
@@ -83,7 +83,7 @@ func newHomeSelector(m Membership, limit int) homeSelector {
 	return h
 }
 
-// affectsHome reports whether an access matters for the choice of a home. Adds don't, because they commute.
+// affectsHome reports whether an access matters for the home of a single key. Adds don't, because they commute.
 func (a *Access) affectsHome() bool { return !a.Range && a.Mode == Write && a.Space == SpaceState }
 
 // observeCommand counts a command. If some of its requests were forwarded, senders contains the columns that received

@@ -165,7 +165,7 @@ func (r *Replica) expireFastQuorumWaits() {
 	kept := r.awaitingFastQuorum[:0]
 	for _, in := range r.awaitingFastQuorum {
 		round := in.round
-		if round == nil || round.stage != preAccepting || round.readerWait.started {
+		if round == nil || round.stage != preAccepting || in.isWaitingForReaders() {
 			continue
 		}
 		if r.outstandingVoters(round.votes|round.refusals)+round.matchingVotes < r.members.FastQuorum() ||

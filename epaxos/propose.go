@@ -35,7 +35,7 @@ type pendingCommand struct {
 }
 
 func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand {
-	return &pendingCommand{command: command, proposals: proposals, windows: command.Footprint.windows()}
+	return &pendingCommand{command: command, proposals: proposals, windows: command.windows()}
 }
 
 // Propose proposes a request, or adds it to a queue if a limit has been reached. It returns ErrOverloaded if the
@@ -60,7 +60,11 @@ func (r *Replica) Contended(request *Request, footprint Footprint) bool {
 	if r.homeOf(request, footprint) != r.column {
 		return true
 	}
-	return len(r.admission.cancellable) > 0 && slices.ContainsFunc(footprint.windows(), func(w keyWindow) bool {
+	if len(r.admission.cancellable) == 0 {
+		return false
+	}
+	command := Command{Requests: []Request{*request}, Footprint: footprint}
+	return slices.ContainsFunc(command.windows(), func(w keyWindow) bool {
 		key := r.admission.keys[w.key]
 		return key != nil && key.queue.head() != nil
 	})
@@ -125,7 +129,7 @@ func (r *Replica) admit(p *pendingCommand) {
 }
 
 // leadWaiting proposes the first command in the queue of a key. It is combined with the following ones that only use
-// the same key (rule L6), or that are multi-reads like itself.
+// the same key (rule L6), or that are multi-reads of the same user.
 func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 	r.admission.markAdmitted(first)
 	g := newCommandGroup(first)
@@ -162,7 +166,11 @@ func (r *Replica) leadBatch() {
 	r.admission.batch = nil
 	var groups []*commandGroup
 	packed := map[columnSet]*commandGroup{}
-	hot := map[pointKey]*commandGroup{}
+	type hotKey struct {
+		pointKey
+		first Access // for multi-reads, so that the conflicts of one range do not reach the writes of another
+	}
+	hot := map[hotKey]*commandGroup{}
 	for _, p := range batch {
 		switch {
 		case len(batch) == 1 || !p.command.isCombinable():
@@ -177,7 +185,10 @@ func (r *Replica) leadBatch() {
 			packed[readers] = newCommandGroup(p)
 			groups = append(groups, packed[readers])
 		default:
-			key := p.command.key()
+			key := hotKey{pointKey: p.command.key()}
+			if key.space == multiReadSpace {
+				key.first = p.command.Footprint[0]
+			}
 			if hot[key].add(p, r.admission.limits.Gather) {
 				continue
 			}
@@ -279,7 +290,7 @@ func (c *Command) isCombinable() bool {
 // the keys of the session.
 func (c *Command) key() pointKey {
 	if c.Footprint.isMultiRead() {
-		return multiReadKey
+		return pointKey{multiReadSpace, c.Requests[0].User}
 	}
 	return pointKey{c.Footprint[0].Space, c.Footprint[0].Key}
 }

@@ -9,8 +9,11 @@ import (
 // wait until these have been executed, and then read the local state. This doesn't require a disk write or a ballot,
 // and does not conflict with other commands.
 
-// readAccessesMax limits the number of accesses in one query.
-const readAccessesMax = 512
+// These limit one query. Queries share the queue of votes, which is small. A single read may exceed the limits.
+const (
+	readAccessesMax = 512
+	readBytesMax    = 64 << 10
+)
 
 // ReadPoint specifies when a read can be served. This is the case as soon as all instances in Deps that interfere
 // with Footprint have been executed (rule Q2).
@@ -27,6 +30,7 @@ type readBatch struct {
 	queryNumber uint64
 	reads       []ReadPoint // the reads of the batch, whose Deps are still unset
 	footprint   Footprint   // the union of their footprints
+	bytes       int         // the size of footprint, until the query is sent
 	votes       columnSet
 	final       bool // whether a local reader has replied
 	depsUnion   Dependencies
@@ -49,9 +53,9 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 		r.ready.Reads = append(r.ready.Reads, ReadPoint{Proposal: id, Footprint: footprint, Deps: deps, Local: true})
 		return
 	}
-	readers := r.grants.ranges.capableReaders(footprint)
+	readers, bytes := r.grants.ranges.capableReaders(footprint), footprint.Size()
 	at := slices.IndexFunc(r.reads.batches, func(q *readBatch) bool {
-		return q.readers == readers && len(q.footprint)+len(footprint) <= readAccessesMax
+		return q.readers == readers && len(q.footprint)+len(footprint) <= readAccessesMax && q.bytes+bytes <= readBytesMax
 	})
 	if at < 0 {
 		at = len(r.reads.batches)
@@ -59,7 +63,7 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	}
 	q := r.reads.batches[at]
 	q.reads = append(q.reads, ReadPoint{Proposal: id, Footprint: footprint})
-	q.footprint = append(q.footprint, footprint...)
+	q.footprint, q.bytes = append(q.footprint, footprint...), q.bytes+bytes
 }
 
 // CancelReads drops reads that still wait for replies. Without a quorum, they would accumulate and be sent again and

@@ -45,7 +45,7 @@ type Answer struct {
 func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	n.advanceClock(now)
 	answers, err := n.execute()
-	if err != nil {
+	if n.reads.noteAnswered(answers); err != nil {
 		return answers, err
 	}
 	return n.refuseWaiting(answers), nil

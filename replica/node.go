@@ -154,6 +154,7 @@ func (n *Node) Cancel(id epaxos.ProposalID) bool {
 	cancelled := n.deferred.isWaiting(id) || n.core != nil && n.core.Cancel(id)
 	if cancelled {
 		n.deferred.remove(id)
+		delete(n.reads.proposed, id)
 	}
 	return cancelled
 }

@@ -53,6 +53,10 @@ const turnReadBytesMax = 2 << 20
 // command.
 const readAttemptsMax = 3
 
+// queryBytesMax limits the keys of a read that sends a query. A larger one is a command, which waits in another queue
+// than the votes.
+const queryBytesMax = 16 << 10
+
 // ErrTooManyReads means that too many reads are waiting.
 var ErrTooManyReads = errors.New("too many reads are under way; try again later")
 
@@ -60,6 +64,7 @@ var ErrTooManyReads = errors.New("too many reads are under way; try again later"
 type readQueue struct {
 	waiting          []pendingRead                  // reads in order of arrival
 	cancelled        map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
+	proposed         map[epaxos.ProposalID]struct{} // reads that have become commands, and have no answer yet
 	executedAdds     []epaxos.Access                // additions executed since we last served reads
 	freshAsOf        time.Duration                  // our state has all writes acknowledged before this time; 0 if unknown
 	probingStaleness bool                           // whether we are determining freshAsOf
@@ -73,6 +78,7 @@ type pendingRead struct {
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 
 	local       bool // whether this replica has found the read point by itself
+	denied      bool // whether the rights of this replica forbade a read of several keys when it requested the read point
 	attempts    int  // how often we have requested a read point
 	invalidated bool // whether the state has changed since then in a way that the read must not show (rules Q2 and Q10)
 	// executedAtStart covers the interfering instances that were executed when a read of several keys requested its read
@@ -124,6 +130,8 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return ErrProbation
 	case n.peers.epochSuperseded():
 		return ErrBehind
+	case r.Consistency == wire.Linearizable && n.diskFullErr != nil:
+		return ErrDiskFull
 	case r.Consistency == wire.Linearizable:
 		pending := pendingRead{Read: r}
 		waits, err := n.attemptRead(&pending)
@@ -159,10 +167,20 @@ func (n *Node) probeStaleness() {
 // that it covers.
 func (e *epoch) fromEarlierEpoch(t wire.ReadToken) bool { return t.Epoch < e.members.Epoch }
 
-// CancelRead removes a read. Its result is not returned.
-func (n *Node) CancelRead(id epaxos.ProposalID) {
-	if !n.Cancel(id) { // it may have become a command that still waits for its window
+// CancelRead removes a read, so that its result is not returned. It returns false if that is not possible, because the
+// read has become a command that is in flight.
+func (n *Node) CancelRead(id epaxos.ProposalID) bool {
+	if _, proposed := n.reads.proposed[id]; !proposed {
 		n.reads.cancelled[id] = struct{}{}
+		return true
+	}
+	return n.Cancel(id)
+}
+
+// noteAnswered forgets the reads that have become commands and have their answers now.
+func (rs *readQueue) noteAnswered(answers []Answer) {
+	for i := 0; i < len(answers) && len(rs.proposed) > 0; i++ {
+		delete(rs.proposed, answers[i].Proposal)
 	}
 }
 
@@ -192,7 +210,7 @@ func (n *Node) setReadPoints(points []epaxos.ReadPoint) {
 		if p := byProposal[r.Proposal]; p != nil {
 			r.hasReadPoint, r.local = true, p.Local
 			r.Token = wire.ReadToken{HistoryID: n.members.HistoryID, Epoch: n.members.Epoch, Deps: p.Deps}
-			r.invalidated = r.invalidated || !r.local && n.hasNewConflicts(r)
+			r.invalidated = r.invalidated || !r.local && !r.denied && n.hasNewConflicts(r)
 		}
 	}
 }
@@ -305,21 +323,30 @@ func (n *Node) isDenied(r *pendingRead) bool {
 func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	request := epaxos.Request{Payload: r.Payload, User: r.User}
 	n.noteStart(r)
-	needsCommand := r.attempts >= readAttemptsMax
-	if r.showsOneMoment() {
-		conflicts := r.executedAtStart == nil
-		if n.epaxos.ReadsLocally(n.now, r.Footprint) {
-			needsCommand = needsCommand || conflicts && (r.attempts > 0 || n.Contended(&request, r.Footprint))
-		} else {
-			needsCommand = conflicts || r.attempts > 0
+	if !r.denied && n.needsCommand(r, &request) {
+		if err = n.Propose(n.now, r.Proposal, request, r.Footprint); err == nil {
+			n.reads.proposed[r.Proposal] = struct{}{}
 		}
-	}
-	if needsCommand && !n.isDenied(r) { // a forbidden request must not be replicated (rule U2)
-		return false, n.Propose(n.now, r.Proposal, request, r.Footprint)
+		return false, err
 	}
 	r.attempts++
-	n.core.Read(n.now, r.Proposal, r.Footprint)
+	n.requestReadPoint(r)
 	return true, nil
+}
+
+// needsCommand reports whether a linearizable read is to become a command (rules Q2 and Q10).
+func (n *Node) needsCommand(r *pendingRead, request *epaxos.Request) bool {
+	conflicts := r.executedAtStart == nil
+	switch {
+	case r.attempts >= readAttemptsMax:
+		return true
+	case !r.showsOneMoment():
+		return false
+	case n.epaxos.ReadsLocally(n.now, r.Footprint):
+		return conflicts && (r.attempts > 0 || n.Contended(request, r.Footprint))
+	default:
+		return conflicts || r.attempts > 0 || r.Footprint.Size() > queryBytesMax
+	}
 }
 
 // noteStart resets a linearizable read before it requests a read point.
@@ -328,9 +355,23 @@ func (n *Node) noteStart(r *pendingRead) {
 	if !r.showsOneMoment() {
 		return
 	}
+	// Forbids comes first, because it need not decode the payload.
+	if r.denied = n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r); r.denied {
+		return
+	}
 	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {
 		known.Raise(n.graph.Executed())
 		r.executedAtStart = known
+	}
+}
+
+// requestReadPoint passes a read to the core. The keys of a denied read must not reach other replicas (rule U2), so it
+// reads an arbitrary key instead: a change of rights interferes with all of them. If it is then allowed, it starts again.
+func (n *Node) requestReadPoint(r *pendingRead) {
+	if r.denied {
+		n.core.Read(n.now, r.Proposal, epaxos.Footprint{{Mode: epaxos.Read}})
+	} else {
+		n.core.Read(n.now, r.Proposal, r.Footprint)
 	}
 }
 
@@ -404,7 +445,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 		case n.core != nil:
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.noteStart(&r)
-			n.core.Read(n.now, r.Proposal, r.Footprint)
+			n.requestReadPoint(&r)
 			waiting = append(waiting, r)
 		case r.isStalenessProbe:
 			n.reads.probingStaleness = false

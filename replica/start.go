@@ -15,7 +15,8 @@ import (
 
 // New creates a node and replays the log into a new core.
 func New(config Config) (*Node, error) {
-	n := &Node{config: config, reads: readQueue{cancelled: map[epaxos.ProposalID]struct{}{}}}
+	n := &Node{config: config}
+	n.reads.cancelled, n.reads.proposed = map[epaxos.ProposalID]struct{}{}, map[epaxos.ProposalID]struct{}{}
 	n.peers.self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)

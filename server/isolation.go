@@ -23,7 +23,11 @@ func (s *Server) refuseIfIsolated() {
 		s.calls.refuse(c.id, replica.ErrIsolated)
 	}
 	for id, c := range s.calls.open {
-		if c.footprint.ReadsOnly() {
+		switch {
+		case c.read != nil && c.needsQuorum(): // it may have become a command
+			s.node.CancelRead(id)
+			fallthrough
+		case c.footprint.ReadsOnly():
 			s.calls.refuse(id, replica.ErrIsolated)
 		}
 	}

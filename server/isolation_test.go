@@ -28,6 +28,12 @@ func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
 		return n, n == 2
 	})
 	keys := client.Begin(ctx, clients.OpRange(clients.Prefix("k")))
+	flood.Begin(ctx, clients.OpPut("pending", nil))
+	poll.Until(t, "the put to be proposed or refused", func() (int, bool) {
+		s := c.Servers[0].StatusNow()
+		return s.InFlight, s.InFlight > 0 || s.Isolated
+	})
+	command := client.Begin(ctx, clients.OpRange(clients.Prefix("pending"))) // it meets the put (rule Q10)
 	var writes []*clients.Pending
 	for i := range 1500 {
 		writes = append(writes, flood.Begin(ctx, clients.OpPut(fmt.Sprint("flood/", i), nil)))
@@ -36,6 +42,8 @@ func TestReplicaWithoutAQuorumSaysSo(t *testing.T) {
 	_, err := watch.Next(ctx)
 	require.ErrorIs(t, err, clients.ErrIsolated)
 	_, err = keys.Wait()
+	require.ErrorIs(t, err, clients.ErrIsolated)
+	_, err = command.Wait()
 	require.ErrorIs(t, err, clients.ErrIsolated)
 	_, err = writes[len(writes)-1].Wait()
 	require.ErrorIs(t, err, clients.ErrIsolated)

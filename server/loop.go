@@ -45,7 +45,7 @@ func (s *Server) eventLoop() {
 		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0
 		switch {
 		case ticked && quiet:
-			timer.Reset(idleTickFactor * s.config.Timing.Tick)
+			timer.Reset(s.idleTickInterval())
 		case ticked, idle && !quiet:
 			timer.Reset(s.config.Timing.Tick)
 		default:
@@ -57,6 +57,15 @@ func (s *Server) eventLoop() {
 
 // idleTickFactor is the factor by which ticks are slower if the replica is idle.
 const idleTickFactor = 50
+
+// idleTickInterval returns the time between the ticks of an idle replica. Local readers must still renew their grants.
+func (s *Server) idleTickInterval() time.Duration {
+	interval := idleTickFactor * s.config.Timing.Tick
+	if len(s.publishedMembers.members.LocalReads) > 0 {
+		return min(interval, epaxos.DefaultTiming().GrantRenewalInterval())
+	}
+	return interval
+}
 
 // longTurnThreshold is the duration of a turn from which we assume that requests mainly wait for this replica.
 const longTurnThreshold = 10 * time.Millisecond

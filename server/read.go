@@ -73,8 +73,7 @@ func (s *Server) cancelCall(c *call) bool {
 	case c.read == nil:
 		return s.node.Cancel(c.id)
 	}
-	s.node.CancelRead(c.id)
-	return true
+	return s.node.CancelRead(c.id)
 }
 
 // To avoid delays in the event loop, we execute reads of ranges, of several keys and of snapshots in separate

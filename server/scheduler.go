@@ -19,16 +19,15 @@ const (
 	classContended           // commands that wait for others on the same keys, perhaps for many round trips
 	classSession             // operations that keep sessions and leases alive, and others without keys
 	classRead
-	classStale // stale reads, which must work while other reads wait for a quorum
-	classLocal // polls and inspections, which cause no messages
+	classMultiRead // linearizable reads of several keys, which become commands while these keys are being written
+	classStale     // stale reads, which must work while other reads wait for a quorum
+	classLocal     // polls and inspections, which cause no messages
 	classCount
 )
 
-// countsAsRecent reports whether a call counts towards scheduler.recentBytes. A linearizable read of several keys does,
-// because it becomes a command whenever these keys are being written (rule Q10).
-func (c *call) countsAsRecent() bool {
-	return c.class == classCommand || c.class == classContended ||
-		c.read != nil && c.read.Consistency == wire.Linearizable && !c.read.Footprint.IsSingleKey()
+// countsAsRecent reports whether the calls of a class count towards scheduler.recentBytes.
+func (c callClass) countsAsRecent() bool {
+	return c == classCommand || c == classContended || c == classMultiRead
 }
 
 const (
@@ -168,7 +167,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		c.cost = s.costOf(c)
-		return !c.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
+		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
 			s.recentBytes.Held(c.user()) == 0
 	}
 	for range classCount {
@@ -189,7 +188,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
-	if !c.countsAsRecent() {
+	if !c.class.countsAsRecent() {
 		return
 	}
 	next := memoryCharge{c.user(), voters * c.cost.bytes, now}

@@ -185,6 +185,8 @@ func (s *Server) enqueue(c *call) {
 	switch {
 	case c.read != nil && c.read.Consistency == wire.Stale:
 		c.class, footprint = classStale, c.read.Footprint
+	case c.read != nil && c.read.Consistency == wire.Linearizable && !c.read.Footprint.IsSingleKey():
+		c.class, footprint = classMultiRead, c.read.Footprint
 	case c.read != nil:
 		c.class, footprint = classRead, c.read.Footprint
 	case c.poll != nil || c.inspect != nil:

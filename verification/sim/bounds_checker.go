@@ -13,12 +13,12 @@ type boundsChecker struct {
 // hostBounds holds the limits of one replica and our count of its commands in flight. A restart or a new epoch resets
 // it.
 type hostBounds struct {
-	limits         epaxos.Limits
-	inFlight       map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writerCounts   map[pointKey]int                      // commands of inFlight that write a key, not counting adds
-	multiReadCount int                                   // commands of inFlight that only read, and read several keys
-	lastStats      epaxos.Stats
-	highestSlots   epaxos.Dependencies
+	limits          epaxos.Limits
+	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
+	writerCounts    map[pointKey]int                      // commands of inFlight that write a key, not counting adds
+	multiReadCounts map[string]int                        // by user: commands of inFlight that only read, and read several keys
+	lastStats       epaxos.Stats
+	highestSlots    epaxos.Dependencies
 }
 
 func newBoundsChecker() *boundsChecker { return &boundsChecker{} }
@@ -31,7 +31,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 	}
 	b.hosts[host] = &hostBounds{
 		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[pointKey]int{},
-		highestSlots: make(epaxos.Dependencies, m.N()),
+		highestSlots: make(epaxos.Dependencies, m.N()), multiReadCounts: map[string]int{},
 	}
 }
 
@@ -55,9 +55,10 @@ func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 		}
 	}
 	if isMultiRead(r.Command) {
-		if h.multiReadCount++; h.multiReadCount > h.limits.InFlightPerKey {
+		user := r.Command.Requests[0].User
+		if h.multiReadCounts[user]++; h.multiReadCounts[user] > h.limits.InFlightPerKey {
 			return violationf("boundedness", "r%d leads %d reads of several keys that are not executed; at most %d",
-				r.ID.Replica, h.multiReadCount, h.limits.InFlightPerKey)
+				r.ID.Replica, h.multiReadCounts[user], h.limits.InFlightPerKey)
 		}
 	}
 	if v := b.checkBudgets(h, r); v != nil {
@@ -79,7 +80,7 @@ func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 	}
 	delete(h.inFlight, id)
 	if isMultiRead(command) {
-		h.multiReadCount--
+		h.multiReadCounts[command.Requests[0].User]--
 	}
 	for key, mode := range modesOf(command) {
 		if mode == epaxos.Write {
