@@ -55,8 +55,8 @@ type regionRun struct {
 	stores []store // one client next to each member
 }
 
-// puts describes a load. Its clients or its rate are spread over the first regionCount regions.
-type puts struct {
+// putLoad describes a load of puts. Its clients or its rate are spread over the first regionCount regions.
+type putLoad struct {
 	workload.Load
 	regionCount      int
 	valueBytes       int
@@ -66,7 +66,7 @@ type puts struct {
 }
 
 // put runs a load, and returns when all its puts have ended.
-func (r *regionRun) put(ctx context.Context, p puts) *bench.Stats {
+func (r *regionRun) put(ctx context.Context, p putLoad) *bench.Stats {
 	l := load{scenario: &scenario{}, stores: r.stores[:p.regionCount], timeout: waitLimit}
 	config := bench.Config{Load: p.Load, Warmup: p.warmup, Duration: p.duration, OperationContext: ctx}
 	ctx, stop := context.WithCancel(ctx)
@@ -89,7 +89,7 @@ func (r *regionRun) put(ctx context.Context, p puts) *bench.Stats {
 }
 
 // fill puts a number of values from the first two regions.
-func (r *regionRun) fill(ctx context.Context, p puts) error {
+func (r *regionRun) fill(ctx context.Context, p putLoad) error {
 	p.ClientCount, p.regionCount, p.duration = 256, 2, fillTimeout
 	if stats := r.put(ctx, p); stats.Answered < p.putCount*9/10 {
 		return fmt.Errorf("only %d of %d puts have succeeded", stats.Answered, p.putCount)
@@ -98,7 +98,7 @@ func (r *regionRun) fill(ctx context.Context, p puts) error {
 }
 
 func (r *regionRun) latency(ctx context.Context) ([]string, error) {
-	latency := r.put(ctx, puts{
+	latency := r.put(ctx, putLoad{
 		Load: workload.Load{Rate: 300}, regionCount: 3, valueBytes: 64, warmup: 5 * time.Second, duration: 8 * time.Second,
 	}).Summary()
 	return []string{formatNumber(latency.P50), formatNumber(latency.P99)}, nil
@@ -114,7 +114,7 @@ func throughput(valueBytes, clientCount int, loss float64) measureFunc {
 		for _, at := range []time.Duration{warmup, warmup + duration} {
 			time.AfterFunc(at, func() { sent <- r.router.BytesSent() })
 		}
-		count := float64(r.put(ctx, puts{
+		count := float64(r.put(ctx, putLoad{
 			Load: workload.Load{ClientCount: clientCount}, regionCount: 3, valueBytes: valueBytes,
 			warmup: warmup, duration: duration,
 		}).Answered)
@@ -134,7 +134,7 @@ func (r *regionRun) burst(ctx context.Context) ([]string, error) {
 	before := r.router.BytesSent()
 	var running sync.WaitGroup
 	running.Go(func() {
-		r.put(ctx, puts{Load: workload.Load{Rate: 600}, regionCount: 3, valueBytes: valueBytes, duration: duration})
+		r.put(ctx, putLoad{Load: workload.Load{Rate: 600}, regionCount: 3, valueBytes: valueBytes, duration: duration})
 	})
 	time.Sleep(duration)
 	outage := timeUntil(ctx, func(ctx context.Context) bool {
@@ -155,7 +155,7 @@ func (r *regionRun) burst(ctx context.Context) ([]string, error) {
 }
 
 func (r *regionRun) join(ctx context.Context) ([]string, error) {
-	if err := r.fill(ctx, puts{valueBytes: 20_000, putCount: 10_000}); err != nil {
+	if err := r.fill(ctx, putLoad{valueBytes: 20_000, putCount: 10_000}); err != nil {
 		return nil, err
 	}
 	r.awaitCaughtUp(ctx, 2)
@@ -168,7 +168,7 @@ func (r *regionRun) join(ctx context.Context) ([]string, error) {
 
 func (r *regionRun) catchUp(ctx context.Context) ([]string, error) {
 	r.members[2].kill()
-	err := r.fill(ctx, puts{valueBytes: 4096, putCount: 10_000})
+	err := r.fill(ctx, putLoad{valueBytes: 4096, putCount: 10_000})
 	if err = errors.Join(err, r.router.SetLinks(wan.Link{Loss: 0.001})); err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (r *regionRun) catchUp(ctx context.Context) ([]string, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	running.Go(func() {
-		r.put(ctx, puts{Load: workload.Load{Rate: 50}, regionCount: 2, valueBytes: 4096, duration: fillTimeout})
+		r.put(ctx, putLoad{Load: workload.Load{Rate: 50}, regionCount: 2, valueBytes: 4096, duration: fillTimeout})
 	})
 	time.Sleep(3 * time.Second)
 	if err := r.start(2); err != nil {
@@ -188,7 +188,7 @@ func (r *regionRun) catchUp(ctx context.Context) ([]string, error) {
 
 func (r *regionRun) overwrite(ctx context.Context) ([]string, error) {
 	r.members[2].kill()
-	err := r.fill(ctx, puts{valueBytes: 20_000, putCount: 25_000, keyCount: 1000})
+	err := r.fill(ctx, putLoad{valueBytes: 20_000, putCount: 25_000, keyCount: 1000})
 	peak := max(r.members[0].memoryBytes("VmHWM"), r.members[1].memoryBytes("VmHWM"))
 	return []string{formatNumber(peak / (1 << 20))}, err
 }
