@@ -39,7 +39,10 @@ type Options struct {
 	// Router replaces Profile. Replica i runs in the namespace of its site i-1, and commands run at the first site. Unlike
 	// relays, this also covers new members and new epochs, which use the addresses in the replicated state.
 	Router *wan.Router
-	Flags  []string // flags of serve, for all replicas
+	// OwnRouter emulates Profile with a Router that the cluster creates and closes. If this process isn't allowed to
+	// create one, New returns wan.ErrNoNamespaces.
+	OwnRouter bool
+	Flags     []string // flags of serve, for all replicas
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool
@@ -62,32 +65,44 @@ type Cluster struct {
 func New(ctx context.Context, o Options) (*Cluster, error) {
 	c := &Cluster{options: o, crashes: make(chan error, o.ReplicaCount)}
 	c.profilePath = filepath.Join(o.Dir, "cluster", "client.yaml")
+	if o.OwnRouter {
+		var err error
+		if c.Network, err = newRoutedNetwork(o); err != nil {
+			return nil, err
+		}
+		c.options.Router = c.Network.router
+	}
+	if err := c.create(ctx); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) create(ctx context.Context) error {
+	o := c.options
 	args := []string{"init", "--dir", filepath.Join(o.Dir, "cluster")}
 	for site := range o.ReplicaCount {
 		addr, err := c.newAddr(site)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		args = append(args, "--addr", addr)
 	}
 	if result, err := c.Command(ctx, args...); err != nil || result.ExitCode != 0 {
-		return nil, fmt.Errorf("create a cluster: %w", errors.Join(err, result.Err()))
+		return fmt.Errorf("create a cluster: %w", errors.Join(err, result.Err()))
 	}
 	var err error
 	if c.ClientProfile, err = profile.Load(c.profilePath); err != nil {
-		return nil, err
+		return err
 	}
 	for i := range o.ReplicaCount {
 		r, err := c.newReplica(epaxos.ReplicaID(i + 1))
 		if err != nil {
-			return nil, errors.Join(err, c.Close())
+			return err
 		}
 		c.Replicas = append(c.Replicas, r)
 	}
-	if err := c.connect(); err != nil {
-		return nil, errors.Join(err, c.Close())
-	}
-	return c, nil
+	return c.connect()
 }
 
 func (c *Cluster) newAddr(site int) (string, error) {
@@ -130,9 +145,9 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	return r, nil
 }
 
-// connect connects the replicas through the emulated network.
+// connect connects the replicas through relays, if the network needs them.
 func (c *Cluster) connect() error {
-	if c.options.Profile == nil {
+	if c.options.Profile == nil || c.options.Router != nil {
 		return nil
 	}
 	var err error

@@ -29,10 +29,13 @@ const (
 //	               back  (at the site of i)  ->  emulated path i to j  ->  replica j
 //	replica i  <-  emulated path j to i  <-  front
 //
-// As a result, the emulator handles every datagram between two replicas, and the replicas don't notice it.
+// As a result, the emulator handles every datagram between two replicas, and the replicas don't notice it. With
+// Options.OwnRouter, a router takes the place of the relays.
 type Network struct {
 	*wan.Emulator
-	relayAddrs [][]string // [i][j] is the address at which replica i reaches replica j
+	siteCount  int
+	router     *wan.Router // nil if there are relays
+	relayAddrs [][]string  // [i][j] is the address at which replica i reaches replica j
 	addrs      []netip.AddrPort
 	conns      []*wan.Conn
 	relays     sync.WaitGroup
@@ -57,12 +60,24 @@ func UniformProfile(n int, rtt time.Duration) *wan.Profile {
 	return p
 }
 
+func newRoutedNetwork(o Options) (*Network, error) {
+	emulator, err := wan.New(*o.Profile, o.Seed)
+	if err != nil {
+		return nil, err
+	}
+	router, err := wan.NewRouter(emulator)
+	if err != nil {
+		return nil, err
+	}
+	return &Network{Emulator: emulator, siteCount: o.ReplicaCount, router: router}, nil
+}
+
 func newNetwork(o Options, replicas []*Replica) (*Network, error) {
 	emulator, err := wan.New(*o.Profile, o.Seed)
 	if err != nil {
 		return nil, err
 	}
-	n := &Network{Emulator: emulator}
+	n := &Network{Emulator: emulator, siteCount: len(replicas)}
 	for i, r := range replicas {
 		addr, err := netip.ParseAddrPort(r.Addr)
 		if err != nil {
@@ -161,7 +176,7 @@ func unmapped(addr netip.AddrPort) netip.AddrPort {
 // Isolate disconnects a site from all other sites, or reconnects it.
 func (n *Network) Isolate(site int, cut bool) error {
 	var errs []error
-	for other := range n.addrs {
+	for other := range n.siteCount {
 		if other != site {
 			errs = append(errs, n.Cut(site, other, cut))
 		}
@@ -169,20 +184,24 @@ func (n *Network) Isolate(site int, cut bool) error {
 	return errors.Join(errs...)
 }
 
-// Detach disconnects the replica of a site from its peers until Heal. Clients can still reach all replicas.
+// Detach disconnects the replica of a site from its peers until Heal. Clients can still reach all replicas. It
+// requires relays.
 func (n *Network) Detach(site int) { n.detached.Store(&n.addrs[site]) }
 
 // Heal ends all cuts, loss, duplication and jitter, and reverses Detach.
 func (n *Network) Heal() error {
 	n.detached.Store(nil)
 	errs := []error{n.SetLinks(wan.Link{})}
-	for site := range n.addrs {
+	for site := range n.siteCount {
 		errs = append(errs, n.Isolate(site, false), n.SetDown(site, false))
 	}
 	return errors.Join(errs...)
 }
 
 func (n *Network) close() error {
+	if n.router != nil {
+		return n.router.Close()
+	}
 	var errs []error
 	for _, conn := range n.conns {
 		errs = append(errs, conn.Close())
