@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/history"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -41,6 +42,7 @@ type scenario struct {
 	traffic      traffic.Profile
 	wanProfile   string   // a named network profile that replaces the default of the failure
 	settings     settings // flags of the replicas; may be empty
+	readerCount  int      // this many replicas, from the first one on, are local readers of all keys
 	inShortSet   bool     // whether it also runs without -robustness
 }
 
@@ -71,11 +73,14 @@ func (s scenario) name() string {
 			name += "/" + variant
 		}
 	}
+	if s.readerCount > 0 {
+		name += fmt.Sprintf("/readers=%d", s.readerCount)
+	}
 	return name
 }
 
 // allScenarios returns the short scenarios, then each failure with three and with five replicas, and finally variations
-// with other loads, settings and distances.
+// with other loads, settings, distances and local readers.
 func allScenarios() []scenario {
 	short := []scenario{
 		{replicaCount: 3, failure: failure.ByName("kill-all"), traffic: traffic.Mixed},
@@ -84,6 +89,7 @@ func allScenarios() []scenario {
 		{replicaCount: 3, failure: failure.ByName("old-copy"), traffic: traffic.Mixed},
 		{replicaCount: 3, failure: failure.ByName("disk-full"), traffic: traffic.Mixed},
 		{replicaCount: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed},
+		{replicaCount: 3, failure: failure.ByName("isolate-one"), traffic: traffic.Polled, readerCount: 2},
 	}
 	for i := range short {
 		short[i].inShortSet = true
@@ -116,6 +122,12 @@ func allScenarios() []scenario {
 	add(scenario{replicaCount: 3, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wanProfile: "wan3"})
 	add(scenario{replicaCount: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wanProfile: "wan5"})
 	add(scenario{replicaCount: 5, failure: failure.Chaos, traffic: traffic.Mixed, wanProfile: "wan5"})
+	for _, name := range []string{
+		"kill-one", "kill-all", "pause-one", "isolate-one", "cut-pair", "drop-incoming", "drop-outgoing", "chaos",
+	} {
+		add(scenario{replicaCount: 3, failure: failure.ByName(name), traffic: traffic.Polled, readerCount: 2})
+		add(scenario{replicaCount: 5, failure: failure.ByName(name), traffic: traffic.Polled, readerCount: 3})
+	}
 	return all
 }
 
@@ -160,7 +172,8 @@ func (s scenario) run(t *testing.T) {
 	r := &scenarioRun{scenario: s, dir: dir, faults: failure.FaultCounts{}}
 	err = r.execute(ctx)
 	t.Log(r.summary())
-	if skipped := errors.Is(err, cluster.ErrCannotMount); skipped || err == nil {
+	skipped := errors.Is(err, cluster.ErrCannotMount) || errors.Is(err, wan.ErrNoNamespaces)
+	if skipped || err == nil {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)
 		}
@@ -251,6 +264,9 @@ func (r *scenarioRun) execute(ctx context.Context) (err error) {
 		case <-ctx.Done():
 		}
 	}()
+	if err := r.setLocalReaders(ctx); err != nil {
+		return err
+	}
 	if r.load, err = traffic.Start(ctx, r.cluster, r.traffic, r.seed()); err != nil {
 		return err
 	}
@@ -266,19 +282,52 @@ func (r *scenarioRun) execute(ctx context.Context) (err error) {
 	return errors.Join(err, historyErr)
 }
 
+func (r *scenarioRun) localReaders() []*cluster.Replica { return r.cluster.Replicas[:r.readerCount] }
+
+func (r *scenarioRun) setLocalReaders(ctx context.Context) error {
+	if r.readerCount == 0 {
+		return nil
+	}
+	client, err := r.cluster.Dial(ctx, 1)
+	if err != nil {
+		return err
+	}
+	_, err = client.Admin().SetLocalReaders(ctx, "", firstReplicas(r.readerCount))
+	return errors.Join(err, client.Close())
+}
+
+// firstReplicas returns the IDs from 1 to n.
+func firstReplicas(n int) (ids []clients.ReplicaID) {
+	for i := range n {
+		ids = append(ids, clients.ReplicaID(i+1))
+	}
+	return ids
+}
+
+// awaitHealthy waits for n operations, until all replicas execute some, and until all local readers read locally.
+func (r *scenarioRun) awaitHealthy(ctx context.Context, env *failure.Env, n int) error {
+	err := errors.Join(r.load.Await(ctx, n), env.AwaitAllServing(ctx))
+	for _, reader := range r.localReaders() {
+		err = errors.Join(err, r.load.AwaitLocalReads(ctx, reader.ID, localReadsMin))
+	}
+	return err
+}
+
 // This is the minimum number of operations before and after the failure. Even slow machines complete many more in
 // time, but an idle cluster would fail.
 const (
 	operationsBeforeMin = 100
 	operationsAfterMin  = 100
+	localReadsMin       = 100 // at each local reader
 )
 
 // injectFailure injects the failure. The cluster must execute operations both before and after it.
 func (r *scenarioRun) injectFailure(ctx context.Context) error {
 	env := &failure.Env{
 		Cluster: r.cluster, Load: r.load, Random: rand.New(rand.NewPCG(r.seed(), 0)), Faults: r.faults,
+		Victims: r.localReaders(),
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsBeforeMin), env.AwaitAllServing(ctx)); err != nil {
+	if err := r.awaitHealthy(ctx, env, operationsBeforeMin); err != nil {
 		return fmt.Errorf("before the failure: %w", err)
 	}
 	r.opCountBefore = r.load.Completed()
@@ -289,7 +338,7 @@ func (r *scenarioRun) injectFailure(ctx context.Context) error {
 	if err := r.faults.Check(); err != nil {
 		return err
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsAfterMin), env.AwaitAllServing(ctx)); err != nil {
+	if err := r.awaitHealthy(ctx, env, operationsAfterMin); err != nil {
 		return fmt.Errorf("after the failure: %w", err)
 	}
 	return nil
@@ -308,6 +357,9 @@ func (r *scenarioRun) checkFinalState(ctx context.Context) error {
 		return err
 	}
 	r.state, err = validate.States(ctx, r.cluster)
+	if err == nil && r.readerCount > 0 {
+		return r.load.CheckLocalReads()
+	}
 	return err
 }
 
@@ -315,6 +367,7 @@ func (r *scenarioRun) options() cluster.Options {
 	o := cluster.Options{
 		Binary: binary, Dir: r.dir, ReplicaCount: r.replicaCount, Flags: r.settings.flags,
 		OwnDisks: r.failure.NeedsOwnDisks, Seed: r.seed(),
+		OwnRouter: r.readerCount > 0, // the setting begins a new epoch, which does not use the relays
 	}
 	if r.wanProfile != "" {
 		profile, err := wan.Named(r.wanProfile)
@@ -322,7 +375,7 @@ func (r *scenarioRun) options() cluster.Options {
 			panic(err)
 		}
 		o.Profile = &profile
-	} else if r.failure.NeedsNetwork {
+	} else if r.failure.NeedsNetwork || o.OwnRouter {
 		o.Profile = cluster.UniformProfile(r.replicaCount, siteRTT)
 	}
 	return o
@@ -348,6 +401,9 @@ func (r *scenarioRun) summary() string {
 	text := fmt.Sprintf("%s, seed %d: %v", r.name(), *seedFlag, r.faults)
 	if r.load == nil {
 		return text
+	}
+	if r.readerCount > 0 {
+		text += "\n" + r.load.DescribeLocalReads()
 	}
 	return fmt.Sprintf("%s\n%d operations before, %d during, %d after; %s\nreplicas since their last start: %d fast, %d slow, "+
 		"%d recoveries, %d no-ops; %d operations on %d keys: %v; %d keys equal on all replicas",

@@ -37,6 +37,8 @@ type Env struct {
 	Load    *traffic.Load
 	Random  *rand.Rand
 	Faults  FaultCounts
+	// Victims are the replicas that a failure of a single replica chooses from. If it is empty, these are all.
+	Victims []*cluster.Replica
 }
 
 // FaultCounts counts the injected faults by name.
@@ -132,8 +134,11 @@ func (e *Env) otherReplicas(excluded ...*cluster.Replica) []*cluster.Replica {
 	})
 }
 
-// randomReplica returns a random replica.
+// randomReplica returns a random replica that may fail.
 func (e *Env) randomReplica() *cluster.Replica {
+	if len(e.Victims) > 0 {
+		return e.Victims[e.Random.IntN(len(e.Victims))]
+	}
 	return e.Cluster.Replicas[e.Random.IntN(len(e.Cluster.Replicas))]
 }
 

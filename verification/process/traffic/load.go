@@ -32,6 +32,7 @@ type Load struct {
 	clients         []*clients.Client // one for each site
 	servedByReplica []atomic.Int64    // successful operations, by the replica that led them
 	roamingServed   []atomic.Int64    // successful operations of the roaming workers, by site
+	reads           readCounts
 	unknownCount    atomic.Int64
 	refusedCount    atomic.Int64 // number of operations that were not applied
 	violation       atomic.Pointer[error]
@@ -56,12 +57,12 @@ func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Lo
 	}
 	number := 0
 	for i, client := range l.clients {
-		for j := range p.PinnedWorkers + p.RoamingWorkers {
+		for j := range p.Pollers + p.PinnedWorkers + p.RoamingWorkers {
 			w := &worker{
-				load: l, client: client, number: number, site: i, versions: map[string]uint64{},
+				load: l, client: client, number: number, site: i, polls: j < p.Pollers, versions: map[string]uint64{},
 				random: rand.New(rand.NewPCG(seed, uint64(number))),
 			}
-			if j < p.PinnedWorkers {
+			if j < p.Pollers+p.PinnedWorkers {
 				w.replica = epaxos.ReplicaID(i + 1)
 			}
 			number++
@@ -267,6 +268,7 @@ type worker struct {
 	number     int
 	site       int
 	replica    epaxos.ReplicaID // the only replica it uses; 0 selects the nearest available one
+	polls      bool
 	random     *rand.Rand
 	valueCount int
 	versions   map[string]uint64 // last version of each key that it has seen
@@ -275,12 +277,31 @@ type worker struct {
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		op := w.nextOp()
+		if w.polls {
+			w.poll(ctx, &op)
+			continue
+		}
 		// Do not cancel an operation when the load stops, because a result is more useful for the checker than an unknown
 		// outcome.
 		if err := w.execute(context.WithoutCancel(ctx), &op); err != nil {
 			cluster.Sleep(ctx) // avoid a busy loop, because operations can fail immediately
 		}
 	}
+}
+
+// pollTimeout is much shorter than a read grant.
+const pollTimeout = 100 * time.Millisecond
+
+// poll executes an operation if it only reads. At a replica that is cut off, the other workers soon wait for a write. A
+// poller continues, so it reads there before and after the grants of a local reader end.
+func (w *worker) poll(ctx context.Context, op *wire.Op) {
+	if !op.ReadsOnly() {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	_ = w.execute(limited, op) // execute records all errors
+	cluster.Sleep(ctx)
 }
 
 func (w *worker) nextOp() wire.Op {
@@ -310,12 +331,16 @@ func (w *worker) uniqueValue() []byte {
 func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	l := w.load
 	o := history.Operation{Client: w.number, Op: *op, Call: time.Since(l.startedAt)}
-	result, leader, err := w.send(ctx, op)
+	result, reply, err := w.send(ctx, op)
 	o.Return, o.Outcome, o.Result = time.Since(l.startedAt), wire.OutcomeUnknown, result
 	switch {
 	case err == nil:
 		o.Outcome = wire.OutcomeApplied
-		l.servedByReplica[leader-1].Add(1)
+		l.reads.add(op, &reply)
+		if w.polls { // local reads succeed without a quorum, so they do not show progress
+			break
+		}
+		l.servedByReplica[reply.Replica-1].Add(1)
 		if w.replica == 0 {
 			l.roamingServed[w.site].Add(1)
 		}
@@ -340,20 +365,20 @@ func (l *Load) recordUnexpected(err error) error {
 	return err
 }
 
-func (w *worker) send(ctx context.Context, op *wire.Op) (wire.Result, epaxos.ReplicaID, error) {
+func (w *worker) send(ctx context.Context, op *wire.Op) (wire.Result, clients.Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(w.load.profile.Timeout, operationTimeout))
 	defer cancel()
 	reply, err := w.client.Raw().Start(ctx, clients.Request{
-		Payload: wire.AppendOp(nil, op), ReadOnly: op.Kind == wire.OpGet, Replica: w.replica,
+		Payload: wire.AppendOp(nil, op), ReadOnly: op.ReadsOnly(), Replica: w.replica,
 	}).Wait()
 	if err != nil {
-		return wire.Result{}, 0, err
+		return wire.Result{}, reply, err
 	}
 	result, err := wire.DecodeResult(reply.Result)
 	if err != nil {
-		return wire.Result{}, 0, fmt.Errorf("read the result of replica %d: %w", reply.Replica, err)
+		return wire.Result{}, reply, fmt.Errorf("read the result of replica %d: %w", reply.Replica, err)
 	}
-	return result, reply.Replica, nil
+	return result, reply, nil
 }
 
 // recordVersions remembers the version of each key in a result, for the worker's later comparisons.

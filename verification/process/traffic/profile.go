@@ -16,8 +16,10 @@ type Profile struct {
 	// For each replica, there are pinned workers that only use this replica, even if it fails. There are also roaming
 	// workers at its site, which switch to other replicas if that is better.
 	PinnedWorkers, RoamingWorkers int
-	Mix                           []WeightedFamily
-	ValueBytesMax                 int // maximum size of values
+	// Pollers is the number of further pinned workers for each replica. They only read, see worker.poll.
+	Pollers       int
+	Mix           []WeightedFamily
+	ValueBytesMax int // maximum size of values
 	// Timeout limits an operation; 0 means operationTimeout. If no operation is allowed to fail, the timeout must be long,
 	// because a busy machine can be slow.
 	Timeout time.Duration
@@ -77,6 +79,8 @@ var (
 	}}
 	// These are transfers between accounts, on condition that the accounts have not changed, and reads of all accounts.
 	account = Family{Name: "account", Keys: accountKeys, nextOp: nextAccountOp}
+	// These keys are written one by one, and read with gets, lists and transactions.
+	listed = Family{Name: "listed", Keys: listedKeys, nextOp: nextListedOp}
 )
 
 var (
@@ -84,6 +88,7 @@ var (
 	compareAndSetKeys = numberedKeys("guarded", 2)
 	scratchKeys       = numberedKeys("scratch", 30)
 	accountKeys       = numberedKeys("account", 4)
+	listedKeys        = numberedKeys("listed", 6)
 )
 
 var (
@@ -96,6 +101,12 @@ var (
 	Cold = Profile{Name: "cold", PinnedWorkers: 4, RoamingWorkers: 4, ValueBytesMax: 256, Mix: []WeightedFamily{
 		{coldRegister, 90}, {scratch, 10},
 	}}
+	// Polled is the load for local readers.
+	Polled = Profile{
+		Name: "polled", PinnedWorkers: 1, RoamingWorkers: 1, Pollers: 4, ValueBytesMax: 16, Mix: []WeightedFamily{
+			{listed, 40}, {hotRegister, 15}, {counter, 15}, {scratch, 20}, {account, 10},
+		},
+	}
 	// RoamingOnly only has roaming workers, so it can be used if replicas are removed.
 	RoamingOnly = Profile{Name: "followers", RoamingWorkers: 5, ValueBytesMax: 64, Mix: Mixed.Mix, Timeout: time.Minute}
 	Large       = Profile{Name: "large", PinnedWorkers: 1, RoamingWorkers: 2, ValueBytesMax: 65536, Mix: []WeightedFamily{
@@ -124,6 +135,20 @@ func registers(name string, n int) Family {
 		}
 		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.uniqueValue()}
 	}}
+}
+
+func nextListedOp(w *worker) wire.Op {
+	key := pick(w.random, listedKeys)
+	switch w.random.IntN(6) {
+	case 0:
+		return wire.Op{Kind: wire.OpRange, Key: []byte("listed/"), End: []byte(wire.PrefixEnd("listed/"))}
+	case 1:
+		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get(key), get(pick(w.random, listedKeys))}}
+	case 2, 3:
+		return get(key)
+	default:
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.uniqueValue()}
+	}
 }
 
 func nextAccountOp(w *worker) wire.Op {
