@@ -32,6 +32,8 @@ type cluster struct {
 	connect func(ctx context.Context, member int, noSession bool) (store, error)
 	// addLearner starts a new member that does not vote.
 	addLearner func(ctx context.Context) error
+	// setLocalReaders makes all members local readers of a prefix. It is nil for etcd, which has none.
+	setLocalReaders func(prefix string) error
 }
 
 // network places each member, with its clients, at the site with its index.
@@ -58,6 +60,7 @@ func (n network) do(site int, f func() error) error {
 
 type store interface {
 	Put(ctx context.Context, key string, value []byte) error
+	Read(ctx context.Context, key string) error              // is a linearizable get
 	Scan(ctx context.Context, from, end string) (int, error) // returns the number of keys
 	// Has reports whether the member has applied a put of the key. It does not ask other members.
 	Has(ctx context.Context, key string) bool
@@ -125,6 +128,13 @@ func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount i
 		}
 		return serve()
 	}
+	c.setLocalReaders = func(prefix string) error {
+		var ids []string
+		for i := range memberCount {
+			ids = append(ids, fmt.Sprint(i+1))
+		}
+		return run("reads", "set", prefix, "--profile", profilePath, "--at", strings.Join(ids, ","))
+	}
 	return c.awaitReady(ctx)
 }
 
@@ -158,6 +168,11 @@ func (s epaxosStore) Has(ctx context.Context, key string) bool {
 
 func (s epaxosStore) Put(ctx context.Context, key string, value []byte) error {
 	_, err := s.Client.Put(ctx, key, value)
+	return err
+}
+
+func (s epaxosStore) Read(ctx context.Context, key string) error {
+	_, err := s.Get(ctx, key)
 	return err
 }
 
@@ -264,6 +279,11 @@ type etcdStore struct{ *clientv3.Client }
 
 func (s etcdStore) Put(ctx context.Context, key string, value []byte) error {
 	_, err := s.Client.Put(ctx, key, string(value))
+	return err
+}
+
+func (s etcdStore) Read(ctx context.Context, key string) error {
+	_, err := s.Get(ctx, key)
 	return err
 }
 

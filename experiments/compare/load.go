@@ -263,7 +263,7 @@ func (s *source) NextInterval() time.Duration {
 
 func (s *source) StartDelay() time.Duration { return 0 }
 
-// target is a bench.Target that executes puts and scans on one connection.
+// target is a bench.Target that executes puts, gets and scans on one connection.
 type target struct {
 	load  *load
 	store store
@@ -291,6 +291,9 @@ func (t *target) execute(ctx context.Context, op *wire.Op) error {
 	defer cancel()
 	if op.Kind == wire.OpPut {
 		return t.store.Put(ctx, string(op.Key), op.Value)
+	}
+	if op.Kind == wire.OpGet {
+		return t.store.Read(ctx, string(op.Key))
 	}
 	count, err := t.store.Scan(ctx, string(op.Key), string(op.End))
 	if err == nil && count != t.load.keyCount {

@@ -29,6 +29,10 @@ var throughputUnits = []string{"puts per second", "bytes between regions per put
 
 var regionScenarios = []regionScenario{
 	{name: "64 B, 300 puts per second", units: []string{"p50 ms", "p99 ms"}, measure: (*regionRun).latency},
+	{
+		name: "95 % linearizable reads, 300 per second", units: []string{"mean ms", "p50 ms", "p99 ms"},
+		measure: (*regionRun).mostlyReads,
+	},
 	{name: "64 B, 1,500 clients", units: throughputUnits, measure: throughput(64, 1500, 0)},
 	{name: "4 KiB, 384 clients", units: throughputUnits, measure: throughput(4096, 384, 0)},
 	{name: "4 KiB, 0.1 % loss", units: throughputUnits, measure: throughput(4096, 384, 0.001)},
@@ -102,6 +106,34 @@ func (r *regionRun) latency(ctx context.Context) ([]string, error) {
 		Load: workload.Load{Rate: 300}, regionCount: 3, valueBytes: 64, warmup: 5 * time.Second, duration: 8 * time.Second,
 	}).Summary()
 	return []string{formatNumber(latency.P50), formatNumber(latency.P99)}, nil
+}
+
+// mostlyReads gets and puts random keys, and measures both kinds together. All our members are local readers.
+func (r *regionRun) mostlyReads(ctx context.Context) ([]string, error) {
+	const prefix, keyCount, rate, opsPerPut = "config/", 1000, 300, 20
+	if r.setLocalReaders != nil {
+		if err := r.setLocalReaders(prefix); err != nil {
+			return nil, err
+		}
+	}
+	l := load{scenario: &scenario{}, stores: r.stores, timeout: waitLimit}
+	value := randomBytes(64)
+	latency := l.runBench(ctx, bench.Config{
+		Load: workload.Load{Rate: rate}, Warmup: 5 * time.Second, Duration: 8 * time.Second, OperationContext: ctx,
+	}, &source{interval: time.Second / rate, makeOp: func(n int) wire.Op {
+		if n < keyCount { // the warm-up creates the keys
+			return wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, prefix, n), Value: value}
+		}
+		key := fmt.Append(nil, prefix, rand.IntN(keyCount))
+		if n%opsPerPut == 0 {
+			return wire.Op{Kind: wire.OpPut, Key: key, Value: value}
+		}
+		return wire.Op{Kind: wire.OpGet, Key: key}
+	}}).Summary()
+	if l.failedCount > 0 {
+		return nil, fmt.Errorf("%d operations failed; the first one: %s", l.failedCount, l.firstFailure)
+	}
+	return []string{formatNumber(latency.Mean), formatNumber(latency.P50), formatNumber(latency.P99)}, nil
 }
 
 func throughput(valueBytes, clientCount int, loss float64) measureFunc {
