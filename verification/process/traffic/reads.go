@@ -45,7 +45,8 @@ func (l *Load) AwaitLocalReads(ctx context.Context, id epaxos.ReplicaID, n int) 
 func (l *Load) CheckLocalReads() error {
 	for i := range readKinds {
 		if all, local := l.reads.all[i].Load(), l.reads.local[i].Load(); 5*local < all || local == all {
-			return fmt.Errorf("at least a fifth of each kind of read must be local, but not all: %s", l.DescribeLocalReads())
+			return fmt.Errorf("at least a fifth of each kind of read must be local, but not all: %s",
+				l.DescribeLocalReads())
 		}
 	}
 	return nil
