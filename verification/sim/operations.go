@@ -11,14 +11,15 @@ import (
 
 // workloadMix determines the requests of a run.
 type workloadMix struct {
-	sharedKeyCount int     // number of shared keys
-	skew           float64 // 1 selects shared keys evenly; larger values prefer the first ones
-	switchRate     float64 // probability that a client changes its replica
-	burstRate      float64 // probability of several requests at once
-	widenRate      float64 // probability of a footprint that is too wide
-	largeTxnRate   float64 // probability of a transaction with many keys
-	readsSumKey    bool    // whether most reads are of the key with commuting increments
-	weights        [actionCount]int
+	sharedKeyCount  int     // number of shared keys
+	skew            float64 // 1 selects shared keys evenly; larger values prefer the first ones
+	switchRate      float64 // probability that a client changes its replica
+	burstRate       float64 // probability of several requests at once
+	widenRate       float64 // probability of a footprint that is too wide
+	largeTxnRate    float64 // probability of a transaction with many keys
+	readsSumKey     bool    // whether most reads are of the key with commuting increments
+	listsSharedKeys bool    // whether half of the requests list the shared keys, so that their range gets a home
+	weights         [actionCount]int
 }
 
 // action is a kind of request.
@@ -61,6 +62,10 @@ func drawMix(r *rand.Rand, s *setup) workloadMix {
 		if m.readsSumKey = r.IntN(2) == 0; m.readsSumKey {
 			m.weights[actionAdd] += 10
 		}
+	}
+	if m.listsSharedKeys = s.withLocalReads && s.limits.Homes > 0 && r.IntN(2) == 0; m.listsSharedKeys {
+		m.weights[actionPut] += 20
+		m.weights[actionReadRange] += 60
 	}
 	return m
 }
@@ -216,6 +221,9 @@ func (c *client) swapOrTake() wire.Op {
 // readRange returns a read of all keys, or of those with a prefix.
 func (c *client) readRange() wire.Op {
 	prefix := []string{"", "hot", "many", "gone"}[c.rand.IntN(4)]
+	if c.sim.mix.listsSharedKeys && prefix != "" {
+		prefix = "hot"
+	}
 	op := wire.Op{Kind: wire.OpRange, Key: []byte(prefix)}
 	if prefix != "" || c.sim.setup.withTenants { // the histories do not contain the keys of tenants
 		op.End = []byte(prefix + "~")

@@ -60,6 +60,9 @@ func (c *client) read(i int, id epaxos.ProposalID, o *operation, footprint epaxo
 
 // checkLinearizableRead checks the state on which a replica has just based a linearizable read without an instance.
 func (sim *simulator) checkLinearizableRead(i int, o *operation, a *replica.Answer) {
+	if o.consistency == wire.Linearizable && a.Snapshot != nil && !a.Led.ID.IsZero() && a.Led.ID.Replica != replicaOf(i) {
+		sim.report.ForwardedLists++
+	}
 	if o.executedAtStart == nil || o.consistency != wire.Linearizable || a.Aborted || a.Unknown || !a.Led.ID.IsZero() {
 		return
 	}

@@ -21,6 +21,7 @@ type Report struct {
 	StaleReads         int
 	LocalReads         int
 	MultiKeyReads      int // linearizable reads of several keys that have needed no command
+	ForwardedLists     int
 	SessionRequests    int // answered requests of sessions
 	DuplicateResponses int // responses to copies of requests that were already done
 	SettledAsApplied   int // abandoned requests that were applied
@@ -84,6 +85,7 @@ func (r *Report) Add(o Report) {
 	r.SessionReads += o.SessionReads
 	r.StaleReads += o.StaleReads
 	r.LocalReads += o.LocalReads
+	r.ForwardedLists += o.ForwardedLists
 	r.MultiKeyReads += o.MultiKeyReads
 	r.SessionRequests += o.SessionRequests
 	r.DuplicateResponses += o.DuplicateResponses
@@ -150,7 +152,7 @@ func (r Report) String() string {
 	s := r.Stats
 	text := fmt.Sprintf("%d of %d runs are meaningful; answered %d, unknown %d, refused %d; of sessions %d, "+
 		"duplicates %d, settled %d, not applied %d, clients restarted %d, reads by token %d, stale %d, "+
-		"local %d, of several keys %d, waits for readers %d; increments %d; "+
+		"local %d, of several keys %d, lists at a home %d, waits for readers %d; increments %d; "+
 		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d, deferred %d; "+
@@ -159,7 +161,7 @@ func (r Report) String() string {
 		"retired %d; faults",
 		r.MeaningfulRuns, r.Seeds, r.Answered, r.UnknownOutcomes, r.RefusedRequests, r.SessionRequests,
 		r.DuplicateResponses, r.SettledAsApplied, r.NotApplied,
-		r.ClientRestarts, r.SessionReads, r.StaleReads, r.LocalReads, r.MultiKeyReads, s.ReaderWaits,
+		r.ClientRestarts, r.SessionReads, r.StaleReads, r.LocalReads, r.MultiKeyReads, r.ForwardedLists, s.ReaderWaits,
 		r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.WatchReconnects, r.WatchResyncs, r.WatchEvents, r.DeniedRequests, r.LeasedKeysDeleted,
 		s.FastCommits, s.SlowCommits, s.Recoveries, s.Validations, s.RecoveryWaits, s.NoOps, s.Reproposed, s.Fetched,
