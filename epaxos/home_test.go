@@ -24,33 +24,47 @@ type wanCluster struct {
 	lastRequest     uint64
 	answerCounts    map[epaxos.ProposalID]int
 	ledByColumn     []int // commands since the last reset, by column
+
+	configs []epaxos.Config
+	paused  map[int]bool                    // the columns that get no ticks
+	clock   func(i int) time.Duration       // the time on the clock of a replica
+	process func(i int, ready epaxos.Ready) // handles the output of a turn, except for its messages
 }
 
 func newWAN(t *testing.T, trip [][]int) *wanCluster {
+	return newWANWith(t, trip, func(*epaxos.Config) {})
+}
+
+func newWANWith(t *testing.T, trip [][]int, configure func(*epaxos.Config)) *wanCluster {
 	w := &wanCluster{
 		t: t, roundTripMillis: trip, shouldDrop: func(epaxos.Envelope) bool { return false },
 		queueDelay:   func(epaxos.Envelope) time.Duration { return 0 },
-		answerCounts: map[epaxos.ProposalID]int{}, ledByColumn: make([]int, len(trip)),
+		answerCounts: map[epaxos.ProposalID]int{}, ledByColumn: make([]int, len(trip)), paused: map[int]bool{},
 	}
+	w.clock, w.process = func(int) time.Duration { return w.now }, w.executeAtCommit
 	var ids []epaxos.ReplicaID
 	for i := range trip {
 		ids = append(ids, epaxos.ReplicaID(i+1))
 	}
 	for i := range trip {
-		r, err := epaxos.New(epaxos.Config{
+		config := epaxos.Config{
 			ID: ids[i], Membership: epaxos.NewMembership(1, ids...), Index: deps.New(len(ids)),
 			Rand: rand.New(rand.NewPCG(1, uint64(i))), Limits: epaxos.DefaultLimits(), Timing: epaxos.DefaultTiming(),
-		})
+		}
+		configure(&config)
+		r, err := epaxos.New(config)
 		require.NoError(t, err)
-		w.replicas = append(w.replicas, r)
+		w.replicas, w.configs = append(w.replicas, r), append(w.configs, config)
 		w.tick(i)
 	}
 	return w
 }
 
 func (w *wanCluster) tick(i int) {
-	w.replicas[i].Tick(w.now)
-	w.turn(i)
+	if !w.paused[i] {
+		w.replicas[i].Tick(w.clock(i))
+		w.turn(i)
+	}
 	w.events.Add(w.now+20*time.Millisecond, func() { w.tick(i) })
 }
 
@@ -64,35 +78,51 @@ func (w *wanCluster) turn(i int) {
 			}
 			to := int(e.To) - 1
 			w.events.Add(w.now+w.queueDelay(e)+time.Duration(w.roundTripMillis[i][to])*time.Millisecond/2, func() {
-				w.replicas[to].Step(w.now, e)
-				w.turn(to)
+				w.deliver(e)
 			})
 		}
-		for _, l := range ready.Led {
-			w.ledByColumn[i]++
-			for _, p := range l.Proposals {
-				if p&epaxos.InternalProposal == 0 {
-					w.answerCounts[p]++
-				}
+		w.process(i, ready)
+	}
+}
+
+func (w *wanCluster) deliver(e epaxos.Envelope) {
+	to := int(e.To) - 1
+	w.replicas[to].Step(w.clock(to), e)
+	w.turn(to)
+}
+
+func (w *wanCluster) executeAtCommit(i int, ready epaxos.Ready) {
+	r := w.replicas[i]
+	for _, l := range ready.Led {
+		w.ledByColumn[i]++
+		for _, p := range l.Proposals {
+			if p&epaxos.InternalProposal == 0 {
+				w.answerCounts[p]++
 			}
 		}
-		for _, d := range ready.Committed {
-			if d.Command != nil {
-				for _, a := range r.TakeForwarded(d.ID, d.Command, func(int) bool { return false }) {
-					w.answerCounts[a.Proposal]++
-				}
+	}
+	for _, d := range ready.Committed {
+		if d.Command != nil {
+			for _, a := range r.TakeForwarded(d.ID, d.Command, func(int) bool { return false }) {
+				w.answerCounts[a.Proposal]++
 			}
-			r.Executed(w.now, []epaxos.InstanceID{d.ID})
 		}
+		r.Executed(w.clock(i), []epaxos.InstanceID{d.ID})
 	}
 }
 
 // write proposes a write of key x.
-func (w *wanCluster) write(i int) epaxos.ProposalID {
+func (w *wanCluster) write(i int) epaxos.ProposalID { return w.propose(i, writeFootprint("x")) }
+
+// propose proposes a request. It has a session unless it only reads.
+func (w *wanCluster) propose(i int, f epaxos.Footprint) epaxos.ProposalID {
 	w.lastRequest++
 	id := epaxos.ProposalID(w.lastRequest)
-	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.lastRequest}
-	require.NoError(w.t, w.replicas[i].Propose(w.now, id, request, writeFootprint("x")))
+	var request epaxos.Request
+	if !f.ReadsOnly() {
+		request = epaxos.Request{Session: epaxos.SessionID{1}, Number: w.lastRequest}
+	}
+	require.NoError(w.t, w.replicas[i].Propose(w.clock(i), id, request, f))
 	w.turn(i)
 	return id
 }
