@@ -187,7 +187,11 @@ func FuzzStep(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
 		for _, s := range []quorumConfig{{3, 1, 1}, {4, 1, 1}} {
-			g := newFuzzedReplica(t, s.membership())
+			members := s.membership()
+			if members.N() == 4 {
+				members.LocalReads = []epaxos.LocalRange{{Key: "a", End: "b", Readers: []epaxos.ReplicaID{1, 2}}}
+			}
+			g := newFuzzedReplica(t, members)
 			g.applyAllInputs(&hostile.FuzzInput{Bytes: script, Members: g.members})
 		}
 	})

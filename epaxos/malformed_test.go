@@ -74,6 +74,13 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		},
 		"forgotten in slot 0": epaxos.Truncated{ID: at(1, 1, 0)},
 		"nothing":             nil,
+
+		"GrantRequest of no local reader": epaxos.GrantRequest{Epoch: 1, BootID: 1},
+		"Grant of another epoch":          epaxos.Grant{Epoch: 2, BootID: 1, Deps: zero},
+		"Grant without a report":          epaxos.Grant{Epoch: 1, BootID: 1},
+		"Grant of the last slot":          epaxos.Grant{Epoch: 1, BootID: 1, Deps: epaxos.Dependencies{1<<64 - 1, 0, 0}},
+		"LateReader of another epoch":     epaxos.LateReader{Epoch: 2, Reader: 1},
+		"LateReader that does not vote":   epaxos.LateReader{Epoch: 1, Reader: 9},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, quorumConfig{3, 1, 1}, func(p *scriptedCluster) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -139,15 +140,15 @@ func (in *FuzzInput) Value() epaxos.Value {
 
 // Message returns a message of any type.
 func (in *FuzzInput) Message() epaxos.Message {
-	switch in.IntN(15) {
+	switch in.IntN(16) {
 	case 0:
 		return epaxos.PreAccept{ID: in.ID(), Command: in.Command(), Initial: in.Vector()}
 	case 1:
-		return epaxos.PreAcceptReply{ID: in.ID(), Deps: in.Vector()}
+		return epaxos.PreAcceptReply{ID: in.ID(), Deps: in.Vector(), Grants: in.runningGrants()}
 	case 2:
 		return epaxos.Accept{ID: in.ID(), Ballot: in.Ballot(), Value: in.Value(), Deps: in.Vector()}
 	case 3:
-		return epaxos.AcceptReply{ID: in.ID(), Ballot: in.Ballot()}
+		return epaxos.AcceptReply{ID: in.ID(), Ballot: in.Ballot(), Grants: in.runningGrants()}
 	case 4:
 		return epaxos.Commit{ID: in.ID(), Ballot: in.Ballot(), Value: in.Value(), Deps: in.Vector()}
 	case 5:
@@ -174,9 +175,34 @@ func (in *FuzzInput) Message() epaxos.Message {
 		return epaxos.Pending{IDs: in.IDs()}
 	case 13:
 		return epaxos.Truncated{ID: in.ID()}
-	default:
+	case 14:
 		return in.gossip()
+	default:
+		return in.grantMessage()
 	}
+}
+
+// grantMessage returns one of the messages of local reads.
+func (in *FuzzInput) grantMessage() epaxos.Message {
+	switch epoch := in.ID().Epoch; in.IntN(3) {
+	case 0:
+		return epaxos.GrantRequest{Epoch: epoch, BootID: in.Slot(), SentAt: in.duration()}
+	case 1:
+		return epaxos.Grant{Epoch: epoch, BootID: in.Slot(), RequestedAt: in.duration(), Deps: in.Vector()}
+	default:
+		return epaxos.LateReader{Epoch: epoch, Reader: in.Replica()}
+	}
+}
+
+// duration usually returns up to two seconds, and sometimes a negative or a very long time.
+func (in *FuzzInput) duration() time.Duration { return time.Duration(in.Slot()) * time.Second / 2 }
+
+// runningGrants returns the grants of a vote. Most votes have none.
+func (in *FuzzInput) runningGrants() (all []epaxos.RunningGrant) {
+	for range in.IntN(8) - 5 {
+		all = append(all, epaxos.RunningGrant{Reader: in.Replica(), TimeLeft: in.duration()})
+	}
+	return all
 }
 
 // gossip returns a Gossip message. Usually Stable <= Executed <= HighestSlots, because almost all messages would
@@ -207,9 +233,11 @@ func (in *FuzzInput) ReplyTo(to epaxos.Message) epaxos.Message {
 		if in.IntN(3) == 0 {
 			deps = in.Vector()
 		}
-		return epaxos.PreAcceptReply{ID: m.ID, Deps: deps}
+		return epaxos.PreAcceptReply{ID: m.ID, Deps: deps, Grants: in.runningGrants()}
 	case epaxos.Accept:
-		return epaxos.AcceptReply{ID: m.ID, Ballot: m.Ballot}
+		return epaxos.AcceptReply{ID: m.ID, Ballot: m.Ballot, Grants: in.runningGrants()}
+	case epaxos.GrantRequest:
+		return epaxos.Grant{Epoch: m.Epoch, BootID: m.BootID, RequestedAt: m.SentAt + in.duration(), Deps: in.Vector()}
 	case epaxos.Recover:
 		return in.recoverReply(m)
 	case epaxos.Validate:

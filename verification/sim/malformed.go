@@ -60,11 +60,14 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 		return g.corruptPreAccept(m)
 	case epaxos.PreAcceptReply:
 		return append(withWrongID(m, m.ID, func(m *epaxos.PreAcceptReply) *epaxos.InstanceID { return &m.ID }),
-			epaxos.PreAcceptReply{ID: m.ID, Deps: shortVector(m.Deps)})
+			epaxos.PreAcceptReply{ID: m.ID, Deps: shortVector(m.Deps)},
+			epaxos.PreAcceptReply{ID: m.ID, Deps: m.Deps, Grants: []epaxos.RunningGrant{{Reader: math.MaxUint32}}})
 	case epaxos.Accept:
 		return g.corruptAccept(m)
 	case epaxos.AcceptReply:
-		return withWrongID(m, m.ID, func(m *epaxos.AcceptReply) *epaxos.InstanceID { return &m.ID })
+		endless := []epaxos.RunningGrant{{Reader: g.members.Voters[0], TimeLeft: math.MaxInt64}}
+		return append(withWrongID(m, m.ID, func(m *epaxos.AcceptReply) *epaxos.InstanceID { return &m.ID }),
+			epaxos.AcceptReply{ID: m.ID, Ballot: m.Ballot, Grants: endless})
 	case epaxos.Commit:
 		return append(withWrongID(m, m.ID, func(m *epaxos.Commit) *epaxos.InstanceID { return &m.ID }),
 			epaxos.Commit{ID: m.ID, Ballot: m.Ballot, Value: m.Value, Deps: shortVector(m.Deps)})
@@ -113,6 +116,27 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 		return []epaxos.Message{
 			epaxos.TryRecover{IDs: make([]epaxos.InstanceID, 1<<10)},
 			epaxos.TryRecover{IDs: []epaxos.InstanceID{{Epoch: g.members.Epoch, Replica: math.MaxUint32, Slot: 1}}}}
+	default:
+		return corruptGrantMessage(message)
+	}
+}
+
+// corruptGrantMessage is the part of corrupt for the messages of local reads.
+func corruptGrantMessage(message epaxos.Message) []epaxos.Message {
+	switch m := message.(type) {
+	case epaxos.GrantRequest:
+		m.Epoch += 2
+		return []epaxos.Message{m}
+	case epaxos.Grant:
+		next, short, distant := m, m, m
+		next.Epoch += 2
+		short.Deps = shortVector(m.Deps)
+		distant.Deps = append(shortVector(m.Deps).Clone(), math.MaxUint64)
+		return []epaxos.Message{next, short, distant}
+	case epaxos.LateReader:
+		return []epaxos.Message{
+			epaxos.LateReader{Epoch: m.Epoch + 2, Reader: m.Reader}, epaxos.LateReader{Epoch: m.Epoch, Reader: math.MaxUint32},
+		}
 	default:
 		return nil
 	}
