@@ -43,9 +43,9 @@ func TestL5MultiReadsShareWindowAndInstance(t *testing.T) {
 	require.Len(t, b.inFlight, 2, "the waiting reads share an instance")
 }
 
-func TestL5MultiReadsOfOneTurnShareInstance(t *testing.T) {
+func TestL5ListsOfOneRangeAndTurnShareInstance(t *testing.T) {
 	b := newWindowFixture(t)
-	b.proposeInOneTurn(listOfPrefix, readsOf("a", "b"))
+	b.proposeInOneTurn(listOfPrefix, listOfPrefix)
 	require.Len(t, b.led, 2)
 	require.Len(t, b.inFlight, 1)
 }

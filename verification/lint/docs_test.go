@@ -17,7 +17,7 @@ var (
 	goFileName   = regexp.MustCompile(`^[\w/]+\.go$`)
 	goSelector   = regexp.MustCompile(`^[A-Za-z]\w*(\.\w+)*$`)
 	mixedCase    = regexp.MustCompile(`[a-z][A-Z]|[A-Z][a-z]+\.|\.[A-Z]`)
-	campaignName = regexp.MustCompile(`^make campaign NAME=(\w+)`)
+	campaignName = regexp.MustCompile(`^make campaign NAME=([\w-]+)`)
 )
 
 // TestDocsNameExistingCode checks the Go files, identifiers and campaigns in the documents that describe the code.
