@@ -20,8 +20,8 @@ var wideKey = pointKey{space: math.MaxUint8}
 // multiReadSpace contains a pseudo-key for each user, which all multi-reads of this user share.
 const multiReadSpace Space = math.MaxUint8 - 1
 
-// isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys cannot
-// limit the cycles that it forms with writes, because each of these may have another key (rule L5).
+// isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys
+// cannot limit the cycles that it forms with writes, because each of these may have another key (rule L5).
 func (f Footprint) isMultiRead() bool { return f.ReadsOnly() && !f.IsSingleKey() }
 
 // wideAccessesMin is the number of accesses from which a command is considered wide.
@@ -247,8 +247,8 @@ func (r *Replica) acquireWindows(p *pendingCommand) *keyAdmission {
 }
 
 // isWindowFull reports whether a key has no place for another command. Commands that commute do not count, or a key
-// would limit its adds and reads even without conflicts. But adds and reads of a key can form a cycle with each other, so
-// adds do count while an interfering command is pending.
+// would limit its adds and reads even without conflicts. But adds and reads of a key can form a cycle with each other,
+// so adds do count while an interfering command is pending.
 func (r *Replica) isWindowFull(w keyWindow, key *keyAdmission) bool {
 	limit := r.admission.limits.InFlightPerKey
 	return key.conflictingCount(w.mode) >= limit || w.mode == Add && key.conflictingCount(Write) >= limit &&

@@ -119,8 +119,8 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	return true
 }
 
-// nextReadID returns an ID by which this replica recognizes the copies of a read that it forwards (rule N6). The session
-// does not exist. It is random, because a copy from before a restart has its place in the order too early.
+// nextReadID returns an ID by which this replica recognizes the copies of a read that it forwards (rule N6). The
+// session does not exist. It is random, because a copy from before a restart has its place in the order too early.
 func (r *Replica) nextReadID() (SessionID, uint64) {
 	w := &r.forwards
 	for w.readSession.IsZero() {

@@ -17,8 +17,8 @@ const (
 	clockDriftPercent = 10
 )
 
-// GrantRenewalInterval is how often a local reader requests new grants. While there are local readers, the caller should
-// call Tick at least this often, even if the replica is quiet.
+// GrantRenewalInterval is how often a local reader requests new grants. While there are local readers, the caller
+// should call Tick at least this often, even if the replica is quiet.
 func (t Timing) GrantRenewalInterval() time.Duration { return t.ReadGrant / grantRenewals }
 
 // localRange is a LocalRange in the form that we compare with footprints.

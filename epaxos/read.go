@@ -45,8 +45,8 @@ type readTracker struct {
 }
 
 // Read determines when this replica can serve a linearizable read with this footprint. The result is returned in
-// Ready.Reads. It includes every command that was acknowledged to a client before the read arrived. The caller must have
-// read now from its clock after that, or a local reader could use grants that have ended (rule B6).
+// Ready.Reads. It includes every command that was acknowledged to a client before the read arrived. The caller must
+// have read now from its clock after that, or a local reader could use grants that have ended (rule B6).
 func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	r.advanceClock(now)
 	if deps := r.localReadPoint(footprint); deps != nil {

@@ -366,7 +366,8 @@ func (n *Node) noteStart(r *pendingRead) {
 }
 
 // requestReadPoint passes a read to the core. The keys of a denied read must not reach other replicas (rule U2), so it
-// reads an arbitrary key instead: a change of rights interferes with all of them. If it is then allowed, it starts again.
+// reads an arbitrary key instead: a change of rights interferes with all of them. If it is then allowed, it starts
+// again.
 func (n *Node) requestReadPoint(r *pendingRead) {
 	if r.denied {
 		n.core.Read(n.now, r.Proposal, epaxos.Footprint{{Mode: epaxos.Read}})

@@ -27,7 +27,9 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
-	s.enqueue(&call{read: read, deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done})
+	s.enqueue(&call{
+		read: read, deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done,
+	})
 }
 
 func (s *Server) parseRead(r *gateway.Request) (*replica.Read, error) {

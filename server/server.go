@@ -133,7 +133,8 @@ func (s *Server) openNode() error {
 	if err != nil {
 		return s.retireIfDamaged(err)
 	}
-	// The clock starts only now. We hold the lock of the directory, so the previous process gives no more grants (rule B7).
+	// The clock starts only now. We hold the lock of the directory, so the previous process gives no more grants (rule
+	// B7).
 	s.store, s.startedAt = store, time.Now()
 	s.node, err = replica.New(s.nodeConfig(store))
 	if err != nil {

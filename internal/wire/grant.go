@@ -150,7 +150,9 @@ func (e *encoder) encodeAcceptReplyWithGrants(m *epaxos.AcceptReply) {
 }
 
 func (d *decoder) decodeAcceptReplyWithGrants() epaxos.Message {
-	return epaxos.AcceptReply{ID: d.decodeInstance("id"), Ballot: d.decodeBallot("ballot"), Grants: d.decodeRunningGrants()}
+	return epaxos.AcceptReply{
+		ID: d.decodeInstance("id"), Ballot: d.decodeBallot("ballot"), Grants: d.decodeRunningGrants(),
+	}
 }
 
 // encodeRunningGrants encodes [[reader, nanoseconds]...]. The time left must not be rounded down.

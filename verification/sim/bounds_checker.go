@@ -16,7 +16,7 @@ type hostBounds struct {
 	limits          epaxos.Limits
 	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
 	writerCounts    map[pointKey]int                      // commands of inFlight that write a key, not counting adds
-	multiReadCounts map[string]int                        // by user: commands of inFlight that only read, and read several keys
+	multiReadCounts map[string]int                        // by user: commands of inFlight for which isMultiRead holds
 	lastStats       epaxos.Stats
 	highestSlots    epaxos.Dependencies
 }

@@ -65,7 +65,9 @@ func (sim *simulator) newHost(i int) *host {
 
 // firstMembers returns the members of epoch 1.
 func (sim *simulator) firstMembers() wire.Members {
-	members := wire.Members{Epoch: 1, F: sim.members.F, E: sim.members.E, Format: wire.Format, LocalReads: sim.setup.localReads}
+	members := wire.Members{
+		Epoch: 1, F: sim.members.F, E: sim.members.E, Format: wire.Format, LocalReads: sim.setup.localReads,
+	}
 	for j, voter := range sim.members.Voters {
 		members.Voters = append(members.Voters, wire.Member{Replica: voter, Incarnation: incarnation(j)})
 		members.NextReplica = max(members.NextReplica, voter+1)

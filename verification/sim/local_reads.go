@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Local reads (docs/protocol.md, B). The histories of the clients rarely show a missing rule, because a read must arrive
-// at just the wrong moment. So we check what the rules ensure: whenever a local reader has its grants, it is aware of
-// every write of its ranges that any replica has committed.
+// Local reads (docs/protocol.md, B). The histories of the clients rarely show a missing rule, because a read must
+// arrive at just the wrong moment. So we check what the rules ensure: whenever a local reader has its grants, it is
+// aware of every write of its ranges that any replica has committed.
 
 // slowClockRate is just within the drift that local reads tolerate (rule B5).
 const slowClockRate = 1 / 1.0999
@@ -51,7 +51,8 @@ func (sim *simulator) changeLocalReads(next *wire.Members, r *rand.Rand) {
 	}
 }
 
-// baseClockRate returns the rate of a host's clock while it has no fault. With local reads, half of the clocks are slow.
+// baseClockRate returns the rate of a host's clock while it has no fault. With local reads, half of the clocks are
+// slow.
 func (sim *simulator) baseClockRate(host int) float64 {
 	if sim.setup.withLocalReads && (sim.options.Seed>>(host+2))&1 == 1 {
 		return slowClockRate
