@@ -124,14 +124,14 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
+	case r.Consistency == wire.Linearizable && n.diskFullErr != nil:
+		return ErrDiskFull
 	case n.isolation.isolated && (r.Consistency == wire.Linearizable || !n.probationOver):
 		return ErrIsolated
 	case !n.probationOver:
 		return ErrProbation
 	case n.peers.epochSuperseded():
 		return ErrBehind
-	case r.Consistency == wire.Linearizable && n.diskFullErr != nil:
-		return ErrDiskFull
 	case r.Consistency == wire.Linearizable:
 		pending := pendingRead{Read: r}
 		waits, err := n.attemptRead(&pending)
@@ -443,7 +443,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
-		case n.core != nil:
+		case n.core != nil && r.Footprint.Size() <= queryBytesMax: // a larger read was local, and has no grants now
 			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.noteStart(&r)
 			n.requestReadPoint(&r)
