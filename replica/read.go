@@ -146,6 +146,9 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	return nil
 }
 
+// HasGrants reports whether this replica is a local reader with enough read grants (rule B5).
+func (n *Node) HasGrants() bool { return n.core != nil && n.epaxos.HasGrants(n.now) }
+
 // stalenessProbeInterval is the interval at which we determine the age of our state, as long as there are stale reads.
 const stalenessProbeInterval = 100 * time.Millisecond
 

@@ -54,7 +54,7 @@ func (n *Node) Status() Status {
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
-		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.epaxos.HasGrants(n.now)
+		s.PendingInstances, s.HasGrants = n.graph.Pending(), n.HasGrants()
 	}
 	c := &n.compactor
 	s.FirstGroup, s.LogBytes = s.LastGroup+1, c.logBytes

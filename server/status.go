@@ -70,7 +70,7 @@ func (s *Server) statusJSON() []byte {
 func (s *Server) refreshStatus(now time.Duration) {
 	last := s.status.Load()
 	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.ProbationOver() != last.Admitted ||
-		s.node.Isolated() != last.Isolated {
+		s.node.Isolated() != last.Isolated || s.node.HasGrants() != last.HasGrants {
 		s.publishStatus()
 	}
 }

@@ -39,8 +39,10 @@ again.` + cli.ExitHelpSuffix,
 				return err
 			}
 			c.progressf("removed replica %d in epoch %d", old.Replica, c.members.Epoch)
-			if next.IsLocalReader(old.Replica) {
-				c.progressf("it was a local reader: \"epaxos reads list\" shows the remaining ones")
+			for _, l := range next.LocalReads {
+				if slices.Contains(l.Readers, old.Replica) {
+					c.progressf("it was %s local reader of prefix %q", cli.Choose(len(l.Readers) == 1, "the only", "a"), l.Prefix)
+				}
 			}
 			if isVoter && next.F == 0 {
 				c.progressf("the cluster stops if any replica fails now: add one with \"epaxos member add\"")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -42,7 +43,8 @@ func readsListCommand(env *cli.Env) *cobra.Command {
 		Short: "List the prefixes and their local readers",
 		Long: `Lists the prefixes and their local readers.
 
-  GRANTS  whether the reader has enough read grants now; if not, it asks other replicas` + cli.ExitHelpSuffix,
+  GRANTS  whether the reader has enough read grants now; if not, it asks other replicas.
+          It is "unreachable" if the reader has not answered within 3 s.` + cli.ExitHelpSuffix,
 		Args: cobra.NoArgs,
 	}
 	c.AddFlags(cmd, cli.StatusTimeout)
@@ -84,12 +86,18 @@ local reads.` + cli.ExitHelpSuffix,
 		if len(at) == 0 || slices.Contains(at, "") {
 			return cli.UsageErrorf("--at: must be a list of IDs or names, such as 1,2 or va,ca")
 		}
+		if len(args[0]) > clients.LocalPrefixBytesMax || !utf8.ValidString(args[0]) {
+			return cli.UsageErrorf("the prefix must be UTF-8, with at most %d bytes", clients.LocalPrefixBytesMax)
+		}
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			readers := make([]epaxos.ReplicaID, len(at))
 			for i, text := range at {
 				var err error
-				if readers[i], err = findVoter(&c.members, text); err != nil {
+				if readers[i], err = findVoter(&c.members, strings.TrimSpace(text)); err != nil {
 					return fmt.Errorf("--at: %w", err)
+				}
+				if c.statusOf(readers[i]) == nil {
+					c.progressf("replica %d does not respond: it serves local reads when it is back", readers[i])
 				}
 			}
 			return c.setLocalReaders(ctx, args[0], readers)
@@ -127,7 +135,7 @@ func findVoter(members *clients.Members, text string) (epaxos.ReplicaID, error) 
 		if matches(m) {
 			found = append(found, m.Replica)
 		}
-		voters = append(voters, strings.TrimSuffix(fmt.Sprintf("%d (%s)", m.Replica, cli.Sanitize(m.Name)), " ()"))
+		voters = append(voters, fmt.Sprint(m.Replica, cli.Choose(m.Name == "", "", " ("+cli.Sanitize(m.Name)+")")))
 	}
 	switch {
 	case len(found) == 1:
@@ -151,20 +159,20 @@ func (c *memberChange) setLocalReaders(ctx context.Context, prefix string, reade
 		state = fmt.Sprintf("prefix %q is read locally at %s", prefix, formatReplicas(readers))
 	}
 	if next.SameAs(&c.members) {
-		c.progressf("%s; nothing was changed", state)
+		c.progressf("%s; nothing was changed, see \"epaxos reads list\"", state)
 	} else {
 		if err := c.propose(ctx, next); err != nil {
 			return err
 		}
 		c.progressf("%s from epoch %d on", state, c.members.Epoch)
-		if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
-			return err
-		}
 	}
-	if c.Output == cli.FormatJSON {
-		return cli.PrintJSON(c.Env.Stdout, newLocalReadsJSON(&c.members, c.statuses))
+	if c.Output != cli.FormatJSON {
+		return nil // new statuses would take seconds while a replica is down
 	}
-	return nil
+	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
+		return err
+	}
+	return cli.PrintJSON(c.Env.Stdout, newLocalReadsJSON(&c.members, c.statuses))
 }
 
 // localReadsJSON is the JSON output of the subcommands of "epaxos reads".
