@@ -210,3 +210,30 @@ func TestDeferredRequestsEnd(t *testing.T) {
 		t.Errorf("violation of once: %+v and %+v", c.answers[last], c.answers[last-1])
 	}
 }
+
+// Rule X10: without its first command, the rest of this cycle has no cycle, and its dependencies give another order.
+func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
+	c := newTestCluster(t, 5)
+	c.drop = func(epaxos.Envelope) bool { return true }
+	c.configs[4].TurnWork, c.configs[4].UnsavedBytesMax = 1, 1
+	c.crash(4)
+	c.exchangeHellos()
+	for i, deps := range []epaxos.Dependencies{{0, 1, 0, 0, 0}, {0, 0, 1, 0, 0}, {1, 0, 0, 0, 0}} {
+		leader := epaxos.ReplicaID(i + 1)
+		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAppend, Key: []byte("k"), Value: []byte{'1' + byte(i)}})
+		c.nodes[4].Deliver(c.now, leader, wire.FrameHeader{}, []epaxos.Message{epaxos.Commit{
+			ID: epaxos.InstanceID{Epoch: 1, Replica: leader, Slot: 1}, Deps: deps,
+			Value: epaxos.Value{Kind: epaxos.Full, Command: &epaxos.Command{
+				Requests: []epaxos.Request{{Payload: payload}}, Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}},
+			}},
+		}})
+	}
+	c.turn(4)
+	require.Equal(t, epaxos.Dependencies{1, 0, 0, 0, 0}, c.nodes[4].Status().Executed)
+	c.crash(4)
+	c.exchangeHellos()
+	c.runFor(100 * time.Millisecond)
+	read := c.read(4, "k", wire.Stale, wire.ReadToken{})
+	c.runFor(0)
+	require.Equal(t, "123", c.resultValue(read), "violation of order: the rest of the component was sorted again")
+}
