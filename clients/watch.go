@@ -159,7 +159,7 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 // event is lost and Next can be called again. Other errors are final.
 func (w *Watch) Next(ctx context.Context) (Event, error) {
 	for {
-		if err := w.fetchAddedValues(ctx); errors.Is(err, ErrIsolated) && w.allowStale && ctx.Err() == nil {
+		if err := w.fetchAddedValues(ctx); isCutOff(ctx, err) && w.allowStale {
 			sleep(ctx, retryDelayMax)
 			continue
 		} else if err != nil {
@@ -225,6 +225,12 @@ func (w *Watch) advanceToken(e *wire.WatchEvent) {
 	w.token.token.Advance(e, w.pendingEvents, &w.endToken.token)
 }
 
+// isCutOff reports whether a request has failed because the client is cut off, and not because ctx has ended. If ctx
+// ends just after such a failure, the next request reports that.
+func isCutOff(ctx context.Context, err error) bool {
+	return errors.Is(err, ErrIsolated) && !errors.Is(err, ctx.Err())
+}
+
 // poll requests the next events and buffers them. Before it accepts a resync, it asks the other replicas for the
 // discarded changes. After a retryable error, it returns nil without events, unless it must report ErrIsolated.
 func (w *Watch) poll(ctx context.Context) error {
@@ -232,11 +238,11 @@ func (w *Watch) poll(ctx context.Context) error {
 		sleep(ctx, retryDelayMax)
 	}
 	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchResponseSlack)
-	if w.isolated = errors.Is(err, ErrIsolated) && ctx.Err() == nil; w.isolated && !w.allowStale {
+	if w.isolated = isCutOff(ctx, err); w.isolated && !w.allowStale {
 		return err
 	}
 	if err != nil {
-		if e, ok := errors.AsType[*Error](err); ok && e.Retryable && ctx.Err() == nil {
+		if e, ok := errors.AsType[*Error](err); w.isolated || ok && e.Retryable && ctx.Err() == nil {
 			return nil // the response is overdue: another replica may respond
 		}
 		return err
