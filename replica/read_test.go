@@ -63,6 +63,19 @@ func TestLinearizableRead(t *testing.T) {
 	}
 }
 
+// Rule Q1: only the replies of other replicas tell this one about the write.
+func TestReadIncludesAWriteThatItsReplicaHasMissed(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
+	write := c.put(0, "k", "new")
+	c.runFor(0)
+	c.mustAnswer(write)
+	c.drop = nil
+	read := c.read(2, "k", wire.Linearizable, wire.ReadToken{})
+	c.runFor(5 * time.Second)
+	require.Equal(t, "new", c.resultValue(read), "violation of linearizability: the read misses an acknowledged write")
+}
+
 // A write can be acknowledged while the replies to a staleness probe are in transit, so the state is only known to be as
 // new as the query.
 func TestAgeOfStaleReadCountsFromTheQuery(t *testing.T) {
