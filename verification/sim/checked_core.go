@@ -23,8 +23,9 @@ type checkedCore struct {
 	suspected         map[epaxos.ReplicaID]bool
 	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
 
-	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
-	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
+	unanswered    map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
+	drainedUpTo   map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
+	pastPreAccept map[epaxos.InstanceID]bool                               // whether the last request was of a later stage
 
 	reported       epaxos.Dependencies // the union of what grants have reported
 	checkedCommits int                 // how much of the commitLog checkAwareOfCommits has checked
@@ -36,7 +37,7 @@ func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *grap
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
 		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
 		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
-		reported:   make(epaxos.Dependencies, core.Membership().N()),
+		reported:   make(epaxos.Dependencies, core.Membership().N()), pastPreAccept: map[epaxos.InstanceID]bool{},
 	}
 }
 
@@ -122,7 +123,8 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 		if c.unanswered[id] == nil {
 			c.unanswered[id] = map[epaxos.ReplicaID]time.Duration{}
 		}
-		c.unanswered[id][e.To] = c.sim.localTime(c.host)
+		_, preAccept := m.(epaxos.PreAccept)
+		c.unanswered[id][e.To], c.pastPreAccept[id] = c.sim.localTime(c.host), !preAccept
 	case epaxos.Commit:
 		delete(c.unanswered, id)
 	}
@@ -132,7 +134,10 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 // replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
-	delete(c.unanswered[id], e.From)
+	// A late copy of a PreAcceptReply does not answer the request of a later stage.
+	if _, vote := e.Message.(epaxos.PreAcceptReply); !vote || !c.pastPreAccept[id] {
+		delete(c.unanswered[id], e.From)
+	}
 	switch m := e.Message.(type) {
 	case epaxos.Probe:
 		if m.IsReply && m.Ordered && m.SentAt <= c.sim.localTime(c.host) {

@@ -225,12 +225,13 @@ func TestRegressionSeeds(t *testing.T) {
 			continue
 		}
 		number, many := strings.CutSuffix(number, "e")
+		number, localReads := strings.CutSuffix(number, "l")
 		number, renewals := strings.CutSuffix(number, "r")
 		failed, err := strconv.ParseUint(number, 10, 64)
 		if err != nil || description == "" {
 			t.Fatalf("testdata/seeds.txt: %q is not a seed with its cause", lines.Text())
 		}
-		options := sim.Options{Seed: failed, Renewals: renewals}
+		options := sim.Options{Seed: failed, Renewals: renewals, LocalReads: localReads}
 		if many {
 			options.Epochs = sim.EpochsMany
 		}
