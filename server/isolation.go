@@ -14,17 +14,13 @@ const isolatedWarning = "no quorum replies, so the replica refuses writes, linea
 
 // refuseIfIsolated refuses the calls that an isolated node cannot refuse itself. These are the open commands that only
 // read, and the calls that wait in the scheduler. The latter would never reach the node, because the windows are full
-// of calls that cannot end without a quorum. If a full disk is the cause, only the reads are refused.
+// of calls that cannot end without a quorum.
 func (s *Server) refuseIfIsolated() {
-	if !s.node.Isolated() {
+	if !s.node.Isolated() || s.node.DiskFull() != nil {
 		return
 	}
-	cause := replica.ErrDiskFull
-	if s.node.DiskFull() == nil {
-		cause = replica.ErrIsolated
-		for _, c := range s.scheduler.remove((*call).needsQuorum) {
-			s.calls.refuse(c.id, cause)
-		}
+	for _, c := range s.scheduler.remove((*call).needsQuorum) {
+		s.calls.refuse(c.id, replica.ErrIsolated)
 	}
 	for id, c := range s.calls.open {
 		switch {
@@ -32,7 +28,7 @@ func (s *Server) refuseIfIsolated() {
 			s.node.CancelRead(id)
 			fallthrough
 		case c.footprint.ReadsOnly():
-			s.calls.refuse(id, cause)
+			s.calls.refuse(id, replica.ErrIsolated)
 		}
 	}
 }
