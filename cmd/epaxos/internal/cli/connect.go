@@ -110,7 +110,7 @@ func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*cli
 	// look up unknown outcomes.
 	client, err := Dial(ctx, access, clients.WithTimeout(c.Timeout), clients.WithSessionTTL(sessionTTL))
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, c.explainDevProfile(err)
 	}
 	return client, func() { _ = client.Close() }, nil // we have all responses
 }
@@ -150,6 +150,9 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 	}
 	if c.Profile == "" {
 		c.Profile, _ = c.Env.LookupEnv(ProfileEnv)
+	}
+	if c.Profile == "" && len(c.Endpoints) == 0 {
+		c.Profile = c.Env.devProfile()
 	}
 	if c.Profile == "" {
 		return profile.Profile{}, UsageErrorf("no profile: set --profile or %s to the client.yaml that init created",

@@ -89,7 +89,11 @@ func (f *agentFlags) runAgent(ctx context.Context, env *cli.Env) error {
 		return cli.UsageErrorf("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
 	}
 	LimitMemory(0, env.LookupEnv)
-	log := newLogger(env, config.Log{Format: f.logFormat})
+	return f.serve(ctx, env, newLogger(env, config.Log{Format: f.logFormat}))
+}
+
+// serve runs the agent until ctx ends.
+func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) error {
 	users, err := f.connect(ctx, env, log)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 // Commands returns the top-level commands of this package.
 func Commands(env *cli.Env) []*cobra.Command {
 	return []*cobra.Command{
-		serveCommand(env),
+		withDevMode(env, serveCommand(env)),
 		agentCommand(env),
 	}
 }

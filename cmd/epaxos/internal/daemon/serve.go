@@ -56,6 +56,8 @@ replica must never be started again. The error message says what to do.`,
 		cli.SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
 	}
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		ctx, restore := cli.CancelOnSignal(ctx)
+		defer restore()
 		if file == "" {
 			file, _ = env.LookupEnv(configEnv)
 		}
@@ -96,8 +98,6 @@ func logErrorAsJSON(env *cli.Env, cmd *cobra.Command, format string, err error) 
 var ServerConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 
 func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
-	ctx, restore := cli.CancelOnSignal(ctx)
-	defer restore()
 	configuration := ServerConfig(settings)
 	configuration.Logger = newLogger(env, settings.Log)
 	for _, name := range config.UnknownVariables(env.Environ, configEnv, cli.ProfileEnv, cli.HistoryEnv) {

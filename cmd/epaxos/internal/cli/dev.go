@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/epaxos/epaxos/internal/bootstrap"
+)
+
+// DevDir returns the default directory of "epaxos serve --dev", or "" if the user has no home directory.
+func (env *Env) DevDir() string {
+	if data, _ := env.LookupEnv("XDG_DATA_HOME"); filepath.IsAbs(data) {
+		return filepath.Join(data, "epaxos", "dev")
+	}
+	if home, _ := env.LookupEnv("HOME"); home != "" {
+		return filepath.Join(home, ".local", "share", "epaxos", "dev")
+	}
+	return ""
+}
+
+// devProfile returns the profile in DevDir, or "" if there is none.
+func (env *Env) devProfile() string {
+	dir := env.DevDir()
+	if dir == "" {
+		return ""
+	}
+	_, profile := bootstrap.DevFiles(dir)
+	if _, err := os.Stat(profile); err != nil {
+		return ""
+	}
+	return profile
+}
+
+// explainDevProfile extends an error of Dial if the command has used the profile of "epaxos serve --dev", because the
+// user may have meant another cluster.
+func (c *ClientFlags) explainDevProfile(err error) error {
+	if failed, ok := errors.AsType[*ExitError](err); ok && c.Profile != "" && c.Profile == c.Env.devProfile() {
+		return &ExitError{Code: failed.Code, Err: fmt.Errorf("%w\nThis is the replica of \"epaxos serve --dev\". "+
+			"Start it, or choose another cluster with --profile or %s", failed.Err, ProfileEnv)}
+	}
+	return err
+}
