@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -26,22 +25,32 @@ type Members struct {
 	Voters      []Member         `json:"voters"`
 	Learners    []Member         `json:"learners"`
 	LocalReads  []LocalPrefix    `json:"local_reads,omitempty"`
+	Revocations []Revocation     `json:"revocations,omitempty"` // sorted by name
+}
+
+// Revocation revokes the certificates of replicas with a name that became valid before a time.
+type Revocation struct {
+	Name      string    `json:"name"`
+	NotBefore time.Time `json:"not_before"` // in whole seconds
+}
+
+func (r Revocation) equal(other Revocation) bool {
+	return r.Name == other.Name && r.NotBefore.Equal(other.NotBefore)
 }
 
 // Member is a voter or a learner.
 type Member struct {
 	Replica     ReplicaID `json:"replica"`
-	Name        string    `json:"name,omitempty"` // region or site
-	Addr        string    `json:"addr"`           // host:port
-	Incarnation string    `json:"incarnation"`    // ID of its data directory, hexadecimal
-	Fingerprint string    `json:"fingerprint"`    // hash of its key, hexadecimal
+	Name        string    `json:"name"`        // the name in its certificate
+	Addr        string    `json:"addr"`        // host:port
+	Incarnation string    `json:"incarnation"` // ID of its data directory, hexadecimal
 }
 
 // Clone returns a deep copy of m.
 func (m *Members) Clone() Members {
 	next := *m
 	next.Voters, next.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
-	next.LocalReads = sortedLocalReads(m.LocalReads)
+	next.LocalReads, next.Revocations = sortedLocalReads(m.LocalReads), slices.Clone(m.Revocations)
 	return next
 }
 
@@ -49,7 +58,8 @@ func (m *Members) Clone() Members {
 func (m *Members) SameAs(other *Members) bool {
 	return m.F == other.F && m.E == other.E && m.Format == other.Format && m.NextReplica == other.NextReplica &&
 		m.HistoryID == other.HistoryID && slices.Equal(m.Voters, other.Voters) && slices.Equal(m.Learners, other.Learners) &&
-		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal)
+		slices.EqualFunc(m.LocalReads, other.LocalReads, LocalPrefix.equal) &&
+		slices.EqualFunc(m.Revocations, other.Revocations, Revocation.equal)
 }
 
 // Find returns the member with this ID, whether it is a voter, and whether there is such a member.
@@ -68,6 +78,34 @@ func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
 func (m *Members) Remove(id ReplicaID) {
 	is := func(one Member) bool { return one.Replica == id }
 	m.Voters, m.Learners = slices.DeleteFunc(m.Voters, is), slices.DeleteFunc(m.Learners, is)
+}
+
+// Revoke revokes the certificates of replicas with a name that have become valid until now, which should be the
+// Status.Time of a replica. It does nothing if a member has this name. If 256 names are revoked already, it forgets the
+// oldest revocation of a name that no member has.
+func (m *Members) Revoke(name string, now time.Time) {
+	if m.hasName(name) {
+		return
+	}
+	next := Revocation{Name: name, NotBefore: time.Unix(now.Unix()+1, 0).UTC()}
+	i, found := slices.BinarySearchFunc(m.Revocations, name, func(r Revocation, name string) int {
+		return cmp.Compare(r.Name, name)
+	})
+	switch {
+	case !found:
+		m.Revocations = slices.Insert(m.Revocations, i, next)
+	case next.NotBefore.After(m.Revocations[i].NotBefore):
+		m.Revocations[i] = next
+	}
+	if len(m.Revocations) > wire.RevocationsMax {
+		unused := slices.DeleteFunc(slices.Clone(m.Revocations), func(r Revocation) bool { return m.hasName(r.Name) })
+		oldest := slices.MinFunc(unused, func(a, b Revocation) int { return a.NotBefore.Compare(b.NotBefore) })
+		m.Revocations = slices.DeleteFunc(m.Revocations, oldest.equal)
+	}
+}
+
+func (m *Members) hasName(name string) bool {
+	return slices.ContainsFunc(slices.Concat(m.Voters, m.Learners), func(one Member) bool { return one.Name == name })
 }
 
 // SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of
@@ -89,6 +127,9 @@ func (m *Members) toWire() (wire.Members, error) {
 	for _, l := range sortedLocalReads(m.LocalReads) {
 		r.LocalReads = append(r.LocalReads, wire.LocalPrefix(l))
 	}
+	for _, one := range m.Revocations {
+		r.Revocations = append(r.Revocations, wire.Revocation{Name: one.Name, NotBefore: uint64(one.NotBefore.Unix())})
+	}
 	var err error
 	if r.Voters, err = membersToWire(m.Voters); err == nil {
 		r.Learners, err = membersToWire(m.Learners)
@@ -104,11 +145,7 @@ func membersToWire(all []Member) ([]wire.Member, error) {
 		if err != nil {
 			return nil, fmt.Errorf("incarnation of replica %d: %w", m.Replica, err)
 		}
-		fingerprint, err := hex.DecodeString(one.Fingerprint)
-		if err != nil || len(fingerprint) != len(m.Fingerprint) {
-			return nil, fmt.Errorf("fingerprint of replica %d: must have %d hexadecimal digits", m.Replica, 2*len(m.Fingerprint))
-		}
-		m.Incarnation, m.Fingerprint = incarnation, [32]byte(fingerprint)
+		m.Incarnation = incarnation
 		members = append(members, m)
 	}
 	slices.SortFunc(members, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
@@ -362,33 +399,36 @@ func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...Chang
 	return next, a.AwaitMember(ctx, id, RoleVoter, nil)
 }
 
-// UpdateMember changes the address and the name of a member. Use empty values to keep the current ones.
-func (a Admin) UpdateMember(
-	ctx context.Context, id ReplicaID, addr, name string, options ...ChangeOption,
-) (Members, error) {
+// UpdateMember changes the address of a member.
+func (a Admin) UpdateMember(ctx context.Context, id ReplicaID, addr string, options ...ChangeOption) (Members, error) {
 	current, _, _, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
 	next := current.Clone()
-	next.Update(id, addr, name)
+	next.Update(id, addr)
 	return a.ChangeMembers(ctx, current, next, options...)
 }
 
-// Update changes the address and the name of a member. Use empty values to keep the current ones.
-func (m *Members) Update(id ReplicaID, addr, name string) {
+// Update changes the address of a member.
+func (m *Members) Update(id ReplicaID, addr string) {
 	for _, all := range [][]Member{m.Voters, m.Learners} {
 		for i := range all {
 			if all[i].Replica == id {
-				all[i].Addr, all[i].Name = cmp.Or(addr, all[i].Addr), cmp.Or(name, all[i].Name)
+				all[i].Addr = addr
 			}
 		}
 	}
 }
 
-// RemoveMember removes a replica. If it is running, it stops by itself. Its directory must never be used again.
+// RemoveMember removes a replica. If it is running, it stops by itself. Its directory must never be used again. Unless
+// another member has the same name, this revokes the certificates that were issued for the name so far.
 func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
-	current, _, isVoter, err := a.findMember(ctx, id)
+	current, member, isVoter, err := a.findMember(ctx, id)
+	if err != nil {
+		return Members{}, err
+	}
+	status, err := a.Status(ctx, 0)
 	if err != nil {
 		return Members{}, err
 	}
@@ -396,6 +436,7 @@ func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...Change
 	if next.Remove(id); isVoter {
 		next.SetFaultTolerance(-1, -1)
 	}
+	next.Revoke(member.Name, status.Time)
 	return a.ChangeMembers(ctx, current, next, options...)
 }
 

@@ -2,7 +2,6 @@ package clients_test
 
 import (
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"strings"
@@ -25,7 +24,7 @@ func TestMembersAfterALostResponse(t *testing.T) {
 		w := newFakeCluster(t, ms)
 		r := w.replicas[1]
 		before := clients.Members{Epoch: 1, Format: 1, NextReplica: 2, Voters: []clients.Member{{
-			Replica: 1, Addr: "a:1", Incarnation: "1", Fingerprint: "0100000000000000000000000000000000000000000000000000000000000000",
+			Replica: 1, Addr: "a:1", Incarnation: "1",
 		}}}
 		report := func(m clients.Members) {
 			status, err := json.Marshal(clients.Status{Replica: 1, Role: clients.RoleVoter, Members: m})
@@ -36,13 +35,13 @@ func TestMembersAfterALostResponse(t *testing.T) {
 		}
 		report(before)
 		after := before.Clone()
-		after.Epoch, after.Voters[0].Name = 2, "lima"
+		after.Epoch, after.Voters[0].Addr = 2, "lima:1"
 		r.proposer.setHandler(func(request gateway.Request, done func(gateway.Answer)) {
 			report(after)
 			refuseWith(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
 		})
 		c := w.dial()
-		if got, err := c.Admin().UpdateMember(t.Context(), 1, "", "lima", clients.Force()); err != nil || got.Epoch != 2 {
+		if got, err := c.Admin().UpdateMember(t.Context(), 1, "lima:1", clients.Force()); err != nil || got.Epoch != 2 {
 			t.Fatalf("%+v, %v", got, err)
 		}
 		report(before) // as a replica that is behind
@@ -86,13 +85,13 @@ func (m *fakeMembers) beginEpoch(name string) {
 	m.current.Voters[1].Name = name
 }
 
-// undo begins an epoch in which replica 1 has no name again.
-func (m *fakeMembers) undo() {
+// undo begins an epoch in which replica 1 has its old address again.
+func (m *fakeMembers) undo(addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.current = m.current.Clone()
 	m.current.Epoch++
-	m.current.Voters[0].Name = ""
+	m.current.Voters[0].Addr = addr
 }
 
 // TestChangeMembersAmongOtherEpochs lets other epochs begin while replica 1 has a change, and lets that replica crash.
@@ -119,12 +118,12 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 				w, client := dialThreeReplicas(t)
 				current := clients.Members{Epoch: 1, F: 1, E: 1, Format: 1, NextReplica: 4}
 				m := &fakeMembers{current: wire.Members{Epoch: 1, F: 1, E: 1, Format: 1, NextReplica: 4}}
-				for id, r := range []*fakeReplica{w.replicas[1], w.replicas[2], w.replicas[3]} {
+				for _, r := range []*fakeReplica{w.replicas[1], w.replicas[2], w.replicas[3]} {
 					r.proposer.setHandler(m.propose)
-					member := wire.Member{Replica: r.id, Addr: r.address.String(), Incarnation: 1, Fingerprint: [32]byte{byte(id + 1)}}
+					member := wire.Member{Replica: r.id, Addr: r.address.String(), Incarnation: 1}
 					m.current.Voters = append(m.current.Voters, member)
 					current.Voters = append(current.Voters, clients.Member{
-						Replica: r.id, Addr: member.Addr, Incarnation: "1", Fingerprint: hex.EncodeToString(member.Fingerprint[:]),
+						Replica: r.id, Addr: member.Addr, Incarnation: "1",
 					})
 				}
 				first, other := w.replicas[1], ""
@@ -136,7 +135,7 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 						case "execute":
 							m.propose(request, done)
 						case "undo":
-							m.undo()
+							m.undo(current.Voters[0].Addr)
 						case "change":
 							other = "tokyo"
 							fallthrough
@@ -146,7 +145,7 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 					}
 				})
 				next := current.Clone()
-				if next.Update(1, "", "lima"); c.adds {
+				if next.Update(1, "lima:1"); c.adds {
 					next.NextReplica++
 				}
 				_, err := client.Admin().ChangeMembers(t.Context(), current, next, clients.Force())

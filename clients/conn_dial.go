@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -216,12 +217,8 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 	if err := c.checkHello(&hello); err != nil {
 		return nil, err
 	}
-	// The certificate only contains a replica ID if a cluster's authority issued it. We do not check other certificates
-	// here, and rely on the caller's TLS configuration.
-	name, err := identity.NameOf(quicConn.ConnectionState().TLS.PeerCertificates[0])
-	if err == nil && name.Replica != hello.Replica {
-		return nil, fmt.Errorf("%w hello: it names replica %d, but the certificate belongs to replica %d", wire.ErrMalformed,
-			hello.Replica, name.Replica)
+	if err := c.checkReplicaName(&hello, quicConn.ConnectionState().TLS.PeerCertificates[0]); err != nil {
+		return nil, err
 	}
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for responses: %w", err)
@@ -231,6 +228,20 @@ func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 		inFlight: make(map[uint64]attempt), hedgedAttempts: make(map[uint64]attempt),
 	}, nil
+}
+
+// checkReplicaName returns an error if a replica claims the ID of a member with another name. If the certificate has no
+// name, we rely on the caller's TLS configuration.
+func (c *Client) checkReplicaName(hello *wire.ServerHello, cert *x509.Certificate) error {
+	name, unnamed := identity.NameOf(cert)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i := slices.IndexFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == hello.Replica })
+	if unnamed == nil && i >= 0 && hello.HistoryID == c.historyID && c.members[i].Name != name.Replica {
+		return fmt.Errorf("%w hello: it names replica %d, which is %s, but the certificate belongs to %s",
+			wire.ErrMalformed, hello.Replica, c.members[i].Name, name.Replica)
+	}
+	return nil
 }
 
 func helloFrame(c *Client) []byte {

@@ -3,7 +3,6 @@ package clients_test
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"net"
 	"strings"
 	"sync"
@@ -26,7 +25,7 @@ func serveSecurely(t *testing.T) (*identity.Cluster, *gateway.Gateway) {
 	packets := listenUDP(t)
 	secrets, err := identity.NewCluster([]string{packets.LocalAddr().String()}, time.Now())
 	require.NoError(t, err)
-	return secrets, serveReplica(t, secrets, secrets.Replicas[0], packets)
+	return secrets, serveReplica(t, secrets, 1, secrets.Replicas[0], packets)
 }
 
 func listenUDP(t *testing.T) *net.UDPConn {
@@ -38,19 +37,19 @@ func listenUDP(t *testing.T) *net.UDPConn {
 
 // serveReplica runs a gateway on a real transport with the certificates of a cluster.
 func serveReplica(
-	t *testing.T, secrets *identity.Cluster, credential *identity.Credential, packets *net.UDPConn,
+	t *testing.T, secrets *identity.Cluster, id epaxos.ReplicaID, credential *identity.Credential, packets *net.UDPConn,
 ) *gateway.Gateway {
 	t.Helper()
 	members, err := identity.NewMembers(secrets.ID, nil)
 	require.NoError(t, err)
 	host, err := transport.NewHost(transport.Config{
-		Self: credential.Name.Replica, Conn: packets, Credential: credential, Members: members,
+		Self: id, Conn: packets, Credential: credential, Members: members,
 		Hello:      func(epaxos.ReplicaID) []byte { return nil },
 		CheckHello: func(epaxos.ReplicaID, []byte) error { return nil },
 		Receive:    func(epaxos.ReplicaID, []byte) {},
 	})
 	require.NoError(t, err)
-	g := gateway.New(gateway.Config{Proposer: echoProposer{}, Cluster: secrets.ID, Replica: credential.Name.Replica})
+	g := gateway.New(gateway.Config{Proposer: echoProposer{}, Cluster: secrets.ID, Replica: id})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -84,12 +83,12 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 		t.Errorf("%+v, %v", reply, err)
 	}
 	// A replica that joins later is not included in any profile. The client must trust it because of the authority.
-	late, err := secrets.Authority.IssueReplica(9, time.Now())
+	late, err := secrets.Authority.IssueReplica("late", time.Now())
 	require.NoError(t, err)
 	packets := listenUDP(t)
-	serveReplica(t, secrets, late, packets)
+	serveReplica(t, secrets, 9, late, packets)
 	gate.SetMembers(2, []wire.MemberInfo{
-		{Replica: 1, Endpoint: secrets.Members[0].Addr}, {Replica: 9, Endpoint: packets.LocalAddr().String()},
+		{Replica: 1, Name: "n1", Endpoint: secrets.Members[0].Addr}, {Replica: 9, Name: "late", Endpoint: packets.LocalAddr().String()},
 	})
 	reply, err := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("command"), Replica: 9}).Wait()
 	if err != nil || reply.Replica != 9 {
@@ -99,13 +98,12 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 
 func TestCertificatesOfAnotherClusterAreRefusedAtOnce(t *testing.T) {
 	secrets, _ := serveSecurely(t)
-	foreign, err := identity.NewAuthority(secrets.ID, time.Now())
+	foreign, err := identity.NewAuthority(secrets.Authority.Cluster, time.Now())
 	require.NoError(t, err)
 	credential, err := foreign.IssueClient("stranger", time.Now())
 	require.NoError(t, err)
 	trusting := credential.ClientConfig() // trusts the replica, but the replica does not trust it
-	trusting.RootCAs = x509.NewCertPool()
-	trusting.RootCAs.AddCert(secrets.Authority.Certificate)
+	trusting.VerifyConnection = nil
 	for wantText, config := range map[string]*tls.Config{
 		"correct the authority":                    credential.ClientConfig(),
 		"the replica rejected this client's certi": trusting,

@@ -78,7 +78,7 @@ func (s *Survivor) ForceNewEpoch(history epaxos.HistoryID) (wire.Members, error)
 	}
 	next := wire.Members{
 		Epoch: s.NewestEpoch + 1, Format: s.Members.Format, Voters: []wire.Member{self}, NextReplica: s.Members.NextReplica,
-		HistoryID: history,
+		HistoryID: history, Revocations: s.Members.Revocations,
 	}
 	if err := next.Validate(); err != nil {
 		return next, err

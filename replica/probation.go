@@ -72,14 +72,21 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 // newcomerTimeout is how long a replica tries to reach the known voters before it accepts newcomers.
 const newcomerTimeout = 5 * time.Second
 
+// peersMax limits the newcomers, because one certificate can claim any number of unused IDs. It leaves room for the
+// members of three epochs.
+const peersMax = 3 * (epaxos.VotersMax + wire.LearnersMax)
+
 // addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
 // while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted. So
-// while the cluster works, an attacker cannot pose as a newcomer with a stolen key that never belonged to a member.
+// while the cluster works, an attacker cannot pose as a newcomer with a stolen certificate.
 func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
 		h.Cluster != n.config.Cluster || h.HistoryID != n.members.HistoryID || m.Validate() != nil ||
 		n.now-n.peers.quorumSeenAt < newcomerTimeout {
+		return
+	}
+	if len(n.peers.all) >= peersMax {
 		return
 	}
 	self, _, _ := m.Find(n.config.ID)

@@ -116,7 +116,7 @@ func fromSettings(s config.Config) Config {
 	}
 	for _, m := range s.Members {
 		c.initialMembers.Voters = append(c.initialMembers.Voters, wire.Member{
-			Replica: m.ID, Incarnation: m.Incarnation, Fingerprint: m.Fingerprint, Addr: m.Addr, Name: m.Name,
+			Replica: m.ID, Incarnation: m.Incarnation, Addr: m.Addr, Name: m.Name,
 		})
 		c.initialMembers.NextReplica = max(c.initialMembers.NextReplica, m.ID+1)
 	}
@@ -147,7 +147,7 @@ func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
 // it.
 func (c *Config) addrOf(m *wire.Member) string {
 	for i := range c.initialMembers.Voters {
-		if one := &c.initialMembers.Voters[i]; one.Replica == m.Replica && one.Fingerprint == m.Fingerprint {
+		if one := &c.initialMembers.Voters[i]; one.Replica == m.Replica && one.Incarnation == m.Incarnation {
 			return one.Addr
 		}
 	}
@@ -168,9 +168,9 @@ func (c *Config) loadCredential() (*identity.Credential, error) {
 	if err != nil {
 		return nil, err
 	}
-	if name := credential.Name; name.Cluster != c.Cluster || name.Replica != c.Replica {
-		return nil, fmt.Errorf("the certificate in %s belongs to %s, but this is replica %d of cluster %x: "+
-			"correct tls.cert and tls.key", c.CertFile, name, c.Replica, c.Cluster)
+	if name := credential.Name; name.ClusterID() != c.Cluster || !name.IsReplica() {
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to a replica of this cluster: "+
+			"correct tls.cert and tls.key", c.CertFile, name)
 	}
 	return credential, nil
 }

@@ -109,10 +109,10 @@ func TestMembershipChangesKeepTheLocalReadersThatVote(t *testing.T) {
 	require.Equal(t, set.Epoch, must(admin.SetLocalReaders(ctx, "a/", replicaIDs{1, 3}))(t).Epoch)
 	require.Equal(t, set.Epoch, must(admin.RemoveLocalReaders(ctx, "a"))(t).Epoch)
 
-	renamed := must(admin.UpdateMember(ctx, 1, "", "lima"))(t)
+	updated := must(admin.UpdateMember(ctx, 1, set.Voters[0].Addr))(t)
 	require.Equal(t, want, must(admin.LocalReaders(ctx))(t))
 	must(admin.RemoveLocalReaders(ctx, "b/"))(t)
-	_, err := admin.ChangeMembers(ctx, renamed, renamed)
+	_, err := admin.ChangeMembers(ctx, updated, updated)
 	require.ErrorIs(t, err, clients.ErrSuperseded, "an outdated copy must not bring the prefix back")
 
 	current := must(admin.SetLocalReaders(ctx, "b/", replicaIDs{3}))(t)

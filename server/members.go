@@ -1,7 +1,6 @@
 package server
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,6 +31,7 @@ type publishedMembers struct {
 type peer struct {
 	id         epaxos.ReplicaID
 	knownSince time.Duration // when this replica learned about it
+	notBefore  uint64        // its certificates that became valid earlier are revoked, in seconds since 1970
 }
 
 // removedGracePeriod is how long this replica keeps running after it is no longer needed.
@@ -67,6 +67,10 @@ func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members,
 		p := peer{id: m.Replica, knownSince: now}
 		if i := slices.IndexFunc(before, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
 			p = before[i]
+		}
+		// The removal of a replica revokes its certificate, but it may still finish its last epoch (rules M12 and M18).
+		if _, _, isMember := members.Find(m.Replica); isMember || m.Replica >= members.NextReplica {
+			p.notBefore = members.NotBefore(m.Name)
 		}
 		f.peers = append(f.peers, p)
 	}
@@ -112,26 +116,29 @@ func (s *Server) publishHealth() {
 	s.gateway.SetSlowness(s.node.Slowness(s.config.Replica))
 }
 
-// peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address or key
-// as a member, only the member is included.
+// peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address as a
+// member, only the member is included.
 func (s *Server) peerIdentities() (*identity.Members, error) {
 	f := &s.publishedMembers
 	var all []identity.Member
 	add := func(m wire.Member) {
-		if !slices.ContainsFunc(all, func(have identity.Member) bool {
-			return have.Replica == m.Replica || have.Addr == m.Addr || have.Fingerprint == m.Fingerprint
-		}) {
-			all = append(all, identity.Member{
-				Replica: m.Replica, Fingerprint: m.Fingerprint, Incarnation: m.Incarnation, Addr: m.Addr,
-				FallbackAddr: s.config.addrOf(&m),
-			})
+		one := identity.Member{
+			Replica: m.Replica, Name: m.Name, Incarnation: m.Incarnation, Addr: m.Addr, FallbackAddr: s.config.addrOf(&m),
 		}
+		if i := slices.IndexFunc(f.peers, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
+			one.NotBefore = f.peers[i].notBefore
+		}
+		all = append(all, one)
 	}
 	for _, m := range f.members.All() {
 		add(m)
 	}
 	for _, m := range s.node.Peers() {
-		add(m)
+		if !slices.ContainsFunc(all, func(have identity.Member) bool {
+			return have.Replica == m.Replica || have.Addr == m.Addr
+		}) {
+			add(m)
+		}
 	}
 	members, err := identity.NewMembers(s.config.Cluster, all)
 	if err != nil || f.role == replica.Joining {
@@ -174,9 +181,10 @@ func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) 
 func (s *Server) checkMembersConnectable(m *wire.Members) error {
 	all := make([]identity.Member, 0, len(m.Voters)+len(m.Learners))
 	for _, one := range m.All() {
-		all = append(all, identity.Member{
-			Replica: one.Replica, Fingerprint: one.Fingerprint, Incarnation: one.Incarnation, Addr: one.Addr,
-		})
+		all = append(all, identity.Member{Replica: one.Replica, Name: one.Name, Addr: one.Addr})
+		if err := identity.CheckName(one.Name); err != nil {
+			return fmt.Errorf("replica %d: %w", one.Replica, err)
+		}
 		if one.Incarnation == 0 {
 			return fmt.Errorf("replica %d has no incarnation", one.Replica)
 		}
@@ -220,6 +228,10 @@ func membersStatus(m *wire.Members) clients.Members {
 	for _, l := range m.LocalReads {
 		status.LocalReads = append(status.LocalReads, clients.LocalPrefix{Prefix: l.Prefix, Readers: slices.Clone(l.Readers)})
 	}
+	for _, r := range m.Revocations {
+		status.Revocations = append(status.Revocations,
+			clients.Revocation{Name: r.Name, NotBefore: time.Unix(int64(r.NotBefore), 0).UTC()})
+	}
 	return status
 }
 
@@ -229,7 +241,6 @@ func memberStatuses(members []wire.Member) []clients.Member {
 		m := &members[i]
 		all = append(all, clients.Member{
 			Replica: m.Replica, Name: m.Name, Addr: m.Addr, Incarnation: strconv.FormatUint(m.Incarnation, 16),
-			Fingerprint: hex.EncodeToString(m.Fingerprint[:]),
 		})
 	}
 	return all

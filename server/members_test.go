@@ -33,7 +33,7 @@ func TestMembershipChanges(t *testing.T) {
 	if _, err := client.Admin().ChangeMembers(ctx, before, before); !errors.Is(err, clients.ErrSuperseded) || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("a change of an earlier epoch: %v", err)
 	}
-	if after, err = client.Admin().UpdateMember(ctx, 4, "", "osaka"); err != nil || after.Voters[3].Name != "osaka" {
+	if after, err = client.Admin().UpdateMember(ctx, 4, after.Voters[3].Addr); err != nil || after.Epoch != 4 {
 		t.Errorf("%+v, %v", after, err)
 	}
 	alone := after.Clone()
@@ -45,7 +45,8 @@ func TestMembershipChanges(t *testing.T) {
 	if _, err := client.Admin().RemoveMember(ctx, 9); err == nil || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("removed a replica that does not exist: %v", err)
 	}
-	if after, err = client.Admin().RemoveMember(ctx, 4); err != nil || len(after.Voters) != 3 {
+	if after, err = client.Admin().RemoveMember(ctx, 4); err != nil || len(after.Voters) != 3 ||
+		len(after.Revocations) != 1 || after.Revocations[0].Name != "tokyo" {
 		t.Errorf("%+v, %v", after, err)
 	}
 	<-fourth.Done()

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"crypto/x509"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/transport"
 )
@@ -95,6 +98,27 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 	err = ErrStopped
 	s.inbox.runOnLoop(func() { err = s.node.HandleHello(s.now(), hello) })
 	return err
+}
+
+// handleUnknownReplica implements transport.Config.OnUnknownReplica. It passes the hello to the node if the caller may be
+// the member of a later epoch that it claims to be (rule M13).
+func (s *Server) handleUnknownReplica(from epaxos.ReplicaID, cert *x509.Certificate, body []byte) {
+	hello, err := wire.DecodeHello(body)
+	if err != nil || hello.Replica != from || hello.Members == nil {
+		return
+	}
+	claimed, _, _ := hello.Members.Find(from)
+	if name, err := identity.NameOf(cert); err != nil || name.Replica != claimed.Name {
+		return
+	}
+	s.inbox.runOnLoop(func() {
+		// The node may know the ID although the transport does not. The caller must not speak for that replica.
+		known := slices.ContainsFunc(s.node.Peers(), func(m wire.Member) bool { return m.Replica == from })
+		members, _ := s.node.Members()
+		if !known && identity.CheckNotRevoked(cert, members.NotBefore(claimed.Name)) == nil {
+			_ = s.node.HandleHello(s.now(), hello) // the connection is closed in any case
+		}
+	})
 }
 
 // receiveFrame decodes a peer's frame and adds it to the inbox. Decoding is done on the goroutine of the transport, to

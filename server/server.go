@@ -31,11 +31,10 @@ import (
 
 // Server is a running replica. Its methods are safe for concurrent use.
 type Server struct {
-	config     Config
-	machine    execution.StateMachine
-	logAuthKey [32]byte // authenticates what this replica says about its log
-	log        *slog.Logger
-	startedAt  time.Time
+	config    Config
+	machine   execution.StateMachine
+	log       *slog.Logger
+	startedAt time.Time
 
 	store   *diskstore.Store
 	node    *replica.Node // owned by the event loop
@@ -87,8 +86,7 @@ const (
 	stopAbrupt
 )
 
-var errWrongReplica = errors.New("the hello and the certificate name different replicas: make sure that replica, " +
-	"tls.cert and dir in its configuration belong to the same replica")
+var errWrongReplica = errors.New("the hello names another replica than the connection")
 
 // Open starts a replica with its data directory. It returns when the directory has been read and the port is open.
 // The replica has joined the cluster when Status.Admitted is true. The state machine must be the one that was used to
@@ -109,9 +107,6 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	}
 	var err error
 	if s.credential, err = config.loadCredential(); err != nil {
-		return nil, err
-	}
-	if s.logAuthKey, err = s.credential.Secret("log positions"); err != nil {
 		return nil, err
 	}
 	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
@@ -155,8 +150,9 @@ func (s *Server) openNode() error {
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	memory := s.config.memoryLimits()
 	c := replica.Config{
-		ID: s.config.Replica, Incarnation: s.config.Incarnation, SigningKey: s.logAuthKey, Cluster: s.config.Cluster,
-		Members: s.config.initialMembers, NewCore: s.newCore,
+		ID: s.config.Replica, Incarnation: s.config.Incarnation, Cluster: s.config.Cluster,
+		SigningKey: store.Secret("log positions"),
+		Members:    s.config.initialMembers, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBackDelay: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(),
 		Transfer:  replica.TransferConfig{BytesPerSecond: s.config.TransferRate, IsQueued: s.outbox.hasChunksFor},
@@ -190,10 +186,6 @@ func (s *Server) openNetwork() error {
 	if err != nil {
 		return err
 	}
-	resetKey, err := s.credential.Secret("stateless resets")
-	if err != nil {
-		return err
-	}
 	conn, err := s.config.listen()
 	if err != nil {
 		return err
@@ -212,8 +204,9 @@ func (s *Server) openNetwork() error {
 	})
 	go s.eventLoop()
 	s.host, err = transport.NewHost(transport.Config{
-		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
-		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receiveFrame,
+		Self: s.config.Replica, Incarnation: s.config.Incarnation, Conn: conn, Credential: s.credential, Members: members,
+		ResetKey: s.store.Secret("stateless resets"),
+		Hello:    s.hello, CheckHello: s.checkHello, OnUnknownReplica: s.handleUnknownReplica, Receive: s.receiveFrame,
 		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,

@@ -25,6 +25,7 @@ func (h *Host) acceptLoop() {
 			return
 		}
 		releaseHandshakeSlot(conn)
+		h.trackConn(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
 			h.wg.Go(func() { h.servePeer(conn) })
@@ -59,23 +60,22 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 
 // servePeer receives from a member until the connection ends.
 func (h *Host) servePeer(conn *quic.Conn) {
-	p, err := h.peerOf(conn)
+	stopWithHost := closeWhenDone(h.ctx, conn)
+	g, err := acceptHello(h.ctx, conn)
+	var p *peer
+	if err == nil {
+		p, err = h.peerOf(conn, g.hello)
+	}
+	stopWithHost()
 	if err != nil {
-		var refused closeReason
-		errors.As(err, &refused)
-		if refused.code == CloseNotMember {
-			h.checkNonMemberHello(conn)
+		if _, closed := errors.AsType[*PeerError](closeCause(conn, err)); !closed && h.ctx.Err() == nil {
+			h.logRefusedCaller(conn.RemoteAddr(), err)
 		}
-		closeConn(conn, refused.code, refused.reason)
-		h.logRefusedCaller(conn.RemoteAddr(), err)
+		closeConnFor(conn, err)
 		return
 	}
-	stop := closeWhenDone(p.ctx, conn)
-	defer stop()
-	g, err := acceptHello(p.ctx, conn)
-	if err == nil {
-		err = p.receive(conn, g)
-	}
+	defer closeWhenDone(p.ctx, conn)()
+	err = p.receive(conn, g)
 	closeConnFor(conn, err)
 	if g.lane > 0 {
 		return // only the first lane logs and reports the end of the lane group
@@ -85,21 +85,6 @@ func (h *Host) servePeer(conn *quic.Conn) {
 		p.logger.Info("a connection from the peer ended", slog.Any("reason", end))
 	}
 	_, _ = p.reportNotMember(end)
-}
-
-// checkNonMemberHello is called for a replica that isn't a member. Its hello is passed to CheckHello before the
-// connection is closed, because it may contain a membership that this replica missed.
-func (h *Host) checkNonMemberHello(conn *quic.Conn) {
-	name, err := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0])
-	if err != nil {
-		return
-	}
-	if _, impostor := h.Members().Lookup(name.Replica); impostor { // it uses the ID of a member with another key
-		return
-	}
-	if g, err := acceptHello(h.ctx, conn); err == nil && g.lane == 0 {
-		_ = h.config.CheckHello(name.Replica, g.body) // we close the connection in any case
-	}
 }
 
 // incomingHello is the first frame of a connection that another replica dialed.
@@ -125,17 +110,27 @@ func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err err
 
 // peerOf returns the member that has dialed a connection. The error is a closeReason. This must be checked after the
 // TLS handshake, because TLS would not be able to send the reason to the caller.
-func (h *Host) peerOf(conn *quic.Conn) (*peer, error) {
+func (h *Host) peerOf(conn *quic.Conn, g hello) (*peer, error) {
+	// This check comes first. Another history uses the same certificates and the same IDs for other replicas, so we must
+	// not tell one of them that its ID was removed (rule M19).
+	if g.to != h.config.Self || g.toIncarnation != h.config.Incarnation {
+		return nil, closeReason{CloseWrongReplica, fmt.Sprintf("replica %d dialed replica %d with incarnation %x, but "+
+			"reached replica %d with %x: that replica was replaced, or the two belong to different histories of the cluster",
+			g.from, g.to, g.toIncarnation, h.config.Self, h.config.Incarnation)}
+	}
+	if g.from == h.config.Self {
+		return nil, closeReason{CloseNotMember, fmt.Sprintf("replica %d has connected to itself", g.from)}
+	}
 	now := h.peerTable.Load()
 	cert := conn.ConnectionState().TLS.PeerCertificates[0]
-	member, err := now.members.Verify(cert)
-	if err != nil {
-		name, _ := identity.NameOf(cert) // TLS has read it
-		return nil, now.rejectionFor(name.Replica, err)
+	_, err := now.members.Verify(g.from, cert)
+	if err == nil {
+		return now.peers[g.from], nil
 	}
-	p, found := now.peers[member.Replica]
-	if !found {
-		return nil, closeReason{CloseNotMember, fmt.Sprintf("replica %d has connected to itself", member.Replica)}
+	why := now.rejectionFor(g.from, err)
+	if _, taken := now.members.Lookup(g.from); !taken && why.code == CloseNotMember && g.lane == 0 &&
+		h.config.OnUnknownReplica != nil {
+		h.config.OnUnknownReplica(g.from, cert, g.body)
 	}
-	return p, nil
+	return nil, why
 }

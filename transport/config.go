@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -32,7 +33,8 @@ const (
 // Config configures a Host. The callbacks are called on goroutines of the host, possibly several at the same time.
 // They are allowed to call all methods of the host except Close.
 type Config struct {
-	Self epaxos.ReplicaID
+	Self        epaxos.ReplicaID
+	Incarnation uint64 // of this replica; callers that expect another one are rejected
 	// Conn is the replica's socket, which can be a *net.UDPConn or an emulated one. The host closes it, even if NewHost
 	// fails.
 	Conn       net.PacketConn
@@ -47,9 +49,12 @@ type Config struct {
 	// nothing, this replica is being stopped and the connection is closed.
 	Hello func(to epaxos.ReplicaID) []byte
 	// CheckHello checks a peer's hello, which is only valid during the call. If it returns an error, the connection is
-	// closed, and the text is sent to the peer. CheckHello is also called for a replica that has never been a member. In
-	// this case, the connection is always closed, but the hello may lead to a call to SetMembers that adds the replica.
+	// closed, and the text is sent to the peer.
 	CheckHello func(from epaxos.ReplicaID, hello []byte) error
+	// OnUnknownReplica, if set, is called instead of CheckHello if the caller claims an ID that has never been a member's.
+	// Its certificate belongs to some replica of the cluster. The connection is always closed, but the hello may lead to a
+	// call to SetMembers that adds the replica.
+	OnUnknownReplica func(from epaxos.ReplicaID, cert *x509.Certificate, hello []byte)
 	// Receive handles a body, which is only valid during the call. Each lane calls it on a goroutine of its own. If
 	// Receive blocks, this lane is delayed.
 	Receive func(from epaxos.ReplicaID, body []byte)
@@ -119,14 +124,13 @@ func (c Config) validate() error {
 func (c Config) validateIdentity() error {
 	name := c.Credential.Name
 	switch member, found := c.Members.Lookup(c.Self); {
-	case name.Cluster != c.Members.Cluster():
-		return fmt.Errorf("transport: the certificate of %s belongs to another cluster than %s",
-			name, c.Members.Cluster())
-	case name.Replica != c.Self || c.Self == 0:
-		return fmt.Errorf("transport: this is replica %d, but its certificate belongs to %s", c.Self, name)
-	case found && member.Fingerprint != c.Credential.Fingerprint():
-		return fmt.Errorf("transport: this replica's key is %s, but according to the members replica %d has key %s",
-			c.Credential.Fingerprint(), c.Self, member.Fingerprint)
+	case name.ClusterID() != c.Members.Cluster() || !name.IsReplica():
+		return fmt.Errorf("transport: %s is not a replica of cluster %s", name, c.Members.Cluster())
+	case c.Self == 0:
+		return errors.New("transport: Self is required")
+	case found && member.Name != name.Replica:
+		return fmt.Errorf("transport: this is replica %d, which is called %s, but its certificate belongs to %s: "+
+			"correct tls.cert and tls.key", c.Self, member.Name, name)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -98,6 +99,9 @@ func (d *dialer) runLaneGroup() (uptime time.Duration, err error) {
 	defer s.cancel(nil)
 	first, hello, err := s.openLane(conn, 0)
 	if err != nil {
+		if closed, ok := errors.AsType[*PeerError](err); ok && closed.Code == CloseWrongReplica {
+			d.failedDialCount++ // the peer may be at one of its other addresses
+		}
 		return 0, fmt.Errorf("exchange hellos: %w", err)
 	}
 	p.connected(hello)
@@ -125,7 +129,11 @@ func (d *dialer) dial() (*quic.Conn, error) {
 }
 
 func (p *peer) dial(ctx context.Context, addr net.Addr) (*quic.Conn, error) {
-	return p.host.quic.Dial(ctx, addr, p.host.config.Credential.PeerConfig(p.member), dialConfig())
+	conn, err := p.host.quic.Dial(ctx, addr, p.host.config.Credential.PeerConfig(p.member), dialConfig())
+	if err == nil {
+		p.host.trackConn(conn)
+	}
+	return conn, err
 }
 
 // setCancelDial stores the function that cancels the current dial, or nil at its end.

@@ -37,10 +37,15 @@
 // # Members
 //
 // SetMembers changes the members while the host is running (members.go). TLS accepts every replica with a certificate
-// of the cluster. If the replica isn't a member, the connection is then closed with a code and a reason, which are
-// passed to Config.OnNotMember on the other side. CloseNotMember is returned to a joining replica until the members
-// have learned of it, and CloseRemoved to a removed one, including the epoch. A joining replica therefore just needs
-// the addresses of some members, and there is no need for a separate protocol.
+// of the cluster. The first frame says which replica dials which, and the name in the certificate must be that of the
+// member with this ID. So two members may have the same name and address while one replaces the other.
+//
+// If the caller isn't a member, the connection is closed with a code and a reason, which are passed to
+// Config.OnNotMember on the other side. CloseNotMember is returned to a joining replica until the members have learned
+// of it, and CloseRemoved to a removed one, including the epoch.
+//
+// Connections outlive the certificates with which they began. They only end if their authority is no longer trusted
+// (trust.go).
 //
 // # Guarantees
 //

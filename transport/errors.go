@@ -23,9 +23,11 @@ const (
 	CloseRemoved                           // the peer was removed and can never be a member again
 	CloseTimeout                           // no hello within the timeout
 	CloseNotMember                         // this replica does not know the peer as a member
-	CloseRedial                            // the peer's key, address or incarnation has changed
+	CloseRedial                            // the peer's entry in the members has changed
 	CloseIdle                              // the dialer no longer needs this lane
 	CloseLaneFailed                        // another lane of the same group has failed
+	CloseWrongReplica                      // the dialer has reached another replica than it wanted
+	CloseUntrusted                         // the authority of the other side is no longer trusted
 )
 
 func (c CloseCode) String() string {
@@ -52,6 +54,10 @@ func (c CloseCode) String() string {
 		return "idle"
 	case CloseLaneFailed:
 		return "another lane has failed"
+	case CloseWrongReplica:
+		return "wrong replica"
+	case CloseUntrusted:
+		return "no longer trusted"
 	default:
 		return fmt.Sprintf("code %d", uint64(c))
 	}

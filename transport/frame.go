@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/epaxos/epaxos/epaxos"
 )
 
 // frameKind is the type of a frame. A frame consists of
@@ -19,7 +21,7 @@ const (
 	frameData                            // a whole body
 	frameHeartbeat                       // 8 bytes with the dialer's clock, then padding
 	frameEcho                            // the body of a heartbeat, sent back
-	frameHello                           // group uint64, lane byte, opaque hello; the first frame in each direction
+	frameHello                           // see appendHello; the first frame in each direction
 	framePiece                           // ID uint64, offset uint32, length of the body uint32, a part of the body
 	frameBarrier                         // a uvarint per lane: how many of its data frames must precede the next frame
 	frameCompressed                      // a frameData or a framePiece, see compression.go
@@ -54,7 +56,7 @@ const (
 	// stateless reset from a restarted peer.
 	heartbeatBytes = 64
 
-	helloHeaderBytes   = 8 + 1
+	helloHeaderBytes   = 8 + 1 + 4 + 4 + 8
 	helloFrameBytesMax = helloHeaderBytes + HelloBytesMax
 	pieceHeaderBytes   = 8 + 4 + 4
 	// dataFrameBytesMax limits the frames after the hello. See queue.takePiece for the factor.
@@ -81,11 +83,22 @@ func appendFrame(b []byte, kind frameKind, parts ...[]byte) []byte {
 type hello struct {
 	group uint64 // a random number that identifies the lane group
 	lane  int
-	body  []byte // from Config.Hello; only on lane 0
+	route
+	body []byte // from Config.Hello; only on lane 0
+}
+
+// route says which replica has dialed which. Certificates cannot tell, because they only contain names. The answer to a
+// hello repeats its route.
+type route struct {
+	from, to      epaxos.ReplicaID
+	toIncarnation uint64
 }
 
 func appendHello(b []byte, h hello) []byte {
-	return appendFrame(b, frameHello, binary.BigEndian.AppendUint64(nil, h.group), []byte{byte(h.lane)}, h.body)
+	header := append(binary.BigEndian.AppendUint64(nil, h.group), byte(h.lane))
+	header = binary.BigEndian.AppendUint32(header, uint32(h.from))
+	header = binary.BigEndian.AppendUint32(header, uint32(h.to))
+	return appendFrame(b, frameHello, binary.BigEndian.AppendUint64(header, h.toIncarnation), h.body)
 }
 
 // readHello reads the first frame of a connection. The body is valid until the next frame.
@@ -101,7 +114,14 @@ func readHello(frames *frameReader) (hello, error) {
 	case body[8] >= LanesMax:
 		return hello{}, protocolError{fmt.Sprintf("lane %d: must be below %d", body[8], LanesMax)}
 	}
-	return hello{group: binary.BigEndian.Uint64(body), lane: int(body[8]), body: body[helloHeaderBytes:]}, nil
+	return hello{
+		group: binary.BigEndian.Uint64(body), lane: int(body[8]),
+		route: route{
+			from: epaxos.ReplicaID(binary.BigEndian.Uint32(body[9:])), to: epaxos.ReplicaID(binary.BigEndian.Uint32(body[13:])),
+			toIncarnation: binary.BigEndian.Uint64(body[17:]),
+		},
+		body: body[helloHeaderBytes:],
+	}, nil
 }
 
 // pieceHeader says where a piece belongs.

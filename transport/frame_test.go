@@ -105,9 +105,9 @@ func FuzzFrameReader(f *testing.F) {
 
 // FuzzReadHello checks that a first frame is either a hello for a valid lane or an error.
 func FuzzReadHello(f *testing.F) {
-	f.Add(helloFrame(0, "hello"))
-	f.Add(helloFrame(LanesMax-1, ""))
-	f.Add(helloFrame(LanesMax, ""))
+	f.Add(helloFrame(route{1, 2, 3}, 0, "hello"))
+	f.Add(helloFrame(route{1, 2, 3}, LanesMax-1, ""))
+	f.Add(helloFrame(route{1, 2, 3}, LanesMax, ""))
 	f.Add(appendFrame(nil, frameHello))
 	f.Add(appendFrame(nil, frameData, []byte("data")))
 	f.Add(appendFrame(nil, frameHello, make([]byte, helloFrameBytesMax+1)))

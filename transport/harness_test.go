@@ -61,10 +61,16 @@ func (tc *testCluster) members() *identity.Members {
 	return members
 }
 
+// route returns the route of a hello between two replicas.
+func (tc *testCluster) route(from, to epaxos.ReplicaID) route {
+	return route{from: from, to: to, toIncarnation: tc.identities.Members[to-1].Incarnation}
+}
+
 // config returns the configuration of a replica. IDs start with 1. The calls of the callbacks are recorded in r.
 func (tc *testCluster) config(id epaxos.ReplicaID, r *replica) Config {
 	return Config{
 		Self:              id,
+		Incarnation:       tc.identities.Members[id-1].Incarnation,
 		Credential:        tc.identities.Replicas[id-1],
 		Members:           tc.members(),
 		ResetKey:          [32]byte{byte(id)},

@@ -56,6 +56,7 @@ type Host struct {
 	refusedCount atomic.Uint64
 
 	extraLaneWindows sync.Map // from the *quic.Conn of an accepted lane to the *atomic.Uint64 with its receive window
+	trustVersions    sync.Map // from each *quic.Conn to a *uint64: the authorities with which reloadLoop has checked it
 }
 
 var errClosed = errors.New("transport: closed")
@@ -97,6 +98,7 @@ func NewHost(config Config) (*Host, error) {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.wg.Go(h.acceptLoop)
+	h.wg.Go(h.reloadLoop)
 	return h, nil
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/wan"
-	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -243,19 +242,14 @@ func awaitError(t *testing.T, r *replica, peer epaxos.ReplicaID, text string) {
 
 func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	cluster := newTestCluster(t, 3)
-	second, err := cluster.identities.Authority.IssueReplica(2, time.Now())
-	require.NoError(t, err)
 	one, three := cluster.startReplica(1, nil), cluster.startReplica(3, nil)
-	// The impostor uses members that contain its own key, unlike the other replicas.
+	// The impostor has the certificate of replica 3, and claims to be replica 2.
 	impostor := cluster.startReplica(2, func(c *Config) {
-		claimed := append([]identity.Member(nil), cluster.identities.Members...)
-		claimed[1].Fingerprint = second.Fingerprint()
-		c.Credential = second
-		c.Members, err = identity.NewMembers(cluster.identities.ID, claimed)
-		require.NoError(t, err)
+		cluster.identities.Members[1].Name = "n3"
+		c.Credential, c.Members = cluster.identities.Replicas[2], cluster.members()
 	})
-	awaitError(t, one, 2, "according to the membership it has key")
-	awaitError(t, impostor, 1, "not a member: \"replica 2 uses key")
+	awaitError(t, one, 2, "replica 2 is n2, but the certificate belongs to n3")
+	awaitError(t, impostor, 1, "not a member: \"replica 2 is n2")
 	poll.Until(t, "a refusal to be counted", func() (uint64, bool) {
 		refused := one.RefusedCount()
 		return refused, refused > 0

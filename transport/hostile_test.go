@@ -75,8 +75,8 @@ func (d *rawDialer) awaitClose(conn *quic.Conn) *PeerError {
 	return closed
 }
 
-func helloFrame(lane int, content string) []byte {
-	return appendHello(nil, hello{group: 7, lane: lane, body: []byte(content)})
+func helloFrame(r route, lane int, content string) []byte {
+	return appendHello(nil, hello{group: 7, lane: lane, route: r, body: []byte(content)})
 }
 
 func pieceFrame(id uint64, offset, bodyBytes int, data string) []byte {
@@ -88,7 +88,7 @@ func pieceFrame(id uint64, offset, bodyBytes int, data string) []byte {
 func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 	cluster := newTestCluster(t, 3)
 	one := cluster.startReplica(1, func(c *Config) { c.FrameBytesMax = 1 << 20 })
-	after := func(frame []byte) []byte { return append(helloFrame(0, "hi"), frame...) }
+	after := func(frame []byte) []byte { return append(helloFrame(cluster.route(2, 1), 0, "hi"), frame...) }
 	claim := func(length uint32) []byte { return binary.BigEndian.AppendUint32(nil, length) }
 	for name, test := range map[string]struct {
 		says []byte
@@ -105,12 +105,12 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 		"a barrier too short":            {after(appendFrame(nil, frameBarrier, []byte{0})), "count for lane 1"},
 		"the hello of an old build":      {appendFrame(nil, frameOldHello, []byte("\x00hi")), "must be upgraded"},
 		"an empty frame":                 {after(claim(0)), "frame of 0 bytes"},
-		"an oversized hello":             {claim(helloFrameBytesMax + 2), "frame of 65547 bytes"},
+		"an oversized hello":             {claim(helloFrameBytesMax + 2), "frame of 65563 bytes"},
 		"data before the hello":          {appendFrame(nil, frameData, []byte("x")), "need a hello"},
-		"a second hello":                 {after(helloFrame(0, "hi")), "unexpected frame: hello"},
+		"a second hello":                 {after(helloFrame(cluster.route(2, 1), 0, "hi")), "unexpected frame: hello"},
 		"an echo to the acceptor":        {after(appendFrame(nil, frameEcho)), "unexpected frame: echo"},
 		"an unknown kind":                {after(appendFrame(nil, 99)), "unexpected frame: kind 99"},
-		"a lane too high":                {helloFrame(LanesMax, "hi"), "lane 16"},
+		"a lane too high":                {helloFrame(cluster.route(2, 1), LanesMax, "hi"), "lane 16"},
 		"a hello without a lane":         {appendFrame(nil, frameHello), "need a hello"},
 		"a heartbeat too short":          {after(appendFrame(nil, frameHeartbeat, []byte("x"))), "heartbeat of 1 bytes"},
 	} {

@@ -65,6 +65,7 @@ func (l *lane) exchangeHellos() (answer []byte, err error) {
 	}
 	p := l.sender.peer
 	own := hello{group: l.sender.group, lane: l.number}
+	own.route = route{from: p.host.config.Self, to: p.member.Replica, toIncarnation: p.member.Incarnation}
 	if l.number == 0 {
 		if own.body, err = p.ownHello(); err != nil {
 			return nil, err

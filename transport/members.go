@@ -22,7 +22,7 @@ func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 
 // SetMembers changes the members. New members are dialed and their connections accepted. The connections of removed
 // members are closed with CloseRemoved and the epoch, their queues are dropped, and their later connection attempts are
-// rejected in the same way. If the key, address or incarnation of a member has changed, its queue is dropped and it is
+// rejected in the same way. If anything in the entry of a member has changed, its queue is dropped and it is
 // connected again. Connections to other members are not affected. SetMembers does not wait, so a callback for a removed
 // member may still be running.
 //
@@ -40,9 +40,9 @@ func (h *Host) SetMembers(members *identity.Members) error {
 	}
 	before := h.peerTable.Load()
 	switch {
-	case members.Cluster() != h.config.Credential.Name.Cluster:
+	case members.Cluster() != h.config.Credential.Name.ClusterID():
 		return fmt.Errorf("transport: the members belong to cluster %s, but this replica belongs to %s",
-			members.Cluster(), h.config.Credential.Name.Cluster)
+			members.Cluster(), h.config.Credential.Name.ClusterID())
 	case members.Epoch() < before.members.Epoch():
 		return fmt.Errorf("transport: members of epoch %d are older than the current ones of epoch %d",
 			members.Epoch(), before.members.Epoch())
@@ -95,7 +95,7 @@ func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peer
 func (t *peerTable) closeReasonFor(id epaxos.ReplicaID) closeReason {
 	if _, stays := t.peers[id]; stays {
 		return closeReason{CloseRedial, fmt.Sprintf(
-			"the key, address or incarnation of replica %d changed in epoch %d", id, t.members.Epoch())}
+			"the entry of replica %d changed in epoch %d", id, t.members.Epoch())}
 	}
 	return t.rejectionFor(id, identity.ErrUnknownMember)
 }

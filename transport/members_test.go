@@ -3,6 +3,7 @@ package transport
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -214,8 +215,8 @@ func TestMemberChangesItsAddress(t *testing.T) {
 		if now := one.peerTable.Load().peers[2]; now != after || now == before {
 			t.Error("the same membership again made a new peer, or another address none")
 		}
-		// A changed incarnation must also be checked with a new hello.
-		cluster.identities.Members[1].Incarnation++
+		// After a revocation, the certificate must be checked again.
+		cluster.identities.Members[1].NotBefore++
 		one.setMembers(t, cluster.membersOfEpoch(3, 1, 2))
 		if down, up := <-one.peerDowns, <-one.peerUps; down != 2 || up != "2:hello of 2" {
 			t.Errorf("down %d, up %q", down, up)
@@ -253,7 +254,7 @@ func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 	}
 }
 
-// TestHelloOfAnUnknownReplica checks that CheckHello is called for a replica that was never a member, since its hello
+// TestHelloOfAnUnknownReplica checks that OnUnknownReplica is called for a replica that was never a member, since its hello
 // may contain a newer membership. It must not be called for a removed replica.
 func TestHelloOfAnUnknownReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -261,7 +262,7 @@ func TestHelloOfAnUnknownReplica(t *testing.T) {
 		heard := make(chan epaxos.ReplicaID, 100)
 		one := cluster.startFake(network, 1, func(c *Config) {
 			c.Members = cluster.membersOfEpoch(3, 1).InEpoch(3, 3)
-			c.CheckHello = func(from epaxos.ReplicaID, _ []byte) error { heard <- from; return nil }
+			c.OnUnknownReplica = func(from epaxos.ReplicaID, _ *x509.Certificate, _ []byte) { heard <- from }
 		})
 		all := cluster.membersOfEpoch(4, 1, 2, 3)
 		cluster.startFake(network, 2, withMembers(all, nil))
@@ -279,6 +280,55 @@ func TestHelloOfAnUnknownReplica(t *testing.T) {
 		if got := <-one.peerUps; got != "3:hello of 3" {
 			t.Errorf("up: %q", got)
 		}
+	})
+}
+
+// While one member replaces another, both have the same name and address. Each must only get its own frames.
+func TestTwoMembersWithOneNameAndAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 3)
+		all := cluster.identities.Members
+		all[2].Name, all[2].Addr, cluster.identities.Replicas[2] = all[1].Name, all[1].Addr, cluster.identities.Replicas[1]
+		one, three := cluster.startFake(network, 1, nil), cluster.startFake(network, 3, nil)
+		one.Send(2, Small, []byte("for the old one"))
+		one.Send(3, Small, []byte("for the new one"))
+		three.Send(1, Small, []byte("from the new one"))
+		time.Sleep(10 * time.Second)
+		require.Equal(t, message{1, "for the new one"}, <-three.received)
+		require.Equal(t, message{3, "from the new one"}, <-one.received)
+		require.Empty(t, three.received)
+		require.True(t, one.Suspected(2))
+		require.Contains(t, one.status(t, 2).LastError, "but reached replica 3")
+		require.EqualValues(t, 1, one.status(t, 3).Connects)
+	})
+}
+
+// A replica of an old history may run at the address of a restored one, with a valid certificate. It must not tell the
+// restored replicas that their IDs were removed (rule M19).
+func TestAnotherHistoryReportsNoRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 2)
+		old := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(5, 1).InEpoch(5, 3), nil))
+		cluster.identities.Members[0].Incarnation++
+		notMemberErrs := make(chan string, 100)
+		restored := cluster.startFake(network, 2, withMembers(cluster.membersOfEpoch(1, 1, 2), notMemberErrs))
+		time.Sleep(5 * time.Second)
+		require.Contains(t, restored.status(t, 1).LastError, "different histories")
+		require.Empty(t, notMemberErrs)
+		require.Empty(t, old.peerUps)
+	})
+}
+
+// The stolen certificate of a removed replica must not act as a later member of the same name (rule M18).
+func TestRevokedCertificateIsRefusedInBothDirections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 2)
+		cluster.identities.Members[1].NotBefore = uint64(time.Now().Unix()) + 1
+		one, thief := cluster.startFake(network, 1, nil), cluster.startFake(network, 2, nil)
+		time.Sleep(5 * time.Second)
+		require.Contains(t, one.status(t, 2).LastError, "was revoked")
+		require.Contains(t, thief.status(t, 1).LastError, "was revoked")
+		require.Zero(t, len(one.peerUps)+len(thief.peerUps))
 	})
 }
 

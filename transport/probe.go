@@ -7,7 +7,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Probe connects to a member, verifies that it has the right key, and disconnects. It does not affect other connections
+// Probe connects to a member, verifies that it has the right name, and disconnects. It does not affect other connections
 // between the two replicas.
 func Probe(ctx context.Context, credential *identity.Credential, to identity.Member) error {
 	conn, err := quic.DialAddr(ctx, to.Addr, credential.PeerConfig(to), dialConfig())

@@ -113,7 +113,7 @@ func (r *receiver) leave(lane int) {
 }
 
 func (r *receiver) answerHello(g incomingHello) (err error) {
-	answer := hello{group: g.group, lane: g.lane}
+	answer := hello{group: g.group, lane: g.lane, route: g.route}
 	if g.lane == 0 {
 		if answer.body, err = r.peer.ownHello(); err != nil {
 			return err

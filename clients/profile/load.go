@@ -35,7 +35,7 @@ func Load(file string) (Profile, error) {
 		return Profile{}, fmt.Errorf("load the client profile %s: %w", file, err)
 	}
 	name := credential.Name
-	if name.IsReplica() || name.Cluster != identity.ClusterID(p.Cluster) {
+	if name.IsReplica() || name.ClusterID() != identity.ClusterID(p.Cluster) {
 		return Profile{}, fmt.Errorf("load the client profile %s: its certificate belongs to %s, not to a client of cluster "+
 			"%s", file, name, p.Cluster)
 	}

@@ -144,10 +144,10 @@ func TestCommands(t *testing.T) {
 		{"", "status", 0, "3 of 3 replicas respond; quorums: 2 slow, 2 fast", ""},
 		{"", "status -o json", 0, `"reachable": true`, ""},
 		{"", "slow", 0, "TIME STARTED REPLICA KEY QUEUE SYNC VOTES EXECUTE WHY", ""},
-		{"", "slow 1 -o json", 0, `[ { "replica": 1, "reachable": true, "commands": [`, ""},
+		{"", "slow 1 -o json", 0, `[ { "replica": 1, "name": "n1", "reachable": true, "commands": [`, ""},
 		{"", "slow 9", 1, "", "no replica 9"},
 		{"", "explain none", 0, "No write to none is in flight.", ""},
-		{"", "explain none -o json", 0, `"replica": 3, "reachable": true, "commands": []`, ""},
+		{"", "explain none -o json", 0, `"replica": 3, "name": "n3", "reachable": true, "commands": []`, ""},
 		{"", "put " + strings.Repeat("k", 5000) + " v", 1, "", "invalid request"},
 		{strings.Repeat("v", 1<<20+1), "put big", 1, "", "longer than"},
 	} {

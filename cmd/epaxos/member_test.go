@@ -73,7 +73,7 @@ func TestMemberCommands(t *testing.T) {
 	}
 	do(0, "blue", "get", "colour", "-o", "raw", "--endpoint", fourth.Status().Members.Voters[3].Addr)
 	add(5, "add", "--addr", servertest.FreeAddr(t), "--learner")
-	do(0, "5 - 127.0.0.1", "member", "list")
+	do(0, "5 n5 127.0.0.1", "member", "list")
 	do(0, "replica 5 becomes a voter in epoch 5", "member", "promote", "5")
 	do(0, "epoch 5 of 5 voters, f=2, e=2", "member", "list")
 	do(0, "f=1, e=1 from epoch 6 on", "member", "set", "--f", "1")
@@ -94,8 +94,6 @@ func TestMemberCommands(t *testing.T) {
 	do(1, "have the same address", "member", "add", "--addr", memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), "--no-wait")
 	do(0, "blue", "get", "colour", "-o", "raw")
 
-	// A replica that gets another name keeps its address.
-	do(0, "3 lima 127.0.0.1", "member", "update", "3", "--name", "lima")
 	if m := fourth.Status().Members; len(m.Voters) == 0 {
 		t.Error("the status of a replica that has ended is gone")
 	}
@@ -124,7 +122,7 @@ func TestUnreachableAddress(t *testing.T) {
 	here, nowhere := memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), servertest.FreeAddr(t)
 	do(0, "to undo this: epaxos member update 1 --addr "+here, "member", "update", "1", "--addr", nowhere)
 	do(0, "ok", "put", "colour", "blue")
-	do(0, "1 lima "+nowhere, "member", "update", "1", "--name", "lima")
+	do(0, "1 n1 "+nowhere, "member", "update", "1", "--addr", nowhere)
 	do(0, "ok", "put", "colour", "red")
 	do(0, "updated the addresses", "member", "update", "1", "--addr", here)
 	if access, err := clientprofile.Load(profile); err != nil || !slices.Equal(access.Endpoints, []string{here}) {

@@ -46,13 +46,13 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 		says   []string
 	}{
 		{"certificate of another replica", nil, "--tls-cert n2/tls/cert.pem --tls-key n2/tls/key.pem",
-			[]string{"/replica/2, but this is replica 1", "correct tls.cert and tls.key"}},
-		{"certificate of a client", nil, "--tls-cert client/cert.pem --tls-key client/key.pem",
-			[]string{"/client/client, but this is replica 1", "correct tls.cert and tls.key"}},
-		{"key of another replica", nil, "--tls-key n2/tls/key.pem", []string{"the key does not match the certificate"}},
+			[]string{"is called n1, but its certificate belongs", "correct tls.cert and tls.key"}},
+		{"certificate of a client", nil, "--tls-cert admin/cert.pem --tls-key admin/key.pem",
+			[]string{"/client/admin, not to a replica", "correct tls.cert and tls.key"}},
+		{"key of another replica", nil, "--tls-key n2/tls/key.pem", []string{"must contain the key of"}},
 		{"authority of another cluster", func(t *testing.T, l bootstrap.Layout) {
 			copyFile(t, filepath.Join(initCluster(t).AuthorityDir, "ca.pem"), filepath.Join(l.Dir, "n1", "tls", "ca.pem"))
-		}, "", []string{"it was not issued by the authority"}},
+		}, "", []string{"no trusted authority"}},
 		{"certificate missing", func(t *testing.T, l bootstrap.Layout) {
 			removeFile(t, filepath.Join(l.Dir, "n1", "tls", "cert.pem"))
 		}, "", []string{"n1/tls/cert.pem: no such file"}},

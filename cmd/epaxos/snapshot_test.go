@@ -90,7 +90,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 
 	restored := filepath.Join(dir, "restored")
-	do(0, `client yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", servertest.FreeAddr(t)+","+servertest.FreeAddr(t)+","+servertest.FreeAddr(t))
+	do(0, `admin yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", servertest.FreeAddr(t)+","+servertest.FreeAddr(t)+","+servertest.FreeAddr(t))
 	c := servertest.OpenCluster(t, restored, 3)
 	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
 	c.StartAll()

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -96,6 +98,9 @@ func (c *Cluster) open(replicas int) error {
 		}
 		conns = append(conns, conn)
 		addrs, names = append(addrs, conn.LocalAddr().String()), append(names, c.Region(i))
+	}
+	if slices.ContainsFunc(names, func(name string) bool { return identity.CheckName(name) != nil }) {
+		names = nil // a site such as "New York" cannot be in a certificate
 	}
 	var err error
 	c.Layout, err = bootstrap.Init(bootstrap.Options{

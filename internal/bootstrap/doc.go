@@ -5,9 +5,9 @@
 //	D/n<ID>/tls/           its certificate, its key, and the authority's certificate
 //	D/n<ID>/data/          its data directory; do not use it for any other replica
 //	D/client.yaml          client profile with the addresses of all replicas
-//	D/client/              certificate and key of the client
+//	D/admin/               certificate and key of its user, the first administrator
 //
-// Each n<ID> can be moved to another machine, and so can client.yaml together with client/, because all paths in them
+// Each n<ID> can be moved to another machine, and so can client.yaml together with admin/, because all paths in them
 // are relative. We use this package in `epaxos init`, `epaxos demo` and server.Init.
 //
 // If there is an error, nothing is created. Existing files are never changed.

@@ -25,7 +25,7 @@ const (
 // Names in the directory of a cluster.
 const (
 	authorityDir = "authority"
-	profileFile  = wire.FirstUser + ".yaml"
+	profileFile  = "client.yaml"
 	configFile   = "config.yaml"
 	tlsDir       = "tls"
 	dataDir      = "data"
@@ -38,7 +38,7 @@ type Options struct {
 	Host         string   // host of all replicas; default HostDefault
 	BasePort     int      // replica i uses port BasePort+i; default BasePortDefault
 	Addrs        []string // host:port of each replica; replaces Host and BasePort
-	Names        []string // region or site of each replica; optional
+	Names        []string // name of each replica; default n1, n2, ...
 	F            *int     // number of crashes that the cluster tolerates; default: the largest minority
 	E            *int     // number of crashes that it tolerates on the fast path; default: as many as F allows
 	// Overrides changes the configuration of each replica before it is written. It can be nil.
@@ -168,10 +168,14 @@ func (o *Options) buildCluster(dir string, addrs []string) (*identity.Cluster, e
 }
 
 func (o *Options) newIdentities(addrs []string, now time.Time) (*identity.Cluster, error) {
-	if o.authority == nil {
-		return identity.NewCluster(addrs, now)
+	authority := o.authority
+	if authority == nil {
+		var err error
+		if authority, err = identity.NewAuthority(identity.NewClusterName(), now); err != nil {
+			return nil, err
+		}
 	}
-	return o.authority.NewHistory(addrs, now, o.previousHistory)
+	return authority.NewHistory(addrs, o.Names, now, o.previousHistory)
 }
 
 func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) error {
@@ -182,13 +186,10 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 	}
 	c := replicaConfig(nodeDir)
 	c.Cluster, c.HistoryID = config.ClusterID(cluster.ID), cluster.HistoryID
-	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, o.replicaName(i)
+	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, self.Name
 	c.Listen, c.Format = listenAddr(self.Addr), int(wire.Format)
-	for j, m := range cluster.Members {
-		c.Members = append(c.Members, config.Member{
-			ID: m.Replica, Addr: m.Addr, Fingerprint: config.Fingerprint(m.Fingerprint),
-			Incarnation: m.Incarnation, Name: o.replicaName(j),
-		})
+	for _, m := range cluster.Members {
+		c.Members = append(c.Members, config.Member{ID: m.Replica, Addr: m.Addr, Incarnation: m.Incarnation, Name: m.Name})
 	}
 	if o.F != nil {
 		c.F = *o.F
@@ -216,13 +217,6 @@ func listenAddr(addr string) string {
 	return ":" + port
 }
 
-func (o *Options) replicaName(i int) string {
-	if len(o.Names) == 0 {
-		return ""
-	}
-	return o.Names[i]
-}
-
 func buildClient(dir string, cluster *identity.Cluster, now time.Time) error {
 	profile := config.Profile{Cluster: config.ClusterID(cluster.ID), HistoryID: cluster.HistoryID}
 	for _, m := range cluster.Members {
@@ -246,15 +240,25 @@ func writeClient(
 	}
 	profile.CA = filepath.Join(nodeDir, identity.AuthorityCertificateFile)
 	profile.Cert, profile.Key = filepath.Join(nodeDir, identity.CertificateFile), filepath.Join(nodeDir, identity.KeyFile)
-	file = filepath.Join(dir, user+".yaml")
+	file = profilePath(dir, user)
 	return file, config.WriteProfile(file, profile)
+}
+
+func profilePath(dir, user string) string {
+	if user == wire.FirstUser {
+		return filepath.Join(dir, profileFile)
+	}
+	return filepath.Join(dir, user+".yaml")
 }
 
 // NewUser creates a certificate, a key and a profile for a user, next to those of the first user in the directory of
 // a cluster. It returns the path of the profile, and whether it has created it. If the profile already exists, nothing
 // is changed.
 func NewUser(dir, user string) (file string, made bool, err error) {
-	file = filepath.Join(dir, user+".yaml")
+	file = profilePath(dir, user)
+	if user != wire.FirstUser && filepath.Base(file) == profileFile {
+		return "", false, fmt.Errorf("%s is the profile of user %s: choose another name", file, wire.FirstUser)
+	}
 	if _, err := os.Stat(file); err == nil {
 		return file, false, nil
 	}
@@ -277,15 +281,15 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 // notBefore. The new one becomes valid at notBefore. It reports whether it has replaced them.
 func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err error) {
 	nodeDir := filepath.Join(dir, user)
-	old, err := identity.LoadCredential(nodeDir)
-	if err != nil || !old.Certificate.NotBefore.Before(notBefore) {
+	old, err := identity.LoadFiles(identity.FilesIn(nodeDir))
+	if err != nil || !old.Certificate().NotBefore.Before(notBefore) {
 		return false, err
 	}
 	authority, err := identity.LoadAuthority(filepath.Join(dir, authorityDir))
 	if err != nil {
 		return false, err
 	}
-	credential, err := authority.IssueClientFrom(user, notBefore)
+	credential, err := authority.IssueClient(user, notBefore)
 	if err != nil {
 		return false, err
 	}

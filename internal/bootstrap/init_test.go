@@ -56,8 +56,7 @@ func TestInit(t *testing.T) {
 		}
 		credential, err := identity.LoadFiles(identity.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key})
 		require.NoError(t, err)
-		if credential.Name.Replica != c.Replica ||
-			config.Fingerprint(credential.Fingerprint()) != c.Members[i].Fingerprint {
+		if credential.Name.Replica != c.Name {
 			t.Errorf("%s: certificate of %s", path, credential.Name)
 		}
 	}
@@ -70,7 +69,7 @@ func TestInit(t *testing.T) {
 		t.Errorf("%+v, %v", access, err)
 	}
 	if authority, err := identity.LoadAuthority(filepath.Join(moved, "authority")); err != nil ||
-		authority.Cluster != made.Cluster {
+		identity.ClusterIDOf(authority.Cluster) != made.Cluster {
 		t.Errorf("authority: %v", err)
 	}
 	checkSecrets(t, moved)
@@ -169,10 +168,10 @@ func TestProfileRefused(t *testing.T) {
 	}
 	swap := func(from string) {
 		t.Helper()
-		target := filepath.Join(one.Dir, "client")
+		target := filepath.Join(one.Dir, "admin")
 		require.NoError(t, errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(from))))
 	}
-	swap(filepath.Join(two.Dir, "client"))
+	swap(filepath.Join(two.Dir, "admin"))
 	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
 		t.Errorf("another cluster's certificate: %v", err)
 	}
@@ -192,7 +191,7 @@ func TestJoinAfterRestore(t *testing.T) {
 	j := JoinOptions{
 		ClusterDir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
 		Members: clients.Members{HistoryID: first.HistoryID, NextReplica: 2, Voters: []clients.Member{{
-			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Fingerprint: first.Members[0].Fingerprint.String(),
+			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Name: first.Members[0].Name,
 		}}},
 	}
 	for range 2 { // the second call finds the result of the first one

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,7 +23,7 @@ type JoinOptions struct {
 	Cluster    identity.ClusterID
 	Members    clients.Members // current members, which the new replica contacts first
 	Addr       string          // host:port
-	Name       string          // region or site; optional
+	Name       string          // default n<ID>
 }
 
 // JoinResult is the result of Join.
@@ -41,6 +42,7 @@ func Join(j JoinOptions) (JoinResult, error) {
 	if j.ReplicaDir == "" {
 		j.ReplicaDir = filepath.Join(j.ClusterDir, replicaDir(j.Members.NextReplica))
 	}
+	j.Name = cmp.Or(j.Name, replicaDir(j.Members.NextReplica))
 	if made, err := j.loadExisting(); err != nil || made.Dir != "" {
 		return made, err
 	}
@@ -73,11 +75,7 @@ func (j *JoinOptions) loadExisting() (JoinResult, error) {
 		return JoinResult{}, fmt.Errorf("%s already exists: it belongs to replica %d of cluster %s at %s; remove it if that "+
 			"replica was never added, or use another directory", j.ReplicaDir, c.Replica, c.Cluster, c.Listen)
 	}
-	credential, err := identity.LoadFiles(identity.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key})
-	if err != nil {
-		return JoinResult{}, err
-	}
-	return JoinResult{Dir: j.ReplicaDir, ConfigPath: path, Member: j.member(c, credential)}, nil
+	return JoinResult{Dir: j.ReplicaDir, ConfigPath: path, Member: j.member(c)}, nil
 }
 
 func (j *JoinOptions) create() (JoinResult, error) {
@@ -85,7 +83,7 @@ func (j *JoinOptions) create() (JoinResult, error) {
 	if err != nil {
 		return JoinResult{}, err
 	}
-	if authority.Cluster != j.Cluster {
+	if identity.ClusterIDOf(authority.Cluster) != j.Cluster {
 		return JoinResult{}, fmt.Errorf("the authority in %s belongs to cluster %s, but the replicas belong to %s: use the "+
 			"directory that init created for it", j.ClusterDir, authority.Cluster, j.Cluster)
 	}
@@ -109,10 +107,9 @@ func (j *JoinOptions) create() (JoinResult, error) {
 	}, nil
 }
 
-func (j *JoinOptions) member(c config.Config, credential *identity.Credential) clients.Member {
+func (j *JoinOptions) member(c config.Config) clients.Member {
 	return clients.Member{
 		Replica: c.Replica, Addr: j.Addr, Name: c.Name, Incarnation: strconv.FormatUint(c.Incarnation, 16),
-		Fingerprint: config.Fingerprint(credential.Fingerprint()).String(),
 	}
 }
 
@@ -120,10 +117,7 @@ func (j *JoinOptions) member(c config.Config, credential *identity.Credential) c
 func (j *JoinOptions) contacts() (all []config.Member, err error) {
 	for _, v := range j.Members.Voters {
 		m := config.Member{ID: v.Replica, Addr: v.Addr, Name: v.Name}
-		if m.Incarnation, err = strconv.ParseUint(v.Incarnation, 16, 64); err == nil {
-			err = m.Fingerprint.UnmarshalText([]byte(v.Fingerprint))
-		}
-		if err != nil {
+		if m.Incarnation, err = strconv.ParseUint(v.Incarnation, 16, 64); err != nil {
 			return nil, fmt.Errorf("member %d: %w", v.Replica, err)
 		}
 		all = append(all, m)
@@ -132,7 +126,7 @@ func (j *JoinOptions) contacts() (all []config.Member, err error) {
 }
 
 func (j *JoinOptions) buildReplica(nodeDir string, authority *identity.Authority) (clients.Member, error) {
-	credential, err := authority.IssueReplica(j.Members.NextReplica, time.Now())
+	credential, err := authority.IssueReplica(j.Name, time.Now())
 	if err != nil {
 		return clients.Member{}, err
 	}
@@ -153,7 +147,7 @@ func (j *JoinOptions) buildReplica(nodeDir string, authority *identity.Authority
 	if err := createReplica(nodeDir, c); err != nil {
 		return clients.Member{}, err
 	}
-	return j.member(c, credential), syncTree(nodeDir)
+	return j.member(c), syncTree(nodeDir)
 }
 
 // replicaConfig returns a configuration with the paths in a replica's directory.

@@ -38,7 +38,7 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 		if err != nil {
 			return Layout{}, info, fmt.Errorf("%w: %w", ErrAuthority, err)
 		}
-		if o.authority = authority; authority.Cluster != info.Cluster {
+		if o.authority = authority; identity.ClusterIDOf(authority.Cluster) != info.Cluster {
 			return Layout{}, info, fmt.Errorf("the authority in %s belongs to cluster %s, but the snapshot to cluster %x: "+
 				"use the directory that init created for the latter", o.OldClusterDir, authority.Cluster, info.Cluster)
 		}

@@ -43,10 +43,9 @@ type Config struct {
 // Member describes one replica in Config.Members.
 type Member struct {
 	ID          epaxos.ReplicaID `mapstructure:"id"`
-	Addr        string           `mapstructure:"addr"`        // host:port
-	Fingerprint Fingerprint      `mapstructure:"fingerprint"` // hash of its public key
+	Addr        string           `mapstructure:"addr"` // host:port
 	Incarnation uint64           `mapstructure:"incarnation"`
-	Name        string           `mapstructure:"name"` // site or region, may be empty
+	Name        string           `mapstructure:"name"` // the name in its certificate
 }
 
 // TLS contains the names of PEM files.
@@ -133,15 +132,6 @@ func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
 // UnmarshalText parses the result of String.
 func (id *ClusterID) UnmarshalText(text []byte) error { return decodeHex(id[:], text) }
-
-// Fingerprint is the SHA-256 of a public key (SubjectPublicKeyInfo), written as 64 hexadecimal digits.
-type Fingerprint [32]byte
-
-// String returns the hexadecimal digits.
-func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
-
-// UnmarshalText parses the result of String.
-func (f *Fingerprint) UnmarshalText(text []byte) error { return decodeHex(f[:], text) }
 
 func decodeHex(into, text []byte) error {
 	if len(text) != hex.EncodedLen(len(into)) {

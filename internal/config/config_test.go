@@ -24,16 +24,16 @@ listen: ":7000"
 members:
   - id: 1
     addr: "a.example:7000"
-    fingerprint: "1111111111111111111111111111111111111111111111111111111111111111"
+    name: paris
     incarnation: 0x2a
   - id: 2
     addr: "b.example:7000"
-    fingerprint: "2222222222222222222222222222222222222222222222222222222222222222"
-    incarnation: 43
     name: virginia
+    # a comment
+    incarnation: 43
   - id: 3
     addr: "c.example:7000"
-    fingerprint: "3333333333333333333333333333333333333333333333333333333333333333"
+    name: tokyo
     incarnation: 0x2c
 tls:
   ca: ca.pem
@@ -87,9 +87,9 @@ log: {level: warn, format: json}
 		Dir:    filepath.Join(dir, "data"),
 		Listen: ":7000",
 		Members: []Member{
-			{ID: 1, Addr: "a.example:7000", Fingerprint: filledFingerprint(0x11), Incarnation: 42},
-			{ID: 2, Addr: "b.example:7000", Fingerprint: filledFingerprint(0x22), Incarnation: 43, Name: "virginia"},
-			{ID: 3, Addr: "c.example:7000", Fingerprint: filledFingerprint(0x33), Incarnation: 44},
+			{ID: 1, Addr: "a.example:7000", Name: "paris", Incarnation: 42},
+			{ID: 2, Addr: "b.example:7000", Incarnation: 43, Name: "virginia"},
+			{ID: 3, Addr: "c.example:7000", Name: "tokyo", Incarnation: 44},
 		},
 		Format: 1, F: 1, E: 0,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
@@ -103,13 +103,6 @@ log: {level: warn, format: json}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, want)
 	}
-}
-
-func filledFingerprint(b byte) (f Fingerprint) {
-	for i := range f {
-		f[i] = b
-	}
-	return f
 }
 
 func TestDefaults(t *testing.T) {
@@ -191,9 +184,8 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 	texts := map[string]string{
 		"cluster": "000102030405060708090a0b0c0d0e0f", "history": "694427c1a1b2c3d4", "replica": "4", "incarnation": "0x2b",
 		"name": "virginia", "dir": "data", "listen": ":7000",
-		"members": "1=a:1#" + strings.Repeat("11", 32) + "#42,2=b:1#" + strings.Repeat("22", 32) + "#0x2b#virginia," +
-			"3=[::1]:1#" + strings.Repeat("33", 32) + "#44",
-		"join": "true", "format": "3", "format_max": "4", "f": "1", "e": "0", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
+		"members": "1=a:1#42#paris,2=b:1#0x2b#virginia,3=c:1#44#tokyo",
+		"join":    "true", "format": "3", "format_max": "4", "f": "1", "e": "0", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
 		"limits.in_flight": "7", "limits.in_flight_per_key": "2", "limits.queue": "9",
 		"limits.client_requests": "11", "limits.peer_queue_bytes": "3MiB",
 		"timing.tick": "2ms", "timing.heartbeat": "20ms", "timing.suspect": "2s", "timing.resend": "200ms",
@@ -221,7 +213,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 	if !reflect.DeepEqual(byFlags, byEnv) {
 		t.Errorf("flags gave\n%+v\nenvironment gave\n%+v", byFlags, byEnv)
 	}
-	if want := (Member{ID: 2, Addr: "b:1", Fingerprint: filledFingerprint(0x22), Incarnation: 43, Name: "virginia"}); byEnv.Members[1] != want {
+	if want := (Member{ID: 2, Addr: "b:1", Incarnation: 43, Name: "virginia"}); byEnv.Members[1] != want {
 		t.Errorf("member: %+v", byEnv.Members[1])
 	}
 	d := reflect.ValueOf(Default())

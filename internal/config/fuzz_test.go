@@ -120,7 +120,7 @@ func FuzzSetting(f *testing.F) {
 		f.Add(byte(i), k.Default)
 		f.Add(byte(i), "0")
 	}
-	members := "1=a:1#" + strings.Repeat("1", 64) + "#0x1#site,2=b:1#" + strings.Repeat("2", 64) + "#2"
+	members := "1=a:1#0x1#site,2=b:1#2#other"
 	f.Add(byte(6), members)
 	for i, text := range []string{
 		"18446744073709551616", "-1", "1e3", "0x10", "010", "1.5h", "9999999999h", "9GiB", "9223372036854775807GiB", "\x00", "é:1", "[::1]:70000",

@@ -66,7 +66,7 @@ var keys = []Key{
 		Help: "UDP address for peers and clients; without a host, it listens on all interfaces"},
 	{Name: "members", kind: kindMembers, Required: true,
 		Help: "voters of the first epoch, or the replicas to contact in order to join; later changes are in the replicated " +
-			"state; as a flag: 1=host:port#fingerprint#incarnation,2=…"},
+			"state; as a flag: 1=host:port#incarnation#name,2=…"},
 	{Name: "join", kind: kindBool, Default: "false",
 		Help: "whether this replica joins a running cluster; epaxos member add sets it"},
 	{Name: "format", kind: kindCount, Default: "1",
@@ -140,10 +140,8 @@ var keys = []Key{
 var memberKeys = []Key{
 	{Name: "id", kind: kindReplica, Required: true, Help: "ID of the replica"},
 	{Name: "addr", kind: kindAddress, Required: true, Help: "address at which other replicas can reach it"},
-	{Name: "fingerprint", kind: kindFingerprint, Required: true,
-		Help: "SHA-256 of its public key (SubjectPublicKeyInfo)"},
 	{Name: "incarnation", kind: kindIncarnation, Required: true, Help: "random number that identifies its data directory"},
-	{Name: "name", kind: kindName, Help: "site or region"},
+	{Name: "name", kind: kindName, Required: true, Help: "name in its certificate"},
 }
 
 var profileKeys = []Key{

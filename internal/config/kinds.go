@@ -46,7 +46,6 @@ var (
 var (
 	kindCluster     = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
 	kindHistory     = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.HistoryID]}
-	kindFingerprint = &kind{name: "64 hex digits", yamlTags: hexTags, validate: validateText[Fingerprint]}
 	kindReplica     = &kind{name: "id", yamlTags: intTags, validate: validatorOf(parseReplica)}
 	kindIncarnation = &kind{name: "number", yamlTags: stringOrIntTags, validate: validatorOf(parseIncarnation),
 		formatter: func(v any) string { return fmt.Sprintf("%#x", v) }}
@@ -214,15 +213,15 @@ func validateAdminAddress(text string) error {
 	return nil
 }
 
-// parseMembers parses id=host:port#fingerprint#incarnation, optionally followed by #name, separated by commas. It
+// parseMembers parses id=host:port#incarnation#name, separated by commas. It
 // returns the same structure as a file does.
 func parseMembers(text string) ([]any, error) {
 	var members []any
 	for i, entry := range strings.Split(text, ",") {
 		id, rest, _ := strings.Cut(entry, "=")
 		fields := strings.Split(rest, "#")
-		if len(fields) < 3 || len(fields) > 4 {
-			return nil, fmt.Errorf("entry %d, %q, is not id=host:port#fingerprint#incarnation", i+1, entry)
+		if len(fields) != 3 {
+			return nil, fmt.Errorf("entry %d, %q, is not id=host:port#incarnation#name", i+1, entry)
 		}
 		texts := append([]string{id}, fields...)
 		member := make(map[string]any, len(texts))

@@ -21,7 +21,7 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 		{"unknown key in a group", "ca: ca.pem", "ca: ca.pem\n  password: x",
 			"FILE:23: tls.password: unknown key"},
 		{"unknown key of a member", "    name: virginia", "    region: virginia",
-			"FILE:16: members[1].region: unknown key"},
+			"FILE:14: members[1].region: unknown key\nFILE:12: members[1].name: is not set"},
 		{"capitals", "listen:", "Listen:",
 			"FILE:6: Listen: unknown key; did you mean listen?\nlisten: is not set: set it in the file, with --listen or with EPAXOS_LISTEN"},
 		{"repeated key", "dir: data", "dir: data\ndir: other",
@@ -93,8 +93,6 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 			"FILE:17: members[2].id: 1 is also the ID of members[0]"},
 		{"same address", "c.example", "a.example",
 			"FILE:18: members[2].addr: a.example:7000 is also the address of members[0]"},
-		{"same key pair", strings.Repeat("3", 64), strings.Repeat("1", 64),
-			"FILE:19: members[2].fingerprint: is also the fingerprint of members[0]: each replica needs its own key"},
 		{"not a member", "replica: 2", "replica: 4",
 			"FILE:7: members: does not contain replica 4, which this file configures"},
 		{"another incarnation", "incarnation: 0x2b", "incarnation: 0x2d",
@@ -151,7 +149,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"name":                     {[]string{strings.Repeat("n", nameBytesMax+1)}, "the limit is 64"},
 		"dir":                      {[]string{long}, "the limit is 4096"},
 		"listen":                   {[]string{":0", ":65536", "7000"}, "between 1 and 65535|not host:port"},
-		"members":                  {[]string{"1=a:1"}, "is not id=host:port#fingerprint#incarnation"},
+		"members":                  {[]string{"1=a:1"}, "is not id=host:port#incarnation#name"},
 		"join":                     {[]string{"yes", "1", "true"}, "neither true nor false|members contains replica 2 itself"},
 		"format":                   {[]string{"0", "65537"}, "between 1 and 65536"},
 		"format_max":               {[]string{"65537"}, "between 0 and 65536"},
@@ -222,7 +220,7 @@ func TestRefusedFlagAndEnvironment(t *testing.T) {
 		"EPAXOS_REPLICA":     {"02", `environment EPAXOS_REPLICA: replica: "02" starts with 0, which could mean base 8: remove the 0`},
 		"EPAXOS_F":           {"7", "environment EPAXOS_F: f: 7 is too large with 3 members: must be at most 1"},
 		"EPAXOS_TIMING_TICK": {"500ms", "default: timing.heartbeat: 300ms is invalid: must be between one tick (500ms) and 1h0m0s"},
-		"EPAXOS_MEMBERS":     {"1=a:1#zz", `environment EPAXOS_MEMBERS: members: entry 1, "1=a:1#zz", is not id=host:port#fingerprint#incarnation`},
+		"EPAXOS_MEMBERS":     {"1=a:1#zz", `environment EPAXOS_MEMBERS: members: entry 1, "1=a:1#zz", is not id=host:port#incarnation#name`},
 	} {
 		_, err := Load(Source{File: path, Env: environment{variable: test.value}.lookup})
 		if err == nil || err.Error() != test.want {

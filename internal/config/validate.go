@@ -113,8 +113,6 @@ func (c Config) checkMembers(ch *checker) {
 		for j, other := range c.Members[:i] {
 			ch.require(other.ID != member.ID, key+".id", "%d is also the ID of members[%d]", member.ID, j)
 			ch.require(other.Addr != member.Addr, key+".addr", "%s is also the address of members[%d]", member.Addr, j)
-			ch.require(other.Fingerprint != member.Fingerprint, key+".fingerprint",
-				"is also the fingerprint of members[%d]: each replica needs its own key", j)
 		}
 	}
 	self, listed := c.Self()
@@ -132,7 +130,6 @@ func (c Config) checkMembers(ch *checker) {
 
 func (m Member) check(ch *checker, key string) {
 	ch.require(m.ID != 0, key+".id", "0 is invalid: IDs start at 1")
-	ch.require(m.Fingerprint != Fingerprint{}, key+".fingerprint", "is zero: use the one that init created")
 	ch.require(m.Incarnation != 0, key+".incarnation", "0 is invalid: use the one that init created")
 	ch.requireText(key+".name", m.Name, nameBytesMax)
 	ch.requireReachable(key+".addr", m.Addr)

@@ -132,7 +132,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 // asUser makes the next connections belong to a user.
 func (f *fixture) asUser(user string) *fixture {
 	f.t.Helper()
-	authority, err := identity.NewAuthority(clusterID, time.Now())
+	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(f.t, err)
 	credential, err := authority.IssueClient(user, time.Now())
 	require.NoError(f.t, err)

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -17,22 +18,19 @@ type Cluster struct {
 	Members   []Member      // the first members, in the same order
 }
 
-// NewCluster creates a cluster. Replica i listens at the i-th address (host:port).
+// NewCluster creates a cluster with a random name. Replica i is called n<i>, and listens at the i-th address
+// (host:port).
 func NewCluster(addrs []string, now time.Time) (*Cluster, error) {
-	id, err := NewClusterID()
+	authority, err := NewAuthority(NewClusterName(), now)
 	if err != nil {
 		return nil, err
 	}
-	authority, err := NewAuthority(id, now)
-	if err != nil {
-		return nil, err
-	}
-	return authority.NewHistory(addrs, now, 0)
+	return authority.NewHistory(addrs, nil, now, 0)
 }
 
 // NewHistory creates new replicas for an existing authority, and a history ID that is greater than the argument before.
-// Client certificates stay valid.
-func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.HistoryID) (*Cluster, error) {
+// Client certificates stay valid. names is empty, or has a name for each address.
+func (a *Authority) NewHistory(addrs, names []string, now time.Time, before epaxos.HistoryID) (*Cluster, error) {
 	if len(addrs) == 0 || len(addrs) > epaxos.VotersMax {
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",
 			len(addrs), epaxos.VotersMax)
@@ -41,9 +39,16 @@ func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.Hist
 	if err != nil {
 		return nil, err
 	}
-	cluster := &Cluster{ID: a.Cluster, HistoryID: history, Authority: a}
+	cluster := &Cluster{ID: ClusterIDOf(a.Cluster), HistoryID: history, Authority: a}
 	for i, addr := range addrs {
-		if err := cluster.addReplica(epaxos.ReplicaID(i+1), addr, now); err != nil {
+		name := fmt.Sprintf("n%d", i+1)
+		if len(names) > 0 {
+			name = names[i]
+		}
+		if slices.ContainsFunc(cluster.Members, func(m Member) bool { return m.Name == name }) {
+			return nil, fmt.Errorf("create a cluster: two replicas are called %s: each needs its own name", name)
+		}
+		if err := cluster.addReplica(epaxos.ReplicaID(i+1), name, addr, now); err != nil {
 			return nil, err
 		}
 	}
@@ -53,8 +58,8 @@ func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.Hist
 	return cluster, nil
 }
 
-func (c *Cluster) addReplica(id epaxos.ReplicaID, addr string, now time.Time) error {
-	credential, err := c.Authority.IssueReplica(id, now)
+func (c *Cluster) addReplica(id epaxos.ReplicaID, name, addr string, now time.Time) error {
+	credential, err := c.Authority.IssueReplica(name, now)
 	if err != nil {
 		return err
 	}
@@ -63,11 +68,6 @@ func (c *Cluster) addReplica(id epaxos.ReplicaID, addr string, now time.Time) er
 		return err
 	}
 	c.Replicas = append(c.Replicas, credential)
-	c.Members = append(c.Members, Member{
-		Replica:     id,
-		Fingerprint: credential.Fingerprint(),
-		Incarnation: incarnation,
-		Addr:        addr,
-	})
+	c.Members = append(c.Members, Member{Replica: id, Name: name, Incarnation: incarnation, Addr: addr})
 	return nil
 }

@@ -17,11 +17,9 @@ import (
 
 // There must be only one valid form of a name, which is the one returned by String.
 func FuzzName(f *testing.F) {
-	id := ClusterID{1, 2, 3}
 	for _, s := range []string{
-		Name{Cluster: id, Replica: 1}.String(), Name{Cluster: id, Client: "alice"}.String(),
-		"epaxos://" + id.String() + "/replica/01", "epaxos://" + id.String() + "/client/%61", "http://x", "epaxos:opaque",
-		"epaxos://" + id.String() + "/replica/4294967296", "epaxos://user@" + id.String() + "/client/a?b#c", "::",
+		"epaxos://prod/replica/paris", "epaxos://prod/client/alice", "epaxos://prod/client/%61", "http://x", "epaxos:opaque",
+		"epaxos://prod:1/replica/a", "epaxos://user@prod/client/a?b#c", "::",
 	} {
 		f.Add(s)
 	}
@@ -38,7 +36,7 @@ func FuzzName(f *testing.F) {
 		if name.String() != uri.String() {
 			t.Errorf("violation of integrity: %q was read as %q", uri, name)
 		}
-		if (name.Replica != 0) == (name.Client != "") {
+		if (name.Replica != "") == (name.Client != "") {
 			t.Errorf("violation of integrity: %q is both or neither of replica and client", s)
 		}
 	})
@@ -68,10 +66,7 @@ func goldenFiles(f *testing.F) Files {
 		require.NoError(f, err)
 		require.NoError(f, cluster.Replicas[0].WriteFiles(dir))
 	}
-	return Files{
-		CA:   filepath.Join(dir, AuthorityCertificateFile),
-		Cert: filepath.Join(dir, CertificateFile), Key: filepath.Join(dir, KeyFile),
-	}
+	return FilesIn(dir)
 }
 
 func content(f *testing.F, path string) []byte {
@@ -81,31 +76,31 @@ func content(f *testing.F, path string) []byte {
 	return b
 }
 
-// A certificate must only be accepted for a member if it contains that member's key, regardless of who has signed it.
+// A certificate must only be accepted for a member if it contains that member's name, regardless of who has signed it.
 func FuzzCertificate(f *testing.F) {
 	block, _ := pem.Decode(content(f, goldenFiles(f).Cert))
 	cert, err := x509.ParseCertificate(block.Bytes)
 	require.NoError(f, err)
 	name, err := NameOf(cert)
 	require.NoError(f, err)
-	members, err := NewMembers(name.Cluster, []Member{
-		{Replica: name.Replica, Fingerprint: PublicKeyFingerprint(cert), Incarnation: 1, Addr: "a:1"},
+	members, err := NewMembers(name.ClusterID(), []Member{
+		{Replica: 1, Name: name.Replica, Incarnation: 1, Addr: "a:1"},
 	})
 	require.NoError(f, err)
-	_, err = members.Verify(cert)
+	_, err = members.Verify(1, cert)
 	require.NoError(f, err)
 	f.Add(cert.Raw)
-	f.Add(bytes.Replace(cert.Raw, []byte("/replica/1"), []byte("/replica/2"), 1))
-	f.Add(bytes.Replace(cert.Raw, []byte("/replica/1"), []byte("/client/ab"), 1))
+	f.Add(bytes.Replace(cert.Raw, []byte("/replica/n1"), []byte("/replica/n2"), 1))
+	f.Add(bytes.Replace(cert.Raw, []byte("/replica/n1"), []byte("/client/abc"), 1))
 	f.Fuzz(func(t *testing.T, der []byte) {
 		shown, err := x509.ParseCertificate(der)
 		if err != nil {
 			return
 		}
-		hostile.CheckAllocations(t, hostile.AllocFactor, len(der), func() { _, _ = NameOf(shown); _, _ = members.Verify(shown) })
-		member, err := members.Verify(shown)
-		if err == nil && (member.Replica != name.Replica || !bytes.Equal(shown.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)) {
-			t.Errorf("violation of integrity: a foreign key speaks for replica %d", member.Replica)
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(der), func() { _, _ = NameOf(shown); _, _ = members.Verify(1, shown) })
+		member, err := members.Verify(1, shown)
+		if got, _ := NameOf(shown); err == nil && got != name {
+			t.Errorf("violation of integrity: %s speaks for replica %d", got, member.Replica)
 		}
 	})
 }
@@ -129,7 +124,7 @@ func FuzzLoadFiles(f *testing.F) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(ca)+len(cert)+len(key), func() { _, _ = LoadFiles(files) })
 		credential, err := LoadFiles(files)
 		if err == nil {
-			if err := credential.Certificate.CheckSignatureFrom(credential.authority); err != nil {
+			if err := credential.CheckStillTrusted(credential.current.Load().chain); err != nil {
 				t.Errorf("violation of integrity: a credential of another authority was loaded: %v", err)
 			}
 			return

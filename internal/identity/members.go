@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -13,13 +14,14 @@ import (
 // Member is a voter or learner. It only contains what the transport needs.
 type Member struct {
 	Replica      epaxos.ReplicaID
-	Fingerprint  Fingerprint // hash of the only key that this replica may use
-	Incarnation  uint64      // checked by the server when it receives a hello
-	Addr         string      // host:port
-	FallbackAddr string      // used if the replica is not at Addr; may be empty
+	Name         string // the name in its certificate
+	Incarnation  uint64 // identifies its data directory
+	NotBefore    uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule M18)
+	Addr         string // host:port
+	FallbackAddr string // used if the replica is not at Addr; may be empty
 }
 
-// Members determines the replica that a key belongs to. It is immutable, so a new one must be created for each
+// Members determines which replica IDs a certificate may use. It is immutable, so a new one must be created for each
 // membership change. A nil *Members has no cluster and no members.
 type Members struct {
 	cluster       ClusterID
@@ -28,31 +30,29 @@ type Members struct {
 	members       []Member         // sorted by replica ID
 }
 
-// These errors are returned for a certificate of this cluster if its key does not belong to a member.
+// These errors are returned for a replica of this cluster that is not the member that it claims to be.
 var (
 	// ErrUnknownMember matches all of these errors. The replica may not be a member yet, may have been removed, or may be
-	// using the wrong key.
-	ErrUnknownMember = errors.New("no member of this cluster has this key")
+	// using the wrong certificate.
+	ErrUnknownMember = errors.New("the replica is not a member of this cluster")
 	// ErrFormerMember also matches if the replica has been a member before.
 	ErrFormerMember = errors.New("the replica was removed")
 )
 
-// NewMembers creates a membership. Replica IDs, keys and addresses must be unique.
+// NewMembers creates a membership. Replica IDs must be unique. Members may only share an address if they also share
+// their name, as they do while one replaces the other.
 func NewMembers(cluster ClusterID, members []Member) (*Members, error) {
 	own := slices.Clone(members)
 	slices.SortFunc(own, func(a, b Member) int { return cmp.Compare(a.Replica, b.Replica) })
 	for i, a := range own {
-		if a.Replica == 0 || a.Addr == "" || a.Fingerprint == (Fingerprint{}) {
-			return nil, fmt.Errorf("members: replica %d: the ID, the address and the key fingerprint are required", a.Replica)
+		if a.Replica == 0 || a.Addr == "" || a.Name == "" {
+			return nil, fmt.Errorf("members: replica %d: the ID, the address and the name are required", a.Replica)
 		}
 		for _, b := range own[:i] {
 			switch {
 			case a.Replica == b.Replica:
 				return nil, fmt.Errorf("members: replica %d is listed twice", a.Replica)
-			case a.Fingerprint == b.Fingerprint:
-				return nil, fmt.Errorf("members: replicas %d and %d have the same key: issue a new one",
-					b.Replica, a.Replica)
-			case a.Addr == b.Addr:
+			case a.Addr == b.Addr && a.Name != b.Name:
 				return nil, fmt.Errorf("members: replicas %d and %d have the same address %s", b.Replica, a.Replica, a.Addr)
 			}
 		}
@@ -108,29 +108,22 @@ func (m *Members) Lookup(id epaxos.ReplicaID) (Member, bool) {
 	return all[i], true
 }
 
-// ByFingerprint returns the member with a key.
-func (m *Members) ByFingerprint(key Fingerprint) (Member, bool) {
-	all := m.All()
-	i := slices.IndexFunc(all, func(a Member) bool { return a.Fingerprint == key })
-	if i < 0 {
-		return Member{}, false
-	}
-	return all[i], true
-}
-
-// Verify returns the member that a certificate belongs to. If it belongs to a replica of this cluster that is not a
-// member, ErrUnknownMember is returned. The signature is not checked here, because the TLS configurations of this
-// package already do this.
-func (m *Members) Verify(cert *x509.Certificate) (Member, error) {
-	name, err := replicaName(cert, m.Cluster())
-	if err != nil {
+// Verify returns the member with an ID, if a replica with this certificate may use the ID. If the replica belongs to
+// this cluster but may not, the error matches ErrUnknownMember. The signature is not checked here, because the TLS
+// configurations of this package already do this.
+func (m *Members) Verify(id epaxos.ReplicaID, cert *x509.Certificate) (Member, error) {
+	name, err := NameOf(cert)
+	switch {
+	case err != nil:
 		return Member{}, err
+	case name.ClusterID() != m.Cluster() || !name.IsReplica():
+		return Member{}, fmt.Errorf("%s is not a replica of this cluster", name)
 	}
-	member, found := m.Lookup(name.Replica)
+	member, found := m.Lookup(id)
 	if !found {
-		return Member{}, m.nonMemberError(name.Replica)
+		return Member{}, m.nonMemberError(id)
 	}
-	if err := member.checkKey(cert); err != nil {
+	if err := member.checkCertificate(name, cert); err != nil {
 		return Member{}, err
 	}
 	return member, nil
@@ -166,25 +159,24 @@ func (m *Members) nonMemberError(id epaxos.ReplicaID) error {
 	}
 }
 
-// checkKey returns an error if a certificate with the member's ID doesn't have the member's key.
-func (m Member) checkKey(cert *x509.Certificate) error {
-	if got := Fingerprint(PublicKeyFingerprint(cert)); got != m.Fingerprint {
-		return unknownMemberError{reason: fmt.Sprintf("replica %d uses key %s, but according to the membership it has key %s",
-			m.Replica, got, m.Fingerprint)}
+// checkCertificate returns an error unless the certificate of a replica with this name may act as the member.
+func (m Member) checkCertificate(name Name, cert *x509.Certificate) error {
+	if name.Replica != m.Name {
+		return unknownMemberError{reason: fmt.Sprintf("replica %d is %s, but the certificate belongs to %s: correct the "+
+			"certificate or the address", m.Replica, m.Name, name.Replica)}
+	}
+	if err := CheckNotRevoked(cert, m.NotBefore); err != nil {
+		return unknownMemberError{reason: err.Error()}
 	}
 	return nil
 }
 
-// replicaName returns the name in a certificate. It must belong to a replica of the cluster.
-func replicaName(cert *x509.Certificate, cluster ClusterID) (Name, error) {
-	name, err := NameOf(cert)
-	switch {
-	case err != nil:
-		return Name{}, err
-	case name.Cluster != cluster:
-		return Name{}, fmt.Errorf("%s belongs to another cluster: this is %s", name, cluster)
-	case !name.IsReplica():
-		return Name{}, fmt.Errorf("%s is a client: only replicas may use the protocol %s", name, PeerProtocol)
+// CheckNotRevoked returns an error if a replica's certificate became valid before notBefore, in seconds since 1970. This
+// is the result of wire.Members.NotBefore for its name (rule M18).
+func CheckNotRevoked(cert *x509.Certificate, notBefore uint64) error {
+	if uint64(max(cert.NotBefore.Unix(), 0)) >= notBefore {
+		return nil
 	}
-	return name, nil
+	return fmt.Errorf("the certificate was revoked when a member of its name was removed: issue a new one that is valid "+
+		"from %s or later", time.Unix(int64(notBefore), 0).UTC().Format(time.RFC3339))
 }

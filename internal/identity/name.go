@@ -8,7 +8,8 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/url"
-	"strconv"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,29 +23,31 @@ const (
 )
 
 const (
-	uriScheme          = "epaxos"
-	clientNameBytesMax = 64
-	dnsSuffix          = "epaxos.internal"
-	segmentReplica     = "replica"
-	segmentClient      = "client"
+	uriScheme      = "epaxos"
+	nameBytesMax   = 64
+	segmentReplica = "replica"
+	segmentClient  = "client"
 )
 
-// ClusterID identifies a cluster. It doesn't need to be kept secret.
+// ClusterID identifies a cluster in messages and files. It doesn't need to be kept secret.
 type ClusterID [16]byte
 
-// NewClusterID returns a random cluster ID.
-func NewClusterID() (ClusterID, error) {
-	var id ClusterID
-	if _, err := rand.Read(id[:]); err != nil {
-		return ClusterID{}, fmt.Errorf("draw a cluster id: %w", err)
-	}
-	return id, nil
+// ClusterIDOf returns the ID of the cluster with a name.
+func ClusterIDOf(cluster string) ClusterID {
+	sum := sha256.Sum256([]byte(uriScheme + "://" + cluster))
+	return ClusterID(sum[:])
 }
+
+// NewClusterName returns a random name for a cluster.
+func NewClusterName() string { return strings.ToLower(rand.Text()[:12]) }
 
 // ParseClusterID parses the output of String.
 func ParseClusterID(s string) (ClusterID, error) {
 	var id ClusterID
-	if err := parseHex(id[:], s); err != nil {
+	if len(s) != hex.EncodedLen(len(id)) {
+		return ClusterID{}, fmt.Errorf("parse cluster id %q: must be %d hexadecimal digits", s, hex.EncodedLen(len(id)))
+	}
+	if _, err := hex.Decode(id[:], []byte(s)); err != nil {
 		return ClusterID{}, fmt.Errorf("parse cluster id %q: %w", s, err)
 	}
 	return id, nil
@@ -77,114 +80,96 @@ func NewIncarnation() (uint64, error) {
 	}
 }
 
-// Fingerprint is the SHA-256 of a public key (SubjectPublicKeyInfo, DER). If a certificate is renewed with the same
-// key, it does not change.
-type Fingerprint [32]byte
-
-// PublicKeyFingerprint returns the fingerprint of a certificate's key.
-func PublicKeyFingerprint(cert *x509.Certificate) [32]byte {
-	return sha256.Sum256(cert.RawSubjectPublicKeyInfo)
-}
-
-// String returns 64 lower-case hex digits.
-func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
-
-func parseHex(into []byte, s string) error {
-	if len(s) != hex.EncodedLen(len(into)) {
-		return fmt.Errorf("%d characters: must be %d hexadecimal digits", len(s), hex.EncodedLen(len(into)))
-	}
-	_, err := hex.Decode(into, []byte(s))
-	return err
-}
-
 // Name identifies the owner of a certificate. Either Replica or Client is set.
 type Name struct {
-	Cluster ClusterID
-	Replica epaxos.ReplicaID
+	Cluster string
+	Replica string
 	Client  string
 }
 
 // IsReplica reports whether the name belongs to a replica.
-func (n Name) IsReplica() bool { return n.Replica != 0 }
+func (n Name) IsReplica() bool { return n.Replica != "" }
+
+// ClusterID returns the ID of the cluster.
+func (n Name) ClusterID() ClusterID { return ClusterIDOf(n.Cluster) }
 
 // String returns the name as a URI.
-func (n Name) String() string {
+func (n Name) String() string { return n.uri().String() }
+
+func (n Name) uri() *url.URL {
 	if n.IsReplica() {
-		return fmt.Sprintf("%s://%s/%s/%d", uriScheme, n.Cluster, segmentReplica, n.Replica)
+		return &url.URL{Scheme: uriScheme, Host: n.Cluster, Path: "/" + segmentReplica + "/" + n.Replica}
 	}
-	return fmt.Sprintf("%s://%s/%s/%s", uriScheme, n.Cluster, segmentClient, n.Client)
+	return &url.URL{Scheme: uriScheme, Host: n.Cluster, Path: "/" + segmentClient + "/" + n.Client}
 }
 
-// validate checks that exactly one of Replica and Client is set, and the length and characters of Client.
-func (n Name) validate() error {
-	switch {
-	case (n.Replica != 0) == (n.Client != ""):
-		return fmt.Errorf("name: either a replica ID, starting at 1, or the name of a client is required")
-	case len(n.Client) > clientNameBytesMax:
-		return fmt.Errorf("name: client name of %d bytes: the limit is %d", len(n.Client), clientNameBytesMax)
-	case strings.ContainsFunc(n.Client, notNameRune):
-		return fmt.Errorf("name: client name %q: only letters, digits, '-', '_' and '.' are allowed", n.Client)
+// The name of a cluster is the host of a URI, which some authorities convert to lower case. The other names are also
+// used for directories.
+var (
+	clusterNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]*(\.[a-z0-9][a-z0-9-]*)*$`)
+	namePattern        = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
+)
+
+// CheckClusterName returns an error if a cluster cannot have this name.
+func CheckClusterName(name string) error {
+	if len(name) > nameBytesMax || !clusterNamePattern.MatchString(name) {
+		return fmt.Errorf("invalid cluster name %.80q: use a name like prod or prod.example.com, in lower case and with "+
+			"at most %d characters", name, nameBytesMax)
 	}
 	return nil
 }
 
-func notNameRune(r rune) bool {
-	letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
-	digit := r >= '0' && r <= '9'
-	return !letter && !digit && r != '-' && r != '_' && r != '.'
+// CheckName returns an error if a replica or a user cannot have this name.
+func CheckName(name string) error {
+	if len(name) > nameBytesMax || !namePattern.MatchString(name) {
+		return fmt.Errorf("invalid name %.80q: use 1 to %d letters, digits, '_', '-' and '.', and do not begin with the "+
+			"last two", name, nameBytesMax)
+	}
+	return nil
 }
 
-// NameOf returns the name in a certificate, without verifying the signature.
+func (n Name) validate() error {
+	if err := CheckClusterName(n.Cluster); err != nil {
+		return err
+	}
+	if n.IsReplica() {
+		return CheckName(n.Replica)
+	}
+	return CheckName(n.Client)
+}
+
+// nameForms describes the URIs that a certificate can have.
+const nameForms = uriScheme + "://CLUSTER/" + segmentReplica + "/NAME or " +
+	uriScheme + "://CLUSTER/" + segmentClient + "/NAME"
+
+// NameOf returns the name in a certificate, without verifying the signature. URIs with other schemes are ignored.
 func NameOf(cert *x509.Certificate) (Name, error) {
-	if len(cert.URIs) != 1 {
-		return Name{}, fmt.Errorf("certificate of %q: %d URIs: must have one %s:// name",
-			cert.Subject.CommonName, len(cert.URIs), uriScheme)
+	ours := slices.DeleteFunc(slices.Clone(cert.URIs), func(uri *url.URL) bool { return uri.Scheme != uriScheme })
+	switch len(ours) {
+	case 0:
+		return Name{}, fmt.Errorf("the certificate has no name: issue it with the URI SAN %s", nameForms)
+	case 1:
+		return parseName(ours[0])
+	default:
+		return Name{}, fmt.Errorf("the certificate has %d names: issue it with only one URI SAN of the form %s",
+			len(ours), nameForms)
 	}
-	name, err := parseName(cert.URIs[0])
-	if err != nil {
-		return Name{}, fmt.Errorf("certificate of %q: %w", cert.Subject.CommonName, err)
-	}
-	return name, nil
 }
 
 func parseName(uri *url.URL) (Name, error) {
-	malformed := func(why string) error {
-		return fmt.Errorf("name %q: %s: must be %s://<cluster>/replica/<id> or /client/<name>", uri, why, uriScheme)
-	}
-	if uri.Scheme != uriScheme {
-		return Name{}, malformed("foreign scheme")
-	}
-	cluster, err := ParseClusterID(uri.Host)
-	if err != nil {
-		return Name{}, malformed("bad cluster id")
-	}
-	kind, value, _ := strings.Cut(strings.TrimPrefix(uri.Path, "/"), "/")
-	name := Name{Cluster: cluster}
-	switch kind {
-	case segmentReplica:
-		id, err := strconv.ParseUint(value, 10, 32)
-		if err != nil {
-			return Name{}, malformed("bad replica id")
-		}
-		name.Replica = epaxos.ReplicaID(id)
-	case segmentClient:
+	name := Name{Cluster: uri.Host}
+	if role, value, _ := strings.Cut(strings.TrimPrefix(uri.Path, "/"), "/"); role == segmentReplica {
+		name.Replica = value
+	} else {
 		name.Client = value
-	default:
-		return Name{}, malformed("unknown kind")
 	}
 	// We only accept the form that String returns. If there were two forms of the same name, it may make a difference
 	// whether strings or values are compared.
-	if err := name.validate(); err != nil || name.String() != uri.String() {
-		return Name{}, malformed("not in canonical form")
+	if name.String() != uri.String() {
+		return Name{}, fmt.Errorf("the URI SAN %.200q must have the form %s", uri, nameForms)
+	}
+	if err := name.validate(); err != nil {
+		return Name{}, fmt.Errorf("the URI SAN %.200q has an %w", uri, err)
 	}
 	return name, nil
-}
-
-// ServerName returns the TLS server name that all replicas of a cluster use. If a client creates its own tls.Config, it
-// must use this name for all addresses.
-func ServerName(cluster ClusterID) string { return cluster.String() + "." + dnsSuffix }
-
-// replicaServerName returns the TLS server name of a single replica. Its peers use it.
-func replicaServerName(cluster ClusterID, id epaxos.ReplicaID) string {
-	return fmt.Sprintf("replica-%d.%s", id, ServerName(cluster))
 }

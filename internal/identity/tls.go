@@ -6,21 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 )
 
 // RefusedFunc is called for each connection that a server rejects, with the remote address and the reason. The other
 // side only learns that its certificate was rejected. It must not block.
 type RefusedFunc func(remote net.Addr, err error)
 
-// ServerConfig returns the TLS configuration for a replica's port. The other side's certificate must have been signed
-// by the authority of the cluster. PeerProtocol requires the certificate of a replica, and ClientProtocol that of a
-// client. Whether the replica is a member is not checked here, because TLS would be unable to send the reason to a
-// joining or removed replica. Call Members.Verify after the handshake. refused can be nil.
+// ServerConfig returns the TLS configuration for a replica's port. The other side must have a trusted certificate of
+// this cluster. PeerProtocol requires the certificate of a replica, and ClientProtocol that of a client. Whether the
+// replica is a member is not checked here, because TLS would be unable to send the reason to a joining or removed
+// replica. Call Members.Verify after the handshake. refused can be nil.
 func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
-	base := c.baseConfig()
-	base.NextProtos = []string{PeerProtocol, ClientProtocol}
-	// We must verify the chain in VerifyConnection, like the rest of the certificate. crypto/tls does not report its own
-	// errors, so an operator would not learn about unknown authorities.
+	base := c.baseConfig(PeerProtocol, ClientProtocol)
 	base.ClientAuth = tls.RequireAnyClientCert
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		var remote net.Addr
@@ -41,99 +39,83 @@ func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
 	return base
 }
 
-// PeerConfig returns the TLS configuration for a connection to a member. The other side must have the key of this
-// member.
+// PeerConfig returns the TLS configuration for a connection to a member. The other side must have a certificate with
+// the name of this member that is not revoked.
 func (c *Credential) PeerConfig(to Member) *tls.Config {
-	config := c.baseConfig()
-	config.NextProtos = []string{PeerProtocol}
-	config.ServerName = replicaServerName(c.Name.Cluster, to.Replica)
-	config.VerifyConnection = func(state tls.ConnectionState) error {
-		if state.NegotiatedProtocol != PeerProtocol {
-			return fmt.Errorf("replica %d does not support the protocol %s", to.Replica, PeerProtocol)
-		}
-		leaf := state.PeerCertificates[0]
-		name, err := replicaName(leaf, c.Name.Cluster)
-		if err != nil {
-			return err
-		}
-		if name.Replica != to.Replica {
-			return fmt.Errorf("replica %d responded instead of replica %d: correct the address of one of them",
-				name.Replica, to.Replica)
-		}
-		return to.checkKey(leaf)
-	}
-	return config
+	return c.dialConfig(PeerProtocol, to.checkCertificate)
 }
 
-// ClientConfig returns the TLS configuration of a client. Since a client doesn't know the members, all replicas with
-// a certificate of the authority are accepted.
+// ClientConfig returns the TLS configuration of a client. Since a client doesn't know the members, all replicas of its
+// cluster are accepted.
 func (c *Credential) ClientConfig() *tls.Config {
-	config := c.baseConfig()
-	config.NextProtos = []string{ClientProtocol}
-	config.ServerName = ServerName(c.Name.Cluster)
+	return c.dialConfig(ClientProtocol, func(Name, *x509.Certificate) error { return nil })
+}
+
+// dialConfig returns the configuration for a connection to a replica of this cluster, whose certificate must also pass
+// check.
+func (c *Credential) dialConfig(protocol string, check func(Name, *x509.Certificate) error) *tls.Config {
+	config := c.baseConfig(protocol)
+	config.InsecureSkipVerify = true // VerifyConnection verifies the chain
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		if state.NegotiatedProtocol != ClientProtocol {
-			return fmt.Errorf("the replica does not support the protocol %s", ClientProtocol)
-		}
-		name, err := NameOf(state.PeerCertificates[0])
-		if err != nil {
+		name, err := c.verifyRemote(c.reloaded(), state)
+		switch {
+		case err != nil:
 			return err
+		case !name.IsReplica():
+			return fmt.Errorf("%s responded instead of a replica", name)
+		case state.NegotiatedProtocol != protocol:
+			return fmt.Errorf("%s does not support the protocol %s", name, protocol)
 		}
-		if name.Cluster != c.Name.Cluster || !name.IsReplica() {
-			return fmt.Errorf("%s responded instead of a replica of cluster %s", name, c.Name.Cluster)
-		}
-		return nil
+		return check(name, state.PeerCertificates[0])
 	}
 	return config
 }
 
-func (c *Credential) baseConfig() *tls.Config {
+// baseConfig returns a configuration that verifies nothing. We verify in VerifyConnection, because crypto/tls would
+// check host names, cannot change its authorities, and does not report the errors of a server.
+//
+// Each side reloads the files in its first callback: a server in GetCertificate, and a dialer in VerifyConnection.
+func (c *Credential) baseConfig(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS13,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.tlsCertificate(), nil },
+		NextProtos:     protocols,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.reloaded().pair, nil },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return c.tlsCertificate(), nil
+			return &c.current.Load().pair, nil
 		},
-		RootCAs:                c.roots(),
 		SessionTicketsDisabled: true,
 	}
 }
 
-func (c *Credential) roots() *x509.CertPool {
-	pool := x509.NewCertPool()
-	pool.AddCert(c.authority)
-	return pool
+// verifyRemote returns the name of the other side, if it has a trusted certificate of this cluster.
+func (c *Credential) verifyRemote(m *material, state tls.ConnectionState) (Name, error) {
+	if len(state.PeerCertificates) == 0 {
+		return Name{}, errors.New("no certificate shown")
+	}
+	name, err := NameOf(state.PeerCertificates[0])
+	if err != nil {
+		return Name{}, err
+	}
+	if name.Cluster != c.Name.Cluster {
+		return Name{}, fmt.Errorf("%s belongs to another cluster than %s: correct the address or the certificate",
+			name, c.Name.Cluster)
+	}
+	_, err = m.verify(name, state.PeerCertificates, time.Now())
+	return name, err
 }
 
 // verifyCaller checks the certificate of an incoming connection.
 func (c *Credential) verifyCaller(state tls.ConnectionState) error {
-	if len(state.PeerCertificates) == 0 {
-		return errors.New("no certificate shown")
-	}
-	leaf := state.PeerCertificates[0]
-	name, err := NameOf(leaf)
-	if err != nil {
+	name, err := c.verifyRemote(c.current.Load(), state)
+	switch protocol := state.NegotiatedProtocol; {
+	case err != nil:
 		return err
+	case protocol == ClientProtocol && name.IsReplica():
+		return fmt.Errorf("%s may not use the protocol %s: the certificate of a client is required", name, protocol)
+	case protocol != ClientProtocol && !name.IsReplica():
+		return fmt.Errorf("%s is a client: it may only use the protocol %s", name, ClientProtocol)
+	case protocol == "":
+		return fmt.Errorf("%s has named no protocol", name)
 	}
-	if _, err := leaf.Verify(x509.VerifyOptions{
-		Roots:     c.roots(),
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}); err != nil {
-		return fmt.Errorf("%s: the certificate was not issued by this cluster's authority (%s): %w",
-			name, c.Name.Cluster, err)
-	}
-	switch state.NegotiatedProtocol {
-	case PeerProtocol:
-		_, err := replicaName(leaf, c.Name.Cluster)
-		return err
-	case ClientProtocol:
-		if name.Cluster != c.Name.Cluster || name.IsReplica() {
-			return fmt.Errorf("%s may not use the protocol %s: a client certificate of cluster %s is required",
-				name, ClientProtocol, c.Name.Cluster)
-		}
-		return nil
-	default:
-		return fmt.Errorf("%s uses protocol %q: must be %s or %s",
-			name, state.NegotiatedProtocol, PeerProtocol, ClientProtocol)
-	}
+	return nil
 }

@@ -206,7 +206,7 @@ func (d *decoder) decodeServerHello() ServerHello {
 type MemberInfo struct {
 	Replica  epaxos.ReplicaID
 	Endpoint string // host:port
-	Name     string // region or site; may be empty
+	Name     string // the name in its certificate
 	Role     MemberRole
 }
 

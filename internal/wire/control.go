@@ -173,10 +173,9 @@ func DecodeControlResult(body []byte) (ControlResult, error) {
 // Member describes a member of the cluster.
 type Member struct {
 	Replica     epaxos.ReplicaID
-	Incarnation uint64   // the incarnation that may connect
-	Fingerprint [32]byte // hash of the public key in its certificate
-	Addr        string   // host:port at which other members can reach it
-	Name        string   // region or site; may be empty
+	Incarnation uint64 // the incarnation that may connect
+	Addr        string // host:port at which other members can reach it
+	Name        string // the name in its certificate
 }
 
 // Members is the membership of one epoch. It is part of the applied state, so the transaction that saves the
@@ -190,6 +189,7 @@ type Members struct {
 	NextReplica epaxos.ReplicaID // all lower IDs have been used
 	HistoryID   epaxos.HistoryID // the history of the cluster
 	LocalReads  []LocalPrefix    // sorted by prefix
+	Revocations []Revocation     // sorted by name
 }
 
 // LearnersMax is the maximum number of learners.
@@ -230,7 +230,7 @@ func (m *Members) All() []Member { return append(slices.Clone(m.Voters), m.Learn
 func (m *Members) Clone() Members {
 	c := *m
 	c.Voters, c.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
-	c.LocalReads = slices.Clone(m.LocalReads)
+	c.LocalReads, c.Revocations = slices.Clone(m.LocalReads), slices.Clone(m.Revocations)
 	for i := range c.LocalReads {
 		c.LocalReads[i].Readers = slices.Clone(c.LocalReads[i].Readers)
 	}
@@ -262,6 +262,9 @@ func (m *Members) Validate() error {
 				member.Replica, EndpointMax, NameMax)
 		}
 	}
+	if err := m.validateRevocations(); err != nil {
+		return err
+	}
 	return m.validateLocalReads()
 }
 
@@ -286,6 +289,9 @@ func (m *Members) ValidateNext(next *Members) error {
 		case known && old.Incarnation != member.Incarnation:
 			return fmt.Errorf("membership: replica %d has incarnation %x, not %x: a new replica needs a new ID",
 				member.Replica, old.Incarnation, member.Incarnation)
+		case known && old.Name != member.Name:
+			return fmt.Errorf("membership: replica %d is called %s, not %s: a new name needs a new replica",
+				member.Replica, old.Name, member.Name)
 		case !known && member.Replica < m.NextReplica:
 			return fmt.Errorf("membership: the ID %d has been used before: the next one is %d", member.Replica, m.NextReplica)
 		}
@@ -294,14 +300,13 @@ func (m *Members) ValidateNext(next *Members) error {
 }
 
 const (
-	membersFields      = 8
-	fullMemberFields   = 5
+	membersFields      = 9
+	fullMemberFields   = 4
 	fullMemberMinBytes = 1 + fullMemberFields
-	fingerprintBytes   = 32
 )
 
-// AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history]. A member is [replica,
-// incarnation, fingerprint, address, name]. If there are local readers, [[prefix, [replica...]]...] follows.
+// AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history, [[name, not before]...]].
+// A member is [replica, incarnation, address, name]. If there are local readers, [[prefix, [replica...]]...] follows.
 func AppendMembers(dst []byte, m *Members) []byte {
 	e := newEncoder(dst)
 	e.encodeMembers(m)
@@ -323,6 +328,7 @@ func (e *encoder) encodeMembers(m *Members) {
 	e.encodeFullMembers(m.Learners)
 	e.uint(uint64(m.NextReplica))
 	e.encodeHistory(m.HistoryID)
+	e.encodeRevocations(m.Revocations)
 	if len(m.LocalReads) > 0 {
 		e.encodeLocalReads(m.LocalReads)
 	}
@@ -335,7 +341,6 @@ func (e *encoder) encodeFullMembers(members []Member) {
 		e.array(fullMemberFields)
 		e.uint(uint64(m.Replica))
 		e.uint(m.Incarnation)
-		e.bytes(m.Fingerprint[:])
 		e.text(m.Addr)
 		e.text(m.Name)
 	}
@@ -348,7 +353,7 @@ func (d *decoder) decodeMembers() Members {
 		Format:   uint32(d.uint("format", 0, math.MaxUint32)),
 		Voters:   d.decodeFullMembers("voters", epaxos.VotersMax),
 		Learners: d.decodeFullMembers("learners", LearnersMax), NextReplica: d.decodeReplica("next replica"),
-		HistoryID: d.decodeHistory(),
+		HistoryID: d.decodeHistory(), Revocations: d.decodeRevocations(),
 	}
 	if extra > 0 {
 		m.LocalReads = d.decodeLocalReads()
@@ -368,18 +373,14 @@ func (d *decoder) decodeFullMembers(field string, limit int) []Member {
 	for i := 0; i < n && d.ok(); i++ {
 		d.exactFields(field, fullMemberFields)
 		m := Member{Replica: d.decodeReplica(field), Incarnation: d.uint64(field)}
-		if b := d.bytesNoCopy(field, fingerprintBytes); copy(m.Fingerprint[:], b) < fingerprintBytes {
-			d.fail(field, "a fingerprint of %d bytes", len(b))
-		}
 		m.Addr, m.Name = d.text(field, EndpointMax), d.text(field, NameMax)
 		members = append(members, m)
 	}
 	return members
 }
 
-// FirstUser is the name in the certificate that `epaxos init` creates. This user is an administrator until this is
-// changed.
-const FirstUser = "client"
+// FirstUser is the only user of a new cluster. It is an administrator until this is changed.
+const FirstUser = "admin"
 
 // UserPrefix followed by a name is the key of that user in epaxos.SpaceControl.
 const UserPrefix = "user/"

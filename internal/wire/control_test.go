@@ -13,25 +13,28 @@ import (
 var sampleMembers = Members{
 	Epoch: 4, F: 1, E: 1, Format: 1, NextReplica: 7, HistoryID: 0x694427c1a1b2c3d4,
 	Voters: []Member{
-		{Replica: 1, Incarnation: 1 << 40, Fingerprint: [32]byte{1, 2}, Addr: "10.0.0.1:7000", Name: "fra"},
+		{Replica: 1, Incarnation: 1 << 40, Addr: "10.0.0.1:7000", Name: "fra"},
 		{Replica: 2, Incarnation: 2, Addr: "10.0.0.2:7000"},
 		{Replica: 4, Incarnation: 3, Addr: "[::1]:7000", Name: "ord"},
 	},
-	Learners: []Member{{Replica: 6, Incarnation: 9, Addr: "10.0.0.6:7000"}},
+	Learners:    []Member{{Replica: 6, Incarnation: 9, Addr: "10.0.0.6:7000"}},
+	Revocations: []Revocation{{Name: "lim", NotBefore: 1_700_000_000}},
 }
 
 func drawMembers(t *rapid.T) Members {
 	draw := func(t *rapid.T) Member {
 		return Member{
 			Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64),
-			Fingerprint: [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "fingerprint")),
-			Addr:        drawString(t), Name: drawString(t),
+			Addr: drawString(t), Name: drawString(t),
 		}
 	}
 	return Members{
 		Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)), F: int(drawNumber(t, 0, 31)), E: int(drawNumber(t, 0, 31)),
 		Format: uint32(drawNumber(t, 0, math.MaxUint32)), Voters: drawList(t, 4, draw), Learners: drawList(t, 3, draw),
 		NextReplica: drawReplica(t), HistoryID: drawHistory(t),
+		Revocations: drawList(t, 2, func(t *rapid.T) Revocation {
+			return Revocation{Name: drawString(t), NotBefore: drawNumber(t, 0, math.MaxUint64)}
+		}),
 		LocalReads: drawList(t, 2, func(t *rapid.T) LocalPrefix {
 			return LocalPrefix{Prefix: drawString(t), Readers: drawList(t, 3, drawReplica)}
 		}),
@@ -104,6 +107,8 @@ func TestValidateNext(t *testing.T) {
 		{"a learner is promoted", func(m *Members) {
 			m.Voters, m.Learners = append(m.Voters, m.Learners...), nil
 		}, ""},
+		{"another name", func(m *Members) { m.Voters[0].Name = "ams" }, "a new name needs a new replica"},
+		{"a name is revoked twice", func(m *Members) { m.Revocations = append(m.Revocations, m.Revocations...) }, "distinct"},
 		{"a voter leaves", func(m *Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 }, ""},
 		{"a new id", func(m *Members) {
 			m.Learners, m.NextReplica = append(m.Learners, Member{Replica: 7}), 8

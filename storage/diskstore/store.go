@@ -29,6 +29,7 @@ const logDirName = "log"
 // Store is the storage.Store of production. Use Open to create one.
 type Store struct {
 	opts         Options
+	secret       [secretBytes]byte
 	log          *segment.Log
 	db           *badger.DB
 	wal          walSyncer // syncs the commits of db
@@ -141,7 +142,7 @@ func (s *Store) start() error {
 		return err
 	}
 	for _, step := range []func() error{
-		s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations,
+		s.loadSecret, s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findStaleGenerations,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -263,6 +264,9 @@ func (s *Store) initialize() error {
 		return err
 	}
 	if s.mark, err = createMark(s.opts.Dir); err != nil {
+		return err
+	}
+	if err := createSecret(s.opts.Dir); err != nil {
 		return err
 	}
 	return writeIdentity(s.opts.Dir, s.opts.Identity, true)

@@ -287,7 +287,7 @@ func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Cli
 func memberFlag(members []config.Member, addr func(i int) string) string {
 	entries := make([]string, len(members))
 	for i, m := range members {
-		entries[i] = fmt.Sprintf("%d=%s#%s#%#x", m.ID, addr(i), m.Fingerprint, m.Incarnation)
+		entries[i] = fmt.Sprintf("%d=%s#%#x#%s", m.ID, addr(i), m.Incarnation, m.Name)
 	}
 	return strings.Join(entries, ",")
 }

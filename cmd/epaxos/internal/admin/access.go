@@ -22,7 +22,7 @@ func accessCommand(env *cli.Env) *cobra.Command {
 		Use:   "access",
 		Short: "Manage users and their permissions",
 		Long: `Manages users. The certificate of a client contains the name of its user. The certificate
-that "epaxos init" creates belongs to the user "client", who is an administrator.`,
+that "epaxos init" creates belongs to the user "admin", who is an administrator.`,
 		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env))

@@ -33,7 +33,7 @@ Replicas and clients that are running use them for their next connections.
 The authority signs them, so run this where "epaxos init" created the cluster. If a
 replica is on another machine, copy its tls/cert.pem here, renew it, and copy it back.
 The file is not secret.`,
-		Example: "  epaxos certificate renew --cluster-dir cluster cluster/n*/tls/cert.pem cluster/client/cert.pem",
+		Example: "  epaxos certificate renew --cluster-dir cluster cluster/n*/tls/cert.pem cluster/admin/cert.pem",
 		Args:    cobra.MinimumNArgs(1),
 	}
 	cmd.Flags().StringVar(&clusterDir, "cluster-dir", "", "`directory` that init or restore created (required)")

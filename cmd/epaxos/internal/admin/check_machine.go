@@ -139,7 +139,7 @@ func checkPeer(ctx context.Context, credential *identity.Credential, m config.Me
 	defer cancel()
 	start := time.Now()
 	err := transport.Probe(ctx, credential, identity.Member{
-		Replica: m.ID, Fingerprint: identity.Fingerprint(m.Fingerprint), Addr: m.Addr,
+		Replica: m.ID, Name: m.Name, Addr: m.Addr,
 	})
 	if err != nil {
 		f.detail = m.Addr + " cannot be reached"

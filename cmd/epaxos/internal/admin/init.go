@@ -21,7 +21,7 @@ func initCommand(env *cli.Env) *cobra.Command {
 		Long: `Creates everything that a new cluster needs in one directory:
 
   DIR/n1, n2, ...  one directory per replica; move each to its machine
-  DIR/client.yaml  profile for clients; it uses the key in DIR/client
+  DIR/client.yaml  profile for clients; it uses the key in DIR/admin
   DIR/authority    signs certificates; keep it in a safe place
 
 By default, three replicas run on this machine. With --addr, each replica runs
@@ -36,7 +36,7 @@ at the given address. Existing files are never overwritten.`,
 	flags.StringVar(&o.Host, "host", bootstrap.HostDefault, "without --addr, `host` of all replicas")
 	flags.IntVar(&o.BasePort, "base-port", bootstrap.BasePortDefault, "without --addr, replica N listens on UDP `port`+N")
 	flags.StringArrayVar(&o.Addrs, "addr", nil, "`host:port` of a replica; repeat it for each replica")
-	flags.StringArrayVar(&o.Names, "name", nil, "`site` or region of a replica; repeat it for each replica")
+	flags.StringArrayVar(&o.Names, "name", nil, "`name` of a replica, such as its site; repeat it for each replica")
 	flags.StringVar(&f, "f", "auto", fFlagHelp)
 	flags.StringVar(&e, "e", "auto", eFlagHelp)
 	markRequired(cmd, "dir")

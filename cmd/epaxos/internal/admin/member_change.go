@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,7 +17,7 @@ func memberRemoveCommand(env *cli.Env) *cobra.Command {
 		Use:   "remove ID",
 		Short: "Remove a replica",
 		Long: `Removes a replica. If it is running, it stops by itself. Its directory can never be used
-again.` + cli.ExitHelpSuffix,
+again, and the certificates that were issued for its name so far are revoked.` + cli.ExitHelpSuffix,
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, changeTimeout, true)
@@ -30,6 +29,11 @@ again.` + cli.ExitHelpSuffix,
 			}
 			next := c.members.Clone()
 			next.Remove(old.Replica)
+			status, err := c.client.Admin().Status(ctx, 0)
+			if err != nil {
+				return err
+			}
+			next.Revoke(old.Name, status.Time)
 			if isVoter {
 				if err := c.applyQuorumFlags(&next); err != nil {
 					return err
@@ -142,11 +146,11 @@ it.` + cli.ExitHelpSuffix,
 
 func memberUpdateCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
-	var addr, name string
+	var addr string
 	cmd := &cobra.Command{
-		Use:   "update ID --addr HOST:PORT --name NAME",
-		Short: "Change the address or name of a replica",
-		Long: `Changes the address or name of a replica. To move a replica to another machine, run this
+		Use:   "update ID --addr HOST:PORT",
+		Short: "Change the address of a replica",
+		Long: `Changes the address of a replica. To move a replica to another machine, run this
 command, stop the replica, move its directory, correct listen in its configuration, and start
 it there.
 
@@ -157,9 +161,8 @@ with --endpoint.` + cli.ExitHelpSuffix,
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, changeTimeout, false)
-	cmd.Flags().StringVar(&addr, "addr", "", "`host:port` where others reach it from now on")
-	cmd.Flags().StringVar(&name, "name", "", "its `site` or region")
-	cmd.MarkFlagsOneRequired("addr", "name")
+	cmd.Flags().StringVar(&addr, "addr", "", "`host:port` where others reach it from now on (required)")
+	markRequired(cmd, "addr")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
 			m, _, err := c.findMember(args[0])
@@ -167,12 +170,12 @@ with --endpoint.` + cli.ExitHelpSuffix,
 				return err
 			}
 			next := c.members.Clone()
-			next.Update(m.Replica, addr, name)
+			next.Update(m.Replica, addr)
 			if err := c.propose(ctx, next); err != nil {
 				return err
 			}
-			c.progressf("replica %d is at %s from epoch %d on", m.Replica, cmp.Or(addr, m.Addr), c.members.Epoch)
-			if addr != "" && addr != m.Addr {
+			c.progressf("replica %d is at %s from epoch %d on", m.Replica, addr, c.members.Epoch)
+			if addr != m.Addr {
 				c.progressf("to undo this:\n  epaxos member update %d --addr %s", m.Replica, m.Addr)
 			}
 			return c.finish(ctx)

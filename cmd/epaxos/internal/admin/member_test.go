@@ -20,12 +20,12 @@ func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 	c.Formats, c.Output, c.Timeout, c.fFlag, c.eFlag = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"
 	err := c.withMembers(ctx, func(ctx context.Context) error {
 		before, next := c.members, c.members.Clone()
-		next.Update(1, "", "lima")
+		next.Update(1, "127.0.0.1:1")
 		if err := c.propose(ctx, next); err != nil {
 			return err
 		}
 		c.members = before
-		next.Update(1, "", "tokyo")
+		next.Update(1, "127.0.0.1:2")
 		err := c.propose(ctx, next)
 		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded {
 			t.Errorf("the second of two changes: %v", err)

@@ -135,7 +135,7 @@ func findVoter(members *clients.Members, text string) (epaxos.ReplicaID, error) 
 		if matches(m) {
 			found = append(found, m.Replica)
 		}
-		voters = append(voters, fmt.Sprint(m.Replica, cli.Choose(m.Name == "", "", " ("+cli.Sanitize(m.Name)+")")))
+		voters = append(voters, fmt.Sprintf("%d (%s)", m.Replica, cli.Sanitize(m.Name)))
 	}
 	switch {
 	case len(found) == 1:

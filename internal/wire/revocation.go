@@ -1,0 +1,55 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+)
+
+// RevocationsMax is the maximum number of revoked names. The members must fit into a hello.
+const RevocationsMax = 256
+
+// Revocation revokes the certificates of replicas with a name (rule M18).
+type Revocation struct {
+	Name      string
+	NotBefore uint64 // certificates that became valid earlier are revoked, in seconds since 1970
+}
+
+// NotBefore returns the time before which the certificates of replicas with a name are revoked, in seconds since 1970.
+// It is 0 if none are.
+func (m *Members) NotBefore(name string) uint64 {
+	if i := slices.IndexFunc(m.Revocations, func(r Revocation) bool { return r.Name == name }); i >= 0 {
+		return m.Revocations[i].NotBefore
+	}
+	return 0
+}
+
+func (m *Members) validateRevocations() error {
+	if len(m.Revocations) > RevocationsMax {
+		return fmt.Errorf("membership: %d revoked names: the limit is %d", len(m.Revocations), RevocationsMax)
+	}
+	for i, r := range m.Revocations {
+		if len(r.Name) > NameMax || r.NotBefore > math.MaxInt64 || i > 0 && m.Revocations[i-1].Name >= r.Name {
+			return errors.New("membership: the revoked names must be valid, ascending and distinct")
+		}
+	}
+	return nil
+}
+
+func (e *encoder) encodeRevocations(all []Revocation) {
+	e.array(len(all))
+	for _, r := range all {
+		e.array(2)
+		e.text(r.Name)
+		e.uint(r.NotBefore)
+	}
+}
+
+func (d *decoder) decodeRevocations() (all []Revocation) {
+	for range d.array("revocations", 3, RevocationsMax) {
+		d.exactFields("revocations", 2)
+		all = append(all, Revocation{Name: d.text("name", NameMax), NotBefore: d.uint64("not before")})
+	}
+	return all
+}

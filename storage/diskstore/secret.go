@@ -1,0 +1,61 @@
+package diskstore
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// The secret file contains random bytes and their checksum. It is written at the first start and never changes, so an
+// old copy of the directory contains the same secret (rule S8).
+const (
+	secretFileName = "secret"
+	secretBytes    = 32
+)
+
+func createSecret(dir string) error {
+	secret := make([]byte, secretBytes)
+	rand.Read(secret)
+	content := binary.BigEndian.AppendUint32(secret, crc32.Checksum(secret, castagnoli))
+	if err := writeFileDurably(dir, secretFileName, content); err != nil {
+		return fmt.Errorf("storage: write the secret of %s: %w", dir, err)
+	}
+	return nil
+}
+
+func (s *Store) loadSecret() error {
+	file, err := os.Open(filepath.Join(s.opts.Dir, secretFileName))
+	if errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, secretFileName)
+	}
+	if err != nil {
+		return fmt.Errorf("storage: read the secret: %w", err)
+	}
+	defer file.Close()
+	b, err := io.ReadAll(io.LimitReader(file, 2*secretBytes))
+	if err != nil {
+		return fmt.Errorf("storage: read the secret: %w", err)
+	}
+	if len(b) != secretBytes+4 || binary.BigEndian.Uint32(b[secretBytes:]) != crc32.Checksum(b[:secretBytes], castagnoli) {
+		return fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, secretFileName)
+	}
+	s.secret = [secretBytes]byte(b)
+	return nil
+}
+
+// Secret derives a key from the secret of the directory. It is different for each purpose, and stays the same when the
+// directory is opened again. It is safe for concurrent use.
+func (s *Store) Secret(purpose string) [32]byte {
+	mac := hmac.New(sha256.New, s.secret[:])
+	mac.Write([]byte(purpose))
+	return [32]byte(mac.Sum(nil))
+}

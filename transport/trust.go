@@ -1,0 +1,50 @@
+package transport
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/quic-go/quic-go"
+)
+
+// reloadInterval is how often the host reads the files of its credential.
+const reloadInterval = time.Second
+
+// trackConn makes reloadLoop check the certificate of a connection until it ends.
+func (h *Host) trackConn(conn *quic.Conn) {
+	// Version 0 causes one more check if the authorities have ever changed, because this may have happened just after the
+	// handshake.
+	h.trustVersions.Store(conn, new(uint64))
+	context.AfterFunc(conn.Context(), func() { h.trustVersions.Delete(conn) })
+}
+
+// reloadLoop reloads the credential, and closes the connections of peers and clients whose authority is no longer
+// trusted. If the other side has a new certificate by now, it connects again at once.
+func (h *Host) reloadLoop() {
+	ticker := time.NewTicker(reloadInterval)
+	defer ticker.Stop()
+	credential := h.config.Credential
+	for {
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		credential.Reload()
+		version := credential.TrustVersion()
+		for key, value := range h.trustVersions.Range {
+			conn, checked := key.(*quic.Conn), value.(*uint64)
+			if *checked == version {
+				continue
+			}
+			*checked = version
+			if err := credential.CheckStillTrusted(conn.ConnectionState().TLS.PeerCertificates); err != nil {
+				h.config.Logger.Info("closing a connection whose authority is no longer trusted",
+					slog.Any("remote", conn.RemoteAddr()))
+				closeConn(conn, CloseUntrusted, fmt.Sprintf("the authorities have changed: %v", err))
+			}
+		}
+	}
+}
