@@ -112,6 +112,9 @@ func (s *scrubber) checkIdentity() error {
 	if err == nil && (id != s.store.opts.Identity || !bool(started)) {
 		err = fmt.Errorf("%w: file %s is of %v", storage.ErrDamaged, identityFileName, id)
 	}
+	if err == nil {
+		_, err = readSecret(s.store.opts.Dir)
+	}
 	return err
 }
 

@@ -32,24 +32,28 @@ func createSecret(dir string) error {
 	return nil
 }
 
-func (s *Store) loadSecret() error {
-	file, err := os.Open(filepath.Join(s.opts.Dir, secretFileName))
+func readSecret(dir string) (secret [secretBytes]byte, err error) {
+	file, err := os.Open(filepath.Join(dir, secretFileName))
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, secretFileName)
+		return secret, fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, secretFileName)
 	}
 	if err != nil {
-		return fmt.Errorf("storage: read the secret: %w", err)
+		return secret, fmt.Errorf("storage: read the secret: %w", err)
 	}
 	defer file.Close()
 	b, err := io.ReadAll(io.LimitReader(file, 2*secretBytes))
 	if err != nil {
-		return fmt.Errorf("storage: read the secret: %w", err)
+		return secret, fmt.Errorf("storage: read the secret: %w", err)
 	}
 	if len(b) != secretBytes+4 || binary.BigEndian.Uint32(b[secretBytes:]) != crc32.Checksum(b[:secretBytes], castagnoli) {
-		return fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, secretFileName)
+		return secret, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, secretFileName)
 	}
-	s.secret = [secretBytes]byte(b)
-	return nil
+	return [secretBytes]byte(b), nil
+}
+
+func (s *Store) loadSecret() (err error) {
+	s.secret, err = readSecret(s.opts.Dir)
+	return err
 }
 
 // Secret derives a key from the secret of the directory. It is different for each purpose, and stays the same when the
