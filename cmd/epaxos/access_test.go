@@ -29,7 +29,7 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 	do(true, "", "access", "remove", "shop")
 	do(false, "does not exist", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "replaced", "access", "add", "shop", "--write", "shop/")
-	do(true, "valid until", "certificate", "renew", "--cluster-dir", cluster,
+	do(true, "valid until", "certificate", "renew", "--dir", cluster,
 		filepath.Join(stolenDir, "shop", "cert.pem"), filepath.Join(cluster, "shop", "cert.pem"))
 	do(false, "revoked", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "ok", "put", "shop/a", "1", "--profile", filepath.Join(cluster, "shop.yaml"))

@@ -58,7 +58,7 @@ groups:
           description: "A replica stops serving writes before its disk is full, and continues when there is space again."
 
       - alert: EpaxosCertificateExpires
-        expr: epaxos_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        expr: epaxos_certificate_expiry_timestamp_seconds - time() < 7 * 86400 # lower it for short-lived certificates
         labels: {severity: warn}
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

@@ -15,14 +15,15 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/identity"
 )
 
 func accessCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "access",
 		Short: "Manage users and their permissions",
-		Long: `Manages users. The certificate of a client contains the name of its user. The certificate
-that "epaxos init" creates belongs to the user "admin", who is an administrator.`,
+		Long: `Manages users. The certificate of a client contains the name of its user. A new cluster
+has one user, the administrator "admin".`,
 		GroupID: cli.GroupCluster,
 	}
 	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env))
@@ -32,18 +33,18 @@ that "epaxos init" creates belongs to the user "admin", who is an administrator.
 func accessAddCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env}
 	var user clients.User
-	var clusterDir string
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user, or change the permissions of a user",
-		Long: `Adds a user, and creates a certificate and a profile. If the user exists, this replaces
-the rights and keeps the certificate. If the user loses a right, its sessions, leases and
-snapshots end. A user who was removed before gets a new key and certificate.
+		Long: `Adds a user. If the user exists, this replaces the rights. If the user loses a right, its
+sessions, leases and snapshots end.
 
 Users may read the keys with a prefix of --read or --write, and write those with one of
 --write. An empty prefix means all keys. A range must be within a single prefix.
 
-The authority signs the certificate, so run this where "epaxos init" created the cluster.` + cli.ExitHelpSuffix,
+The user needs a certificate, from "epaxos certificate issue" or your own authority. If
+your profile is in a directory of "epaxos init", this command creates the certificate and a
+profile there.` + cli.ExitHelpSuffix,
 		Example: "  epaxos access add shop --write shop/ --read config/\n" +
 			"  epaxos put shop/1 open --profile cluster/shop.yaml",
 		Args: cobra.ExactArgs(1),
@@ -59,36 +60,50 @@ The authority signs the certificate, so run this where "epaxos init" created the
 			user.Quota = uint64(size)
 			return err
 		})
-	flags.StringVar(&clusterDir, "cluster-dir", "",
-		"`directory` that init or restore created (default: that of the profile)")
 	cmd.MarkFlagsOneRequired("read", "write", "admin")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
+		if err := identity.CheckName(user.Name); err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			if clusterDir == "" {
-				clusterDir = filepath.Dir(c.Profile)
-			}
-			// The certificate can be created first, because it is useless without any rights.
-			file, created, err := bootstrap.NewUser(clusterDir, user.Name)
-			if err != nil {
-				return fmt.Errorf("create a certificate for user %q: %w", user.Name, err)
+			if dir := filepath.Dir(c.Profile); c.Profile != "" && bootstrap.IsClusterDir(dir) {
+				return addUserWithCertificate(ctx, env, client, dir, user)
 			}
 			if err := client.Admin().SetUser(ctx, user); err != nil {
 				return err
 			}
-			replaced, err := replaceRevokedCertificate(ctx, client, clusterDir, user.Name)
-			if err != nil {
-				return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
-			}
-			if created {
-				fmt.Fprintf(env.Stdout, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
-			} else if replaced {
-				fmt.Fprintf(env.Stdout, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
-			}
+			fmt.Fprintf(env.Stdout, "these rights apply to certificates for %s\n",
+				identity.Name{Cluster: "CLUSTER", Client: user.Name})
 			return nil
 		})
 	})
 	return cmd
+}
+
+// addUserWithCertificate sets the rights of a user, and makes sure that it has a valid certificate in the directory of a
+// cluster.
+func addUserWithCertificate(
+	ctx context.Context, env *cli.Env, client *clients.Client, clusterDir string, user clients.User,
+) error {
+	// The certificate can be created first, because it is useless without any rights.
+	file, created, err := bootstrap.NewUser(clusterDir, user.Name)
+	if err != nil {
+		return fmt.Errorf("create a certificate for user %q: %w", user.Name, err)
+	}
+	if err := client.Admin().SetUser(ctx, user); err != nil {
+		return err
+	}
+	replaced, err := replaceRevokedCertificate(ctx, client, clusterDir, user.Name)
+	if err != nil {
+		return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
+	}
+	if created {
+		fmt.Fprintf(env.Stdout, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
+	} else if replaced {
+		fmt.Fprintf(env.Stdout, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
+	}
+	return nil
 }
 
 // replaceRevokedCertificate gives a user a new key and certificate if a removal has revoked those in clusterDir.
