@@ -30,13 +30,13 @@ type User struct {
 	Client         *clients.Client // shared by all programs that act as this user
 	PriorityClient *clients.Client // for small requests that must succeed even if Client is overloaded
 
-	profileFile string
-	options     []clients.Option
+	source  profile.Source
+	options []clients.Option
 }
 
 // Dial returns another client for this user, with its own limit of operations in flight. The caller must close it.
 func (u *User) Dial(ctx context.Context) (*clients.Client, error) {
-	client, err := profile.Dial(ctx, u.profileFile, u.options...)
+	client, err := u.source.Dial(ctx, u.options...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the cluster as user %q: %w", u.Name, err)
 	}
@@ -50,11 +50,11 @@ type Users struct {
 	bySecret map[[sha256.Size]byte]*User
 }
 
-// Connect connects to the cluster with the agent's own profile and with that of each account. The options apply to
+// Connect connects to the cluster with the agent's own certificate and with that of each account. The options apply to
 // all clients. The context only applies to this call.
-func Connect(ctx context.Context, ownProfile string, accounts []Account, options ...clients.Option) (*Users, error) {
+func Connect(ctx context.Context, own profile.Source, accounts []Account, options ...clients.Option) (*Users, error) {
 	us := &Users{bySecret: map[[sha256.Size]byte]*User{}}
-	if _, err := us.add(ownProfile); err != nil {
+	if _, err := us.add(own); err != nil {
 		return nil, err
 	}
 	for _, a := range accounts {
@@ -62,9 +62,9 @@ func Connect(ctx context.Context, ownProfile string, accounts []Account, options
 			return nil, fmt.Errorf("the secret for %s is too short: use at least %d characters", a.Profile, secretBytesMin)
 		}
 		if other, taken := us.Login(a.Secret); taken {
-			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.profileFile, a.Profile)
+			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.source.File, a.Profile)
 		}
-		u, err := us.add(a.Profile)
+		u, err := us.add(profile.Source{File: a.Profile})
 		if err != nil {
 			return nil, err
 		}
@@ -83,12 +83,12 @@ func Connect(ctx context.Context, ownProfile string, accounts []Account, options
 	return us, nil
 }
 
-func (us *Users) add(file string) (*User, error) {
-	p, err := profile.Load(file)
+func (us *Users) add(source profile.Source) (*User, error) {
+	p, err := source.Load()
 	if err != nil {
 		return nil, err
 	}
-	u := &User{Name: p.User, profileFile: file}
+	u := &User{Name: p.User, source: source}
 	us.all = append(us.all, u)
 	return u, nil
 }

@@ -51,8 +51,8 @@
 //		fmt.Printf("%s, version %d\n", result.Value, result.Version)
 //	}
 //
-// If your program has its own certificates and endpoints, use Dial instead. A single endpoint is sufficient, because
-// the replicas announce the other ones.
+// Package profile can also take the endpoints and the certificate from the environment. If your program has its own
+// tls.Config, use Dial instead. A single endpoint is sufficient, because the replicas announce the other ones.
 //
 // # Operations
 //

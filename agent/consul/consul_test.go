@@ -22,6 +22,7 @@ import (
 	"github.com/epaxos/epaxos/agent/consul"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -38,7 +39,7 @@ type testAgent struct {
 }
 
 func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAgent {
-	users, err := agent.Connect(t.Context(), profile, accounts)
+	users, err := agent.Connect(t.Context(), clientprofile.Source{File: profile}, accounts)
 	require.NoError(t, err)
 	handler := consul.NewHandler(users)
 	web := httptest.NewServer(handler)

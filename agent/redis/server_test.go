@@ -22,6 +22,7 @@ import (
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/internal/bootstrap"
@@ -73,7 +74,7 @@ func startFixture(t *testing.T) *fixture {
 
 func startFixtureWithProfile(t *testing.T, profile string, options Options, accounts ...agent.Account) *fixture {
 	f := &fixture{t: t}
-	users, err := agent.Connect(t.Context(), profile, accounts,
+	users, err := agent.Connect(t.Context(), clientprofile.Source{File: profile}, accounts,
 		clients.WithPacketConn(func() (net.PacketConn, error) {
 			socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 			return lossyConn{socket, &f.dropIncoming}, err

@@ -23,7 +23,7 @@ func TestBenchUsage(t *testing.T) {
 		{[]string{"--consistency", "some"}, "must be linearizable, session or stale"},
 		{[]string{"--connections", "0"}, "must be 1 to"},
 		{[]string{"--duration", "0s"}, "--duration must be positive"},
-		{nil, "no profile"},
+		{nil, "EPAXOS_PROFILE"},
 	} {
 		end := runCommand(t.Context(), "", nil, append([]string{"bench"}, c.args...)...)
 		if end.exitCode != cli.ExitUsage || !strings.Contains(end.stderr, c.why) || end.stdout != "" {

@@ -66,6 +66,7 @@ var argumentCompleters = map[string]completer{
 // flagCompleters contains the completions for flag values, by the names of the flags.
 var flagCompleters = map[string]completer{
 	"profile": completeFiles, "config": completeFiles, "history": completeFiles,
+	"tls-ca": completeFiles, "tls-cert": completeFiles, "tls-key": completeFiles,
 	"file": completeFiles, "json": completeFiles, "trace": completeFiles,
 	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
 	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
@@ -130,19 +131,25 @@ type completionRequest struct {
 	cmd *cobra.Command
 }
 
-// withClient calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
-// printed for completions.
-func (req *completionRequest) withClient(f func(context.Context, *clients.Client)) {
+// clientFlags returns the connection flags of the line. Those that the command does not have are empty.
+func (req *completionRequest) clientFlags() *cli.ClientFlags {
 	c := &cli.ClientFlags{
 		Env: req.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: req.env.CompletionTimeout,
 	}
-	if profile := req.cmd.Flags().Lookup("profile"); profile != nil {
-		c.Profile = profile.Value.String()
+	flags := req.cmd.Flags()
+	for name, value := range map[string]*string{
+		"profile": &c.Profile, "tls-ca": &c.CA, "tls-cert": &c.Cert, "tls-key": &c.Key,
+	} {
+		*value, _ = flags.GetString(name)
 	}
-	if endpoints, err := req.cmd.Flags().GetStringArray("endpoint"); err == nil {
-		c.Endpoints = endpoints
-	}
-	_ = c.WithClient(req.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
+	c.Endpoints, _ = flags.GetStringArray("endpoint")
+	return c
+}
+
+// withClient calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
+// printed for completions.
+func (req *completionRequest) withClient(f func(context.Context, *clients.Client)) {
+	_ = req.clientFlags().WithClient(req.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
 		f(ctx, client)
 		return nil
 	})
@@ -244,10 +251,8 @@ func completeVoters(req *completionRequest, prefix string) ([]cobra.Completion, 
 
 // completeEndpoints completes the addresses in the profile.
 func completeEndpoints(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	c := &cli.ClientFlags{
-		Env: req.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: req.env.CompletionTimeout,
-	}
-	c.Profile, _ = req.cmd.Flags().GetString("profile")
+	c := req.clientFlags()
+	c.Endpoints = nil
 	access, err := c.LoadProfile()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp

@@ -71,7 +71,7 @@ func shellCommand(env *cli.Env) *cobra.Command {
 			}
 		}
 		shared := *env
-		shared.SharedClient = &cli.SharedClient{Profile: c.Profile, Endpoints: c.Endpoints}
+		shared.SharedClient = &cli.SharedClient{Source: c.Source()}
 		defer shared.SharedClient.Close()
 		r.env = &shared
 		if !cmd.Flags().Changed("history") {
@@ -138,7 +138,8 @@ func (r *repl) openInput(args []string, history string) (closeInput func() error
 
 // connectAndGreet connects before the first prompt is shown, to make the first command and the first completion fast.
 func (r *repl) connectAndGreet(ctx context.Context, c *cli.ClientFlags, access profile.Profile) {
-	shared := cli.ClientFlags{Env: r.env, Profile: c.Profile, Timeout: c.Timeout}
+	shared := cli.ClientFlags{Env: r.env, Timeout: c.Timeout}
+	shared.SetSource(c.Source())
 	err := r.runInterruptible(ctx, func(ctx context.Context) error {
 		client, _, err := shared.Connect(ctx, access)
 		if err != nil {

@@ -124,7 +124,7 @@ func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string,
 	t.Helper()
 	var out bytes.Buffer
 	env := &cli.Env{
-		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, SharedClient: &cli.SharedClient{Profile: profile},
+		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, SharedClient: &cli.SharedClient{Source: clientprofile.Source{File: profile}},
 	}
 	defer env.SharedClient.Close()
 	r := &repl{

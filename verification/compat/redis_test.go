@@ -16,13 +16,14 @@ import (
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/redis"
 	"github.com/epaxos/epaxos/clients"
+	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // serveRedis runs an agent in this process, and returns its address and its client.
 func serveRedis(t *testing.T, cluster *loopback.Cluster, options ...clients.Option) (string, *clients.Client) {
-	users, err := agent.Connect(t.Context(), cluster.Layout.ProfilePath, nil, options...)
+	users, err := agent.Connect(t.Context(), clientprofile.Source{File: cluster.Layout.ProfilePath}, nil, options...)
 	check(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)

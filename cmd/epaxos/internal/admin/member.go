@@ -197,6 +197,9 @@ func (c *memberChange) finish(ctx context.Context) error {
 // updateProfile writes the addresses of the current voters to the profile, so that later commands can find them. If a
 // voter is not listening at its new address yet, we keep the endpoint where it responds now.
 func (c *memberChange) updateProfile() error {
+	if c.Profile == "" {
+		return nil
+	}
 	var endpoints []string
 	for _, v := range c.members.Voters {
 		endpoints = append(endpoints, v.Addr)

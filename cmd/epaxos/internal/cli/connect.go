@@ -20,13 +20,14 @@ import (
 
 // ClientFlags contains the flags of all commands that connect to a cluster.
 type ClientFlags struct {
-	Env       *Env
-	Profile   string
-	Endpoints []string
-	Timeout   time.Duration
-	Output    string
-	Formats   []string // possible values of Output
-	requestID string   // ID of the write; may be empty
+	Env           *Env
+	Profile       string
+	Endpoints     []string
+	CA, Cert, Key string
+	Timeout       time.Duration
+	Output        string
+	Formats       []string // possible values of Output
+	requestID     string   // ID of the write; may be empty
 
 	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
 	Cluster     [16]byte      // the cluster ID of the profile, once connected
@@ -45,7 +46,9 @@ var AllFormats = []string{FormatTable, FormatJSON, FormatRaw}
 
 const (
 	// ProfileEnv is the variable with the default of --profile.
-	ProfileEnv = "EPAXOS_PROFILE"
+	ProfileEnv = profile.EnvFile
+	// EndpointsEnv is the variable with the default of --endpoint.
+	EndpointsEnv = profile.EnvEndpoints
 	// TimeoutDefault is the default of --timeout for most commands.
 	TimeoutDefault = 10 * time.Second
 	// sessionTTL is the TTL of a command's session, and so the time in which an unknown outcome can be looked up.
@@ -58,13 +61,49 @@ func (c *ClientFlags) AddFlags(cmd *cobra.Command, timeout time.Duration) {
 		c.Formats = []string{FormatTable, FormatJSON}
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&c.Profile, "profile", "", "client profile, a `file` that init created (default $"+ProfileEnv+")")
-	flags.StringArrayVar(&c.Endpoints, "endpoint", nil,
-		"`host:port` of a replica, instead of those in the profile; can be repeated")
+	c.AddSourceFlags(flags)
 	flags.DurationVar(&c.Timeout, "timeout", timeout, "time limit for the whole command")
 	flags.StringVarP(&c.Output, "output", "o", FormatTable, "output `format`: "+JoinChoices(c.Formats))
 	_ = flags.SetAnnotation("output", formatsAnnotation, c.Formats) // the flag exists
-	SetFlagSection(flags, "Connection", "profile", "endpoint", "timeout")
+	SetFlagSection(flags, "Connection", "timeout")
+}
+
+// AddSourceFlags defines only the flags that say where the cluster and the certificate are.
+func (c *ClientFlags) AddSourceFlags(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&c.Endpoints, "endpoint", nil,
+		"`host:port` of replicas, separated by commas (default $"+profile.EnvEndpoints+")")
+	flags.StringVar(&c.CA, "tls-ca", "", "`file` with the trusted authorities (default $"+profile.EnvCA+")")
+	flags.StringVar(&c.Cert, "tls-cert", "", "`file` with the user's certificate (default $"+profile.EnvCert+")")
+	flags.StringVar(&c.Key, "tls-key", "", "`file` with its key (default $"+profile.EnvKey+")")
+	flags.StringVar(&c.Profile, "profile", "", "`file` with addresses and certificate, instead of the variables (default $"+
+		ProfileEnv+")")
+	SetFlagSection(flags, "Connection", "endpoint", "tls-ca", "tls-cert", "tls-key", "profile")
+}
+
+// Source returns the values of these flags. After LoadProfile, they include the defaults.
+func (c *ClientFlags) Source() profile.Source {
+	return profile.Source{File: c.Profile, Endpoints: c.Endpoints, CA: c.CA, Cert: c.Cert, Key: c.Key}
+}
+
+// SetSource is the inverse of Source.
+func (c *ClientFlags) SetSource(s profile.Source) {
+	c.Profile, c.Endpoints, c.CA, c.Cert, c.Key = s.File, s.Endpoints, s.CA, s.Cert, s.Key
+}
+
+// sourceWithDefaults completes the flags from those of the shell or from the environment, unless --profile is set.
+func (c *ClientFlags) sourceWithDefaults() profile.Source {
+	s := c.Source()
+	s.Endpoints = strings.Fields(strings.ReplaceAll(strings.Join(s.Endpoints, " "), ",", " "))
+	switch {
+	case s.File != "":
+		return s
+	case c.Env.SharedClient != nil:
+		return s.Or(c.Env.SharedClient.Source)
+	}
+	if s = s.Or(profile.FromEnv(c.Env.LookupEnv)); s.Equal(profile.Source{}) {
+		s.File = c.Env.devProfile()
+	}
+	return s
 }
 
 // WithClient connects, calls f and disconnects. The timeout also limits f.
@@ -102,7 +141,7 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*clients.Client, func(), error) {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cmp.Or(c.DialTimeout, c.Timeout)))
 	defer cancel()
-	if c.Env.SharedClient != nil && len(c.Endpoints) == 0 && c.Profile == c.Env.SharedClient.Profile {
+	if c.Env.SharedClient != nil && c.Source().Equal(c.Env.SharedClient.Source) {
 		client, err := c.Env.SharedClient.Connect(ctx, access)
 		return client, func() {}, err
 	}
@@ -140,43 +179,31 @@ func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
 	case c.Timeout < time.Millisecond:
 		return profile.Profile{}, UsageErrorf("--timeout %v: must be at least 1ms", c.Timeout)
 	}
-	for _, endpoint := range c.Endpoints {
+	source := c.sourceWithDefaults()
+	for _, endpoint := range source.Endpoints {
 		if _, _, err := net.SplitHostPort(endpoint); err != nil {
 			return profile.Profile{}, UsageErrorf("--endpoint %q: must be host:port", endpoint)
 		}
 	}
-	if c.Profile == "" && c.Env.SharedClient != nil {
-		c.Profile = c.Env.SharedClient.Profile
+	c.SetSource(source)
+	access, err := source.Load()
+	if errors.Is(err, profile.ErrIncomplete) {
+		return profile.Profile{}, UsageErrorf("%v; --help lists the flags for them", err)
 	}
-	if c.Profile == "" {
-		c.Profile, _ = c.Env.LookupEnv(ProfileEnv)
-	}
-	if c.Profile == "" && len(c.Endpoints) == 0 {
-		c.Profile = c.Env.devProfile()
-	}
-	if c.Profile == "" {
-		return profile.Profile{}, UsageErrorf("no profile: set --profile or %s to the client.yaml that init created",
-			ProfileEnv)
-	}
-	access, err := profile.Load(c.Profile)
 	if err != nil {
 		return profile.Profile{}, err
 	}
 	for _, warning := range access.Warnings {
 		fmt.Fprintf(c.Env.Stderr, "epaxos: warning: %s\n", warning)
 	}
-	if len(c.Endpoints) > 0 {
-		access.Endpoints = c.Endpoints
-	}
 	return access, nil
 }
 
 // SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.
 type SharedClient struct {
-	Profile   string
-	Endpoints []string // if set, they replace the endpoints of the profile
-	mu        sync.Mutex
-	client    *clients.Client
+	Source profile.Source
+	mu     sync.Mutex
+	client *clients.Client
 }
 
 // Connect returns the client. It dials unless an earlier call has succeeded.
@@ -185,9 +212,6 @@ func (s *SharedClient) Connect(ctx context.Context, access profile.Profile) (*cl
 	defer s.mu.Unlock()
 	if s.client != nil {
 		return s.client, nil
-	}
-	if len(s.Endpoints) > 0 {
-		access.Endpoints = s.Endpoints
 	}
 	client, err := Dial(ctx, access)
 	s.client = client

@@ -26,7 +26,7 @@ const httpConnectionsMax = 16 << 10
 
 // agentFlags are the flags of "epaxos agent".
 type agentFlags struct {
-	profile     string
+	connection  cli.ClientFlags
 	users       []string
 	httpAddr    string
 	redisAddr   string
@@ -45,16 +45,15 @@ func agentCommand(env *cli.Env) *cobra.Command {
 The agent finds the nearest replica, fails over to others, and makes each write take effect
 once. It keeps no data, so all agents show the same. See docs/agent.md.
 
-Programs act as the user of --profile, which should only have the rights that they need
-("epaxos access"). To act as another user, a program sends the secret of a --user as its
-Consul token or Redis password.`,
+Programs act as the user of the certificate, who should only have the rights that they
+need ("epaxos access"). To act as another user, a program sends the secret of a --user as
+its Consul token or Redis password.`,
 		Example: "  epaxos agent --profile cluster/app.yaml --http 127.0.0.1:8500\n" +
 			"  epaxos agent --redis 127.0.0.1:6379 --user cluster/shop.yaml=shop.secret",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.profile, "profile", "", "client profile, a `file` that init or access created (default $"+
-		cli.ProfileEnv+")")
+	f.connection.AddSourceFlags(flags)
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
@@ -131,8 +130,9 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 
 func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger) (*agent.Users, error) {
 	c := cli.ClientFlags{
-		Env: env, Profile: f.profile, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
+		Env: env, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
 	}
+	c.SetSource(f.connection.Source())
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
@@ -151,12 +151,12 @@ func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
-	users, err := agent.Connect(ctx, c.Profile, accounts, clients.WithTimeout(f.timeout), clients.WithLogger(log))
+	users, err := agent.Connect(ctx, c.Source(), accounts, clients.WithTimeout(f.timeout), clients.WithLogger(log))
 	if err != nil {
 		return nil, err
 	}
 	if _, err := users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale); err == nil {
-		log.Warn("every program that can connect has access to all keys: use a profile of \"epaxos access add\"",
+		log.Warn("every program that can connect has access to all keys: use a user of \"epaxos access add\"",
 			"user", users.Default().Name)
 	}
 	return users, nil

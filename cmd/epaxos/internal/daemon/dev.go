@@ -72,12 +72,12 @@ func serveDev(ctx context.Context, env *cli.Env, flags *pflag.FlagSet, agent age
 		return err
 	}
 	settings.Limits.Memory = LimitMemory(settings.Limits.Memory, env.LookupEnv)
-	_, agent.profile = bootstrap.DevFiles(dir)
+	_, agent.connection.Profile = bootstrap.DevFiles(dir)
 	fmt.Fprintf(env.Stdout, "for development only: the data is in %s, and is not replicated\n", dir)
 	if dir == env.DevDir() {
 		fmt.Fprintln(env.Stdout, "try it: epaxos put colour blue")
 	} else {
-		fmt.Fprintf(env.Stdout, "try it: epaxos put colour blue --profile %s\n", agent.profile)
+		fmt.Fprintf(env.Stdout, "try it: epaxos put colour blue --profile %s\n", agent.connection.Profile)
 	}
 
 	// The variables of this user may describe another cluster.
