@@ -381,7 +381,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?" + large, txnRequest("get big"), txnRequest("get-tree b"),
 		"GET kv/small?index=99", "PUT session/create",
 	}
-	full := a.handler.MemoryPool().Reserve("client")
+	full := a.handler.MemoryPool().Reserve("admin")
 	full.Set(memory.CapacityBytes)
 	session := a.createSession(`{"TTL": "1h"}`)
 	a.wantResponse("PUT kv/small?acquire="+session, "200 true")
