@@ -14,7 +14,7 @@ import (
 const lockFileName = "lock"
 
 // listDir returns the names of all files in a directory, sorted. lost+found is ignored, as well as temporary files
-// that we have left behind.
+// that we have left behind, and the files that Create writes before the identity.
 func listDir(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -23,7 +23,8 @@ func listDir(dir string) ([]string, error) {
 	var names []string
 	for _, e := range entries {
 		switch e.Name() {
-		case "lost+found", identityFileName + ".tmp", retiredFileName + ".tmp":
+		case "lost+found", identityFileName + ".tmp", retiredFileName + ".tmp",
+			lockFileName, secretFileName, secretFileName + ".tmp":
 		default:
 			names = append(names, e.Name())
 		}

@@ -24,7 +24,8 @@ const (
 type hasStarted bool
 
 // Create initializes the data directory of a new replica. The directory must be empty or missing. Since Open only
-// accepts directories that were created in this way, an unmounted disk is not mistaken for a new replica.
+// accepts directories that were created in this way, an unmounted disk is not mistaken for the replica. If the replica
+// ID is 0, AssignReplica must set it before the first Open.
 func Create(o Options) error {
 	if o.Dir == "" {
 		return errors.New("storage: no data directory is configured")
@@ -32,18 +33,33 @@ func Create(o Options) error {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return fmt.Errorf("storage: create the data directory: %w", err)
 	}
-	names, err := listDir(o.Dir)
+	if err := checkEmpty(o.Dir); err != nil { // do not create the lock in any other directory
+		return err
+	}
+	lock, err := lockDir(o.Dir)
 	if err != nil {
 		return err
 	}
-	if len(names) > 0 {
-		return fmt.Errorf("storage: create the data directory %s: %w: it already contains %s; "+
-			"a replica needs a directory of its own", o.Dir, os.ErrExist, names[0])
+	defer lock.Close()
+	if err := checkEmpty(o.Dir); err != nil {
+		return err
+	}
+	if err := createSecret(o.Dir); err != nil {
+		return err
 	}
 	if err := writeIdentity(o.Dir, o.Identity, false); err != nil {
 		return err
 	}
 	return syncDir(filepath.Dir(filepath.Clean(o.Dir)))
+}
+
+func checkEmpty(dir string) error {
+	names, err := listDir(dir)
+	if err == nil && len(names) > 0 {
+		return fmt.Errorf("storage: create the data directory %s: %w: it already contains %s; "+
+			"a replica needs a directory of its own", dir, os.ErrExist, names[0])
+	}
+	return err
 }
 
 // ReadIdentity returns the identity of a data directory without opening it. It returns ErrEmpty if no replica was
@@ -110,7 +126,7 @@ func missingIdentityError(dir string) error {
 	if len(names) > 0 {
 		return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, names[0], identityFileName)
 	}
-	return fmt.Errorf("%w: %s; create the replica first, or mount the disk that holds it", storage.ErrEmpty, dir)
+	return fmt.Errorf("%w: %s", storage.ErrEmpty, dir)
 }
 
 func writeIdentity(dir string, id Identity, started hasStarted) error {

@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// The secret file contains random bytes and their checksum. It is written at the first start and never changes, so an
-// old copy of the directory contains the same secret (rule S8).
+// The secret file contains random bytes and their checksum. It is written before the identity and never changes, so
+// every copy of the directory contains the same secret (rule S8).
 const (
 	secretFileName = "secret"
 	secretBytes    = 32

@@ -266,9 +266,6 @@ func (s *Store) initialize() error {
 	if s.mark, err = createMark(s.opts.Dir); err != nil {
 		return err
 	}
-	if err := createSecret(s.opts.Dir); err != nil {
-		return err
-	}
 	return writeIdentity(s.opts.Dir, s.opts.Identity, true)
 }
 
