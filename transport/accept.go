@@ -29,6 +29,8 @@ func (h *Host) acceptLoop() {
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
 			h.wg.Go(func() { h.servePeer(conn) })
+		case identity.CallProtocol:
+			h.wg.Go(func() { h.calls.serve(h.ctx, conn) })
 		default:
 			h.enqueueClient(conn)
 		}

@@ -39,6 +39,7 @@ type Host struct {
 	listener   *quic.Listener
 	admission  *admission
 	compressor *compressor
+	calls      *callServer
 	startedAt  time.Time // zero of the clock for heartbeats and peer.lastFrameAt
 
 	ctx       context.Context
@@ -74,6 +75,7 @@ func NewHost(config Config) (*Host, error) {
 	h := &Host{
 		compressor:      compressor,
 		config:          config,
+		calls:           newCallServer(config.HandleCall),
 		admission:       newAdmission(),
 		startedAt:       time.Now(),
 		acceptedClients: make(chan *quic.Conn, config.ClientsMax),

@@ -24,6 +24,7 @@ const (
 	CloseTooManyConns    quic.ApplicationErrorCode = 0x106 // the replica has too many client connections
 	CloseForbidden       quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
 	CloseUserUnconfirmed quic.ApplicationErrorCode = 0x108 // like CloseForbidden, but the replica may be behind
+	CloseWaiting         quic.ApplicationErrorCode = 0x109 // the replica is not a member yet
 )
 
 // HandshakeAborted is the TLS alert internal_error as a QUIC error code. A replica sends it if it is too busy for a

@@ -174,9 +174,12 @@ func (m Member) checkCertificate(name Name, cert *x509.Certificate) error {
 // CheckNotRevoked returns an error if a replica's certificate became valid before notBefore, in seconds since 1970. This
 // is the result of wire.Members.NotBefore for its name (rule M18).
 func CheckNotRevoked(cert *x509.Certificate, notBefore uint64) error {
-	if uint64(max(cert.NotBefore.Unix(), 0)) >= notBefore {
+	if IssuedAt(cert) >= notBefore {
 		return nil
 	}
 	return fmt.Errorf("the certificate was revoked when a member of its name was removed: issue a new one that is valid "+
 		"from %s or later", time.Unix(int64(notBefore), 0).UTC().Format(time.RFC3339))
 }
+
+// IssuedAt returns when a certificate became valid, in seconds since 1970. It is at least 1.
+func IssuedAt(cert *x509.Certificate) uint64 { return uint64(max(cert.NotBefore.Unix(), 1)) }

@@ -16,10 +16,11 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// These are the ALPN names of the two protocols on a replica's port. They include the protocol version.
+// These are the ALPN names of the protocols on a replica's port. They include the protocol version.
 const (
 	PeerProtocol   = "epaxos-peer/1"
 	ClientProtocol = "epaxos-client/1"
+	CallProtocol   = "epaxos-call/1" // forms and joins clusters; both replicas and clients may use it
 )
 
 const (

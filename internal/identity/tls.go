@@ -18,7 +18,7 @@ type RefusedFunc func(remote net.Addr, err error)
 // replica is a member is not checked here, because TLS would be unable to send the reason to a joining or removed
 // replica. Call Members.Verify after the handshake. refused can be nil.
 func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
-	base := c.baseConfig(PeerProtocol, ClientProtocol)
+	base := c.baseConfig(PeerProtocol, ClientProtocol, CallProtocol)
 	base.ClientAuth = tls.RequireAnyClientCert
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		var remote net.Addr
@@ -63,7 +63,7 @@ func (c *Credential) dialConfig(protocol string, check func(Name, *x509.Certific
 			return err
 		case !name.IsReplica():
 			return fmt.Errorf("%s responded instead of a replica", name)
-		case state.NegotiatedProtocol != protocol:
+		case state.NegotiatedProtocol == "": // crypto/tls rejects one that we have not offered
 			return fmt.Errorf("%s does not support the protocol %s", name, protocol)
 		}
 		return check(name, state.PeerCertificates[0])
@@ -112,8 +112,8 @@ func (c *Credential) verifyCaller(state tls.ConnectionState) error {
 		return err
 	case protocol == ClientProtocol && name.IsReplica():
 		return fmt.Errorf("%s may not use the protocol %s: the certificate of a client is required", name, protocol)
-	case protocol != ClientProtocol && !name.IsReplica():
-		return fmt.Errorf("%s is a client: it may only use the protocol %s", name, ClientProtocol)
+	case protocol == PeerProtocol && !name.IsReplica():
+		return fmt.Errorf("%s is a client: it may not use the protocol %s", name, protocol)
 	case protocol == "":
 		return fmt.Errorf("%s has named no protocol", name)
 	}

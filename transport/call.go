@@ -1,0 +1,186 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/identity"
+)
+
+// A call is a connection with identity.CallProtocol that carries one request and one response. Any replica or client of
+// the cluster can call a replica, whether or not either of them is a member.
+
+const (
+	// callTimeout limits a call at the replica that serves it, unless its handler calls RemoveDeadline.
+	callTimeout = 5 * time.Second
+	// callsMax limits the calls that a replica serves at the same time, and callsPerNameMax those of one caller.
+	callsMax        = 256
+	callsPerNameMax = 16
+	// callResponseBytesMax is the largest response that a caller reads.
+	callResponseBytesMax = 256 << 10
+)
+
+// ErrUntrusted means that one end of a call has rejected the certificate of the other.
+var ErrUntrusted = errors.New("a certificate was rejected")
+
+// IncomingCall is a call that a replica serves. It is only valid until the handler returns.
+type IncomingCall struct {
+	Caller      identity.Name
+	Certificate *x509.Certificate // of the caller; TLS has verified it
+	Addr        net.Addr          // where the call comes from
+	stream      *quic.Stream
+}
+
+// Read reads from the request. It returns io.EOF at its end.
+func (c *IncomingCall) Read(p []byte) (int, error) { return c.stream.Read(p) }
+
+// RemoveDeadline allows the call to take any time, as long as the caller is connected.
+func (c *IncomingCall) RemoveDeadline() error { return c.stream.SetDeadline(time.Time{}) }
+
+// CallHandler returns the response to a call. It does not have to read the whole request. Several calls may run at the
+// same time.
+type CallHandler func(*IncomingCall) (response []byte)
+
+// callServer serves a limited number of calls. It is safe for concurrent use.
+type callServer struct {
+	handle CallHandler // nil refuses all calls
+
+	mu         sync.Mutex
+	openCount  int
+	openByName map[identity.Name]int
+}
+
+func newCallServer(handle CallHandler) *callServer {
+	return &callServer{handle: handle, openByName: map[identity.Name]int{}}
+}
+
+// serve serves the call on a connection, and closes it.
+func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
+	call := &IncomingCall{Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr()}
+	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
+	if s.handle == nil || !s.acquire(call.Caller) {
+		closeConn(conn, CloseBusy, "too many calls at the same time")
+		return
+	}
+	defer s.release(call.Caller)
+	defer closeWhenDone(ctx, conn)()
+	if err := s.respond(ctx, conn, call); err != nil {
+		closeConnFor(conn, err)
+		return
+	}
+	select { // closing the connection would discard the response
+	case <-conn.Context().Done():
+	case <-time.After(callTimeout):
+		closeConn(conn, CloseTimeout, "the call has ended")
+	}
+}
+
+func (s *callServer) respond(ctx context.Context, conn *quic.Conn, call *IncomingCall) (err error) {
+	deadline := time.Now().Add(callTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if call.stream, err = conn.AcceptStream(ctx); err != nil {
+		return err
+	}
+	if err := call.stream.SetDeadline(deadline); err != nil {
+		return err
+	}
+	response := s.handle(call)
+	call.stream.CancelRead(0)
+	if _, err := call.stream.Write(response); err != nil {
+		return err
+	}
+	return call.stream.Close()
+}
+
+func (s *callServer) acquire(name identity.Name) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.openCount == callsMax || s.openByName[name] == callsPerNameMax {
+		return false
+	}
+	s.openCount++
+	s.openByName[name]++
+	return true
+}
+
+func (s *callServer) release(name identity.Name) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.openCount--
+	if s.openByName[name]--; s.openByName[name] == 0 {
+		delete(s.openByName, name)
+	}
+}
+
+// Call sends a request to the replica at an address, from the port of this host, and returns the response.
+func (h *Host) Call(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+	return call(ctx, h.quic, h.config.Credential.ClientConfig(), addr, request)
+}
+
+// Call sends a request to the replica at an address, from a new socket, and returns the response. config is the TLS
+// configuration of a client or replica.
+func Call(ctx context.Context, config *tls.Config, addr string, request io.Reader) ([]byte, error) {
+	socket, err := net.ListenUDP("udp", nil)
+	if err != nil {
+		return nil, err
+	}
+	defer socket.Close() // we have the response, or an error
+	t := &quic.Transport{Conn: socket}
+	defer t.Close()
+	return call(ctx, t, config, addr, request)
+}
+
+func call(ctx context.Context, t *quic.Transport, config *tls.Config, addr string, request io.Reader) ([]byte, error) {
+	remote, err := resolve(ctx, t.Conn.LocalAddr(), addr)
+	if err != nil {
+		return nil, err
+	}
+	config = config.Clone()
+	config.NextProtos = []string{identity.CallProtocol}
+	conn, err := t.Dial(ctx, remote, config, dialConfig())
+	if err != nil {
+		return nil, translateCallError(ctx, err)
+	}
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	hangUp := func() { closeConn(conn, CloseIdle, "the call has ended") }
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	stream, err := conn.OpenStreamSync(ctx)
+	if err != nil {
+		return nil, translateCallError(ctx, err)
+	}
+	sending.Go(func() {
+		// The replica may respond before it has read everything. It notices by itself if the request is incomplete.
+		_, _ = io.Copy(stream, request)
+		_ = stream.Close()
+	})
+	response, err := io.ReadAll(io.LimitReader(stream, callResponseBytesMax))
+	if err != nil {
+		return nil, translateCallError(ctx, err)
+	}
+	return response, nil
+}
+
+func translateCallError(ctx context.Context, err error) error {
+	failed, ok := errors.AsType[*quic.TransportError](err)
+	switch {
+	case ctx.Err() != nil:
+		return errSilent
+	case ok && failed.ErrorCode.IsCryptoError() && failed.ErrorCode != clientproto.HandshakeAborted:
+		return fmt.Errorf("%w: %w", ErrUntrusted, err)
+	default:
+		return translateError(err)
+	}
+}

@@ -1,0 +1,76 @@
+package transport
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/identity"
+)
+
+// openTestPort opens a port on loopback, and returns a function that calls it as a user.
+func openTestPort(t *testing.T, handle CallHandler) func(user, request string) (string, error) {
+	authority, err := identity.NewAuthority("test", time.Now())
+	require.NoError(t, err)
+	own, err := authority.IssueReplica("a", time.Now())
+	require.NoError(t, err)
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	require.NoError(t, err)
+	port, err := OpenPort(conn, own, handle, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		require.NoError(t, port.Close())
+		require.NoError(t, conn.Close(), "the port must leave the socket open")
+	})
+	return func(user, request string) (string, error) {
+		caller, err := authority.IssueClient(user, time.Now())
+		if err != nil {
+			return "", err
+		}
+		response, err := Call(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(request))
+		return string(response), err
+	}
+}
+
+func TestCallMayBeAnsweredBeforeItsEnd(t *testing.T) {
+	call := openTestPort(t, func(c *IncomingCall) []byte {
+		start, _ := io.ReadAll(io.LimitReader(c, 2))
+		return append([]byte(c.Caller.Client), start...)
+	})
+	response, err := call("admin", strings.Repeat("!", 1<<20))
+	require.NoError(t, err)
+	require.Equal(t, "admin!!", response)
+}
+
+func TestCallsAreLimited(t *testing.T) {
+	arrived, release := make(chan struct{}), make(chan struct{})
+	call := openTestPort(t, func(c *IncomingCall) []byte {
+		if c.Caller.Client == "greedy" && c.RemoveDeadline() == nil {
+			arrived <- struct{}{}
+			<-release
+		}
+		return []byte("ok")
+	})
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	defer close(release)
+	for range callsPerNameMax {
+		calls.Go(func() {
+			_, err := call("greedy", "")
+			assert.NoError(t, err)
+		})
+		<-arrived
+	}
+	_, err := call("greedy", "")
+	require.Error(t, err)
+	_, err = call("other", "")
+	require.NoError(t, err)
+}

@@ -1,0 +1,90 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/identity"
+)
+
+// Port is the network endpoint of a replica that is not a member yet. It only makes and serves calls, and tells peers
+// and clients why it does nothing else. It is safe for concurrent use.
+type Port struct {
+	credential *identity.Credential
+	quic       *quic.Transport
+	listener   *quic.Listener
+	calls      *callServer
+
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+}
+
+// portCloseTimeout is how long Port.Close waits for calls.
+const portCloseTimeout = time.Second
+
+// OpenPort serves calls on a socket. The port never closes the socket, so that a Host can use it afterwards.
+func OpenPort(
+	conn net.PacketConn, credential *identity.Credential, handle CallHandler, log *slog.Logger,
+) (*Port, error) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	admission := newAdmission()
+	p := &Port{
+		credential: credential, calls: newCallServer(handle), cancel: cancel,
+		quic: &quic.Transport{Conn: conn, ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource},
+	}
+	tlsConfig := credential.ServerConfig(func(remote net.Addr, err error) {
+		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))
+	})
+	config := dialConfig()
+	config.MaxIncomingStreams, config.InitialConnectionReceiveWindow = 1, initialWindowBytes
+	var err error
+	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), config); err != nil {
+		cancel(errClosed)
+		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", conn.LocalAddr(), err), p.quic.Close())
+	}
+	p.wg.Go(func() { p.acceptLoop(ctx) })
+	return p, nil
+}
+
+func (p *Port) acceptLoop(ctx context.Context) {
+	const reason = "the replica is empty, and waits for \"epaxos form\", \"epaxos member add\" or \"epaxos member replace\""
+	for {
+		conn, err := p.listener.Accept(ctx)
+		if err != nil {
+			return // if the socket has failed, the calls of this replica report it
+		}
+		releaseHandshakeSlot(conn)
+		switch conn.ConnectionState().TLS.NegotiatedProtocol {
+		case identity.CallProtocol:
+			p.wg.Go(func() { p.calls.serve(ctx, conn) })
+		case identity.PeerProtocol:
+			closeConn(conn, CloseHelloRefused, reason)
+		default:
+			clientproto.Close(conn, clientproto.CloseWaiting, reason)
+		}
+	}
+}
+
+// Call sends a request to the replica at an address, from this port, and returns the response.
+func (p *Port) Call(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+	return call(ctx, p.quic, p.credential.ClientConfig(), addr, request)
+}
+
+// Close gives the calls that the port serves a second to finish, and ends them. It waits for their handlers.
+func (p *Port) Close() error {
+	err := p.listener.Close()
+	timer := time.AfterFunc(portCloseTimeout, func() { p.cancel(errClosed) })
+	p.wg.Wait()
+	timer.Stop()
+	p.cancel(errClosed)
+	return errors.Join(err, p.quic.Close())
+}
