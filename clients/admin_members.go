@@ -219,7 +219,7 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 // ChangeMembers begins the next epoch with different members, and returns them. current must be a result of Members,
 // and next a changed copy of it. If the cluster's members are no longer the same as current, nothing happens and
 // ErrSuperseded is returned. A new epoch with the same members does not count as a change. For most programs,
-// AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
+// AddMember, ReplaceMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
 //
 // A voter that is removed or becomes a learner is no longer a local reader.
 func (a Admin) ChangeMembers(ctx context.Context, current, next Members, options ...ChangeOption) (Members, error) {
@@ -362,19 +362,6 @@ func (a Admin) awaitChangeOutcome(ctx context.Context, epoch epaxos.Epoch, lost 
 // sleepBeforeRetry waits for 200 ms, or until ctx ends.
 func sleepBeforeRetry(ctx context.Context) { sleep(ctx, 200*time.Millisecond) }
 
-// AddMember adds a replica as a learner. Use server.Join to create its directory and to get the Member. When the
-// replica has been started, it can be made a voter with PromoteMember.
-func (a Admin) AddMember(ctx context.Context, member Member, options ...ChangeOption) (Members, error) {
-	current, err := a.Members(ctx)
-	if err != nil {
-		return Members{}, err
-	}
-	next := current.Clone()
-	next.Learners = append(next.Learners, member)
-	next.NextReplica = max(next.NextReplica, member.Replica+1)
-	return a.ChangeMembers(ctx, current, next, options...)
-}
-
 // PromoteMember waits until a learner has caught up, makes it a voter, and waits until it can vote. If only the last
 // step fails, the new members are returned together with the error.
 func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
@@ -387,6 +374,8 @@ func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...Chang
 		return Members{}, err
 	case isVoter:
 		return current, nil
+	case len(current.Named(member.Name)) > 1:
+		return Members{}, changeRefusedError(member.Name + " replaces the voter of its name, which needs no promotion")
 	}
 	next := current.Clone()
 	next.Remove(id)
@@ -484,18 +473,27 @@ func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) s
 	s, err := a.Status(ctx, id)
 	switch {
 	case err != nil:
-		return "is not up yet"
+		return notUp
+	case s.Role != role && s.Role != RoleJoining && s.Transfer.Progress() == "":
+		return fmt.Sprintf("is not a %s yet", role)
+	}
+	return s.NotCaughtUp()
+}
+
+const notUp = "is not up yet"
+
+// NotCaughtUp describes what the replica still has to fetch or execute. It returns "" if it has caught up.
+func (s *Status) NotCaughtUp() string {
+	switch {
 	case s.Transfer.Progress() != "":
 		return s.Transfer.Progress()
 	case s.Role == RoleJoining && s.Transfer.Failed != "":
 		return "has no state yet: " + s.Transfer.Failed
 	case s.Role == RoleJoining:
 		return "has no state yet"
-	case s.Role != role:
-		return fmt.Sprintf("is not a %s yet", role)
-	case role == RoleVoter && !s.Admitted:
+	case s.Role == RoleVoter && !s.Admitted:
 		return "waits for a quorum"
-	case role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
+	case s.Role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
 		return fmt.Sprintf("is %v behind", time.Duration(s.Transfer.LagMS)*time.Millisecond)
 	case s.Behind() > backlogInstancesMax:
 		return fmt.Sprintf("still has to execute about %d instances", s.Behind())

@@ -75,16 +75,6 @@ func (m *Members) SetLocalReaders(prefix string, readers []ReplicaID) {
 	m.LocalReads = sortedLocalReads(all)
 }
 
-// ReplaceLocalReader lets a replica take the place of another one as the local reader of all its prefixes.
-func (m *Members) ReplaceLocalReader(old, replacement ReplicaID) {
-	for _, l := range m.LocalReads {
-		if i := slices.Index(l.Readers, old); i >= 0 {
-			l.Readers[i] = replacement
-		}
-	}
-	m.LocalReads = sortedLocalReads(m.LocalReads)
-}
-
 // IsLocalReader reports whether a replica is a local reader of any prefix.
 func (m *Members) IsLocalReader(id ReplicaID) bool {
 	return slices.ContainsFunc(m.LocalReads, func(l LocalPrefix) bool { return slices.Contains(l.Readers, id) })

@@ -87,6 +87,8 @@ type Status struct {
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
 	Warnings          []string     `json:"warnings,omitempty"` // problems that an operator should fix
 	Peers             []PeerStatus `json:"peers"`
+	// Waiting contains the empty replicas that have asked this one to let them join.
+	Waiting []WaitingReplica `json:"waiting,omitempty"`
 }
 
 // SnapshotStatus describes a snapshot that can be read at this replica.

@@ -104,15 +104,15 @@ func (n *Node) validateHello(h *wire.Hello) error {
 		return fmt.Errorf("replica %d belongs to cluster %x, this one to %x", h.Replica, h.Cluster, n.config.Cluster)
 	case h.HistoryID != n.members.HistoryID:
 		return fmt.Errorf("replica %d is in history %v of the cluster, this one in %v: the later one was restored from a "+
-			"snapshot or continued by one replica, so create all others again", h.Replica, h.HistoryID, n.members.HistoryID)
+			"snapshot or continued by one replica, so empty the others", h.Replica, h.HistoryID, n.members.HistoryID)
 	case p == nil || h.Replica == n.config.ID:
 		return fmt.Errorf("replica %d is not another member of this cluster", h.Replica)
 	case h.Incarnation != p.Incarnation:
 		return fmt.Errorf("replica %d has incarnation %x, but must have %x: restore its own "+
-			"directory and configuration, or replace it", h.Replica, h.Incarnation, p.Incarnation)
+			"directory, or replace it", h.Replica, h.Incarnation, p.Incarnation)
 	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
-			"directory and configuration, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
+			"directory, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
 	case h.FormatMin > n.config.FormatMax || h.FormatMax < wire.FormatMin:
 		return fmt.Errorf("replica %d supports formats %d to %d, this one %d to %d: upgrade the older of the two",
 			h.Replica, h.FormatMin, h.FormatMax, wire.FormatMin, n.config.FormatMax)
@@ -125,20 +125,15 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	return nil
 }
 
-// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen
-// in the first epoch, because its members come from the configurations (rule M4).
+// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch (rule M4). By rule J4,
+// this requires a bug or an edited directory.
 func (e *epoch) checkSameMembers(h *wire.Hello) error {
 	own, theirs := e.members.Membership(), h.Members.Membership()
-	switch {
-	case !slices.Equal(own.Voters, theirs.Voters):
-		return fmt.Errorf("replica %d is configured with the voters %v, this one with %v: correct members in one of the "+
-			"configurations", h.Replica, theirs.Voters, own.Voters)
-	case own.F != theirs.F || own.E != theirs.E:
-		return fmt.Errorf("replica %d is configured with f=%d and e=%d, this one with f=%d and e=%d: set the same values in "+
-			"all configurations", h.Replica, theirs.F, theirs.E, own.F, own.E)
-	case h.Members.Format != e.members.Format:
-		return fmt.Errorf("replica %d is configured with format level %d, this one with %d: set format to the same value in "+
-			"all configurations", h.Replica, h.Members.Format, e.members.Format)
+	if !slices.Equal(own.Voters, theirs.Voters) || own.F != theirs.F || own.E != theirs.E ||
+		h.Members.Format != e.members.Format {
+		return fmt.Errorf("replica %d has the voters %v, f=%d, e=%d and format level %d, but this one %v, %d, %d and %d: "+
+			"replace one of the two, and report a bug", h.Replica, theirs.Voters, theirs.F, theirs.E, h.Members.Format,
+			own.Voters, own.F, own.E, e.members.Format)
 	}
 	return nil
 }

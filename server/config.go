@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -18,18 +17,24 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
-	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
 
-// Config configures a replica. Use Load to read it from the file that `epaxos init` created. The fields can be
-// changed before calling Open.
+// Config configures a replica. Start with DefaultConfig, or use Load to read it from a file. Dir and the three PEM
+// files are required. The name of the replica and its cluster are those in its certificate, and its ID is in Dir.
 type Config struct {
-	Cluster     [16]byte
-	Replica     epaxos.ReplicaID
-	Incarnation uint64 // identifies the data directory
-	Dir         string // data directory, created by `epaxos init`
-	Listen      string // UDP host:port for replicas and clients
+	Name   string // if it is set, the certificate must have this name
+	Dir    string // data directory
+	Listen string // UDP host:port for replicas and clients
+	// Join contains the addresses (host:port) of the replicas that form the cluster, or of some members of a running one.
+	// It is required while Dir is empty. Later, the replica looks there for members that have moved.
+	Join []string
+	// Advertise is the address at which others reach this replica. The default is its address in Join, or else the one
+	// that its packets come from. It has no effect once the replica is a member.
+	Advertise string
+	// AutoReplace lets an empty replica replace the silent member of its name without approval. It must be set for that
+	// replica and for a voter.
+	AutoReplace bool
 	// Conn, if set, is used instead of a socket at Listen. The replica closes it.
 	Conn net.PacketConn
 	// FormatMax limits the format level that this replica supports, for tests of upgrades. The default is the highest
@@ -55,11 +60,6 @@ type Config struct {
 	Logger *slog.Logger      // nil disables logging
 	Trace  func(line string) // receives a line for each protocol message and record, on the event loop
 
-	// initialMembers contains the voters of the first epoch, including this replica. If the replica is joining a cluster,
-	// it contains the replicas to contact first. It is ignored if the replica already has a state, because the members are
-	// contained there.
-	initialMembers  wire.Members
-	join            bool
 	adaptNodeConfig func(*replica.Config) // lets experiments change the node's configuration; see package hooks
 }
 
@@ -86,17 +86,19 @@ func Load(path string) (Config, error) {
 	return fromSettings(settings), nil
 }
 
+// DefaultConfig returns a configuration with the defaults of docs/configuration.md.
+func DefaultConfig() Config { return fromSettings(config.Default()) }
+
 // fromSettings converts a validated configuration.
 func fromSettings(s config.Config) Config {
-	membership := s.Membership()
 	limits := epaxos.DefaultLimits()
 	limits.InFlight, limits.InFlightPerKey, limits.Queue = s.Limits.InFlight, s.Limits.InFlightPerKey, s.Limits.Queue
 	limits.Homes = s.Limits.Homes
 	core := epaxos.DefaultTiming()
 	core.Resend, core.Stagger = s.Timing.Resend, s.Timing.RecoverStagger
 	core.Silence = max(core.Silence, s.Timing.Suspect/5)
-	c := Config{
-		Cluster: s.Cluster, Replica: s.Replica, Incarnation: s.Incarnation, Dir: s.Dir, Listen: s.Listen,
+	return Config{
+		Name: s.Name, Dir: s.Dir, Listen: s.Listen, Join: s.Join, Advertise: s.Advertise, AutoReplace: s.AutoReplace,
 		FormatMax: uint32(s.FormatMax),
 		CAFile:    s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
 		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
@@ -110,57 +112,28 @@ func fromSettings(s config.Config) Config {
 		ComparePeriod: s.Storage.ComparePeriod,
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
 	}
-	c.join, c.initialMembers = s.Join, wire.Members{
-		Epoch: 1, F: membership.F, E: membership.E, HistoryID: s.HistoryID,
-		Format: max(uint32(s.Format), 1),
-	}
-	for _, m := range s.Members {
-		c.initialMembers.Voters = append(c.initialMembers.Voters, wire.Member{
-			Replica: m.ID, Incarnation: m.Incarnation, Addr: m.Addr, Name: m.Name,
-		})
-		c.initialMembers.NextReplica = max(c.initialMembers.NextReplica, m.ID+1)
-	}
-	slices.SortFunc(c.initialMembers.Voters, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
-	return c
 }
 
 // writeBackDelay is the default of Timing.WriteBack. It is short enough that a restart executes few commands again, and
 // long enough that many turns share one transaction.
 const writeBackDelay = 100 * time.Millisecond
 
-// checkInitialMembers returns an error if the configured members cannot form or join a cluster.
-func (c *Config) checkInitialMembers() error {
-	m := &c.initialMembers
-	if _, _, listed := m.Find(c.Replica); listed == c.join {
-		return fmt.Errorf("members must contain replica %d, unless it joins the cluster: correct members or join", c.Replica)
+func (c *Config) setDefaults() {
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if highest := c.formatMax(); highest < wire.FormatMin || highest > wire.Format+1 || !c.join && m.Format > highest {
-		return fmt.Errorf("format level %d up to %d: this program supports %d to %d: correct format and format_max",
-			m.Format, highest, wire.FormatMin, wire.Format)
+}
+
+// checkFormatMax returns an error if this program cannot pretend to support the level FormatMax.
+func (c *Config) checkFormatMax() error {
+	if highest := c.formatMax(); highest < wire.FormatMin || highest > wire.Format+1 {
+		return fmt.Errorf("format level %d: this program supports %d to %d: correct format_max", highest, wire.FormatMin,
+			wire.Format)
 	}
-	return m.Validate()
+	return nil
 }
 
 func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
-
-// addrOf returns the configured address of a member. It returns an empty string if the configuration doesn't contain
-// it.
-func (c *Config) addrOf(m *wire.Member) string {
-	for i := range c.initialMembers.Voters {
-		if one := &c.initialMembers.Voters[i]; one.Replica == m.Replica && one.Incarnation == m.Incarnation {
-			return one.Addr
-		}
-	}
-	return ""
-}
-
-func (c *Config) storeOptions() diskstore.Options {
-	return diskstore.Options{
-		Dir:              c.Dir,
-		Identity:         diskstore.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation},
-		FreeReserveBytes: c.FreeReserveBytes, Logger: c.Logger,
-	}
-}
 
 // loadCredential loads the replica's certificate and key.
 func (c *Config) loadCredential() (*identity.Credential, error) {
@@ -168,9 +141,13 @@ func (c *Config) loadCredential() (*identity.Credential, error) {
 	if err != nil {
 		return nil, err
 	}
-	if name := credential.Name; name.ClusterID() != c.Cluster || !name.IsReplica() {
-		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to a replica of this cluster: "+
-			"correct tls.cert and tls.key", c.CertFile, name)
+	switch name := credential.Name; {
+	case !name.IsReplica():
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to a replica: correct tls.cert and tls.key",
+			c.CertFile, name)
+	case c.Name != "" && c.Name != name.Replica:
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, but this is %s: correct tls.cert and tls.key, or name",
+			c.CertFile, name.Replica, c.Name)
 	}
 	return credential, nil
 }

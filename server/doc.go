@@ -1,8 +1,9 @@
 // Package server runs a replica inside a Go program.
 //
-//	paths, err := server.Init("cluster", "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000") // once
-//	...
-//	config, err := server.Load(paths[0])
+//	config := server.DefaultConfig() // or server.Load(file)
+//	config.Dir, config.Join = "data", []string{"a.example:7400", "b.example:7400", "c.example:7400"}
+//	config.CAFile, config.CertFile, config.KeyFile = "ca.pem", "cert.pem", "key.pem"
+//	err := server.Join(ctx, config, nil) // waits if the directory is empty
 //	...
 //	replica, err := server.Open(config, kv.Machine{}) // or any other execution.StateMachine
 //	...
@@ -11,11 +12,13 @@
 // To connect to the cluster, use package clients, or call Server.Execute on the replica itself. Package servertest
 // starts a cluster for tests.
 //
-// To add a replica to a running cluster:
+// An empty replica waits in Join until an administrator acts, with the command line or with these calls:
 //
-//	path, err := server.Join(ctx, client, "cluster", "10.0.0.4:7000", "tokyo") // then open it like the others
-//	...
-//	members, err := client.Admin().PromoteMember(ctx, replica.Status().Replica) // once it has caught up
+//	result, err := server.Form(ctx, options)                       // once, for a new cluster or a restore
+//	member, err := client.Admin().AddMember(ctx, "tokyo", nil)     // a new name; PromoteMember makes it a voter
+//	member, err := client.Admin().ReplaceMember(ctx, "paris", nil) // a lost disk
+//
+// Init creates a cluster on one machine that is formed already.
 //
 // Open returns before the replica has joined the cluster, which happens as soon as it has reached a quorum
 // (Status.Admitted). Done is closed when the replica has stopped. The cause is Close, or an error that Err returns: the

@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -16,6 +15,7 @@ import (
 
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
 type Survivor struct {
+	Name        string
 	Role        clients.Role
 	Members     clients.Members // the members known to this replica
 	NewestEpoch uint64          // newest epoch that it has heard of
@@ -38,11 +38,12 @@ var ErrNoSurvivor = replica.ErrNoSurvivor
 
 // OpenSurvivor reads the directory of a replica that is not running, without changing it. The caller must call Close.
 func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, error) {
-	if config.Logger == nil {
-		config.Logger = slog.New(slog.DiscardHandler)
-	}
+	config.setDefaults()
 	s := &Server{config: config, machine: machine}
-	store, err := diskstore.Open(config.storeOptions())
+	if err := s.loadIdentity(); err != nil {
+		return nil, err
+	}
+	store, err := s.openStore()
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +52,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
-		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
+		Name: s.dir.Record.Name, Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
 		NewestEpoch: uint64(survivor.NewestEpoch),
 		node:        survivor, store: store,
 	}

@@ -206,7 +206,7 @@ func (s *Server) endLoop(fault error, mode stopMode) {
 	if err := s.store.Close(); err != nil && mode == stopClean {
 		fault = errors.Join(fault, fmt.Errorf("close the store: %w", err))
 	}
-	s.err = s.retireIfDamaged(fault)
+	s.err = s.config.retireIfDamaged(fault)
 	stopped := ErrStopped
 	if s.err != nil {
 		stopped = fmt.Errorf("%w: %w", ErrStopped, s.err)
@@ -356,7 +356,7 @@ func (s *Server) reportStall(began, saved time.Duration) {
 	stall := max(saved-began, p.tickDelay)
 	p.lastGroup, p.tickDelay = group, 0
 	s.node.NoteStall(saved, stall)
-	switch slowness := s.node.Slowness(s.config.Replica); {
+	switch slowness := s.node.Slowness(s.id); {
 	case slowness == 0:
 		p.longStallCount = 0
 	case stall >= slowness/4:
@@ -371,7 +371,7 @@ func (s *Server) reportedSlowness() time.Duration {
 	if s.stallMeter.longStallCount < evidence {
 		return 0
 	}
-	return s.node.Slowness(s.config.Replica)
+	return s.node.Slowness(s.id)
 }
 
 const slowWarning = "the replica is much slower than the others, so clients avoid it: check its disk and its CPU limit"

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,6 +32,7 @@ type publishedMembers struct {
 type peer struct {
 	id         epaxos.ReplicaID
 	knownSince time.Duration // when this replica learned about it
+	foundAt    string        // where findMovedPeers has found it; may be empty
 	notBefore  uint64        // its certificates that became valid earlier are revoked, in seconds since 1970
 }
 
@@ -61,7 +63,7 @@ func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members,
 	before := f.peers
 	f.members, f.role, f.peers, f.peersVersion = members, role, nil, s.node.PeersVersion()
 	for _, m := range s.node.Peers() {
-		if m.Replica == s.config.Replica {
+		if m.Replica == s.id {
 			continue
 		}
 		p := peer{id: m.Replica, knownSince: now}
@@ -73,6 +75,19 @@ func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members,
 			p.notBefore = members.NotBefore(m.Name)
 		}
 		f.peers = append(f.peers, p)
+	}
+	shared := *f
+	shared.peers = slices.Clone(f.peers)
+	s.sharedMembers.Store(&shared)
+}
+
+// setFallbackAddr makes the transport also look for a peer at another address.
+func (s *Server) setFallbackAddr(id epaxos.ReplicaID, addr string) {
+	peers := s.publishedMembers.peers
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.id == id }); i >= 0 && peers[i].foundAt != addr {
+		s.log.Warn("a peer has moved: run \"epaxos member update\"", "peer", id, "addr", addr)
+		peers[i].foundAt = addr
+		s.announceMembers()
 	}
 }
 
@@ -107,13 +122,13 @@ func (s *Server) publishHealth() {
 	}
 	reached := 0
 	for i := range f.members.Voters {
-		if id := f.members.Voters[i].Replica; id == s.config.Replica || !s.outbox.host.Suspected(id) {
+		if id := f.members.Voters[i].Replica; id == s.id || !s.outbox.host.Suspected(id) {
 			reached++
 		}
 	}
 	membership := f.members.Membership()
 	s.gateway.SetIsolated(reached < membership.SlowQuorum() || s.node.Isolated())
-	s.gateway.SetSlowness(s.node.Slowness(s.config.Replica))
+	s.gateway.SetSlowness(s.node.Slowness(s.id))
 }
 
 // peerIdentities returns the replicas that this one communicates with. If a removed replica has the same address as a
@@ -122,11 +137,12 @@ func (s *Server) peerIdentities() (*identity.Members, error) {
 	f := &s.publishedMembers
 	var all []identity.Member
 	add := func(m wire.Member) {
+		first, _, _ := s.dir.Record.Plan.Members.Find(m.Replica)
 		one := identity.Member{
-			Replica: m.Replica, Name: m.Name, Incarnation: m.Incarnation, Addr: m.Addr, FallbackAddr: s.config.addrOf(&m),
+			Replica: m.Replica, Name: m.Name, Incarnation: m.Incarnation, Addr: m.Addr, FallbackAddr: first.Addr,
 		}
 		if i := slices.IndexFunc(f.peers, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
-			one.NotBefore = f.peers[i].notBefore
+			one.NotBefore, one.FallbackAddr = f.peers[i].notBefore, cmp.Or(f.peers[i].foundAt, first.Addr)
 		}
 		all = append(all, one)
 	}
@@ -140,7 +156,7 @@ func (s *Server) peerIdentities() (*identity.Members, error) {
 			add(m)
 		}
 	}
-	members, err := identity.NewMembers(s.config.Cluster, all)
+	members, err := identity.NewMembers(s.dir.Identity.Cluster, all)
 	if err != nil || f.role == replica.Joining {
 		return members, err // a joining replica does not know the epoch
 	}
@@ -192,7 +208,7 @@ func (s *Server) checkMembersConnectable(m *wire.Members) error {
 			return fmt.Errorf("address of replica %d: %w", one.Replica, err)
 		}
 	}
-	if _, err := identity.NewMembers(s.config.Cluster, all); err != nil {
+	if _, err := identity.NewMembers(s.dir.Identity.Cluster, all); err != nil {
 		return err
 	}
 	if err := m.Validate(); err != nil {

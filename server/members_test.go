@@ -8,7 +8,6 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no
@@ -18,10 +17,11 @@ func TestMembershipChanges(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	client := c.Dial(ctx)
-	if path := must(server.Join(ctx, client, c.Dir, servertest.FreeAddr(t), "tokyo"))(t); path != c.ConfigFile(3) {
-		t.Fatalf("the configuration of the new replica is %s", path)
+	empty := c.StartEmpty(c.NewReplica("tokyo"))
+	if member := must(client.Admin().AddMember(ctx, "tokyo", nil))(t); member.Replica != 4 || member.Addr != c.Config(3).Listen {
+		t.Fatalf("the new replica is %+v", member)
 	}
-	fourth := c.Start(3)
+	fourth := empty.Await()
 	before, err := client.Admin().Members(ctx)
 	if err != nil || before.Epoch != 2 || len(before.Voters) != 3 || len(before.Learners) != 1 {
 		t.Fatalf("%+v, %v", before, err)

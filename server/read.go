@@ -389,11 +389,11 @@ func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, err
 	if len(after) > 0 {
 		from = append(slices.Clip(after), 0)
 	} else {
-		members, err := replica.MembersAt(state, s.config.initialMembers)
+		members, err := replica.MembersAt(state, s.dir.Record.Plan.Members.Members)
 		if err != nil {
 			return nil, err
 		}
-		part.Header = &wire.SnapshotHeader{Cluster: s.config.Cluster, Members: members}
+		part.Header = &wire.SnapshotHeader{Cluster: s.dir.Identity.Cluster, Members: members}
 	}
 	err := state.Scan(from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)

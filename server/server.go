@@ -7,18 +7,17 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -36,6 +35,8 @@ type Server struct {
 	log       *slog.Logger
 	startedAt time.Time
 
+	id      epaxos.ReplicaID
+	dir     *forming.Directory // does not change once the store is open
 	store   *diskstore.Store
 	node    *replica.Node // owned by the event loop
 	host    *transport.Host
@@ -50,6 +51,10 @@ type Server struct {
 	scheduler        scheduler        // owned by the event loop
 	publishedMembers publishedMembers // owned by the event loop
 	draining         atomic.Bool      // set by Drain
+
+	sharedMembers atomic.Pointer[publishedMembers] // a copy of publishedMembers, for other goroutines
+	candidates    forming.Candidates
+	hostCreated   chan struct{} // closed when host is set
 
 	backgroundErr error         // an error of another goroutine; owned by the event loop
 	lagWarnedAt   time.Duration // when we last warned about a voter that is behind
@@ -71,7 +76,7 @@ type Server struct {
 	lastStall       stall // owned by the event loop
 	failureCounter  *prometheus.CounterVec
 	cancel          context.CancelFunc
-	tasks           sync.WaitGroup // goroutines that serve clients or scrub
+	tasks           sync.WaitGroup // goroutines that serve clients, heal or scrub
 	stop            chan stopMode
 	done            chan struct{}
 	err             error // why the replica has stopped; set before done is closed
@@ -88,27 +93,24 @@ const (
 
 var errWrongReplica = errors.New("the hello names another replica than the connection")
 
-// Open starts a replica with its data directory. It returns when the directory has been read and the port is open.
-// The replica has joined the cluster when Status.Admitted is true. The state machine must be the one that was used to
-// write the directory. The same process can run several replicas.
+// Open starts a replica with its data directory, which Join or Init must have made that of a member. It returns when the
+// directory has been read and the port is open. The replica takes part in the cluster when Status.Admitted is true. The
+// state machine must be the one that was used to write the directory. The same process can run several replicas.
 func Open(config Config, machine execution.StateMachine) (*Server, error) {
-	if config.Logger == nil {
-		config.Logger = slog.New(slog.DiscardHandler)
-	}
-	if err := config.checkInitialMembers(); err != nil {
+	config.setDefaults()
+	if err := config.checkFormatMax(); err != nil {
 		return nil, err
 	}
 	s := &Server{
 		config: config, machine: machine,
-		log:     slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", config.Replica),
 		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
 		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
-		stop: make(chan stopMode, 1), done: make(chan struct{}),
+		stop: make(chan stopMode, 1), done: make(chan struct{}), hostCreated: make(chan struct{}),
 	}
-	var err error
-	if s.credential, err = config.loadCredential(); err != nil {
+	if err := s.loadIdentity(); err != nil {
 		return nil, err
 	}
+	s.log = slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", s.id)
 	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
@@ -123,17 +125,46 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) openNode() error {
-	store, err := diskstore.Open(s.config.storeOptions())
+// loadIdentity loads the certificate, and reads from the directory which member this is.
+func (s *Server) loadIdentity() (err error) {
+	if s.credential, err = s.config.loadCredential(); err != nil {
+		return err
+	}
+	if s.dir, err = s.config.openDirectory(s.credential); err != nil {
+		return err
+	}
+	if s.id = s.dir.Record.Replica; s.id == 0 {
+		err = fmt.Errorf("%w: %s belongs to no member yet", ErrEmpty, s.config.Dir)
+	}
+	return errors.Join(err, s.dir.Unlock())
+}
+
+// openStore opens the store. At the first start of a restored replica, it writes the state of the backup.
+func (s *Server) openStore() (*diskstore.Store, error) {
+	store, err := diskstore.Open(diskstore.Options{
+		Dir: s.config.Dir, Identity: s.dir.Identity, FreeReserveBytes: s.config.FreeReserveBytes, Logger: s.config.Logger,
+	})
 	if err != nil {
-		return s.retireIfDamaged(err)
+		return nil, err
+	}
+	versions, _ := s.machine.(forming.VersionRaiser)
+	if err := s.dir.Restore(store, versions); err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
+	return store, nil
+}
+
+func (s *Server) openNode() error {
+	store, err := s.openStore()
+	if err != nil {
+		return s.config.retireIfDamaged(err)
 	}
 	// The clock starts only now. We hold the lock of the directory, so the previous process gives no more grants (rule
 	// B7).
 	s.store, s.startedAt = store, time.Now()
 	s.node, err = replica.New(s.nodeConfig(store))
 	if err != nil {
-		return s.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
+		return s.config.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
 	}
 	members, role := s.node.Members()
 	// A removed replica still starts if it holds a state, because a member may need that state to enter the epoch.
@@ -141,7 +172,7 @@ func (s *Server) openNode() error {
 		return errors.Join(fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, members.Epoch), store.Close())
 	}
 	if err := s.publishUsers(); err != nil {
-		return s.retireIfDamaged(errors.Join(err, store.Close()))
+		return s.config.retireIfDamaged(errors.Join(err, store.Close()))
 	}
 	s.updatePublishedMembers(0, members, role)
 	return nil
@@ -150,9 +181,9 @@ func (s *Server) openNode() error {
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	memory := s.config.memoryLimits()
 	c := replica.Config{
-		ID: s.config.Replica, Incarnation: s.config.Incarnation, Cluster: s.config.Cluster,
+		ID: s.id, Incarnation: s.dir.Identity.Incarnation, Cluster: s.dir.Identity.Cluster,
 		SigningKey: store.Secret("log positions"),
-		Members:    s.config.initialMembers, NewCore: s.newCore,
+		Members:    s.dir.Record.Plan.Members.Members, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBackDelay: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(),
 		Transfer:  replica.TransferConfig{BytesPerSecond: s.config.TransferRate, IsQueued: s.outbox.hasChunksFor},
@@ -175,7 +206,7 @@ func (s *Server) newCore(m epaxos.Membership) (*epaxos.Replica, error) {
 	limits := s.config.Limits
 	limits.Queue *= 2 // the gateway divides one half between users, and forwarded requests may take the other
 	return epaxos.New(epaxos.Config{
-		ID: s.config.Replica, Membership: m, Index: deps.New(m.N()),
+		ID: s.id, Membership: m, Index: deps.New(m.N()),
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		Limits: limits, Timing: s.config.Timing.Core,
 	})
@@ -194,7 +225,7 @@ func (s *Server) openNetwork() error {
 	s.publishStatus()
 	memory := s.config.memoryLimits()
 	s.gateway = gateway.New(gateway.Config{
-		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
+		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.dir.Identity.Cluster, Replica: s.id,
 		HistoryID: s.status.Load().Members.HistoryID,
 		Status:    s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		IsAdmin: s.isAdmin, OpenRequestsMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
@@ -204,10 +235,10 @@ func (s *Server) openNetwork() error {
 	})
 	go s.eventLoop()
 	s.host, err = transport.NewHost(transport.Config{
-		Self: s.config.Replica, Incarnation: s.config.Incarnation, Conn: conn, Credential: s.credential, Members: members,
+		Self: s.id, Incarnation: s.dir.Identity.Incarnation, Conn: conn, Credential: s.credential, Members: members,
 		ResetKey: s.store.Secret("stateless resets"),
 		Hello:    s.hello, CheckHello: s.checkHello, OnUnknownReplica: s.handleUnknownReplica, Receive: s.receiveFrame,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember, HandleCall: s.handleCall,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
@@ -217,6 +248,7 @@ func (s *Server) openNetwork() error {
 		s.gateway.Close()
 		return err
 	}
+	close(s.hostCreated)
 	s.inbox.runOnLoop(func() {
 		s.outbox.host = s.host
 		s.announceMembers()
@@ -224,6 +256,8 @@ func (s *Server) openNetwork() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.tasks.Go(func() { s.acceptClients(ctx) })
+	s.tasks.Go(func() { s.heal(ctx) })
+	s.tasks.Go(func() { s.findMovedPeers(ctx) })
 	if s.config.ScrubPeriod > 0 {
 		s.tasks.Go(func() { s.scrub(ctx) })
 	}
@@ -327,9 +361,7 @@ var (
 	ErrForeign = storage.ErrForeign
 	// ErrFormat means that this program doesn't support the format of the directory.
 	ErrFormat = storage.ErrFormat
-	// ErrOtherMembers means that the directory was written with different members.
-	ErrOtherMembers = epaxos.ErrOtherMembers
-	// ErrEmpty means that there is no replica in the directory.
+	// ErrEmpty means that there is no member in the directory.
 	ErrEmpty = storage.ErrEmpty
 	// ErrRemoved means that the replica was removed from its cluster. It can never return.
 	ErrRemoved = errors.New("the replica was removed from its cluster")
@@ -337,42 +369,12 @@ var (
 	ErrNoSpace = storage.ErrNoSpace
 )
 
-// Init creates the directory of a new cluster, like `epaxos init`, with one replica for each address (host:port). It
-// returns the paths of their configuration files, which can be passed to Load. The directory must be empty or not
-// exist. If Init fails, nothing is created.
+// Init creates the directory of a cluster on this machine, like `epaxos init`: an authority, and a member for each
+// address (host:port). It returns the paths of their configuration files, which can be passed to Load. The directory
+// must be empty or not exist. If Init fails, nothing is created. For several machines, use Join and Form.
 func Init(dir string, addrs ...string) (configs []string, err error) {
 	layout, err := bootstrap.Init(bootstrap.Options{Dir: dir, Addrs: addrs})
 	return layout.ConfigPaths, err
-}
-
-// Join adds a replica to a running cluster as a learner. dir must be the directory that was created for the cluster
-// by Init or `epaxos init`. The directory of the replica is created there, and the path of its configuration file is
-// returned. Use it to open the replica, and then make it a voter with clients.Admin.PromoteMember. If Join fails and
-// the cluster has not been changed, nothing is created.
-func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (configFile string, err error) {
-	status, err := client.Admin().Status(ctx, 0)
-	if err != nil {
-		return "", err
-	}
-	members, err := client.Admin().Members(ctx)
-	if err != nil {
-		return "", err
-	}
-	cluster, err := identity.ParseClusterID(status.Cluster)
-	if err != nil {
-		return "", err
-	}
-	joined, err := bootstrap.Join(bootstrap.JoinOptions{
-		ClusterDir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name,
-	})
-	if err != nil {
-		return "", err
-	}
-	_, err = client.Admin().AddMember(ctx, joined.Member)
-	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Created {
-		return "", errors.Join(err, os.RemoveAll(joined.Dir))
-	}
-	return joined.ConfigPath, err
 }
 
 // Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must
@@ -456,11 +458,11 @@ func (c *logCounts) allow(message string, now time.Time) (omitted int, write boo
 
 // retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be
 // used again. It returns fault, joined with any error of the retirement.
-func (s *Server) retireIfDamaged(fault error) error {
+func (c *Config) retireIfDamaged(fault error) error {
 	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
 	}
-	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
+	return errors.Join(fault, diskstore.Retire(c.Dir, fault.Error()))
 }
 
 // The scrub uses small steps, to avoid delays for clients. It aims to finish in half of Config.ScrubPeriod, because the

@@ -83,7 +83,7 @@ func TestSlowReplicaHandsOverItsClients(t *testing.T) {
 	var stall atomic.Int64
 	c := newCluster(t, 3)
 	c.Configure = func(config *server.Config) {
-		if config.Replica != 1 {
+		if config.Name != "n1" {
 			return
 		}
 		var woke time.Time

@@ -314,7 +314,7 @@ func (s *Server) describeCall(now time.Duration, c *call, v *viewer) clients.Com
 // ended.
 func (s *Server) addLeaderDetails(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
 	last := len(ends) - 1
-	one.Leader = s.config.Replica
+	one.Leader = s.id
 	one.Keys, one.MoreKeys = v.visibleKeys(c.footprint)
 	if v.isAdmin {
 		one.User, one.Client = c.request.User, c.client

@@ -42,6 +42,7 @@ func (s *Server) Status() Status {
 			LastError: p.LastError,
 		})
 	}
+	status.Waiting = s.waitingStatuses()
 	return status
 }
 
@@ -82,9 +83,9 @@ func (s *Server) publishStatus() {
 	usage := s.store.Usage()
 	membership := n.Members.Membership()
 	status := &Status{
-		Replica: s.config.Replica, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
+		Replica: s.id, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
 		Formats: []uint32{wire.FormatMin, s.config.formatMax()},
-		Cluster: hex.EncodeToString(s.config.Cluster[:]), Version: programVersion, Time: time.Now(),
+		Cluster: hex.EncodeToString(s.dir.Identity.Cluster[:]), Version: programVersion, Time: time.Now(),
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: s.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,
@@ -98,7 +99,7 @@ func (s *Server) publishStatus() {
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Queued += s.scheduler.waitingCount
-	status.Name = nameOf(&status.Members, s.config.Replica)
+	status.Name = s.dir.Record.Name
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {

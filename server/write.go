@@ -296,7 +296,7 @@ func (s *Server) respond(answers []replica.Answer) {
 		if a.Local && err == nil {
 			s.localReadCount++
 		}
-		if leader := a.Led.ID.Replica; leader != s.config.Replica {
+		if leader := a.Led.ID.Replica; leader != s.id {
 			reply.home = leader
 		}
 		if a.Token.Epoch != 0 {

@@ -22,7 +22,7 @@ func TestCheckCommand(t *testing.T) {
 	})
 	for _, line := range []string{
 		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
-		"replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",
+		"ok n2 is a member", "replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",
 	} {
 		if !strings.Contains(collapseSpaces(got.stdout), line) {
 			t.Errorf("the output lacks %q", line)
@@ -37,7 +37,7 @@ func TestCheckCommand(t *testing.T) {
 func TestCheckStoppedMachine(t *testing.T) {
 	layout := initCluster(t)
 	got := runCommand(t.Context(), "", nil, "check", "--config", layout.ConfigPaths[0], "--timeout", "1s")
-	for _, text := range []string{"certificate ok", "replica 2 FIX", "replica 3 FIX", "allow UDP to 127.0.0.1"} {
+	for _, text := range []string{"certificate ok", "127.0.0.1:7402 FIX", "127.0.0.1:7403 FIX", "allow UDP to it"} {
 		if !strings.Contains(collapseSpaces(got.stdout), text) || got.exitCode != cli.ExitFailed {
 			t.Errorf("the output lacks %q: %+v", text, got)
 		}

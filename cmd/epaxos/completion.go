@@ -55,11 +55,14 @@ func completionCommand(env *cli.Env) *cobra.Command {
 // completer returns the completions for an argument or flag value.
 type completer func(req *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
 
-// argumentCompleters contains the completions for arguments, by their names in the usage line.
+// argumentCompleters contains the completions for arguments, by their names in the usage line. The name
+// of the command may precede that of the argument.
 var argumentCompleters = map[string]completer{
 	"KEY": completeKeys, "FROM": completeKeys, "TO": completeKeys, "PREFIX": completeKeys,
 	"ID": completeReplicas, "REPLICA": completeReplicas,
-	"FILE": completeFiles, "DIR": completeDirs,
+	"remove NAME": completeMembers, "replace NAME": completeMembers, "promote NAME": completeMembers,
+	"update NAME": completeMembers,
+	"FILE":        completeFiles, "DIR": completeDirs,
 	"SETTING": completeWords(settingNames()...),
 }
 
@@ -67,7 +70,7 @@ var argumentCompleters = map[string]completer{
 var flagCompleters = map[string]completer{
 	"profile": completeFiles, "config": completeFiles, "history": completeFiles,
 	"tls-ca": completeFiles, "tls-cert": completeFiles, "tls-key": completeFiles,
-	"file": completeFiles, "json": completeFiles, "trace": completeFiles,
+	"file": completeFiles, "json": completeFiles, "trace": completeFiles, "restore": completeFiles,
 	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
 	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",
@@ -89,7 +92,11 @@ func registerCompletions(env *cli.Env, cmd *cobra.Command) {
 			if len(args) >= len(placeholders) {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return argumentCompleters[placeholders[len(args)]].complete(&completionRequest{env, cmd}, prefix)
+			completer := argumentCompleters[cmd.Name()+" "+placeholders[len(args)]]
+			if completer == nil {
+				completer = argumentCompleters[placeholders[len(args)]]
+			}
+			return completer.complete(&completionRequest{env, cmd}, prefix)
 		}
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -225,6 +232,19 @@ func completeReplicas(req *completionRequest, _ string) ([]cobra.Completion, cob
 		for _, one := range all {
 			about := strings.TrimSpace(one.Name + " " + one.Addr)
 			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), cli.Sanitize(about)))
+		}
+	})
+	return found, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeMembers completes the names of the members.
+func completeMembers(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	var found []cobra.Completion
+	req.withClient(func(ctx context.Context, client *clients.Client) {
+		if status, err := cli.FetchStatus(ctx, client, 0); err == nil {
+			for _, m := range slices.Concat(status.Members.Voters, status.Members.Learners) {
+				found = append(found, cobra.CompletionWithDesc(cli.Sanitize(m.Name), cli.Sanitize(m.Addr)))
+			}
 		}
 	})
 	return found, cobra.ShellCompDirectiveNoFileComp

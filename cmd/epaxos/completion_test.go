@@ -57,7 +57,7 @@ func TestCompletions(t *testing.T) {
 		{[]string{"reads", "set", "jobs/", "--at", ""}, []string{"1", "2", "3"}},
 		{[]string{"reads", "set", "jobs/", "--at", "2,"}, []string{"2,1", "2,3"}},
 		{[]string{"reads", "set", "m"}, []string{"many/"}},
-		{[]string{"member", "remove", ""}, []string{"1", "2", "3"}},
+		{[]string{"member", "remove", ""}, []string{"n1", "n2", "n3"}},
 		{[]string{"get", "x", "--consistency", ""}, []string{"linearizable", "session", "stale"}},
 		{[]string{"get", "x", "--consistency", "s"}, []string{"session", "stale"}},
 		{[]string{"get", "x", "-o", ""}, []string{"table", "json", "raw"}},

@@ -80,17 +80,18 @@ func TestLeaseCommand(t *testing.T) {
 	epaxos(cli.ExitFailed, "d not found", "", "get", "d")
 	epaxos(cli.ExitOK, "c ok 2", "", "get", "c")
 	epaxos(cli.ExitFailed, "the lease is gone", "", "lease", "show", lease)
-	checkRestoreEndsLeases(t, file, vars)
+	checkRestoreEndsLeases(t, file)
 }
 
 // checkRestoreEndsLeases checks that leases and their keys end soon after a restore, and that versions continue.
-func checkRestoreEndsLeases(t *testing.T, file string, vars map[string]string) {
-	dir := filepath.Join(t.TempDir(), "restored")
-	if e := runCommand(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", servertest.FreeAddr(t)); e.exitCode != cli.ExitOK {
+func checkRestoreEndsLeases(t *testing.T, file string) {
+	c := servertest.NewCluster(t, 1)
+	c.Wipe(0)
+	c.StartEmpty(0)
+	vars := map[string]string{cli.ProfileEnv: c.Profile} // it has another authority
+	if e := runCommand(t.Context(), "", vars, "form", "--restore", file); e.exitCode != cli.ExitOK {
 		t.Fatalf("%+v", e)
 	}
-	servertest.OpenCluster(t, dir, 1).StartAll()
-	vars = map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	poll.Until(t, "the restored lease to end", func() (commandResult, bool) {
 		e := runCommand(t.Context(), "", vars, "get", "b")
 		return e, e.exitCode != cli.ExitOK

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,22 +21,17 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// addReplica runs a command that creates replica i+1 and waits for it. Like an operator, it starts the replica as soon
-// as its configuration exists.
-func addReplica(ctx context.Context, t *testing.T, c *servertest.Cluster, i int, wantText string, args ...string) {
+// addReplica starts an empty replica with a name, and runs "member add" or "member replace" for it.
+func addReplica(
+	ctx context.Context, t *testing.T, c *servertest.Cluster, wantText, command, name string, flags ...string,
+) *server.Server {
 	t.Helper()
-	done := make(chan commandResult, 1)
-	go func() { done <- runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...) }()
-	poll.Until(t, "the configuration of the new replica", func() (any, bool) {
-		_, err := os.Stat(c.ConfigFile(i))
-		return err, err == nil || len(done) > 0
-	})
-	if len(done) == 0 {
-		c.Start(i)
-	}
-	if got := <-done; got.exitCode != cli.ExitOK || !strings.Contains(collapseSpaces(got.stdout), wantText) {
+	empty, args := c.StartEmpty(c.NewReplica(name)), append([]string{"member", command, name}, flags...)
+	got := runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...)
+	if got.exitCode != cli.ExitOK || !strings.Contains(collapseSpaces(got.stdout), wantText) {
 		t.Fatalf("%v: %+v, want %q", args, got, wantText)
 	}
+	return empty.Await()
 }
 
 // TestMemberCommands adds, promotes, replaces and removes replicas, using one command each.
@@ -58,40 +51,37 @@ func TestMemberCommands(t *testing.T) {
 		}
 		return got
 	}
-	add := func(id int, args ...string) *server.Server {
-		t.Helper()
-		wantText := fmt.Sprintf("n%d it is there because of the profile %s", id, profile)
-		addReplica(ctx, t, c, id-1, wantText, append([]string{"member"}, args...)...)
-		return c.Servers[id-1]
-	}
 	do(0, "ok", "put", "colour", "blue")
 	do(0, "epoch 1 of 3 voters, f=1, e=1; quorums: 2 slow, 2 fast; format level", "member", "list")
-	fourth := add(4, "add", "tokyo", "--addr", servertest.FreeAddr(t))
+	fourth := addReplica(ctx, t, c, "tokyo becomes a voter in epoch 3", "add", "tokyo")
+	do(0, "tokyo is a voter", "member", "add", "tokyo")
 	do(0, "4 tokyo", "member", "list")
 	if s := fourth.StatusNow(); s.Role != clients.RoleVoter || s.Members.Epoch != 3 || s.Name != "tokyo" {
 		t.Errorf("the fourth replica: %+v", s)
 	}
 	do(0, "blue", "get", "colour", "-o", "raw", "--endpoint", fourth.Status().Members.Voters[3].Addr)
-	add(5, "add", "--addr", servertest.FreeAddr(t), "--learner")
+	c.StartEmpty(c.NewReplica("n5"))
+	for _, command := range []string{"status", "member list", "check"} {
+		poll.Until(t, command+" to show the empty replica", func() (commandResult, bool) {
+			got := runCommand(ctx, "", vars, strings.Fields(command)...)
+			return got, strings.Contains(got.stdout, `run "epaxos member add n5"`)
+		})
+	}
+	do(0, "n5 is a learner", "member", "add", "n5", "--learner")
 	do(0, "5 n5 127.0.0.1", "member", "list")
-	do(0, "replica 5 becomes a voter in epoch 5", "member", "promote", "5")
+	do(0, "n5 becomes a voter in epoch 5", "member", "promote", "n5")
 	do(0, "epoch 5 of 5 voters, f=2, e=2", "member", "list")
 	do(0, "f=1, e=1 from epoch 6 on", "member", "set", "--f", "1")
 	do(1, "need n >=", "member", "set", "--f", "3")
 	do(0, "f=2, e=2", "member", "set", "--f", "2")
 
-	// A replica runs until its replacement has caught up, and then exits.
-	add(6, "replace", "4", "--addr", servertest.FreeAddr(t))
-	select {
-	case <-fourth.Done():
-	case <-ctx.Done():
-		t.Fatal("the replica that was replaced goes on")
-	}
-	do(0, "removed replica 5 in epoch", "member", "remove", "5")
-	do(1, "is not a member", "member", "remove", "5")
-	do(2, "is not the ID of a replica", "member", "remove", "zero")
-	do(1, "run this where you ran \"epaxos init\"", "member", "add", "--addr", servertest.FreeAddr(t), "--cluster-dir", t.TempDir())
-	do(1, "have the same address", "member", "add", "--addr", memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), "--no-wait")
+	do(0, "tokyo works, and no replica waits", "member", "replace", "tokyo")
+	do(1, "no member is called lima: add it", "member", "replace", "lima")
+	fourth.Abort()
+	addReplica(ctx, t, c, "tokyo was replaced, and is now replica 6", "replace", "tokyo")
+	do(0, "removed n5 in epoch", "member", "remove", "n5")
+	do(1, "n5 is not a member", "member", "remove", "n5")
+	do(1, "lima has not asked to join", "member", "add", "lima", "--timeout", "3s")
 	do(0, "blue", "get", "colour", "-o", "raw")
 
 	if m := fourth.Status().Members; len(m.Voters) == 0 {
@@ -99,11 +89,11 @@ func TestMemberCommands(t *testing.T) {
 	}
 
 	// The new members must be in the profile, so that clients don't need the original replicas to find them.
-	for _, id := range []string{"1", "2"} {
+	for _, id := range []string{"n1", "2"} {
 		do(0, "updated the addresses in", "member", "remove", id, "--force")
 	}
 	do(0, "of 2 voters, f=0", "member", "list")
-	do(1, "replica 3 would be the only voter", "member", "remove", "6")
+	do(1, "replica 3 would be the only voter", "member", "remove", "tokyo")
 }
 
 // TestUnreachableAddress gives the only replica an address that does not respond. The profile must stay usable.
@@ -120,7 +110,7 @@ func TestUnreachableAddress(t *testing.T) {
 		return got
 	}
 	here, nowhere := memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), servertest.FreeAddr(t)
-	do(0, "to undo this: epaxos member update 1 --addr "+here, "member", "update", "1", "--addr", nowhere)
+	do(0, "to undo this: epaxos member update n1 --addr "+here, "member", "update", "1", "--addr", nowhere)
 	do(0, "ok", "put", "colour", "blue")
 	do(0, "1 n1 "+nowhere, "member", "update", "1", "--addr", nowhere)
 	do(0, "ok", "put", "colour", "red")
@@ -145,9 +135,9 @@ func TestAllAddressesChange(t *testing.T) {
 	}
 	list := do("", "member", "list", "-o", "json")
 	first, third := memberAddr(t, list, 0), memberAddr(t, list, 2)
-	do("replica 1 is at", "member", "update", "1", "--addr", servertest.FreeAddr(t), "--endpoint", third)
-	do("replica 2 is at", "member", "update", "2", "--addr", servertest.FreeAddr(t), "--endpoint", third)
-	do("replica 1 is at "+first, "member", "update", "1", "--addr", first, "--endpoint", third)
+	do("n1 is at", "member", "update", "1", "--addr", servertest.FreeAddr(t), "--endpoint", third)
+	do("n2 is at", "member", "update", "2", "--addr", servertest.FreeAddr(t), "--endpoint", third)
+	do("n1 is at "+first, "member", "update", "1", "--addr", first, "--endpoint", third)
 }
 
 func memberAddr(t *testing.T, got commandResult, i int) string {
@@ -184,14 +174,14 @@ func TestForceNewCluster(t *testing.T) {
 	c.Crash(0)
 	c.Crash(2)
 	do(1, "nothing was changed: use --yes", "member", "force-new-cluster", "--config", c.ConfigFile(1))
-	do(0, "replica 2 is the only member of cluster", "member", "force-new-cluster", "--config", c.ConfigFile(1), "--yes")
+	do(0, "n2 is the only member of the cluster", "member", "force-new-cluster", "--config", c.ConfigFile(1), "--yes")
 
 	alone := c.Start(1)
 	do(0, "blue", "get", "colour", "-o", "raw")
 	if s := alone.StatusNow(); s.Members.Epoch != 2 || len(s.Members.Voters) != 1 || s.SlowQuorum != 1 {
 		t.Errorf("alone: %+v", s)
 	}
-	addReplica(ctx, t, c, 3, "epoch 4 of 2 voters", "member", "add", "--addr", servertest.FreeAddr(t))
+	addReplica(ctx, t, c, "epoch 4 of 2 voters", "add", "n4")
 	do(0, "ok", "put", "colour", "red")
 	// A replica of the old cluster must learn that it is no longer a member.
 	lost := c.Start(0)
@@ -203,7 +193,7 @@ func TestForceNewCluster(t *testing.T) {
 
 	// The survivor, replica 2, moves to another address.
 	moved := servertest.FreeAddr(t)
-	do(0, "replica 2 is at "+moved, "member", "update", "2", "--addr", moved)
+	do(0, "n2 is at "+moved, "member", "update", "2", "--addr", moved)
 	c.Stop(1)
 	c.Configure = func(config *server.Config) { config.Listen = moved }
 	c.Start(1)
@@ -237,8 +227,8 @@ func TestCommandsWhileEpochsAreRenewed(t *testing.T) {
 	}
 	do(0, "2 of 3 replicas respond", "status")
 	do(0, "", "snapshot", "save", filepath.Join(t.TempDir(), "backup"))
-	addReplica(ctx, t, c, 3, "becomes a voter", "member", "add", "--addr", servertest.FreeAddr(t))
-	do(0, "removed replica 3", "member", "remove", "3")
+	addReplica(ctx, t, c, "becomes a voter", "add", "n4")
+	do(0, "removed n3", "member", "remove", "n3")
 }
 
 // TestMemberAddSurvivesACrash crashes the only replica that the command was told of.
@@ -249,17 +239,12 @@ func TestMemberAddSurvivesACrash(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	done := make(chan commandResult, 1)
-	args := []string{
-		"member", "add", "--addr", servertest.FreeAddr(t), "--endpoint", c.Servers[0].Status().Members.Voters[0].Addr,
-	}
+	args := []string{"member", "add", "n4", "--endpoint", c.Config(0).Listen}
+	fourth := c.NewReplica("n4")
 	go func() { done <- runCommand(ctx, "", map[string]string{cli.ProfileEnv: c.Profile}, args...) }()
-	poll.Until(t, "the configuration of the new replica", func() (any, bool) {
-		_, err := os.Stat(c.ConfigFile(3))
-		return err, err == nil
-	})
+	c.StartEmpty(fourth).Await()
 	c.Crash(0)
-	c.Start(3)
-	if got := <-done; got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "replica 4 becomes a voter") {
+	if got := <-done; got.exitCode != cli.ExitOK || !strings.Contains(got.stdout, "n4 becomes a voter") {
 		t.Fatalf("%+v", got)
 	}
 }

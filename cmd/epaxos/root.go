@@ -21,7 +21,7 @@ to the same key is in progress.
 ` + cli.ExitHelp,
 		Example: `  epaxos demo                  # try it: five replicas and their clients in one process
   epaxos serve --dev           # one replica for developing an application
-  epaxos init --dir cluster    # create a cluster; prints the next steps`,
+  epaxos init --dir cluster    # three replicas on this machine; prints the next steps`,
 		Args:          cobra.NoArgs,
 		SilenceErrors: true, // cli.Run prints errors
 		SilenceUsage:  true,

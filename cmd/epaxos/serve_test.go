@@ -46,7 +46,7 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 		says   []string
 	}{
 		{"certificate of another replica", nil, "--tls-cert n2/tls/cert.pem --tls-key n2/tls/key.pem",
-			[]string{"is called n1, but its certificate belongs", "correct tls.cert and tls.key"}},
+			[]string{"belongs to n2, but this is n1", "correct tls.cert and tls.key"}},
 		{"certificate of a client", nil, "--tls-cert admin/cert.pem --tls-key admin/key.pem",
 			[]string{"/client/admin, not to a replica", "correct tls.cert and tls.key"}},
 		{"key of another replica", nil, "--tls-key n2/tls/key.pem", []string{"must contain the key of"}},
@@ -58,10 +58,17 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 		}, "", []string{"n1/tls/cert.pem: no such file"}},
 		{"directory of another replica", nil, "--dir n2/data",
 			[]string{"belongs to another replica", "What to do: correct dir"}},
-		{"directory missing", nil, "--dir nowhere", []string{"data directory is empty", "What to do: mount the disk"}},
-		{"directory emptied", func(t *testing.T, l bootstrap.Layout) {
+		{"directory missing, and nothing to join", nil, "--dir nowhere --join=",
+			[]string{"data directory is empty", "What to do: mount the disk"}},
+		{"identity missing", func(t *testing.T, l bootstrap.Layout) {
 			removeFile(t, filepath.Join(l.Dir, "n1", "data", "identity"))
-		}, "", []string{"data directory is empty", "Do not create an empty directory"}},
+		}, "", []string{"damaged", "Never start this replica again"}},
+		{"first members missing", func(t *testing.T, l bootstrap.Layout) {
+			removeFile(t, filepath.Join(l.Dir, "n1", "data", "note"))
+		}, "", []string{"damaged", "Never start this replica again"}},
+		{"first members damaged", func(t *testing.T, l bootstrap.Layout) {
+			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "note"), `"replica":1`, `"replica":2`)
+		}, "", []string{"damaged", "Never start this replica again"}},
 		{"identity damaged", func(t *testing.T, l bootstrap.Layout) {
 			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "checksum ", "checksum 1")
 		}, "", []string{"damaged", "Never start this replica again"}},
@@ -71,7 +78,6 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 		{"newer format", func(t *testing.T, l bootstrap.Layout) {
 			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 3", "epaxos-storage 9")
 		}, "", []string{"it has format 9, this program reads 1", "start the version of epaxos that wrote"}},
-		{"another incarnation", nil, "--incarnation 5", []string{"incarnation: is 0x5, but members contains"}},
 		{"address of another machine", nil, "--listen 192.0.2.1:7401",
 			[]string{"192.0.2.1:7401", "does not belong to this machine"}},
 	} {
@@ -131,10 +137,10 @@ func TestServeConfiguration(t *testing.T) {
 		t.Errorf("no configuration: %+v", got)
 	}
 	layout := initCluster(t)
-	vars := map[string]string{"EPAXOS_CONFIG": layout.ConfigPaths[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
-	got = runCommand(t.Context(), "", vars, "serve", "--f", "1")
+	vars := map[string]string{"EPAXOS_CONFIG": layout.ConfigPaths[0], "EPAXOS_LIMITS_HOMES": "2", "EPAXOS_LIMITS_QUEUE": "many"}
+	got = runCommand(t.Context(), "", vars, "serve", "--limits-homes", "1")
 	if got.exitCode != cli.ExitFailed || !strings.Contains(got.stderr, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
-		strings.Contains(got.stderr, "EPAXOS_F:") {
+		strings.Contains(got.stderr, "EPAXOS_LIMITS_HOMES:") {
 		t.Errorf("environment: %+v", got)
 	}
 	got = runCommand(t.Context(), "", vars, "serve", "--log-format", "json")

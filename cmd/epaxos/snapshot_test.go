@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -22,7 +21,9 @@ import (
 // TestBackupAndRestore saves a snapshot while there are writes, and restores it in a new cluster.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
-	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
+	c := servertest.NewCluster(t, 3)
+	c.StartAll()
+	vars := map[string]string{cli.ProfileEnv: c.Profile}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -80,30 +81,24 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoError(t, os.WriteFile(bad, damaged, 0o600))
 		do(1, "not a sound snapshot", "snapshot", "verify", bad)
 	}
-	do(1, "not a sound snapshot", "snapshot", "restore", bad, "--out", filepath.Join(dir, "none"), "--addr", servertest.FreeAddr(t))
+	do(1, "not a sound snapshot", "form", "--restore", bad)
+	do(1, "a restore never overwrites data", "form", "--restore", file)
+	do(2, "must be the name of a file", "form", "--restore", "")
 
-	interrupted, interrupt := context.WithCancel(ctx)
-	interrupt()
-	got := runCommand(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", servertest.FreeAddr(t))
-	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.exitCode != cli.ExitFailed || len(left) > 0 {
-		t.Errorf("an interrupted restore: %+v, and leaves %v", got, left)
-	}
-
-	restored := filepath.Join(dir, "restored")
-	do(0, `admin yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", servertest.FreeAddr(t)+","+servertest.FreeAddr(t)+","+servertest.FreeAddr(t))
-	c := servertest.OpenCluster(t, restored, 3)
 	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
-	c.StartAll()
-	fresh, err := profile.Load(filepath.Join(restored, "client.yaml"))
-	require.NoError(t, err)
-	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
-	do(0, "41", "get", "n", "-o", "raw", "--endpoint", fresh.Endpoints[0])
-	oldProfile, err := profile.Load(vars[cli.ProfileEnv])
-	require.NoError(t, err)
-	vars[cli.ProfileEnv] = filepath.Join(restored, "client.yaml")
-	for _, replica := range oldProfile.Endpoints { // the old replicas are still running, and must not respond
-		do(cli.ExitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
+	for i := range c.Servers {
+		c.Crash(i)
+		c.Wipe(i)
 	}
+	empty := []*servertest.EmptyReplica{c.StartEmpty(0), c.StartEmpty(1), c.StartEmpty(2)}
+	do(0, `admin yes - - shop - - "shop/"`, "form", "--restore", file)
+	do(0, "is formed already", "form", "--restore", file)
+	for i, r := range empty {
+		r.Await()
+		require.NoDirExists(t, filepath.Join(c.Config(i).Dir, "restore"))
+	}
+	c.Restart(0)
+	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
 	do(cli.ExitOutcomeForgotten, "history", "put", "named", "2", "--request", session+"/1")
 	do(1, "history", "session", "keep", session)

@@ -19,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/internal/bootstrap"
 )
 
 // A cluster is one side of the comparison.
@@ -122,11 +123,16 @@ func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount i
 		return c.dialEpaxos(ctx, access, member, noSession)
 	}
 	c.addLearner = func(context.Context) error {
-		addr := c.network.addr(len(c.members), 0)
-		if err := run("member", "add", "--profile", profilePath, "--addr", addr, "--learner", "--no-wait"); err != nil {
+		name := fmt.Sprintf("n%d", len(c.members)+1)
+		if _, err := bootstrap.NewReplica(dir, name, name, c.network.addr(len(c.members), 0)); err != nil {
 			return err
 		}
-		return serve()
+		if err := serve(); err != nil {
+			return err
+		}
+		// The command lasts until the learner has caught up, which the caller measures. It notices if that never happens.
+		go func() { _ = run("member", "add", name, "--profile", profilePath, "--learner") }()
+		return nil
 	}
 	c.setLocalReaders = func(prefix string) error {
 		var ids []string

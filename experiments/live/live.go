@@ -114,7 +114,7 @@ func (r *run) configureReplica(c *server.Config) {
 	r.point.Tuning.Apply(&c.Limits, &c.Timing.Core)
 	c.ClientRequests = inFlightMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
-	adapt(c, r.probes[c.Replica-1].configAdapter(c.Limits, c.Timing.Core))
+	adapt(c, func(node *replica.Config) { r.probes[node.ID-1].configAdapter(c.Limits, c.Timing.Core)(node) })
 }
 
 // configureLinks sets the jitter and loss of the links between replicas.

@@ -125,7 +125,7 @@ func (c *Cluster) open(replicas int) error {
 		}
 		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
-			return fmt.Errorf("start replica %d: %w", config.Replica, errors.Join(err, ignoreClosed(config.Conn.Close())))
+			return fmt.Errorf("start %s: %w", config.Name, errors.Join(err, ignoreClosed(config.Conn.Close())))
 		}
 		c.Replicas = append(c.Replicas, replica)
 	}

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash"
@@ -44,6 +45,7 @@ type Info struct {
 	PartCount int
 	KeyCount  uint64 // number of keys of the state machine
 	Bytes     uint64 // size of these keys and their values
+	Digest    string // the SHA-256 at the end of the file, in hexadecimal; set when it is read
 }
 
 // addPart counts a part and its keys, which must ascend after last, the greatest key so far. It returns the new
@@ -181,6 +183,20 @@ func (f *File) Abort() error {
 	return nil
 }
 
+// RemovePartial deletes the unfinished files in a directory, which may be missing. None of them may be in use.
+func RemovePartial(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), partialSuffix) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}
+
 // Read verifies a snapshot file. If visit is not nil, it is called for each valid part. However, the parts are only a
 // valid snapshot if Read returns no error. If the file is damaged, the error wraps ErrDamaged.
 func Read(path string, visit func(*wire.SnapshotPart) error) (Info, error) {
@@ -195,6 +211,9 @@ func Read(path string, visit func(*wire.SnapshotPart) error) (Info, error) {
 	}
 	return info, nil
 }
+
+// Verify is like Read for a stream, which it reads to its end.
+func Verify(in io.Reader) (Info, error) { return read(in, nil) }
 
 func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	sum := sha256.New()
@@ -267,6 +286,7 @@ func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	if n, err := in.Read(make([]byte, 1)); n > 0 || !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w: there is data after the end", ErrDamaged)
 	}
+	info.Digest = hex.EncodeToString(want)
 	return nil
 }
 

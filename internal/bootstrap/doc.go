@@ -1,4 +1,4 @@
-// Package bootstrap creates the directory of a new cluster:
+// Package bootstrap creates the directory of a cluster on one machine, whose replicas are members from the start:
 //
 //	D/authority/           certificate and key of the cluster's authority; do not copy the key to the replicas
 //	D/n<ID>/config.yaml    configuration of a replica
@@ -7,8 +7,7 @@
 //	D/client.yaml          client profile with the addresses of all replicas
 //	D/admin/               certificate and key of its user, the first administrator
 //
-// Each n<ID> can be moved to another machine, and so can client.yaml together with admin/, because all paths in them
-// are relative. We use this package in `epaxos init`, `epaxos demo` and server.Init.
+// All paths in the files are relative. We use this package in `epaxos init`, `epaxos demo` and server.Init.
 //
 // If there is an error, nothing is created. Existing files are never changed.
 package bootstrap

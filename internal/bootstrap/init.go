@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,8 +14,10 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 const (
@@ -41,20 +44,6 @@ type Options struct {
 	Names        []string // name of each replica; default n1, n2, ...
 	F            *int     // number of crashes that the cluster tolerates; default: the largest minority
 	E            *int     // number of crashes that it tolerates on the fast path; default: as many as F allows
-	// Overrides changes the configuration of each replica before it is written. It can be nil.
-	Overrides func(*config.Config)
-	// OldClusterDir is only used by Restore. It is the directory of the old cluster, whose authority, ID and client
-	// certificates stay valid. If it is empty, a new cluster with a new authority is created.
-	OldClusterDir string
-
-	// RaiseVersion is only used by Restore. It increases the version in a saved value, so that it is higher than all
-	// versions of the previous history. If it is called with nil, it returns the version floor, above which new keys start
-	// (rule X8 in docs/protocol.md). It is nil if the state machine has no versions.
-	RaiseVersion func(saved []byte) (after []byte, err error)
-
-	authority       *identity.Authority       // existing authority; nil creates a new one
-	previousHistory epaxos.HistoryID          // the previous history; 0 if there is none
-	fillStore       func(config.Config) error // called for each new data directory; may be nil
 }
 
 // Layout contains the paths of a new cluster. Slices are in the order of the replica IDs, which start with 1.
@@ -63,9 +52,8 @@ type Layout struct {
 	Cluster      identity.ClusterID
 	AuthorityDir string // directory of the authority
 	Addrs        []string
-	ConfigPaths  []string    // configuration files
-	ProfilePath  string      // client profile
-	Users        []wire.User // who has access after Restore, sorted by name
+	ConfigPaths  []string // configuration files
+	ProfilePath  string   // client profile
 }
 
 // Init creates a cluster in Options.Dir. When it returns, all files have been synced to disk. If an error is
@@ -168,14 +156,11 @@ func (o *Options) buildCluster(dir string, addrs []string) (*identity.Cluster, e
 }
 
 func (o *Options) newIdentities(addrs []string, now time.Time) (*identity.Cluster, error) {
-	authority := o.authority
-	if authority == nil {
-		var err error
-		if authority, err = identity.NewAuthority(identity.NewClusterName(), now); err != nil {
-			return nil, err
-		}
+	authority, err := identity.NewAuthority(identity.NewClusterName(), now)
+	if err != nil {
+		return nil, err
 	}
-	return authority.NewHistory(addrs, o.Names, now, o.previousHistory)
+	return authority.NewHistory(addrs, o.Names, now, 0)
 }
 
 func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) error {
@@ -184,26 +169,66 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 	if err := cluster.Replicas[i].WriteFiles(filepath.Join(nodeDir, tlsDir)); err != nil {
 		return err
 	}
-	c := replicaConfig(nodeDir)
-	c.Cluster, c.HistoryID = config.ClusterID(cluster.ID), cluster.HistoryID
-	c.Replica, c.Incarnation, c.Name = self.Replica, self.Incarnation, self.Name
-	c.Listen, c.Format = listenAddr(self.Addr), int(wire.Format)
+	c := replicaConfig(nodeDir, self.Name, self.Addr)
+	var voters []wire.Member
 	for _, m := range cluster.Members {
-		c.Members = append(c.Members, config.Member{ID: m.Replica, Addr: m.Addr, Incarnation: m.Incarnation, Name: m.Name})
+		c.Join = append(c.Join, m.Addr)
+		voters = append(voters, wire.Member{Replica: m.Replica, Incarnation: m.Incarnation, Addr: m.Addr, Name: m.Name})
 	}
-	if o.F != nil {
-		c.F = *o.F
-	}
-	if o.E != nil {
-		c.E = *o.E
-	}
-	if o.Overrides != nil {
-		o.Overrides(&c)
-	}
-	if err := createReplica(nodeDir, c); err != nil || o.fillStore == nil {
+	auto := forming.Auto
+	members := forming.FirstMembers(voters, *cmp.Or(o.F, &auto), *cmp.Or(o.E, &auto), wire.Format, cluster.HistoryID)
+	if err := cmp.Or(members.Validate(), config.Write(filepath.Join(nodeDir, configFile), c)); err != nil {
 		return err
 	}
-	return o.fillStore(c)
+	id := diskstore.Identity{Cluster: cluster.ID, Incarnation: self.Incarnation}
+	record := forming.Record{Replica: self.Replica, Name: self.Name, Plan: &forming.Plan{Members: members}}
+	return createMember(c.Dir, id, record)
+}
+
+// replicaConfig returns a configuration with the paths in a replica's directory.
+func replicaConfig(nodeDir, name, addr string) config.Config {
+	c := config.Default()
+	files := identity.FilesIn(filepath.Join(nodeDir, tlsDir))
+	c.Name, c.Dir, c.Listen = name, filepath.Join(nodeDir, dataDir), listenAddr(addr)
+	c.TLS = config.TLS{CA: files.CA, Cert: files.Cert, Key: files.Key}
+	return c
+}
+
+// NewReplica creates the certificate and the configuration of another replica, in a new subdirectory of the directory
+// of a cluster, and returns the path of the configuration. The replica has no data directory, so it will wait at addr
+// until the replicas in the profile add it.
+func NewReplica(dir, subdir, name, addr string) (configPath string, err error) {
+	authority, err := identity.LoadAuthority(filepath.Join(dir, authorityDir))
+	if err != nil {
+		return "", err
+	}
+	profile, err := config.LoadProfile(filepath.Join(dir, profileFile))
+	if err != nil {
+		return "", err
+	}
+	credential, err := authority.IssueReplica(name, time.Now())
+	if err != nil {
+		return "", err
+	}
+	nodeDir := filepath.Join(dir, subdir)
+	if err := credential.WriteFiles(filepath.Join(nodeDir, tlsDir)); err != nil {
+		return "", err
+	}
+	c := replicaConfig(nodeDir, name, addr)
+	c.Join, configPath = profile.Endpoints, filepath.Join(nodeDir, configFile)
+	return configPath, config.Write(configPath, c)
+}
+
+// createMember creates the data directory of a replica that is a member from the start.
+func createMember(path string, id diskstore.Identity, record forming.Record) error {
+	if err := diskstore.Create(diskstore.Options{Dir: path, Identity: id}); err != nil {
+		return err
+	}
+	dir, err := forming.OpenDirectory(path, id.Cluster)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Save(record), dir.Unlock())
 }
 
 // listenAddr returns the address at which a replica listens if its peers and clients connect to addr. Unless addr is a

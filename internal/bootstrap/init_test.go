@@ -10,11 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
-	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 func TestListenAddr(t *testing.T) {
@@ -33,7 +32,6 @@ func TestInit(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "below", "cluster")
 	made, err := Init(Options{
 		Dir: dir, ReplicaCount: 3, Names: []string{"a", "b", "c"},
-		Overrides: func(c *config.Config) { c.Limits.Queue = 7 },
 	})
 	require.NoError(t, err)
 	// The files must still load after the directory has been moved.
@@ -44,15 +42,16 @@ func TestInit(t *testing.T) {
 		path = filepath.Join(moved, strings.TrimPrefix(path, made.Dir))
 		c, err := config.Load(config.Source{File: path})
 		require.NoError(t, err)
-		if int(c.Replica) != i+1 || c.Limits.Queue != 7 || len(c.Members) != 3 || c.Listen != made.Addrs[i] ||
-			c.Name != "abc"[i:i+1] || c.Members[2].Name != "c" || c.F != config.Auto || c.E != config.Auto {
+		if len(c.Join) != 3 || c.Listen != made.Addrs[i] || c.Name != "abc"[i:i+1] {
 			t.Errorf("%s: %+v", path, c)
 		}
-		incarnations[c.Incarnation] = true
-		got, err := diskstore.ReadIdentity(c.Dir)
-		want := diskstore.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation}
-		if err != nil || got != want || identity.ClusterID(c.Cluster) != made.Cluster {
-			t.Errorf("%s: %v, %v, want %v", c.Dir, got, err, want)
+		data, err := forming.OpenDirectory(c.Dir, made.Cluster)
+		require.NoError(t, err)
+		require.NoError(t, data.Unlock())
+		incarnations[data.Identity.Incarnation] = true
+		if self, _, _ := data.Record.Plan.Members.Find(data.Record.Replica); int(data.Identity.Replica) != i+1 ||
+			self.Name != c.Name || self.Incarnation != data.Identity.Incarnation {
+			t.Errorf("%s: %+v", c.Dir, data)
 		}
 		credential, err := identity.LoadFiles(identity.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key})
 		require.NoError(t, err)
@@ -111,8 +110,8 @@ func TestInitRefused(t *testing.T) {
 		{"same address", Options{Dir: "c", Addrs: []string{"a:1", "a:1"}}, "same address"},
 		{"no port", Options{Dir: "c", Addrs: []string{"a"}}, "host:port"},
 		{"port beyond", Options{Dir: "c", ReplicaCount: 3, BasePort: 65534}, "port"},
-		{"f", Options{Dir: "c", ReplicaCount: 3, F: new(2)}, "at most 1"},
-		{"e", Options{Dir: "c", ReplicaCount: 3, E: new(2)}, "at most 1"},
+		{"f", Options{Dir: "c", ReplicaCount: 3, F: new(2)}, "need n >="},
+		{"e", Options{Dir: "c", ReplicaCount: 3, E: new(2)}, "e=2"},
 		{"wildcard", Options{Dir: "c", ReplicaCount: 3, Host: "0.0.0.0"}, "has no host"},
 		{"full", Options{Dir: "full", ReplicaCount: 3}, "never overwritten"},
 		{"file", Options{Dir: "file", ReplicaCount: 3}, "already exists"},
@@ -178,29 +177,5 @@ func TestProfileRefused(t *testing.T) {
 	swap(filepath.Join(one.Dir, "n1", "tls"))
 	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
 		t.Errorf("a replica's certificate: %v", err)
-	}
-}
-
-// After a restore, the IDs of replicas that had been added before are free again, but their directories may still
-// exist.
-func TestJoinAfterRestore(t *testing.T) {
-	made, err := Init(Options{Dir: filepath.Join(t.TempDir(), "cluster"), ReplicaCount: 1})
-	require.NoError(t, err)
-	first, err := config.Load(config.Source{File: made.ConfigPaths[0]})
-	require.NoError(t, err)
-	j := JoinOptions{
-		ClusterDir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
-		Members: clients.Members{HistoryID: first.HistoryID, NextReplica: 2, Voters: []clients.Member{{
-			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Name: first.Members[0].Name,
-		}}},
-	}
-	for range 2 { // the second call finds the result of the first one
-		if _, err := Join(j); err != nil {
-			t.Fatal(err)
-		}
-	}
-	j.Members.HistoryID++
-	if _, err := Join(j); err == nil || !strings.Contains(err.Error(), "from before the cluster was restored") {
-		t.Errorf("a directory of an earlier history: %v", err)
 	}
 }

@@ -7,29 +7,17 @@ import (
 	"net"
 	"strconv"
 	"time"
-
-	"github.com/epaxos/epaxos/epaxos"
 )
-
-// Auto, as the value of F or E, means the largest possible value.
-const Auto = -1
 
 // Config contains the settings of a replica. Paths are absolute or relative to the working directory.
 type Config struct {
-	Cluster     ClusterID        `mapstructure:"cluster"`
-	HistoryID   epaxos.HistoryID `mapstructure:"history"`
-	Replica     epaxos.ReplicaID `mapstructure:"replica"`
-	Incarnation uint64           `mapstructure:"incarnation"`
-	Name        string           `mapstructure:"name"`   // site or region, may be empty
-	Dir         string           `mapstructure:"dir"`    // data directory
-	Listen      string           `mapstructure:"listen"` // UDP host:port, for peers and clients
-
-	Members   []Member `mapstructure:"members"`    // voters of the first epoch, or replicas to contact
-	Join      bool     `mapstructure:"join"`       // whether to join a running cluster
-	Format    int      `mapstructure:"format"`     // format level of the first epoch
-	FormatMax int      `mapstructure:"format_max"` // highest format level to support; 0 is no limit
-	F         int      `mapstructure:"f"`          // tolerated crashes; Auto derives it from the members
-	E         int      `mapstructure:"e"`          // tolerated crashes on the fast path; may be Auto
+	Name        string   `mapstructure:"name"`         // the name in its certificate; may be empty
+	Dir         string   `mapstructure:"dir"`          // data directory
+	Listen      string   `mapstructure:"listen"`       // UDP host:port, for peers and clients
+	Join        []string `mapstructure:"join"`         // host:port of the first replicas, or of some members
+	Advertise   string   `mapstructure:"advertise"`    // host:port of this replica; may be empty
+	AutoReplace bool     `mapstructure:"auto_replace"` // whether empty replicas replace silent members without approval
+	FormatMax   int      `mapstructure:"format_max"`   // highest format level to support; 0 is no limit
 
 	TLS     TLS     `mapstructure:"tls"`
 	Limits  Limits  `mapstructure:"limits"`
@@ -38,14 +26,6 @@ type Config struct {
 	Storage Storage `mapstructure:"storage"`
 	Admin   Admin   `mapstructure:"admin"`
 	Log     Log     `mapstructure:"log"`
-}
-
-// Member describes one replica in Config.Members.
-type Member struct {
-	ID          epaxos.ReplicaID `mapstructure:"id"`
-	Addr        string           `mapstructure:"addr"` // host:port
-	Incarnation uint64           `mapstructure:"incarnation"`
-	Name        string           `mapstructure:"name"` // the name in its certificate
 }
 
 // TLS contains the names of PEM files.
@@ -175,31 +155,4 @@ func Default() Config {
 		panic("config: a default does not fit its setting: " + err.Error())
 	}
 	return c
-}
-
-// Membership returns the voters and quorums of the first epoch.
-func (c Config) Membership() epaxos.Membership {
-	ids := make([]epaxos.ReplicaID, len(c.Members))
-	for i, member := range c.Members {
-		ids[i] = member.ID
-	}
-	m := epaxos.NewMembership(1, ids...)
-	if c.F != Auto {
-		m.F = c.F
-		m.E = epaxos.LargestE(m.N(), m.F)
-	}
-	if c.E != Auto {
-		m.E = c.E
-	}
-	return m
-}
-
-// Self returns the entry of this replica in Members, or false if there is none.
-func (c Config) Self() (Member, bool) {
-	for _, member := range c.Members {
-		if member.ID == c.Replica {
-			return member, true
-		}
-	}
-	return Member{}, false
 }

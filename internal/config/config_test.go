@@ -15,31 +15,20 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-const validConfig = `cluster: "000102030405060708090a0b0c0d0e0f"
-replica: 2
-incarnation: 0x2b
+const validConfig = `auto_replace: true
+format_max: 2
+advertise: "b.example:7000"
 name: "virginia"
 dir: data
 listen: ":7000"
-members:
-  - id: 1
-    addr: "a.example:7000"
-    name: paris
-    incarnation: 0x2a
-  - id: 2
-    addr: "b.example:7000"
-    name: virginia
-    # a comment
-    incarnation: 43
-  - id: 3
-    addr: "c.example:7000"
-    name: tokyo
-    incarnation: 0x2c
+join:
+  - "a.example:7000"
+  - b.example:7000 # a comment
+  - "c.example:7000"
 tls:
   ca: ca.pem
   cert: replica.pem
   key: /secret/replica.key
-history: 694427c1a1b2c3d4
 `
 
 func writeTempFile(t testing.TB, text string) string {
@@ -69,9 +58,7 @@ func TestConcurrentLoads(t *testing.T) {
 
 // TestLoad checks every field of a file. It fails if the table and the struct use different names.
 func TestLoad(t *testing.T) {
-	path := writeTempFile(t, validConfig+`f: 1
-e: 0
-limits: {in_flight: 7, in_flight_per_key: 2, queue: 9, client_requests: 11, peer_queue_bytes: 3MiB}
+	path := writeTempFile(t, validConfig+`limits: {in_flight: 7, in_flight_per_key: 2, queue: 9, client_requests: 11, peer_queue_bytes: 3MiB}
 timing: {tick: 2ms, heartbeat: 20ms, suspect: 1.5s, resend: 200ms, recover_stagger: 300ms}
 storage: {reserve_bytes: 1GiB}
 log: {level: warn, format: json}
@@ -80,18 +67,8 @@ log: {level: warn, format: json}
 	require.NoError(t, err)
 	dir := filepath.Dir(path)
 	want := Config{
-		Cluster:     ClusterID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15},
-		Replica:     2,
-		Incarnation: 43, HistoryID: 0x694427c1a1b2c3d4,
-		Name:   "virginia",
-		Dir:    filepath.Join(dir, "data"),
-		Listen: ":7000",
-		Members: []Member{
-			{ID: 1, Addr: "a.example:7000", Name: "paris", Incarnation: 42},
-			{ID: 2, Addr: "b.example:7000", Incarnation: 43, Name: "virginia"},
-			{ID: 3, Addr: "c.example:7000", Name: "tokyo", Incarnation: 44},
-		},
-		Format: 1, F: 1, E: 0,
+		Name: "virginia", Dir: filepath.Join(dir, "data"), Listen: ":7000", Advertise: "b.example:7000",
+		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, FormatMax: 2,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
 		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:   Watch{JournalBytes: 16 * MiB},
@@ -120,31 +97,6 @@ func TestDefaults(t *testing.T) {
 		l.Homes != d.Limits.Homes ||
 		timing.Resend != d.Timing.Resend || timing.Stagger != d.Timing.RecoverStagger {
 		t.Errorf("the core has other defaults: %+v, %+v", l, timing)
-	}
-	if got := c.Membership(); !reflect.DeepEqual(got, epaxos.NewMembership(1, 1, 2, 3)) {
-		t.Errorf("membership: %+v", got)
-	}
-	if self, ok := c.Self(); !ok || self.Addr != "b.example:7000" {
-		t.Errorf("self: %+v, %v", self, ok)
-	}
-}
-
-// TestMembership checks that the default of E depends on F, and that Auto is the largest value.
-func TestMembership(t *testing.T) {
-	members := make([]Member, 5)
-	for i := range members {
-		members[i].ID = epaxos.ReplicaID(i + 1)
-	}
-	for _, test := range []struct{ f, e, wantF, wantE int }{
-		{Auto, Auto, 2, 2}, {Auto, 1, 2, 1}, {1, Auto, 1, 1}, {2, 0, 2, 0}, {0, Auto, 0, 0},
-	} {
-		m := Config{Members: members, F: test.f, E: test.e}.Membership()
-		if m.F != test.wantF || m.E != test.wantE {
-			t.Errorf("f=%d e=%d: got %d, %d, want %d, %d", test.f, test.e, m.F, m.E, test.wantF, test.wantE)
-		}
-		if err := m.Validate(); err != nil {
-			t.Errorf("f=%d e=%d: %v", test.f, test.e, err)
-		}
 	}
 }
 
@@ -182,10 +134,8 @@ func (e environment) lookup(name string) (string, bool) {
 // only.
 func TestEveryKeyFromEverySource(t *testing.T) {
 	texts := map[string]string{
-		"cluster": "000102030405060708090a0b0c0d0e0f", "history": "694427c1a1b2c3d4", "replica": "4", "incarnation": "0x2b",
-		"name": "virginia", "dir": "data", "listen": ":7000",
-		"members": "1=a:1#42#paris,2=b:1#0x2b#virginia,3=c:1#44#tokyo",
-		"join":    "true", "format": "3", "format_max": "4", "f": "1", "e": "0", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
+		"name": "virginia", "dir": "data", "listen": ":7000", "join": "a:1, [::1]:1,", "advertise": "a:1",
+		"auto_replace": "true", "format_max": "4", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
 		"limits.in_flight": "7", "limits.in_flight_per_key": "2", "limits.queue": "9",
 		"limits.client_requests": "11", "limits.peer_queue_bytes": "3MiB",
 		"timing.tick": "2ms", "timing.heartbeat": "20ms", "timing.suspect": "2s", "timing.resend": "200ms",
@@ -213,9 +163,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 	if !reflect.DeepEqual(byFlags, byEnv) {
 		t.Errorf("flags gave\n%+v\nenvironment gave\n%+v", byFlags, byEnv)
 	}
-	if want := (Member{ID: 2, Addr: "b:1", Incarnation: 43, Name: "virginia"}); byEnv.Members[1] != want {
-		t.Errorf("member: %+v", byEnv.Members[1])
-	}
+	require.Equal(t, []string{"a:1", "[::1]:1"}, byEnv.Join)
 	d := reflect.ValueOf(Default())
 	for i := range d.NumField() {
 		if reflect.DeepEqual(d.Field(i).Interface(), reflect.ValueOf(byEnv).Field(i).Interface()) {
@@ -224,15 +172,13 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 	}
 }
 
-// TestWriteJoin writes the configuration of a replica that is joining a cluster. It contains a boolean.
-func TestWriteJoin(t *testing.T) {
-	c, err := load(t, strings.Replace(validConfig, "replica: 2", "replica: 9\njoin: true", 1))
+func TestBooleanFlagNeedsNoValue(t *testing.T) {
+	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
+	AddFlags(flags)
+	require.NoError(t, flags.Parse([]string{"--admin-pprof", "--auto-replace=false"}))
+	c, err := Load(Source{File: writeTempFile(t, validConfig), Flags: flags})
 	require.NoError(t, err)
-	path := filepath.Join(t.TempDir(), "written.yaml")
-	require.NoError(t, Write(path, c))
-	if got, err := Load(Source{File: path}); err != nil || !got.Join || !reflect.DeepEqual(got, c) {
-		t.Errorf("%+v, %v", got, err)
-	}
+	require.True(t, c.Admin.PProf && !c.AutoReplace)
 }
 
 // TestWrite checks that Load returns what was written, even if it is called in a different working directory.
@@ -241,7 +187,7 @@ func TestWrite(t *testing.T) {
 	if err == nil {
 		t.Fatal("a repeated key was accepted")
 	}
-	c, err = load(t, strings.Replace(validConfig, `"virginia"`, `'quote " and \ é # x'`, 1)+"timing: {tick: 5ms}\nf: 0\n")
+	c, err = load(t, strings.Replace(validConfig, `"virginia"`, `'quote " and \ é # x'`, 1)+"timing: {tick: 5ms}\n")
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "written.yaml")
 	c.TLS.CA = filepath.Join(filepath.Dir(path), "tls", "ca.pem")
@@ -253,7 +199,7 @@ func TestWrite(t *testing.T) {
 	}
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	for _, want := range []string{"\n  ca: \"tls/ca.pem\"\n", "\n  tick: 5ms\n", "\n  # heartbeat: 300ms\n", "\n# limits:\n", "\n#   queue: 16384\n", "\nf: 0\n", "\n# e: auto\n"} {
+	for _, want := range []string{"\n  ca: \"tls/ca.pem\"\n", "\n  tick: 5ms\n", "\n  # heartbeat: 300ms\n", "\n# limits:\n", "\n#   queue: 16384\n", "\nauto_replace: true\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the file lacks %q:\n%s", want, text)
 		}
@@ -261,7 +207,7 @@ func TestWrite(t *testing.T) {
 	if err := Write(path, c); err == nil || !strings.Contains(err.Error(), "exists") {
 		t.Errorf("the file was overwritten: %v", err)
 	}
-	c.Replica = 9
+	c.Dir = ""
 	if err := Write(filepath.Join(t.TempDir(), "x"), c); err == nil {
 		t.Error("an invalid configuration was written")
 	}

@@ -12,14 +12,14 @@ func Markdown() string {
 
 <!-- Generated from the table in internal/config; run "make golden" to update it. -->
 
-` + "`epaxos serve --config FILE`" + ` reads its settings from a YAML file, which ` + "`epaxos init`" + ` creates.
-You can override each setting with an environment variable, and that with a flag. Empty variables are ignored.
+` + "`epaxos serve`" + ` reads its settings from flags, from environment variables, and from the YAML file of
+` + "`--config`" + `. Flags override variables, which override the file. Empty variables are ignored.
 
 Sizes in bytes are whole numbers, optionally with KiB, MiB or GiB. Durations need a unit, such as 10ms or 1.5s.
 Relative paths in the file start at its directory. In variables and flags, they start at the working directory.
 
 If a setting is invalid or unknown, the replica does not start, and reports all problems at once. Restart it to apply
-changes. Settings for the first epoch have no effect later: use ` + "`epaxos member`" + ` instead.
+changes.
 
 | key | flag | environment | type | default | meaning |
 |---|---|---|---|---|---|
@@ -35,8 +35,6 @@ changes. Settings for the first epoch have no effect later: use ` + "`epaxos mem
 		fmt.Fprintf(&b, "| `%s` | `--%s` | `%s` | %s | %s | %s |\n",
 			k.Name, k.Flag(), k.Env(), k.Kind(), value, k.Help)
 	}
-	b.WriteString("\nEach entry of `members`:\n\n| key | type | meaning |\n|---|---|---|\n")
-	describeKeys(&b, memberKeys)
 	b.WriteString(`
 ## Client profile
 

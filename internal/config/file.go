@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// fileBytesMax limits the size of a configuration file. Real ones are much smaller: 63 members take 10 KiB.
+// fileBytesMax limits the size of a configuration file. Real ones are much smaller.
 const fileBytesMax = 1 << 20
 
 // parsedFile is a parsed configuration: nested maps of texts for viper, and the location of each key.
@@ -124,7 +124,7 @@ func (f *parsedFile) parseEntry(name, value *yaml.Node, key string, table []Key)
 
 func (f *parsedFile) parseValue(node *yaml.Node, key string, kind *kind) any {
 	switch {
-	case kind.itemKeys == nil && !kind.isScalarList:
+	case !kind.isScalarList:
 		if text, ok := f.parseScalar(node, key, kind); ok {
 			return text
 		}
@@ -137,24 +137,11 @@ func (f *parsedFile) parseValue(node *yaml.Node, key string, kind *kind) any {
 	for i, item := range node.Content {
 		location := fmt.Sprintf("%s[%d]", key, i)
 		f.locations[location] = f.location(item)
-		if kind.isScalarList {
-			if text, ok := f.parseScalar(item, location, kind); ok {
-				list = append(list, text)
-			}
-		} else if settings := f.parseGroup(item, location, *kind.itemKeys); settings != nil {
-			f.checkRequired(item, location, settings, *kind.itemKeys)
-			list = append(list, settings)
+		if text, ok := f.parseScalar(item, location, kind); ok {
+			list = append(list, text)
 		}
 	}
 	return list
-}
-
-func (f *parsedFile) checkRequired(node *yaml.Node, path string, settings map[string]any, table []Key) {
-	for _, k := range table {
-		if _, given := f.locations[joinKey(path, k.Name)]; k.Required && settings[k.Name] == nil && !given {
-			f.addProblem(node, joinKey(path, k.Name), "is not set")
-		}
-	}
 }
 
 func (f *parsedFile) parseScalar(node *yaml.Node, key string, kind *kind) (string, bool) {

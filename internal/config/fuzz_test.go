@@ -21,8 +21,8 @@ const yamlAllocFactor = 1024
 // yamlSeeds contains files that use features of YAML which are not needed for a configuration.
 var yamlSeeds = []string{
 	"a: &a [*a]\n", "? {x: y}\n: z\n<<: {}\n", "limits: {queue: 0x10}\ntiming: {tick: !!str 5}\n",
-	"a: b\n---\nc: d\n", "%YAML 1.1\n---\na: !!binary aGk=\n", "replica: 1\nreplica: 2\n", "a.b: c\n", "- a\n", "cluster: [\n",
-	"dir: |\n  folded\n  text\n", "log: null\n", "members: [1, {}, [], ~, {id: 1, id: 2}]\n", "\t", "\xff\xfe",
+	"a: b\n---\nc: d\n", "%YAML 1.1\n---\na: !!binary aGk=\n", "name: a\nname: b\n", "a.b: c\n", "- a\n", "cluster: [\n",
+	"dir: |\n  folded\n  text\n", "log: null\n", "join: [1, {}, [], ~, {id: 1, id: 2}]\n", "\t", "\xff\xfe",
 	strings.Repeat("[", 200), strings.Repeat("a: {", 50), "name: \"\\u0007\"\n",
 }
 
@@ -69,6 +69,9 @@ func checkRoundTrip(t *testing.T, c Config) {
 	read, err := Load(Source{File: path})
 	if err != nil {
 		t.Fatalf("violation of integrity: what was written is refused: %v", err)
+	}
+	if len(c.Join) == 0 {
+		c.Join = nil
 	}
 	makePathsAbsolute(t, &c)
 	makePathsAbsolute(t, &read)
@@ -120,8 +123,7 @@ func FuzzSetting(f *testing.F) {
 		f.Add(byte(i), k.Default)
 		f.Add(byte(i), "0")
 	}
-	members := "1=a:1#0x1#site,2=b:1#2#other"
-	f.Add(byte(6), members)
+	f.Add(byte(3), "a:1, b:1,")
 	for i, text := range []string{
 		"18446744073709551616", "-1", "1e3", "0x10", "010", "1.5h", "9999999999h", "9GiB", "9223372036854775807GiB", "\x00", "é:1", "[::1]:70000",
 		"::", ":", "=", "1=,", "#", "auto", "debug", "json", " 1",

@@ -50,34 +50,23 @@ func (k Key) Kind() string { return k.kind.name }
 func Keys() []Key { return append([]Key(nil), keys...) }
 
 var keys = []Key{
-	{Name: "cluster", kind: kindCluster, Required: true,
-		Help: "ID of the cluster"},
-	{Name: "history", kind: kindHistory, Required: true,
-		Help: "ID of the history: each restore creates a new one, so that tokens and sessions of the old one are rejected"},
-	{Name: "replica", kind: kindReplica, Required: true,
-		Help: "ID of this replica; IDs are never reused"},
-	{Name: "incarnation", kind: kindIncarnation, Required: true,
-		Help: "random number that identifies the data directory"},
 	{Name: "name", kind: kindName,
-		Help: "site or region of this replica, for display"},
+		Help: "name of this replica; it must be the name in its certificate, which is also the default"},
 	{Name: "dir", kind: kindPath, Required: true,
-		Help: "data directory"},
-	{Name: "listen", kind: kindAddress, Required: true,
+		Help: "data directory; if it is empty or missing, the replica is a new one, and waits until it is a member"},
+	{Name: "listen", kind: kindAddress, Default: ":7400",
 		Help: "UDP address for peers and clients; without a host, it listens on all interfaces"},
-	{Name: "members", kind: kindMembers, Required: true,
-		Help: "voters of the first epoch, or the replicas to contact in order to join; later changes are in the replicated " +
-			"state; as a flag: 1=host:port#incarnation#name,2=…"},
-	{Name: "join", kind: kindBool, Default: "false",
-		Help: "whether this replica joins a running cluster; epaxos member add sets it"},
-	{Name: "format", kind: kindCount, Default: "1",
-		Help: "format level of the first epoch; epaxos member raise-format raises it"},
+	{Name: "join", kind: kindAddresses,
+		Help: "addresses of all replicas that form the cluster, or of some members of a running one; required while dir " +
+			"is empty; in a flag or a variable, separated by commas"},
+	{Name: "advertise", kind: kindAddress,
+		Help: "address at which others reach this replica; the default is its address in join, or else the one that its " +
+			"packets come from; later, use epaxos member update"},
+	{Name: "auto_replace", kind: kindBool, Default: "false",
+		Help: "let an empty replica replace the silent member of its name without epaxos member replace; set it on all " +
+			"replicas"},
 	{Name: "format_max", kind: kindCount, Default: "0",
 		Help: "highest format level to support, to test upgrades; 0 is what the program supports"},
-	{Name: "f", kind: kindQuorum, Default: "auto",
-		Help: "number of replicas that may fail, in the first epoch; auto is the largest minority"},
-	{Name: "e", kind: kindQuorum, Default: "auto",
-		Help: "number of replicas that may fail before writes need a second round trip, in the first epoch; auto is the " +
-			"largest possible"},
 	{Name: "tls.ca", kind: kindPath, Required: true,
 		Help: "certificate of the cluster's authority (PEM)"},
 	{Name: "tls.cert", kind: kindPath, Required: true,
@@ -135,13 +124,6 @@ var keys = []Key{
 		Help: "minimum log level: debug, info, warn or error"},
 	{Name: "log.format", kind: kindLogFormat, Default: "text",
 		Help: "log format: text or json"},
-}
-
-var memberKeys = []Key{
-	{Name: "id", kind: kindReplica, Required: true, Help: "ID of the replica"},
-	{Name: "addr", kind: kindAddress, Required: true, Help: "address at which other replicas can reach it"},
-	{Name: "incarnation", kind: kindIncarnation, Required: true, Help: "random number that identifies its data directory"},
-	{Name: "name", kind: kindName, Required: true, Help: "name in its certificate"},
 }
 
 var profileKeys = []Key{

@@ -21,8 +21,7 @@ type kind struct {
 	name         string
 	yamlTags     []string                   // allowed YAML types
 	validate     func(text string) error    // validates a text from any source
-	itemKeys     *[]Key                     // if set, the YAML value is a list of groups with these keys
-	isScalarList bool                       // whether the YAML value is a list of texts
+	isScalarList bool                       // whether it is a list, whose texts flags and variables separate by commas
 	isPath       bool                       // whether the value is a path, relative to the file's directory
 	formatter    func(value any) (s string) // formats a value for the file; nil is fmt.Sprint
 }
@@ -44,15 +43,9 @@ var (
 )
 
 var (
-	kindCluster     = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
-	kindHistory     = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.HistoryID]}
-	kindReplica     = &kind{name: "id", yamlTags: intTags, validate: validatorOf(parseReplica)}
-	kindIncarnation = &kind{name: "number", yamlTags: stringOrIntTags, validate: validatorOf(parseIncarnation),
-		formatter: func(v any) string { return fmt.Sprintf("%#x", v) }}
-	kindCount  = &kind{name: "count", yamlTags: intTags, validate: validatorOf(parseCount)}
-	kindQuorum = &kind{
-		name: "count or auto", yamlTags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum,
-	}
+	kindCluster  = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
+	kindHistory  = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.HistoryID]}
+	kindCount    = &kind{name: "count", yamlTags: intTags, validate: validatorOf(parseCount)}
 	kindName     = &kind{name: "text", yamlTags: stringTags, validate: validatePrintable}
 	kindPath     = &kind{name: "path", yamlTags: stringTags, validate: validatePrintable, isPath: true}
 	kindAddress  = &kind{name: "host:port", yamlTags: stringTags, validate: validateAddress}
@@ -63,9 +56,31 @@ var (
 		formatter: func(v any) string { return strings.ToLower(fmt.Sprint(v)) }}
 	kindBool      = &kind{name: "true or false", yamlTags: []string{tagBool}, validate: validatorOf(parseBool)}
 	kindLogFormat = &kind{name: "text or json", yamlTags: stringTags, validate: validateLogFormat}
-	kindMembers   = &kind{name: "members", itemKeys: &memberKeys, validate: validatorOf(parseMembers)}
 	kindAddresses = &kind{name: "list of host:port", yamlTags: stringTags, isScalarList: true, validate: validateAddress}
 )
+
+// validateOneLine validates the text of a flag or a variable.
+func (k *kind) validateOneLine(text string) error {
+	if !k.isScalarList {
+		return k.validate(text)
+	}
+	for _, item := range splitList(text) {
+		if err := k.validate(item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// splitList splits a text at its commas, and removes spaces and empty items.
+func splitList(text string) (items []string) {
+	for item := range strings.SplitSeq(text, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
 
 func validatorOf[T any](parse func(string) (T, error)) func(string) error {
 	return func(text string) error {
@@ -99,40 +114,9 @@ func parseUint(text string, limit uint64) (uint64, error) {
 	return n, nil
 }
 
-func parseReplica(text string) (uint64, error) { return parseUint(text, math.MaxUint32) }
-
 func parseCount(text string) (int, error) {
 	n, err := parseUint(text, math.MaxInt32)
 	return int(n), err
-}
-
-func parseQuorum(text string) (int, error) {
-	if text == "auto" {
-		return Auto, nil
-	}
-	if strings.Trim(text, "0123456789") != "" {
-		return 0, fmt.Errorf("%q is neither auto nor a whole number", text)
-	}
-	return parseCount(text)
-}
-
-func formatQuorum(value any) string {
-	if value == Auto {
-		return "auto"
-	}
-	return fmt.Sprint(value)
-}
-
-func parseIncarnation(text string) (uint64, error) {
-	hexadecimal, isHex := strings.CutPrefix(text, "0x")
-	if !isHex {
-		return parseUint(text, math.MaxUint64)
-	}
-	n, err := strconv.ParseUint(hexadecimal, 16, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%q is not a hexadecimal number of at most 64 bits", text)
-	}
-	return n, nil
 }
 
 func parseDuration(text string) (time.Duration, error) {
@@ -211,29 +195,6 @@ func validateAdminAddress(text string) error {
 		return fmt.Errorf("%w, auto or off", err)
 	}
 	return nil
-}
-
-// parseMembers parses id=host:port#incarnation#name, separated by commas. It
-// returns the same structure as a file does.
-func parseMembers(text string) ([]any, error) {
-	var members []any
-	for i, entry := range strings.Split(text, ",") {
-		id, rest, _ := strings.Cut(entry, "=")
-		fields := strings.Split(rest, "#")
-		if len(fields) != 3 {
-			return nil, fmt.Errorf("entry %d, %q, is not id=host:port#incarnation#name", i+1, entry)
-		}
-		texts := append([]string{id}, fields...)
-		member := make(map[string]any, len(texts))
-		for j, value := range texts {
-			if err := memberKeys[j].kind.validate(value); err != nil {
-				return nil, fmt.Errorf("entry %d: %s: %w", i+1, memberKeys[j].Name, err)
-			}
-			member[memberKeys[j].Name] = value
-		}
-		members = append(members, member)
-	}
-	return members, nil
 }
 
 // resolvePath converts a path that is relative to dir to one that does not depend on dir.

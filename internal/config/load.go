@@ -4,6 +4,7 @@ import (
 	"encoding"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,10 +50,16 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// AddFlags defines a flag for every setting of a replica.
-func AddFlags(flags *pflag.FlagSet) {
+// AddFlags defines a flag for the settings with these names, or for all settings of a replica if there are no names.
+func AddFlags(flags *pflag.FlagSet, names ...string) {
 	for _, k := range keys {
-		flags.Var(&flagValue{kind: k.kind, text: k.Default}, k.Flag(), k.Help)
+		if len(names) > 0 && !slices.Contains(names, k.Name) {
+			continue
+		}
+		flag := flags.VarPF(&flagValue{kind: k.kind, text: k.Default}, k.Flag(), "", k.Help)
+		if k.kind == kindBool {
+			flag.NoOptDefVal = "true"
+		}
 	}
 }
 
@@ -64,7 +71,7 @@ type flagValue struct {
 func (v *flagValue) String() string { return v.text }
 func (v *flagValue) Type() string   { return v.kind.name }
 func (v *flagValue) Set(text string) error {
-	if err := v.kind.validate(text); err != nil {
+	if err := v.kind.validateOneLine(text); err != nil {
 		return err
 	}
 	v.text = text
@@ -143,7 +150,7 @@ func (l *loader) mergeEnv(lookup func(string) (string, bool)) error {
 		}
 		location := "environment " + k.Env()
 		l.locations[k.Name] = location
-		if err := k.kind.validate(text); err != nil {
+		if err := k.kind.validateOneLine(text); err != nil {
 			l.problems = append(l.problems, Problem{Location: location, Key: k.Name, Text: err.Error()})
 			continue
 		}
@@ -232,16 +239,12 @@ func decodeText(from, to reflect.Type, data any) (any, error) {
 		return parseDuration(text)
 	case to == reflect.TypeFor[Bytes]():
 		return ParseBytes(text)
-	case to == reflect.TypeFor[[]Member]():
-		return parseMembers(text)
+	case to == reflect.TypeFor[[]string]():
+		return splitList(text), nil
 	case to.Kind() == reflect.Bool:
 		return parseBool(text)
 	case to.Kind() == reflect.Int:
-		return parseQuorum(text)
-	case to.Kind() == reflect.Uint32:
-		return parseReplica(text)
-	case to.Kind() == reflect.Uint64:
-		return parseIncarnation(text)
+		return parseCount(text)
 	}
 	return data, nil
 }

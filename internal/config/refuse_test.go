@@ -19,41 +19,29 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 		{"unknown key", "dir: data", "dri: data\ndir: data",
 			"FILE:5: dri: unknown key; did you mean dir?"},
 		{"unknown key in a group", "ca: ca.pem", "ca: ca.pem\n  password: x",
-			"FILE:23: tls.password: unknown key"},
-		{"unknown key of a member", "    name: virginia", "    region: virginia",
-			"FILE:14: members[1].region: unknown key\nFILE:12: members[1].name: is not set"},
+			"FILE:13: tls.password: unknown key"},
 		{"capitals", "listen:", "Listen:",
-			"FILE:6: Listen: unknown key; did you mean listen?\nlisten: is not set: set it in the file, with --listen or with EPAXOS_LISTEN"},
+			"FILE:6: Listen: unknown key; did you mean listen?"},
 		{"repeated key", "dir: data", "dir: data\ndir: other",
 			"FILE:6: dir: is set twice, first on line 5"},
 		{"dotted key", "dir: data", "dir: data\ntls.ca: x",
 			"FILE:6: tls.ca: is not a key: nest groups instead of using dots"},
 		{"missing key", "dir: data\n", "",
 			"dir: is not set: set it in the file, with --dir or with EPAXOS_DIR"},
-		{"missing key of a member", "    incarnation: 43\n", "",
-			"FILE:12: members[1].incarnation: is not set"},
 		{"empty value", "dir: data", "dir:",
 			"FILE:5: dir: must be a path, but is empty: remove the line or set a value"},
-		{"truth value as id", "- id: 1", "- id: true",
-			"FILE:8: members[0].id: must be an id, but is the boolean true"},
-		{"text as id", "replica: 2", `replica: "2"`,
-			`FILE:2: replica: must be an id, but is the text "2"`},
-		{"octal id", "replica: 2", "replica: 02",
-			`FILE:2: replica: "02" starts with 0, which could mean base 8: remove the 0`},
-		{"negative id", "replica: 2", "replica: -2",
-			`FILE:2: replica: "-2" is not a whole number`},
-		{"fractional id", "replica: 2", "replica: 2.0",
-			"FILE:2: replica: must be an id, but is the number 2.0"},
-		{"huge id", "replica: 2", "replica: 4294967296",
-			"FILE:2: replica: 4294967296 is too large: must be at most 4294967295"},
+		{"text as count", "format_max: 2", `format_max: "2"`,
+			`FILE:2: format_max: must be a count, but is the text "2"`},
+		{"octal count", "format_max: 2", "format_max: 02",
+			`FILE:2: format_max: "02" starts with 0, which could mean base 8: remove the 0`},
+		{"negative count", "format_max: 2", "format_max: -2",
+			`FILE:2: format_max: "-2" is not a whole number`},
+		{"fractional count", "format_max: 2", "format_max: 2.0",
+			"FILE:2: format_max: must be a count, but is the number 2.0"},
+		{"huge count", "format_max: 2", "format_max: 4294967296",
+			"FILE:2: format_max: 4294967296 is too large: must be at most 2147483647"},
 		{"number as name", `name: "virginia"`, "name: 12",
 			"FILE:4: name: must be text, but is the number 12: put quotes around it"},
-		{"short cluster", "0d0e0f", "0d0e",
-			"FILE:1: cluster: has 30 characters, but needs 32 hexadecimal digits"},
-		{"cluster not hexadecimal", "0d0e0f", "0d0e0x",
-			`FILE:1: cluster: "000102030405060708090a0b0c0d0e0x" is not hexadecimal`},
-		{"zero cluster", "000102030405060708090a0b0c0d0e0f", "00000000000000000000000000000000",
-			"FILE:1: cluster: is zero: use the ID that init created"},
 		{"alias", "dir: data", "dir: &d data\nname: *d",
 			"FILE:6: name: is set twice, first on line 4"},
 		{"alias alone", `name: "virginia"`, "name: *x",
@@ -63,8 +51,8 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 		{"not a mapping", validConfig, "- a\n", "FILE:1: the file: must be a group of keys, but is a list"},
 		{"group as scalar", "dir: data", "dir: data\nlimits: 5",
 			"FILE:6: limits: must be a group of keys, but is the number 5"},
-		{"list as scalar", validConfig[strings.Index(validConfig, "members:"):strings.Index(validConfig, "tls:")], "members: none\n",
-			`FILE:7: members: must be a list, but is the text "none"`},
+		{"list as scalar", validConfig[strings.Index(validConfig, "join:"):strings.Index(validConfig, "tls:")], "join: none\n",
+			`FILE:7: join: must be a list, but is the text "none"`},
 		{"bare duration", "dir: data", "dir: data\ntiming: {tick: 5}",
 			`FILE:6: timing.tick: "5" has no unit: write 5ms or 5s`},
 		{"quoted bare duration", "dir: data", "dir: data\ntiming: {tick: '5'}",
@@ -88,19 +76,9 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 		{"port 0", `listen: ":7000"`, `listen: ":0"`,
 			`FILE:6: listen: ":0" has no port between 1 and 65535`},
 		{"member without host", "c.example:7000", "0.0.0.0:7000",
-			`FILE:18: members[2].addr: "0.0.0.0:7000" has no host: other replicas must be able to reach it`},
-		{"same id", "- id: 3", "- id: 1",
-			"FILE:17: members[2].id: 1 is also the ID of members[0]"},
+			`FILE:7: join: "0.0.0.0:7000" has no host: other replicas must be able to reach it`},
 		{"same address", "c.example", "a.example",
-			"FILE:18: members[2].addr: a.example:7000 is also the address of members[0]"},
-		{"not a member", "replica: 2", "replica: 4",
-			"FILE:7: members: does not contain replica 4, which this file configures"},
-		{"another incarnation", "incarnation: 0x2b", "incarnation: 0x2d",
-			"FILE:3: incarnation: is 0x2d, but members contains 0x2b for replica 2"},
-		{"f too large", "dir: data", "dir: data\nf: 2",
-			"FILE:6: f: 2 is too large with 3 members: must be at most 1"},
-		{"e too large", "dir: data", "dir: data\nf: 0\ne: 1",
-			"FILE:7: e: 1 is too large with 3 members and f=0: must be at most 0"},
+			"FILE:7: join: a.example:7000 is listed twice"},
 		{"no window", "dir: data", "dir: data\nlimits: {in_flight: 0}",
 			"FILE:6: limits.in_flight: 0 is invalid: must be between 1 and 65536"},
 		{"level", "dir: data", "dir: data\nlog: {level: loud}",
@@ -109,8 +87,8 @@ func TestInvalidFilesAreRefused(t *testing.T) {
 			`FILE:6: log.format: "xml" is not a format: text or json`},
 		{"control character", "dir: data", `dir: "a\nb"`,
 			`FILE:5: dir: "a\nb" contains control characters or is not UTF-8`},
-		{"several at once", "dir: data", "dir: data\nf: no\nlog: {level: 3, color: x}",
-			"FILE:6: f: \"no\" is neither auto nor a whole number\n" +
+		{"several at once", "dir: data", "dir: data\nadmin: {pprof: 1}\nlog: {level: 3, color: x}",
+			"FILE:6: admin.pprof: must be true or false, but is the number 1\n" +
 				"FILE:7: log.level: must be a level, but is the number 3\n" +
 				"FILE:7: log.color: unknown key"},
 	} {
@@ -142,19 +120,13 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		values []string
 		says   string
 	}{
-		"cluster":                  {[]string{"00", strings.Repeat("0", 32)}, "needs 32|use the ID that init created"},
-		"history":                  {[]string{"00", strings.Repeat("0", 16)}, "need 16|use the one that init created"},
-		"replica":                  {[]string{"0", "4294967296"}, "start at 1|at most 4294967295"},
-		"incarnation":              {[]string{"0", "18446744073709551616", "0x1ffffffffffffffff"}, "use the one|at most|64 bits"},
 		"name":                     {[]string{strings.Repeat("n", nameBytesMax+1)}, "the limit is 64"},
 		"dir":                      {[]string{long}, "the limit is 4096"},
 		"listen":                   {[]string{":0", ":65536", "7000"}, "between 1 and 65535|not host:port"},
-		"members":                  {[]string{"1=a:1"}, "is not id=host:port#incarnation#name"},
-		"join":                     {[]string{"yes", "1", "true"}, "neither true nor false|members contains replica 2 itself"},
-		"format":                   {[]string{"0", "65537"}, "between 1 and 65536"},
+		"join":                     {[]string{"a", "a:1,b", "a:1,:1", "a:1,a:1"}, "not host:port|has no host|listed twice"},
+		"advertise":                {[]string{"a", ":1"}, "not host:port|has no host"},
+		"auto_replace":             {[]string{"yes"}, "neither true nor false"},
 		"format_max":               {[]string{"65537"}, "between 0 and 65536"},
-		"f":                        {[]string{"2", "-1", "2147483648"}, "at most 1|neither auto nor|at most 2147483647"},
-		"e":                        {[]string{"2", "half"}, "at most 1|neither auto nor"},
 		"tls.ca":                   {[]string{long}, "the limit is 4096"},
 		"tls.cert":                 {[]string{long}, "the limit is 4096"},
 		"tls.key":                  {[]string{long}, "the limit is 4096"},
@@ -196,7 +168,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 			explained := slices.ContainsFunc(strings.Split(beyond[k.Name].says, "|"), func(says string) bool {
 				return strings.Contains(err.Error(), says)
 			})
-			if !explained || !strings.Contains(err.Error(), "environment "+k.Env()+": "+k.Name+": ") {
+			if !explained || !strings.Contains(err.Error(), "environment "+k.Env()+": "+k.Name) {
 				t.Errorf("%s: %.80s: the error is %v, want one that says %s", k.Name, value, err, beyond[k.Name].says)
 			}
 		}
@@ -217,10 +189,8 @@ func TestRefusedFlagAndEnvironment(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	for variable, test := range map[string]struct{ value, want string }{
-		"EPAXOS_REPLICA":     {"02", `environment EPAXOS_REPLICA: replica: "02" starts with 0, which could mean base 8: remove the 0`},
-		"EPAXOS_F":           {"7", "environment EPAXOS_F: f: 7 is too large with 3 members: must be at most 1"},
+		"EPAXOS_FORMAT_MAX":  {"02", `environment EPAXOS_FORMAT_MAX: format_max: "02" starts with 0, which could mean base 8: remove the 0`},
 		"EPAXOS_TIMING_TICK": {"500ms", "default: timing.heartbeat: 300ms is invalid: must be between one tick (500ms) and 1h0m0s"},
-		"EPAXOS_MEMBERS":     {"1=a:1#zz", `environment EPAXOS_MEMBERS: members: entry 1, "1=a:1#zz", is not id=host:port#incarnation#name`},
 	} {
 		_, err := Load(Source{File: path, Env: environment{variable: test.value}.lookup})
 		if err == nil || err.Error() != test.want {
@@ -229,7 +199,7 @@ func TestRefusedFlagAndEnvironment(t *testing.T) {
 	}
 	var problems *Error
 	_, err = Load(Source{})
-	if !errors.As(err, &problems) || len(problems.Problems) != 10 {
+	if !errors.As(err, &problems) || len(problems.Problems) != 4 {
 		t.Errorf("without any source: %v", err)
 	}
 }

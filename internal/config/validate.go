@@ -75,8 +75,7 @@ func (ch *checker) requireBetween(key string, value, low, high int) {
 func (c Config) problems() []Problem {
 	ch := &checker{}
 	c.checkIdentity(ch)
-	c.checkMembers(ch)
-	c.checkQuorums(ch)
+	c.checkAddresses(ch)
 	c.checkLimits(ch)
 	c.checkTiming(ch)
 	c.checkMaintenance(ch)
@@ -85,66 +84,27 @@ func (c Config) problems() []Problem {
 }
 
 func (c Config) checkIdentity(ch *checker) {
-	ch.require(c.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
-	ch.require(c.HistoryID != 0, "history", "is zero: use the one that init created")
-	ch.require(c.Replica != 0, "replica", "0 is invalid: IDs start at 1")
-	ch.require(c.Incarnation != 0, "incarnation", "0 is invalid: use the one that init created")
 	ch.requireText("name", c.Name, nameBytesMax)
 	for _, path := range []struct{ key, value string }{
 		{"dir", c.Dir}, {"tls.ca", c.TLS.CA}, {"tls.cert", c.TLS.Cert}, {"tls.key", c.TLS.Key},
 	} {
 		ch.requirePath(path.key, path.value)
 	}
+}
+
+func (c Config) checkAddresses(ch *checker) {
 	if err := validateAddress(c.Listen); err != nil {
 		ch.require(false, "listen", "%v", err)
 	}
-}
-
-func (c Config) checkMembers(ch *checker) {
-	n := len(c.Members)
-	if !ch.require(n > 0, "members",
-		"is empty: list the voters of the first epoch, or, with join, the replicas to contact") {
-		return
+	if c.Advertise != "" {
+		ch.requireReachable("advertise", c.Advertise)
 	}
-	ch.require(n <= epaxos.VotersMax, "members", "has %d entries, but the limit is %d", n, epaxos.VotersMax)
-	for i, member := range c.Members {
-		key := fmt.Sprintf("members[%d]", i)
-		member.check(ch, key)
-		for j, other := range c.Members[:i] {
-			ch.require(other.ID != member.ID, key+".id", "%d is also the ID of members[%d]", member.ID, j)
-			ch.require(other.Addr != member.Addr, key+".addr", "%s is also the address of members[%d]", member.Addr, j)
-		}
+	ch.require(len(c.Join) <= epaxos.VotersMax, "join", "has %d entries, but the limit is %d", len(c.Join),
+		epaxos.VotersMax)
+	for i, addr := range c.Join {
+		ch.requireReachable("join", addr) // without the index, because the list may not come from the file
+		ch.require(!slices.Contains(c.Join[:i], addr), "join", "%s is listed twice", addr)
 	}
-	self, listed := c.Self()
-	if c.Join {
-		ch.require(!listed, "join", "is true, but members contains replica %d itself: only list the replicas to contact",
-			c.Replica)
-		return
-	}
-	ch.require(listed || c.Replica == 0, "members", "does not contain replica %d, which this file configures", c.Replica)
-	if listed {
-		ch.require(self.Incarnation == c.Incarnation, "incarnation",
-			"is %#x, but members contains %#x for replica %d", c.Incarnation, self.Incarnation, c.Replica)
-	}
-}
-
-func (m Member) check(ch *checker, key string) {
-	ch.require(m.ID != 0, key+".id", "0 is invalid: IDs start at 1")
-	ch.require(m.Incarnation != 0, key+".incarnation", "0 is invalid: use the one that init created")
-	ch.requireText(key+".name", m.Name, nameBytesMax)
-	ch.requireReachable(key+".addr", m.Addr)
-}
-
-func (c Config) checkQuorums(ch *checker) {
-	n, m := len(c.Members), c.Membership()
-	// With a larger f, two quorums need not intersect.
-	if !ch.require(m.F >= 0 && n >= 2*m.F+1, "f",
-		"%d is too large with %d members: must be at most %d", m.F, n, max(n-1, 0)/2) {
-		return
-	}
-	largest := epaxos.LargestE(n, m.F)
-	ch.require(m.E >= 0 && m.E <= largest, "e",
-		"%d is too large with %d members and f=%d: must be at most %d", m.E, n, m.F, largest)
 }
 
 func (c Config) checkLimits(ch *checker) {
@@ -202,7 +162,6 @@ func (c Config) checkMaintenance(ch *checker) {
 	}
 	checkPeriod("storage.scrub_period", c.Storage.ScrubPeriod)
 	checkPeriod("storage.compare_period", c.Storage.ComparePeriod)
-	ch.requireBetween("format", c.Format, 1, formatLevelMax)
 	ch.requireBetween("format_max", c.FormatMax, 0, formatLevelMax)
 }
 

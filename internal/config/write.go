@@ -64,11 +64,8 @@ func (w *writer) writeKey(k Key, name string, hidden bool) {
 	}
 	w.writeLine("%s# %s", indent, k.Help)
 	switch {
-	case k.kind.itemKeys != nil:
-		w.writeLine("%s:", name)
-		for i := range value.Len() {
-			w.writeListItem(value.Index(i), *k.kind.itemKeys)
-		}
+	case k.kind.isScalarList && value.Len() == 0:
+		w.writeLine("# %s: []", name)
 	case k.kind.isScalarList:
 		w.writeLine("%s:", name)
 		for i := range value.Len() {
@@ -76,18 +73,6 @@ func (w *writer) writeKey(k Key, name string, hidden bool) {
 		}
 	default:
 		w.writeLine("%s%s%s: %s", indent, w.commentPrefix(!hidden && w.isDefault(k)), name, w.formatScalar(k.kind, value))
-	}
-}
-
-func (w *writer) writeListItem(value reflect.Value, table []Key) {
-	bullet := "- "
-	for _, k := range table {
-		field := fieldByKey(value, k.Name)
-		if !k.Required && field.IsZero() {
-			continue
-		}
-		w.writeLine("  %s%s: %s", bullet, k.Name, w.formatScalar(k.kind, field))
-		bullet = "  "
 	}
 }
 

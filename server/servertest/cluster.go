@@ -15,7 +15,7 @@ import (
 )
 
 // Cluster runs replicas on the loopback interface, and stops them when the test ends. Its methods take the index of a
-// replica, which is its ID minus 1. Unless they return an error, they end the test if they fail. Calls that start
+// replica, which is at first its ID minus 1. Unless they return an error, they end the test if they fail. Calls that start
 // replicas must not run concurrently with other calls.
 type Cluster struct {
 	Dir     string           // contains the files that server.Init creates
@@ -49,11 +49,11 @@ func NewCluster(t testing.TB, replicas int) *Cluster {
 	return c
 }
 
-// OpenCluster is like NewCluster for an existing directory, such as a restored backup.
+// OpenCluster is like NewCluster for a directory that server.Init has created.
 func OpenCluster(t testing.TB, dir string, replicas int) *Cluster {
 	c := &Cluster{
 		Dir: dir, Profile: filepath.Join(dir, "client.yaml"), Servers: make([]*server.Server, replicas),
-		Machine: kv.Machine{}, t: t,
+		Machine: kv.Machine{}, t: t, conns: map[int]net.PacketConn{},
 	}
 	t.Cleanup(func() {
 		for _, s := range c.Servers {
@@ -91,7 +91,7 @@ func (c *Cluster) StartAll() {
 	}
 }
 
-// Start starts a replica that is not running. It may be one that server.Join has added to Dir.
+// Start starts a replica that is not running. It must be a member.
 func (c *Cluster) Start(i int) *server.Server {
 	c.t.Helper()
 	if err := c.TryStart(i); err != nil {
@@ -109,9 +109,6 @@ func (c *Cluster) TryStart(i int) error {
 	s, err := server.Open(config, c.Machine)
 	if err != nil {
 		return err
-	}
-	for len(c.Servers) <= i {
-		c.Servers = append(c.Servers, nil)
 	}
 	c.Servers[i] = s
 	return nil

@@ -296,10 +296,10 @@ func (d *drill) measureOperations() {
 	})
 	d.step("save a backup", func() { d.command("snapshot", "save", backup) })
 	d.step("restore it for one replica", func() {
-		d.command("snapshot", "restore", backup, "--out", filepath.Join(dir, "restored"), "--addr", "127.0.0.1:7400")
+		require.NoError(d, d.cluster.Restore(d.ctx, backup))
 	})
 	d.step("a learner joins", func() {
-		_, err := d.cluster.Join(d.ctx, "member", "add", "--learner")
+		_, err := d.cluster.Join(d.ctx, "add", "learner", "--learner")
 		require.NoError(d, err)
 	})
 	d.step("delete the data", func() {

@@ -23,7 +23,7 @@ import (
 // TestReadme runs all commands of the README in one directory and compares their output, except for times, sizes,
 // cluster IDs, and which replica responded on which path.
 func TestReadme(t *testing.T) {
-	longtest.Only(t, "starts five replicas and several demonstrations")
+	longtest.Only(t, "starts three replicas and several demonstrations")
 	t.Parallel()
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("bash is not installed")
@@ -50,12 +50,11 @@ func TestReadme(t *testing.T) {
 
 // bashShell is a shell in its own directory, in which bin/epaxos is the production binary.
 type bashShell struct {
-	t            *testing.T
-	in           io.Writer
-	out          *bufio.Reader
-	stderr       *strings.Builder
-	basePort     int // corresponds to port 7400 in the README
-	replicaCount int // number of replicas created so far
+	t        *testing.T
+	in       io.Writer
+	out      *bufio.Reader
+	stderr   *strings.Builder
+	basePort int // corresponds to port 7400 in the README
 }
 
 const endMark = "=== command ended with code "
@@ -168,14 +167,7 @@ func (d *bashShell) adaptCommand(command string) string {
 		// The next command must not be run until the watch has started.
 		command += " until grep -q current changes; do sleep 0.05; done"
 	case strings.Contains(command, "epaxos init"):
-		d.replicaCount = 3
 		command += fmt.Sprintf(" --base-port %d", d.basePort)
-	case strings.Contains(command, "member add"), strings.Contains(command, "member replace"):
-		// The command waits until the new replica has been started.
-		d.replicaCount++
-		config := fmt.Sprintf("cluster/n%d/config.yaml", d.replicaCount)
-		serve := fmt.Sprintf("until test -e %s; do sleep 0.05; done; bin/epaxos serve --config %s", config, config)
-		command = fmt.Sprintf("{ %s; } >>serve.log 2>&1 & %s", serve, command)
 	}
 	return command
 }

@@ -81,7 +81,7 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	expectStartFailure("has lost")
 	expectStartFailure("directory is retired")
 	must(load.Await(ctx, 200))
-	_, err = c.Join(ctx, "member", "replace", "3")
+	_, err = c.Join(ctx, "replace", victim.Name)
 	must(err, load.Await(ctx, 500), load.Stop())
 
 	c.SetReplicas([]*cluster.Replica{c.Replicas[0], c.Replicas[1], c.Replicas[3]})

@@ -52,7 +52,7 @@ func TestResizeUnderLoad(t *testing.T) {
 	l.step(ctx, "3 replicas", func() error { return nil })
 	for n := 4; n <= voters; n++ {
 		l.step(ctx, fmt.Sprintf("add replica %d", n), func() error {
-			_, err := l.cluster.Join(ctx, "member", "add")
+			_, err := l.cluster.Join(ctx, "add", fmt.Sprintf("n%d", n))
 			return err
 		})
 	}
@@ -62,7 +62,7 @@ func TestResizeUnderLoad(t *testing.T) {
 	victim := l.cluster.Replicas[voters-1]
 	l.step(ctx, fmt.Sprintf("kill replica %d", victim.ID), victim.Kill)
 	l.step(ctx, fmt.Sprintf("replace replica %d", victim.ID), func() error {
-		_, err := l.cluster.Join(ctx, "member", "replace", fmt.Sprint(victim.ID))
+		_, err := l.cluster.Join(ctx, "replace", victim.Name)
 		return err
 	})
 	if unknown, refused := l.load.Unknown(), l.load.Refused(); unknown+refused > 0 {
@@ -92,7 +92,7 @@ func (l *resizeRun) step(ctx context.Context, what string, do func() error) {
 func (l *resizeRun) remove(ctx context.Context, id int) error {
 	r := l.cluster.Replicas[id-1]
 	r.AllowExit()
-	if result, err := l.cluster.Command(ctx, "member", "remove", fmt.Sprint(id)); err != nil || result.ExitCode != 0 {
+	if result, err := l.cluster.Command(ctx, "member", "remove", r.Name); err != nil || result.ExitCode != 0 {
 		return errors.Join(err, result.Err())
 	}
 	code, err := r.Wait(ctx)

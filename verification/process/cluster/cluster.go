@@ -2,9 +2,9 @@
 // with `epaxos init`, and run them with `epaxos serve`. Tests can send signals, and use an emulated network and
 // separate file systems.
 //
-// The binary does not contain any code for these tests. To emulate the network, we use the setting --members to give
-// each replica different addresses of its peers. At these addresses, there are relays that forward the datagrams (see
-// Network).
+// The binary does not contain any code for these tests. To emulate the network, we give each replica different
+// addresses of its peers, in its directory and in --join. At these addresses, there are relays that forward the datagrams
+// (see Network).
 package cluster
 
 import (
@@ -18,12 +18,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/config"
 )
 
@@ -127,7 +127,7 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.settings, r.Addr, r.DataDir = settings, settings.Listen, settings.Dir
+	r.Name, r.Addr, r.DataDir = settings.Name, settings.Listen, settings.Dir
 	r.flags = slices.Clone(c.options.Flags)
 	if c.options.Router != nil { // the configuration file only has the port, so pass the address at the site
 		r.Addr, _ = c.newAddr(int(id) - 1) // never fails with a router
@@ -155,7 +155,11 @@ func (c *Cluster) connect() error {
 		return err
 	}
 	for i, r := range c.Replicas {
-		r.flags = append(r.flags, "--members", c.Network.memberFlag(i, r.settings.Members))
+		addrs := c.Network.relayAddrs[i]
+		if err := r.setFirstAddrs(addrs); err != nil {
+			return err
+		}
+		r.flags = append(r.flags, "--join", strings.Join(addrs, ","))
 	}
 	return nil
 }
@@ -218,39 +222,41 @@ func (c *Cluster) Replica(id epaxos.ReplicaID) *Replica { return c.Replicas[id-1
 // SetReplicas sets the replicas that are still part of the cluster. The other ones must already have exited.
 func (c *Cluster) SetReplicas(remaining []*Replica) { c.Replicas = remaining }
 
-// Join adds a replica. It runs a command such as `member add` or `member replace`, adding the address to its
-// arguments, and starts the new replica. It returns when the command has ended and the replica listens.
-func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
+// Join starts an empty replica with a name at a new address, and runs `member add` or `member replace` for it, with
+// further flags. It returns when the command has ended and the replica listens.
+func (c *Cluster) Join(ctx context.Context, command, name string, flags ...string) (*Replica, error) {
 	addr, err := c.newAddr(len(c.Replicas))
 	if err != nil {
 		return nil, err
 	}
 	id := epaxos.ReplicaID(len(c.Replicas) + 1)
-	ended := make(chan error, 1)
-	go func() {
-		result, err := c.Command(ctx, append(args, "--addr", addr)...)
-		ended <- errors.Join(err, result.Err())
-	}()
-	configPath := filepath.Join(c.options.Dir, "cluster", fmt.Sprintf("n%d", id), "config.yaml")
-	for {
-		if _, err := os.Stat(configPath); err == nil {
-			break
-		}
-		select {
-		case err := <-ended:
-			return nil, errors.Join(fmt.Errorf("%v did not create a directory for replica %d", args, id), err)
-		case <-time.After(pollInterval):
-		}
+	if _, err := bootstrap.NewReplica(c.Dir(), fmt.Sprintf("n%d", id), name, addr); err != nil {
+		return nil, err
 	}
 	r, err := c.newReplica(id)
 	if err != nil {
 		return nil, err
 	}
 	c.Replicas = append(c.Replicas, r)
-	if err := r.Start(ctx); err != nil {
-		return nil, err
+	return r, r.startEmpty(ctx, append([]string{"member", command, name}, flags...))
+}
+
+// Restore restores a backup on one more replica, which forms a cluster of its own at the first site, and kills it.
+func (c *Cluster) Restore(ctx context.Context, backup string) error {
+	addr, err := freeAddr()
+	if err != nil {
+		return err
 	}
-	return r, <-ended
+	r := &Replica{ID: 1, Addr: addr, LogFile: filepath.Join(c.options.Dir, "restored.log"), cluster: c}
+	if r.configPath, err = bootstrap.NewReplica(c.Dir(), "restored", "restored", addr); err != nil {
+		return err
+	}
+	r.flags = append(slices.Clone(c.options.Flags), "--join", addr)
+	defer r.closeOutput()
+	if err = r.startEmpty(ctx, []string{"form", "--restore", backup, "--endpoint", addr}); r.Running() {
+		err = errors.Join(err, r.Kill())
+	}
+	return err
 }
 
 // Dial connects a client at the site of a replica, which it uses as long as it is available.
@@ -281,15 +287,6 @@ func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Cli
 		return nil, fmt.Errorf("connect a client at site %d: %w", site, err)
 	}
 	return client, nil
-}
-
-// memberFlag returns the value of --members for one replica. addr returns the address at which it reaches replica i.
-func memberFlag(members []config.Member, addr func(i int) string) string {
-	entries := make([]string, len(members))
-	for i, m := range members {
-		entries[i] = fmt.Sprintf("%d=%s#%#x#%s", m.ID, addr(i), m.Incarnation, m.Name)
-	}
-	return strings.Join(entries, ",")
 }
 
 // Dir returns the directory that `epaxos init` has created.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
@@ -45,18 +46,32 @@ func (r *Replica) Wipe() error {
 	return nil
 }
 
+// setFirstAddrs changes the addresses of the first members in the data directory, before the first start.
+func (r *Replica) setFirstAddrs(addrs []string) error {
+	id, err := diskstore.ReadIdentity(r.DataDir)
+	if err != nil {
+		return err
+	}
+	dir, err := forming.OpenDirectory(r.DataDir, id.Cluster)
+	if err != nil {
+		return err
+	}
+	for i, addr := range addrs {
+		dir.Record.Plan.Members.Voters[i].Addr = addr
+	}
+	return errors.Join(dir.Save(dir.Record), dir.Unlock())
+}
+
 // State is the data that a replica has applied.
 type State map[string][sha256.Size]byte // hashes of the values, by key
 
 // State reads the data directory. If the replica has not exited normally, some data is missing.
 func (r *Replica) State() (State, error) {
-	store, err := diskstore.Open(diskstore.Options{
-		Dir: r.DataDir,
-		Identity: diskstore.Identity{
-			Cluster: r.settings.Cluster, Replica: uint32(r.ID), Incarnation: r.settings.Incarnation,
-		},
-		FreeReserveBytes: 1,
-	})
+	id, err := diskstore.ReadIdentity(r.DataDir)
+	if err != nil {
+		return nil, fmt.Errorf("read the state of replica %d: %w", r.ID, err)
+	}
+	store, err := diskstore.Open(diskstore.Options{Dir: r.DataDir, Identity: id, FreeReserveBytes: 1})
 	if err != nil {
 		return nil, fmt.Errorf("read the state of replica %d: %w", r.ID, err)
 	}

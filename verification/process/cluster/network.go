@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/wan"
-	"github.com/epaxos/epaxos/internal/config"
 )
 
 // A client only switches to another replica if that one is nearer by more than a margin. siteMargin is smaller than the
@@ -137,10 +136,6 @@ func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
 		}
 		to.WriteTo(buffer[:size], destination) //nolint:errcheck // lost datagrams are normal
 	}
-}
-
-func (n *Network) memberFlag(i int, members []config.Member) string {
-	return memberFlag(members, func(j int) string { return n.relayAddrs[i][j] })
 }
 
 // clientConn returns a function that opens a client's socket at a site. We only emulate datagrams to replicas, so

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/internal/config"
 )
 
 // Replica is a data directory with the processes that use it, one after another.
 type Replica struct {
 	ID      epaxos.ReplicaID
+	Name    string
 	Addr    string // listen address
 	DataDir string // data directory
 	LogFile string // output of all processes
@@ -26,7 +26,6 @@ type Replica struct {
 
 	cluster    *Cluster
 	configPath string
-	settings   config.Config
 	flags      []string
 	outputFile *os.File
 	process    *process // the current or last process; nil before the first
@@ -87,6 +86,21 @@ func (r *Replica) Start(ctx context.Context) error {
 	if err := r.StartMayExit(); err != nil {
 		return err
 	}
+	return r.awaitListening(ctx)
+}
+
+// startEmpty is like Start for a replica that waits, and runs the command that makes it a member.
+func (r *Replica) startEmpty(ctx context.Context, command []string) error {
+	if err := r.StartMayExit(); err != nil {
+		return err
+	}
+	if result, err := r.cluster.Command(ctx, command...); err != nil || result.ExitCode != 0 {
+		return errors.Join(err, result.Err())
+	}
+	return r.awaitListening(ctx)
+}
+
+func (r *Replica) awaitListening(ctx context.Context) error {
 	p := r.process
 	select {
 	case <-p.listening:

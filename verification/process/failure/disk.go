@@ -68,8 +68,8 @@ func (e *Env) awaitDiskFull(ctx context.Context, victims []*cluster.Replica) err
 	return nil
 }
 
-// expectStartFailure starts a replica that must exit by itself with the given message.
-func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, message string) error {
+// expectStartFailure starts a replica that must exit by itself with retiredMessage.
+func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica) error {
 	before, err := r.Output()
 	if err != nil {
 		return err
@@ -86,13 +86,9 @@ func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, messag
 	if err != nil {
 		return err
 	}
-	want := 1
-	if message == retiredMessage {
-		want = cluster.ExitRetired
-	}
-	if output := after[len(before):]; code != want || !strings.Contains(output, message) {
+	if output := after[len(before):]; code != cluster.ExitRetired || !strings.Contains(output, retiredMessage) {
 		return fmt.Errorf("violation of integrity: replica %d exited with code %d without the message %q:\n%s",
-			r.ID, code, message, output)
+			r.ID, code, retiredMessage, output)
 	}
 	e.Faults["refusals"]++
 	return nil
@@ -126,7 +122,7 @@ func restoreOldCopies(ctx context.Context, e *Env) error {
 				return err
 			}
 			e.Faults["old copies"]++
-			if err := e.expectStartFailure(ctx, r, retiredMessage); err != nil {
+			if err := e.expectStartFailure(ctx, r); err != nil {
 				return err
 			}
 		}
@@ -134,7 +130,7 @@ func restoreOldCopies(ctx context.Context, e *Env) error {
 	})
 }
 
-// wipeData starts a replica with an empty directory.
+// wipeData starts a replica with an empty directory. It must wait, and say what to do.
 func wipeData(ctx context.Context, e *Env) error {
 	r := e.randomReplica()
 	return e.withReplacedData(ctx, r, func() error {
@@ -142,8 +138,30 @@ func wipeData(ctx context.Context, e *Env) error {
 			return err
 		}
 		e.Faults["directories wiped"]++
-		return e.expectStartFailure(ctx, r, "data directory is empty")
+		return e.expectWaiting(ctx, r)
 	})
+}
+
+// expectWaiting starts a replica that must wait for its replacement, and kills it.
+func (e *Env) expectWaiting(ctx context.Context, r *cluster.Replica) error {
+	before, err := r.Output()
+	if err = errors.Join(err, r.StartMayExit()); err != nil {
+		return err
+	}
+	for {
+		after, err := r.Output()
+		switch output := strings.TrimPrefix(after, before); {
+		case err != nil:
+			return err
+		case strings.Contains(output, "listens at"):
+			return fmt.Errorf("violation of durability: replica %d takes part with an empty directory:\n%s", r.ID, output)
+		case strings.Contains(output, "epaxos member replace "+r.Name):
+			e.Faults["refusals"]++
+			return r.Kill()
+		case !r.Running() || !cluster.Sleep(ctx):
+			return fmt.Errorf("violation of progress: the empty replica %d does not say what to do:\n%s", r.ID, output)
+		}
+	}
 }
 
 // withReplacedData kills a replica, calls do with its directory while the other replicas are working, and restores the

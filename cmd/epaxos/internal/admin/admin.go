@@ -12,6 +12,7 @@ import (
 func Commands(env *cli.Env) []*cobra.Command {
 	return []*cobra.Command{
 		initCommand(env),
+		formCommand(env),
 		statusCommand(env),
 		slowCommand(env),
 		explainCommand(env),

@@ -27,15 +27,16 @@ type finding struct {
 func checkCommand(env *cli.Env) *cobra.Command {
 	c := &cli.ClientFlags{Env: env}
 	var file string
+	var machine bool
 	cmd := &cobra.Command{
-		Use:   "check [--config FILE] [--profile FILE]",
+		Use:   "check [--machine | --config FILE]",
 		Short: "Check a machine or a cluster for problems",
-		Long: `With --config, examines the machine of a replica: configuration, certificate, clock,
-disk, socket buffers, its own address, and whether the other replicas respond. Run it
-before the first start, and when something seems wrong. It changes nothing.
+		Long: `Examines the running cluster: members, versions, failures that it can still survive,
+whether its replicas have the same data, their warnings, and empty replicas that wait.
 
-With a client profile, examines the running cluster: members, versions, failures that
-it can still survive, whether its replicas have the same data, and their warnings.
+With --machine or --config, examines the machine of a replica instead: its settings in the
+environment or the file, certificate, clock, disk, socket buffers, its own address, and
+whether the replicas of --join respond. It changes nothing.
 
 The exit code is 1 if there is something to fix.`,
 		Example: "  epaxos check --config cluster/n1/config.yaml\n" +
@@ -43,18 +44,19 @@ The exit code is 1 if there is something to fix.`,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the replica on this machine")
+	cmd.Flags().BoolVar(&machine, "machine", false, "examine this machine, with the settings in the environment")
 	c.Formats = []string{cli.FormatTable}
 	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		var all []finding
-		if file != "" {
+		if machine = machine || file != ""; machine {
 			settings, err := config.Load(config.Source{File: file, Env: env.LookupEnv})
 			if err != nil {
 				return fmt.Errorf("invalid configuration:\n%w", err)
 			}
 			all = checkMachine(ctx, settings)
 		}
-		if file == "" || c.Profile != "" {
+		if !machine || c.Profile != "" {
 			err := c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 				replicas, err := cli.FetchAllStatuses(ctx, client)
 				all = append(all, checkCluster(replicas)...)
@@ -137,7 +139,7 @@ func checkCluster(replicas []cli.ReplicaStatus) []finding {
 		version.advice = fmt.Sprintf("all replicas support a higher format level than %d: run \"epaxos member "+
 			"raise-format\" to use new features", newest.Members.Format)
 	}
-	return append(all, checkDataComparison(replicas), version)
+	return append(append(all, checkWaiting(replicas)...), checkDataComparison(replicas), version)
 }
 
 // awaitsCatchUp reports whether a voter is catching up, and a quorum is running if we count that voter. The others may
@@ -182,8 +184,8 @@ func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.Repl
 	f := finding{subject: fmt.Sprintf("replica %d", one.Replica)}
 	if !one.Reachable {
 		f.detail = cli.Sanitize(one.Addr) + " does not respond"
-		f.advice = "start it. If it is running, look at its log and check that its UDP port is open. If it is lost, " +
-			"run \"epaxos member replace\""
+		f.advice = "start it. If it is running, look at its log and check that its UDP port is open. If its disk is " +
+			"lost, start it with an empty directory, and run \"epaxos member replace " + cli.Sanitize(one.Name) + "\""
 		return f
 	}
 	s := one.Status

@@ -4,18 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/transport"
 )
@@ -28,16 +29,14 @@ func checkMachine(ctx context.Context, settings config.Config) []finding {
 	if credential == nil {
 		return all
 	}
-	peers := slices.DeleteFunc(slices.Clone(settings.Members), func(m config.Member) bool {
-		return m.ID == settings.Replica
+	call := forming.Caller(func(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+		return transport.Call(ctx, credential.ClientConfig(), addr, request)
 	})
-	found := make([]finding, len(peers))
-	var checks sync.WaitGroup
-	for i, m := range peers {
-		checks.Go(func() { found[i] = checkPeer(ctx, credential, m) })
+	results := call.CallAll(ctx, settings.Join, &forming.Request{Kind: forming.KindDescribe})
+	for _, addr := range settings.Join {
+		all = append(all, checkJoinAddress(addr, &results))
 	}
-	checks.Wait()
-	return append(all, found...)
+	return all
 }
 
 func checkCertificate(settings config.Config) (*identity.Credential, finding) {
@@ -66,7 +65,7 @@ func checkDisk(settings config.Config) finding {
 	f := finding{subject: "disk", detail: settings.Dir}
 	file, err := os.CreateTemp(settings.Dir, "check-*")
 	if errors.Is(err, fs.ErrNotExist) {
-		f.advice = "the data directory does not exist: mount its disk, or correct dir"
+		f.advice = "the data directory does not exist: mount its disk, create it, or correct dir"
 		return f
 	}
 	if err != nil {
@@ -132,21 +131,22 @@ func checkAddress(address string) finding {
 	return f
 }
 
-// checkPeer connects to another replica and verifies its certificate, in the same way as the transport.
-func checkPeer(ctx context.Context, credential *identity.Credential, m config.Member) finding {
-	f := finding{subject: fmt.Sprintf("replica %d", m.ID)}
-	ctx, cancel := context.WithTimeout(ctx, cli.StatusTimeout)
-	defer cancel()
-	start := time.Now()
-	err := transport.Probe(ctx, credential, identity.Member{
-		Replica: m.ID, Name: m.Name, Addr: m.Addr,
-	})
-	if err != nil {
-		f.detail = m.Addr + " cannot be reached"
-		f.advice = fmt.Sprintf("start it, or allow UDP to %s in both directions. If it was replaced or removed, ignore "+
-			"this. The error was: %v", m.Addr, err)
-		return f
+// checkJoinAddress reports what has responded at an address of the setting join.
+func checkJoinAddress(addr string, results *forming.Results) finding {
+	f := finding{subject: addr}
+	switch d, err := results.Survey[addr], results.Errors[addr]; {
+	case errors.Is(err, transport.ErrUntrusted):
+		f.detail = "belongs to another cluster or authority"
+		f.advice = fmt.Sprintf("correct join, or the certificates. The error was: %v", err)
+	case err != nil:
+		f.detail = "cannot be reached"
+		f.advice = fmt.Sprintf("start its replica, or allow UDP to it in both directions. If the replica was removed, "+
+			"delete the address from join. The error was: %v", err)
+	default:
+		f.detail = cli.Sanitize(d.Name) + cli.Choose(d.Replica == 0, " is empty, and waits", " is a member")
+		if refusal := results.Refusals[addr]; refusal != "" {
+			f.advice = cli.Sanitize(refusal)
+		}
 	}
-	f.detail = fmt.Sprintf("%s responds after %s", m.Addr, cli.FormatMillis(time.Since(start)))
 	return f
 }

@@ -17,18 +17,18 @@ func initCommand(env *cli.Env) *cobra.Command {
 	var f, e string
 	cmd := &cobra.Command{
 		Use:   "init --dir DIR",
-		Short: "Create the files of a new cluster",
-		Long: `Creates everything that a new cluster needs in one directory:
+		Short: "Create a cluster that runs on this machine",
+		Long: `Creates everything that a cluster on one machine needs, in one directory:
 
-  DIR/n1, n2, ...  one directory per replica; move each to its machine
+  DIR/n1, n2, ...  configuration, certificate and data directory of each replica
   DIR/client.yaml  profile for clients; it uses the key in DIR/admin
   DIR/authority    signs certificates; keep it in a safe place
 
-By default, three replicas run on this machine. With --addr, each replica runs
-at the given address. Existing files are never overwritten.`,
-		Example: `  epaxos init --dir cluster
-  epaxos init --dir cluster --addr a.example:7400 --addr b.example:7400 --addr c.example:7400`,
-		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+The cluster is formed already, so you only have to start its replicas. Existing
+files are never overwritten. For several machines, use "epaxos serve --join" and
+"epaxos form" instead.`,
+		Example: "  epaxos init --dir cluster",
+		Args:    cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.Dir, "dir", "", "`directory` to create (required)")

@@ -29,8 +29,8 @@ and becomes a voter when it has caught up.
 
 If two people change the members at the same time, one change wins. The other one has no
 effect, and its exit code is 5.`,
-		Example: "  epaxos member add --addr d.example:7400          # add a replica\n" +
-			"  epaxos member replace 3 --addr c.example:7400    # replace a broken one",
+		Example: "  epaxos member add tokyo       # add a replica that waits under a new name\n" +
+			"  epaxos member replace lima    # replace one that has lost its disk",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -161,15 +161,16 @@ func (c *memberChange) statusOf(id epaxos.ReplicaID) *cli.ReplicaStatus {
 	return nil
 }
 
-// findMember parses a replica ID, and returns that member and whether it is a voter.
+// findMember returns the member with a name, or else with this ID, and whether it is a voter. While a learner replaces a
+// voter, the name means the learner.
 func (c *memberChange) findMember(text string) (m clients.Member, isVoter bool, err error) {
-	id, err := strconv.ParseUint(text, 10, 32)
-	if err != nil || id == 0 {
-		return m, false, cli.UsageErrorf("%q is not the ID of a replica", text)
+	id, _ := strconv.ParseUint(text, 10, 32) // no member has the ID 0
+	if named := c.members.Named(text); len(named) > 0 {
+		id = uint64(named[len(named)-1].Replica)
 	}
 	m, isVoter, found := c.members.Find(epaxos.ReplicaID(id))
 	if !found {
-		return m, false, fmt.Errorf("replica %d is not a member: see \"epaxos member list\"", id)
+		return m, false, fmt.Errorf("%s is not a member: see \"epaxos member list\"", text)
 	}
 	return m, isVoter, nil
 }

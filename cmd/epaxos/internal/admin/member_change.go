@@ -14,7 +14,7 @@ import (
 func memberRemoveCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
 	cmd := &cobra.Command{
-		Use:   "remove ID",
+		Use:   "remove NAME",
 		Short: "Remove a replica",
 		Long: `Removes a replica. If it is running, it stops by itself. Its directory can never be used
 again, and the certificates that were issued for its name so far are revoked.` + cli.ExitHelpSuffix,
@@ -23,12 +23,15 @@ again, and the certificates that were issued for its name so far are revoked.` +
 	c.addFlags(cmd, changeTimeout, true)
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		return c.withMembers(ctx, func(ctx context.Context) error {
-			old, isVoter, err := c.findMember(args[0])
+			old, _, err := c.findMember(args[0])
 			if err != nil {
 				return err
 			}
-			next := c.members.Clone()
-			next.Remove(old.Replica)
+			next, named := c.members.Clone(), c.members.Named(old.Name)
+			for _, m := range named { // the voter, and a learner that replaces it
+				next.Remove(m.Replica)
+			}
+			old, isVoter, _ := c.members.Find(named[0].Replica)
 			status, err := c.client.Admin().Status(ctx, 0)
 			if err != nil {
 				return err
@@ -42,7 +45,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 			if err := c.propose(ctx, next); err != nil {
 				return err
 			}
-			c.progressf("removed replica %d in epoch %d", old.Replica, c.members.Epoch)
+			c.progressf("removed %s in epoch %d", old.Name, c.members.Epoch)
 			for _, l := range next.LocalReads {
 				if slices.Contains(l.Readers, old.Replica) {
 					c.progressf("it was %s local reader of prefix %q", cli.Choose(len(l.Readers) == 1, "the only", "a"), l.Prefix)
@@ -60,7 +63,7 @@ again, and the certificates that were issued for its name so far are revoked.` +
 func memberPromoteCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
 	cmd := &cobra.Command{
-		Use:   "promote ID",
+		Use:   "promote NAME",
 		Short: "Make a learner a voter",
 		Long:  `Waits until a learner has caught up, and makes it a voter.` + cli.ExitHelpSuffix,
 		Args:  cobra.ExactArgs(1),
@@ -73,12 +76,12 @@ func memberPromoteCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			if isVoter {
-				return cli.UsageErrorf("replica %d is a voter already", m.Replica)
+				return cli.UsageErrorf("%s is a voter already", m.Name)
 			}
-			if err := c.awaitRole(ctx, m.Replica, clients.RoleLearner); err != nil {
+			if err := c.awaitRole(ctx, m, clients.RoleLearner); err != nil {
 				return err
 			}
-			return c.promote(ctx, m.Replica, 0)
+			return c.promote(ctx, m.Replica)
 		})
 	})
 	return cmd
@@ -148,16 +151,15 @@ func memberUpdateCommand(env *cli.Env) *cobra.Command {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
 	var addr string
 	cmd := &cobra.Command{
-		Use:   "update ID --addr HOST:PORT",
+		Use:   "update NAME --addr HOST:PORT",
 		Short: "Change the address of a replica",
-		Long: `Changes the address of a replica. To move a replica to another machine, run this
-command, stop the replica, move its directory, correct listen in its configuration, and start
-it there.
+		Long: `Changes the address of a replica. Use it if the disk of a replica moves to another machine:
+run this command, and start the replica there. Without the disk, use "epaxos member replace".
 
 If all replicas have moved already, no address in the profile works. Name one of the new ones
 with --endpoint.` + cli.ExitHelpSuffix,
-		Example: "  epaxos member update 3 --addr new.example:7400\n" +
-			"  epaxos member update 3 --addr new.example:7400 --endpoint new.example:7400    # it is there already",
+		Example: "  epaxos member update lima --addr new.example:7400\n" +
+			"  epaxos member update lima --addr new.example:7400 --endpoint new.example:7400    # it is there already",
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, changeTimeout, false)
@@ -174,9 +176,9 @@ with --endpoint.` + cli.ExitHelpSuffix,
 			if err := c.propose(ctx, next); err != nil {
 				return err
 			}
-			c.progressf("replica %d is at %s from epoch %d on", m.Replica, addr, c.members.Epoch)
+			c.progressf("%s is at %s from epoch %d on", m.Name, addr, c.members.Epoch)
 			if addr != m.Addr {
-				c.progressf("to undo this:\n  epaxos member update %d --addr %s", m.Replica, m.Addr)
+				c.progressf("to undo this:\n  epaxos member update %s --addr %s", m.Name, m.Addr)
 			}
 			return c.finish(ctx)
 		})

@@ -49,6 +49,8 @@ type memberListJSON struct {
 	Format      uint32           `json:"format"`
 	NextReplica epaxos.ReplicaID `json:"next_replica"`
 	Members     []memberJSON     `json:"members"`
+
+	Waiting []clients.WaitingReplica `json:"waiting,omitempty"` // empty replicas that ask to join
 }
 
 type memberJSON struct {
@@ -100,7 +102,7 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 		return err
 	}
 	printLaggingVoter(c.Env, all)
-
+	printWaiting(c.Env.Stdout, all)
 	return nil
 }
 
@@ -117,7 +119,7 @@ func newMemberListJSON(newest *server.Status, all []cli.ReplicaStatus) memberLis
 	m := &newest.Members
 	list := memberListJSON{
 		Cluster: newest.Cluster, Epoch: m.Epoch, F: m.F, E: m.E, SlowQuorum: newest.SlowQuorum,
-		FastQuorum: newest.FastQuorum, Format: m.Format, NextReplica: m.NextReplica,
+		FastQuorum: newest.FastQuorum, Format: m.Format, NextReplica: m.NextReplica, Waiting: waitingReplicas(m, all),
 	}
 	for _, v := range m.Voters {
 		list.Members = append(list.Members, newMemberJSON(v, clients.RoleVoter, newest, all))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,25 +13,23 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/backup"
-	"github.com/epaxos/epaxos/internal/bootstrap"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 func snapshotCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Create, read, back up and restore snapshots",
+		Short: "Create, read and back up snapshots",
 		Long: `A snapshot is the state of the cluster at one moment, the same on every replica. It contains
 every write that was acknowledged before it was created. Read from it with the flag
---snapshot of "epaxos get" and "epaxos range", or save it to a file as a backup.`,
+--snapshot of "epaxos get" and "epaxos range", or save it to a file as a backup, for
+"epaxos form --restore".`,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		snapshotCreateCommand(env), snapshotReleaseCommand(env),
-		snapshotSaveCommand(env), snapshotVerifyCommand(env), snapshotRestoreCommand(env),
+		snapshotSaveCommand(env), snapshotVerifyCommand(env),
 	)
 	return cmd
 }
@@ -133,77 +130,6 @@ func snapshotVerifyCommand(env *cli.Env) *cobra.Command {
 		return printBackup(env, output, args[0], info)
 	})
 	return cmd
-}
-
-func snapshotRestoreCommand(env *cli.Env) *cobra.Command {
-	var o bootstrap.Options
-	var newAuthority bool
-	cmd := &cobra.Command{
-		Use:   "restore FILE --out DIR --addr HOST:PORT …",
-		Short: "Create a cluster from a backup",
-		Long: `Creates new replicas with the state of a backup. Stop the old replicas first. Clients keep
-their certificates. If addresses change, update the endpoints in their profiles.
-
-The restored cluster begins a new history. It rejects everything that clients remember of
-the old one: sessions, request IDs, leases, snapshots and tokens. Watches start again with
-"resync". Leases of the old cluster end soon after the start, and their keys are deleted.
-
-Users get the rights that they had at the time of the backup. The command lists them.`,
-		Example: "  epaxos snapshot restore backup.snapshot --cluster-dir cluster --out restored \\\n" +
-			"      --addr a.example:7400 --addr b.example:7400 --addr c.example:7400",
-		Args: cobra.ExactArgs(1),
-	}
-	flags := cmd.Flags()
-	flags.StringVar(&o.Dir, "out", "", "`directory` to create (required)")
-	flags.StringSliceVar(&o.Addrs, "addr", nil,
-		"`host:port` of one replica, once for each, or separated by commas (required)")
-	flags.StringSliceVar(&o.Names, "name", nil, "`site` or region of one replica, once for each")
-	flags.StringVar(&o.OldClusterDir, "cluster-dir", "",
-		"`directory` that init created for the cluster, which contains its authority (default: that of $"+cli.ProfileEnv+")")
-	flags.BoolVar(&newAuthority, "new-authority", false,
-		"create a cluster with a new authority; existing client certificates will not be valid")
-	markRequired(cmd, "out")
-	markRequired(cmd, "addr")
-	cmd.MarkFlagsMutuallyExclusive("cluster-dir", "new-authority")
-	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		if o.OldClusterDir == "" && !newAuthority {
-			profile, _ := env.LookupEnv(cli.ProfileEnv)
-			if profile == "" {
-				return cli.UsageErrorf("set --cluster-dir to the directory that init created, or use --new-authority if it is lost")
-			}
-			o.OldClusterDir = filepath.Dir(profile)
-		}
-		ctx, stop := cli.CancelOnSignal(ctx)
-		defer stop()
-		o.RaiseVersion = func(value []byte) ([]byte, error) {
-			if ctx.Err() != nil {
-				return nil, context.Cause(ctx) // Restore deletes what it has created
-			}
-			return kv.Machine{}.AdvanceVersion(value)
-		}
-		layout, info, err := bootstrap.Restore(o, args[0])
-		if errors.Is(err, bootstrap.ErrAuthority) {
-			return fmt.Errorf("%w\nWhat to do: set --cluster-dir to the directory that \"epaxos init\" created for "+
-				"the cluster, or use --new-authority if it is lost; all clients will then need new certificates", err)
-		}
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(env.Stdout, "restored %d keys, %s, of cluster %x\n", info.KeyCount, formatBytes(info.Bytes), info.Cluster)
-		printNextSteps(env, o.Dir, layout)
-		return printRestoredUsers(env, layout.Users)
-	})
-	return cmd
-}
-
-func printRestoredUsers(env *cli.Env, users []wire.User) error {
-	fmt.Fprint(env.Stdout, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
-		"repeat them with \"epaxos access\" before you let clients reach the cluster.\n")
-	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE")
-	for _, u := range users {
-		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write))
-	}
-	return t.Flush()
 }
 
 // backupJSON describes a backup file. It is the JSON output of "snapshot save" and "snapshot verify".

@@ -109,6 +109,7 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		}
 	}
 	printLaggingVoter(env, all)
+	printWaiting(env.Stdout, all)
 	return nil
 }
 

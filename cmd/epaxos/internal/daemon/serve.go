@@ -5,21 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/hooks"
-	"github.com/epaxos/epaxos/internal/httpguard"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/server/admin"
 )
 
 // drainTimeout is how long we wait for open requests when the replica is being shut down.
@@ -31,10 +27,14 @@ const configEnv = "EPAXOS_CONFIG"
 func serveCommand(env *cli.Env) *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
-		Use:   "serve --config FILE",
+		Use:   "serve --join HOST:PORT,… --dir DIR",
 		Short: "Run one replica",
 		Long: `Runs one replica in the foreground. It prints one line when it listens, and logs
 to standard error.
+
+It needs a certificate and a directory. If the directory is empty, the replica
+waits until "epaxos form" forms a cluster from all replicas of --join, or until
+"epaxos member add" or "epaxos member replace" lets it into a running one.
 
 Every setting in the configuration file is also a flag and an environment
 variable: limits.queue is --limits-queue and EPAXOS_LIMITS_QUEUE. Flags override
@@ -46,11 +46,12 @@ write.
 
 The exit code is 0 after a clean shutdown, 1 after an error, and 6 if this
 replica must never be started again. The error message says what to do.`,
-		Example: "  epaxos serve --config cluster/n1/config.yaml\n" +
+		Example: "  epaxos serve --join a.example:7400,b.example:7400,c.example:7400 --dir data \\\n" +
+			"      --tls-ca ca.pem --tls-cert cert.pem --tls-key key.pem\n" +
 			"  epaxos serve --config cluster/n1/config.yaml --log-level debug --log-format json",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
-	cmd.Flags().StringVar(&file, "config", "", "configuration `file` that init created (default $"+configEnv+")")
+	cmd.Flags().StringVar(&file, "config", "", "configuration `file` (default $"+configEnv+")")
 	config.AddFlags(cmd.Flags())
 	for _, key := range config.Keys() {
 		cli.SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
@@ -64,7 +65,7 @@ replica must never be started again. The error message says what to do.`,
 		settings, err := config.Load(config.Source{File: file, Flags: cmd.Flags(), Env: env.LookupEnv})
 		switch {
 		case err != nil && file == "":
-			err = fmt.Errorf("no configuration file: set --config or %s. Without a file:\n%w", configEnv, err)
+			err = fmt.Errorf("invalid configuration, and no file in --config or %s:\n%w", configEnv, err)
 		case err != nil:
 			err = fmt.Errorf("invalid configuration:\n%w", err)
 		default:
@@ -103,70 +104,51 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	for _, name := range config.UnknownVariables(env.Environ, configEnv, cli.ProfileEnv, cli.EndpointsEnv, cli.HistoryEnv) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
-	replica, err := server.Open(configuration, kv.Machine{})
+	web, err := startAdmin(settings, configuration.Logger)
 	if err != nil {
-		return WithAdvice(fmt.Errorf("start replica %d: %w", settings.Replica, err))
+		return WithAdvice(err)
 	}
-	warnIgnoredSettings(configuration.Logger, settings, replica.Status().Members)
-	if address := settings.AdminAddress(); address != "" {
-		stop, err := serveAdmin(replica, address, settings.Admin.PProf)
-		switch {
-		case err == nil:
-			defer stop()
-		case settings.Admin.Listen == config.AdminAuto:
-			configuration.Logger.Warn("no metrics and health checks: set admin.listen to a free address", "error", err)
-		default:
-			return errors.Join(WithAdvice(err), replica.Close())
-		}
+	defer web.close()
+	announce := sync.OnceFunc(func() { fmt.Fprintf(env.Stdout, "the replica is empty, and waits at %s\n", settings.Listen) })
+	err = server.Join(ctx, configuration, func(reason string) {
+		web.setWaiting(reason)
+		announce()
+	})
+	if ctx.Err() != nil {
+		configuration.Logger.Info("stopping", "reason", context.Cause(ctx))
+		return nil
 	}
-	fmt.Fprintf(env.Stdout, "replica %d of cluster %s listens at %s\n",
-		settings.Replica, settings.Cluster, settings.Listen)
+	var replica *server.Server
+	if err == nil {
+		web.setWaiting(startingReason)
+		replica, err = server.Open(configuration, kv.Machine{})
+	}
+	if err != nil {
+		return WithAdvice(fmt.Errorf("start the replica: %w", err))
+	}
+	web.setReplica(replica)
+	status := replica.Status()
+	fmt.Fprintf(env.Stdout, "%s, replica %d, listens at %s\n", status.Name, status.Replica, settings.Listen)
+	return WithAdvice(runReplica(ctx, replica, configuration.Logger))
+}
+
+// runReplica returns when a replica has stopped by itself, or has been shut down after the end of ctx.
+func runReplica(ctx context.Context, replica *server.Server, log *slog.Logger) error {
 	select {
 	case <-replica.Done():
-		return WithAdvice(fmt.Errorf("replica %d stopped: %w", settings.Replica, replica.Close()))
+		return fmt.Errorf("the replica has stopped: %w", replica.Close())
 	case <-ctx.Done():
 	}
-	configuration.Logger.Info("stopping", "reason", context.Cause(ctx), "drain", drainTimeout)
+	log.Info("stopping", "reason", context.Cause(ctx), "drain", drainTimeout)
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 	defer cancel()
 	if err := replica.Drain(drain); err != nil {
-		configuration.Logger.Warn("some requests did not finish in time", "error", err)
+		log.Warn("some requests did not finish in time", "error", err)
 	}
 	if err := replica.Close(); err != nil {
-		return WithAdvice(fmt.Errorf("stop replica %d: %w", settings.Replica, err))
+		return fmt.Errorf("stop the replica: %w", err)
 	}
 	return nil
-}
-
-const adminConnectionsMax = 128
-
-// serveAdmin serves metrics and health checks until stop is called.
-func serveAdmin(replica *server.Server, address string, profiles bool) (stop func(), err error) {
-	listener, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("serve metrics: %w", err)
-	}
-	local := listener.Addr().(*net.TCPAddr).IP.IsLoopback()
-	web := &http.Server{
-		Handler:           admin.Handler(replica, admin.Options{Details: local, PProf: profiles}),
-		ConnState:         httpguard.LimitConns(adminConnectionsMax),
-		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
-	}
-	go web.Serve(listener)             //nolint:errcheck // it always returns an error, after stop
-	return func() { web.Close() }, nil // an error of Close does not affect the replica
-}
-
-// warnIgnoredSettings logs settings that only apply to the first epoch, if the cluster has changed them since then.
-func warnIgnoredSettings(log *slog.Logger, settings config.Config, members clients.Members) {
-	for _, s := range []struct {
-		name             string
-		configured, real int
-	}{{"f", settings.F, members.F}, {"e", settings.E, members.E}} {
-		if members.Epoch > 1 && s.configured != config.Auto && s.configured != s.real {
-			log.Warn("this setting is ignored, because the members of the cluster have changed: use \"epaxos member set\"",
-				"name", s.name, "configured", s.configured, "in_force", s.real)
-		}
-	}
 }
 
 const logFormatJSON = "json"
@@ -197,7 +179,7 @@ func WithAdvice(err error) error {
 
 const retireAdvice = "Never start this replica again, neither on this directory nor on a copy, " +
 	"because it may have lost votes that others rely on. " +
-	"Replace it: run \"epaxos member replace ID --addr HOST:PORT\" where you ran \"epaxos init\". " +
+	"Replace it: start it with an empty directory, and run \"epaxos member replace NAME\". " +
 	"The cluster keeps working meanwhile, as long as a quorum of replicas is up."
 
 var adviceByError = []struct {
@@ -209,15 +191,14 @@ var adviceByError = []struct {
 	{server.ErrDamaged, "What to do: check the disk. " + retireAdvice, true},
 	{server.ErrDiverged, "What to do: keep the directory, and report a bug. " + retireAdvice, true},
 	{server.ErrRetired, "What to do: " + retireAdvice, true},
-	{server.ErrForeign, "What to do: correct dir, or replica, cluster and incarnation, in the configuration. Each " +
-		"replica needs its own directory and configuration.", false},
+	{server.ErrForeign, "What to do: correct dir, or tls.cert and tls.key. Each replica needs its own directory and " +
+		"certificate.", false},
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},
-	{server.ErrOtherMembers, "What to do: in the configuration, set members to the voters of the first epoch, even if " +
-		"the members have changed since. Nothing was changed.", false},
-	{server.ErrRemoved, "What to do: nothing. You can delete its directory. To add a replica, run \"epaxos member " +
-		"add\", which creates a new one.", true},
-	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If the data is lost, run " +
-		"\"epaxos member replace\". Do not create an empty directory: the replica would break its promises.", false},
+	{server.ErrRemoved, "What to do: this directory can never be used again, because its replica was removed or " +
+		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, start it " +
+		"with an empty directory, and run the command that \"epaxos check\" shows.", true},
+	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If this is a new replica, or its " +
+		"disk is lost, start it with --join.", false},
 	{server.ErrNoSurvivor, "What to do: use the directory of another replica. Nothing was changed.", false},
 	{server.ErrNoSpace, "What to do: free disk space, or move the directory to a larger disk, and start again. No " +
 		"data is lost.", false},

@@ -1,0 +1,153 @@
+package clients
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// WaitingReplica is a replica with an empty directory that has asked a member to let it join.
+type WaitingReplica struct {
+	Name        string `json:"name"`
+	Addr        string `json:"addr"`
+	Incarnation string `json:"incarnation"`
+	Refusal     string `json:"refusal,omitempty"`   // why it cannot be approved, and what to do
+	Temporary   bool   `json:"temporary,omitempty"` // whether the refusal ends by itself within seconds
+}
+
+// WaitingReplicas returns the replicas that wait according to some statuses and are not among the members, sorted by
+// name. A replica is refused if any of the statuses refuses it.
+func (m *Members) WaitingReplicas(statuses []*Status) (all []WaitingReplica) {
+	members := slices.Concat(m.Voters, m.Learners)
+	for _, s := range statuses {
+		for _, w := range s.Waiting {
+			i := slices.IndexFunc(all, func(other WaitingReplica) bool { return other.Incarnation == w.Incarnation })
+			switch {
+			case slices.ContainsFunc(members, func(one Member) bool { return one.Incarnation == w.Incarnation }):
+			case i < 0:
+				all = append(all, w)
+			case all[i].Refusal == "" || all[i].Temporary && w.Refusal != "":
+				all[i] = w
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b WaitingReplica) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// Named returns the members with a name, the voter first. There are two while a learner replaces a voter.
+func (m *Members) Named(name string) []Member {
+	return slices.DeleteFunc(slices.Concat(m.Voters, m.Learners), func(one Member) bool { return one.Name != name })
+}
+
+// AddMember approves the replica that waits under a new name (see server.Join), and returns it when it is a learner
+// and has caught up. Use PromoteMember to make it a voter. If the replica has not been started yet, AddMember waits for
+// it. It can be repeated, and then also returns a member that has become a voter. progress is regularly told what is
+// missing, unless it is nil.
+func (a Admin) AddMember(ctx context.Context, name string, progress func(string)) (Member, error) {
+	return (&approval{admin: a, name: name, progress: progress}).run(ctx)
+}
+
+// ReplaceMember approves the replica that waits under the name of a silent member, and returns it when it has taken the
+// place of that member. After the approval, the cluster finishes the replacement by itself, or ends it if the old member
+// works again. If the member works and no replica waits, it is returned unchanged. ReplaceMember is otherwise like
+// AddMember.
+func (a Admin) ReplaceMember(ctx context.Context, name string, progress func(string)) (Member, error) {
+	return (&approval{admin: a, name: name, replaces: true, progress: progress}).run(ctx)
+}
+
+// refusalPatience is how long a refusal must last before we report it. A member that has just crashed still seems to
+// work.
+const refusalPatience = 2 * time.Second
+
+// approval is one call of AddMember or ReplaceMember.
+type approval struct {
+	admin    Admin
+	name     string
+	replaces bool
+	progress func(string)
+
+	refusedSince time.Time // zero unless the last step has seen a refusal that is not temporary
+}
+
+func (p *approval) run(ctx context.Context) (Member, error) {
+	last := "has not been looked for yet"
+	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {
+		member, missing, err := p.step(ctx)
+		switch {
+		case ctx.Err() != nil && (err != nil || missing != ""):
+		case err != nil || missing == "":
+			return member, err
+		default:
+			if last = missing; p.progress != nil {
+				p.progress(missing)
+			}
+		}
+	}
+	return Member{}, fmt.Errorf("epaxos: %s %s: %w", p.name, last, ctx.Err())
+}
+
+// step approves the waiting replica if it can. It returns the member when nothing is missing. It relies on no earlier
+// step, so it also approves a replica whose directory was emptied again.
+func (p *approval) step(ctx context.Context) (member Member, missing string, err error) {
+	members, err := p.admin.Members(ctx)
+	if err != nil {
+		return member, "", err
+	}
+	named := members.Named(p.name)
+	if p.replaces && len(named) == 0 {
+		return member, "", changeRefusedError(fmt.Sprintf("no member is called %s: add it instead", p.name))
+	}
+	waiting := members.WaitingReplicas(p.admin.fetchStatuses(ctx, members.Voters, len(members.Voters)-members.F))
+	if i := slices.IndexFunc(waiting, func(w WaitingReplica) bool { return w.Name == p.name }); i >= 0 {
+		missing, err = p.approve(ctx, members, &waiting[i])
+		return member, missing, err
+	}
+	p.refusedSince = time.Time{}
+	if len(named) == 0 {
+		return member, notWaiting, nil
+	}
+	member = named[len(named)-1]
+	role := RoleLearner
+	if _, isVoter, _ := members.Find(member.Replica); isVoter {
+		role = RoleVoter
+	}
+	switch missing = p.admin.notCaughtUpReason(ctx, member.Replica, role); {
+	case missing == notUp && role == RoleVoter:
+		missing = "does not respond, and " + notWaiting
+	case missing == "" && len(named) > 1:
+		missing = "has caught up, and waits until the old member is silent"
+	}
+	return member, missing, nil
+}
+
+const notWaiting = "has not asked to join: start it with an empty directory and --join, and look at its log"
+
+// approve makes a waiting replica the only learner of its name, unless it is refused (rule J6).
+func (p *approval) approve(ctx context.Context, members Members, w *WaitingReplica) (missing string, err error) {
+	if w.Refusal == "" || w.Temporary {
+		p.refusedSince = time.Time{}
+	} else if p.refusedSince = cmp.Or(p.refusedSince, time.Now()); time.Since(p.refusedSince) > refusalPatience {
+		return "", changeRefusedError(w.Refusal)
+	}
+	hasName := func(m Member) bool { return m.Name == p.name }
+	switch {
+	case w.Refusal != "":
+		return "cannot join: " + w.Refusal, nil
+	case !p.replaces && slices.ContainsFunc(members.Voters, hasName):
+		return "", changeRefusedError(fmt.Sprintf("a voter is called %s already: replace it instead", p.name))
+	}
+	next := members.Clone()
+	next.Learners = append(slices.DeleteFunc(next.Learners, hasName),
+		Member{Replica: next.NextReplica, Name: w.Name, Addr: w.Addr, Incarnation: w.Incarnation})
+	next.NextReplica++
+	// The voters stay the same, so there is no need to check their quorum.
+	_, err = p.admin.ChangeMembers(ctx, members, next, Force())
+	if errors.Is(err, ErrSuperseded) || OutcomeOf(err) == Unknown {
+		return "may not have been approved yet", nil // the next step finds out
+	}
+	return "is approved, and joins as a learner", err
+}

@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server"
+)
+
+// formTimeout is the default of --timeout for "form" without a backup.
+const formTimeout = 5 * time.Minute
+
+const formHelp = `Forms a cluster from the replicas that were started with empty directories. One endpoint is
+sufficient. The command needs every replica of their --join, and waits for them. It requires
+the certificate of the user admin.
+
+It is safe to interrupt, to repeat and to run twice at once. If the cluster is formed and
+complete already, it succeeds without a change. If some replicas are members and others are
+empty, it fails and says what to do.
+
+With --restore, the replicas receive a backup and begin a new history with its keys and
+users. Stop all replicas of the old cluster first. The new cluster rejects everything that
+clients remember of the old one: sessions, request IDs, leases, snapshots and tokens.`
+
+func formCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable}}
+	var o server.FormOptions
+	var f, e string
+	cmd := &cobra.Command{
+		Use:   "form [--restore BACKUP]",
+		Short: "Form a cluster from empty replicas, or restore a backup",
+		Long:  formHelp + cli.ExitHelpSuffix,
+		Example: "  epaxos form --endpoint a.example:7400\n" +
+			"  epaxos form --restore backup.snapshot",
+		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+	}
+	c.AddFlags(cmd, formTimeout)
+	flags := cmd.Flags()
+	flags.Lookup("timeout").Usage = "time limit for the whole command; one hour with --restore"
+	flags.StringVar(&o.Backup, "restore", "", "`file` that \"epaxos snapshot save\" has created")
+	flags.StringVar(&f, "f", "auto", fFlagHelp)
+	flags.StringVar(&e, "e", "auto", eFlagHelp)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) (err error) {
+		if o.F, err = parseQuorumFlag("f", f); err != nil {
+			return err
+		}
+		if o.E, err = parseQuorumFlag("e", e); err != nil {
+			return err
+		}
+		if flags.Changed("restore") && o.Backup == "" { // an unset variable in a script must not form an empty cluster
+			return cli.UsageErrorf("--restore: must be the name of a file")
+		}
+		if o.Backup != "" && !flags.Changed("timeout") {
+			c.Timeout = saveTimeout
+		}
+		return form(ctx, c, o)
+	})
+	return cmd
+}
+
+func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
+	access, err := c.LoadProfile()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	out := c.Env.Stdout
+	o.Endpoints, o.TLS = access.Endpoints, access.TLS
+	o.Progress = func(text string) { fmt.Fprintln(out, cli.Sanitize(text)) }
+	result, err := server.Form(ctx, o)
+	if errors.Is(err, server.ErrIncomplete) {
+		return fmt.Errorf("%w\nWhat to do: start these replicas, or look at their logs. Then run the command again", err)
+	}
+	if err != nil {
+		return err
+	}
+	names := cli.Sanitize(strings.Join(result.Names, ", "))
+	switch {
+	case result.Existed:
+		fmt.Fprintf(out, "the cluster of %s is formed already; nothing was changed\n", names)
+	case o.Backup == "":
+		fmt.Fprintf(out, "formed the cluster of %s\n", names)
+	default:
+		fmt.Fprintf(out, "restored %s on %s, as history %v\n", o.Backup, names, result.History)
+		return printRestoredUsers(c.Env, result.Users)
+	}
+	return nil
+}
+
+func printRestoredUsers(env *cli.Env, users []clients.User) error {
+	fmt.Fprint(env.Stdout, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
+		"repeat them with \"epaxos access\" before you let clients reach the cluster.\n")
+	t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE")
+	for _, u := range users {
+		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write))
+	}
+	return t.Flush()
+}

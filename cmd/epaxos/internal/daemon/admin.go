@@ -1,0 +1,63 @@
+package daemon
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/httpguard"
+	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/admin"
+)
+
+const (
+	adminConnectionsMax = 128
+	startingReason      = "the replica reads its directory"
+)
+
+// adminServer serves the health checks of a replica from the start of the process, and its metrics once it is open.
+type adminServer struct {
+	http    *http.Server
+	options admin.Options
+	handler atomic.Pointer[http.Handler]
+}
+
+// startAdmin listens at the address of admin.listen. If that is off, or is auto and in use, the result serves nothing.
+func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) {
+	a := &adminServer{}
+	a.setWaiting(startingReason)
+	a.http = &http.Server{
+		Handler:           a,
+		ConnState:         httpguard.LimitConns(adminConnectionsMax),
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+	}
+	address := settings.AdminAddress()
+	if address == "" {
+		return a, nil
+	}
+	listener, err := net.Listen("tcp", address)
+	switch {
+	case err == nil:
+		a.options = admin.Options{Details: listener.Addr().(*net.TCPAddr).IP.IsLoopback(), PProf: settings.Admin.PProf}
+		go a.http.Serve(listener) //nolint:errcheck // it always returns an error, after close
+	case settings.Admin.Listen == config.AdminAuto:
+		log.Warn("no metrics and health checks: set admin.listen to a free address", "error", err)
+	default:
+		return nil, fmt.Errorf("serve metrics: %w", err)
+	}
+	return a, nil
+}
+
+func (a *adminServer) setWaiting(reason string) { a.handler.Store(new(admin.WaitingHandler(reason))) }
+
+func (a *adminServer) setReplica(s *server.Server) { a.handler.Store(new(admin.Handler(s, a.options))) }
+
+func (a *adminServer) close() { a.http.Close() } // an error does not affect the replica
+
+func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	(*a.handler.Load()).ServeHTTP(w, r)
+}

@@ -1,0 +1,185 @@
+package forming
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Kind is the kind of a Request.
+type Kind string
+
+// The kinds of requests.
+const (
+	KindDescribe Kind = "describe" // only asks for the description
+	KindPrepare  Kind = "prepare"  // prepares Request.Plan; its backup follows the request
+	KindActivate Kind = "activate" // activates Request.Plan
+	KindAnnounce Kind = "announce" // tells a member about Request.Candidate
+)
+
+// Request is a call to a replica. It is sent as one line of JSON.
+type Request struct {
+	Kind      Kind       `json:"kind"`
+	Plan      *Plan      `json:"plan,omitempty"`
+	Candidate *Candidate `json:"candidate,omitempty"`
+}
+
+// Response is the response to any request, in JSON.
+type Response struct {
+	Description Description `json:"description"`       // the replica after the request
+	Refusal     string      `json:"refusal,omitempty"` // why the request had no effect, or the candidate cannot be approved
+}
+
+// Description is what a replica says about itself.
+type Description struct {
+	Name        string   `json:"name"`
+	IssuedAt    uint64   `json:"issued_at"` // when its certificate became valid, in seconds since 1970
+	Incarnation uint64   `json:"incarnation"`
+	Advertise   string   `json:"advertise,omitempty"` // its address, if that is configured
+	Join        []string `json:"join"`
+	FormatMax   uint32   `json:"format_max"`
+
+	Prepared *Plan `json:"prepared,omitempty"` // the plan that a waiting replica has prepared
+
+	// The remaining fields are zero while the replica waits.
+	Replica epaxos.ReplicaID `json:"replica,omitempty"`
+	History epaxos.HistoryID `json:"history,omitempty"`
+	Backup  string           `json:"backup,omitempty"`  // Plan.Backup, if it is one of the first members
+	Started bool             `json:"started,omitempty"` // whether it has opened its store
+	// Members are its current members. They are nil until it has a state, and if the caller has no access.
+	Members *Members `json:"members,omitempty"`
+	// Ready is whether it serves requests. For a learner, this includes that it has caught up.
+	Ready bool `json:"ready,omitempty"`
+	// Silence contains, for each member, how long the replica has been running without hearing from it.
+	Silence map[epaxos.ReplicaID]time.Duration `json:"silence,omitempty"`
+}
+
+// SetRecord sets the fields that follow from the record of the replica.
+func (d *Description) SetRecord(r Record) {
+	if r.Replica == 0 {
+		d.Prepared = r.Plan
+	} else {
+		d.Replica, d.History, d.Backup = r.Replica, r.Plan.history(), r.Plan.Backup
+	}
+}
+
+// requestBytesMax limits a request without its backup.
+const requestBytesMax = 128 << 10
+
+// ReadRequest reads and validates a request. It also returns what follows it.
+func ReadRequest(in io.Reader) (r Request, rest io.Reader, err error) {
+	buffered := bufio.NewReaderSize(in, requestBytesMax)
+	line, err := buffered.ReadSlice('\n') // fails if the line is longer than the buffer
+	if err == nil {
+		err = json.Unmarshal(line, &r)
+	}
+	switch {
+	case err != nil:
+	case r.Kind == KindPrepare || r.Kind == KindActivate:
+		if r.Plan == nil || r.Plan.Members.Epoch != 1 || len(r.Plan.Members.Learners) > 0 {
+			err = errors.New("it has no plan for a first epoch")
+		}
+	case r.Kind == KindAnnounce:
+		if r.Candidate == nil || r.Candidate.Incarnation == 0 {
+			err = errors.New("it has no candidate")
+		}
+	case r.Kind != KindDescribe:
+		err = fmt.Errorf("this replica does not support the kind %q: upgrade it", r.Kind)
+	}
+	if err != nil {
+		return Request{}, nil, fmt.Errorf("read the request: %w", err)
+	}
+	return r, buffered, nil
+}
+
+// Encode returns the JSON form of the response.
+func (r *Response) Encode() []byte {
+	body, _ := json.Marshal(r) // all fields can be encoded
+	return body
+}
+
+// Caller sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
+type Caller func(ctx context.Context, addr string, request io.Reader) (response []byte, err error)
+
+// CallTimeout is how long a replica has to respond to a request without a backup, including the handshake.
+const CallTimeout = 3 * time.Second
+
+// call sends a request, followed by backup unless that is nil.
+func (c Caller) call(ctx context.Context, addr string, r *Request, backup io.Reader) (*Response, error) {
+	line, _ := json.Marshal(r) // all fields can be encoded
+	var request io.Reader = bytes.NewReader(append(line, '\n'))
+	if backup != nil {
+		request = io.MultiReader(request, backup)
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, CallTimeout)
+		defer cancel()
+	}
+	body, err := c(ctx, addr, request)
+	if err != nil {
+		return nil, err
+	}
+	var response Response
+	if err := json.Unmarshal(body, &response); err != nil {
+		return nil, fmt.Errorf("read the response: %w", err)
+	}
+	return &response, nil
+}
+
+// Survey contains the descriptions of the replicas that have responded, by address.
+type Survey map[string]*Description
+
+// addrs returns the addresses in ascending order.
+func (s Survey) addrs() []string { return slices.Sorted(maps.Keys(s)) }
+
+// Results contains the results of a request to several replicas, by address.
+type Results struct {
+	Survey   Survey
+	Refusals map[string]string
+	Errors   map[string]error // for the replicas that have not responded
+}
+
+// CallAll sends a request to several addresses at the same time, and waits for at most CallTimeout.
+func (c Caller) CallAll(ctx context.Context, addrs []string, r *Request) Results {
+	return callEach(addrs, func(addr string) (*Response, error) { return c.call(ctx, addr, r, nil) })
+}
+
+func callEach(addrs []string, call func(addr string) (*Response, error)) Results {
+	results := Results{Survey: Survey{}, Refusals: map[string]string{}, Errors: map[string]error{}}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, addr := range sortedSet(addrs) {
+		calls.Go(func() {
+			response, err := call(addr)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				results.Errors[addr] = err
+				return
+			}
+			results.Survey[addr] = &response.Description
+			if response.Refusal != "" {
+				results.Refusals[addr] = response.Refusal
+			}
+		})
+	}
+	calls.Wait()
+	return results
+}
+
+// sortedSet returns the distinct texts of some lists in ascending order.
+func sortedSet(lists ...[]string) []string {
+	all := slices.Concat(lists...)
+	slices.Sort(all)
+	return slices.Compact(all)
+}

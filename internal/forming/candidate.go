@@ -1,0 +1,135 @@
+package forming
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Candidate is a waiting replica that has announced itself to a member.
+type Candidate struct {
+	Incarnation uint64 `json:"incarnation"`
+	Addr        string `json:"addr,omitempty"` // if it is empty, the member uses the address that the call comes from
+	AutoReplace bool   `json:"auto_replace,omitempty"`
+	FormatMax   uint32 `json:"format_max"`
+
+	// The member takes these fields from the certificate.
+	Name     string `json:"-"`
+	IssuedAt uint64 `json:"-"` // in seconds since 1970
+}
+
+// ApprovalCommand returns the command that approves a candidate.
+func ApprovalCommand(m *wire.Members, name string) string {
+	if len(named(m, name)) > 0 {
+		return "epaxos member replace " + name
+	}
+	return "epaxos member add " + name
+}
+
+// Announce asks the replicas at the join addresses for their descriptions, and announces a candidate to the voters of
+// their cluster. It returns all descriptions, for Record.Adopt, and what the candidate waits for.
+func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
+	first := c.CallAll(ctx, join, &Request{Kind: KindDescribe})
+	if err := cmp.Or(first.foreignError(), checkSameHistory(first.Survey)); err != nil {
+		return first.Survey, err.Error()
+	}
+	members := first.Survey.newestMembers()
+	if members == nil {
+		return first.Survey, cmp.Or(first.firstRefusal(), "no replica of --join is a member of a cluster. To begin a new "+
+			"one, run \"epaxos form\". If the cluster has existed before, start its replicas with their disks, or run "+
+			"\"epaxos form --restore BACKUP\"")
+	}
+	if _, found := findIncarnation(members, self.Incarnation); found {
+		return first.Survey, "it has been added to the members"
+	}
+	var targets []string
+	for _, addr := range first.Survey.addrs() {
+		if d := first.Survey[addr]; d.Incarnation == self.Incarnation {
+			self.Addr = cmp.Or(self.Addr, addr)
+		} else if d.Members != nil {
+			targets = append(targets, addr)
+		}
+	}
+	for _, v := range members.Voters {
+		if !slices.Contains(join, v.Addr) && v.Name != self.Name {
+			targets = append(targets, v.Addr)
+		}
+	}
+	second := c.CallAll(ctx, targets, &Request{Kind: KindAnnounce, Candidate: &self})
+	reason = fmt.Sprintf("it needs approval: run %q", ApprovalCommand(members, self.Name))
+	if len(named(members, self.Name)) > 0 {
+		reason = "its directory is empty, but the cluster has a member of this name. If the disk is only not mounted, " +
+			"mount it and restart. Otherwise, " + reason
+		if self.AutoReplace {
+			reason += ", or wait for --auto-replace"
+		}
+	}
+	return second.Survey, cmp.Or(second.firstRefusal(), reason)
+}
+
+func (r *Results) firstRefusal() string {
+	if len(r.Refusals) == 0 {
+		return ""
+	}
+	return r.Refusals[slices.Min(slices.Collect(maps.Keys(r.Refusals)))]
+}
+
+const (
+	// candidatesMax limits the candidates that a member remembers.
+	candidatesMax = 64
+	// candidatesPerNameMax is enough to notice that two processes use a name. One certificate cannot fill the list.
+	candidatesPerNameMax = 2
+)
+
+// Candidates contains the candidates that have announced themselves recently. The zero value is empty. It is safe for
+// concurrent use.
+type Candidates struct {
+	mu  sync.Mutex
+	all []announcement
+}
+
+type announcement struct {
+	Candidate
+	expiresAt time.Time
+}
+
+// Add remembers a candidate for a time, unless there are too many. It replaces an earlier one with the same name that
+// has the same incarnation or address.
+func (cs *Candidates) Add(now time.Time, c Candidate, ttl time.Duration) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.all = slices.DeleteFunc(cs.all, func(a announcement) bool {
+		return now.After(a.expiresAt) || a.Name == c.Name && (a.Incarnation == c.Incarnation || a.Addr == c.Addr)
+	})
+	sameName := 0
+	for _, a := range cs.all {
+		if a.Name == c.Name {
+			sameName++
+		}
+	}
+	if len(cs.all) < candidatesMax && sameName < candidatesPerNameMax {
+		cs.all = append(cs.all, announcement{c, now.Add(ttl)})
+	}
+}
+
+// List returns the candidates that are neither members nor revoked, sorted by name and address.
+func (cs *Candidates) List(now time.Time, members *wire.Members) (all []Candidate) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, a := range cs.all {
+		_, isMember := findIncarnation(members, a.Incarnation)
+		if !isMember && !now.After(a.expiresAt) && a.IssuedAt >= members.NotBefore(a.Name) {
+			all = append(all, a.Candidate)
+		}
+	}
+	slices.SortFunc(all, func(a, b Candidate) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Addr, b.Addr))
+	})
+	return all
+}

@@ -1,0 +1,137 @@
+package forming
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/transport"
+)
+
+// Command forms a cluster.
+type Command struct {
+	Goal       Goal
+	BackupFile string   // contains Goal.Backup
+	Endpoints  []string // addresses of one or more replicas
+	Call       Caller
+	Progress   func(text string) // is told each step, and what the command waits for
+}
+
+// ErrIncomplete means that the context has ended before all replicas were members. The command can be repeated.
+var ErrIncomplete = errors.New("the cluster is not complete yet")
+
+const (
+	// retryPause is the average pause before the command asks the replicas again.
+	retryPause = 200 * time.Millisecond
+	// refusalsMax is how many steps may be refused. Concurrent commands cause a few refusals, and a full disk any number.
+	refusalsMax = 5
+)
+
+// Form forms a cluster from the replicas in the join list of the endpoints, unless it exists already. When all of them
+// are members, it returns their descriptions, and whether the cluster existed before this command changed anything.
+func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) {
+	existed = true
+	addrs, refusals, state := c.Endpoints, 0, "no replica has responded"
+	for ctx.Err() == nil {
+		results := c.Call.CallAll(ctx, addrs, &Request{Kind: KindDescribe})
+		next, err := c.decide(&results, addrs)
+		if err != nil || next.kind == "" {
+			return results.Survey, existed, err
+		}
+		asked := addrs
+		if len(results.Survey) > 0 {
+			addrs = sortedSet(results.Survey.addrs(), results.Survey.listed())
+		}
+		if next.kind == KindDescribe && len(sortedSet(asked, addrs)) > len(sortedSet(asked)) {
+			continue // we have only just learned some of the addresses
+		}
+		if text := describeStep(next, &results); text != state && ctx.Err() == nil {
+			state = text
+			c.Progress(text)
+		}
+		if next.kind != KindDescribe {
+			results, existed = c.send(ctx, next), false
+			if len(results.Refusals)+len(results.Errors) == 0 {
+				continue
+			}
+			for addr, refusal := range results.Refusals {
+				if refusals++; refusals > refusalsMax*len(addrs) {
+					return nil, false, fmt.Errorf("%s refuses to %s: %s", addr, next.kind, refusal)
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(retryPause/2 + rand.N(retryPause)):
+		}
+	}
+	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, state, context.Cause(ctx))
+}
+
+// decide returns the next step after the replicas at some addresses have been asked for their descriptions.
+func (c *Command) decide(r *Results, asked []string) (step, error) {
+	if err := r.foreignError(); err != nil {
+		return step{}, err
+	}
+	for addr, refusal := range r.Refusals {
+		return step{}, fmt.Errorf("%s refuses: %s", addr, refusal)
+	}
+	if len(r.Survey) == 0 {
+		return step{kind: KindDescribe, addrs: asked}, nil
+	}
+	return c.Goal.next(r.Survey)
+}
+
+// foreignError returns an error if a replica and the caller do not accept each other's certificates.
+func (r *Results) foreignError() error {
+	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
+		if err := r.Errors[addr]; errors.Is(err, transport.ErrUntrusted) {
+			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates: %w", addr, err)
+		}
+	}
+	return nil
+}
+
+// send sends the request of a step.
+func (c *Command) send(ctx context.Context, s step) Results {
+	request := &Request{Kind: s.kind, Plan: s.plan}
+	if s.kind != KindPrepare || s.plan.Backup == "" {
+		return c.Call.CallAll(ctx, s.addrs, request)
+	}
+	return callEach(s.addrs, func(addr string) (*Response, error) {
+		file, err := os.Open(c.BackupFile)
+		if err != nil {
+			return &Response{Refusal: err.Error()}, nil
+		}
+		defer file.Close() // read only
+		return c.Call.call(ctx, addr, request, file)
+	})
+}
+
+// describeStep describes a step for people.
+func describeStep(s step, r *Results) string {
+	replicas := make([]string, len(s.addrs))
+	for i, addr := range s.addrs {
+		if d := r.Survey[addr]; d != nil {
+			replicas[i] = d.Name
+		} else {
+			replicas[i] = fmt.Sprintf("%s (%v)", addr, r.Errors[addr])
+		}
+	}
+	verb := "waiting for "
+	switch {
+	case s.kind == KindActivate:
+		verb = "starting "
+	case s.kind == KindPrepare && s.plan.Backup != "":
+		verb = "sending the backup to "
+	case s.kind == KindPrepare:
+		verb = "preparing "
+	}
+	return verb + strings.Join(replicas, ", ")
+}

@@ -1,0 +1,180 @@
+package forming
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// These factors are multiples of Healer.Suspect (rule J7).
+const (
+	// silenceFactor is how long a member must be silent before it is replaced.
+	silenceFactor = 5
+	// autoSilenceFactor applies without approval, unless the candidate has taken over the address of the member. Only time
+	// can tell a partition or a restart from a lost machine.
+	autoSilenceFactor = 300
+)
+
+// Healer decides about candidates and replacements, as one member sees them at one moment.
+type Healer struct {
+	Members     wire.Members
+	Silence     map[epaxos.ReplicaID]time.Duration // as in Description; this member has 0
+	Candidates  []Candidate
+	Suspect     time.Duration // a member that is silent for this long counts as down
+	AutoReplace bool
+}
+
+// ErrTooEarly means that a member has not been silent for long enough yet.
+var ErrTooEarly = errors.New("it may only be restarting")
+
+// Check returns the reason why a candidate must not be approved, or nil (rule J6).
+func (h *Healer) Check(c *Candidate) error {
+	for _, other := range h.Candidates {
+		if other.Name == c.Name && other.Incarnation != c.Incarnation {
+			return fmt.Errorf("two processes wait under the name %s, at %s and %s: stop one of them", c.Name,
+				min(c.Addr, other.Addr), max(c.Addr, other.Addr))
+		}
+	}
+	up := slices.DeleteFunc(slices.Clone(h.Members.Voters), func(v wire.Member) bool {
+		return h.Silence[v.Replica] >= h.Suspect
+	})
+	if need := len(h.Members.Voters) - h.Members.F; len(up) < need {
+		return fmt.Errorf("the cluster cannot change its members, because it needs %d voters and has %d. Start the others, "+
+			"and mount their disks if they came back empty. If these are lost, %s", need, len(up), lostQuorumAdvice)
+	}
+	if c.FormatMax < h.Members.Format {
+		return fmt.Errorf("the cluster has format level %d, but %s only supports %d: upgrade it", h.Members.Format, c.Name,
+			c.FormatMax)
+	}
+	for _, m := range h.Members.All() {
+		switch silence := h.Silence[m.Replica]; {
+		case m.Name != c.Name && m.Addr == c.Addr:
+			return fmt.Errorf("%s waits at %s, which is the address of the member %s: give it the certificate of %s, or "+
+				"remove that member", c.Name, c.Addr, m.Name, m.Name)
+		case m.Name != c.Name:
+		case silence < h.Suspect && m.Addr != c.Addr:
+			return fmt.Errorf("the member %s works at %s, so the process at %s cannot have its name: stop one of them, or "+
+				"give the new one a certificate with another name", m.Name, m.Addr, c.Addr)
+		case silence < silenceFactor*h.Suspect:
+			return fmt.Errorf("the member %s must be silent for %v first, because %w", m.Name, silenceFactor*h.Suspect,
+				ErrTooEarly)
+		}
+	}
+	return nil
+}
+
+// HasWork reports whether Next may return a change.
+func (h *Healer) HasWork() bool {
+	replaces := func(learner wire.Member) bool { return h.voterIndex(learner.Name) >= 0 }
+	return slices.ContainsFunc(h.Members.Learners, replaces) || slices.ContainsFunc(h.Candidates, h.mayApprove)
+}
+
+// voterIndex returns the index of the voter with a name, or -1.
+func (h *Healer) voterIndex(name string) int {
+	return slices.IndexFunc(h.Members.Voters, func(v wire.Member) bool { return v.Name == name })
+}
+
+// mayApprove reports whether a candidate can replace a member without a command, as far as this member knows.
+func (h *Healer) mayApprove(c Candidate) bool {
+	return h.AutoReplace && c.AutoReplace && len(named(&h.Members, c.Name)) > 0 && h.Check(&c) == nil
+}
+
+// Change is a membership change with its reason.
+type Change struct {
+	Members wire.Members
+	Reason  string
+}
+
+// Next returns the change that this member should propose, or nil (rules J7 and J8). The survey must be the result of
+// asking at the addresses of all members.
+func (h *Healer) Next(s Survey) *Change {
+	for _, learner := range h.Members.Learners {
+		i := h.voterIndex(learner.Name)
+		if i < 0 {
+			continue
+		}
+		switch old := h.Members.Voters[i]; {
+		case s.isReady(old):
+			return &Change{h.without(learner), "the member " + old.Name + " works again, so it is not replaced"}
+		case s.isReady(learner) && h.isSilent(s, old, silenceFactor):
+			return &Change{h.replaced(old, learner), "the new " + old.Name + " has caught up, and replaces the silent member"}
+		}
+	}
+	for _, c := range h.Candidates {
+		if h.mayApprove(c) && !slices.ContainsFunc(named(&h.Members, c.Name), func(m wire.Member) bool {
+			if d := s[m.Addr]; d != nil && d.Incarnation == c.Incarnation {
+				return !h.isSilent(s, m, silenceFactor)
+			}
+			return !h.isSilent(s, m, autoSilenceFactor)
+		}) {
+			return &Change{h.admitted(&c), "the empty replica " + c.Name + " joins, to replace the silent member"}
+		}
+	}
+	return nil
+}
+
+// describing returns the description of a member, or nil if it has not responded at its address.
+func (s Survey) describing(m wire.Member) *Description {
+	if d := s[m.Addr]; d != nil && d.Incarnation == m.Incarnation {
+		return d
+	}
+	return nil
+}
+
+func (s Survey) isReady(m wire.Member) bool {
+	d := s.describing(m)
+	return d != nil && d.Ready
+}
+
+// isSilent reports whether a member does not respond, a quorum of voters does, and none of them has heard from it for a
+// multiple of Suspect.
+func (h *Healer) isSilent(s Survey, m wire.Member, factor time.Duration) bool {
+	witnesses := 0
+	for _, v := range h.Members.Voters {
+		if d := s.describing(v); d != nil {
+			if d.Silence[m.Replica] < factor*h.Suspect {
+				return false
+			}
+			witnesses++
+		}
+	}
+	return s.describing(m) == nil && witnesses >= len(h.Members.Voters)-h.Members.F
+}
+
+// without returns the next epoch without a member.
+func (h *Healer) without(m wire.Member) wire.Members {
+	next := h.Members.Clone()
+	next.Epoch++
+	is := func(other wire.Member) bool { return other == m }
+	next.Voters, next.Learners = slices.DeleteFunc(next.Voters, is), slices.DeleteFunc(next.Learners, is)
+	return next
+}
+
+// admitted returns the next epoch, in which a candidate is the only learner of its name.
+func (h *Healer) admitted(c *Candidate) wire.Members {
+	next := h.Members.Clone()
+	next.Learners = append(slices.DeleteFunc(next.Learners, func(l wire.Member) bool { return l.Name == c.Name }),
+		wire.Member{Replica: next.NextReplica, Incarnation: c.Incarnation, Name: c.Name, Addr: c.Addr})
+	next.Epoch++
+	next.NextReplica++
+	return next
+}
+
+// replaced returns the next epoch, in which a learner has the vote and the local reads of an old voter.
+func (h *Healer) replaced(old, learner wire.Member) wire.Members {
+	next := h.without(learner)
+	next.Voters[slices.Index(next.Voters, old)] = learner
+	slices.SortFunc(next.Voters, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
+	for _, l := range next.LocalReads {
+		if i := slices.Index(l.Readers, old.Replica); i >= 0 {
+			l.Readers[i] = learner.Replica
+			slices.Sort(l.Readers)
+		}
+	}
+	return next
+}

@@ -1,0 +1,82 @@
+package forming
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Auto, as the value of f or e, means the largest possible value.
+const Auto = -1
+
+// Plan describes the beginning of a history.
+type Plan struct {
+	Members Members `json:"members"`          // the first epoch
+	Backup  string  `json:"backup,omitempty"` // digest of the backup with the first state; empty for an empty state
+}
+
+// Equal reports whether two plans are the same. A nil plan equals no plan.
+func (p *Plan) Equal(other *Plan) bool {
+	return p != nil && other != nil && p.Backup == other.Backup && bytes.Equal(p.Members.encode(), other.Members.encode())
+}
+
+// history returns the history that the plan begins, or 0 for a nil plan.
+func (p *Plan) history() epaxos.HistoryID {
+	if p == nil {
+		return 0
+	}
+	return p.Members.HistoryID
+}
+
+// Members is a membership whose JSON form contains the encoding of package wire.
+type Members struct{ wire.Members }
+
+// FirstMembers returns the first epoch of a history. The voters must be sorted by ID. f and e may be Auto.
+func FirstMembers(voters []wire.Member, f, e int, format uint32, history epaxos.HistoryID) Members {
+	m := wire.Members{Epoch: 1, F: f, E: e, Format: format, Voters: voters, HistoryID: history}
+	if f == Auto {
+		m.F = (len(voters) - 1) / 2
+	}
+	if e == Auto {
+		m.E = epaxos.LargestE(len(voters), m.F)
+	}
+	for _, v := range voters {
+		m.NextReplica = v.Replica + 1
+	}
+	return Members{m}
+}
+
+func (m *Members) encode() []byte { return wire.AppendMembers(nil, &m.Members) }
+
+// MarshalJSON implements json.Marshaler.
+func (m Members) MarshalJSON() ([]byte, error) { return json.Marshal(m.encode()) }
+
+// UnmarshalJSON implements json.Unmarshaler. It rejects an invalid membership.
+func (m *Members) UnmarshalJSON(text []byte) (err error) {
+	var body []byte
+	if err := json.Unmarshal(text, &body); err != nil {
+		return err
+	}
+	if m.Members, err = wire.DecodeMembers(body); err != nil {
+		return err
+	}
+	return m.Validate()
+}
+
+// findIncarnation returns the member with an incarnation.
+func findIncarnation(m *wire.Members, incarnation uint64) (wire.Member, bool) {
+	for _, member := range m.All() {
+		if member.Incarnation == incarnation {
+			return member, true
+		}
+	}
+	return wire.Member{}, false
+}
+
+// named returns the members with a name, the voter first. There are two while a learner replaces a voter.
+func named(m *wire.Members, name string) []wire.Member {
+	return slices.DeleteFunc(m.All(), func(member wire.Member) bool { return member.Name != name })
+}

@@ -1,0 +1,76 @@
+package forming
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Record is what a data directory contains about the cluster of its replica. A new directory has the zero Record. The
+// replica must save a changed record before it responds.
+type Record struct {
+	// Replica is 0 while the replica waits. Once it is set, neither it nor Plan changes again (rule J1).
+	Replica epaxos.ReplicaID `json:"replica,omitempty"`
+	Name    string           `json:"name,omitempty"` // set together with Replica
+	// Plan is the prepared plan while the replica waits, or nil. Later, it is the plan that the replica starts with. For a
+	// replica that joins after the first epoch, it contains the voters to contact, and not the replica itself.
+	Plan *Plan `json:"plan,omitempty"`
+	// Restored is set when the store contains the whole state of Plan.Backup.
+	Restored bool `json:"restored,omitempty"`
+}
+
+var (
+	// ErrFormed means that the replica is a member already.
+	ErrFormed      = errors.New("it is already a member of a cluster")
+	errOtherPlan   = errors.New("another command has prepared it for other members")
+	errNotIncluded = errors.New("its directory has been emptied in the meantime")
+)
+
+// Prepare returns the record of the replica with an incarnation after it has prepared a plan (rule J3).
+func (r Record) Prepare(incarnation uint64, p *Plan) (Record, error) {
+	switch _, included := findIncarnation(&p.Members.Members, incarnation); {
+	case r.Replica != 0:
+		return r, ErrFormed
+	case !included:
+		return r, errNotIncluded
+	case p.history() <= r.Plan.history() && !p.Equal(r.Plan):
+		return r, errOtherPlan
+	}
+	return Record{Plan: p}, nil
+}
+
+// Activate returns the record of the replica with an incarnation after it has become a member of a plan (rule J4).
+func (r Record) Activate(incarnation uint64, p *Plan) (Record, error) {
+	switch self, included := findIncarnation(&p.Members.Members, incarnation); {
+	case !included:
+		return r, errNotIncluded
+	case !p.Equal(r.Plan):
+		return r, errOtherPlan
+	default:
+		r.Replica, r.Name = self.Replica, self.Name
+		return r, nil
+	}
+}
+
+// Adopt returns the record of the replica with an incarnation after it has read the description of another one. It
+// becomes a member if it is among the members there (rule J5).
+func (r Record) Adopt(incarnation uint64, d *Description) Record {
+	if r.Replica != 0 || d.Members == nil {
+		return r
+	}
+	self, found := findIncarnation(&d.Members.Members, incarnation)
+	if !found {
+		return r
+	}
+	plan := &Plan{Members: *d.Members, Backup: d.Backup}
+	if d.Members.Epoch > 1 {
+		contacts := slices.DeleteFunc(slices.Clone(d.Members.Voters), func(m wire.Member) bool { return m.Name == self.Name })
+		if len(contacts) == 0 {
+			return r // nobody could send it the state
+		}
+		plan = &Plan{Members: FirstMembers(contacts, Auto, Auto, d.Members.Format, d.Members.HistoryID)}
+	}
+	return Record{Replica: self.Replica, Name: self.Name, Plan: plan}
+}

@@ -1,0 +1,114 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/backup"
+	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/transport"
+)
+
+// FormOptions configures Form. Endpoints and TLS are required.
+type FormOptions struct {
+	Endpoints []string    // host:port of one or more of the replicas
+	TLS       *tls.Config // with the certificate of the user "admin", as package profile loads it
+	F, E      *int        // crashes to tolerate, overall and on the fast path; nil is the largest possible number
+	Backup    string      // path of a backup with the first state; empty for an empty cluster
+
+	Progress func(text string) // is told each step, and what Form waits for; may be nil
+}
+
+// FormResult describes the cluster after Form.
+type FormResult struct {
+	Existed bool     // whether it had been formed before
+	Names   []string // the replicas that have responded, sorted
+	History clients.HistoryID
+	Users   []clients.User // who has access according to the backup, sorted by name
+}
+
+// ErrIncomplete means that Form has ended before all replicas were members. It can be repeated.
+var ErrIncomplete = forming.ErrIncomplete
+
+// Form forms a cluster from replicas that wait in Join. It needs all replicas of their Config.Join, and waits for them
+// until ctx ends. It is safe to repeat, to interrupt, and to call from several places at once: it never forms a second
+// cluster from these replicas. If they are all members of one cluster already, it succeeds without a change. If only
+// some are, and the others are empty, it returns an error that says what to do.
+//
+// With a backup, the cluster begins a new history with its keys, users and revocations. Each replica receives the whole
+// file, and needs the disk space to keep it until it has started.
+func Form(ctx context.Context, o FormOptions) (FormResult, error) {
+	if len(o.Endpoints) == 0 || o.TLS == nil {
+		return FormResult{}, errors.New("form a cluster: Endpoints and TLS are required")
+	}
+	auto := forming.Auto
+	command := forming.Command{
+		Goal: forming.Goal{
+			F: *cmp.Or(o.F, &auto), E: *cmp.Or(o.E, &auto),
+			NewHistory: func(after epaxos.HistoryID) epaxos.HistoryID {
+				history, _ := identity.NewHistory(time.Now(), after) // crypto/rand never fails
+				return history
+			},
+		},
+		BackupFile: o.Backup, Endpoints: o.Endpoints, Progress: o.Progress,
+		Call: func(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+			return transport.Call(ctx, o.TLS, addr, request)
+		},
+	}
+	if command.Progress == nil {
+		command.Progress = func(string) {}
+	}
+	var result FormResult
+	if o.Backup != "" {
+		info, users, err := readBackupUsers(ctx, o.Backup)
+		if err != nil {
+			return FormResult{}, err
+		}
+		command.Goal.Backup, command.Goal.BackupMembers, result.Users = info.Digest, info.Members, users
+	}
+	survey, existed, err := command.Form(ctx)
+	if err != nil {
+		return FormResult{}, fmt.Errorf("form a cluster: %w", err)
+	}
+	for _, d := range survey {
+		if d.Replica != 0 {
+			result.Names, result.History = append(result.Names, d.Name), d.History
+		}
+	}
+	slices.Sort(result.Names)
+	result.Names, result.Existed = slices.Compact(result.Names), existed
+	return result, nil
+}
+
+// readBackupUsers verifies a backup, and returns the users that have access in it.
+func readBackupUsers(ctx context.Context, path string) (backup.Info, []clients.User, error) {
+	users := []clients.User{{Name: wire.FirstUser, Admin: true}} // unless the backup has a record of this user
+	info, err := backup.Read(path, func(p *wire.SnapshotPart) error {
+		for _, e := range p.Entries {
+			if !forming.IsUserKey(e.Key) {
+				continue
+			}
+			u, err := wire.DecodeUser(e.Value)
+			if err != nil {
+				return fmt.Errorf("key %q: %w", e.Key[1:], err)
+			}
+			users = slices.DeleteFunc(users, func(other clients.User) bool { return other.Name == u.Name })
+			if !u.HasNoRights() {
+				users = append(users, clients.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write})
+			}
+		}
+		return ctx.Err()
+	})
+	slices.SortFunc(users, func(a, b clients.User) int { return cmp.Compare(a.Name, b.Name) })
+	return info, users, err
+}

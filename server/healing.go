@@ -1,0 +1,178 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/transport"
+)
+
+// What a member does for replicas that wait (section J of docs/protocol.md). None of it runs on the event loop.
+
+// handleCall implements transport.CallHandler.
+func (s *Server) handleCall(call *transport.IncomingCall) []byte {
+	<-s.hostCreated
+	response := forming.Response{Description: s.config.describe(s.credential, s.dir.Identity.Incarnation)}
+	response.Description.SetRecord(s.dir.Record)
+	if err := s.serveCall(call, &response.Description); err != nil {
+		response.Refusal = err.Error()
+	}
+	return response.Encode()
+}
+
+// serveCall serves a call, and adds to the description what the caller may know.
+func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
+	view := s.sharedMembers.Load()
+	d.History, d.Started = view.members.HistoryID, true
+	request, _, err := forming.ReadRequest(call)
+	if err != nil {
+		return err
+	}
+	if caller := call.Caller; caller.IsReplica() {
+		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
+			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)
+			return err
+		}
+	} else if s.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
+		view = nil // after a restore, even the user who has formed the cluster may be unknown
+	}
+	if view != nil && view.role != replica.Joining {
+		status := s.Status()
+		d.Members, d.Silence = &forming.Members{Members: view.members}, s.silence(view)
+		d.Members.LocalReads = nil // they can be large, and no caller needs them
+		d.Ready = status.NotReady() == "" && status.NotCaughtUp() == ""
+	}
+	switch {
+	case request.Kind == forming.KindPrepare:
+		return forming.ErrFormed
+	case request.Kind == forming.KindAnnounce && call.Caller.IsReplica() && d.Members != nil:
+		return s.noteCandidate(call, *request.Candidate)
+	}
+	return nil
+}
+
+// noteCandidate remembers a replica that waits, and returns the reason why it cannot be approved.
+func (s *Server) noteCandidate(call *transport.IncomingCall, c forming.Candidate) error {
+	c.Name, c.IssuedAt = call.Caller.Replica, identity.IssuedAt(call.Certificate)
+	c.Addr = cmp.Or(c.Addr, call.Addr.String())
+	if len(c.Addr) > wire.EndpointMax || config.CheckReachable(c.Addr) != nil {
+		return fmt.Errorf("%.80q is not an address at which others can reach it: correct --advertise", c.Addr)
+	}
+	s.candidates.Add(time.Now(), c, 2*forming.CallTimeout+4*s.config.Timing.Suspect) // at least two of its rounds
+	if err := s.healer().Check(&c); !errors.Is(err, forming.ErrTooEarly) {
+		return err
+	}
+	return nil
+}
+
+// silence returns, for each peer, how long this replica has known it without hearing from it.
+func (s *Server) silence(view *publishedMembers) map[epaxos.ReplicaID]time.Duration {
+	all := map[epaxos.ReplicaID]time.Duration{}
+	for _, p := range view.peers {
+		all[p.id] = s.now() - p.knownSince
+		if heard := s.host.LastHeard(p.id); !heard.IsZero() {
+			all[p.id] = time.Since(heard)
+		}
+	}
+	return all
+}
+
+// healer returns what this replica knows now.
+func (s *Server) healer() *forming.Healer {
+	view := s.sharedMembers.Load()
+	return &forming.Healer{
+		Members: view.members, Silence: s.silence(view), Candidates: s.candidates.List(time.Now(), &view.members),
+		Suspect: s.config.Timing.Suspect, AutoReplace: s.config.AutoReplace,
+	}
+}
+
+// waitingStatuses returns the candidates for Status.Waiting.
+func (s *Server) waitingStatuses() (all []clients.WaitingReplica) {
+	h := s.healer()
+	for _, c := range h.Candidates {
+		w := clients.WaitingReplica{Name: c.Name, Addr: c.Addr, Incarnation: strconv.FormatUint(c.Incarnation, 16)}
+		if err := h.Check(&c); err != nil {
+			w.Refusal, w.Temporary = err.Error(), errors.Is(err, forming.ErrTooEarly)
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
+// heal proposes the changes that replace silent members, until ctx ends. All voters do this, and all but one of their
+// changes for an epoch have no effect (rule M1).
+func (s *Server) heal(ctx context.Context) {
+	for sleepAbout(ctx, s.config.Timing.Suspect) {
+		h := s.healer()
+		if s.sharedMembers.Load().role != replica.Voter || !h.HasWork() {
+			continue
+		}
+		var addrs []string
+		for _, m := range h.Members.All() {
+			addrs = append(addrs, m.Addr)
+		}
+		results := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe})
+		if change := s.healer().Next(results.Survey); change != nil { // an epoch may have begun in the meantime
+			s.proposeChange(ctx, change)
+		}
+	}
+}
+
+// proposeChange proposes a change and waits for its result. If it fails, the next round of heal decides again.
+func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
+	done := make(chan struct{})
+	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlReconfigure, Members: &change.Members})
+	s.submitControl(&call{
+		request: epaxos.Request{Payload: payload}, deadline: time.Now().Add(forming.CallTimeout),
+		done: func(reply Reply, err error) {
+			defer close(done)
+			if err != nil {
+				s.log.Warn("cannot change the members, will try again", "reason", change.Reason, "error", err)
+			} else if result, err := wire.DecodeControlResult(reply.Result); err == nil && result.RefusalReason == "" {
+				s.log.Warn("changed the members", "reason", change.Reason, "epoch", change.Members.Epoch)
+			}
+		},
+	})
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// findMovedPeers looks for silent peers at the addresses of Config.Join, until ctx ends. Without this, the replicas could
+// not find each other if all their addresses change at once.
+func (s *Server) findMovedPeers(ctx context.Context) {
+	for sleepAbout(ctx, 2*s.config.Timing.Suspect) {
+		view := s.sharedMembers.Load()
+		addrs, anySilent := slices.Clone(s.config.Join), false
+		for _, m := range view.members.All() {
+			if m.Replica != s.id && s.host.Suspected(m.Replica) {
+				anySilent = true
+			} else {
+				addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == m.Addr })
+			}
+		}
+		if !anySilent {
+			continue
+		}
+		results := forming.Caller(s.host.Call).CallAll(ctx, addrs, &forming.Request{Kind: forming.KindDescribe})
+		for addr, d := range results.Survey {
+			m, _, found := view.members.Find(d.Replica)
+			if found && m.Incarnation == d.Incarnation && m.Addr != addr && m.Replica != s.id && s.host.Suspected(m.Replica) {
+				s.inbox.runOnLoop(func() { s.setFallbackAddr(m.Replica, addr) })
+			}
+		}
+	}
+}

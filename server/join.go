@@ -1,0 +1,217 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/forming"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/diskstore"
+	"github.com/epaxos/epaxos/transport"
+)
+
+// Join waits until the replica is a member of a cluster, so that it can be opened. If its directory already belongs to
+// a member, Join returns at once. If the directory is empty or missing, Join creates a new replica in it, which never
+// has the ID of an earlier one. That replica waits until Form includes it, or until the cluster at the addresses of
+// Config.Join adds it (see clients.Admin.AddMember and ReplaceMember).
+//
+// Each time the reason for waiting changes, it is logged and passed to report, which may be nil. The reason says what
+// to do. If ctx ends first, its error is returned, and a later call continues. Join does not close Config.Conn.
+func Join(ctx context.Context, config Config, report func(reason string)) error {
+	config.setDefaults()
+	credential, err := config.loadCredential()
+	if err != nil {
+		return err
+	}
+	dir, err := config.openOrCreateDirectory(credential)
+	if err != nil {
+		return err
+	}
+	defer dir.Unlock() //nolint:errcheck // nothing is written to the lock
+	if dir.Record.Replica != 0 {
+		return nil
+	}
+	if err := dir.RemovePartialBackups(); err != nil {
+		return err
+	}
+	conn, err := config.listen()
+	if err != nil {
+		return err
+	}
+	if config.Conn == nil {
+		defer conn.Close()
+	}
+	w := &waitingReplica{
+		config: config, credential: credential, incarnation: dir.Identity.Incarnation, dir: dir, report: report,
+		log: slog.New(newRateLimitedHandler(config.Logger.Handler())).With("name", credential.Name.Replica),
+	}
+	ctx, w.finish = context.WithCancelCause(ctx)
+	defer w.finish(nil)
+	port, err := transport.OpenPort(conn, credential, w.handleCall, w.log)
+	if err != nil {
+		return err
+	}
+	w.poll(ctx, port.Call)
+	if err := errors.Join(port.Close(), w.saveErr); err != nil || dir.Record.Replica != 0 {
+		return err
+	}
+	return context.Cause(ctx)
+}
+
+// openOrCreateDirectory opens the data directory. If it is empty, it creates a new incarnation there (rule J1).
+func (c *Config) openOrCreateDirectory(credential *identity.Credential) (*forming.Directory, error) {
+	dir, err := c.openDirectory(credential)
+	if err == nil && dir.Record.Replica == 0 && len(c.Join) == 0 {
+		return nil, errors.Join(fmt.Errorf("%w: %s belongs to no member yet", ErrEmpty, c.Dir), dir.Unlock())
+	}
+	if !errors.Is(err, ErrEmpty) || len(c.Join) == 0 {
+		return dir, err
+	}
+	id := diskstore.Identity{Cluster: credential.Name.ClusterID()}
+	if id.Incarnation, err = identity.NewIncarnation(); err != nil {
+		return nil, err
+	}
+	if err := diskstore.Create(diskstore.Options{Dir: c.Dir, Identity: id}); err != nil {
+		return nil, err
+	}
+	return c.openDirectory(credential)
+}
+
+// openDirectory locks the data directory. If it belongs to a member, that must have the name in the certificate.
+func (c *Config) openDirectory(credential *identity.Credential) (*forming.Directory, error) {
+	dir, err := forming.OpenDirectory(c.Dir, credential.Name.ClusterID())
+	if err != nil {
+		return nil, c.retireIfDamaged(err)
+	}
+	if r := dir.Record; r.Replica != 0 && r.Name != credential.Name.Replica {
+		return nil, errors.Join(fmt.Errorf("open %s: %w: it belongs to %s, but the certificate in %s to %s", c.Dir,
+			ErrForeign, r.Name, c.CertFile, credential.Name.Replica), dir.Unlock())
+	}
+	return dir, nil
+}
+
+// describe returns the part of a replica's description that does not depend on whether it is a member.
+func (c *Config) describe(credential *identity.Credential, incarnation uint64) forming.Description {
+	return forming.Description{
+		Name: credential.Name.Replica, IssuedAt: identity.IssuedAt(credential.Certificate()), Incarnation: incarnation,
+		Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax(),
+	}
+}
+
+// waitingReplica is a replica that has no ID yet.
+type waitingReplica struct {
+	config      Config
+	credential  *identity.Credential
+	incarnation uint64
+	log         *slog.Logger
+	report      func(reason string)
+	finish      context.CancelCauseFunc // ends poll
+
+	mu      sync.Mutex
+	dir     *forming.Directory
+	saveErr error // after an error, nothing more is saved
+}
+
+// poll announces the replica and looks for members that include it, until ctx ends.
+func (w *waitingReplica) poll(ctx context.Context, call forming.Caller) {
+	self := forming.Candidate{
+		Name: w.credential.Name.Replica, Incarnation: w.incarnation, Addr: w.config.Advertise,
+		AutoReplace: w.config.AutoReplace, FormatMax: w.config.formatMax(),
+	}
+	last := ""
+	setReason := func(reason string) {
+		if reason == last || ctx.Err() != nil {
+			return
+		}
+		last = reason
+		w.log.Warn("the replica is not a member yet", "reason", reason)
+		if w.report != nil {
+			w.report(reason)
+		}
+	}
+	setReason("its directory is new, so it asks the replicas of --join")
+	for {
+		survey, reason := call.Announce(ctx, w.config.Join, self)
+		for _, d := range survey {
+			// An error ends ctx, and Join returns it.
+			_ = w.update(func(r forming.Record) (forming.Record, error) { return r.Adopt(w.incarnation, d), nil })
+		}
+		setReason(reason)
+		if !sleepAbout(ctx, w.config.Timing.Suspect) {
+			return
+		}
+	}
+}
+
+// sleepAbout waits for a random time with this average. It returns false if ctx ends first.
+func sleepAbout(ctx context.Context, average time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(average/2 + rand.N(average+1)):
+		return true
+	}
+}
+
+// update changes the record and saves it. It ends the waiting if the replica has become a member, or if the disk fails.
+func (w *waitingReplica) update(change func(forming.Record) (forming.Record, error)) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.saveErr != nil {
+		return w.saveErr
+	}
+	next, err := change(w.dir.Record)
+	if err != nil || next == w.dir.Record {
+		return err
+	}
+	if w.saveErr = w.dir.Save(next); w.saveErr != nil || next.Replica != 0 {
+		w.finish(w.saveErr)
+	}
+	if w.saveErr == nil && next.Replica != 0 {
+		w.log.Info("the replica has become a member", "replica", next.Replica, "history", next.Plan.Members.HistoryID)
+	}
+	return w.saveErr
+}
+
+// handleCall implements transport.CallHandler.
+func (w *waitingReplica) handleCall(call *transport.IncomingCall) []byte {
+	var response forming.Response
+	if err := w.serveCall(call); err != nil {
+		response.Refusal = err.Error()
+	}
+	response.Description = w.config.describe(w.credential, w.incarnation)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	response.Description.SetRecord(w.dir.Record)
+	return response.Encode()
+}
+
+func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
+	request, rest, err := forming.ReadRequest(call)
+	switch {
+	case err != nil:
+		return err
+	case call.Caller.IsReplica() && (request.Kind == forming.KindDescribe || request.Kind == forming.KindAnnounce):
+		return nil
+	case call.Caller.Client != wire.FirstUser:
+		w.log.Warn("a request was denied", "caller", call.Caller, "remote", call.Addr)
+		return fmt.Errorf("only the user %s may form a cluster, and this is %s: use that certificate", wire.FirstUser,
+			call.Caller)
+	case request.Kind == forming.KindActivate:
+		return w.update(func(r forming.Record) (forming.Record, error) { return r.Activate(w.incarnation, request.Plan) })
+	case request.Kind != forming.KindPrepare:
+		return nil
+	}
+	if digest := request.Plan.Backup; digest != "" {
+		if err := errors.Join(call.RemoveDeadline(), forming.ReceiveBackup(w.config.Dir, digest, rest)); err != nil {
+			return err
+		}
+	}
+	return w.update(func(r forming.Record) (forming.Record, error) { return r.Prepare(w.incarnation, request.Plan) })
+}
