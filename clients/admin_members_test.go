@@ -3,6 +3,7 @@ package clients_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"errors"
 	"strings"
 	"sync"
@@ -157,4 +158,22 @@ func TestChangeMembersAmongOtherEpochs(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRevoke(t *testing.T) {
+	at := func(second int) time.Time { return time.Unix(int64(second), 0).UTC() }
+	var m clients.Members
+	m.Revoke("paris", at(10).Add(time.Millisecond))
+	m.Revoke("paris", at(5)) // a clock that is behind must not bring a certificate back
+	m.Voters = []clients.Member{{Replica: 2, Name: "paris"}}
+	m.Revoke("paris", at(20)) // it would lock out a member
+	paris := clients.Revocation{Name: "paris", NotBefore: at(11)}
+	require.Equal(t, []clients.Revocation{paris}, m.Revocations)
+
+	for i := range wire.RevocationsMax {
+		m.Revoke(fmt.Sprintf("n%03d", i), at(100+i))
+	}
+	require.Len(t, m.Revocations, wire.RevocationsMax)
+	require.Equal(t, "n001", m.Revocations[0].Name)
+	require.Contains(t, m.Revocations, paris, "it protects a member")
 }

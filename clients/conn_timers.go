@@ -334,7 +334,11 @@ func (c *Client) penalizeReplica(replica ReplicaID) {
 }
 
 func (c *Client) recordDialError(d *dialer, err error, refused bool) {
-	c.log.Debug("cannot connect", "error", err)
+	if refused { // an operator has to act, for example replace a certificate
+		c.log.Warn("cannot connect", "error", err)
+	} else {
+		c.log.Debug("cannot connect", "error", err)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d.lastErr, d.refused = err, refused

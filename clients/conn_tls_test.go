@@ -3,6 +3,7 @@ package clients_test
 import (
 	"context"
 	"crypto/tls"
+	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -93,6 +94,39 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 	reply, err := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("command"), Replica: 9}).Wait()
 	if err != nil || reply.Replica != 9 {
 		t.Errorf("%+v, %v", reply, err)
+	}
+}
+
+// lineWriter passes on each line of a log, unless the channel is full.
+type lineWriter chan string
+
+func (w lineWriter) Write(line []byte) (int, error) {
+	select {
+	case w <- string(line):
+	default:
+	}
+	return len(line), nil
+}
+
+func TestReplicaCannotClaimTheIDOfAnotherName(t *testing.T) {
+	secrets, gate := serveSecurely(t)
+	user, err := secrets.Authority.IssueClient("tester", time.Now())
+	require.NoError(t, err)
+	log := make(lineWriter, 100)
+	c, err := clients.Dial(t.Context(), []string{secrets.Members[0].Addr}, clients.WithTLS(user.ClientConfig()),
+		clients.WithoutSession(), clients.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	require.NoError(t, err)
+	defer c.Close()
+	packets := listenUDP(t)
+	serveReplica(t, secrets, 2, secrets.Replicas[0], packets)
+	gate.SetMembers(2, []wire.MemberInfo{
+		{Replica: 1, Name: "n1", Endpoint: secrets.Members[0].Addr}, {Replica: 2, Name: "n2", Endpoint: packets.LocalAddr().String()},
+	})
+	for line := range log {
+		if strings.Contains(line, packets.LocalAddr().String()) {
+			require.Contains(t, line, "which is n2, but the certificate belongs to n1")
+			return
+		}
 	}
 }
 
