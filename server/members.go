@@ -70,10 +70,7 @@ func (s *Server) updatePublishedMembers(now time.Duration, members wire.Members,
 		if i := slices.IndexFunc(before, func(p peer) bool { return p.id == m.Replica }); i >= 0 {
 			p = before[i]
 		}
-		// The removal of a replica revokes its certificate, but it may still finish its last epoch (rules M12 and M18).
-		if _, _, isMember := members.Find(m.Replica); isMember || m.Replica >= members.NextReplica {
-			p.notBefore = members.NotBefore(m.Name)
-		}
+		p.notBefore = notBeforeOf(&m, &members, p.notBefore)
 		f.peers = append(f.peers, p)
 	}
 	shared := *f
@@ -89,6 +86,15 @@ func (s *Server) setFallbackAddr(id epaxos.ReplicaID, addr string) {
 		peers[i].foundAt = addr
 		s.announceMembers()
 	}
+}
+
+// notBeforeOf returns the time before which the certificates of a peer are revoked. A removed replica keeps the time
+// that it had before, because it may still finish its last epoch (rules M12 and M18).
+func notBeforeOf(peer *wire.Member, members *wire.Members, before uint64) uint64 {
+	if _, _, isMember := members.Find(peer.Replica); !isMember && peer.Replica < members.NextReplica {
+		return before
+	}
+	return members.NotBefore(peer.Name)
 }
 
 func (s *Server) announceMembers() {

@@ -104,21 +104,26 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 // the member of a later epoch that it claims to be (rule M13).
 func (s *Server) handleUnknownReplica(from epaxos.ReplicaID, cert *x509.Certificate, body []byte) {
 	hello, err := wire.DecodeHello(body)
-	if err != nil || hello.Replica != from || hello.Members == nil {
-		return
-	}
-	claimed, _, _ := hello.Members.Find(from)
-	if name, err := identity.NameOf(cert); err != nil || name.Replica != claimed.Name {
+	if err != nil || hello.Replica != from {
 		return
 	}
 	s.inbox.runOnLoop(func() {
-		// The node may know the ID although the transport does not. The caller must not speak for that replica.
-		known := slices.ContainsFunc(s.node.Peers(), func(m wire.Member) bool { return m.Replica == from })
-		members, _ := s.node.Members()
-		if !known && identity.CheckNotRevoked(cert, members.NotBefore(claimed.Name)) == nil {
+		if members, _ := s.node.Members(); mayBeNewcomer(&hello, cert, &members, s.node.Peers()) {
 			_ = s.node.HandleHello(s.now(), hello) // the connection is closed in any case
 		}
 	})
+}
+
+// mayBeNewcomer reports whether the certificate of a caller fits its own entry in its hello, and is not revoked
+// according to members. The ID must not be that of a peer, which the node may know before the transport does.
+func mayBeNewcomer(hello *wire.Hello, cert *x509.Certificate, members *wire.Members, peers []wire.Member) bool {
+	name, err := identity.NameOf(cert)
+	if err != nil || hello.Members == nil {
+		return false
+	}
+	claimed, _, _ := hello.Members.Find(hello.Replica)
+	return claimed.Name == name.Replica && identity.CheckNotRevoked(cert, members.NotBefore(name.Replica)) == nil &&
+		!slices.ContainsFunc(peers, func(m wire.Member) bool { return m.Replica == hello.Replica })
 }
 
 // receiveFrame decodes a peer's frame and adds it to the inbox. Decoding is done on the goroutine of the transport, to
