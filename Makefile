@@ -76,6 +76,9 @@ soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz
 drill: ## let regions fail for a long time under load, with 2 GiB of data: 25 minutes; needs root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestDrill ./verification/process -args -drill=2048 $(test_flags)
 
+journey: ## form, heal, grow, upgrade and restore a cluster under load: 2 minutes; needs openssl, and root or "unshare -r"
+	.ci/must-test $(GO) test -count=1 -v -run TestJourney ./verification/process -args -journey $(test_flags)
+
 campaign: ## run one long test; NAME= is one of:
 	$(if $(campaign.$(NAME)),,$(error NAME must be one of the campaigns that "make" lists))
 	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v $(campaign.$(NAME)) $(test_flags)
