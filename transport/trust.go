@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -40,10 +39,10 @@ func (h *Host) reloadLoop() {
 				continue
 			}
 			*checked = version
-			if err := credential.CheckStillTrusted(conn.ConnectionState().TLS.PeerCertificates); err != nil {
+			if credential.CheckStillTrusted(conn.ConnectionState().TLS.PeerCertificates) != nil {
 				h.config.Logger.Info("closing a connection whose authority is no longer trusted",
 					slog.Any("remote", conn.RemoteAddr()))
-				closeConn(conn, CloseUntrusted, fmt.Sprintf("the authorities have changed: %v", err))
+				closeConn(conn, CloseUntrusted, "the connection began with a certificate whose authority was removed")
 			}
 		}
 	}
