@@ -27,7 +27,7 @@ func (a Admin) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
 type Status struct {
 	Replica    ReplicaID `json:"replica"`
 	Name       string    `json:"name,omitempty"`
-	Cluster    string    `json:"cluster"`
+	Cluster    string    `json:"cluster"` // the name in its certificates
 	Version    string    `json:"version"` // version of the program
 	Time       time.Time `json:"time"`    // clock of the replica, when it created this status
 	Role       Role      `json:"role"`

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -85,7 +84,7 @@ func (s *Server) publishStatus() {
 	status := &Status{
 		Replica: s.id, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
 		Formats: []uint32{wire.FormatMin, s.config.formatMax()},
-		Cluster: hex.EncodeToString(s.dir.Identity.Cluster[:]), Version: programVersion, Time: time.Now(),
+		Cluster: s.credential.Name.Cluster, Version: programVersion, Time: time.Now(),
 		Admitted: n.ProbationOver, DiskFull: n.DiskFullReason, UptimeMS: s.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.PendingInstances, Led: n.Stats.Led, Fast: n.Stats.FastCommits, Slow: n.Stats.SlowCommits,

@@ -14,12 +14,13 @@ import (
 // Profile contains the settings that are required to connect to a cluster. The fields can be passed to clients.Dial,
 // clients.WithTLS, clients.WithCluster and clients.WithHistory.
 type Profile struct {
-	User      string // the name in the certificate
-	Cluster   [16]byte
-	HistoryID clients.HistoryID
-	Endpoints []string
-	TLS       *tls.Config
-	Warnings  []string // problems with the certificate and the key
+	User        string // the name in the certificate
+	ClusterName string // the name of the cluster in the certificate
+	Cluster     [16]byte
+	HistoryID   clients.HistoryID
+	Endpoints   []string
+	TLS         *tls.Config
+	Warnings    []string // problems with the certificate and the key
 }
 
 // Load reads a profile and the certificate and key that it refers to.

@@ -55,7 +55,7 @@ func TestClientWithoutAProfile(t *testing.T) {
 	}
 	do(cli.ExitUsage, "set EPAXOS_ENDPOINTS, EPAXOS_TLS_KEY, or EPAXOS_PROFILE", "get a")
 	vars[profile.EnvEndpoints], vars[profile.EnvKey] = "127.0.0.1:1, "+access.Endpoints[0], admin.Key
-	do(cli.ExitOK, "epaxos://CLUSTER/client/shop", "access add shop --write shop/")
+	do(cli.ExitOK, "epaxos://"+access.ClusterName+"/client/shop", "access add shop --write shop/")
 	require.NoFileExists(t, shop.Cert)
 	do(cli.ExitUsage, "invalid name", "access add a/b --write shop/")
 	do(cli.ExitOK, "n1", "member set --f 0 --e 0")

@@ -151,7 +151,7 @@ func (r *repl) connectAndGreet(ctx context.Context, c *cli.ClientFlags, access p
 				near = fmt.Sprintf("replica %d", replica.Replica)
 			}
 		}
-		fmt.Fprintf(r.env.Stdout, "connected to %s of cluster %x\n", near, access.Cluster)
+		fmt.Fprintf(r.env.Stdout, "connected to %s of cluster %s\n", near, access.ClusterName)
 		return nil
 	})
 	if err != nil {

@@ -49,7 +49,7 @@ type Options struct {
 // Layout contains the paths of a new cluster. Slices are in the order of the replica IDs, which start with 1.
 type Layout struct {
 	Dir          string
-	Cluster      identity.ClusterID
+	Cluster      string // the name of the cluster
 	AuthorityDir string // directory of the authority
 	Addrs        []string
 	ConfigPaths  []string // configuration files
@@ -243,7 +243,7 @@ func listenAddr(addr string) string {
 }
 
 func buildClient(dir string, cluster *identity.Cluster, now time.Time) error {
-	profile := config.Profile{Cluster: config.ClusterID(cluster.ID), HistoryID: cluster.HistoryID}
+	var profile config.Profile
 	for _, m := range cluster.Members {
 		profile.Endpoints = append(profile.Endpoints, m.Addr)
 	}
@@ -328,7 +328,7 @@ func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err e
 
 func layout(dir string, cluster *identity.Cluster) Layout {
 	l := Layout{
-		Dir: dir, Cluster: cluster.ID,
+		Dir: dir, Cluster: cluster.Authority.Cluster,
 		AuthorityDir: filepath.Join(dir, authorityDir), ProfilePath: filepath.Join(dir, profileFile),
 	}
 	for _, m := range cluster.Members {

@@ -45,7 +45,7 @@ func TestInit(t *testing.T) {
 		if len(c.Join) != 3 || c.Listen != made.Addrs[i] || c.Name != "abc"[i:i+1] {
 			t.Errorf("%s: %+v", path, c)
 		}
-		data, err := forming.OpenDirectory(c.Dir, made.Cluster)
+		data, err := forming.OpenDirectory(c.Dir, identity.ClusterIDOf(made.Cluster))
 		require.NoError(t, err)
 		require.NoError(t, data.Unlock())
 		incarnations[data.Identity.Incarnation] = true
@@ -63,12 +63,12 @@ func TestInit(t *testing.T) {
 		t.Errorf("incarnations %v: each replica needs its own", incarnations)
 	}
 	access, err := profile.Load(filepath.Join(moved, "client.yaml"))
-	if err != nil || identity.ClusterID(access.Cluster) != made.Cluster ||
+	if err != nil || access.Cluster != identity.ClusterIDOf(made.Cluster) ||
 		strings.Join(access.Endpoints, " ") != "127.0.0.1:7401 127.0.0.1:7402 127.0.0.1:7403" {
 		t.Errorf("%+v, %v", access, err)
 	}
 	if authority, err := identity.LoadAuthority(filepath.Join(moved, "authority")); err != nil ||
-		identity.ClusterIDOf(authority.Cluster) != made.Cluster {
+		authority.Cluster != made.Cluster {
 		t.Errorf("authority: %v", err)
 	}
 	checkSecrets(t, moved)
@@ -155,27 +155,17 @@ func TestInitEmptyDirectory(t *testing.T) {
 	}
 }
 
-// Profiles must be rejected if their files do not belong together.
+// Profiles must be rejected if they are missing, or name the certificate of a replica.
 func TestProfileRefused(t *testing.T) {
 	dir := t.TempDir()
 	one, err := Init(Options{Dir: filepath.Join(dir, "one"), ReplicaCount: 1})
 	require.NoError(t, err)
-	two, err := Init(Options{Dir: filepath.Join(dir, "two"), ReplicaCount: 1})
-	require.NoError(t, err)
 	if _, err := profile.Load(filepath.Join(dir, "none.yaml")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no profile: %v", err)
 	}
-	swap := func(from string) {
-		t.Helper()
-		target := filepath.Join(one.Dir, "admin")
-		require.NoError(t, errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(from))))
-	}
-	swap(filepath.Join(two.Dir, "admin"))
-	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
-		t.Errorf("another cluster's certificate: %v", err)
-	}
-	swap(filepath.Join(one.Dir, "n1", "tls"))
-	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
+	admin := filepath.Join(one.Dir, "admin")
+	require.NoError(t, errors.Join(os.RemoveAll(admin), os.CopyFS(admin, os.DirFS(filepath.Join(one.Dir, "n1", "tls")))))
+	if _, err := profile.Load(one.ProfilePath); err == nil || !strings.Contains(err.Error(), "a client needs one for") {
 		t.Errorf("a replica's certificate: %v", err)
 	}
 }

@@ -1,8 +1,6 @@
 package config
 
 import (
-	"encoding/hex"
-	"fmt"
 	"log/slog"
 	"net"
 	"strconv"
@@ -102,25 +100,6 @@ func (c Config) AdminAddress() string {
 type Log struct {
 	Level  slog.Level `mapstructure:"level"`
 	Format string     `mapstructure:"format"` // "text" or "json"
-}
-
-// ClusterID identifies a cluster: 16 random bytes, written as 32 hexadecimal digits.
-type ClusterID [16]byte
-
-// String returns the hexadecimal digits.
-func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
-
-// UnmarshalText parses the result of String.
-func (id *ClusterID) UnmarshalText(text []byte) error { return decodeHex(id[:], text) }
-
-func decodeHex(into, text []byte) error {
-	if len(text) != hex.EncodedLen(len(into)) {
-		return fmt.Errorf("has %d characters, but needs %d hexadecimal digits", len(text), hex.EncodedLen(len(into)))
-	}
-	if _, err := hex.Decode(into, text); err != nil {
-		return fmt.Errorf("%q is not hexadecimal", text)
-	}
-	return nil
 }
 
 // Bytes is a size in bytes.

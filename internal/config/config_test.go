@@ -48,7 +48,7 @@ func TestConcurrentLoads(t *testing.T) {
 	var loads sync.WaitGroup
 	for range 100 {
 		loads.Go(func() {
-			if err := kindCluster.validate("000102030405060708090a0b0c0d0e0f"); err != nil {
+			if err := kindHistory.validate("0001020304050607"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -216,7 +216,7 @@ func TestWrite(t *testing.T) {
 func TestProfile(t *testing.T) {
 	dir := t.TempDir()
 	want := Profile{
-		Cluster: ClusterID{1}, HistoryID: 17, Endpoints: []string{"a:1", "[::1]:2"},
+		HistoryID: 17, Endpoints: []string{"a:1", "[::1]:2"},
 		CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "client.pem"), Key: "/elsewhere/client.key",
 	}
 	path := filepath.Join(dir, "client.yaml")

@@ -90,7 +90,7 @@ func makePathsAbsolute(t *testing.T, c *Config) {
 
 // FuzzProfile is like FuzzLoad, for client profiles.
 func FuzzProfile(f *testing.F) {
-	const profile = "cluster: 0123456789abcdef0123456789abcdef\nendpoints: [a:1, '[::1]:7']\nca: a\ncert: b\nkey: c\n"
+	const profile = "history: 0123456789abcdef\nendpoints: [a:1, '[::1]:7']\nca: a\ncert: b\nkey: c\n"
 	f.Add([]byte(profile))
 	for _, seed := range yamlSeeds {
 		f.Add([]byte(seed))
@@ -110,7 +110,7 @@ func FuzzProfile(f *testing.F) {
 		path := filepath.Join(t.TempDir(), "again.yaml")
 		require.NoError(t, WriteProfile(path, p))
 		read, err := LoadProfile(path)
-		if err != nil || len(read.Endpoints) != len(p.Endpoints) || read.Cluster != p.Cluster {
+		if err != nil || len(read.Endpoints) != len(p.Endpoints) || read.HistoryID != p.HistoryID {
 			t.Fatalf("violation of integrity: wrote %+v, read %+v, %v", p, read, err)
 		}
 	})

@@ -68,9 +68,9 @@ var keys = []Key{
 	{Name: "format_max", kind: kindCount, Default: "0",
 		Help: "highest format level to support, to test upgrades; 0 is what the program supports"},
 	{Name: "tls.ca", kind: kindPath, Required: true,
-		Help: "certificate of the cluster's authority (PEM)"},
+		Help: "certificates of the trusted authorities (PEM)"},
 	{Name: "tls.cert", kind: kindPath, Required: true,
-		Help: "certificate of this replica (PEM)"},
+		Help: "certificate of this replica, followed by those of intermediate authorities (PEM); see certificates.md"},
 	{Name: "tls.key", kind: kindPath, Required: true,
 		Help: "private key of this replica (PEM)"},
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",
@@ -127,12 +127,11 @@ var keys = []Key{
 }
 
 var profileKeys = []Key{
-	{Name: "cluster", kind: kindCluster, Required: true, Help: "ID of the cluster"},
 	{Name: "history", kind: kindHistory, Default: "0000000000000000",
-		Help: "history of the cluster; clients reject replicas of earlier ones, which may run beside a restored cluster"},
+		Help: "epaxos member sets it, so that clients reject replicas from before a restore"},
 	{Name: "endpoints", kind: kindAddresses, Required: true, Help: "addresses of replicas"},
 	{Name: "ca", kind: kindPath, Required: true,
-		Help: "certificate of the cluster's authority (PEM)"},
+		Help: "certificates of the trusted authorities (PEM)"},
 	{Name: "cert", kind: kindPath, Required: true,
 		Help: "certificate of the client (PEM)"},
 	{Name: "key", kind: kindPath, Required: true,

@@ -43,7 +43,6 @@ var (
 )
 
 var (
-	kindCluster  = &kind{name: "32 hex digits", yamlTags: hexTags, validate: validateText[ClusterID]}
 	kindHistory  = &kind{name: "16 hex digits", yamlTags: hexTags, validate: validateText[epaxos.HistoryID]}
 	kindCount    = &kind{name: "count", yamlTags: intTags, validate: validatorOf(parseCount)}
 	kindName     = &kind{name: "text", yamlTags: stringTags, validate: validatePrintable}

@@ -11,7 +11,6 @@ import (
 // Profile contains what a client requires to connect to a cluster. Paths are absolute, or relative to the working
 // directory.
 type Profile struct {
-	Cluster   ClusterID        `mapstructure:"cluster"`
 	HistoryID epaxos.HistoryID `mapstructure:"history"`   // earliest history that the client accepts; 0 accepts all
 	Endpoints []string         `mapstructure:"endpoints"` // host:port of replicas, nearest first
 	CA        string           `mapstructure:"ca"`
@@ -72,7 +71,6 @@ func (p Profile) Validate() error {
 
 func (p Profile) problems() []Problem {
 	ch := &checker{}
-	ch.require(p.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
 	ch.require(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")
 	for i, endpoint := range p.Endpoints {
 		ch.requireReachable(fmt.Sprintf("endpoints[%d]", i), endpoint)

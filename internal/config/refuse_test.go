@@ -221,12 +221,12 @@ func TestUnreadableFile(t *testing.T) {
 
 func TestProfileRefused(t *testing.T) {
 	for _, test := range []struct{ text, want string }{
-		{"", "FILE: cluster: is not set\nFILE: endpoints: is not set\nFILE: ca: is not set\nFILE: cert: is not set\nFILE: key: is not set"},
-		{"cluster: 0123456789abcdef0123456789abcdef\nendpoints: [a:1, ':7']\nca: a\ncert: b\nkey: c\n",
+		{"", "FILE: endpoints: is not set\nFILE: ca: is not set\nFILE: cert: is not set\nFILE: key: is not set"},
+		{"history: 0123456789abcdef\nendpoints: [a:1, ':7']\nca: a\ncert: b\nkey: c\n",
 			`FILE:2: endpoints[1]: ":7" has no host: other replicas must be able to reach it`},
-		{"cluster: 0123456789abcdef0123456789abcdef\nendpoints: a:1\nca: a\ncert: b\nkey: c\n",
+		{"history: 0123456789abcdef\nendpoints: a:1\nca: a\ncert: b\nkey: c\n",
 			`FILE:2: endpoints: must be a list, but is the text "a:1"`},
-		{"cluster: 0123456789abcdef0123456789abcdef\nendpoints: []\nca: a\ncert: b\nkey: c\n",
+		{"history: 0123456789abcdef\nendpoints: []\nca: a\ncert: b\nkey: c\n",
 			"FILE:2: endpoints: is empty: list at least one replica"},
 	} {
 		path := writeTempFile(t, test.text)

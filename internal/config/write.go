@@ -102,7 +102,7 @@ func (w *writer) formatScalar(k *kind, value reflect.Value) string {
 		text = relativePath(w.dir, text)
 	}
 	switch k {
-	case kindName, kindPath, kindAddress, kindAddresses, kindCluster, kindHistory:
+	case kindName, kindPath, kindAddress, kindAddresses, kindHistory:
 		return strconv.Quote(text) // Go and YAML quote printable text in the same way
 	}
 	return text

@@ -42,20 +42,6 @@ func FuzzName(f *testing.F) {
 	})
 }
 
-// Cluster IDs have a fixed number of hex digits, which String returns in lower case.
-func FuzzIDs(f *testing.F) {
-	f.Add(ClusterID{1}.String())
-	f.Add("ABCDEFABCDEFABCDEFABCDEFABCDEFAB")
-	f.Fuzz(func(t *testing.T, s string) {
-		hostile.CheckAllocations(t, hostile.AllocFactor, len(s), func() { _, _ = ParseClusterID(s) })
-		if id, err := ParseClusterID(s); err == nil {
-			if again, err := ParseClusterID(id.String()); err != nil || again != id {
-				t.Errorf("violation of integrity: %q is %v, and that is %v, %v", s, id, again, err)
-			}
-		}
-	})
-}
-
 // goldenFiles returns a stored credential, to make failures reproducible.
 func goldenFiles(f *testing.F) Files {
 	f.Helper()

@@ -42,18 +42,6 @@ func ClusterIDOf(cluster string) ClusterID {
 // NewClusterName returns a random name for a cluster.
 func NewClusterName() string { return strings.ToLower(rand.Text()[:12]) }
 
-// ParseClusterID parses the output of String.
-func ParseClusterID(s string) (ClusterID, error) {
-	var id ClusterID
-	if len(s) != hex.EncodedLen(len(id)) {
-		return ClusterID{}, fmt.Errorf("parse cluster id %q: must be %d hexadecimal digits", s, hex.EncodedLen(len(id)))
-	}
-	if _, err := hex.Decode(id[:], []byte(s)); err != nil {
-		return ClusterID{}, fmt.Errorf("parse cluster id %q: %w", s, err)
-	}
-	return id, nil
-}
-
 // String returns 32 lower-case hex digits.
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 

@@ -214,7 +214,7 @@ var volatileColumns = []string{
 var (
 	headingPattern  = regexp.MustCompile(`^[A-Z][A-Z ]+$`)
 	columnSeparator = regexp.MustCompile(`\t+|\s{2,}`)
-	volatilePattern = regexp.MustCompile(`\b[0-9a-f]{32}\b|\b\d+(\.\d+)?(ms|µs|s|m|[KMGT]?i?B)\b|\d+\.\d+`)
+	volatilePattern = regexp.MustCompile(`\bcluster [a-z2-7]{12}\b|\b\d+(\.\d+)?(ms|µs|s|m|[KMGT]?i?B)\b|\d+\.\d+`)
 	replicaPattern  = regexp.MustCompile(`replica \d+( on the (fast|slow) path)?`)
 	numberPattern   = regexp.MustCompile(`\d+(\.\d+)?`)
 )

@@ -74,7 +74,7 @@ profile there.` + cli.ExitHelpSuffix,
 				return err
 			}
 			fmt.Fprintf(env.Stdout, "these rights apply to certificates for %s\n",
-				identity.Name{Cluster: "CLUSTER", Client: user.Name})
+				identity.Name{Cluster: c.Cluster, Client: user.Name})
 			return nil
 		})
 	})

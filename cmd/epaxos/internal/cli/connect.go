@@ -30,7 +30,7 @@ type ClientFlags struct {
 	requestID     string   // ID of the write; may be empty
 
 	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
-	Cluster     [16]byte      // the cluster ID of the profile, once connected
+	Cluster     string        // the name of the cluster, once connected
 	deadline    time.Time     // when the timeout ends
 }
 
@@ -127,7 +127,7 @@ func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.C
 	if err != nil {
 		return err
 	}
-	c.Cluster = access.Cluster
+	c.Cluster = access.ClusterName
 	client, done, err := c.Connect(ctx, access)
 	if err != nil {
 		return err
