@@ -48,22 +48,23 @@ type scenario struct {
 
 // settings are additional flags of serve.
 type settings struct {
-	name  string
-	flags []string
+	name      string
+	flags     []string // of serve
+	initFlags []string
 }
 
 var (
 	// With shortTimeouts, a replica suspects its peers after a short silence. On a busy machine, this happens all the
 	// time, so it often recovers commands that are about to be finished.
-	shortTimeouts = settings{"nervous", []string{
+	shortTimeouts = settings{name: "nervous", flags: []string{
 		"--timing-heartbeat=50ms", "--timing-suspect=150ms", "--timing-resend=100ms", "--timing-recover-stagger=50ms",
 	}}
 	// With smallQueues, requests wait, are batched, and are rejected.
-	smallQueues = settings{"narrow", []string{
+	smallQueues = settings{name: "narrow", flags: []string{
 		"--limits-in-flight=3", "--limits-in-flight-per-key=1", "--limits-queue=4", "--limits-peer-queue-bytes=1MiB",
 	}}
 	// With e=0, all replicas are required for the fast path, and the simpler recovery rules are used.
-	unanimousFastPath = settings{"e=0", []string{"--e=0"}}
+	unanimousFastPath = settings{name: "e=0", initFlags: []string{"--e=0"}}
 )
 
 func (s scenario) name() string {
@@ -365,7 +366,7 @@ func (r *scenarioRun) checkFinalState(ctx context.Context) error {
 
 func (r *scenarioRun) options() cluster.Options {
 	o := cluster.Options{
-		Binary: binary, Dir: r.dir, ReplicaCount: r.replicaCount, Flags: r.settings.flags,
+		Binary: binary, Dir: r.dir, ReplicaCount: r.replicaCount, Flags: r.settings.flags, InitFlags: r.settings.initFlags,
 		OwnDisks: r.failure.NeedsOwnDisks, Seed: r.seed(),
 		OwnRouter: r.readerCount > 0, // the setting begins a new epoch, which does not use the relays
 	}

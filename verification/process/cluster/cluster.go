@@ -43,6 +43,7 @@ type Options struct {
 	// create one, New returns wan.ErrNoNamespaces.
 	OwnRouter bool
 	Flags     []string // flags of serve, for all replicas
+	InitFlags []string // further flags of init
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool
@@ -80,7 +81,7 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 
 func (c *Cluster) create(ctx context.Context) error {
 	o := c.options
-	args := []string{"init", "--dir", filepath.Join(o.Dir, "cluster")}
+	args := append([]string{"init", "--dir", filepath.Join(o.Dir, "cluster")}, o.InitFlags...)
 	for site := range o.ReplicaCount {
 		addr, err := c.newAddr(site)
 		if err != nil {
