@@ -160,7 +160,7 @@ func (o *Options) newIdentities(addrs []string, now time.Time) (*identity.Cluste
 	if err != nil {
 		return nil, err
 	}
-	return authority.NewHistory(addrs, o.Names, now, 0)
+	return authority.NewCluster(addrs, o.Names, now)
 }
 
 func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) error {

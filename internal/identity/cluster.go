@@ -25,17 +25,16 @@ func NewCluster(addrs []string, now time.Time) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return authority.NewHistory(addrs, nil, now, 0)
+	return authority.NewCluster(addrs, nil, now)
 }
 
-// NewHistory creates new replicas for an existing authority, and a history ID that is greater than the argument before.
-// Client certificates stay valid. names is empty, or has a name for each address.
-func (a *Authority) NewHistory(addrs, names []string, now time.Time, before epaxos.HistoryID) (*Cluster, error) {
+// NewCluster creates the replicas of a cluster with this authority. names is empty, or has a name for each address.
+func (a *Authority) NewCluster(addrs, names []string, now time.Time) (*Cluster, error) {
 	if len(addrs) == 0 || len(addrs) > epaxos.VotersMax {
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",
 			len(addrs), epaxos.VotersMax)
 	}
-	history, err := NewHistory(now, before)
+	history, err := NewHistory(now, 0)
 	if err != nil {
 		return nil, err
 	}
