@@ -58,7 +58,8 @@ func Join(ctx context.Context, config Config, report func(reason string)) error 
 		return err
 	}
 	w.poll(ctx, port.Call)
-	if err := errors.Join(port.Close(), w.saveErr); err != nil || dir.Record.Replica != 0 {
+	err = port.Close() // it waits for the handlers, so nothing changes any more
+	if err = errors.Join(err, w.saveErr); err != nil || dir.Record.Replica != 0 {
 		return err
 	}
 	return context.Cause(ctx)

@@ -185,12 +185,14 @@ func (g *Goal) newPlan(s Survey, listed []string, history epaxos.HistoryID) (*Pl
 			Replica: epaxos.ReplicaID(i + 1), Incarnation: d.Incarnation, Name: d.Name, Addr: cmp.Or(d.Advertise, addr),
 		}
 		for j, other := range voters[:i] {
-			if other.Name == d.Name {
+			switch {
+			case other.Name == d.Name:
 				return nil, fmt.Errorf("%s and %s are both named %s: give each replica a certificate with its own name, and "+
 					"list it once in --join", listed[j], addr, d.Name)
-			}
-			if other.Addr == voters[i].Addr {
+			case other.Addr == voters[i].Addr:
 				return nil, fmt.Errorf("%s and %s both have the address %s: correct --advertise", other.Name, d.Name, other.Addr)
+			case other.Incarnation == d.Incarnation:
+				return nil, fmt.Errorf("%s and %s have copies of the same directory: empty both", other.Name, d.Name)
 			}
 		}
 		if d.FormatMax < g.BackupMembers.Format {

@@ -264,6 +264,7 @@ func TestFormRefuses(t *testing.T) {
 			m.deliver(m.machines[1], next)
 		}},
 		{"different join lists", "", "with the same list", func(m *model) { m.machines[1].join = m.addrs()[:2] }},
+		{"an image with a directory", "", "copies of the same directory", func(m *model) { m.machines[1].incarnation = 1 }},
 		{"members of two clusters", "", "belong to different clusters", func(m *model) {
 			formed(m)
 			other := *m.machines[1].record.Plan

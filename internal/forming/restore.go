@@ -29,8 +29,11 @@ const restoreBatchBytes = 512 << 10
 // already, nothing is read. It is safe for concurrent use.
 func ReceiveBackup(dir, digest string, in io.Reader) error {
 	path, err := backupPath(dir, digest)
-	if err != nil || exists(path) {
+	if err != nil {
 		return err
+	}
+	if _, err := os.Stat(path); err == nil {
+		return segment.SyncDir(filepath.Dir(path)) // the call that has created it may not have got that far
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), segment.SyncDir(dir)); err != nil {
 		return err
@@ -54,11 +57,6 @@ func backupPath(dir, digest string) (string, error) {
 		return "", fmt.Errorf("%.80q is not the digest of a backup", digest)
 	}
 	return filepath.Join(dir, backupsDirName, digest), nil
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 // RemovePartialBackups deletes what is left of the calls of ReceiveBackup that a crash has interrupted.
