@@ -272,3 +272,22 @@ func TestMembersFindEachOtherAfterAllHaveMoved(t *testing.T) {
 		return s, s.NotReady() == ""
 	})
 }
+
+// TestCopyOfAWaitingDirectoryCannotVote starts a member on a copy of its directory from before the cluster was formed,
+// as an image of a machine might contain. The copy has the right incarnation, and gets the same ID (rule S8).
+func TestCopyOfAWaitingDirectoryCannotVote(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), newHastyCluster(t, 2, false)
+	empty := c.restartEmpty(0, 1)
+	awaitReason(t, empty[1], "epaxos form")
+	dir, image := c.Config(1).Dir, filepath.Join(t.TempDir(), "image")
+	require.NoError(t, os.CopyFS(image, os.DirFS(dir)))
+	must(server.Form(ctx, c.formOptions()))(t)
+	must(c.Dial(ctx).Put(ctx, "colour", []byte("blue")))(t)
+	empty[1].Crash()
+	c.Wipe(1)
+	require.NoError(t, os.Rename(image, dir))
+	copied := c.StartEmpty(1).Await()
+	<-copied.Done()
+	require.ErrorIs(t, copied.Err(), server.ErrDataLost)
+}
