@@ -8,8 +8,8 @@ import (
 
 // Admin manages the members and users of a cluster, and inspects its replicas. It is safe for concurrent use.
 //
-// AddMember, ReplaceMember, PromoteMember, UpdateMember and RemoveMember are as safe as `epaxos member`: a change has no
-// effect if the running replicas could not form a quorum afterwards, or if another change came first.
+// AddMember, ReplaceMember, PromoteMember, UpdateMember and RemoveMember are as safe as `epaxos member`: a change has
+// no effect if the running replicas could not form a quorum afterwards, or if another change came first.
 type Admin struct{ client *Client }
 
 // Admin returns the methods for members, users and diagnostics.

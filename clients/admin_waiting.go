@@ -52,9 +52,9 @@ func (a Admin) AddMember(ctx context.Context, name string, progress func(string)
 }
 
 // ReplaceMember approves the replica that waits under the name of a silent member, and returns it when it has taken the
-// place of that member. After the approval, the cluster finishes the replacement by itself, or ends it if the old member
-// works again. If the member works and no replica waits, it is returned unchanged. ReplaceMember is otherwise like
-// AddMember.
+// place of that member. After the approval, the cluster finishes the replacement by itself, or ends it if the old
+// member works again. If the member works and no replica waits, it is returned unchanged. ReplaceMember is otherwise
+// like AddMember.
 func (a Admin) ReplaceMember(ctx context.Context, name string, progress func(string)) (Member, error) {
 	return (&approval{admin: a, name: name, replaces: true, progress: progress}).run(ctx)
 }

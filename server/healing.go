@@ -151,8 +151,8 @@ func (s *Server) proposeChange(ctx context.Context, change *forming.Change) {
 	}
 }
 
-// findMovedPeers looks for silent peers at the addresses of Config.Join, until ctx ends. Without this, the replicas could
-// not find each other if all their addresses change at once.
+// findMovedPeers looks for silent peers at the addresses of Config.Join, until ctx ends. Without this, the replicas
+// could not find each other if all their addresses change at once.
 func (s *Server) findMovedPeers(ctx context.Context) {
 	for sleepAbout(ctx, 2*s.config.Timing.Suspect) {
 		view := s.sharedMembers.Load()

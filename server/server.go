@@ -93,9 +93,9 @@ const (
 
 var errWrongReplica = errors.New("the hello names another replica than the connection")
 
-// Open starts a replica with its data directory, which Join or Init must have made that of a member. It returns when the
-// directory has been read and the port is open. The replica takes part in the cluster when Status.Admitted is true. The
-// state machine must be the one that was used to write the directory. The same process can run several replicas.
+// Open starts a replica with its data directory, which Join or Init must have made that of a member. It returns when
+// the directory has been read and the port is open. The replica takes part in the cluster when Status.Admitted is true.
+// The state machine must be the one that was used to write the directory. The same process can run several replicas.
 func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	config.setDefaults()
 	if err := config.checkFormatMax(); err != nil {

@@ -56,7 +56,8 @@ func OpenPort(
 }
 
 func (p *Port) acceptLoop(ctx context.Context) {
-	const reason = "the replica is empty, and waits for \"epaxos form\", \"epaxos member add\" or \"epaxos member replace\""
+	const reason = "the replica is empty, and waits for \"epaxos form\", \"epaxos member add\" or " +
+		"\"epaxos member replace\""
 	for {
 		conn, err := p.listener.Accept(ctx)
 		if err != nil {

@@ -19,7 +19,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/wan"
-	"github.com/epaxos/epaxos/internal/bootstrap"
 )
 
 // A cluster is one side of the comparison.
@@ -124,10 +123,14 @@ func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount i
 	}
 	c.addLearner = func(context.Context) error {
 		name := fmt.Sprintf("n%d", len(c.members)+1)
-		if _, err := bootstrap.NewReplica(dir, name, name, c.network.addr(len(c.members), 0)); err != nil {
+		if err := run("certificate", "issue", "--dir", dir, "--replica", name); err != nil {
 			return err
 		}
-		if err := serve(); err != nil {
+		path := func(file string) string { return filepath.Join(dir, name, file) }
+		if err := c.startNew(append([]string{
+			program, "serve", "--join", c.network.addr(0, 0), "--listen", c.network.addr(len(c.members), 0),
+			"--dir", path("data"), "--tls-ca", path("ca.pem"), "--tls-cert", path("cert.pem"), "--tls-key", path("key.pem"),
+		}, flags...)...); err != nil {
 			return err
 		}
 		// The command lasts until the learner has caught up, which the caller measures. It notices if that never happens.

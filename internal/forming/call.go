@@ -37,7 +37,7 @@ type Request struct {
 // Response is the response to any request, in JSON.
 type Response struct {
 	Description Description `json:"description"`       // the replica after the request
-	Refusal     string      `json:"refusal,omitempty"` // why the request had no effect, or the candidate cannot be approved
+	Refusal     string      `json:"refusal,omitempty"` // why the request had no effect, or a candidate is refused
 }
 
 // Description is what a replica says about itself.

@@ -70,9 +70,9 @@ type VersionRaiser interface {
 	AdvanceVersion(saved []byte) (after []byte, err error)
 }
 
-// Restore writes the backup of a member's plan to its store, unless this has been done or there is none. It then deletes
-// all backups. The replica must not start before Restore has succeeded, so that it can be repeated after a crash. The
-// open store takes the place of the lock. versions may be nil.
+// Restore writes the backup of a member's plan to its store, unless this has been done or there is none. It then
+// deletes all backups. The replica must not start before Restore has succeeded, so that it can be repeated after a
+// crash. The open store takes the place of the lock. versions may be nil.
 func (d *Directory) Restore(store storage.Store, versions VersionRaiser) error {
 	if err := d.readRecord(); err != nil { // another process may have had the lock in the meantime
 		return err

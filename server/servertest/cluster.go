@@ -15,8 +15,8 @@ import (
 )
 
 // Cluster runs replicas on the loopback interface, and stops them when the test ends. Its methods take the index of a
-// replica, which is at first its ID minus 1. Unless they return an error, they end the test if they fail. Calls that start
-// replicas must not run concurrently with other calls.
+// replica, which is at first its ID minus 1. Unless they return an error, they end the test if they fail. Calls that
+// start replicas must not run concurrently with other calls.
 type Cluster struct {
 	Dir     string           // contains the files that server.Init creates
 	Profile string           // path of the administrator's client profile

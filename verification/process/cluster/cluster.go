@@ -3,8 +3,8 @@
 // separate file systems.
 //
 // The binary does not contain any code for these tests. To emulate the network, we give each replica different
-// addresses of its peers, in its directory and in --join. At these addresses, there are relays that forward the datagrams
-// (see Network).
+// addresses of its peers, in its directory and in --join. At these addresses, there are relays that forward the
+// datagrams (see Network).
 package cluster
 
 import (

@@ -161,8 +161,8 @@ func (c *memberChange) statusOf(id epaxos.ReplicaID) *cli.ReplicaStatus {
 	return nil
 }
 
-// findMember returns the member with a name, or else with this ID, and whether it is a voter. While a learner replaces a
-// voter, the name means the learner.
+// findMember returns the member with a name, or else with this ID, and whether it is a voter. While a learner replaces
+// a voter, the name means the learner.
 func (c *memberChange) findMember(text string) (m clients.Member, isVoter bool, err error) {
 	id, _ := strconv.ParseUint(text, 10, 32) // no member has the ID 0
 	if named := c.members.Named(text); len(named) > 0 {

@@ -109,7 +109,7 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 		return WithAdvice(err)
 	}
 	defer web.close()
-	announce := sync.OnceFunc(func() { fmt.Fprintf(env.Stdout, "the replica is empty, and waits at %s\n", settings.Listen) })
+	announce := sync.OnceFunc(func() { fmt.Fprintln(env.Stdout, "the replica is empty, and waits at", settings.Listen) })
 	err = server.Join(ctx, configuration, func(reason string) {
 		web.setWaiting(reason)
 		announce()
@@ -195,8 +195,8 @@ var adviceByError = []struct {
 		"certificate.", false},
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},
 	{server.ErrRemoved, "What to do: this directory can never be used again, because its replica was removed or " +
-		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, start it " +
-		"with an empty directory, and run the command that \"epaxos check\" shows.", true},
+		"replaced. Delete it, or use the directory of the replica that has replaced it. To bring this machine back, " +
+		"start it with an empty directory, and run the command that \"epaxos check\" shows.", true},
 	{server.ErrEmpty, "What to do: mount the disk that contains it, or correct dir. If this is a new replica, or its " +
 		"disk is lost, start it with --join.", false},
 	{server.ErrNoSurvivor, "What to do: use the directory of another replica. Nothing was changed.", false},
