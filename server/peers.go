@@ -100,8 +100,8 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 	return err
 }
 
-// handleUnknownReplica implements transport.Config.OnUnknownReplica. It passes the hello to the node if the caller may be
-// the member of a later epoch that it claims to be (rule M13).
+// handleUnknownReplica implements transport.Config.OnUnknownReplica. It passes the hello to the node if the caller
+// may be the member of a later epoch that it claims to be (rule M13).
 func (s *Server) handleUnknownReplica(from epaxos.ReplicaID, cert *x509.Certificate, body []byte) {
 	hello, err := wire.DecodeHello(body)
 	if err != nil || hello.Replica != from {

@@ -42,8 +42,8 @@ Commands and the agent take the addresses from ` + "`--endpoint` or `EPAXOS_ENDP
 [certificate](certificates.md) from ` + "`--tls-ca`, `--tls-cert` and `--tls-key`, or `EPAXOS_TLS_*`" + `.
 
 They can also read these from a profile (` + "`--profile` or `EPAXOS_PROFILE`" + `). Its relative paths start at its
-directory. Flags override a profile, and ` + "`EPAXOS_ENDPOINTS` overrides that of `EPAXOS_PROFILE`" + `. The variables for
-certificates do not, because they may belong to a replica on the same machine.
+directory. Flags override a profile, and ` + "`EPAXOS_ENDPOINTS` overrides that of `EPAXOS_PROFILE`" + `. The variables
+for certificates do not, because they may belong to a replica on the same machine.
 
 | key | type | meaning |
 |---|---|---|

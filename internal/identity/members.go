@@ -171,8 +171,8 @@ func (m Member) checkCertificate(name Name, cert *x509.Certificate) error {
 	return nil
 }
 
-// CheckNotRevoked returns an error if a replica's certificate became valid before notBefore, in seconds since 1970. This
-// is the result of wire.Members.NotBefore for its name (rule M18).
+// CheckNotRevoked returns an error if a replica's certificate became valid before notBefore, in seconds since 1970.
+// This is the result of wire.Members.NotBefore for its name (rule M18).
 func CheckNotRevoked(cert *x509.Certificate, notBefore uint64) error {
 	if IssuedAt(cert) >= notBefore {
 		return nil

@@ -305,8 +305,9 @@ const (
 	fullMemberMinBytes = 1 + fullMemberFields
 )
 
-// AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history, [[name, not before]...]].
-// A member is [replica, incarnation, address, name]. If there are local readers, [[prefix, [replica...]]...] follows.
+// AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history, [revocation...]].
+// A member is [replica, incarnation, address, name], and a revocation is [name, not before]. If there are local
+// readers, [[prefix, [replica...]]...] follows.
 func AppendMembers(dst []byte, m *Members) []byte {
 	e := newEncoder(dst)
 	e.encodeMembers(m)

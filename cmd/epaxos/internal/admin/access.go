@@ -81,8 +81,8 @@ profile there.` + cli.ExitHelpSuffix,
 	return cmd
 }
 
-// addUserWithCertificate sets the rights of a user, and makes sure that it has a valid certificate in the directory of a
-// cluster.
+// addUserWithCertificate sets the rights of a user, and makes sure that it has a valid certificate in the directory of
+// a cluster.
 func addUserWithCertificate(
 	ctx context.Context, env *cli.Env, client *clients.Client, clusterDir string, user clients.User,
 ) error {

@@ -75,8 +75,8 @@ func (c *ClientFlags) AddSourceFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.CA, "tls-ca", "", "`file` with the trusted authorities (default $"+profile.EnvCA+")")
 	flags.StringVar(&c.Cert, "tls-cert", "", "`file` with the user's certificate (default $"+profile.EnvCert+")")
 	flags.StringVar(&c.Key, "tls-key", "", "`file` with its key (default $"+profile.EnvKey+")")
-	flags.StringVar(&c.Profile, "profile", "", "`file` with addresses and certificate, instead of the variables (default $"+
-		ProfileEnv+")")
+	flags.StringVar(&c.Profile, "profile", "",
+		"`file` with addresses and certificate, instead of the variables (default $"+ProfileEnv+")")
 	SetFlagSection(flags, "Connection", "endpoint", "tls-ca", "tls-cert", "tls-key", "profile")
 }
 

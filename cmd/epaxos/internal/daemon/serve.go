@@ -101,7 +101,8 @@ var ServerConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	configuration := ServerConfig(settings)
 	configuration.Logger = newLogger(env, settings.Log)
-	for _, name := range config.UnknownVariables(env.Environ, configEnv, cli.ProfileEnv, cli.EndpointsEnv, cli.HistoryEnv) {
+	others := []string{configEnv, cli.ProfileEnv, cli.EndpointsEnv, cli.HistoryEnv}
+	for _, name := range config.UnknownVariables(env.Environ, others...) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
 	web, err := startAdmin(settings, configuration.Logger)
