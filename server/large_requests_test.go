@@ -67,6 +67,20 @@ func TestLargestRequests(t *testing.T) {
 	c.awaitConvergence()
 }
 
+func TestKeysOfARequestAreLimited(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	client := startCluster(t, 1).Dial(ctx)
+	var puts []clients.Op
+	for i := range server.FootprintBytesMax / wire.KeyMax {
+		puts = append(puts, clients.OpPut(fmt.Sprintf("%0*d", wire.KeyMax, i), nil))
+	}
+	must(client.Txn(ctx).Then(puts...).Commit())(t)
+	_, err := client.Txn(ctx).If(clients.Absent("k")).Then(puts...).Commit()
+	require.ErrorContains(t, err, fmt.Sprint("the limit is ", server.FootprintBytesMax))
+	require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
+}
+
 // TestRequestOverBudget checks that a transaction that reads 8 MiB fails with ErrOverBudget and has no effect, while
 // one that reads 7 MiB succeeds (rules X11 and X12).
 func TestRequestOverBudget(t *testing.T) {

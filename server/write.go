@@ -19,8 +19,13 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// PayloadBytesMax is the largest payload of a request.
-const PayloadBytesMax = 4 << 20
+const (
+	// PayloadBytesMax is the largest payload of a request.
+	PayloadBytesMax = 4 << 20
+	// FootprintBytesMax limits the keys and the bounds of ranges in the footprint of a request. They cost much more than
+	// values, because each replica compares them with those of all recent commands.
+	FootprintBytesMax = 512 << 10
+)
 
 // Outcome specifies whether a request took effect.
 type Outcome = clients.Outcome
@@ -117,6 +122,9 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	footprint, err := s.machine.Footprint(payload)
 	if err != nil {
 		return nil, err
+	}
+	if size := footprint.Size(); size > FootprintBytesMax {
+		return nil, fmt.Errorf("its keys have %d bytes, and the limit is %d: split it", size, FootprintBytesMax)
 	}
 	if err := checkKeySpaces(footprint); err != nil {
 		return nil, err
