@@ -20,6 +20,10 @@ const (
 	collectKeysPerStep  = 1 << 10 // keys examined in one step
 	collectBytesPerStep = 256 << 10
 	collectPause        = time.Second // pause between two rounds
+	// Steps are collectStepInterval apart, because all replicas delete their keys on the event loop. To keep up with the
+	// clients, a round may take further steps for collectKeysPerDelete keys for each key that they delete meanwhile.
+	collectStepInterval  = 100 * time.Millisecond
+	collectKeysPerDelete = 4
 )
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
@@ -27,6 +31,8 @@ type tombstoneCollector struct {
 	due               bool // whether there may be something to collect
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
+	nextStepAt        time.Duration // earliest start of the next step, unless clients delete keys
+	earlySteps        uint64        // steps of this round that began before nextStepAt
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloorCount   int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
@@ -48,7 +54,10 @@ func (n *Node) collectTombstones() error {
 		for _, id := range c.proposals {
 			n.core.Cancel(id)
 		}
-		c.proposals = c.proposals[:0]
+		c.proposals, c.earlySteps = c.proposals[:0], 0
+	}
+	if !c.beginStep(n.now, n.state.TombstonesWritten()) {
+		return nil
 	}
 	floor, err := n.state.TombstoneFloor()
 	if err != nil {
@@ -86,6 +95,19 @@ func (n *Node) collectTombstones() error {
 		}
 	}
 	return nil
+}
+
+// beginStep reports whether the next step of a round may begin. written is the state's count of deletes.
+func (c *tombstoneCollector) beginStep(now time.Duration, written uint64) bool {
+	switch {
+	case now >= c.nextStepAt:
+		c.nextStepAt = now + collectStepInterval
+	case (c.earlySteps+1)*collectKeysPerStep <= (written-c.tombstonesAtStart)*collectKeysPerDelete:
+		c.earlySteps++
+	default:
+		return false
+	}
+	return true
 }
 
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.

@@ -115,3 +115,29 @@ func TestTombstonesAreCollectedWhileTheFirstVoterIsBehind(t *testing.T) {
 	}
 	require.Less(t, c.countTombstones(1), 200, "violation of boundedness: tombstones are not collected")
 }
+
+// All replicas delete the tombstones on their event loops, so the steps of a collection must not follow each other at
+// once.
+func TestCollectionIsPaced(t *testing.T) {
+	const keys = 3 << 10
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = keys
+	c.crash(0)
+	c.runFor(time.Second)
+	for first := 0; first < keys; first += wire.OpsMax / 2 {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range wire.OpsMax / 2 {
+			key := fmt.Append(nil, first+i)
+			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: key}, wire.Op{Kind: wire.OpDelete, Key: key})
+		}
+		c.submit(0, txn, false)
+	}
+	c.runFor(0)
+	for left, deadline := keys, c.now+10*time.Second; left > 0; {
+		c.runFor(50 * time.Millisecond)
+		before := left
+		if left = c.countTombstones(0); before-left > 1<<10 || c.now > deadline {
+			t.Fatalf("violation of boundedness: %d tombstones of %d are left at %v", left, before, c.now)
+		}
+	}
+}
