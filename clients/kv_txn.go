@@ -133,7 +133,8 @@ type Txn struct {
 // used in either branch.
 //
 // A transaction may read, write and return 8 MiB in total, or it fails with ErrOverBudget. If it writes, and reads or
-// returns much more than it sends, it takes up to two more round trips. This begins at about 16 KiB.
+// returns much more than it sends, it takes up to two more round trips. This begins at about 16 KiB, or
+// at 256 keys in its ranges.
 func (c *Client) Txn(ctx context.Context) *Txn {
 	return &Txn{client: c, ctx: ctx, op: wire.Op{Kind: wire.OpTxn}}
 }

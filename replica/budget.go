@@ -6,11 +6,12 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 )
 
-// TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about 10 milliseconds. The
+// TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about turnTime. The
 // rest is left for the next turns (see Busy), so that the replica keeps responding to its peers. turnResultBytesMax
 // limits the size of the results of that call.
 const (
 	TurnWork           = 16 << 10
+	turnTime           = 10 * time.Millisecond
 	turnResultBytesMax = 8 << 20
 )
 

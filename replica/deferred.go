@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"math"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -13,6 +15,12 @@ import (
 // of the largest budget. Users share it, but each of them may always have one request in flight.
 const DeferredBudgetFactor = 4
 
+// The pause after an expensive request is deferredPauseFactor times as long as its execution takes on an idle machine.
+const (
+	deferredPauseFactor = 6
+	deferredPauseMax    = time.Second
+)
+
 // deferredRequests holds the requests that need a larger budget, from their deferral until they are executed again
 // (rule X12). Limiting the sum of their budgets in flight bounds the work that is committed and not executed, and thus
 // how long other commands wait.
@@ -20,9 +28,10 @@ type deferredRequests struct {
 	machine         execution.StateMachine
 	budgetMax       int // largest budget of one request
 	byProposal      map[epaxos.ProposalID]*deferredRequest
-	waiting         []*deferredRequest // oldest first; some may have been removed from byProposal
-	budgetsInFlight *share.Pool        // the sum of the budgets of proposed requests, in bytes, by user
-	needsCheck      bool               // whether something has changed since we last looked at waiting
+	waiting         []*deferredRequest       // oldest first; some may have been removed from byProposal
+	budgetsInFlight *share.Pool              // the sum of the budgets of proposed requests, in bytes, by user
+	pausedUntil     map[string]time.Duration // by user: none of its requests is proposed before this time
+	needsCheck      bool                     // whether something has changed since we last looked at waiting
 }
 
 type deferredRequest struct {
@@ -37,6 +46,7 @@ func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferr
 	return deferredRequests{
 		machine: machine, budgetMax: b.Max,
 		byProposal: map[epaxos.ProposalID]*deferredRequest{}, budgetsInFlight: share.NewPool(DeferredBudgetFactor * b.Max),
+		pausedUntil: map[string]time.Duration{},
 	}
 }
 
@@ -66,6 +76,7 @@ func (d *deferredRequests) dropRemoved() {
 // beginEpoch drops the requests that other replicas have forwarded, because their senders propose them again (rule
 // N5). If this replica no longer votes, it aborts those that wait.
 func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
+	d.endPauses(math.MaxInt64) // a learner would never end them
 	//lint:ordered each entry is handled independently
 	for id := range d.byProposal {
 		if id&internalProposal != 0 {
@@ -85,16 +96,38 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 // add queues the i-th request of an executed command for another attempt.
 func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
 	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
-	r.request.BudgetBytes = uint64(budget)
 	if len(c.Requests) > 1 { // the retry must not interfere with the keys of the other requests
 		r.footprint = d.footprintOf(&r.request)
 	}
-	// A scan also spends time on deleted keys, which no budget can count. So it takes the largest budget from the pool.
+	// A scan also spends time on deleted keys, which no budget can count. So it takes most of the pool, which leaves its
+	// user no room for a second one. It gets the largest budget at once, because another attempt would repeat the scan.
 	scans := func(a epaxos.Access) bool { return a.Range && a.Space == epaxos.SpaceState }
 	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
-		r.weight = d.budgetMax
+		budget, r.weight = d.budgetMax, DeferredBudgetFactor*d.budgetMax/2+1
 	}
+	r.request.BudgetBytes = uint64(budget)
 	d.byProposal[id], d.waiting, d.needsCheck = r, append(d.waiting, r), true
+}
+
+// pause delays the next request of a user if one has needed more work than a turn allows, whichever replica has led it.
+// Otherwise, such requests would follow each other without a gap, and another user would wait for one in each of the
+// turns that a write takes.
+func (d *deferredRequests) pause(now time.Duration, user string, work uint64) {
+	if work > TurnWork {
+		pause := deferredPauseFactor * turnTime * time.Duration(work) / TurnWork
+		d.pausedUntil[user] = min(max(d.pausedUntil[user], now)+pause, now+deferredPauseMax)
+	}
+}
+
+// endPauses ends the pauses that are over.
+func (d *deferredRequests) endPauses(now time.Duration) {
+	//lint:ordered each entry is handled independently
+	for user, until := range d.pausedUntil {
+		if until <= now {
+			delete(d.pausedUntil, user)
+			d.needsCheck = true
+		}
+	}
 }
 
 // footprintOf returns the footprint of a deferred request.
@@ -113,6 +146,7 @@ func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 // results must not be recorded.
 func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d := &n.deferred
+	d.endPauses(n.now)
 	if !d.needsCheck || len(d.waiting) == 0 || n.checkAvailable() != nil {
 		return answers
 	}
@@ -122,6 +156,9 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 		user, budget := r.request.User, r.weight
 		if d.byProposal[r.proposal] != r {
 			return true
+		}
+		if _, paused := d.pausedUntil[user]; paused {
+			return false
 		}
 		if full[user] || d.budgetsInFlight.Held(user) > 0 && d.budgetsInFlight.Room(user, false) < budget {
 			full[user] = true

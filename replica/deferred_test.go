@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
@@ -76,8 +77,8 @@ func TestCycleLargerThanABatch(t *testing.T) {
 	}
 }
 
-// Rule X12: a deferred scan counts as the largest budget, because it may take much longer than its own budget shows.
-func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
+// Rule X12: a scan may take much longer than its budget shows, so a user has only one deferred scan in flight.
+func TestOneDeferredScanIsInFlight(t *testing.T) {
 	c := newSmallBatchCluster(t, state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}, 0)
 	inFlight := map[epaxos.InstanceID]bool{}
 	c.drop = func(e epaxos.Envelope) bool {
@@ -95,8 +96,51 @@ func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
 	}
 	c.runFor(100 * time.Millisecond)
-	if len(inFlight) != replica.DeferredBudgetFactor {
+	if len(inFlight) != 1 {
 		t.Fatalf("violation of boundedness: %d deferred scans are in flight", len(inFlight))
+	}
+}
+
+// slowScanStore pretends that each scan skips deleted keys for ten turns.
+type slowScanStore struct {
+	storage.Store
+	entries uint64
+}
+
+func (s *slowScanStore) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	s.entries += 10 * replica.TurnWork
+	return s.Store.ScanHeads(from, to, visit)
+}
+
+func (s *slowScanStore) ScannedEntries() uint64 { return s.entries }
+
+// Rule X12: after an expensive request, the next deferred one of the same user waits.
+func TestExpensiveScansLeaveTimeForOthers(t *testing.T) {
+	c := newTestCluster(t, 3)
+	for i := range c.nodes {
+		c.configs[i].Budgets = state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}
+		c.configs[i].Store = &slowScanStore{Store: c.stores[i]}
+		c.start(i)
+	}
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	var proposedAt []time.Duration
+	c.drop = func(e epaxos.Envelope) bool {
+		if m, ok := e.Message.(epaxos.PreAccept); ok && e.To == 2 && m.Command.Requests[0].BudgetBytes > 0 {
+			proposedAt = append(proposedAt, c.now)
+		}
+		return false
+	}
+	for i := range 2 {
+		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
+		f, _ := kv.Machine{}.Footprint(payload)
+		c.lastProposal++
+		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
+	}
+	c.runFor(2 * time.Second)
+	c.mustAnswer(c.lastProposal)
+	if len(proposedAt) != 2 || proposedAt[1]-proposedAt[0] < 600*time.Millisecond {
+		t.Fatalf("violation of boundedness: two scans of 100 ms were proposed at %v", proposedAt)
 	}
 }
 

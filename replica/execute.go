@@ -130,6 +130,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 
 // executeCommand applies one command.
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
+	workBefore := n.state.Work()
 	results, err := n.apply(v)
 	if err != nil {
 		n.fatalErr = fmt.Errorf("execute %v: %w", v.ID, err)
@@ -137,6 +138,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	}
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
 	n.reads.noteExecuted(v.Command.Footprint)
+	if r := v.Command.Requests; len(r) == 1 && r[0].BudgetBytes > 0 {
+		n.deferred.pause(n.now, r[0].User, n.state.Work()-workBefore)
+	}
 	_, led := n.led[v.ID]
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err

@@ -322,7 +322,7 @@ func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
 		!n.unsaved.dirty && n.unsaved.pendingBatch == nil && n.diskFullErr == nil &&
 		n.compactor.plan == nil && !n.transferring() && !n.watches.HasWork() && n.tombstoneCollector.cursor == "" &&
-		!n.measuringUsage
+		!n.measuringUsage && len(n.deferred.pausedUntil) == 0
 }
 
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }

@@ -15,6 +15,10 @@ const (
 	scanCost         = 2 << 10 // bytes charged for starting a scan
 	scanKeyCost      = 64      // bytes charged for each key of a scan, besides its length
 	recordDeleteCost = 64      // bytes charged for deleting a record that has its own key
+
+	// smallScanKeysMax is the number of keys that a request may scan without the largest budget. Each of them can cost a
+	// seek past deleted keys, which takes much longer than its bytes show.
+	smallScanKeysMax = 256
 )
 
 // Budgets determines how many bytes a request may use. It must be the same on all replicas.
@@ -111,6 +115,14 @@ func (v *view) Remaining() int { return v.budgetBytes - v.usedBytes }
 func (v *view) charge(bytes int) {
 	if v.usedBytes += bytes; v.Remaining() < 0 {
 		panic(OverBudget)
+	}
+}
+
+// chargeScannedKey is like charge for a key that a scan visits, but returns even if the budget is exceeded.
+func (v *view) chargeScannedKey(key string) {
+	v.usedBytes += scanKeyCost + len(key)
+	if v.scannedKeys++; v.scannedKeys > smallScanKeysMax && v.budgetBytes < v.state.budgets.Max {
+		v.usedBytes = max(v.usedBytes, v.budgetBytes+1)
 	}
 }
 

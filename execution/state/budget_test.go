@@ -165,6 +165,29 @@ func TestBudgetGrowsUntilTheRequestFails(t *testing.T) {
 	}
 }
 
+// Rule X12: a large payload does not pay for a long scan.
+func TestLongScansNeedTheLargestBudget(t *testing.T) {
+	b := newBudgetTest(t)
+	for i := range 257 {
+		b.do(0, 0, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "k%03d", i)})
+	}
+	scan := func(end string) wire.Op {
+		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+			{Kind: wire.OpRange, Key: []byte("k"), End: []byte(end), Options: wire.RangeCount},
+			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, 100<<10)},
+		}}
+	}
+	for _, test := range []struct {
+		end    string
+		budget int
+		want   state.Status
+	}{{"k256", 0, state.Executed}, {"l", 0, state.Deferred}, {"l", state.DefaultBudgets().Max, state.Executed}} {
+		if r := b.do(0, test.budget, scan(test.end)); r.Status != test.want {
+			t.Errorf("violation of boundedness: %+v: %v", test, r.Status)
+		}
+	}
+}
+
 func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	b := newBudgetTest(t)
 	take := wire.Op{Kind: wire.OpTake, Key: []byte("big0")}

@@ -24,6 +24,7 @@ type view struct {
 	footprint              epaxos.Footprint
 	sortedKeys             []epaxos.Access // the keys of the state machine in a large footprint, sorted
 	budgetBytes, usedBytes int
+	scannedKeys            int   // keys that the scans of this request have visited
 	err                    error // the first error; all later accesses are ignored
 }
 
@@ -33,7 +34,7 @@ var _ execution.View = (*view)(nil)
 const linearSearchMax = 16
 
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
-	v.machine, v.budgetBytes, v.usedBytes = m, math.MaxInt, 0
+	v.machine, v.budgetBytes, v.usedBytes, v.scannedKeys = m, math.MaxInt, 0, 0
 	v.expirer, _ = m.(execution.Expirer)
 	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
@@ -186,7 +187,7 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 	}
 	v.charge(scanCost)
 	err := v.state.scanHeads(epaxos.SpaceState, from, to, func(e scanEntry) bool {
-		v.usedBytes += scanKeyCost + len(e.key)
+		v.chargeScannedKey(e.key)
 		return v.Remaining() >= 0 && visit(e)
 	})
 	v.err = cmp.Or(v.err, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
 )
 
 // attack is what a user who may write the prefix "a/" does to a cluster, see TestIsolation.
@@ -30,6 +31,8 @@ var attacks = []attack{
 	{"mixture", putLargeValue, []flood{longKeys, unread, newSessions}},
 	{"deleted-keys", deleteKeys(30_000, 20), []flood{counts}},
 	{"more-deleted-keys", deleteKeys(120_000, 60), []flood{counts}},
+	{"cyclic-scans", deleteKeys(120_000, 60), []flood{cyclicCounts}},
+	{"short-cyclic-scans", deleteKeys(14_336, 57), []flood{shortCyclicCounts}},
 	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"long-keys", nil, []flood{longKeys}},
@@ -100,16 +103,18 @@ var (
 			return op
 		})
 	})
-	counts = commands(64, func(*rawConn) wire.Op { // all replicas execute a count that also writes
-		op := txn(1, func(int) wire.Op { return put(randomKey(16), 1) })
-		op.Compares = slices.Repeat([]wire.Compare{{
-			Target: wire.CompareCount, Relation: wire.Less, Version: 1 << 20, Key: []byte("a/d/"), End: []byte("a/d0"),
-		}}, 2)
+	counts = commands(64, func(*rawConn) wire.Op { return countAndPut(randomKey(16), 1) })
+	// They all interfere, and their large payloads give them large budgets (rule X12).
+	cyclicCounts = commands(64, func(*rawConn) wire.Op { return countAndPut("a/d/count", 80<<10) })
+	// With 253 keys, they are just too short to be deferred.
+	shortCyclicCounts = commands(64, func(*rawConn) wire.Op {
+		op := countAndPut("a/d/count", 1)
+		op.Compares = op.Compares[:1]
 		return op
 	})
 	manyRanges = commands(16, func(*rawConn) wire.Op { // comparing two footprints is as slow as it can be
 		part := func(int) wire.Op {
-			key := "a/" + strings.Repeat("x", wire.KeyMax-32) + randomKey(16)
+			key := "a/" + strings.Repeat("x", server.FootprintBytesMax/(4*wire.OpsMax)-32) + randomKey(16)
 			return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(key), End: []byte(key + "0")}
 		}
 		op := txn(wire.OpsMax, part)
@@ -155,6 +160,15 @@ func txn(count int, op func(i int) wire.Op) wire.Op {
 		t.Then = append(t.Then, op(i))
 	}
 	return t
+}
+
+// countAndPut counts the keys under "a/d/" twice. It also writes, so all replicas execute it.
+func countAndPut(key string, valueBytes int) wire.Op {
+	op := txn(1, func(int) wire.Op { return put(key, valueBytes) })
+	op.Compares = slices.Repeat([]wire.Compare{{
+		Target: wire.CompareCount, Relation: wire.Less, Version: 1 << 20, Key: []byte("a/d/"), End: []byte("a/d0"),
+	}}, 2)
+	return op
 }
 
 func randomKey(bytes int) string {
