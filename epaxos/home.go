@@ -28,11 +28,6 @@ const (
 	localityFactor = 4
 	// initialRequests is the number of requests of each replica that we assume when contention begins.
 	initialRequests = 100
-	// currentLeaderMargin and commonHomeMargin keep the home in place unless another replica is clearly better. They are
-	// factors for the response time of, respectively, the replica that leads most commands on the key, and the common
-	// home: the replica that is best for all contended keys together.
-	currentLeaderMargin = 0.96
-	commonHomeMargin    = 0.93
 	// roundTripNoise is added to all response times, because the margins are relative. Within a site, round trips are so
 	// short that their noise would otherwise exceed the margins.
 	roundTripNoise = 20 * time.Millisecond
@@ -40,6 +35,20 @@ const (
 	homeChoiceTTL = 100 * time.Millisecond
 	// forwardTimeoutFactor limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
 	forwardTimeoutFactor = 4
+)
+
+// homeMargins keep the home in place, and the same on all replicas, unless another replica is clearly better. They are
+// factors for the response time of a replica.
+type homeMargins struct {
+	leader float64 // for the replica that leads most commands on the key
+	common float64 // for the common home: the replica that is best for all contended keys together
+	lower  float64 // for a replica with a lower column than its competitor
+}
+
+var (
+	keyMargins = homeMargins{leader: 0.96, common: 0.93, lower: 1}
+	// While replicas disagree about the home of a range, all writes of its keys conflict with its reads.
+	rangeMargins = homeMargins{leader: 0.8, common: 0.93, lower: 0.95}
 )
 
 // homeSelector chooses the homes of contended keys. All replicas come to nearly the same result, because they see the
@@ -185,13 +194,13 @@ func (h *homeSelector) lookup(now time.Duration, a *Access, healthy func(column 
 		return home
 	}
 	if k := h.keys[a.Key]; k != nil {
-		return h.currentHome(now, k, healthy)
+		return h.currentHome(now, k, keyMargins, healthy)
 	}
 	return -1
 }
 
 // currentHome returns the column of the home of a key or range, or -1 if it is not contended.
-func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, healthy func(column int) bool) int {
+func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, m homeMargins, healthy func(column int) bool) int {
 	if k.chosenAt > 0 && now-k.chosenAt < homeChoiceTTL && (k.homeColumn < 0 || healthy(k.homeColumn)) {
 		return k.homeColumn
 	}
@@ -199,7 +208,7 @@ func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, healthy func(
 	k.chosenAt, k.homeColumn = now, -1
 	k.contended = k.contended && k.competingRequests() >= contentionEndThreshold
 	if k.contended {
-		k.homeColumn = h.choose(k, h.choose(h.totalUsage, -1, healthy), healthy)
+		k.homeColumn = h.choose(k, h.choose(h.totalUsage, -1, m, healthy), m, healthy)
 	}
 	return k.homeColumn
 }
@@ -207,18 +216,18 @@ func (h *homeSelector) currentHome(now time.Duration, k *keyUsage, healthy func(
 // choose returns the column with the lowest mean response time for the recent requests. If times are close, replicas
 // might choose differently. To make them agree, choose prefers common, the best home for all contended keys together,
 // and a replica that already leads most commands on the key. It returns -1 if no column qualifies.
-func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) bool) int {
+func (h *homeSelector) choose(k *keyUsage, common int, m homeMargins, healthy func(column int) bool) int {
 	total := sum(k.ledByColumn)
 	best, least := -1, math.Inf(1)
 	for column := range h.roundTrips {
 		time := h.responseTime(k, column, healthy) + float64(roundTripNoise)
 		if 2*k.ledByColumn[column] > total {
-			time *= currentLeaderMargin
+			time *= m.leader
 		}
 		if column == common {
-			time *= commonHomeMargin
+			time *= m.common
 		}
-		if healthy(column) && time < least {
+		if healthy(column) && time < least*m.lower {
 			best, least = column, time
 		}
 	}

@@ -74,7 +74,7 @@ func (h *homeSelector) lookupRange(now time.Duration, a *Access, healthy func(co
 		if !u.access.overlaps(a) {
 			continue
 		}
-		if home := h.currentHome(now, u.keyUsage, healthy); home >= 0 && h.isFrequent(u, home, healthy) {
+		if home := h.currentHome(now, u.keyUsage, rangeMargins, healthy); home >= 0 && h.isFrequent(u, home, healthy) {
 			return home
 		}
 	}

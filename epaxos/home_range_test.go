@@ -57,6 +57,21 @@ func TestN6FrequentlyListedRangeHasHome(t *testing.T) {
 	g.checkAnswers()
 }
 
+// All replicas are equally far apart, so the smallest difference in their views or in the demand makes another one
+// the best.
+func TestN6HomeOfARangeIgnoresSmallChanges(t *testing.T) {
+	w := newWAN(t, [][]int{
+		{0, 100, 100, 100, 100}, {100, 0, 100, 100, 100}, {100, 100, 0, 100, 100}, {100, 100, 100, 0, 100},
+		{100, 100, 100, 100, 0},
+	})
+	w.runListLoad(1500*time.Millisecond, 20*time.Millisecond, 0, 1, 2, 3, 4)
+	home := slices.Index(w.ledByColumn, slices.Max(w.ledByColumn))
+	clear(w.ledByColumn)
+	w.runListLoad(9*time.Second, 20*time.Millisecond, 0, 1, 2, 3, 4, (home+1)%5)
+	w.ledByColumn[home] = 0
+	require.Zero(t, slices.Max(w.ledByColumn), "other replicas have led commands")
+}
+
 func TestN6RarelyListedRangeHasNoHome(t *testing.T) {
 	w := newWAN(t, lineTopology)
 	w.runListLoad(6*time.Second, 500*time.Millisecond, 0, 1, 2, 3, 4)
