@@ -37,7 +37,7 @@ func TestHandler(t *testing.T) {
 	})
 	for path, want := range map[string]string{
 		"/readyz?verbose": "[+]serving ok", "/version": first.Status().Version, "/status": `"admitted":true`,
-		"/metrics": `epaxos_peer_up{name="",peer="2"} 1`, "/": `data-replicas="./"`,
+		"/metrics": `epaxos_peer_up{name="n2",peer="2"} 1`, "/": `data-replicas="./"`,
 		"/slow": `[]`, "/explain?key=k": `[]`,
 	} {
 		if code, body := get(h, path); code != http.StatusOK || !strings.Contains(body, want) {
