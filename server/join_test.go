@@ -222,6 +222,11 @@ func TestReturningMemberIsNotReplaced(t *testing.T) {
 		return m, m.NextReplica == 5 && len(m.Learners) == 0
 	})
 	awaitVoters(t, returned, 1, 2, 3)
+
+	unmounted.Listen = servertest.FreeAddr(t)
+	learner := must(server.Open(unmounted, kv.Machine{}))(t)
+	<-learner.Done()
+	require.ErrorIs(t, learner.Close(), server.ErrRemoved)
 }
 
 func TestSecondProcessCannotTakeTheNameOfAWorkingMember(t *testing.T) {
