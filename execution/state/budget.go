@@ -33,13 +33,14 @@ func DefaultBudgets() Budgets {
 	return Budgets{PerCommand: 32 << 10, PerRequest: 2 << 10, Max: execution.RequestBytesMax}
 }
 
-// Of returns the budget of the i-th request of a command.
+// Of returns the budget of the i-th request of a command. Only a deferred request can have Max, so that no payload is
+// large enough to pay for a long scan.
 func (b Budgets) Of(c *epaxos.Command, i int) int {
 	r := &c.Requests[i]
 	if r.BudgetBytes > 0 {
 		return int(min(r.BudgetBytes, uint64(b.Max)))
 	}
-	return min(b.PerCommand/len(c.Requests)+b.PerRequest+4*len(r.Payload), b.Max)
+	return min(b.PerCommand/len(c.Requests)+b.PerRequest+4*len(r.Payload), b.Max-1)
 }
 
 // exceededResult returns the result of a request that needs more than its budget: Deferred with the budget of the next

@@ -174,7 +174,8 @@ func TestLongScansNeedTheLargestBudget(t *testing.T) {
 	scan := func(end string) wire.Op {
 		return wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
 			{Kind: wire.OpRange, Key: []byte("k"), End: []byte(end), Options: wire.RangeCount},
-			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, 100<<10)},
+			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)},
+			{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)},
 		}}
 	}
 	for _, test := range []struct {
