@@ -83,8 +83,10 @@ func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peer
 			continue
 		}
 		p := before.peers[member.Replica]
-		if p == nil || p.member != member {
-			p = newPeer(h, member)
+		if old := p; old == nil || old.member != member {
+			if p = newPeer(h, member); old != nil { // a new address must not make its silence look longer (rule J7)
+				p.lastFrameAt.Store(old.lastFrameAt.Load())
+			}
 		}
 		after.peers[member.Replica] = p
 	}

@@ -226,6 +226,22 @@ func TestMemberChangesItsAddress(t *testing.T) {
 
 // TestWrongAddressDoesNotIsolateAMember checks that a wrong address in the membership does not isolate a member. Its
 // peers must also try the address in the configuration and the one that was last used by the member.
+// Rule J7: a member that moves must not look as if it had never been heard.
+func TestNewAddressKeepsTheLastContact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1)
+		cluster.startFake(network, 2)
+		time.Sleep(time.Second)
+		moved := slices.Clone(cluster.identities.Members)
+		moved[1].Addr = "192.0.2.1:7400"
+		members, err := identity.NewMembers(cluster.identities.ID, moved)
+		require.NoError(t, err)
+		one.setMembers(t, members.InEpoch(2, 0))
+		require.NotZero(t, one.LastHeard(2))
+	})
+}
+
 func TestWrongAddressDoesNotIsolateAMember(t *testing.T) {
 	for name, test := range map[string]struct{ other, want string }{
 		"it calls":                     {"", ""},
