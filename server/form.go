@@ -61,7 +61,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 			},
 		},
 		BackupFile: o.Backup, Endpoints: o.Endpoints, Progress: o.Progress,
-		Call: func(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+		Call: func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
 			return transport.Call(ctx, o.TLS, addr, request)
 		},
 	}

@@ -24,7 +24,7 @@ import (
 // handleCall implements transport.CallHandler.
 func (s *Server) handleCall(call *transport.IncomingCall) []byte {
 	<-s.hostCreated
-	response := forming.Response{Description: s.config.describe(s.credential, s.dir.Identity.Incarnation)}
+	response := forming.Response{Description: s.config.describe(s.dir.Identity.Incarnation)}
 	response.Description.SetRecord(s.dir.Record)
 	if err := s.serveCall(call, &response.Description); err != nil {
 		response.Refusal = err.Error()

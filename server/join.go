@@ -98,11 +98,8 @@ func (c *Config) openDirectory(credential *identity.Credential) (*forming.Direct
 }
 
 // describe returns the part of a replica's description that does not depend on whether it is a member.
-func (c *Config) describe(credential *identity.Credential, incarnation uint64) forming.Description {
-	return forming.Description{
-		Name: credential.Name.Replica, IssuedAt: identity.IssuedAt(credential.Certificate()), Incarnation: incarnation,
-		Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax(),
-	}
+func (c *Config) describe(incarnation uint64) forming.Description {
+	return forming.Description{Incarnation: incarnation, Advertise: c.Advertise, Join: c.Join, FormatMax: c.formatMax()}
 }
 
 // waitingReplica is a replica that has no ID yet.
@@ -140,8 +137,10 @@ func (w *waitingReplica) poll(ctx context.Context, call forming.Caller) {
 	for {
 		survey, reason := call.Announce(ctx, w.config.Join, self)
 		for _, d := range survey {
-			// An error ends ctx, and Join returns it.
-			_ = w.update(func(r forming.Record) (forming.Record, error) { return r.Adopt(w.incarnation, d), nil })
+			adopt := func(r forming.Record) (forming.Record, error) { return r.Adopt(w.incarnation, d) }
+			if err := w.update(adopt); err != nil {
+				reason = err.Error()
+			}
 		}
 		setReason(reason)
 		if !sleepAbout(ctx, w.config.Timing.Suspect) {
@@ -186,11 +185,15 @@ func (w *waitingReplica) handleCall(call *transport.IncomingCall) []byte {
 	if err := w.serveCall(call); err != nil {
 		response.Refusal = err.Error()
 	}
-	response.Description = w.config.describe(w.credential, w.incarnation)
+	response.Description = w.config.describe(w.incarnation)
+	response.Description.SetRecord(w.record())
+	return response.Encode()
+}
+
+func (w *waitingReplica) record() forming.Record {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	response.Description.SetRecord(w.dir.Record)
-	return response.Encode()
+	return w.dir.Record
 }
 
 func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
@@ -210,6 +213,9 @@ func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
 		return nil
 	}
 	if digest := request.Plan.Backup; digest != "" {
+		if _, err := w.record().Prepare(w.incarnation, request.Plan); err != nil {
+			return err // before the backup takes time and disk space
+		}
 		if err := errors.Join(call.RemoveDeadline(), forming.ReceiveBackup(w.config.Dir, digest, rest)); err != nil {
 			return err
 		}

@@ -263,6 +263,20 @@ func TestJoinPointsAtAnotherCluster(t *testing.T) {
 	require.Empty(t, other.Servers[0].Status().Waiting)
 }
 
+func TestForeignAddressDoesNotPreventAReplacement(t *testing.T) {
+	t.Parallel()
+	other, c := startCluster(t, 1), newHastyCluster(t, 3, true)
+	c.StartAll()
+	c.Crash(2)
+	configure := c.Configure
+	c.Configure = func(config *server.Config) {
+		configure(config)
+		config.Join = append(config.Join, other.Config(0).Listen)
+	}
+	c.restartEmpty(2)[0].Await()
+	awaitVoters(t, c.Servers[0], 1, 2, 4)
+}
+
 func TestMembersFindEachOtherAfterAllHaveMoved(t *testing.T) {
 	t.Parallel()
 	c := newHastyCluster(t, 2, false)

@@ -229,7 +229,7 @@ func (s *Server) checkMembersConnectable(m *wire.Members) error {
 
 var (
 	// errAborted is the error for replica.Answer.Aborted.
-	errAborted = errors.New("the epoch ended before the request was executed, and this replica does not vote in the next")
+	errAborted = errors.New("the epoch ended before the request was executed, and this replica cannot repeat it")
 	// errMissedEpochEnd is the error for replica.Answer.Unknown.
 	errMissedEpochEnd = errors.New("the replica missed the end of the epoch in which it proposed the request")
 )

@@ -123,14 +123,20 @@ func (s *callServer) release(name identity.Name) {
 	}
 }
 
+// CallResponse is the response to a call.
+type CallResponse struct {
+	Body        []byte
+	Certificate *x509.Certificate // of the replica that has responded; TLS has verified it
+}
+
 // Call sends a request to the replica at an address, from the port of this host, and returns the response.
-func (h *Host) Call(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+func (h *Host) Call(ctx context.Context, addr string, request io.Reader) (*CallResponse, error) {
 	return call(ctx, h.quic, h.config.Credential.ClientConfig(), addr, request)
 }
 
 // Call sends a request to the replica at an address, from a new socket, and returns the response. config is the TLS
 // configuration of a client or replica.
-func Call(ctx context.Context, config *tls.Config, addr string, request io.Reader) ([]byte, error) {
+func Call(ctx context.Context, config *tls.Config, addr string, request io.Reader) (*CallResponse, error) {
 	socket, err := net.ListenUDP("udp", nil)
 	if err != nil {
 		return nil, err
@@ -141,7 +147,9 @@ func Call(ctx context.Context, config *tls.Config, addr string, request io.Reade
 	return call(ctx, t, config, addr, request)
 }
 
-func call(ctx context.Context, t *quic.Transport, config *tls.Config, addr string, request io.Reader) ([]byte, error) {
+func call(
+	ctx context.Context, t *quic.Transport, config *tls.Config, addr string, request io.Reader,
+) (*CallResponse, error) {
 	remote, err := resolve(ctx, t.Conn.LocalAddr(), addr)
 	if err != nil {
 		return nil, err
@@ -170,7 +178,7 @@ func call(ctx context.Context, t *quic.Transport, config *tls.Config, addr strin
 	if err != nil {
 		return nil, translateCallError(ctx, err)
 	}
-	return response, nil
+	return &CallResponse{Body: response, Certificate: conn.ConnectionState().TLS.PeerCertificates[0]}, nil
 }
 
 func translateCallError(ctx context.Context, err error) error {

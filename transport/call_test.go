@@ -36,7 +36,10 @@ func openTestPort(t *testing.T, handle CallHandler) func(user, request string) (
 			return "", err
 		}
 		response, err := Call(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(request))
-		return string(response), err
+		if err != nil {
+			return "", err
+		}
+		return string(response.Body), nil
 	}
 }
 

@@ -76,7 +76,7 @@ func (p *Port) acceptLoop(ctx context.Context) {
 }
 
 // Call sends a request to the replica at an address, from this port, and returns the response.
-func (p *Port) Call(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+func (p *Port) Call(ctx context.Context, addr string, request io.Reader) (*CallResponse, error) {
 	return call(ctx, p.quic, p.credential.ClientConfig(), addr, request)
 }
 

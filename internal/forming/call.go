@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/transport"
 )
 
 // Kind is the kind of a Request.
@@ -42,8 +44,10 @@ type Response struct {
 
 // Description is what a replica says about itself.
 type Description struct {
-	Name        string   `json:"name"`
-	IssuedAt    uint64   `json:"issued_at"` // when its certificate became valid, in seconds since 1970
+	// The caller takes these two fields from the certificate.
+	Name     string `json:"-"`
+	IssuedAt uint64 `json:"-"` // in seconds since 1970
+
 	Incarnation uint64   `json:"incarnation"`
 	Advertise   string   `json:"advertise,omitempty"` // its address, if that is configured
 	Join        []string `json:"join"`
@@ -109,7 +113,7 @@ func (r *Response) Encode() []byte {
 }
 
 // Caller sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
-type Caller func(ctx context.Context, addr string, request io.Reader) (response []byte, err error)
+type Caller func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error)
 
 // CallTimeout is how long a replica has to respond to a request without a backup, including the handshake.
 const CallTimeout = 3 * time.Second
@@ -125,14 +129,16 @@ func (c Caller) call(ctx context.Context, addr string, r *Request, backup io.Rea
 		ctx, cancel = context.WithTimeout(ctx, CallTimeout)
 		defer cancel()
 	}
-	body, err := c(ctx, addr, request)
+	received, err := c(ctx, addr, request)
 	if err != nil {
 		return nil, err
 	}
 	var response Response
-	if err := json.Unmarshal(body, &response); err != nil {
+	if err := json.Unmarshal(received.Body, &response); err != nil {
 		return nil, fmt.Errorf("read the response: %w", err)
 	}
+	name, _ := identity.NameOf(received.Certificate) // TLS has read it
+	response.Description.Name, response.Description.IssuedAt = name.Replica, identity.IssuedAt(received.Certificate)
 	return &response, nil
 }
 
@@ -174,7 +180,25 @@ func callEach(addrs []string, call func(addr string) (*Response, error)) Results
 		})
 	}
 	calls.Wait()
+	results.dropRevoked()
 	return results
+}
+
+var errRevoked = errors.New("its certificate is revoked")
+
+// dropRevoked turns a response into an error if the members in any response revoke its certificate (rule M18).
+func (r *Results) dropRevoked() {
+	for addr, d := range r.Survey {
+		for _, other := range r.Survey {
+			if other.Members != nil && d.IssuedAt < other.Members.NotBefore(d.Name) {
+				r.Errors[addr] = errRevoked
+			}
+		}
+	}
+	for addr := range r.Errors {
+		delete(r.Survey, addr)
+		delete(r.Refusals, addr)
+	}
 }
 
 // sortedSet returns the distinct texts of some lists in ascending order.

@@ -33,15 +33,18 @@ func ApprovalCommand(m *wire.Members, name string) string {
 }
 
 // Announce asks the replicas at the join addresses for their descriptions, and announces a candidate to the voters of
-// their cluster. It returns all descriptions, for Record.Adopt, and what the candidate waits for.
+// their cluster. It returns the descriptions that Record.Adopt may use, and what the candidate waits for.
 func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
 	first := c.CallAll(ctx, join, &Request{Kind: KindDescribe})
-	if err := cmp.Or(first.foreignError(), checkSameHistory(first.Survey)); err != nil {
-		return first.Survey, err.Error()
+	if err := checkSameHistory(first.Survey); err != nil {
+		return nil, err.Error()
 	}
 	members := first.Survey.newestMembers()
-	if members == nil {
-		return first.Survey, cmp.Or(first.firstRefusal(), "no replica of --join is a member of a cluster. To begin a new "+
+	if members == nil { // otherwise, one wrong address or expired certificate must not prevent a replacement
+		if err := first.foreignError(); err != nil {
+			return nil, err.Error()
+		}
+		return nil, cmp.Or(first.firstRefusal(), "no replica of --join is a member of a cluster. To begin a new "+
 			"one, run \"epaxos form\". If the cluster has existed before, start its replicas with their disks, or run "+
 			"\"epaxos form --restore BACKUP\"")
 	}
@@ -70,7 +73,7 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 			reason += ", or wait for --auto-replace"
 		}
 	}
-	return second.Survey, cmp.Or(second.firstRefusal(), reason)
+	return nil, cmp.Or(second.firstRefusal(), reason)
 }
 
 func (r *Results) firstRefusal() string {

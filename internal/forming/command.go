@@ -60,6 +60,9 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 			if len(results.Refusals)+len(results.Errors) == 0 {
 				continue
 			}
+			for _, addr := range slices.Sorted(maps.Keys(results.Errors)) {
+				c.Progress(fmt.Sprintf("%s has failed to %s, will try again: %v", addr, next.kind, results.Errors[addr]))
+			}
 			for addr, refusal := range results.Refusals {
 				if refusals++; refusals > refusalsMax*len(addrs) {
 					return nil, false, fmt.Errorf("%s refuses to %s: %s", addr, next.kind, refusal)
@@ -92,7 +95,8 @@ func (c *Command) decide(r *Results, asked []string) (step, error) {
 func (r *Results) foreignError() error {
 	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
 		if err := r.Errors[addr]; errors.Is(err, transport.ErrUntrusted) {
-			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates: %w", addr, err)
+			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates, which may "+
+				"also have expired: %w", addr, err)
 		}
 	}
 	return nil

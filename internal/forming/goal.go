@@ -91,7 +91,19 @@ func (g *Goal) awaitMembers(s Survey, listed []string, member *Description) (ste
 	if len(waiting) == 0 {
 		return step{}, nil
 	}
+	if !slices.ContainsFunc(waiting, s.mayFollow) {
+		return step{}, fmt.Errorf("%s cannot start: %w", s[waiting[0]].Name, errLaterPlan)
+	}
 	return step{kind: KindDescribe, addrs: waiting}, nil // they follow by themselves (rule J5)
+}
+
+// mayFollow reports whether the replica at an address may adopt the members of another one, as far as the survey shows.
+func (s Survey) mayFollow(addr string) bool {
+	d := s[addr]
+	return d == nil || slices.ContainsFunc(s.addrs(), func(other string) bool {
+		_, err := Record{Plan: d.Prepared}.Adopt(d.Incarnation, s[other])
+		return s[other].Replica != 0 && err == nil
+	})
 }
 
 // emptyBesideClusterError says what to do about empty replicas whose cluster exists.

@@ -1,6 +1,7 @@
 package forming
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -149,12 +150,17 @@ func (m *model) runCommand(g *Goal) {
 	m.inFlight = append(m.inFlight, ask)
 }
 
+func (m *model) adopt(r *machine, d *Description) {
+	next, _ := r.record.Adopt(r.incarnation, d) // after an error, it is the old record
+	m.save(r, next)
+}
+
 // poll lets a replica ask another one. The response takes time.
 func (m *model) poll(r, other *machine) {
 	d, incarnation := other.describe(), r.incarnation
 	m.inFlight = append(m.inFlight, func() {
 		if r.incarnation == incarnation {
-			m.save(r, r.record.Adopt(r.incarnation, d))
+			m.adopt(r, d)
 		}
 	})
 }
@@ -197,7 +203,7 @@ func (m *model) finish(g *Goal) error {
 			r := m.at(addr)
 			m.deliver(r, next)
 			for _, d := range m.survey() {
-				m.save(r, r.record.Adopt(r.incarnation, d))
+				m.adopt(r, d)
 			}
 		}
 	}
@@ -233,13 +239,49 @@ func TestFormingUnderFaults(t *testing.T) {
 				})
 			}
 		}
-		if err := m.finish(m.goal(backup)); lost {
+		switch err := m.finish(m.goal(backup)); {
+		case lost:
 			require.ErrorContains(t, err, "the cluster exists already", "seed %d", seed)
-		} else {
+		case !wipes || !errors.Is(err, errLaterPlan):
 			require.NoError(t, err, "seed %d", seed)
 		}
 	}
 	require.Greater(t, formed, 1000, "too few runs reach the second phase")
+}
+
+// The only member of a first plan loses its disk for a while. In the meantime, a second plan starts without b.
+func TestReturningDiskGivesNoQuorumToAnEarlierPlan(t *testing.T) {
+	m := newModel(t, 0, 3)
+	a, b, c := m.machines[0], m.machines[1], m.machines[2]
+	form := func(activated ...*machine) {
+		for _, receivers := range [][]*machine{m.machines, activated} {
+			next, err := m.goal("").next(m.survey())
+			require.NoError(t, err)
+			for _, r := range receivers {
+				m.deliver(r, next)
+			}
+		}
+	}
+	form(a)
+	oldDisk := a.describe()
+	m.wipe(a)
+	form(a, c)
+	_, err := b.record.Adopt(b.incarnation, oldDisk)
+	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: both plans have a quorum")
+	m.adopt(b, c.describe())
+	require.NotZero(t, b.record.Replica)
+}
+
+func TestRevokedRespondersAreIgnored(t *testing.T) {
+	members := &Members{wire.Members{Revocations: []wire.Revocation{{Name: "thief", NotBefore: 10}}}}
+	descriptions := map[string]Description{
+		"a:1": {Name: "a", Members: members}, "b:1": {Name: "thief", IssuedAt: 9}, "c:1": {Name: "thief", IssuedAt: 10},
+	}
+	results := callEach([]string{"a:1", "b:1", "c:1"}, func(addr string) (*Response, error) {
+		return &Response{Description: descriptions[addr]}, nil
+	})
+	require.Equal(t, []string{"a:1", "c:1"}, results.Survey.addrs())
+	require.ErrorIs(t, results.Errors["b:1"], errRevoked)
 }
 
 func TestFormRefuses(t *testing.T) {

@@ -54,23 +54,34 @@ func (r Record) Activate(incarnation uint64, p *Plan) (Record, error) {
 	}
 }
 
+var errLaterPlan = errors.New("a disk was exchanged while the cluster was formed, so there are two plans for it. " +
+	"Start all replicas of --join. If a quorum of them works, empty the directories of the others. If none " +
+	"has ever worked, empty all directories and form the cluster again")
+
 // Adopt returns the record of the replica with an incarnation after it has read the description of another one. It
-// becomes a member if it is among the members there (rule J5).
-func (r Record) Adopt(incarnation uint64, d *Description) Record {
+// becomes a member if it is among the members there (rule J5). An error says why it must not, although it is.
+func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 	if r.Replica != 0 || d.Members == nil {
-		return r
+		return r, nil
 	}
 	self, found := findIncarnation(&d.Members.Members, incarnation)
 	if !found {
-		return r
+		return r, nil
+	}
+	if r.Plan.history() > d.Members.HistoryID {
+		// Only a replica of the later plan that is a member elsewhere shows that this plan is never activated.
+		if _, contained := findIncarnation(&r.Plan.Members.Members, d.Incarnation); !contained {
+			return r, errLaterPlan
+		}
 	}
 	plan := &Plan{Members: *d.Members, Backup: d.Backup}
 	if d.Members.Epoch > 1 {
 		contacts := slices.DeleteFunc(slices.Clone(d.Members.Voters), func(m wire.Member) bool { return m.Name == self.Name })
 		if len(contacts) == 0 {
-			return r // nobody could send it the state
+			return r, nil // nobody could send it the state
 		}
 		plan = &Plan{Members: FirstMembers(contacts, Auto, Auto, d.Members.Format, d.Members.HistoryID)}
+		plan.Members.Revocations = d.Members.Revocations
 	}
-	return Record{Replica: self.Replica, Name: self.Name, Plan: plan}
+	return Record{Replica: self.Replica, Name: self.Name, Plan: plan}, nil
 }

@@ -29,7 +29,7 @@ func checkMachine(ctx context.Context, settings config.Config) []finding {
 	if credential == nil {
 		return all
 	}
-	call := forming.Caller(func(ctx context.Context, addr string, request io.Reader) ([]byte, error) {
+	call := forming.Caller(func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
 		return transport.Call(ctx, credential.ClientConfig(), addr, request)
 	})
 	results := call.CallAll(ctx, settings.Join, &forming.Request{Kind: forming.KindDescribe})
