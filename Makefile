@@ -18,11 +18,8 @@ help:
 build: ## build bin/epaxos
 	$(GO) build -o bin/epaxos ./cmd/epaxos
 
-packages: export CGO_ENABLED = 0
-packages: build ## build a .deb and an .rpm for this architecture: VERSION=; requires nfpm
-	for shell in bash fish zsh; do bin/epaxos completion $$shell >bin/completion.$$shell || exit 1; done
-	for kind in deb rpm; do GOARCH=$$($(GO) env GOARCH) VERSION=$(or $(VERSION),0.0.0) \
-		nfpm package --config deploy/nfpm.yaml --packager $$kind --target bin || exit 1; done
+snapshot: ## build the archives, packages and checksums of a release in bin/release; requires goreleaser
+	goreleaser release --snapshot --clean
 
 clean: ## delete binaries, and cached test results and fuzz inputs
 	rm -rf bin
