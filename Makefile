@@ -76,6 +76,10 @@ drill: ## let regions fail for a long time under load, with 2 GiB of data: 25 mi
 journey: ## form, heal, grow, upgrade and restore a cluster under load: 2 minutes; needs openssl, and root or "unshare -r"
 	.ci/must-test $(GO) test -count=1 -v -run TestJourney ./verification/process -args -journey $(test_flags)
 
+chart: ## install the Helm chart on a real control plane, with pods as processes; needs root: see verification/kubernetes
+	.ci/must-test $(GO) test -count=1 -timeout 30m -v -exec 'unshare --net --pid --kill-child --mount-proc' \
+		./verification/kubernetes -args -chart $(FLAGS)
+
 campaign: ## run one long test; NAME= is one of:
 	$(if $(campaign.$(NAME)),,$(error NAME must be one of the campaigns that "make" lists))
 	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v $(campaign.$(NAME)) $(test_flags)

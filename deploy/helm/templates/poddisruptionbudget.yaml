@@ -2,6 +2,8 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name }}
+  labels: {{ include "epaxos.labels" (list . "replica") }}
 spec:
   maxUnavailable: 1
-  selector: {matchLabels: {app: {{ .Release.Name }}}}
+  selector:
+    matchLabels: {{ include "epaxos.labels" (list . "replica") }}

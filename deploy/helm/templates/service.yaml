@@ -4,11 +4,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
-  labels: {app: {{ .Release.Name }}}
+  labels: {{ include "epaxos.labels" (list . "replica") }}
+  annotations: {{ tpl (toYaml .Values.serviceAnnotations) . | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # replicas are ready when they have found each other
-  selector: {app: {{ .Release.Name }}}
+  selector: {{ include "epaxos.labels" (list . "replica") }}
   ports:
     - {name: quic, port: 7400, protocol: UDP}
     - {name: metrics, port: 7400, protocol: TCP}

@@ -1,0 +1,37 @@
+# An application with the agent as a sidecar, for the release "epaxos" with the values of agent-sidecar.yaml. It finds
+# Redis at 127.0.0.1:6379 and Consul at 127.0.0.1:8500. Apply it with kubectl.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: shop
+spec:
+  selector:
+    matchLabels: {app: shop}
+  template:
+    metadata:
+      labels: {app: shop}
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        - name: agent
+          image: ghcr.io/epaxos/epaxos:0.1.0
+          restartPolicy: Always # starts before the application, and stops after it
+          args: [agent, --redis=127.0.0.1:6379, --http=127.0.0.1:8500]
+          envFrom: [{configMapRef: {name: epaxos-client}}]
+          startupProbe: # the kubelet cannot connect to loopback
+            exec: {command: [wget, -qO-, "http://127.0.0.1:8500/v1/status/leader"]}
+            periodSeconds: 2
+            failureThreshold: 60
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts: [{name: epaxos, mountPath: /tls, readOnly: true}]
+      containers:
+        - name: shop # replace this with your application
+          image: docker.io/library/busybox:1.37
+          command: [sh, -c, "while true; do (echo INCR visits; echo QUIT) | nc 127.0.0.1 6379; sleep 1; done"]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+      volumes:
+        - {name: epaxos, secret: {secretName: epaxos-user-shop, defaultMode: 0440}}

@@ -1,0 +1,200 @@
+package kubernetes
+
+import (
+	"flag"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+var (
+	enabled = flag.Bool("chart", false, "test the Helm chart")
+	crds    = flag.String("crds", "verification/kubernetes/testdata/crds.yaml", "file with the CRDs of cert-manager")
+)
+
+const (
+	examples  = "deploy/helm/examples/"
+	upgrade   = "helm upgrade epaxos deploy/helm --reuse-values "
+	wait      = " --wait --wait-for-jobs --timeout 4m"
+	replicas  = " -l app.kubernetes.io/component=replica"
+	uninstall = "helm uninstall epaxos; kubectl delete pod,pvc -l app.kubernetes.io/instance=epaxos --ignore-not-found"
+)
+
+// TestChart follows deploy/helm/README.md. Each step needs the previous ones.
+func TestChart(t *testing.T) {
+	if !*enabled || os.Getpid() != 1 {
+		t.Skip(`needs its own namespaces: run "make chart"`)
+	}
+	c := startControlPlane(t)
+	sh(t, "kubectl apply --server-side -f "+*crds+`
+		kubectl wait --for condition=established crd --all
+		kubectl label namespace default pod-security.kubernetes.io/enforce=restricted`)
+	n := startNode(t, c)
+	for _, step := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"install", n.install}, {"renew a certificate", n.renew}, {"lose a volume", n.loseVolume},
+		{"upgrade", n.upgrade}, {"grow and shrink", n.resize}, {"back up", n.backUp},
+		{"lose all volumes", n.loseAllVolumes}, {"restore", n.restore}, {"three regions without Helm", n.threeRegions},
+	} {
+		if !t.Run(step.name, step.run) {
+			n.printLogs(t)
+			return
+		}
+	}
+}
+
+// await repeats a script in the main container of a pod until it succeeds, and returns its output.
+func (n *node) await(t *testing.T, prefix, script string) string {
+	t.Helper()
+	return poll.Within(t, 3*time.Minute, script, func() (string, bool) {
+		p := n.latest(prefix)
+		if p == nil {
+			return "no pod", false
+		}
+		out, err := p.exec(p.Spec.Containers[0], "sh", "-ec", script)
+		if err != nil {
+			pause(t.Context())
+		}
+		return out, err == nil
+	})
+}
+
+// awaitHealthy waits until the cluster has this many members, and all are voters that work.
+func (n *node) awaitHealthy(t *testing.T, admin string, voters int) {
+	t.Helper()
+	n.await(t, admin, `epaxos member list | tee /tmp/members
+		test $(grep -c ':7400 ' /tmp/members) = `+strconv.Itoa(voters)+`
+		test $(grep -c ' voter  *ok ' /tmp/members) = `+strconv.Itoa(voters))
+}
+
+// checkApplication waits for the next request of the application, and checks that none has failed or was lost.
+func (n *node) checkApplication(t *testing.T) {
+	t.Helper()
+	shop := n.latest("shop")
+	before := strings.Count(shop.log(), "\n:")
+	log := poll.Until(t, "a request of the application", func() (string, bool) {
+		log := shop.log()
+		return log, strings.Count(log, "\n:") > before
+	})
+	require.NotContains(t, log, "\n-")
+	require.Contains(t, log, "\n:"+strconv.Itoa(strings.Count(log, "\n:"))+"\r")
+}
+
+func (n *node) install(t *testing.T) {
+	sh(t, `kubectl create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "epaxos-backups"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}'`)
+	sh(t, "helm install epaxos deploy/helm -f "+examples+"agent-sidecar.yaml -f "+examples+"nightly-backup.yaml"+wait)
+	sh(t, "kubectl apply -f "+examples+"application.yaml; kubectl rollout status deploy/shop --timeout 2m")
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	n.await(t, "epaxos-admin", "epaxos put colour blue")
+	n.checkApplication(t)
+	require.NotContains(t, n.latest("epaxos-1").log(), "unknown setting")
+
+	keys := n.await(t, "epaxos-2", `find / \( -path /proc -o -path /dev -o -path /data \) -prune -o -name '*.key' -print | xargs cat`)
+	own := sh(t, `kubectl get secret epaxos-2-tls -o 'jsonpath={.data.tls\.key}' | base64 -d`)
+	require.Contains(t, keys, own)
+	require.Empty(t, strings.ReplaceAll(keys, own, ""), "a replica sees other keys")
+}
+
+func (n *node) renew(t *testing.T) {
+	const expiry = "wget -qO- http://127.0.0.1:7400/metrics | grep ^epaxos_certificate_expiry"
+	before := strings.TrimSpace(n.await(t, "epaxos-1", expiry))
+	sh(t, "kubectl delete secret epaxos-1-tls")
+	n.await(t, "epaxos-1", expiry+" | grep -vF '"+before+"'")
+	require.NotContains(t, n.latest("epaxos-1").log(), "has ended")
+}
+
+func (n *node) loseVolume(t *testing.T) {
+	sh(t, "kubectl delete pvc/data-epaxos-2 pod/epaxos-2")
+	n.await(t, "epaxos-2", "wget -qO- http://127.0.0.1:7400/readyz")
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	n.checkApplication(t)
+}
+
+func (n *node) upgrade(t *testing.T) {
+	sh(t, upgrade+"--set image=registry.example/epaxos:next --set settings.EPAXOS_LIMITS_QUEUE=1000000"+wait)
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	n.checkApplication(t)
+	require.Contains(t, n.latest("epaxos-setup").log(), "was formed before")
+}
+
+func (n *node) resize(t *testing.T) {
+	sh(t, upgrade+"--set replicas=4")
+	n.await(t, "epaxos-admin", "epaxos member add epaxos-4")
+	sh(t, "kubectl rollout status statefulset/epaxos --timeout 4m")
+	n.awaitHealthy(t, "epaxos-admin", 4)
+	n.await(t, "epaxos-admin", "epaxos member remove epaxos-4")
+	sh(t, upgrade+"--set replicas=3"+wait+"; kubectl delete pvc/data-epaxos-4 secret/epaxos-4-tls")
+	n.awaitHealthy(t, "epaxos-admin", 3)
+	n.checkApplication(t)
+}
+
+func (n *node) backUp(t *testing.T) {
+	sh(t, "kubectl delete deploy/shop; "+upgrade+"--set backup.keep=2")
+	for _, job := range []string{"backup-1", "backup-2", "backup-3"} {
+		sh(t, "kubectl create job --from cronjob/epaxos-backup "+job+"; kubectl wait --for condition=complete --timeout 2m job/"+job)
+	}
+	require.Len(t, n.backups(t), 2)
+}
+
+func (n *node) backups(t *testing.T) []string {
+	return strings.Fields(n.await(t, "backup-3", "cd /backups; ls *.snapshot"))
+}
+
+// checkNotFormed checks that the newest Job of a release does not form a cluster, although its replicas are waiting.
+func (n *node) checkNotFormed(t *testing.T, release string, oldJob *pod) {
+	t.Helper()
+	poll.Until(t, "the Job", func() (string, bool) {
+		job := n.latest(release + "-setup")
+		return job.log(), job != oldJob && strings.Contains(job.log(), "container form has ended")
+	})
+	require.Contains(t, n.latest(release+"-setup").log(), "was formed before")
+	n.await(t, release+"-1", "wget -qO- http://127.0.0.1:7400/livez; ! wget -qO- http://127.0.0.1:7400/readyz")
+}
+
+func (n *node) loseAllVolumes(t *testing.T) {
+	job := n.latest("epaxos-setup")
+	sh(t, "helm get values epaxos -o yaml >"+n.dir+"/values.yaml; "+uninstall)
+	sh(t, "helm install epaxos deploy/helm -f "+n.dir+"/values.yaml")
+	n.checkNotFormed(t, "epaxos", job)
+}
+
+func (n *node) restore(t *testing.T) {
+	sh(t, "kubectl delete statefulset,pvc --cascade=foreground"+replicas+"; kubectl delete configmap epaxos-formed")
+	sh(t, upgrade+"--set form.restore="+n.backups(t)[1]+wait)
+	require.Equal(t, "blue", n.await(t, "epaxos-admin", "epaxos get colour -o raw 2>/dev/null"))
+	sh(t, upgrade+"--set form.restore="+wait+"; kubectl get configmap epaxos-formed")
+	sh(t, uninstall)
+}
+
+// threeRegions only uses "helm template", like Argo CD, and Secrets from the authority of epaxos.
+func (n *node) threeRegions(t *testing.T) {
+	const apply = `for region in paris tokyo lima; do
+		helm template $region deploy/helm -f ` + examples + `three-regions.yaml --set tls.certManager=false \
+			--set tls.caConfigMap=authorities --set form.enabled=$([ $region = paris ] && echo true || echo false)
+		done | kubectl apply -f -`
+	sh(t, "cd "+n.dir+`
+		epaxos certificate authority --dir pki --cluster prod
+		epaxos certificate issue --dir pki --user admin
+		kubectl create configmap authorities --from-file=ca.crt=pki/admin/ca.pem
+		for region in paris tokyo lima; do
+			epaxos certificate issue --dir pki --replica $region-1
+			kubectl create secret tls $region-1-tls --cert pki/$region-1/cert.pem --key pki/$region-1/key.pem
+			kubectl create secret tls $region-user-admin --cert pki/admin/cert.pem --key pki/admin/key.pem
+		done`)
+	sh(t, apply+"; kubectl wait --for condition=complete --timeout 3m job -l app.kubernetes.io/instance=paris")
+	n.awaitHealthy(t, "lima-admin", 3)
+	n.await(t, "tokyo-admin", "epaxos put colour blue")
+
+	job := n.latest("paris-setup")
+	sh(t, "kubectl delete job --all; kubectl delete statefulset,pvc --cascade=foreground"+replicas+"; "+apply)
+	n.checkNotFormed(t, "paris", job)
+}
