@@ -230,8 +230,8 @@ func TestMemberChangesItsAddress(t *testing.T) {
 func TestNewAddressKeepsTheLastContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
-		one := cluster.startFake(network, 1)
-		cluster.startFake(network, 2)
+		one := cluster.startFake(network, 1, nil)
+		cluster.startFake(network, 2, nil)
 		time.Sleep(time.Second)
 		moved := slices.Clone(cluster.identities.Members)
 		moved[1].Addr = "192.0.2.1:7400"
