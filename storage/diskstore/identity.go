@@ -9,6 +9,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+
+	badger "github.com/dgraph-io/badger/v4"
 
 	"github.com/epaxos/epaxos/storage"
 )
@@ -117,14 +120,21 @@ func readIdentity(dir string) (Identity, hasStarted, error) {
 	return parseIdentity(b)
 }
 
-// missingIdentityError returns ErrEmpty, or ErrDamaged if the directory contains other files.
+// missingIdentityError returns ErrDamaged if the directory contains other files of a store, ErrForeign if it contains
+// something else, and otherwise ErrEmpty.
 func missingIdentityError(dir string) error {
 	names, err := listDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+	for _, own := range []string{markFileName, noteFileName, retiredFileName, badger.ManifestFilename} {
+		if slices.Contains(names, own) {
+			return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, own, identityFileName)
+		}
+	}
 	if len(names) > 0 {
-		return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, names[0], identityFileName)
+		return fmt.Errorf("%w: %s contains %s, and no file %s: a new replica needs an empty directory", storage.ErrForeign,
+			dir, names[0], identityFileName)
 	}
 	return fmt.Errorf("%w: %s", storage.ErrEmpty, dir)
 }

@@ -48,7 +48,9 @@ func TestOpenRefusesWhatWasNotCreated(t *testing.T) {
 		t.Fatalf("after a failed Open, the directory contains %v", names)
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "thesis.txt"), nil, 0o600))
-	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "thesis.txt", "identity")
+	wantError(t, openError(t, testOptions(dir)), storage.ErrForeign, "thesis.txt", "an empty directory")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "MANIFEST"), nil, 0o600))
+	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "MANIFEST", "identity")
 }
 
 func TestWipedDirectory(t *testing.T) {
