@@ -74,7 +74,7 @@ type approval struct {
 }
 
 func (p *approval) run(ctx context.Context) (Member, error) {
-	last := "has not been looked for yet"
+	last := "was not found, because the members have not responded"
 	for ; ctx.Err() == nil; sleepBeforeRetry(ctx) {
 		member, missing, err := p.step(ctx)
 		switch {
@@ -124,7 +124,7 @@ func (p *approval) step(ctx context.Context) (member Member, missing string, err
 	return member, missing, nil
 }
 
-const notWaiting = "has not asked to join: start it with an empty directory and --join, and look at its log"
+const notWaiting = "has not asked to join, or was refused: start it with an empty directory and --join, and see its log"
 
 // approve makes a waiting replica the only learner of its name, unless it is refused (rule J6).
 func (p *approval) approve(ctx context.Context, members Members, w *WaitingReplica) (missing string, err error) {

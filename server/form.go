@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/transport"
 )
 
 // FormOptions configures Form. Endpoints and TLS are required.
@@ -61,9 +59,7 @@ func Form(ctx context.Context, o FormOptions) (FormResult, error) {
 			},
 		},
 		BackupFile: o.Backup, Endpoints: o.Endpoints, Progress: o.Progress,
-		Call: func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
-			return transport.Call(ctx, o.TLS, addr, request)
-		},
+		Call: forming.NewCaller(o.TLS),
 	}
 	if command.Progress == nil {
 		command.Progress = func(string) {}

@@ -19,7 +19,8 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 	cluster, stolenDir := filepath.Dir(vars[cli.ProfileEnv]), t.TempDir()
 	do := func(succeeds bool, wantText string, args ...string) {
 		t.Helper()
-		if got := runCommand(t.Context(), "", vars, args...); (got.exitCode == 0) != succeeds || !strings.Contains(got.stdout+got.stderr, wantText) {
+		if got := runCommand(t.Context(), "", vars, args...); (got.exitCode == 0) != succeeds || got.exitCode > cli.ExitFailed ||
+			!strings.Contains(got.stdout+got.stderr, wantText) {
 			t.Fatalf("%v: %+v, want %q", args, got, wantText)
 		}
 	}

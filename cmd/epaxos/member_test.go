@@ -81,7 +81,7 @@ func TestMemberCommands(t *testing.T) {
 	addReplica(ctx, t, c, "tokyo was replaced, and is now replica 6", "replace", "tokyo")
 	do(0, "removed n5 in epoch", "member", "remove", "n5")
 	do(1, "n5 is not a member", "member", "remove", "n5")
-	do(1, "lima has not asked to join", "member", "add", "lima", "--timeout", "3s")
+	do(3, "lima has not asked to join", "member", "add", "lima", "--timeout", "3s")
 	do(0, "blue", "get", "colour", "-o", "raw")
 
 	if m := fourth.Status().Members; len(m.Voters) == 0 {
@@ -183,8 +183,11 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	addReplica(ctx, t, c, "epoch 4 of 2 voters", "add", "n4")
 	do(0, "ok", "put", "colour", "red")
-	// A replica of the old cluster must learn that it is no longer a member.
+	// A quorum of the old cluster goes on, but a single replica must learn that it is no longer a member.
 	lost := c.Start(0)
+	c.Start(2)
+	do(1, "If n1 is left over", "check", "--endpoint", c.Config(0).Listen+","+c.Config(1).Listen)
+	c.Crash(2)
 	select {
 	case <-lost.Done():
 	case <-ctx.Done():

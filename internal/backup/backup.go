@@ -222,6 +222,9 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 	var info Info
 	first, err := in.ReadSlice('\n') // fails if the line is longer than the buffer
 	created, ours := bytes.CutPrefix(first, []byte(magic))
+	if bytes.HasPrefix(first, []byte("\x1f\x8b")) {
+		return info, fmt.Errorf("%w: it is compressed: unpack it with gunzip", ErrDamaged)
+	}
 	if err != nil || !ours {
 		return info, fmt.Errorf("%w: it does not begin with the line %q and the time", ErrDamaged, magic)
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -114,6 +115,13 @@ func (r *Response) Encode() []byte {
 
 // Caller sends a request to the replica at an address, and returns its response. It must be safe for concurrent use.
 type Caller func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error)
+
+// NewCaller returns a Caller that uses a new socket for each call, with the TLS configuration of a client or replica.
+func NewCaller(config *tls.Config) Caller {
+	return func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
+		return transport.Call(ctx, config, addr, request)
+	}
+}
 
 // CallTimeout is how long a replica has to respond to a request without a backup, including the handshake.
 const CallTimeout = 3 * time.Second

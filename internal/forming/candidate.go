@@ -36,13 +36,16 @@ func ApprovalCommand(m *wire.Members, name string) string {
 // their cluster. It returns the descriptions that Record.Adopt may use, and what the candidate waits for.
 func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s Survey, reason string) {
 	first := c.CallAll(ctx, join, &Request{Kind: KindDescribe})
-	if err := checkSameHistory(first.Survey); err != nil {
+	if err := first.Survey.CheckSameHistory(); err != nil {
 		return nil, err.Error()
 	}
 	members := first.Survey.newestMembers()
 	if members == nil { // otherwise, one wrong address or expired certificate must not prevent a replacement
 		if err := first.foreignError(); err != nil {
 			return nil, err.Error()
+		}
+		if slices.ContainsFunc(slices.Collect(maps.Values(first.Survey)), (*Description).isRestoring) {
+			return nil, "a restore has begun: if it was interrupted, repeat \"epaxos form --restore\""
 		}
 		return nil, cmp.Or(first.firstRefusal(), "no replica of --join is a member of a cluster. To begin a new "+
 			"one, run \"epaxos form\". If the cluster has existed before, start its replicas with their disks, or run "+
@@ -70,11 +73,13 @@ func (c Caller) Announce(ctx context.Context, join []string, self Candidate) (s 
 		reason = "its directory is empty, but the cluster has a member of this name. If the disk is only not mounted, " +
 			"mount it and restart. Otherwise, " + reason
 		if self.AutoReplace {
-			reason += ", or wait for --auto-replace"
+			reason += ", or wait for --auto-replace if the members have it too"
 		}
 	}
 	return nil, cmp.Or(second.firstRefusal(), reason)
 }
+
+func (d *Description) isRestoring() bool { return d.Prepared != nil && d.Prepared.Backup != "" }
 
 func (r *Results) firstRefusal() string {
 	if len(r.Refusals) == 0 {

@@ -1,6 +1,7 @@
 package forming
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,7 @@ const (
 // are members, it returns their descriptions, and whether the cluster existed before this command changed anything.
 func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) {
 	existed = true
-	addrs, refusals, state := c.Endpoints, 0, "no replica has responded"
+	addrs, refusals, state := c.Endpoints, 0, ""
 	for ctx.Err() == nil {
 		results := c.Call.CallAll(ctx, addrs, &Request{Kind: KindDescribe})
 		next, err := c.decide(&results, addrs)
@@ -48,10 +49,10 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 		if len(results.Survey) > 0 {
 			addrs = sortedSet(results.Survey.addrs(), results.Survey.listed())
 		}
-		if next.kind == KindDescribe && len(sortedSet(asked, addrs)) > len(sortedSet(asked)) {
+		if next.kind == KindDescribe && ctx.Err() == nil && len(sortedSet(asked, addrs)) > len(sortedSet(asked)) {
 			continue // we have only just learned some of the addresses
 		}
-		if text := describeStep(next, &results); text != state && ctx.Err() == nil {
+		if text := describeStep(next, &results); text != state && (ctx.Err() == nil || state == "") {
 			state = text
 			c.Progress(text)
 		}
@@ -74,7 +75,7 @@ func (c *Command) Form(ctx context.Context) (s Survey, existed bool, err error) 
 		case <-time.After(retryPause/2 + rand.N(retryPause)):
 		}
 	}
-	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, state, context.Cause(ctx))
+	return nil, false, fmt.Errorf("%w: %s: %w", ErrIncomplete, cmp.Or(state, "no replica was asked"), context.Cause(ctx))
 }
 
 // decide returns the next step after the replicas at some addresses have been asked for their descriptions.
@@ -124,7 +125,7 @@ func describeStep(s step, r *Results) string {
 	for i, addr := range s.addrs {
 		if d := r.Survey[addr]; d != nil {
 			replicas[i] = d.Name
-		} else {
+		} else if replicas[i] = addr; r.Errors[addr] != nil {
 			replicas[i] = fmt.Sprintf("%s (%v)", addr, r.Errors[addr])
 		}
 	}

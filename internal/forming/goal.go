@@ -67,7 +67,7 @@ func (g *Goal) next(s Survey) (step, error) {
 
 // awaitMembers is next for a survey that contains a member. No other cluster may be formed beside it (rule J2).
 func (g *Goal) awaitMembers(s Survey, listed []string, member *Description) (step, error) {
-	if err := checkSameHistory(s); err != nil {
+	if err := s.CheckSameHistory(); err != nil {
 		return step{}, err
 	}
 	if g.Backup != "" && !slices.ContainsFunc(s.addrs(), func(addr string) bool { return s[addr].Backup == g.Backup }) {
@@ -137,13 +137,18 @@ func (s Survey) newestMembers() (newest *wire.Members) {
 	return newest
 }
 
-// checkSameHistory returns an error if the members in a survey belong to different clusters with the same certificates.
-func checkSameHistory(s Survey) error {
+// CheckSameHistory returns an error if the members in a survey belong to different clusters with the same certificates.
+func (s Survey) CheckSameHistory() error {
 	members := filter(s.addrs(), func(addr string) bool { return s[addr].Replica != 0 })
 	for _, addr := range members {
-		if first := members[0]; s[addr].History != s[first].History {
-			return fmt.Errorf("%s at %s and %s at %s belong to different clusters: correct --join. If one of them is left over "+
-				"from before a restore, stop it and empty its directory", s[first].Name, first, s[addr].Name, addr)
+		older, newer := members[0], addr
+		if s[older].History > s[newer].History {
+			older, newer = newer, older
+		}
+		if s[older].History != s[newer].History {
+			return fmt.Errorf("%s at %s and %s at %s belong to different clusters: correct the addresses. If %[1]s is left "+
+				"over from before a restore or force-new-cluster, stop it and empty its directory", s[older].Name, older,
+				s[newer].Name, newer)
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/forming"
 )
 
 // finding is the result of one check.
@@ -57,18 +58,39 @@ The exit code is 1 if there is something to fix.`,
 			all = checkMachine(ctx, settings)
 		}
 		if !machine || c.Profile != "" {
-			err := c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-				replicas, err := cli.FetchAllStatuses(ctx, client)
-				all = append(all, checkCluster(replicas)...)
-				return err
-			})
+			findings, err := checkRunningCluster(ctx, c)
 			if err != nil {
 				return err
 			}
+			all = append(all, findings...)
 		}
 		return printFindings(env.Stdout, all)
 	})
 	return cmd
+}
+
+// checkRunningCluster asks the members for their statuses. Meanwhile, it asks all endpoints for their histories,
+// because a client only uses one history, and would not notice that others use a second one.
+func checkRunningCluster(ctx context.Context, c *cli.ClientFlags) (all []finding, err error) {
+	err = c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+		access, err := c.Source().Load()
+		if err != nil {
+			return err
+		}
+		conflict := make(chan error, 1)
+		go func() {
+			describe := &forming.Request{Kind: forming.KindDescribe}
+			conflict <- forming.NewCaller(access.TLS).CallAll(ctx, access.Endpoints, describe).Survey.CheckSameHistory()
+		}()
+		replicas, err := cli.FetchAllStatuses(ctx, client)
+		all = checkCluster(replicas)
+		if err := <-conflict; err != nil {
+			all = append(all, finding{"history", "the endpoints serve different data", cli.Sanitize(err.Error())})
+			return nil // this also explains why the client may have failed
+		}
+		return err
+	})
+	return all, err
 }
 
 // printFindings prints a table of the findings, and then the advice for each problem. It returns an error if there is a

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -29,9 +28,7 @@ func checkMachine(ctx context.Context, settings config.Config) []finding {
 	if credential == nil {
 		return all
 	}
-	call := forming.Caller(func(ctx context.Context, addr string, request io.Reader) (*transport.CallResponse, error) {
-		return transport.Call(ctx, credential.ClientConfig(), addr, request)
-	})
+	call := forming.NewCaller(credential.ClientConfig())
 	results := call.CallAll(ctx, settings.Join, &forming.Request{Kind: forming.KindDescribe})
 	for _, addr := range settings.Join {
 		all = append(all, checkJoinAddress(addr, &results))

@@ -77,7 +77,8 @@ func form(ctx context.Context, c *cli.ClientFlags, o server.FormOptions) error {
 	o.Progress = func(text string) { fmt.Fprintln(out, cli.Sanitize(text)) }
 	result, err := server.Form(ctx, o)
 	if errors.Is(err, server.ErrIncomplete) {
-		return fmt.Errorf("%w\nWhat to do: start these replicas, or look at their logs. Then run the command again", err)
+		return &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: fmt.Errorf("%w\nWhat to do: start these replicas, or "+
+			"look at their logs. Then run the command again", err)}
 	}
 	if err != nil {
 		return err

@@ -88,7 +88,10 @@ func (c *memberChange) approve(
 	ctx context.Context, name string, call func(context.Context, string, func(string)) (clients.Member, error),
 ) (clients.Member, error) {
 	member, err := call(ctx, name, c.progressOf(name))
-	if err != nil { // no other exit code fits, because an earlier step may have changed the members
+	switch { // ExitUnavailable never fits, because an earlier step may have changed the members
+	case err != nil && ctx.Err() != nil:
+		return member, &cli.ExitError{Code: cli.ExitOutcomeUnknown, Err: err}
+	case err != nil:
 		return member, &cli.ExitError{Code: cli.ExitFailed, Err: err}
 	}
 	c.hasChanged = true

@@ -154,7 +154,8 @@ func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*cli
 	return client, func() { _ = client.Close() }, nil // we have all responses
 }
 
-// Dial connects to the cluster of a profile. Its errors have the exit code ExitUnavailable.
+// Dial connects to the cluster of a profile. Its errors have the exit code ExitUnavailable, unless the certificate
+// gives no access.
 func Dial(ctx context.Context, access profile.Profile, options ...clients.Option) (*clients.Client, error) {
 	options = append([]clients.Option{
 		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.HistoryID),
@@ -165,6 +166,9 @@ func Dial(ctx context.Context, access profile.Profile, options ...clients.Option
 		err = fmt.Errorf("connect to the cluster at %s: %w", strings.Join(access.Endpoints, ", "), err)
 		if errors.Is(err, context.DeadlineExceeded) {
 			err = fmt.Errorf("%w\nIf replicas are running at other addresses, name one of them with --endpoint HOST:PORT", err)
+		}
+		if errors.Is(err, clients.ErrForbidden) && ctx.Err() == nil {
+			return nil, &ExitError{Code: ExitFailed, Err: err}
 		}
 		return nil, &ExitError{Code: ExitUnavailable, Err: err}
 	}
