@@ -44,6 +44,9 @@ const (
 // entriesPerSeek is about how many entries a scan can read in the time of one seek.
 const entriesPerSeek = 32
 
+// keyBytesPerEntry is the length of a key that takes as long to read as one more entry.
+const keyBytesPerEntry = 128
+
 // entriesPerYield is the number of entries between two calls of scanner.yield, about 100 µs.
 const entriesPerYield = 256
 
@@ -193,7 +196,7 @@ type scanner struct {
 
 	position     []byte // all keys before it are done
 	gapFrom      []byte // start of the current gap: right after the last key that exists
-	skippedCount int    // deleted keys and old versions that the scan has read since gapFrom
+	skippedCount int    // entries of deleted keys and old versions that the scan has read since gapFrom
 	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
 }
 
@@ -222,10 +225,11 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	step := func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
-		s.countEntries(1)
+		entries := 1 + len(key)/keyBytesPerEntry
+		s.countEntries(entries)
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
-			s.skippedCount++
+			s.skippedCount += entries
 			versions++
 			needsSeek = versions >= seekVersionsMin
 			return nil
@@ -237,7 +241,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		next, none := skipGaps(s.knownGaps, s.position)
 		needsSeek = none || !bytes.Equal(next, s.position)
 		if item.IsDeletedOrExpired() {
-			s.skippedCount++
+			s.skippedCount += entries
 			return nil
 		}
 		s.recordGap(key, false)

@@ -192,6 +192,15 @@ func TestScansCountDeletedKeys(t *testing.T) {
 	require.EqualValues(t, entriesPerSeek+1001, s.ScannedEntries())
 }
 
+func TestLongDeletedKeysCountMore(t *testing.T) {
+	s, long := testStore(t, 0), fmt.Appendf(nil, "b%04095d", 0)
+	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{
+		{Key: []byte("a")}, {Key: long, Delete: true}, {Key: []byte("c")},
+	}})
+	scanAll(t, s)
+	require.Greater(t, s.ScannedEntries(), uint64(2*entriesPerSeek))
+}
+
 func TestGapsBetweenAllKeysOfAScanAreKept(t *testing.T) {
 	const gaps = 4096
 	s := storeWithGaps(t, gaps, 1)
