@@ -2,7 +2,9 @@ package transport
 
 import (
 	"encoding/binary"
+	"hash/maphash"
 	"net"
+	"time"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -14,13 +16,14 @@ const (
 	controlMessageBytes = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
 )
 
-// datagramSplitter splits the datagrams that the kernel has combined.
+// datagramSplitter splits the datagrams that the kernel has combined. It also drops those of oversized handshakes.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
 	buffers     []ipv4.Message
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
+	handshakes  handshakeByteCounter
 }
 
 // enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
@@ -35,13 +38,12 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	if err != nil {
 		return socket
 	}
-	enable := func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) }
-	if closed := raw.Control(enable); closed != nil || err != nil {
-		return socket
-	}
+	// If this fails, each datagram contains one packet.
+	_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) })
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
 	}
+	s.handshakes.seed = maphash.MakeSeed()
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
 	}
@@ -63,6 +65,9 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		control := from.OOB[:from.NN]
 		end := min(s.offset+packetBytes(control), from.N)
 		to.N, to.NN, to.Addr = copy(to.Buffers[0], from.Buffers[0][s.offset:end]), copy(to.OOB, control), from.Addr
+		if !s.handshakes.admit(to.Buffers[0][:to.N], time.Now) {
+			to.N = 0 // quic-go ignores empty packets
+		}
 		if s.offset = end; end == from.N {
 			s.unread, s.offset = s.unread[1:], 0
 		}

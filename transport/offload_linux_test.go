@@ -17,10 +17,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver, ok := enableReceiveOffload(socket).(*datagramSplitter)
-	if !ok {
-		t.Skip("this kernel has no GRO")
-	}
+	receiver := enableReceiveOffload(socket).(*datagramSplitter)
 	sender, err := net.DialUDP("udp", nil, socket.LocalAddr().(*net.UDPAddr))
 	check(err)
 	defer sender.Close()

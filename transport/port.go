@@ -39,7 +39,9 @@ func OpenPort(
 	admission := newAdmission()
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
-		quic: &quic.Transport{Conn: conn, ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource},
+		quic: &quic.Transport{
+			Conn: enableReceiveOffload(conn), ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
+		},
 	}
 	tlsConfig := credential.ServerConfig(func(remote net.Addr, err error) {
 		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))

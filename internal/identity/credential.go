@@ -146,8 +146,36 @@ func (n Name) usages() []x509.ExtKeyUsage {
 	return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 }
 
+// These limit the certificates that one side presents, including its own.
+const (
+	chainLengthMax = 5
+	chainBytesMax  = 12 << 10
+	chainURIsMax   = 32 // a URI of two bytes takes 150 bytes of memory
+)
+
+// checkChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
+// With several authorities of one name, verification would try each of them at each step.
+func checkChainSize(presented []*x509.Certificate) error {
+	size, uris, subjects := 0, 0, map[string]bool{}
+	for i, cert := range presented {
+		size, uris = size+len(cert.Raw), uris+len(cert.URIs)
+		if subjects[string(cert.RawSubject)] {
+			return fmt.Errorf("two intermediate authorities are called %.80q: remove one of them", cert.Subject.CommonName)
+		}
+		subjects[string(cert.RawSubject)] = i > 0
+	}
+	if len(presented) > chainLengthMax || size > chainBytesMax || uris > chainURIsMax {
+		return fmt.Errorf("%d certificates with %d bytes and %d URIs: the limits are %d, %d and %d", len(presented), size,
+			uris, chainLengthMax, chainBytesMax, chainURIsMax)
+	}
+	return nil
+}
+
 // verify returns the chain from the first presented certificate, which has this name, to a trusted authority.
 func (m *material) verify(name Name, presented []*x509.Certificate, at time.Time) (chain []*x509.Certificate, _ error) {
+	if err := checkChainSize(presented); err != nil {
+		return nil, fmt.Errorf("the certificate of %s: %w", name, err)
+	}
 	options := x509.VerifyOptions{Roots: m.roots, Intermediates: newPool(presented[1:]...), CurrentTime: at}
 	for _, usage := range name.usages() { // one at a time, because Verify is satisfied with any of its usages
 		options.KeyUsages = []x509.ExtKeyUsage{usage}

@@ -1,11 +1,13 @@
 package identity
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -27,13 +29,18 @@ func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
 		}
 		config := base.Clone()
 		config.GetConfigForClient = nil
-		config.VerifyConnection = func(state tls.ConnectionState) error {
-			err := c.verifyCaller(state)
+		report := func(err error) error {
 			if err != nil && refused != nil {
 				refused(remote, err)
 			}
 			return err
 		}
+		// This runs as soon as the certificates have arrived. Until VerifyConnection, a caller could make us hold them.
+		config.VerifyPeerCertificate = func(raw [][]byte, _ [][]*x509.Certificate) error {
+			presented, err := x509.ParseCertificates(slices.Concat(raw...))
+			return report(cmp.Or(err, checkChainSize(presented)))
+		}
+		config.VerifyConnection = func(state tls.ConnectionState) error { return report(c.verifyCaller(state)) }
 		return config, nil
 	}
 	return base

@@ -2,9 +2,12 @@ package identity
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -285,5 +288,31 @@ func TestRandomNumbersDiffer(t *testing.T) {
 	b, errB := NewIncarnation()
 	if errA != nil || errB != nil || a == 0 || a == b {
 		t.Errorf("incarnations %d, %d: %v, %v", a, b, errA, errB)
+	}
+}
+
+func TestLargeChainsAreRefused(t *testing.T) {
+	c := newCluster(t, "a:1")
+	client := issueClient(t, c, "eve")
+	issue := func(name string, uris, padding int) []byte {
+		template := &x509.Certificate{
+			Subject: pkix.Name{CommonName: name}, URIs: slices.Repeat([]*url.URL{{Scheme: "x"}}, uris),
+			SubjectKeyId: make([]byte, padding),
+		}
+		cert, err := sign(template, c.Authority.Certificate, client.Certificate().PublicKey, c.Authority.key)
+		require.NoError(t, err)
+		return cert.Raw
+	}
+	for want, extra := range map[string][][]byte{
+		"two intermediate authorities": {issue("a", 0, 0), issue("a", 0, 0)},
+		"6 certificates":               {issue("a", 0, 0), issue("b", 0, 0), issue("c", 0, 0), issue("d", 0, 0), issue("e", 0, 0)},
+		"33 URIs":                      {issue("a", chainURIsMax, 0)},
+		"2 certificates":               {issue("a", 0, chainBytesMax)},
+	} {
+		pair, config := client.current.Load().pair, client.ClientConfig()
+		pair.Certificate = slices.Concat(pair.Certificate, extra)
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
+		_, err := handshake(config, c.Replicas[0].ServerConfig(nil))
+		require.ErrorContains(t, err, want)
 	}
 }

@@ -45,6 +45,12 @@ var attacks = []attack{
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
 	{"refusals", nil, []flood{forbidden, malformed}},
+	{"large-chains", nil, []flood{largeChains}},
+	{"large-chain-calls", nil, []flood{largeChainCalls}},
+	{"slow-chains", nil, []flood{slowChains}},
+	{"stalled-chains", nil, []flood{stalledChains}},
+	{"calls", nil, []flood{longCalls}},
+	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
 		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
 	}},
@@ -55,6 +61,8 @@ type flood struct {
 	conns   int // connections to each replica
 	depth   int // requests in flight on each connection
 	request func(c *rawConn) wire.ClientRequest
+
+	run func(a *attacker, addr string) // replaces runOnce; may be nil
 
 	firstOnly bool // whether it only attacks the first replica
 	unread    bool // whether it never reads a response
@@ -109,6 +117,12 @@ var (
 	// With 253 keys, they are just too short to be deferred.
 	shortCyclicCounts = commands(64, func(*rawConn) wire.Op {
 		op := countAndPut("a/d/count", 1)
+		op.Compares = op.Compares[:1]
+		return op
+	})
+	// Each visits 250 keys, so it is not deferred. The payload pays for them.
+	undeferredCounts = commands(64, func(*rawConn) wire.Op {
+		op := countAndPut("a/d/count", 6<<10)
 		op.Compares = op.Compares[:1]
 		return op
 	})
@@ -199,6 +213,28 @@ func deleteKeys(count, keepEvery int) func(*rawConn) {
 	}
 }
 
+// deleteLongKeys leaves 250 short keys, each followed by 31 long deleted ones.
+func deleteLongKeys(c *rawConn) {
+	const runs, runsPerBatch = 250, 10
+	for _, deleting := range []bool{false, true} {
+		for first := 0; first < runs; first += runsPerBatch {
+			var batch []wire.ClientRequest
+			for run := first; run < first+runsPerBatch; run++ {
+				key := fmt.Sprintf("a/d/%04d", run)
+				op := wire.Op{Kind: wire.OpDeleteRange, Key: []byte(key + "/"), End: []byte(key + "0")}
+				if !deleting {
+					op = txn(31, func(i int) wire.Op {
+						return put(fmt.Sprintf("%s/%02d%s", key, i, randomValue()[run*100+i:][:wire.KeyMax-16]), 1)
+					})
+					op.Then = append(op.Then, put(key, 1))
+				}
+				batch = append(batch, command(op))
+			}
+			mustDo(c, batch...)
+		}
+	}
+}
+
 func mustDo(c *rawConn, requests ...wire.ClientRequest) {
 	c.send(requests...)
 	for range requests {
@@ -238,7 +274,11 @@ func attackerMain(name, profilePath string) {
 			for n := 0; n < f.conns && (i == 0 || !f.firstOnly); n++ {
 				go func() {
 					for {
-						a.runOnce(f, addr)
+						if f.run != nil {
+							f.run(&a, addr)
+						} else {
+							a.runOnce(f, addr)
+						}
 					}
 				}()
 			}
