@@ -71,10 +71,7 @@ func readsSetCommand(env *cli.Env) *cobra.Command {
 		Use:   "set PREFIX --at REPLICAS",
 		Short: "Set the local readers of a prefix",
 		Long: `Makes these voters the only local readers of a prefix. The prefix "" contains all keys.
-Like a change of the members, this begins a new epoch.
-
-All replicas, and all programs that change the members, must run a version that supports
-local reads.` + cli.ExitHelpSuffix,
+Like a change of the members, this begins a new epoch.` + cli.ExitHelpSuffix,
 		Example: "  epaxos reads set config/ --at va,ca,or\n" +
 			"  epaxos reads set flags/ --at 1,2",
 		Args: cobra.ExactArgs(1),
