@@ -167,7 +167,7 @@ func (w *waitingReplica) update(change func(forming.Record) (forming.Record, err
 		return w.saveErr
 	}
 	next, err := change(w.dir.Record)
-	if err != nil || next == w.dir.Record {
+	if err != nil || next.Plan == w.dir.Record.Plan && next.Replica == w.dir.Record.Replica {
 		return err
 	}
 	if w.saveErr = w.dir.Save(next); w.saveErr != nil || next.Replica != 0 {

@@ -54,7 +54,8 @@ type Description struct {
 	Join        []string `json:"join"`
 	FormatMax   uint32   `json:"format_max"`
 
-	Prepared *Plan `json:"prepared,omitempty"` // the plan that a waiting replica has prepared
+	Prepared   *Plan   `json:"prepared,omitempty"`   // the plan that a waiting replica has prepared
+	Superseded []*Plan `json:"superseded,omitempty"` // as in Record
 
 	// The remaining fields are zero while the replica waits.
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
@@ -72,7 +73,7 @@ type Description struct {
 // SetRecord sets the fields that follow from the record of the replica.
 func (d *Description) SetRecord(r Record) {
 	if r.Replica == 0 {
-		d.Prepared = r.Plan
+		d.Prepared, d.Superseded = r.Plan, r.Superseded
 	} else {
 		d.Replica, d.History, d.Backup = r.Replica, r.Plan.history(), r.Plan.Backup
 	}
@@ -197,9 +198,9 @@ var errRevoked = errors.New("its certificate is revoked")
 // dropRevoked turns a response into an error if the members in any response revoke its certificate (rule M18).
 func (r *Results) dropRevoked() {
 	for addr, d := range r.Survey {
-		for _, other := range r.Survey {
-			if other.Members != nil && d.IssuedAt < other.Members.NotBefore(d.Name) {
-				r.Errors[addr] = errRevoked
+		for _, by := range r.Survey.addrs() {
+			if m := r.Survey[by].Members; m != nil && d.IssuedAt < m.NotBefore(d.Name) {
+				r.Errors[addr] = fmt.Errorf("%w, according to %s", errRevoked, by)
 			}
 		}
 	}

@@ -92,10 +92,13 @@ func (c *Command) decide(r *Results, asked []string) (step, error) {
 	return c.Goal.next(r.Survey)
 }
 
-// foreignError returns an error if a replica and the caller do not accept each other's certificates.
+// foreignError returns an error if a replica and the caller do not accept each other's certificates, or if one is
+// revoked.
 func (r *Results) foreignError() error {
 	for _, addr := range slices.Sorted(maps.Keys(r.Errors)) {
-		if err := r.Errors[addr]; errors.Is(err, transport.ErrUntrusted) {
+		if err := r.Errors[addr]; errors.Is(err, errRevoked) {
+			return fmt.Errorf("%s: %w: issue a new one, or remove the machine that was revoked from --join", addr, err)
+		} else if errors.Is(err, transport.ErrUntrusted) {
 			return fmt.Errorf("%s belongs to another cluster or authority: correct --join, or the certificates, which may "+
 				"also have expired: %w", addr, err)
 		}

@@ -101,7 +101,7 @@ func (g *Goal) awaitMembers(s Survey, listed []string, member *Description) (ste
 func (s Survey) mayFollow(addr string) bool {
 	d := s[addr]
 	return d == nil || slices.ContainsFunc(s.addrs(), func(other string) bool {
-		_, err := Record{Plan: d.Prepared}.Adopt(d.Incarnation, s[other])
+		_, err := Record{Plan: d.Prepared, Superseded: d.Superseded}.Adopt(d.Incarnation, s[other])
 		return s[other].Replica != 0 && err == nil
 	})
 }

@@ -262,12 +262,20 @@ func TestReturningDiskGivesNoQuorumToAnEarlierPlan(t *testing.T) {
 			}
 		}
 	}
+	early := m.survey()
 	form(a)
 	oldDisk := a.describe()
 	m.wipe(a)
 	form(a, c)
 	_, err := b.record.Adopt(b.incarnation, oldDisk)
 	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: both plans have a quorum")
+
+	late, err := m.goal("").next(early) // a command from before the first plan, with the greatest history
+	require.NoError(t, err)
+	late.plan.Members.HistoryID = 100
+	m.deliver(b, late)
+	_, err = b.record.Adopt(b.incarnation, oldDisk)
+	require.ErrorIs(t, err, errLaterPlan, "violation of agreement: b has forgotten the second plan")
 	m.adopt(b, c.describe())
 	require.NotZero(t, b.record.Replica)
 }

@@ -17,6 +17,9 @@ type Record struct {
 	// Plan is the prepared plan while the replica waits, or nil. Later, it is the plan that the replica starts with. For a
 	// replica that joins after the first epoch, it contains the voters to contact, and not the replica itself.
 	Plan *Plan `json:"plan,omitempty"`
+	// Superseded contains the plans that a waiting replica has prepared before Plan, unless the next one had the same
+	// voters. They may have started without this replica (rule J5).
+	Superseded []*Plan `json:"superseded,omitempty"`
 	// Restored is set when the store contains the whole state of Plan.Backup.
 	Restored bool `json:"restored,omitempty"`
 }
@@ -38,7 +41,11 @@ func (r Record) Prepare(incarnation uint64, p *Plan) (Record, error) {
 	case p.history() <= r.Plan.history() && !p.Equal(r.Plan):
 		return r, errOtherPlan
 	}
-	return Record{Plan: p}, nil
+	if r.Plan != nil && !slices.Equal(r.Plan.Members.Voters, p.Members.Voters) {
+		r.Superseded = append(slices.Clip(r.Superseded), r.Plan)
+	}
+	r.Plan = p
+	return r, nil
 }
 
 // Activate returns the record of the replica with an incarnation after it has become a member of a plan (rule J4).
@@ -49,7 +56,7 @@ func (r Record) Activate(incarnation uint64, p *Plan) (Record, error) {
 	case !p.Equal(r.Plan):
 		return r, errOtherPlan
 	default:
-		r.Replica, r.Name = self.Replica, self.Name
+		r.Replica, r.Name, r.Superseded = self.Replica, self.Name, nil
 		return r, nil
 	}
 }
@@ -68,9 +75,12 @@ func (r Record) Adopt(incarnation uint64, d *Description) (Record, error) {
 	if !found {
 		return r, nil
 	}
-	if r.Plan.history() > d.Members.HistoryID {
+	for _, p := range append(slices.Clip(r.Superseded), r.Plan) {
+		if p.history() <= d.Members.HistoryID {
+			continue
+		}
 		// Only a replica of the later plan that is a member elsewhere shows that this plan is never activated.
-		if _, contained := findIncarnation(&r.Plan.Members.Members, d.Incarnation); !contained {
+		if _, contained := findIncarnation(&p.Members.Members, d.Incarnation); !contained {
 			return r, errLaterPlan
 		}
 	}
