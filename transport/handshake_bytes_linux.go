@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// handshakeBytesMax limits the packets that one handshake may send us. It leaves room for the largest chain of
-// certificates that we accept, and for retransmissions.
+// handshakeBytesMax limits the handshake packets for one connection ID, of which a modified caller can use six. It
+// leaves room for the largest chain of certificates that we accept, and for retransmissions.
 const handshakeBytesMax = 24 << 10
 
 const handshakeCounters = 1 << 18

@@ -156,13 +156,15 @@ const (
 // checkChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
 // With several authorities of one name, verification would try each of them at each step.
 func checkChainSize(presented []*x509.Certificate) error {
-	size, uris, subjects := 0, 0, map[string]bool{}
+	size, uris, subjects := 0, 0, map[string]*x509.Certificate{}
 	for i, cert := range presented {
 		size, uris = size+len(cert.Raw), uris+len(cert.URIs)
-		if subjects[string(cert.RawSubject)] {
+		if other := subjects[string(cert.RawSubject)]; other != nil && !other.Equal(cert) {
 			return fmt.Errorf("two intermediate authorities are called %.80q: remove one of them", cert.Subject.CommonName)
 		}
-		subjects[string(cert.RawSubject)] = i > 0
+		if i > 0 {
+			subjects[string(cert.RawSubject)] = cert
+		}
 	}
 	if len(presented) > chainLengthMax || size > chainBytesMax || uris > chainURIsMax {
 		return fmt.Errorf("%d certificates with %d bytes and %d URIs: the limits are %d, %d and %d", len(presented), size,

@@ -26,7 +26,8 @@ const devListenDefault = "127.0.0.1:7400"
 const devHelp = `With --dev, it runs a cluster of one replica for application development, which
 needs no configuration and only listens on loopback. It also serves Redis and
 Consul clients, and other commands find it without flags. The data stays in
-~/.local/share/epaxos/dev, or in --dir. Settings in the environment are ignored.`
+~/.local/share/epaxos/dev, or in --dir. Settings in the environment are ignored.
+Every user of this machine can read and write all keys through these ports.`
 
 // devFlagNames lists the flags that may be used with --dev.
 var devFlagNames = []string{"dev", "dir", "listen", "http", "redis", "log-level", "log-format"}
