@@ -96,8 +96,8 @@ func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 	}
 }
 
-// The members of the first epoch come from the configurations. If these differ, quorums may not intersect (rule M4).
-func TestConfigurationsMustAgree(t *testing.T) {
+// The members of the first epoch come from each directory. If these differ, quorums may not intersect (rule M4).
+func TestFirstMembersMustAgree(t *testing.T) {
 	open := func(id epaxos.ReplicaID, change func(*wire.Members)) *replica.Node {
 		config := configOf(id, memstore.New(memstore.Options{}), 5)
 		config.FormatMax = wire.Format + 1
@@ -108,11 +108,11 @@ func TestConfigurationsMustAgree(t *testing.T) {
 	}
 	first := open(1, func(*wire.Members) {})
 	for wantText, change := range map[string]func(*wire.Members){
-		"":                      func(m *wire.Members) { m.Voters[0].Addr, m.Voters[0].Name = "elsewhere:1", "lima" },
-		"f=1 and e=1":           func(m *wire.Members) { m.F, m.E = 1, 1 },
-		"f=2 and e=1":           func(m *wire.Members) { m.E = 1 },
-		"voters [1 2 3]":        func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:3], 1, 1 },
-		"format level 2, this ": func(m *wire.Members) { m.Format = 2 },
+		"":                    func(m *wire.Members) { m.Voters[0].Addr, m.Voters[0].Name = "elsewhere:1", "lima" },
+		"f=1, e=1":            func(m *wire.Members) { m.F, m.E = 1, 1 },
+		"f=2, e=1":            func(m *wire.Members) { m.E = 1 },
+		"voters [1 2 3]":      func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:3], 1, 1 },
+		"format level 2, but": func(m *wire.Members) { m.Format = 2 },
 	} {
 		second := open(2, change)
 		err := first.HandleHello(0, second.Hello(1))
