@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
+	"github.com/epaxos/epaxos/storage/segment"
 )
 
 // Directory is a locked data directory whose store is not open. It is not safe for concurrent use.
@@ -29,7 +30,10 @@ func OpenDirectory(path string, cluster [16]byte) (*Directory, error) {
 	if id.Cluster != cluster {
 		err = fmt.Errorf("%w: it belongs to another cluster than the certificate", storage.ErrForeign)
 	} else if err = d.readRecord(); err == nil {
-		err = d.assignReplica() // a crash may have interrupted Save
+		// A crash may have interrupted Save, and we must not report a record that a power failure could take back.
+		if err = segment.SyncDir(path); err == nil {
+			err = d.assignReplica()
+		}
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), lock.Close())
