@@ -128,7 +128,8 @@ func (n *node) upgrade(t *testing.T) {
 
 func (n *node) resize(t *testing.T) {
 	sh(t, upgrade+"--set replicas=4")
-	n.await(t, "epaxos-admin", "epaxos member add epaxos-4")
+	// The upgrade also replaces this pod. We do not kill a command in the old one, so it needs a timeout.
+	n.await(t, "epaxos-admin", "epaxos member add epaxos-4 --timeout 30s")
 	sh(t, "kubectl rollout status statefulset/epaxos --timeout 4m")
 	n.awaitHealthy(t, "epaxos-admin", 4)
 	n.await(t, "epaxos-admin", "epaxos member remove epaxos-4")

@@ -10,5 +10,6 @@
 //   - cert-manager, by one authority that creates the Secret of each Certificate.
 //
 // The PATH must contain the programs of the control plane, helm, ip, and static builds of kubectl and busybox.
-// conda-forge has etcd, kubernetes-server, kubernetes-client and kubernetes-helm, and Debian has busybox-static.
+// conda-forge has etcd, kubernetes-server and kubernetes-helm, but its kubectl is not static. Debian has
+// busybox-static.
 package kubernetes
