@@ -107,7 +107,7 @@ func (a *Authority) issue(name Name, notBefore time.Time) (*Credential, error) {
 		return nil, fmt.Errorf("sign the certificate of %s: %w", name, err)
 	}
 	c := &Credential{Name: name}
-	c.current.Store(&material{
+	c.current.Store(&keyMaterial{
 		pair:    tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert},
 		chain:   []*x509.Certificate{cert, a.Certificate},
 		trusted: []*x509.Certificate{a.Certificate}, roots: newPool(a.Certificate),

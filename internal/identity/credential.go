@@ -21,15 +21,15 @@ type Credential struct {
 	Name  Name
 	files Files // empty if it was not loaded from files
 
-	current   atomic.Pointer[material]
+	current   atomic.Pointer[keyMaterial]
 	reloadErr atomic.Pointer[error] // why the files are not used; nil if they are
 
 	reloadMu sync.Mutex
 	lastRead fileContents // the contents that current and reloadErr are the result of
 }
 
-// material is the result of reading the files once. It is immutable.
-type material struct {
+// keyMaterial is the result of reading the files once. It is immutable.
+type keyMaterial struct {
 	pair         tls.Certificate
 	chain        []*x509.Certificate // from the certificate to a trusted authority
 	trusted      []*x509.Certificate
@@ -54,7 +54,7 @@ func LoadFiles(files Files) (*Credential, error) {
 	return c, nil
 }
 
-func (f Files) parse(contents fileContents) (Name, *material, error) {
+func (f Files) parse(contents fileContents) (Name, *keyMaterial, error) {
 	trusted, err := parseCertificates(f.CA, contents.ca)
 	if err != nil {
 		return Name{}, nil, err
@@ -67,7 +67,7 @@ func (f Files) parse(contents fileContents) (Name, *material, error) {
 	if err != nil {
 		return Name{}, nil, fmt.Errorf("load %s: %w", f.Cert, err)
 	}
-	m := &material{pair: pair, trusted: trusted, roots: newPool(trusted...)}
+	m := &keyMaterial{pair: pair, trusted: trusted, roots: newPool(trusted...)}
 	if m.chain, err = m.verifyIgnoringTime(name, presented); err != nil {
 		return Name{}, nil, fmt.Errorf("load %s with the authorities in %s: %w", f.Cert, f.CA, err)
 	}
@@ -117,7 +117,7 @@ func (c *Credential) replaceMaterial(contents fileContents) error {
 }
 
 // reloaded returns the newest valid contents of the files.
-func (c *Credential) reloaded() *material {
+func (c *Credential) reloaded() *keyMaterial {
 	c.Reload()
 	return c.current.Load()
 }
@@ -174,7 +174,9 @@ func checkChainSize(presented []*x509.Certificate) error {
 }
 
 // verify returns the chain from the first presented certificate, which has this name, to a trusted authority.
-func (m *material) verify(name Name, presented []*x509.Certificate, at time.Time) (chain []*x509.Certificate, _ error) {
+func (m *keyMaterial) verify(
+	name Name, presented []*x509.Certificate, at time.Time,
+) (chain []*x509.Certificate, _ error) {
 	if err := checkChainSize(presented); err != nil {
 		return nil, fmt.Errorf("the certificate of %s: %w", name, err)
 	}
@@ -191,7 +193,7 @@ func (m *material) verify(name Name, presented []*x509.Certificate, at time.Time
 }
 
 // verifyIgnoringTime is like verify, but also accepts certificates that have expired or are not valid yet.
-func (m *material) verifyIgnoringTime(name Name, presented []*x509.Certificate) ([]*x509.Certificate, error) {
+func (m *keyMaterial) verifyIgnoringTime(name Name, presented []*x509.Certificate) ([]*x509.Certificate, error) {
 	chain, errNow := m.verify(name, presented, time.Now())
 	if errNow == nil {
 		return chain, nil

@@ -95,7 +95,7 @@ func (c *Credential) baseConfig(protocols ...string) *tls.Config {
 }
 
 // verifyRemote returns the name of the other side, if it has a trusted certificate of this cluster.
-func (c *Credential) verifyRemote(m *material, state tls.ConnectionState) (Name, error) {
+func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Name, error) {
 	if len(state.PeerCertificates) == 0 {
 		return Name{}, errors.New("no certificate shown")
 	}
