@@ -15,9 +15,13 @@ func (e withExpiry) applyPut(op *wire.Op) { op.Expiry = e() }
 // key. A later put without this option or KeepTTL removes the expiry. Append, Increment and Add do not change it.
 //
 // The TTL is rounded up to milliseconds, and is at least 1 ms and at most 100 years. Replicas measure it with their
-// monotonic clocks, starting when they execute the write. The key is usually deleted one or two round trips late, and
-// only early if such a clock runs too fast. It stays visible until then, and watches report a normal delete. If all
-// replicas restart, the key can live longer by their downtime plus its TTL or an hour, whichever is less.
+// monotonic clocks, starting when they execute the write. After its end, no request sees the key, except for stale
+// reads, snapshots and watches. These see a normal delete, usually one round trip later. A request that arrives in
+// between waits for this delete, also a session read.
+//
+// Restarts and restores do not extend the TTL by more than a round trip if the wall clocks of a majority of the voters
+// agree. Otherwise, it begins again at a restart. The clock of the client has no effect, and one wrong wall clock of a
+// voter deletes nothing early, unless this is the only voter.
 func WithTTL(ttl time.Duration) PutOption {
 	return withExpiry(func() wire.Expiry { return expiryAfter(ttl) })
 }

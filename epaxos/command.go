@@ -28,7 +28,7 @@ const (
 	SpaceEpoch
 	// SpaceTombstones holds the versions of deleted keys. Only the service itself may use it in footprints.
 	SpaceTombstones
-	// SpaceTimers holds the remaining time of keys that expire. In a footprint, it marks the commands that delete them.
+	// SpaceTimers lists the keys that expire. In a footprint, it marks the commands that delete them.
 	SpaceTimers
 )
 
@@ -76,6 +76,7 @@ type Request struct {
 	User         string // the name in the client's certificate; empty for the service itself, which may do everything
 	CertIssuedAt uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
 	BudgetBytes  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
+	UnixMillis   uint64 // when a replica accepted it, by the clocks of a majority (rule E6); 0 if they disagreed
 }
 
 // Command is the value of an instance. It contains requests that execute one after the other, and the union of their

@@ -68,15 +68,24 @@ type Leaser interface {
 // live (TTL) within the first HeadBytes. All methods must be pure.
 type Expirer interface {
 	StateMachine
-	// Expiry returns the TTL in a value, or 0 if it does not expire. The time starts again whenever a write changes the
-	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
-	Expiry(head []byte) (ttl time.Duration, stamp uint64)
+	// Expiry returns the expiry in a value.
+	Expiry(head []byte) Expiry
 	// Expired is called when the TTL of a value has passed. It returns the tombstone of the key, see
 	// View.DeleteWithTombstone.
 	Expired(head []byte) (tombstone []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
 	SetsTTL(payload []byte) bool
+}
+
+// Expiry specifies when a key is deleted. The time starts again whenever a write changes TTL or Stamp. A key must never
+// return to a TTL and a Stamp that it had before, even after a delete.
+type Expiry struct {
+	TTL   time.Duration // 0 if the key does not expire
+	Stamp uint64
+	// Start is View.RequestTime of the write that set the TTL. If it is zero, a replica that restarts measures the whole
+	// TTL again.
+	Start time.Duration
 }
 
 // Grower is a StateMachine that knows which requests can add data. A replica still accepts the other ones from a user
@@ -136,6 +145,10 @@ type View interface {
 	ScanHeads(from, to string, visit func(key string, head []byte) bool)
 	// Remaining returns what is left of the budget in bytes. A long read can use it to end a page in time.
 	Remaining() int
+	// RequestTime returns when a replica accepted this write, as whole milliseconds since 1970. It is part of the
+	// request, and thus the same on all replicas. It is zero for a read, and if no majority of the voters agreed on the
+	// time. A later request may have an earlier time.
+	RequestTime() time.Duration
 	// Merge changes a key using Merger.Merge. The value isn't returned, because it depends on the order of the changes,
 	// which may be different on other replicas. The caller can reuse operand.
 	Merge(key string, operand []byte) (ok bool)

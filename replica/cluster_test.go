@@ -26,6 +26,7 @@ type testCluster struct {
 	lastProposal epaxos.ProposalID
 	drop         func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
 	transfer     replica.TransferConfig
+	clockErrors  [3]time.Duration // see newExpiryCluster
 }
 
 func newTestCluster(t *testing.T, replicas int) *testCluster {

@@ -45,6 +45,9 @@ type Answer struct {
 func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	n.advanceClock(now)
 	answers, err := n.execute()
+	if err == nil {
+		answers = n.releaseHeld(answers)
+	}
 	if n.reads.noteAnswered(answers); err != nil {
 		return answers, err
 	}

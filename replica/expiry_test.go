@@ -6,10 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
 )
 
@@ -19,9 +22,11 @@ func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
 	}
 }
 
+// newExpiryCluster returns three replicas whose wall clocks are wrong by c.clockErrors.
 func newExpiryCluster(t *testing.T, config ttl.Config) *testCluster {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
+		config.WallClock = func(now time.Duration) time.Duration { return 1e9*time.Second + now + c.clockErrors[i] }
 		c.configs[i].Expiry = config
 		c.crash(i)
 	}
@@ -60,7 +65,7 @@ func TestExpiry(t *testing.T) {
 		{"add again", wire.OpAdd, do(withTTL(wire.OpAdd, "k", 5*time.Second)), 3},
 		{"add with a longer TTL", wire.OpAdd, do(withTTL(wire.OpAdd, "k", 6*time.Second)), 6},
 		{"new epoch", wire.OpPut, func(c *testCluster) { c.reconfigure(1, func(*wire.Members) {}) }, 3},
-		{"the first voter restarts", wire.OpPut, func(c *testCluster) { c.crash(0); c.exchangeHellos() }, 4},
+		{"the first voter restarts", wire.OpPut, func(c *testCluster) { c.crash(0); c.exchangeHellos() }, 3},
 		{"the first voter is down", wire.OpPut, func(c *testCluster) {
 			c.nodes[0] = nil
 			c.nodes[1].Suspect(c.now, 1, true)
@@ -83,31 +88,166 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-// A key must expire even if no replica runs for as long as its TTL (rule E5).
-func TestExpirySurvivesRestarts(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{CheckpointInterval: 4 * time.Second})
+// restartAll stops all replicas for some time.
+func (c *testCluster) restartAll(downtime time.Duration) {
+	c.now += downtime
+	for i := range c.nodes {
+		c.crash(i)
+	}
+	c.exchangeHellos()
+}
+
+func TestRollingRestartDoesNotExtendATTL(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
 	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
-	for range 2 {
-		c.runFor(5 * time.Second)
-		for i := range c.nodes {
-			c.crash(i)
-		}
+	for i := range c.nodes {
+		c.runFor(2 * time.Second)
+		c.crash(i)
 		c.exchangeHellos()
 	}
-	c.checkExpiresIn("k", 2*time.Second)
+	c.checkExpiresIn("k", 4*time.Second)
+}
+
+// A key gets a TTL of 10 s at the second replica. All replicas stop after 2 s, and start again after another 3 s.
+func TestTTLAfterARestartOfAllReplicas(t *testing.T) {
+	type offsets = [3]time.Duration
+	const h = time.Hour
+	for _, test := range []struct {
+		name          string
+		before, after offsets // the errors of the wall clocks
+		left          time.Duration
+		disagree      bool
+	}{
+		{"right clocks", offsets{}, offsets{}, 5, false},
+		{"the writer is behind", offsets{0, -h, 0}, offsets{}, 5, false},
+		{"the writer is ahead", offsets{0, h, 0}, offsets{}, 5, false},
+		{"the first voter jumps ahead", offsets{}, offsets{h, 0, 0}, 5, false},
+		{"the first voter jumps a little", offsets{}, offsets{time.Second, 0, 0}, 5, false},
+		{"the first voter jumps back", offsets{}, offsets{-h, 0, 0}, 5, false},
+		{"no majority at the write", offsets{-h, -2 * h, 0}, offsets{}, 10, false},
+		{"no majority after the restart", offsets{}, offsets{h, 2 * h, 0}, 10, true},
+		{"all clocks jump back", offsets{}, offsets{-h, -h, -h}, 10, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c := newExpiryCluster(t, ttl.Config{})
+			c.clockErrors = test.before
+			c.runFor(2 * time.Second)
+			c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
+			c.runFor(2 * time.Second)
+			c.clockErrors = test.after
+			c.restartAll(3 * time.Second)
+			c.checkExpiresIn("k", test.left*time.Second)
+			require.Equal(t, test.disagree, c.nodes[0].Status().ClocksDisagree)
+		})
+	}
+}
+
+func TestWallClocksDoNotAffectRunningReplicas(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
+	c.clockErrors = [3]time.Duration{time.Hour, time.Hour, time.Hour}
+	c.checkExpiresIn("k", 10*time.Second)
+}
+
+// putExpiring writes the keys "0", "1" and so on with a TTL.
+func (c *testCluster) putExpiring(keys int, ttl time.Duration) {
+	const keysPerTxn = 128
+	for first := 0; first < keys; first += keysPerTxn {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range keysPerTxn {
+			txn.Then = append(txn.Then, withTTL(wire.OpPut, fmt.Sprint(first+i), ttl))
+		}
+		c.execute(2, txn)
+	}
+}
+
+// Rule E8. The key "z" is the last one of a backlog that takes several ticks to load and to delete.
+func TestOverdueKeyIsDeletedFirst(t *testing.T) {
+	get := wire.Op{Kind: wire.OpGet, Key: []byte("z")}
+	for name, request := range map[string]struct {
+		op          wire.Op
+		consistency wire.Consistency // for reads
+	}{
+		"read":         {get, wire.Linearizable},
+		"session read": {get, wire.SessionConsistency},
+		"range":        {wire.Op{Kind: wire.OpRange, Key: []byte("y")}, wire.Linearizable},
+		"expire":       {op: withTTL(wire.OpExpire, "z", time.Hour)},
+	} {
+		for _, restart := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, restart %v", name, restart), func(t *testing.T) {
+				c := newExpiryCluster(t, ttl.Config{})
+				c.putExpiring(5*8*wire.TimersMax, 2*time.Second)
+				c.execute(0, withTTL(wire.OpPut, "z", 3*time.Second))
+				c.runFor(time.Second)
+				if c.now += 3 * time.Second; restart {
+					c.restartAll(0)
+				}
+				result := c.awaitResult(c.submitOp(2, request.op, request.consistency))
+				require.False(t, result.Found || len(result.Pairs) > 0, "violation of expiry: the request has seen the key")
+				require.NotZero(t, c.nodes[2].Status().ExpiringKeys, "the request has waited for the backlog")
+			})
+		}
+	}
+}
+
+// submitOp submits a read or a write without running a turn.
+func (c *testCluster) submitOp(i int, op wire.Op, consistency wire.Consistency) epaxos.ProposalID {
+	payload := wire.AppendOp(nil, &op)
+	footprint, err := kv.Machine{}.Footprint(payload)
+	require.NoError(c.t, err)
+	if !footprint.ReadsOnly() {
+		return c.propose(i, epaxos.Request{Payload: payload}, footprint)
+	}
+	c.lastProposal++
+	read := replica.Read{Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency}
+	require.NoError(c.t, c.nodes[i].Read(c.now, read))
+	return c.lastProposal
+}
+
+// awaitResult runs the cluster until a request has its result.
+func (c *testCluster) awaitResult(id epaxos.ProposalID) wire.Result {
+	c.runFor(0)
+	for end := c.now + time.Second; c.answers[id].Proposal == 0 && c.now < end; {
+		c.runFor(50 * time.Millisecond)
+	}
+	a := c.mustAnswer(id)
+	require.False(c.t, a.Aborted, a.Cause)
+	if a.Snapshot != nil {
+		defer a.Snapshot.Close()
+		everything := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
+		var err error
+		a.Result, err = state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, everything,
+			wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte("y")}))
+		require.NoError(c.t, err)
+	}
+	result, err := wire.DecodeResult(a.Result)
+	require.NoError(c.t, err)
+	return result
+}
+
+// Without a quorum, an overdue key cannot be deleted. Only stale reads show it, and writes can still be cancelled.
+func TestOverdueKeyWithoutAQuorum(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.execute(0, withTTL(wire.OpPut, "k", time.Second))
+	c.drop = func(epaxos.Envelope) bool { return true }
+	c.runFor(2 * time.Second)
+	get := wire.Op{Kind: wire.OpGet, Key: []byte("k")}
+	read := c.submitOp(2, get, wire.SessionConsistency)
+	write := c.submitOp(2, withTTL(wire.OpPut, "k", 0), 0)
+	require.True(t, c.awaitResult(c.submitOp(2, get, wire.Stale)).Found)
+	require.NotContains(t, c.answers, read)
+	require.True(t, c.nodes[2].Cancel(write))
+	c.drop = nil
+	c.runFor(10 * time.Second)
+	require.False(t, c.awaitResult(read).Found)
+	require.False(t, c.exists(2, "k"))
 }
 
 // Many keys must expire in a few commands of one replica, also if it needs several ticks to read their timers.
 func TestExpiryIsBatched(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
-	const keys = 40 * wire.OpsMax
-	for first := 0; first < keys; first += wire.OpsMax {
-		txn := wire.Op{Kind: wire.OpTxn}
-		for i := range wire.OpsMax {
-			txn.Then = append(txn.Then, withTTL(wire.OpPut, fmt.Sprint(first+i), 2*time.Second))
-		}
-		c.execute(2, txn)
-	}
+	const keys = 20 * wire.TimersMax
+	c.putExpiring(keys, 2*time.Second)
 	c.crash(0)
 	c.exchangeHellos()
 	c.runFor(5 * time.Second)

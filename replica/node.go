@@ -66,7 +66,9 @@ type Node struct {
 	deferred           deferredRequests
 	sessions           *sessions.Tracker
 	snapshots          *snapshots.Registry
+	clock              *ttl.AgreedClock
 	timers             *ttl.Timers
+	held               []*heldRequest // oldest first
 	watches            *watch.Watches
 	compactor          compactor
 	tombstoneCollector tombstoneCollector
@@ -87,6 +89,15 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.checkAvailable(); err != nil {
 		return err
 	}
+	if !f.IsControl() && n.awaitsExpiry(request.User, f, n.now) {
+		n.held = append(n.held, &heldRequest{id, request, f, n.now})
+		return nil
+	}
+	return n.proposeNow(id, request, f)
+}
+
+// proposeNow passes a request to the core, if its user has room for it.
+func (n *Node) proposeNow(id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) error {
 	if err := n.admitRequest(&request, f); err != nil {
 		return err
 	}
@@ -100,6 +111,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.sessions.AdmitRecord(&request); err != nil {
 		return err
 	}
+	request.UnixMillis = n.agreedUnixMillis()
 	return n.core.Propose(n.now, id, request, f)
 }
 
@@ -151,7 +163,7 @@ func (n *Node) Contended(request *epaxos.Request, f epaxos.Footprint) bool {
 
 // Cancel withdraws a proposal that has no instance yet. If it returns true, the request never takes effect.
 func (n *Node) Cancel(id epaxos.ProposalID) bool {
-	cancelled := n.deferred.isWaiting(id) || n.core != nil && n.core.Cancel(id)
+	cancelled := n.deferred.isWaiting(id) || n.core != nil && n.core.Cancel(id) || n.cancelHeld(id)
 	if cancelled {
 		n.deferred.remove(id)
 		delete(n.reads.proposed, id)
@@ -193,7 +205,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		return
 	default:
 	}
-	if n.stepTransfer(p, m) {
+	if n.stepTransfer(p, m) || n.stepClock(p, m) {
 		return
 	}
 	switch {
@@ -256,9 +268,7 @@ func (n *Node) Tick(now time.Duration) {
 		if err := n.collectTombstones(); err != nil {
 			n.fatalErr = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
-		if err := n.timers.ProposeExpiry(n.now, n.state, n.peers.ownRank(), n.proposeControl); err != nil {
-			n.fatalErr = fmt.Errorf("read the timers of keys: %w", err)
-		}
+		n.tickExpiry()
 	}
 	if n.fatalErr == nil {
 		n.fatalErr = n.compactor.planTruncation(&n.epoch)
@@ -314,7 +324,7 @@ func (n *Node) Queued() int {
 	if n.core == nil {
 		return 0
 	}
-	return n.core.Stats().Queued + len(n.deferred.waiting)
+	return n.core.Stats().Queued + len(n.deferred.waiting) + len(n.held)
 }
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
@@ -322,7 +332,7 @@ func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
 		!n.unsaved.dirty && n.unsaved.pendingBatch == nil && n.diskFullErr == nil &&
 		n.compactor.plan == nil && !n.transferring() && !n.watches.HasWork() && n.tombstoneCollector.cursor == "" &&
-		!n.measuringUsage && len(n.deferred.pausedUntil) == 0
+		!n.measuringUsage && len(n.deferred.pausedUntil) == 0 && len(n.held) == 0
 }
 
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }

@@ -74,7 +74,7 @@ type readQueue struct {
 type pendingRead struct {
 	Read
 	hasReadPoint     bool          // whether Token contains what we have to execute first
-	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
+	startedAt        time.Duration // when the read arrived, or the probe began
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
 
 	local       bool // whether this replica has found the read point by itself
@@ -120,7 +120,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		if r.Consistency == wire.Stale {
 			n.probeStaleness()
 		}
-		n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true})
+		n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true, startedAt: n.now})
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
@@ -133,7 +133,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	case n.peers.epochSuperseded():
 		return ErrBehind
 	case r.Consistency == wire.Linearizable:
-		pending := pendingRead{Read: r}
+		pending := pendingRead{Read: r, startedAt: n.now}
 		waits, err := n.attemptRead(&pending)
 		if waits {
 			n.reads.waiting = append(n.reads.waiting, pending)
@@ -142,7 +142,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	case r.Token.Epoch > n.members.Epoch || len(r.Token.Deps) != n.membership.N():
 		return ErrBehind
 	}
-	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true, startedAt: n.now})
 	return nil
 }
 
@@ -386,7 +386,14 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	}
 	ready = r.hasReadPoint &&
 		(r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
-	return Answer{Proposal: r.Proposal, Local: r.local}, ready
+	return Answer{Proposal: r.Proposal, Local: r.local}, ready && !n.readAwaitsExpiry(r)
+}
+
+// readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied
+// shows no keys.
+func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
+	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly &&
+		n.awaitsExpiry(r.User, r.Footprint, r.startedAt) && !n.isDenied(r)
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added

@@ -26,6 +26,7 @@ func New(config Config) (*Node, error) {
 	n.sessions = sessions.NewTracker(config.Machine, config.RecordedResultBytesMax)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.tombstoneCollector.due = true
+	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)
 	n.initWatches()
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)
@@ -170,7 +171,7 @@ func (n *Node) openState() {
 	n.state.SetHistory(n.members.HistoryID)
 	n.sessions.SetState(n.state)
 	n.usersChanged = true
-	n.timers = ttl.NewTimers(n.config.Expiry)
+	n.timers = ttl.NewTimers(n.config.Expiry, n.state, n.clock)
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
 	n.fatalErr = cmp.Or(n.fatalErr, n.state.DetectTombstones())
 	if n.watchedMachine != nil {

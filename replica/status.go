@@ -38,6 +38,7 @@ type Status struct {
 	Sessions       int // open sessions, not including leases
 	Leases         int
 	ExpiringKeys   int        // keys with a TTL
+	ClocksDisagree bool       // whether a voter finds no majority of wall clocks that agree (rule E6)
 	LargestLag     epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
 }
 
@@ -50,7 +51,7 @@ func (n *Node) Status() Status {
 		OpenPolls: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(), RetainedBytes: n.retainedBytes(), OldStateBytes: n.bases.garbageSince(n.bases.kept),
 	}
-	s.Transfer.SentBytes = n.stateSender.sentBytes
+	s.Transfer.SentBytes, s.ClocksDisagree = n.stateSender.sentBytes, n.core != nil && n.clock.Disagree()
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()

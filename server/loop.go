@@ -182,6 +182,12 @@ func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 // now returns the time for the node: monotonic, since the start of the replica.
 func (s *Server) now() time.Duration { return time.Since(s.startedAt) }
 
+// wallClock implements ttl.WallClock.
+func (s *Server) wallClock(at time.Duration) time.Duration {
+	now := time.Now()
+	return time.Duration(now.UnixNano()) + at - now.Sub(s.startedAt)
+}
+
 // updateSuspicions passes the suspicions of the transport to the node. A new peer is given some time to connect first.
 func (s *Server) updateSuspicions(now time.Duration) {
 	if s.outbox.host == nil {

@@ -188,7 +188,7 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 		FormatMax: s.config.formatMax(),
 		Transfer:  replica.TransferConfig{BytesPerSecond: s.config.TransferRate, IsQueued: s.outbox.hasChunksFor},
 		IsAwaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
-		Expiry: ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
+		Expiry: ttl.Config{MemoryBytes: memory.timerBytes, WallClock: s.wallClock}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
 		RetainBytes:  memory.retainBytes,
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),

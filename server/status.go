@@ -130,6 +130,9 @@ func (s *Server) publishStatus() {
 	if status.Isolated = s.node.Isolated(); status.Isolated && !status.IsCatchingUp() {
 		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
+	if n.ClocksDisagree {
+		status.Warnings = append(status.Warnings, clockWarning)
+	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)
 	if before := s.status.Swap(status); before != nil {
@@ -140,6 +143,9 @@ func (s *Server) publishStatus() {
 	}
 	s.warnAboutLag(s.now(), n.LargestLag)
 }
+
+const clockWarning = "the clocks of the voters differ by more than two seconds, so keys with a TTL may live longer " +
+	"after a restart: synchronize the clocks"
 
 // logTransfer logs the beginning and the end of a transfer. It omits short ones, such as the rounds of a learner.
 func (s *Server) logTransfer(before, now *clients.TransferStatus) {

@@ -1,9 +1,11 @@
 package kv
 
 import (
+	"cmp"
 	"encoding/binary"
 	"time"
 
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -15,22 +17,26 @@ type expiry struct {
 	stamp     uint64
 	ttlMillis uint64 // time to live in milliseconds; 0 if the key does not expire
 	deadline  uint64 // end of the TTL by the client's clock, see wire.Expiry
+	start     uint64 // execution.View.RequestTime of the write in Unix milliseconds; 0 if it had none
 	fromAdd   bool   // whether ttlMillis was set by an addition
 }
 
 // expiryBytesMax is the maximum size of an encoded expiry.
-const expiryBytesMax = 3 * binary.MaxVarintLen64
+const expiryBytesMax = 4 * binary.MaxVarintLen64
 
 func (e *expiry) append(dst []byte) []byte {
 	ttl := e.ttlMillis << 1
 	if e.fromAdd {
 		ttl |= 1
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, e.stamp), ttl), e.deadline)
+	for _, field := range [...]uint64{e.stamp, ttl, e.deadline, e.start} {
+		dst = binary.AppendUvarint(dst, field)
+	}
+	return dst
 }
 
 func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
-	var fields [3]uint64
+	var fields [4]uint64
 	for i := range fields {
 		var n int
 		if fields[i], n = binary.Uvarint(b); n <= 0 {
@@ -38,23 +44,28 @@ func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
 		}
 		b = b[n:]
 	}
-	e = expiry{stamp: fields[0], ttlMillis: fields[1] >> 1, deadline: fields[2], fromAdd: fields[1]&1 == 1}
+	e = expiry{stamp: fields[0], ttlMillis: fields[1] >> 1, deadline: fields[2], start: fields[3], fromAdd: fields[1]&1 == 1}
 	return e, b, e.ttlMillis <= wire.TTLMillisMax
 }
 
-// set changes the expiry for a write that creates the given version.
-func (e *expiry) set(to *wire.Expiry, version uint64) {
-	switch {
-	case to.Keep:
-	case to.TTLMillis == 0:
-		*e = expiry{}
-	default:
-		*e = expiry{stamp: version, ttlMillis: to.TTLMillis, deadline: to.AtUnixMillis}
+// newExpiry returns the expiry that an operation asks for, with the given stamp.
+func (e *executor) newExpiry(op *wire.Op, stamp uint64) expiry {
+	if op.Expiry.TTLMillis == 0 {
+		return expiry{}
+	}
+	start := uint64(e.view.RequestTime().Milliseconds())
+	return expiry{stamp: stamp, ttlMillis: op.Expiry.TTLMillis, deadline: op.Expiry.AtUnixMillis, start: start}
+}
+
+// applyExpiry changes the expiry of a key for a write that creates its next version.
+func (e *executor) applyExpiry(op *wire.Op, rec *keyState) {
+	if !op.Expiry.Keep {
+		rec.expiry = e.newExpiry(op, rec.version+1)
 	}
 }
 
 // merge changes the expiry for an addition that creates the given version. The result must not depend on the order of
-// additions, so the longest TTL wins, and then the earliest end.
+// additions, so the longest TTL wins, and then the earliest times.
 func (e *expiry) merge(other *expiry, version uint64) {
 	if e.stamp == 0 {
 		e.stamp = version
@@ -62,8 +73,12 @@ func (e *expiry) merge(other *expiry, version uint64) {
 	if other.ttlMillis == 0 || e.ttlMillis > 0 && !e.fromAdd {
 		return
 	}
-	if other.ttlMillis > e.ttlMillis || other.ttlMillis == e.ttlMillis && other.deadline < e.deadline {
-		e.ttlMillis, e.deadline, e.fromAdd = other.ttlMillis, other.deadline, true
+	switch {
+	case other.ttlMillis > e.ttlMillis:
+		e.ttlMillis, e.deadline, e.start, e.fromAdd = other.ttlMillis, other.deadline, other.start, true
+	case other.ttlMillis == e.ttlMillis:
+		e.deadline = min(e.deadline, other.deadline)
+		e.start = min(cmp.Or(e.start, other.start), cmp.Or(other.start, e.start))
 	}
 }
 
@@ -79,16 +94,19 @@ func (e *executor) setExpiry(op *wire.Op) wire.Result {
 		result.Status = wire.OpLimitExceeded
 	default:
 		e.grownBytes += rec.valueSize
-		rec.expiry.set(&op.Expiry, rec.version+1)
+		e.applyExpiry(op, &rec)
 		result.Version = e.put(op.Key, rec, e.get(op.Key).value).Version
 	}
 	return result
 }
 
 // Expiry implements execution.Expirer.
-func (Machine) Expiry(value []byte) (ttl time.Duration, stamp uint64) {
+func (Machine) Expiry(value []byte) execution.Expiry {
 	rec, _ := parseKeyState(value) // Apply reports damaged values
-	return time.Duration(rec.expiry.ttlMillis) * time.Millisecond, rec.expiry.stamp
+	return execution.Expiry{
+		TTL: time.Duration(rec.expiry.ttlMillis) * time.Millisecond, Stamp: rec.expiry.stamp,
+		Start: time.Duration(rec.expiry.start) * time.Millisecond,
+	}
 }
 
 // Expired implements execution.Expirer. An expired key is deleted in the same way as by a normal delete.

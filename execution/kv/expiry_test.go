@@ -8,7 +8,10 @@ import (
 
 // Rule E3: replicas execute additions in different orders, and must store the same expiry.
 func TestAdditionsWithATTLCommute(t *testing.T) {
-	additions := []expiry{{}, {ttlMillis: 5, deadline: 9}, {ttlMillis: 7, deadline: 9}, {ttlMillis: 7, deadline: 8}}
+	additions := []expiry{
+		{}, {ttlMillis: 5, deadline: 9, start: 1}, {ttlMillis: 7, deadline: 9}, {ttlMillis: 7, deadline: 9, start: 2},
+		{ttlMillis: 7, deadline: 8, start: 3},
+	}
 	for _, before := range []expiry{{}, {stamp: 1, ttlMillis: 6, deadline: 9}} {
 		for _, a := range additions {
 			for _, b := range additions {

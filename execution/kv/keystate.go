@@ -213,7 +213,6 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 const deltaBytes = 8
 
 // encodeAddOperand encodes the delta and the expiry of an addition.
-func encodeAddOperand(op *wire.Op) []byte {
-	wanted := expiry{ttlMillis: op.Expiry.TTLMillis, deadline: op.Expiry.AtUnixMillis}
-	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
+func encodeAddOperand(delta int64, wanted expiry) []byte {
+	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 4*deltaBytes), uint64(delta)))
 }

@@ -159,7 +159,7 @@ func (e *executor) set(op *wire.Op, before keyState) wire.Result {
 		case execution.Attached:
 		}
 	}
-	before.expiry.set(&op.Expiry, before.version+1)
+	e.applyExpiry(op, &before)
 	return e.put(op.Key, before, op.Value)
 }
 
@@ -221,7 +221,7 @@ func (e *executor) increment(op *wire.Op) wire.Result {
 // add merges the delta into a counter. The result has neither the sum nor the version, because they depend on the order
 // of concurrent additions.
 func (e *executor) add(op *wire.Op) wire.Result {
-	if !e.view.Merge(string(op.Key), encodeAddOperand(op)) {
+	if !e.view.Merge(string(op.Key), encodeAddOperand(op.Delta, e.newExpiry(op, 0))) {
 		return wire.Result{Status: wire.OpWrongType, Found: true}
 	}
 	return wire.Result{Status: wire.OpOK, Found: true}

@@ -14,6 +14,11 @@ import (
 // timer for it in epaxos.SpaceTimers, so that a replica can find these keys without reading all values. A timer is
 // only changed by commands that write its key or add to it.
 
+// RequestTime implements execution.View.
+func (v *view) RequestTime() time.Duration {
+	return time.Duration(v.state.requestUnixMillis) * time.Millisecond
+}
+
 // updateTimer updates the timer of a key that is about to get a new value. The value is nil if the key is being
 // deleted.
 func (v *view) updateTimer(key string, value []byte) error {
@@ -24,7 +29,7 @@ func (v *view) updateTimer(key string, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if before, after := timerOf(v.expirer, key, c.value), timerOf(v.expirer, key, value); !before.SameExpiry(&after) {
+	if before, after := timerOf(v.expirer, key, c.value), timerOf(v.expirer, key, value); before != after {
 		v.state.putTimer(after)
 	}
 	return nil
@@ -33,9 +38,11 @@ func (v *view) updateTimer(key string, value []byte) error {
 // timerOf returns a new timer for a value. If the value does not expire, only the key is set.
 func timerOf(m execution.Expirer, key string, value []byte) wire.Timer {
 	if len(value) > 0 {
-		if ttl, stamp := m.Expiry(headOf(value)); ttl > 0 {
-			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMillisMax)
-			return wire.Timer{Key: key, Stamp: stamp, TTLMillis: ms, RemainingMillis: ms}
+		if e := m.Expiry(headOf(value)); e.TTL > 0 {
+			return wire.Timer{
+				Key: key, Stamp: e.Stamp, TTLMillis: min(uint64((e.TTL-1)/time.Millisecond+1), wire.TTLMillisMax),
+				StartUnixMillis: uint64(max(e.Start.Milliseconds(), 0)),
+			}
 		}
 	}
 	return wire.Timer{Key: key}
@@ -55,16 +62,27 @@ func (s *State) putTimer(t wire.Timer) {
 		return
 	}
 	s.Put(epaxos.SpaceTimers, t.Key,
-		wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTLMillis: t.TTLMillis, RemainingMillis: t.RemainingMillis}))
+		wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTLMillis: t.TTLMillis, StartUnixMillis: t.StartUnixMillis}))
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
 // use the state. Its argument user is the sender of the request that was executed last.
 func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.onTimer = changed }
 
-// Timers visits the timers of all keys starting at from, in ascending order, until visit returns false.
-func (s *State) Timers(from string, visit func(wire.Timer) bool) (err error) {
-	accessErr := s.Scan(epaxos.SpaceTimers, from, "", func(key string, body []byte) bool {
+// Timer returns the timer of a key. It has no TTL if the key does not expire.
+func (s *State) Timer(key string) (t wire.Timer, err error) {
+	body, found, err := s.Get(epaxos.SpaceTimers, key)
+	if found {
+		t, err = wire.DecodeTimer(body)
+	}
+	t.Key = key
+	return t, err
+}
+
+// Timers visits the timers of the keys in [from, end) in ascending order, until visit returns false. An empty end means
+// that there is no upper bound.
+func (s *State) Timers(from, end string, visit func(wire.Timer) bool) (err error) {
+	accessErr := s.Scan(epaxos.SpaceTimers, from, end, func(key string, body []byte) bool {
 		var t wire.Timer
 		t, err = wire.DecodeTimer(body)
 		t.Key = key
@@ -73,8 +91,7 @@ func (s *State) Timers(from string, visit func(wire.Timer) bool) (err error) {
 	return cmp.Or(accessErr, err)
 }
 
-// Expire records how much time is left for some keys, and deletes those that have none left. A timer is ignored if
-// its key has a different expiry by now (rule E2).
+// Expire deletes the keys of timers. A timer is ignored if its key has a different expiry by now (rule E2).
 func (s *State) Expire(m execution.StateMachine, footprint epaxos.Footprint, timers []wire.Timer) error {
 	s.view.open(m, footprint)
 	for i := range timers {
@@ -89,9 +106,6 @@ func (v *view) expire(t *wire.Timer) error {
 	if v.expirer == nil || !v.checkAccess(t.Key, accessWrite) {
 		return nil
 	}
-	if t.RemainingMillis > 0 {
-		return v.state.shortenTimer(t)
-	}
 	c, err := v.state.load(epaxos.SpaceState, t.Key)
 	if err != nil {
 		return err
@@ -100,17 +114,4 @@ func (v *view) expire(t *wire.Timer) error {
 		v.DeleteWithTombstone(t.Key, v.expirer.Expired(headOf(c.value)))
 	}
 	return nil
-}
-
-// shortenTimer stores the remaining time of a key, without reading or writing its value (rule E5).
-func (s *State) shortenTimer(t *wire.Timer) error {
-	body, found, err := s.Get(epaxos.SpaceTimers, t.Key)
-	if err != nil || !found {
-		return err
-	}
-	stored, err := wire.DecodeTimer(body)
-	if err == nil && stored.SameExpiry(t) && t.RemainingMillis < stored.RemainingMillis {
-		s.putTimer(*t)
-	}
-	return err
 }

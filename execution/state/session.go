@@ -99,9 +99,10 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 // Execute executes a command and returns one result for each request. If an error is returned, the replica must stop.
 func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, error) {
 	results := make([]Result, len(v.Command.Requests))
+	defer func() { s.requestUnixMillis = 0 }()
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
-		s.currentUser = request.User
+		s.currentUser, s.requestUnixMillis = request.User, request.UnixMillis
 		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
 		u, err := s.SenderRights(request)
 		switch {

@@ -90,7 +90,8 @@ type State struct {
 	onTimer       func(user string, t wire.Timer) // called when a timer changes; may be nil
 	currentUser   string                          // user of the request that was executed last
 
-	recordedBytes     int // by how many bytes the current request has grown the records of its session
+	requestUnixMillis uint64 // epaxos.Request.UnixMillis of the request that Execute is executing; otherwise 0
+	recordedBytes     int    // by how many bytes the current request has grown the records of its session
 	work              uint64
 	tombstonesWritten uint64
 	noTombstones      bool // whether no key has a tombstone, see DetectTombstones

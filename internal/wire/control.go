@@ -25,8 +25,7 @@ const (
 	ControlCollectTombstones
 	// ControlUser changes the rights of a user, and returns all users.
 	ControlUser
-	// ControlExpire stores the remaining time of keys, and deletes those that have none left. Only replicas may propose
-	// it.
+	// ControlExpire deletes keys whose TTL has ended. Only replicas may propose it.
 	ControlExpire
 )
 
@@ -42,7 +41,7 @@ type Control struct {
 	From         []byte   // start of the range for ControlCollectTombstones
 	End          []byte   // end of the range for ControlCollectTombstones; no upper bound if empty
 	User         *User    // the new rights for ControlUser; nil changes nothing
-	Timers       []Timer  // the remaining times for ControlExpire
+	Timers       []Timer  // the expiries that have ended, for ControlExpire
 }
 
 // FloorBytesMax is the maximum length of Control.VersionFloor.

@@ -581,12 +581,12 @@ type Expiry struct {
 	Keep         bool // for puts: leave the current expiry of the key unchanged
 }
 
-// Timer is the remaining time of a key that expires (section E of docs/protocol.md).
+// Timer describes the expiry of a key (section E of docs/protocol.md).
 type Timer struct {
 	Key             string
 	Stamp           uint64 // together with TTLMillis, identifies one expiry of the key
 	TTLMillis       uint64 // the whole time to live
-	RemainingMillis uint64 // the part of TTLMillis that has not passed yet
+	StartUnixMillis uint64 // when the TTL began, see epaxos.Request.UnixMillis; 0 if that is unknown
 }
 
 // SameExpiry reports whether two timers of a key measure the same expiry.
@@ -594,7 +594,7 @@ func (t *Timer) SameExpiry(other *Timer) bool {
 	return t.Stamp == other.Stamp && t.TTLMillis == other.TTLMillis
 }
 
-// AppendTimer appends [key, stamp, ttl, remaining].
+// AppendTimer appends [key, stamp, ttl, start].
 func AppendTimer(dst []byte, t *Timer) []byte {
 	e := newEncoder(dst)
 	e.encodeTimer(t)
@@ -609,22 +609,22 @@ func (e *encoder) encodeTimer(t *Timer) {
 	e.blob(t.Key)
 	e.uint(t.Stamp)
 	e.uint(t.TTLMillis)
-	e.uint(t.RemainingMillis)
+	e.uint(t.StartUnixMillis)
 }
 
 func (d *decoder) decodeTimer() Timer {
 	d.exactFields("timer", 4)
 	return Timer{
 		Key: string(d.bytesNoCopy("key", CommandMax)), Stamp: d.uint64("stamp"),
-		TTLMillis: d.uint("ttl", 1, TTLMillisMax), RemainingMillis: d.uint("left", 0, TTLMillisMax),
+		TTLMillis: d.uint("ttl", 1, TTLMillisMax), StartUnixMillis: d.uint64("start"),
 	}
 }
 
-func (d *decoder) decodeTimers() (decodeTimers []Timer) {
+func (d *decoder) decodeTimers() (timers []Timer) {
 	for n := d.array("timers", timerMinBytes, TimersMax); n > 0 && d.ok(); n-- {
-		decodeTimers = append(decodeTimers, d.decodeTimer())
+		timers = append(timers, d.decodeTimer())
 	}
-	return decodeTimers
+	return timers
 }
 
 // encodeExpiry encodes [ttl, at, keep].

@@ -274,7 +274,7 @@ func TestResultRefused(t *testing.T) {
 
 var timerCodec = codec[Timer]{
 	name: "timer", rejectsUnknownFields: true,
-	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTLMillis: 300, RemainingMillis: 150}}},
+	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTLMillis: 300, StartUnixMillis: 150}}},
 	generate: drawTimer,
 	encode:   func(dst []byte, t Timer) []byte { return AppendTimer(dst, &t) }, decode: DecodeTimer,
 }

@@ -261,41 +261,43 @@ func (d *decoder) decodeCommandOrNone(field string) *epaxos.Command {
 	return d.decodeCommand(field)
 }
 
-// encodeRequest encodes [session, number, payload, user]. CertIssuedAt and BudgetBytes follow unless they are 0.
+// encodeRequest encodes [session, number, payload, user]. CertIssuedAt, BudgetBytes and UnixMillis follow, up to the
+// last one that is not 0.
 func (e *encoder) encodeRequest(r *epaxos.Request) {
-	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes))
+	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes, r.UnixMillis))
 	e.encodeSessionID(&r.Session)
 	e.uint(r.Number)
 	e.encodeUserData(r.Payload)
 	e.text(r.User)
-	e.encodeTrailingNumbers(r.CertIssuedAt, r.BudgetBytes)
+	e.encodeTrailingNumbers(r.CertIssuedAt, r.BudgetBytes, r.UnixMillis)
 }
 
 // decodeRequests decodes the requests of a command. Their payloads can share one allocation, because they have the same
 // lifetime. This isn't true for keys, because the conflict index keeps some of them for a long time.
-func (d *decoder) decodeRequests(field string, decodeRequests []epaxos.Request) {
+func (d *decoder) decodeRequests(field string, requests []epaxos.Request) {
 	size := 0
-	for i := 0; i < len(decodeRequests) && d.ok(); i++ {
+	for i := 0; i < len(requests) && d.ok(); i++ {
 		extra := d.minFields(field, 4)
-		decodeRequests[i] = epaxos.Request{
+		requests[i] = epaxos.Request{
 			Session: d.decodeSessionIDOrNone(field),
 			Number:  d.uint64(field),
 			Payload: d.bytesNoCopy(field, PeerFrameMax),
 			User:    d.decodeUserName(field),
 		}
-		d.decodeTrailingNumbers(field, extra, &decodeRequests[i].CertIssuedAt, &decodeRequests[i].BudgetBytes)
-		size += len(decodeRequests[i].Payload)
+		r := &requests[i]
+		d.decodeTrailingNumbers(field, extra, &r.CertIssuedAt, &r.BudgetBytes, &r.UnixMillis)
+		size += len(requests[i].Payload)
 	}
 	if !d.ok() {
-		clear(decodeRequests)
+		clear(requests)
 		return
 	}
 	memory := make([]byte, 0, size)
-	for i := range decodeRequests {
-		if payload := decodeRequests[i].Payload; payload != nil {
+	for i := range requests {
+		if payload := requests[i].Payload; payload != nil {
 			from := len(memory)
 			memory = append(memory, payload...)
-			decodeRequests[i].Payload = memory[from:len(memory):len(memory)]
+			requests[i].Payload = memory[from:len(memory):len(memory)]
 		}
 	}
 }

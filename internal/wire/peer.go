@@ -287,6 +287,8 @@ const (
 	TypePreAcceptReplyWithGrants
 	TypeAcceptReplyWithGrants
 	TypeFinalReadReply
+	TypeClockQuery
+	TypeClockReply
 )
 
 // Messages between a client and a replica.
@@ -369,6 +371,10 @@ func (e *encoder) encodePeerMessage(m epaxos.Message) {
 		e.encodeProbe(&m)
 	case epaxos.Checksum:
 		e.encodeChecksum(&m)
+	case epaxos.ClockQuery:
+		e.encodeClockQuery(&m)
+	case epaxos.ClockReply:
+		e.encodeClockReply(&m)
 	case epaxos.Forward:
 		e.encodeForward(&m)
 	case epaxos.GrantRequest:
@@ -442,4 +448,6 @@ var messageDecoders = [...]struct {
 	TypePreAcceptReplyWithGrants: {"PreAcceptReply", 3, (*decoder).decodePreAcceptReplyWithGrants},
 	TypeAcceptReplyWithGrants:    {"AcceptReply", 3, (*decoder).decodeAcceptReplyWithGrants},
 	TypeFinalReadReply:           {"ReadReply", 3, (*decoder).decodeFinalReadReply},
+	TypeClockQuery:               {"ClockQuery", 2, (*decoder).decodeClockQuery},
+	TypeClockReply:               {"ClockReply", 3, (*decoder).decodeClockReply},
 }

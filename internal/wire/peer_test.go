@@ -290,7 +290,7 @@ var messageCodecs = []*codec[epaxos.Message]{
 	&validateCodec, &validateReplyCodec, &waitingCodec, &fetchCodec, &gossipCodec, &truncatedCodec,
 	&endedCodec, &stateRequestCodec, &stateChunkCodec, &readQueryCodec, &readReplyCodec, &forwardCodec, &probeCodec,
 	&pendingCodec,
-	&checksumCodec,
+	&checksumCodec, &clockQueryCodec, &clockReplyCodec,
 }
 
 // There must be an encoding and a test for each type of a protocol message.
@@ -307,7 +307,7 @@ func TestMessageTypes(t *testing.T) {
 	for _, s := range grantCodec.samples {
 		seen[MessageType(AppendMessage(nil, s.value)[1])] = grantCodec.name
 	}
-	const last = TypeFinalReadReply
+	const last = TypeClockReply
 	for kind := TypePreAccept; kind <= last; kind++ {
 		if seen[kind] == "" && kind != TypeHello {
 			t.Errorf("type %d has no test", kind)

@@ -1,11 +1,9 @@
-// Package ttl measures the TTLs of keys (section E of docs/protocol.md). Every voter measures all of them with its own
-// clock. The clock only determines when a delete is proposed. Whether it takes effect depends on the order of the
-// commands alone.
+// Package ttl measures the TTLs of keys (section E of docs/protocol.md). Every voter measures all of them. Clocks only
+// determine when a delete is proposed. Whether it takes effect depends on the order of the commands alone.
 package ttl
 
 import (
 	"cmp"
-	"container/heap"
 	"errors"
 	"slices"
 	"time"
@@ -19,8 +17,8 @@ import (
 
 // Config configures the expiry of keys.
 type Config struct {
-	MemoryBytes        int           // memory for timers; the default is DefaultBytes
-	CheckpointInterval time.Duration // how often we store the remaining time of a key; the default is an hour
+	MemoryBytes int       // memory for timers; the default is DefaultBytes
+	WallClock   WallClock // if it is nil, each start of the replica measures all TTLs from their beginning
 }
 
 // DefaultBytes is enough for about three million short keys.
@@ -31,65 +29,69 @@ var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, o
 	"limits.expiry_bytes and limits.memory")
 
 const (
-	timerBytes          = 160      // memory for a timer, without its key
-	timersLoadedPerTick = 4096     // timers read from the state after a start
-	batchBytesMax       = 32 << 10 // size of the keys in one command
-	batchesInFlightMax  = 8        // expiry commands that are proposed and not executed
-	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
-	takeoverDelay = time.Second
+	timerBytes          = 160  // memory for a timer, without its key
+	timersLoadedPerTick = 4096 // timers read from the state after a start
 )
 
-// timer measures the TTL of one key.
-type timer struct {
-	wire.Timer
-	user      string // who first gave the key a TTL; empty if that was before our start
-	expiresAt time.Duration
-	dueAt     time.Duration // expiresAt, or the next time to store the remaining TTL, if that is earlier
-	heapIndex int           // position in the queue, or -1
-}
-
-// Timers contains a timer for each key that expires.
-//
-// Invariant: each timer of byKey is in queue, or in proposedBatches.
+// Timers contains a timer for each key that expires. After a state has been installed, it must be replaced.
 type Timers struct {
-	config          Config
-	byKey           map[string]*timer // the timers by key; nil before the first tick
-	queue           timerQueue
-	proposedBatches []expiryBatch
-	memoryPool      *share.Pool
+	applied    *state.State
+	clock      *AgreedClock
+	root       *timer
+	count      int
+	memoryPool *share.Pool
 
-	loadCursor    string        // where load continues
-	loaded        bool          // whether we have read all timers of the state
+	loadCursor string // where load continues; the timers of all earlier keys are in the tree
+	loaded     bool   // whether we have read all timers of the state
+
+	// The first agreement of the wall clocks. A TTL that began earlier may have begun before we executed its write.
+	agreedAt   time.Duration // on the monotonic clock
+	agreedTime time.Duration // a lower bound of the time since 1970 at agreedAt; 0 before the agreement
+
+	batches       []*expiryBatch
 	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
+	progressed    bool          // whether TakeProgress returns true
 }
 
-// expiryBatch is a batch of timers that we have proposed.
-type expiryBatch struct {
-	proposal epaxos.ProposalID
-	timers   []*timer
-}
-
-// NewTimers returns an empty set of timers. ProposeExpiry loads those of the state.
-func NewTimers(c Config) *Timers {
-	c.MemoryBytes, c.CheckpointInterval = cmp.Or(c.MemoryBytes, DefaultBytes), cmp.Or(c.CheckpointInterval, time.Hour)
-	return &Timers{config: c, memoryPool: share.NewPool(c.MemoryBytes)}
+// NewTimers returns an empty set of timers. Tick loads those of the state.
+func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
+	return &Timers{applied: applied, clock: clock, memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes))}
 }
 
 // Len returns the number of timers.
-func (ts *Timers) Len() int { return len(ts.byKey) }
+func (ts *Timers) Len() int { return ts.count }
 
-// load starts up to timersLoadedPerTick more of the timers in the state. We don't know how long we were down, so they
-// continue with the remaining time that was last stored (rule E4).
-func (ts *Timers) load(now time.Duration, applied *state.State) error {
+// Tick loads more timers from the state, and proposes to delete the keys whose time is up. rank is the number of live
+// voters before this one.
+func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
+	ts.noteAgreement(now)
+	if err := ts.load(now); err != nil {
+		return err
+	}
+	ts.batchBacklog(now, rank)
+	ts.ProposeBatches(propose)
+	ts.progressed = true
+	return nil
+}
+
+// noteAgreement records the first agreement of the wall clocks, and has all timers loaded again with it.
+func (ts *Timers) noteAgreement(now time.Duration) {
+	if ts.agreedTime != 0 {
+		return
+	}
+	if earliest, _, ok := ts.clock.Bounds(now); ok {
+		ts.agreedAt, ts.agreedTime, ts.loadCursor, ts.loaded = now, earliest, "", false
+	}
+}
+
+// load starts up to timersLoadedPerTick more of the timers in the state.
+func (ts *Timers) load(now time.Duration) error {
 	if ts.loaded {
 		return nil
 	}
-	if ts.byKey == nil {
-		ts.byKey = map[string]*timer{}
-	}
 	seen := 0
 	ts.loaded = true
-	return applied.Timers(ts.loadCursor, func(t wire.Timer) bool {
+	return ts.applied.Timers(ts.loadCursor, "", func(t wire.Timer) bool {
 		if seen++; seen > timersLoadedPerTick {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
@@ -101,72 +103,43 @@ func (ts *Timers) load(now time.Duration, applied *state.State) error {
 
 // Update starts, changes or stops a timer.
 func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
-	if ts.byKey == nil {
-		return // load has not begun, and finds the timer in the state
+	old := ts.root.find(to.Key)
+	if old != nil && old.SameExpiry(&to) {
+		if end := ts.endOf(now, &to); end < old.expiresAt {
+			old.expiresAt = end
+			ts.root = ts.root.put(old)
+		}
+		return
 	}
-	ends := now + time.Duration(to.RemainingMillis)*time.Millisecond
-	if old := ts.byKey[to.Key]; old != nil {
-		if old.SameExpiry(&to) {
-			ends = min(ends, old.expiresAt)
+	if old != nil {
+		user, ts.progressed = old.user, ts.progressed || old.expiresAt <= now
+	}
+	switch {
+	case to.TTLMillis > 0:
+		ts.root = ts.root.put(&timer{Timer: to, user: user, expiresAt: ts.endOf(now, &to)})
+		if old == nil {
+			ts.count++
+			ts.memoryPool.Add(user, timerBytes+len(to.Key))
 		}
-		if old.heapIndex >= 0 {
-			heap.Remove(&ts.queue, old.heapIndex)
-		}
-		delete(ts.byKey, to.Key)
-		user = old.user
+	case old != nil:
+		ts.root, ts.count = ts.root.remove(to.Key), ts.count-1
 		ts.memoryPool.Add(user, -timerBytes-len(to.Key))
 	}
-	if to.TTLMillis > 0 {
-		t := &timer{Timer: to, user: user, expiresAt: ends, dueAt: min(ends, now+ts.config.CheckpointInterval)}
-		heap.Push(&ts.queue, t)
-		ts.byKey[to.Key] = t
-		ts.memoryPool.Add(user, timerBytes+len(to.Key))
-	}
 }
 
-// dueBy reports whether a timer in the queue is due by the given time.
-func (ts *Timers) dueBy(at time.Duration) bool { return len(ts.queue) > 0 && ts.queue[0].dueAt <= at }
-
-// takeBatch removes the timers for one command from the queue.
-func (ts *Timers) takeBatch(now, dueBy time.Duration) (taken []*timer, control *wire.Control) {
-	control = &wire.Control{Kind: wire.ControlExpire}
-	for size := 0; ts.dueBy(dueBy) && len(taken) < wire.TimersMax && size < batchBytesMax; {
-		t := heap.Pop(&ts.queue).(*timer)
-		t.RemainingMillis = uint64(max(t.expiresAt-now+time.Millisecond-1, 0) / time.Millisecond)
-		taken, control.Timers = append(taken, t), append(control.Timers, t.Timer)
-		size += len(t.Key)
+// endOf returns the end of a TTL that we learn of now (rules E4 and E7).
+func (ts *Timers) endOf(now time.Duration, t *wire.Timer) time.Duration {
+	start := now
+	if agreed := uint64(ts.agreedTime.Milliseconds()); t.StartUnixMillis != 0 && t.StartUnixMillis < agreed {
+		start = ts.agreedAt - time.Duration(agreed-t.StartUnixMillis)*time.Millisecond
 	}
-	return taken, control
-}
-
-// requeue puts those timers back into the queue that have not been changed or stopped since they were taken.
-func (ts *Timers) requeue(taken []*timer) {
-	for _, t := range taken {
-		if ts.byKey[t.Key] == t {
-			heap.Push(&ts.queue, t)
-		}
-	}
-}
-
-// NoteExecuted ends an executed proposal of this replica. Timers that it has not changed return to the queue.
-func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
-	if i := slices.IndexFunc(ts.proposedBatches, func(e expiryBatch) bool { return e.proposal == id }); i >= 0 {
-		ts.requeue(ts.proposedBatches[i].timers)
-		ts.proposedBatches = slices.Delete(ts.proposedBatches, i, i+1)
-	}
-}
-
-// AbortProposals returns all proposed timers to the queue. The caller must call it at the end of an epoch, because the
-// proposals may never be executed.
-func (ts *Timers) AbortProposals() {
-	for _, e := range ts.proposedBatches {
-		ts.requeue(e.timers)
-	}
-	ts.proposedBatches = nil
+	return start + time.Duration(t.TTLMillis)*time.Millisecond
 }
 
 // Quiet reports whether the timers can do without frequent ticks.
-func (ts *Timers) Quiet(now time.Duration) bool { return ts.loaded && !ts.dueBy(now+time.Second) }
+func (ts *Timers) Quiet(now time.Duration) bool {
+	return ts.loaded && ts.clock.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+}
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
 func (ts *Timers) Admit(u *wire.User, m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
@@ -174,64 +147,10 @@ func (ts *Timers) Admit(u *wire.User, m execution.StateMachine, payload []byte, 
 		return nil
 	}
 	untimed := func(a epaxos.Access) bool {
-		return a.Space == epaxos.SpaceState && a.Mode != epaxos.Read && ts.byKey[a.Key] == nil
+		return a.Space == epaxos.SpaceState && a.Mode != epaxos.Read && ts.root.find(a.Key) == nil
 	}
 	if expirer, ok := m.(execution.Expirer); ok && slices.ContainsFunc(f, untimed) && expirer.SetsTTL(payload) {
 		return ErrTooMany
 	}
 	return nil
-}
-
-// ProposeFunc proposes a control request. It returns false if the replica refuses it.
-type ProposeFunc func(*wire.Control) (epaxos.ProposalID, bool)
-
-// ProposeExpiry proposes to delete the keys whose time is up. rank is the number of live voters before this one. The
-// first voter proposes at once. The others only do so if nobody expires their most overdue key, for example because
-// the first voter has restarted.
-func (ts *Timers) ProposeExpiry(now time.Duration, applied *state.State, rank int, propose ProposeFunc) error {
-	if err := ts.load(now, applied); err != nil {
-		return err
-	}
-	dueBy := now - time.Duration(rank)*takeoverDelay
-	for ts.dueBy(dueBy) && ts.peerExpiredAt <= dueBy && len(ts.proposedBatches) < batchesInFlightMax {
-		taken, control := ts.takeBatch(now, dueBy)
-		id, ok := propose(control)
-		if !ok {
-			ts.requeue(taken)
-			break
-		}
-		ts.proposedBatches = append(ts.proposedBatches, expiryBatch{id, taken})
-	}
-	return nil
-}
-
-// NotePeerExpiry records that another replica has expired some timers. If the most overdue one is among them, this
-// replica postpones its own proposals.
-func (ts *Timers) NotePeerExpiry(now time.Duration, timers []wire.Timer) {
-	if len(ts.queue) > 0 && slices.ContainsFunc(timers, func(t wire.Timer) bool { return t.Key == ts.queue[0].Key }) {
-		ts.peerExpiredAt = now
-	}
-}
-
-// timerQueue is a heap for container/heap, with the earliest timer first.
-type timerQueue []*timer
-
-func (q timerQueue) Len() int           { return len(q) }
-func (q timerQueue) Less(i, j int) bool { return q[i].dueAt < q[j].dueAt }
-
-func (q timerQueue) Swap(i, j int) {
-	q[i], q[j] = q[j], q[i]
-	q[i].heapIndex, q[j].heapIndex = i, j
-}
-
-func (q *timerQueue) Push(x any) {
-	t := x.(*timer)
-	t.heapIndex, *q = len(*q), append(*q, t)
-}
-
-func (q *timerQueue) Pop() any {
-	last := len(*q) - 1
-	t := (*q)[last]
-	(*q)[last], *q, t.heapIndex = nil, (*q)[:last], -1
-	return t
 }

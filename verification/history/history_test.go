@@ -52,6 +52,7 @@ func (s store) Head(key string) ([]byte, int, bool) {
 }
 
 func (s store) ScanHeads(from, to string, visit func(string, []byte) bool) { s.Scan(from, to, visit) }
+func (s store) RequestTime() time.Duration                                 { return 0 }
 func (s store) Remaining() int                                             { return execution.RequestBytesMax }
 
 func (s store) Merge(key string, operand []byte) bool {

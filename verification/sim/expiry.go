@@ -7,18 +7,40 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // In some runs, the keys that begin with deletableKey also expire (docs/protocol.md, section E). For the checks of
 // histories and watches, an expiry is a delete by a client that never learns the result.
 
-const (
-	// rateLimitKey is a counter whose additions have different TTLs.
-	rateLimitKey = deletableKey + "9"
-	// ttlCheckpointInterval is short enough for the longer TTLs to have their remaining time stored before they end.
-	ttlCheckpointInterval = 700 * time.Millisecond
-)
+// rateLimitKey is a counter whose additions have different TTLs.
+const rateLimitKey = deletableKey + "9"
+
+// startOfRun is the time since 1970 at which each run begins.
+const startOfRun = 1_800_000_000 * time.Second
+
+// wrongClockErrors are the errors of a wrong wall clock. Some are small enough for the others to agree with it.
+var wrongClockErrors = [...]time.Duration{
+	0, time.Hour, -time.Hour, 1500 * time.Millisecond, -1500 * time.Millisecond, 300 * time.Millisecond, -3 * time.Second,
+}
+
+// wallClock returns the wall clock of a host. One host of each run has a wrong one, whose error changes every few
+// seconds. In runs without TTLs there are no wall clocks, because their messages would only cost time.
+func (sim *simulator) wallClock(i int) ttl.WallClock {
+	if !sim.setup.withExpiry {
+		return nil
+	}
+	return func(at time.Duration) time.Duration {
+		now := startOfRun + sim.now + at - sim.localTime(i)
+		if seed := sim.options.Seed / 5; uint64(i) == seed%uint64(sim.members.N()) {
+			return now + wrongClockErrors[(seed+uint64(sim.now/(4*time.Second)))%uint64(len(wrongClockErrors))]
+		}
+		return now
+	}
+}
 
 // withExpiry sometimes adds a TTL to a request.
 func (c *client) withExpiry(op wire.Op) wire.Op {
@@ -34,11 +56,12 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 	// The TTL includes the last byte of the key, so checkedMachine.Expired can tell the key from it.
 	if n := uint64(c.rand.IntN(5)); n > 0 {
 		op.Expiry.TTLMillis = (n-1)*(n-1)*256 + uint64(op.Key[len(op.Key)-1])
+		op.Expiry.AtUnixMillis = uint64((startOfRun + c.sim.now).Milliseconds()) + op.Expiry.TTLMillis
 	}
 	return op
 }
 
-// dueTimer is a timer without time left in a command that is being executed.
+// dueTimer is a timer in a command that is being executed.
 type dueTimer struct {
 	wire.Timer
 	requestPosition
@@ -47,18 +70,16 @@ type dueTimer struct {
 // expectExpiries remembers which keys a command may delete.
 func (o *checkedOrder) expectExpiries(id epaxos.InstanceID, timers []wire.Timer) {
 	for i, t := range timers {
-		if t.RemainingMillis == 0 {
-			o.dueTimers = append(o.dueTimers, dueTimer{t, requestPosition{id, i}})
-		}
+		o.dueTimers = append(o.dueTimers, dueTimer{t, requestPosition{id, i}})
 	}
 }
 
 // Expired checks that a command has named exactly this expiry (rule E2), and records the delete.
 func (m *checkedMachine) Expired(value []byte) []byte {
 	o, tombstone := m.order, m.Machine.Expired(value)
-	ttl, stamp := m.Expiry(value)
+	expiry := m.Expiry(value)
 	i := slices.IndexFunc(o.dueTimers, func(t dueTimer) bool {
-		return t.Stamp == stamp && t.TTLMillis == uint64(ttl.Milliseconds())
+		return t.Stamp == expiry.Stamp && t.TTLMillis == uint64(expiry.TTL.Milliseconds())
 	})
 	if i < 0 {
 		o.sim.failf("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
@@ -66,6 +87,7 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 	}
 	if t, keys := o.dueTimers[i], o.sim.checker.keyHistories; !keys.recordedRequests[t.requestPosition] {
 		keys.recordedRequests[t.requestPosition] = true
+		o.checkNotEarly(t.Key, value)
 		keys.add(t.Key, keyWrite{id: t.id, kind: writeDelete, version: binary.BigEndian.Uint64(tombstone) &^ tombstoneBit})
 		o.sim.expiryDeletes = append(o.sim.expiryDeletes, &operation{
 			client: &client{number: 1 << 20}, op: wire.Op{Kind: wire.OpDelete, Key: []byte(t.Key)},
@@ -74,6 +96,30 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 	}
 	return tombstone
 }
+
+// checkNotEarly checks that the time has come which the writer of a key has asked for, in spite of restarts and a wrong
+// wall clock (rules E4 and E7). This requires right monotonic clocks, and another voter that outvotes the wrong clock.
+func (o *checkedOrder) checkNotEarly(key string, stored []byte) {
+	sim := o.sim
+	alone := slices.ContainsFunc(sim.checker.epochs, func(e *epochState) bool { return e.members.N() == 1 })
+	if sim.checker.access.clockSkewed || sim.setup.withLocalReads || alone {
+		return
+	}
+	get := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
+	encoded, _ := kv.Machine{}.Apply(singleValueView{value: stored}, get)
+	result, _ := wire.DecodeResult(encoded)
+	if early := time.Duration(result.ExpiresAt)*time.Millisecond - startOfRun - sim.now; early > 0 || !result.Found {
+		sim.failf("linearizability", "r%d deletes %q %v before the end of its TTL", replicaOf(o.host), key, early)
+	}
+}
+
+// singleValueView is a view in which each key has the same value. It only supports Get.
+type singleValueView struct {
+	execution.View
+	value []byte
+}
+
+func (v singleValueView) Get(string) ([]byte, bool) { return v.value, true }
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.
 func (h *host) expiringKey() (key string) {

@@ -149,7 +149,7 @@ func (sim *simulator) start(i int) {
 			return h.checkedCore, order, nil
 		},
 		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
-		Expiry: ttl.Config{CheckpointInterval: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
+		Expiry: ttl.Config{WallClock: sim.wallClock(i)}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
 		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
 		Watches: sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,

@@ -117,7 +117,7 @@ func (c *checker) checkMessageEpoch(host int, message epaxos.Message) *Violation
 		return nil
 	case epaxos.Checksum:
 		return c.checkChecksum(m)
-	case epaxos.StateRequest, epaxos.StateChunk:
+	case epaxos.StateRequest, epaxos.StateChunk, epaxos.ClockQuery, epaxos.ClockReply:
 		return nil
 	case epaxos.Commit, epaxos.Gossip, epaxos.Truncated, epaxos.Probe:
 		if e < disk {

@@ -1,0 +1,125 @@
+package ttl
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+const (
+	batchBytesMax     = 32 << 10 // size of the keys in one command
+	backlogBatchesMax = 8        // batches that no request has asked for
+	userBatchesMax    = 4        // batches for the requests of one user
+	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
+	takeoverDelay = time.Second
+)
+
+// expiryBatch contains the timers for one command, until this command is executed.
+type expiryBatch struct {
+	owner    batchOwner
+	timers   []*timer
+	keyBytes int
+	proposal epaxos.ProposalID // 0 until it is proposed
+}
+
+// batchOwner specifies which limit a batch counts against: that of the backlog, or that of a user.
+type batchOwner struct {
+	isBacklog bool
+	user      string
+}
+
+// ProposeFunc proposes a control request. It returns false if the replica refuses it.
+type ProposeFunc func(*wire.Control) (epaxos.ProposalID, bool)
+
+// addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner has no room.
+func (ts *Timers) addToBatch(owner batchOwner, t *timer) bool {
+	var last *expiryBatch
+	room := userBatchesMax
+	if owner.isBacklog {
+		room = backlogBatchesMax
+	}
+	for _, b := range ts.batches {
+		if b.owner == owner {
+			last, room = b, room-1
+		}
+	}
+	if last == nil || last.proposal != 0 || len(last.timers) == wire.TimersMax || last.keyBytes >= batchBytesMax {
+		if room == 0 {
+			return false
+		}
+		last = &expiryBatch{owner: owner}
+		ts.batches = append(ts.batches, last)
+	}
+	last.timers, last.keyBytes = append(last.timers, t), last.keyBytes+len(t.Key)
+	t.batched = true
+	ts.root = ts.root.put(t)
+	return true
+}
+
+// batchBacklog adds the most overdue timers to batches. The first voter does so at once. The others only do if nobody
+// expires their most overdue key (rule E4).
+func (ts *Timers) batchBacklog(now time.Duration, rank int) {
+	dueBy := now - time.Duration(rank)*takeoverDelay
+	for ts.peerExpiredAt <= dueBy && ts.root.earliestEnd(unbatchedTimers) <= dueBy &&
+		ts.addToBatch(batchOwner{isBacklog: true}, ts.root.findEarliest(unbatchedTimers)) {
+	}
+}
+
+// ProposeBatches proposes the new batches. It ends those that the replica refuses.
+func (ts *Timers) ProposeBatches(propose ProposeFunc) {
+	for _, b := range ts.batches {
+		if b.proposal != 0 {
+			continue
+		}
+		control := &wire.Control{Kind: wire.ControlExpire}
+		for _, t := range b.timers {
+			control.Timers = append(control.Timers, wire.Timer{Key: t.Key, Stamp: t.Stamp, TTLMillis: t.TTLMillis})
+		}
+		id, ok := propose(control)
+		if !ok {
+			break
+		}
+		b.proposal = id
+	}
+	ts.endBatches(func(b *expiryBatch) bool { return b.proposal == 0 })
+}
+
+// endBatches removes the batches that match. Their timers can be batched again, unless they have changed or stopped.
+func (ts *Timers) endBatches(matches func(*expiryBatch) bool) {
+	ts.batches = slices.DeleteFunc(ts.batches, func(b *expiryBatch) bool {
+		if !matches(b) {
+			return false
+		}
+		for _, t := range b.timers {
+			if ts.root.find(t.Key) == t {
+				t.batched = false
+				ts.root = ts.root.put(t)
+			}
+		}
+		return true
+	})
+}
+
+// NoteExecuted ends an executed proposal of this replica.
+func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
+	ts.endBatches(func(b *expiryBatch) bool { return b.proposal == id })
+	ts.progressed = true
+}
+
+// AbortProposals ends all batches. The caller must call it at the end of an epoch, because the proposals may never be
+// executed.
+func (ts *Timers) AbortProposals() { ts.endBatches(func(*expiryBatch) bool { return true }) }
+
+// NotePeerExpiry records that another replica has expired some timers. If the most overdue one is among them, this
+// replica postpones its own proposals.
+func (ts *Timers) NotePeerExpiry(now time.Duration, timers []wire.Timer) {
+	if ts.root.earliestEnd(unbatchedTimers) == never {
+		return
+	}
+	key := ts.root.findEarliest(unbatchedTimers).Key
+	if slices.ContainsFunc(timers, func(t wire.Timer) bool { return t.Key == key }) {
+		ts.peerExpiredAt = now
+	}
+}

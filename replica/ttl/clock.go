@@ -1,0 +1,153 @@
+package ttl
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+const (
+	// ClockTolerance is the width of the interval that must contain the wall clocks of a majority. It includes the round
+	// trips in which they were read.
+	ClockTolerance = 2 * time.Second
+	// clockQueryInterval is the time between two readings of a peer's clock.
+	clockQueryInterval = time.Second
+	// readingLifetime is the time for which a reading counts. It outlasts some lost queries.
+	readingLifetime = 5 * time.Second
+	// clockSettleTime is how long a replica waits for the first agreement. Until then, it sends queries more often.
+	clockSettleTime = 2 * time.Second
+	// clockStepMin is the smallest change of our wall clock that counts as a step, and not as drift.
+	clockStepMin = 100 * time.Millisecond
+)
+
+// WallClock converts a recent time of the replica's monotonic clock to the time since 1970 on its wall clock.
+type WallClock func(now time.Duration) time.Duration
+
+// AgreedClock estimates the time of day from the wall clocks of all voters (rule E6). As in Marzullo's algorithm, a
+// reading is an interval, because we don't know at which moment of a round trip the peer has looked at its clock.
+type AgreedClock struct {
+	wallClock WallClock // nil if the replica has none
+	process   uint64    // distinguishes our queries from those before a restart; 0 before the first one
+	settlesAt time.Duration
+	nextQuery time.Duration
+
+	ownOffset time.Duration  // wall clock minus monotonic clock, when we last looked
+	readings  []clockReading // the newest one of each peer
+	agreed    offsetRange    // contains the clocks of a majority; valid until agreedEnd
+	agreedEnd time.Duration
+	disagree  bool // whether we have the readings of a majority, but no agreement
+}
+
+// offsetRange bounds the difference between a wall clock, as the time since 1970, and our monotonic clock.
+type offsetRange struct{ low, high time.Duration }
+
+type clockReading struct {
+	offsetRange
+	voter epaxos.ReplicaID
+	end   time.Duration // when it stops counting
+}
+
+// NewAgreedClock returns a clock without readings. If wallClock is nil, it sends nothing and never knows the time.
+func NewAgreedClock(wallClock WallClock) *AgreedClock { return &AgreedClock{wallClock: wallClock} }
+
+// Bounds returns an interval that contains the wall clocks of a majority of the voters, as times since 1970. ok is
+// false if no majority agrees.
+func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration, ok bool) {
+	if c.wallClock == nil {
+		return 0, 0, false
+	}
+	c.readOwnClock(now)
+	return now + c.agreed.low, now + c.agreed.high, now < c.agreedEnd
+}
+
+// Settled reports whether the clocks have agreed since the start, or have had enough time to do so.
+func (c *AgreedClock) Settled(now time.Duration) bool {
+	return c.wallClock == nil || c.process != 0 && now >= c.settlesAt
+}
+
+// Disagree reports whether this replica has read the clocks of a majority, and has found no majority that agrees.
+func (c *AgreedClock) Disagree() bool { return c.disagree }
+
+// readOwnClock updates ownOffset. After a step, it drops all readings, because it may be the monotonic clock that has
+// stood still, for example while the machine was suspended.
+func (c *AgreedClock) readOwnClock(now time.Duration) {
+	offset := c.wallClock(now) - now
+	if (offset - c.ownOffset).Abs() >= clockStepMin {
+		c.readings, c.agreedEnd, c.nextQuery = nil, 0, 0
+	}
+	c.ownOffset = offset
+}
+
+// Tick returns a query for all other voters if one is due.
+func (c *AgreedClock) Tick(now time.Duration, voters []epaxos.ReplicaID) (query epaxos.ClockQuery, due bool) {
+	if c.wallClock == nil || now < c.nextQuery {
+		return query, false
+	}
+	c.readOwnClock(now)
+	if c.process == 0 {
+		c.process, c.settlesAt = uint64(now+c.ownOffset)|1, now+clockSettleTime
+	}
+	c.agree(now, voters)
+	if c.nextQuery = now + clockQueryInterval; !c.Settled(now) {
+		c.nextQuery = now + clockSettleTime/10
+	}
+	return epaxos.ClockQuery{Process: c.process, SentAt: now}, true
+}
+
+// Answer returns the reply to the query of a peer. ok is false if this replica has no usable wall clock.
+func (c *AgreedClock) Answer(now time.Duration, query epaxos.ClockQuery) (reply epaxos.ClockReply, ok bool) {
+	if c.wallClock == nil {
+		return reply, false
+	}
+	reply = epaxos.ClockReply{Query: query, Time: c.wallClock(now)}
+	return reply, reply.Time > 0 && reply.Time <= epaxos.ClockTimeMax
+}
+
+// NoteReply records the reply of a peer.
+func (c *AgreedClock) NoteReply(now time.Duration, from epaxos.ReplicaID, reply epaxos.ClockReply,
+	voters []epaxos.ReplicaID,
+) {
+	sentAt := reply.Query.SentAt
+	if c.process == 0 || reply.Query.Process != c.process || sentAt > now || now-sentAt > ClockTolerance {
+		return
+	}
+	c.readOwnClock(now)
+	c.readings = append(slices.DeleteFunc(c.readings, func(r clockReading) bool { return r.voter == from }),
+		clockReading{offsetRange{reply.Time - now, reply.Time - sentAt}, from, sentAt + readingLifetime})
+	c.agree(now, voters)
+}
+
+// agree finds the narrowest interval that contains the clocks of a majority.
+func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
+	c.readings = slices.DeleteFunc(c.readings, func(r clockReading) bool {
+		return r.end <= now || !slices.Contains(voters, r.voter)
+	})
+	own := clockReading{offsetRange: offsetRange{c.ownOffset, c.ownOffset}, end: now + readingLifetime}
+	all := append(slices.Clip(c.readings), own)
+	c.agreedEnd = 0
+	width := ClockTolerance
+	for _, lowest := range all {
+		for _, highest := range all {
+			candidate := offsetRange{lowest.low, highest.high}
+			if candidate.low <= -now || candidate.high > epaxos.ClockTimeMax || candidate.high-candidate.low > width {
+				continue
+			}
+			if count, end := candidate.countReadings(all); count > len(voters)/2 {
+				c.agreed, c.agreedEnd, c.settlesAt, width = candidate, end, 0, candidate.high-candidate.low
+			}
+		}
+	}
+	c.disagree = c.agreedEnd == 0 && len(all) > len(voters)/2
+}
+
+// countReadings returns the number of readings within the range, and when the first of them stops counting.
+func (o offsetRange) countReadings(readings []clockReading) (count int, end time.Duration) {
+	end = never
+	for _, r := range readings {
+		if o.low <= r.low && r.high <= o.high {
+			count, end = count+1, min(end, r.end)
+		}
+	}
+	return count, end
+}

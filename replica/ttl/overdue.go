@@ -1,0 +1,86 @@
+package ttl
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Request describes a request that must not see overdue keys (rule E8).
+type Request struct {
+	User      string
+	Footprint epaxos.Footprint
+	ArrivedAt time.Duration // keys that expire later do not delay the request
+}
+
+// ExpireOverdue reports whether a request must wait, because one of its keys is overdue or may be. It adds these keys
+// to batches, as far as the user has room, and the caller must then call ProposeBatches. An error is final.
+func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err error) {
+	ts.noteAgreement(now)
+	settled := ts.clock.Settled(now)
+	if ts.loaded && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > r.ArrivedAt) {
+		return false, nil
+	}
+	for i := range r.Footprint {
+		from, end, ok := keysOf(&r.Footprint[i])
+		if !ok {
+			continue
+		}
+		if loaded, err := ts.ensureLoaded(now, from, end); err != nil || !loaded {
+			return true, err
+		}
+		if !settled { // any TTL may turn out to have ended
+			waits = waits || ts.root.findDue(allTimers, from, end, never) != nil
+			continue
+		}
+		for t := ts.root.findDue(allTimers, from, end, r.ArrivedAt); t != nil; {
+			if waits = true; !t.batched && !ts.addToBatch(batchOwner{user: r.User}, t) {
+				return true, nil
+			}
+			t = ts.root.findDue(unbatchedTimers, from, end, r.ArrivedAt)
+		}
+	}
+	return waits, nil
+}
+
+// keysOf returns the keys of the state machine that an access contains, as a range. ok is false if there are none.
+func keysOf(a *epaxos.Access) (from, end string, ok bool) {
+	switch {
+	case a.Space != epaxos.SpaceState:
+		return "", "", false
+	case a.Mode == epaxos.Everything:
+		return "", "", true
+	case a.Range:
+		return a.Key, a.End, true
+	default:
+		return a.Key, a.Key + "\x00", true
+	}
+}
+
+// ensureLoaded reports whether the tree has all timers of a range. A single key does not wait for load.
+func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool, err error) {
+	switch {
+	case ts.loaded || end != "" && end <= ts.loadCursor:
+		return true, nil
+	case end == from+"\x00":
+		t, err := ts.applied.Timer(from)
+		if err == nil {
+			ts.Update(now, "", t)
+		}
+		return true, err
+	}
+	loaded = true
+	err = ts.applied.Timers(max(from, ts.loadCursor), end, func(wire.Timer) bool {
+		loaded = false
+		return false
+	})
+	return loaded, err
+}
+
+// TakeProgress reports whether a request that waits may get further than at the last call.
+func (ts *Timers) TakeProgress() bool {
+	progressed := ts.progressed
+	ts.progressed = false
+	return progressed
+}

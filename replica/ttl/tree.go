@@ -1,0 +1,180 @@
+package ttl
+
+import (
+	"math"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// never is later than the end of any TTL.
+const never = time.Duration(math.MaxInt64)
+
+// timer measures the TTL of one key. It is also a node of an AVL tree that is sorted by key. Each node knows the
+// earliest ends below it, so the overdue keys of a range are found without visiting any others. The nil timer is the
+// empty tree.
+type timer struct {
+	wire.Timer
+	user      string // who first gave the key a TTL; empty if that was before our start
+	expiresAt time.Duration
+	batched   bool // whether it belongs to an expiryBatch
+
+	height      int8
+	left, right *timer
+	earliest    [selectionCount]time.Duration // the first end among the selected timers of this subtree
+}
+
+// selection specifies the timers that a search considers.
+type selection int
+
+const (
+	allTimers selection = iota
+	unbatchedTimers
+	selectionCount
+)
+
+// end returns when the timer expires, or never if it is not selected.
+func (t *timer) end(s selection) time.Duration {
+	if t.batched && s == unbatchedTimers {
+		return never
+	}
+	return t.expiresAt
+}
+
+// earliestEnd returns when the first selected timer of the tree expires, or never.
+func (t *timer) earliestEnd(s selection) time.Duration {
+	if t == nil {
+		return never
+	}
+	return t.earliest[s]
+}
+
+// find returns the timer of a key, or nil.
+func (t *timer) find(key string) *timer {
+	for t != nil && t.Key != key {
+		if key < t.Key {
+			t = t.left
+		} else {
+			t = t.right
+		}
+	}
+	return t
+}
+
+// findEarliest returns the selected timer that expires first. There must be one.
+func (t *timer) findEarliest(s selection) *timer {
+	for t.end(s) != t.earliest[s] {
+		if t.left.earliestEnd(s) == t.earliest[s] {
+			t = t.left
+		} else {
+			t = t.right
+		}
+	}
+	return t
+}
+
+// findDue returns a selected timer that expires by the given time and has a key in [from, end), or nil. An empty end
+// means that there is no upper bound.
+func (t *timer) findDue(s selection, from, end string, by time.Duration) *timer {
+	switch {
+	case t == nil || t.earliest[s] > by:
+		return nil
+	case t.Key < from:
+		return t.right.findDue(s, from, end, by)
+	case end != "" && t.Key >= end:
+		return t.left.findDue(s, from, end, by)
+	case t.end(s) <= by:
+		return t
+	}
+	if due := t.left.findDue(s, from, end, by); due != nil {
+		return due
+	}
+	return t.right.findDue(s, from, end, by)
+}
+
+// put adds a timer, or replaces the one with its key, and returns the new root. A timer of the tree must be put again
+// after it has changed.
+func (t *timer) put(added *timer) *timer {
+	switch {
+	case t == nil:
+		t = added
+	case added.Key < t.Key:
+		t.left = t.left.put(added)
+	case added.Key > t.Key:
+		t.right = t.right.put(added)
+	default:
+		added.left, added.right, t = t.left, t.right, added
+	}
+	return t.balance()
+}
+
+// remove removes the timer of a key, which must exist, and returns the new root.
+func (t *timer) remove(key string) *timer {
+	switch {
+	case key < t.Key:
+		t.left = t.left.remove(key)
+	case key > t.Key:
+		t.right = t.right.remove(key)
+	case t.right == nil:
+		return t.left
+	default:
+		next := t.right
+		for next.left != nil {
+			next = next.left
+		}
+		right := t.right.remove(next.Key)
+		next.left, next.right, t = t.left, right, next
+	}
+	return t.balance()
+}
+
+// balance restores the invariants after a subtree has changed, and returns the new root.
+func (t *timer) balance() *timer {
+	switch tilt := t.tilt(); {
+	case tilt > 1:
+		if t.right.tilt() < 0 {
+			t.right = t.right.rotateRight()
+		}
+		return t.rotateLeft()
+	case tilt < -1:
+		if t.left.tilt() > 0 {
+			t.left = t.left.rotateLeft()
+		}
+		return t.rotateRight()
+	default:
+		return t.summarize()
+	}
+}
+
+// tilt returns by how much the right subtree is higher than the left one.
+func (t *timer) tilt() int8 { return t.right.treeHeight() - t.left.treeHeight() }
+
+func (t *timer) treeHeight() int8 {
+	if t == nil {
+		return 0
+	}
+	return t.height
+}
+
+func (t *timer) rotateLeft() *timer {
+	root := t.right
+	t.right = root.left
+	root.left = t.summarize()
+	return root.summarize()
+}
+
+func (t *timer) rotateRight() *timer {
+	root := t.left
+	t.left = root.right
+	root.right = t.summarize()
+	return root.summarize()
+}
+
+// summarize computes height and earliest from the subtrees, and returns t.
+func (t *timer) summarize() *timer {
+	t.height = 1 + max(t.left.treeHeight(), t.right.treeHeight())
+	for s := range selectionCount {
+		t.earliest[s] = min(t.end(s), t.left.earliestEnd(s), t.right.earliestEnd(s))
+	}
+	return t
+}
