@@ -55,6 +55,18 @@ func Limit(keys int) RangeOption {
 // KeysOnly omits the values.
 func KeysOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeKeys }) }
 
+// FirstKeyPerFolder is like KeysOnly, but skips all keys of a folder except for the first. Use it with Prefix(prefix)
+// to list one level of a tree. The cost depends on the number of results, and not on the size of the folders.
+//
+// The folder of a key is its beginning, up to and including the first separator after the prefix. For the prefix "a/"
+// and the separator "/", the keys a/b, a/c/1, a/c/2 and a/d/e/3 yield a/b, a/c/1 and a/d/e/3. A page can end after
+// about 1,000 folders. Page.Next is never inside a folder of the page.
+func FirstKeyPerFolder(prefix, separator string) RangeOption {
+	return opOption(func(op *wire.Op) {
+		op.Options, op.Folders = wire.RangeKeys, wire.Folders{Separator: separator, Offset: uint64(len(prefix))}
+	})
+}
+
 // CountOnly returns only the number of keys, in Page.Count.
 func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = wire.RangeCount }) }
 

@@ -95,6 +95,9 @@ func validateSingleOp(op *wire.Op) error {
 		if op.Options > wire.RangeCount {
 			return fmt.Errorf("range options %d are unknown", op.Options)
 		}
+		if op.Folders.Separator != "" && op.Options != wire.RangeKeys {
+			return errors.New("a range with folders can only return keys")
+		}
 		return validateRange(op.Key, op.End)
 	}
 	if err := validateKey(op.Key); err != nil {

@@ -29,6 +29,7 @@ func FuzzKV(f *testing.F) {
 		{Kind: wire.OpTake, Key: key},
 		{Kind: wire.OpRange, End: []byte("z"), Limit: 1},
 		{Kind: wire.OpRange, Key: key, Options: wire.RangeKeys},
+		{Kind: wire.OpRange, Options: wire.RangeKeys, Folders: wire.Folders{Separator: "/", Offset: 1}},
 		{Kind: wire.OpDeleteRange, Key: []byte("a"), End: []byte("z")},
 		{
 			Kind: wire.OpTxn,

@@ -1,9 +1,11 @@
 package kv
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -15,6 +17,13 @@ const deleteOverheadBytes = versionBytes + 2*128
 // scanKeyBytes makes long keys count as several towards wire.ScanKeysMax: a key counts once, and once more for each
 // scanKeyBytes bytes of its length. A page of long keys thus ends before it exceeds the budget.
 const scanKeyBytes = 256
+
+// A new scan costs much more than the next key of a scan. So we step over the first keys of a folder, and only seek to
+// its end if there are more.
+const (
+	folderStepsMax = 4
+	seekKeys       = 8 // keys that a seek counts towards wire.ScanKeysMax, which keeps a page within the budget
+)
 
 // copyBufferBytes is how much memory we allocate at once for copies of keys and values.
 const copyBufferBytes = 32 << 10
@@ -42,6 +51,33 @@ func (e *executor) scan(from, end []byte, values bool, visit func(key string, re
 	return next
 }
 
+// scanFolders is like scan for the range of op, but only visits the first key of each folder. What it returns is never
+// inside a folder that it has visited.
+func (e *executor) scanFolders(op *wire.Op, visit func(key string, rec keyState) bool) (next []byte) {
+	for from := op.Key; ; {
+		folder, steps := "", 0
+		inFolder := func(key string) bool { return folder != "" && strings.HasPrefix(key, folder) }
+		next = e.scan(from, op.End, op.Options == 0, func(key string, rec keyState) bool {
+			if inFolder(key) {
+				steps++
+				return steps < folderStepsMax
+			}
+			folder, steps = op.Folders.Of(key), 0
+			return visit(key, rec)
+		})
+		if steps < folderStepsMax && !inFolder(string(next)) {
+			return next
+		}
+		from = []byte(wire.PrefixEnd(folder))
+		if len(from) == 0 || len(op.End) > 0 && bytes.Compare(from, op.End) >= 0 {
+			return nil
+		}
+		if e.scanKeysLeft = max(0, e.scanKeysLeft-seekKeys); e.scanKeysLeft == 0 {
+			return from
+		}
+	}
+}
+
 // applyRange executes a range operation. It has to use copies of e and op, because they are moved to the heap by the
 // closures. Without the copies, operations on single keys would have to pay for this as well.
 func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
@@ -59,7 +95,7 @@ func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
 func (e *executor) readRange(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	var firstOmitted []byte
-	next := e.scan(op.Key, op.End, op.Options == 0, func(key string, rec keyState) bool {
+	next := e.scanFolders(op, func(key string, rec keyState) bool {
 		if op.Limit > 0 && result.Count == op.Limit || !e.appendPair(&result, op.Options, key, &rec) {
 			firstOmitted = []byte(key)
 			return false

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -159,6 +162,75 @@ func TestRangeWorkIsBounded(t *testing.T) {
 			t.Errorf("it carried out %s", branch)
 		}
 	}
+}
+
+// For any keys, the pages of a range with folders must contain the first key of each folder, and all other keys.
+func TestFoldersMatchAFilteredRange(t *testing.T) {
+	part := rapid.SampledFrom([]string{"a", "b", "/", "\xff"})
+	text := func(shortest, longest int) *rapid.Generator[string] {
+		return rapid.Map(rapid.SliceOfN(part, shortest, longest), func(parts []string) string { return strings.Join(parts, "") })
+	}
+	rapid.Check(t, func(r *rapid.T) {
+		b := newKVTest(t)
+		keys := rapid.SliceOfNDistinct(text(1, 5), 30, 100, rapid.ID).Draw(r, "keys")
+		prefix, separator := text(0, 1).Draw(r, "prefix"), text(1, 2).Draw(r, "separator")
+		slices.Sort(keys)
+		var want []string
+		seen := map[string]bool{}
+		for _, key := range keys {
+			b.do(put(key, "value"))
+			if rest, ok := strings.CutPrefix(key, prefix); ok {
+				if name := strings.SplitAfter(rest, separator)[0]; !seen[name] {
+					seen[name], want = true, append(want, key)
+				}
+			}
+		}
+		op := readFolders(prefix, separator)
+		op.Limit = rapid.Uint64Range(0, 3).Draw(r, "limit")
+		got, _ := b.readPages(op)
+		require.Equal(r, want, got)
+	})
+}
+
+// The number of pages must depend on the number of folders, and not on their size. No page may exceed the budget.
+func TestFoldersAreSkipped(t *testing.T) {
+	for _, c := range []struct{ folders, keys, keyBytes, pages int }{
+		{2, wire.ScanKeysMax, 1, 1},
+		{wire.ScanKeysMax / 2, 2, 1, 1},
+		{wire.ScanKeysMax/3 + 2, 3, 1, 2}, // the first page ends inside a folder
+		{1300, folderStepsMax + 2, scanKeyBytes - 10, 2},
+	} {
+		b := newKVTest(t)
+		var want []string
+		for i := range c.folders * c.keys {
+			key := fmt.Sprintf("%05d/%0*d", i/c.keys, c.keyBytes, i%c.keys)
+			b.state.Put(epaxos.SpaceState, key, (&keyState{found: true, version: 1}).encode())
+			if i%c.keys == 0 {
+				want = append(want, key)
+			}
+		}
+		if got, pages := b.readPages(readFolders("", "/")); !slices.Equal(got, want) || pages != c.pages {
+			t.Errorf("%+v: got %d keys in %d pages", c, len(got), pages)
+		}
+	}
+}
+
+func readFolders(prefix, separator string) wire.Op {
+	op := readRange(prefix, wire.PrefixEnd(prefix))
+	op.Options, op.Folders = wire.RangeKeys, wire.Folders{Separator: separator, Offset: uint64(len(prefix))}
+	return op
+}
+
+// readPages returns the keys of all pages of a range.
+func (b *kvTest) readPages(op wire.Op) (keys []string, pages int) {
+	for more := true; more; pages++ {
+		r := b.do(op)
+		for _, p := range r.Pairs {
+			keys = append(keys, string(p.Key))
+		}
+		op.Key, more = r.NextKey, r.NextKey != nil
+	}
+	return keys, pages
 }
 
 // Range reads and conditions must not become slower or fail because of keys that were deleted, or whose lease has

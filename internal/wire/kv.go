@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"math"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -36,6 +37,25 @@ const (
 	RangeCount                          // only the number of keys
 )
 
+// Folders groups the keys of a range. The zero value puts no key into a folder.
+type Folders struct {
+	Separator string
+	Offset    uint64 // bytes at the beginning of a key in which Separator has no meaning
+}
+
+// Of returns the folder of a key: its beginning, up to and including the first Separator after Offset. It returns ""
+// if there is no such separator.
+func (f Folders) Of(key string) string {
+	if f.Separator == "" || uint64(len(key)) < f.Offset {
+		return ""
+	}
+	at := strings.Index(key[f.Offset:], f.Separator)
+	if at < 0 {
+		return ""
+	}
+	return key[:int(f.Offset)+at+len(f.Separator)]
+}
+
 // Op is a request to the key-value store, or an operation in a transaction.
 type Op struct {
 	Kind     OpKind
@@ -48,6 +68,7 @@ type Op struct {
 	End      []byte // end of a range; if empty, there is no upper bound
 	Limit    uint64 // maximum number of keys of a range; 0 is unlimited
 	Options  RangeOptions
+	Folders  Folders          // for OpRange with RangeKeys: return only the first key of each folder
 	Lease    epaxos.SessionID // for put, compare-and-set and swap: attach the key to this lease; zero if none
 	Expiry   Expiry           // when the key expires; for the kinds that are Expirable
 	NoValue  bool             // for compare-and-set: do not return the current value if the comparison fails
@@ -191,6 +212,7 @@ const (
 	compareMinBytes = 5 // smallest encoded Compare: the array, key, target, relation and operand
 
 	compareFields = 4 // fields of an encoded Compare of a transaction; CompareCount has one more, for End
+	folderFields  = 2 // optional fields of OpRange for Folders
 )
 
 // AppendOp appends an operation: an array with its kind and the fields of that kind. For OpCompareAndSet, the key of
@@ -298,13 +320,21 @@ func (e *encoder) encodeOps(encodeOps []Op) {
 }
 
 func (e *encoder) encodeRangeOp(op *Op) {
-	e.array(opFields[op.Kind])
+	fields, grouped := opFields[op.Kind], op.Folders.Separator != ""
+	if grouped {
+		fields += folderFields
+	}
+	e.array(fields)
 	e.uint(uint64(op.Kind))
 	e.bytes(op.Key)
 	e.bytes(op.End)
 	e.uint(op.Limit)
 	if op.Kind == OpRange {
 		e.uint(uint64(op.Options))
+	}
+	if grouped {
+		e.blob(op.Folders.Separator)
+		e.uint(op.Folders.Offset)
 	}
 }
 
@@ -349,7 +379,8 @@ func (d *decoder) decodeOp(txn bool) Op {
 	leased := op.Kind.Leasable() && fields == opFields[op.Kind]+1
 	flagged := op.Kind == OpCompareAndSet && fields == opFields[op.Kind]+3
 	expires := flagged || op.Kind.Expirable() && fields == opFields[op.Kind]+2
-	if known := opFields[op.Kind]; fields != known && !leased && !expires {
+	grouped := op.Kind == OpRange && fields == opFields[op.Kind]+folderFields
+	if known := opFields[op.Kind]; fields != known && !leased && !expires && !grouped {
 		d.fail("op", "%d fields, want %d for kind %d", fields, known, op.Kind)
 		return Op{}
 	}
@@ -376,6 +407,9 @@ func (d *decoder) decodeOp(txn bool) Op {
 			op.Options = RangeOptions(d.uint("options", 0, uint64(RangeCount)))
 		}
 	}
+	if grouped {
+		op.Folders = d.decodeFolders()
+	}
 	if leased {
 		op.Lease = d.decodeSessionID("lease")
 	}
@@ -387,6 +421,14 @@ func (d *decoder) decodeOp(txn bool) Op {
 	}
 	op.NoValue = flagged && d.bool("no value")
 	return op
+}
+
+func (d *decoder) decodeFolders() Folders {
+	f := Folders{Separator: string(d.bytesNoCopy("separator", KeyMax)), Offset: d.uint("offset", 0, KeyMax)}
+	if d.ok() && f.Separator == "" {
+		d.fail("separator", "it is empty")
+	}
+	return f
 }
 
 // opFields is the number of fields of each kind, including the kind. Some kinds have optional fields as well.

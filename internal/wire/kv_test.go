@@ -59,6 +59,7 @@ var opCodec = codec[Op]{
 		{"swap", Op{Kind: OpSwap, Key: []byte("x"), Value: []byte("new")}},
 		{"take", Op{Kind: OpTake, Key: []byte("x")}},
 		{"range", Op{Kind: OpRange, Key: []byte("a"), End: []byte("b"), Limit: 300, Options: RangeKeys}},
+		{"folders", Op{Kind: OpRange, Key: []byte("a/"), End: []byte("a0"), Options: RangeKeys, Folders: Folders{"/", 2}}},
 		{"all keys", Op{Kind: OpRange, Key: []byte{}, End: []byte{}, Options: RangeCount}},
 		{"delete range", Op{Kind: OpDeleteRange, Key: []byte("a"), End: []byte("b"), Limit: 1}},
 		{"transaction on a number", Op{
@@ -100,6 +101,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.End, op.Limit = drawBytes(t), drawNumber(t, 0, math.MaxUint64)
 		if op.Kind == OpRange {
 			op.Options = RangeOptions(drawNumber(t, 0, uint64(RangeCount)))
+			op.Folders = rapid.SampledFrom([]Folders{{}, {"/", 0}, {"::", KeyMax}}).Draw(t, "folders")
 		}
 	case OpCompareAndSet:
 		op.Value, op.Compares = drawBytes(t), []Compare{drawCompare(t, op.Key)}
@@ -161,6 +163,7 @@ func TestOpRefused(t *testing.T) {
 		{"comparison without relation", Op{Kind: OpTxn, Compares: []Compare{{Target: CompareValue}}}, "relation"},
 		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1)}}}, "compare key"},
 		{"long end", Op{Kind: OpDeleteRange, End: make([]byte, KeyMax+1)}, "end"},
+		{"offset beyond any key", Op{Kind: OpRange, Folders: Folders{"/", KeyMax + 1}}, "offset"},
 		{"unknown option", Op{Kind: OpRange, Options: RangeCount + 1}, "options"},
 		{"count outside a transaction", Op{
 			Kind: OpCompareAndSet, Compares: []Compare{{Target: CompareCount, Relation: Equal}},
