@@ -52,12 +52,13 @@ GET /v1/agent/self, /v1/status/leader
 
 // Handler is an http.Handler for Consul's API. It is safe for concurrent use.
 type Handler struct {
-	users          *agent.Users
-	nodeName       string
-	memoryPool     *memory.Pool
-	watches        *watchRegistry
-	indexes        *indexTable
-	largeReadSlots sync.Map // a semaphore for each user, which limits the responses that need more than one page
+	users         *agent.Users
+	nodeName      string
+	memoryPool    *memory.Pool
+	reads         *readRegistry
+	watches       *watchRegistry
+	indexes       *indexTable
+	snapshotSlots sync.Map // a semaphore for each user, which limits the reads that need more than one page
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
@@ -65,10 +66,12 @@ type Handler struct {
 func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
 	pool := memory.NewPool()
-	return &Handler{
+	h := &Handler{
 		users: users, nodeName: cmp.Or(node, "epaxos"), memoryPool: pool,
 		watches: newWatchRegistry(pool), indexes: newIndexTable(),
 	}
+	h.reads = newReadRegistry(pool, h.read)
+	return h
 }
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
@@ -83,14 +86,12 @@ type request struct {
 	body  []byte
 	user  *agent.User
 
-	memory        *memory.Reservation // the memory that the request holds; nil until the user is known
-	largeReadSlot chan struct{}       // a semaphore of Handler.largeReadSlots, or nil
+	memory *memory.Reservation // the memory that the request holds; nil until the user is known
 }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r := &request{Handler: h, ctx: req.Context(), w: w}
-	defer r.releaseLargeReadSlot()
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("X-Consul-KnownLeader", "true")
 	w.Header().Set("X-Consul-LastContact", "0")
@@ -197,7 +198,7 @@ var routes = []struct {
 	{http.MethodPut, "/v1/session/destroy/", withPriorityClient((*request).destroySession)},
 	{http.MethodGet, "/v1/session/info/", (*request).sessionInfo},
 	{http.MethodGet, "/v1/session/list", (*request).listSessions},
-	{http.MethodGet, "/v1/session/node/", (*request).listSessions},
+	{http.MethodGet, "/v1/session/node/", (*request).listNodeSessions},
 	{http.MethodGet, "/v1/agent/self", (*request).agentSelf},
 	{http.MethodGet, "/v1/status/leader", (*request).statusLeader},
 }
@@ -277,13 +278,15 @@ func (r *request) checkExclusiveParams(names ...string) error {
 
 func (r *request) reply(value any) error { return r.replyWithStatus(http.StatusOK, value) }
 
-func (r *request) replyWithStatus(code int, value any) (err error) {
-	var body []byte
-	if r.query.Has("pretty") {
-		body, err = json.MarshalIndent(value, "", "    ")
-	} else {
-		body, err = json.Marshal(value)
+func marshal(value any, pretty bool) ([]byte, error) {
+	if pretty {
+		return json.MarshalIndent(value, "", "    ")
 	}
+	return json.Marshal(value)
+}
+
+func (r *request) replyWithStatus(code int, value any) error {
+	body, err := marshal(value, r.query.Has("pretty"))
 	if err == nil {
 		r.memory.Set(r.memory.Held()/bufferCopies + len(body)) // JSON may be larger than we have estimated
 		r.send(code, "application/json", body)

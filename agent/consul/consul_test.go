@@ -39,7 +39,11 @@ type testAgent struct {
 }
 
 func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAgent {
-	users, err := agent.Connect(t.Context(), clientprofile.Source{File: profile}, accounts)
+	return startAgentWith(t, profile, accounts)
+}
+
+func startAgentWith(t *testing.T, profile string, accounts []agent.Account, options ...clients.Option) testAgent {
+	users, err := agent.Connect(t.Context(), clientprofile.Source{File: profile}, accounts, options...)
 	require.NoError(t, err)
 	handler := consul.NewHandler(users)
 	web := httptest.NewServer(handler)

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/epaxos/epaxos/clients"
@@ -16,78 +14,16 @@ func (r *request) getKV(key string) error {
 	if err := checkKey(key, tree); err != nil {
 		return err
 	}
-	span, read := spanWithMarkers(key), r.readKey
-	if tree {
-		span, read = clients.Prefix(key), r.readTree
-	}
-	entries, err := runBlockingQuery(r, span, read)
 	switch {
-	case err != nil:
-		return err
-	case r.query.Has("keys") && (len(entries) > 0 || key == ""):
-		return r.reply(keyNames(entries, key, r.query.Get("separator")))
-	case len(entries) == 0:
-		return &statusError{code: http.StatusNotFound}
-	case r.query.Has("raw") && !tree:
-		r.w.Header().Set("Content-Security-Policy", "sandbox")
-		r.send(http.StatusOK, "text/plain", entries[0].value)
-		return nil
+	case r.query.Has("keys"):
+		return r.serveQuery(query{kind: queryNames, span: clients.Prefix(key), separator: r.query.Get("separator")})
+	case tree:
+		return r.serveQuery(query{kind: queryTree, span: clients.Prefix(key)})
+	case r.query.Has("raw"):
+		return r.serveQuery(query{kind: queryRawValue, span: spanWithMarkers(key)})
+	default:
+		return r.serveQuery(query{kind: queryKey, span: spanWithMarkers(key)})
 	}
-	pairs := make([]kvPair, len(entries))
-	for i := range entries {
-		pairs[i] = entries[i].toKVPair()
-	}
-	return r.reply(pairs)
-}
-
-// readKey reads the key span.From and returns its entry and index. It only reads the rest of the span, the markers, if
-// the key uses a lock marker, because a range read may cost a command.
-func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
-	result, err := client.Get(r.ctx, span.From, r.consistency())
-	if err = cmp.Or(err, r.reserveMemory(bufferCopies*len(result.Value))); err != nil {
-		return nil, 0, err
-	}
-	r.setAgeHeader(result.Age)
-	if e := parseEntry(span.From, result.Value, result.Version); e.usesLockMarker() {
-		pairs, err := r.readRange(client, span)
-		if err != nil {
-			return nil, 0, err
-		}
-		entries = entriesOf(pairs)
-	} else if result.Found {
-		entries = []entry{e}
-	}
-	if len(entries) == 0 {
-		return nil, r.indexes.indexOf(r.user.Name, span, nil), nil
-	}
-	return entries, entries[0].index, nil
-}
-
-func (r *request) readTree(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
-	var options []clients.RangeOption
-	if r.query.Has("keys") {
-		options = append(options, clients.KeysOnly())
-	}
-	pairs, err := r.readRange(client, span, options...)
-	if err != nil {
-		return nil, 0, err
-	}
-	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // hidden keys must not change the index
-		return isHiddenKey(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
-	})
-	return entriesOf(pairs), r.indexes.indexOf(r.user.Name, span, pairs), nil
-}
-
-// keyNames returns the keys of the entries, each up to the first separator after the prefix.
-func keyNames(entries []entry, prefix, separator string) []string {
-	names := make([]string, len(entries))
-	for i, e := range entries {
-		names[i] = e.key
-		if dir, _, found := strings.Cut(e.key[len(prefix):], separator); found && separator != "" {
-			names[i] = prefix + dir + separator
-		}
-	}
-	return slices.Compact(names)
 }
 
 func (r *request) putKV(key string) error {

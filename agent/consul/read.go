@@ -5,205 +5,258 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"iter"
 	"net/http"
-	"strconv"
-	"sync"
+	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 )
 
 const (
-	waitDefault = 5 * time.Minute
-	waitMax     = 10 * time.Minute
-
-	largeReadsMax     = 4        // concurrent large reads of one user; each one needs a snapshot
-	largeReadBytesMax = 64 << 20 // size of one large read
-	pairOverheadBytes = 256      // bytes that each key adds to the size of a read
-	indexesPerUserMax = 1 << 16  // entries of one user in indexTable
+	snapshotsPerUserMax = 4        // reads of one user that have a snapshot
+	readBytesMax        = 64 << 20 // size of one read
+	pairOverheadBytes   = 256      // bytes that a key with its value adds to that size, besides their lengths
+	nameOverheadBytes   = 16       // the same for a name in a list of keys
 )
 
-// spanReader returns the content of a span, and its index.
-type spanReader[T any] func(*clients.Client, clients.Span) (content []T, index uint64, err error)
+// errNeedsSnapshot means that one page is not sufficient to answer a query.
+var errNeedsSnapshot = errors.New("the read needs a snapshot")
 
-// runBlockingQuery executes a query. If the program already has the current index, it first waits for a change of the
-// span.
-func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) ([]T, error) {
-	known, wait, err := r.parseBlockingParams()
+// reader is one attempt to answer a query from the state of one moment.
+type reader struct {
+	query
+	ctx      context.Context
+	client   *clients.Client
+	snapshot *clients.Snapshot // nil in the first attempt
+	memory   *memory.Reservation
+
+	content *maphash.Hash // the keys and versions that determine the index
+	version uint64        // the index, if the query is for one key that exists
+	age     time.Duration
+}
+
+// read implements readFunc. If one page is not sufficient, it starts again with a snapshot.
+func (h *Handler) read(
+	ctx context.Context, q query, client *clients.Client, reserved *memory.Reservation,
+) (answer, error) {
+	attempt := func(snapshot *clients.Snapshot) (answer, error) {
+		reserved.Set(0)
+		r := reader{
+			query: q, ctx: ctx, client: client, snapshot: snapshot, memory: reserved, content: h.indexes.newContentHash(),
+		}
+		body, err := r.readBody()
+		if err != nil {
+			return answer{}, err
+		}
+		if r.version == 0 {
+			r.version = h.indexes.indexOf(q, r.content)
+		}
+		return answer{body: body, index: r.version, age: r.age}, nil
+	}
+	if a, err := attempt(nil); !errors.Is(err, errNeedsSnapshot) {
+		return a, err
+	}
+	snapshot, release, err := h.createSnapshot(ctx, q.user, client)
 	if err != nil {
+		return answer{}, err
+	}
+	defer release()
+	return attempt(snapshot)
+}
+
+// createSnapshot waits until the user may have another snapshot, and creates it. release does not wait, because it must
+// reach all replicas, and one may be far away or down.
+func (h *Handler) createSnapshot(
+	ctx context.Context, user *agent.User, client *clients.Client,
+) (snapshot *clients.Snapshot, release func(), err error) {
+	value, _ := h.snapshotSlots.LoadOrStore(user, make(chan struct{}, snapshotsPerUserMax))
+	slots := value.(chan struct{})
+	waiting, cancel := context.WithTimeout(ctx, retryTimeout)
+	defer cancel()
+	select {
+	case slots <- struct{}{}:
+	case <-waiting.Done():
+		return nil, nil, errorf(http.StatusTooManyRequests,
+			"Too many reads of large trees: try again later, or use a longer prefix")
+	}
+	detached := context.WithoutCancel(ctx) // always release the snapshot, since a cluster can only have a few
+	if snapshot, err = client.CreateSnapshot(detached, time.Minute); err != nil {
+		<-slots
+		return nil, nil, err
+	}
+	return snapshot, func() {
+		go func() {
+			_ = snapshot.Release(detached) // if this fails, the snapshot expires
+			<-slots
+		}()
+	}, nil
+}
+
+// readBody returns the body of the answer, or nil if nothing was found.
+func (r *reader) readBody() ([]byte, error) {
+	switch r.kind {
+	case queryKey, queryRawValue:
+		return r.readKey()
+	case queryTree:
+		return r.readTree()
+	case queryNames:
+		return r.readNames()
+	default:
+		return r.readSessions()
+	}
+}
+
+// readKey only reads the markers of the key if it uses a lock marker, because a range read may cost a command.
+func (r *reader) readKey() ([]byte, error) {
+	result, err := r.client.Get(r.ctx, r.span.From, r.consistency())
+	if r.age = result.Age; err != nil || !result.Found {
 		return nil, err
 	}
-	var f *sharedWatch
-	if known != 0 {
-		if f, err = r.watches.acquire(r.user, span, r.consistency() == clients.Stale); err != nil {
+	e := parseEntry(r.span.From, result.Value, result.Version)
+	if e.usesLockMarker() {
+		entries, err := r.readEntries()
+		if len(entries) == 0 {
 			return nil, err
 		}
-		defer r.watches.release(f)
+		e = entries[0]
+	} else if err := r.reserve(len(result.Value)); err != nil {
+		return nil, err
 	}
-	waiting, cancel := context.WithTimeout(r.ctx, wait)
-	defer cancel()
-	for before := r.memory.Held(); ; {
-		var watch watchState
-		if f != nil {
-			watch = *f.state.Load() // before the read, so that we miss no change after it
-		}
-		if errors.Is(watch.err, clients.ErrIsolated) { // fail now: a lock could expire while the read waits for a replica
-			return nil, watch.err
-		}
-		// A stale read must use the replica of the watch. Others may not have the change yet.
-		content, index, err := read(cmp.Or(watch.client, r.user.Client), span)
-		switch {
-		case err != nil:
+	if r.version = e.index; r.kind == queryRawValue {
+		return append([]byte{}, e.value...), nil
+	}
+	return marshal([]kvPair{e.toKVPair()}, r.pretty)
+}
+
+func (r *reader) readTree() ([]byte, error) {
+	entries, err := r.readEntries()
+	if len(entries) == 0 {
+		return nil, err
+	}
+	pairs := make([]kvPair, len(entries))
+	for i, e := range entries {
+		pairs[i] = e.toKVPair()
+		addToHash(r.content, e.key, e.index)
+	}
+	return marshal(pairs, r.pretty)
+}
+
+func (r *reader) readEntries() ([]entry, error) {
+	var pairs []clients.Pair
+	for pair, err := range r.scan(r.span) {
+		if err = cmp.Or(err, r.reserve(pairBytes(pair))); err != nil {
 			return nil, err
-		case index != known || waiting.Err() != nil:
-			r.w.Header().Set("X-Consul-Index", strconv.FormatUint(index, 10))
-			return content, nil
-		case watch.err != nil:
-			return nil, watch.err
 		}
-		r.releaseLargeReadSlot()
-		r.memory.Set(before)
-		select {
-		case <-watch.changed:
-		case <-waiting.Done():
+		pairs = append(pairs, pair)
+	}
+	return entriesOf(pairs), nil
+}
+
+// readNames lists the keys of the tree, each up to the first separator after the prefix.
+func (r *reader) readNames() ([]byte, error) {
+	prefix, names := r.span.From, []string{}
+	for pair, err := range r.scan(r.span, clients.FirstKeyPerFolder(prefix, r.separator)) {
+		if err != nil {
+			return nil, err
+		}
+		name, version := pair.Key, pair.Version
+		if folder, _, found := strings.Cut(name[len(prefix):], r.separator); found && r.separator != "" {
+			name, version = prefix+folder+r.separator, 0
+		}
+		visible := !isHiddenKey(pair.Key)
+		if !visible && !isHiddenKey(name) { // the delay marker of a deleted key may be all that is left of a folder
+			if visible, err = r.hasVisibleKey(name); err != nil {
+				return nil, err
+			}
+		}
+		if visible || strings.HasSuffix(name, lockMarker) {
+			addToHash(r.content, name, version)
+		}
+		if visible {
+			if err := r.reserve(len(name) + nameOverheadBytes); err != nil {
+				return nil, err
+			}
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 && prefix != "" {
+		return nil, nil
+	}
+	return marshal(names, r.pretty)
+}
+
+// hasVisibleKey reports whether a folder has a key that the API shows.
+func (r *reader) hasVisibleKey(folder string) (bool, error) {
+	const pageKeys = 64
+	if r.snapshot == nil {
+		return false, errNeedsSnapshot
+	}
+	for _, span := range treeSpans(folder) {
+		for pair, err := range r.scan(span, clients.KeysOnly(), clients.Limit(pageKeys)) {
+			if err != nil || !isHiddenKey(pair.Key) {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
+func (r *reader) readSessions() ([]byte, error) {
+	sessions := []session{}
+	for pair, err := range r.scan(r.span) {
+		if err = cmp.Or(err, r.reserve(pairBytes(pair))); err != nil {
+			return nil, err
+		}
+		if s := storedSessionOf(pair.Value, pair.Version); s != nil {
+			sessions = append(sessions, s.session)
+			addToHash(r.content, pair.Key, pair.Version)
+		}
+	}
+	return marshal(sessions, r.pretty)
+}
+
+// scan iterates over the keys of a span at one moment. Without a snapshot, they must fit into one page.
+func (r *reader) scan(span clients.Span, options ...clients.RangeOption) iter.Seq2[clients.Pair, error] {
+	if r.snapshot != nil {
+		return r.snapshot.Scan(r.ctx, span, options...)
+	}
+	return func(yield func(clients.Pair, error) bool) {
+		page, err := r.client.Range(r.ctx, span, append(options, r.consistency())...)
+		if r.age = page.Age; page.More() {
+			err = errNeedsSnapshot
+		}
+		if err != nil {
+			yield(clients.Pair{}, err)
+			return
+		}
+		for _, pair := range page.Pairs {
+			if !yield(pair, nil) {
+				return
+			}
 		}
 	}
 }
 
-// parseBlockingParams returns the query parameters "index" and "wait". wait defaults to waitDefault and is limited to
-// waitMax.
-func (r *request) parseBlockingParams() (index uint64, wait time.Duration, err error) {
-	if text := r.query.Get("wait"); text != "" {
-		if wait, err = time.ParseDuration(text); err != nil || wait < 0 {
-			return 0, 0, errorf(http.StatusBadRequest, "Invalid wait time: must be a duration such as 30s")
-		}
-	}
-	if r.query.Get("index") != "" {
-		index, err = r.uintParam("index")
-	}
-	return index, min(cmp.Or(wait, waitDefault), waitMax), cmp.Or(err, r.checkExclusiveParams("stale", "consistent"))
-}
-
-func (r *request) consistency() clients.Consistency {
-	if r.query.Has("stale") {
+func (r *reader) consistency() clients.Consistency {
+	if r.stale {
 		return clients.Stale
 	}
 	return clients.Linearizable
 }
 
-// setAgeHeader reports to the program how old a stale result can be. It must be a number, so an unknown age is a day.
-func (r *request) setAgeHeader(age time.Duration) {
-	if age < 0 {
-		age = 24 * time.Hour
+// reserve reserves memory for something that was read, and for its part of the answer.
+func (r *reader) reserve(bytes int) error {
+	switch {
+	case r.memory.Held()/bufferCopies+bytes > readBytesMax:
+		return errorf(http.StatusRequestEntityTooLarge,
+			"Result too large, max size: %d bytes: use a longer prefix", readBytesMax)
+	case !r.memory.Take(bufferCopies * bytes):
+		return errOutOfMemory
 	}
-	r.w.Header().Set("X-Consul-LastContact", strconv.FormatInt(age.Milliseconds(), 10))
-}
-
-// readRange reads all keys of a span at one moment. If they do not fit into a page, it uses a snapshot.
-func (r *request) readRange(
-	client *clients.Client, span clients.Span, options ...clients.RangeOption,
-) (pairs []clients.Pair, err error) {
-	page, err := client.Range(r.ctx, span, append(options, r.consistency())...)
-	if err != nil || !page.More() {
-		r.setAgeHeader(page.Age)
-		return page.Pairs, cmp.Or(err, r.reservePairs(page.Pairs...))
-	}
-	if err := r.acquireLargeReadSlot(); err != nil {
-		return nil, err
-	}
-	detached := context.WithoutCancel(r.ctx) // always release the snapshot, since a cluster can only have a few
-	snapshot, err := client.CreateSnapshot(detached, time.Minute)
-	if err != nil {
-		return nil, err
-	}
-	defer snapshot.Release(detached) //nolint:errcheck // a snapshot expires anyway
-	size := 0
-	for pair, err := range snapshot.Scan(r.ctx, span, options...) {
-		if err != nil {
-			return nil, err
-		}
-		if size += pairBytes(pair); size > largeReadBytesMax {
-			return nil, errorf(http.StatusRequestEntityTooLarge,
-				"Result too large, max size: %d bytes: use a longer prefix", largeReadBytesMax)
-		}
-		if err := r.reservePairs(pair); err != nil {
-			return nil, err
-		}
-		pairs = append(pairs, pair)
-	}
-	return pairs, nil
-}
-
-// reservePairs reserves memory for keys that were read, and for their part of the response.
-func (r *request) reservePairs(pairs ...clients.Pair) error {
-	size := 0
-	for _, p := range pairs {
-		size += pairBytes(p)
-	}
-	return r.reserveMemory(bufferCopies * size)
+	return nil
 }
 
 func pairBytes(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverheadBytes }
-
-func (r *request) acquireLargeReadSlot() error {
-	value, _ := r.largeReadSlots.LoadOrStore(r.user, make(chan struct{}, largeReadsMax))
-	semaphore := value.(chan struct{})
-	ctx, cancel := context.WithTimeout(r.ctx, retryTimeout)
-	defer cancel()
-	select {
-	case semaphore <- struct{}{}:
-		r.largeReadSlot = semaphore
-		return nil
-	case <-ctx.Done():
-		return errorf(http.StatusTooManyRequests, "Too many reads of large trees: try again later, or use a longer prefix")
-	}
-}
-
-// releaseLargeReadSlot frees the request's slot for large reads, if it has one. It must be called when the result of
-// readRange is no longer needed.
-func (r *request) releaseLargeReadSlot() {
-	if r.largeReadSlot != nil {
-		<-r.largeReadSlot
-		r.largeReadSlot = nil
-	}
-}
-
-// indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a
-// higher index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and
-// two agents are unlikely to use the same one.
-type indexTable struct {
-	seed maphash.Seed
-
-	mu        sync.Mutex
-	lastIndex uint64
-	spans     map[string]map[uint64]spanIndex // indexes by user, and by the hash of the span
-}
-
-type spanIndex struct{ contentHash, index uint64 }
-
-func newIndexTable() *indexTable {
-	return &indexTable{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
-}
-
-func (x *indexTable) indexOf(user string, span clients.Span, pairs []clients.Pair) uint64 {
-	var content maphash.Hash
-	content.SetSeed(x.seed)
-	for _, p := range pairs {
-		maphash.WriteComparable(&content, p.Key)
-		maphash.WriteComparable(&content, p.Version)
-	}
-	name := maphash.Comparable(x.seed, span)
-
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if known, ok := x.spans[user][name]; ok && known.contentHash == content.Sum64() {
-		return known.index
-	}
-	if n := len(x.spans[user]); n == 0 || n >= indexesPerUserMax {
-		// Forget all indexes of the user. Each blocking query then returns once without a change, which Consul allows.
-		x.spans[user] = map[uint64]spanIndex{}
-	}
-	x.lastIndex = max(x.lastIndex+1, uint64(time.Now().UnixMicro()))
-	x.spans[user][name] = spanIndex{content.Sum64(), x.lastIndex}
-	return x.lastIndex
-}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -46,7 +47,7 @@ type session struct {
 	ModifyIndex   uint64
 }
 
-// storedSession is the value of the key that describes a session. The key is attached to the lease of the session.
+// storedSession is the value of the keys that describe a session. They are attached to the lease of the session.
 type storedSession struct {
 	session
 	// DelayLease ends one lock delay after the session. The delay markers are attached to it.
@@ -84,7 +85,15 @@ func parseSessionID(text string) clients.LeaseID {
 
 func (r *request) sessionPrefix() string { return reservedPrefix + r.user.Name + "/" }
 
-func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionPrefix() + id.String() }
+// The description of a session is stored twice, so that the list for a node does not read the sessions of others. Both
+// keys end with the ID.
+func (r *request) sessionsByID() string { return r.sessionPrefix() + "id/" }
+
+func (r *request) sessionsByNode(node string) string {
+	return r.sessionPrefix() + "node/" + url.PathEscape(node) + "/"
+}
+
+func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionsByID() + id.String() }
 
 // explainMissingRights adds which rights are missing if an access to the description of a session was denied.
 func (r *request) explainMissingRights(err error) error {
@@ -179,14 +188,25 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 			delayLease.Close()
 		}()
 	}
+	if err := r.storeSession(client, lease.ID(), &s); err != nil {
+		return err
+	}
+	return r.reply(struct{ ID string }{s.ID})
+}
+
+func (r *request) storeSession(client *clients.Client, id clients.LeaseID, s *storedSession) error {
 	value, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	if _, err := client.Put(r.ctx, r.sessionKey(lease.ID()), value, clients.WithLease(lease.ID())); err != nil {
-		return err
+	result, err := client.Txn(r.ctx).Then(
+		clients.OpPut(r.sessionKey(id), value, clients.WithLease(id)),
+		clients.OpPut(r.sessionsByNode(s.Node)+id.String(), value, clients.WithLease(id)),
+	).Commit()
+	if err == nil && result.Results[0].LeaseGone {
+		return clients.ErrLeaseGone
 	}
-	return r.reply(struct{ ID string }{s.ID})
+	return err
 }
 
 // reserveUntil reserves memory for a session that the agent keeps alive, until ended is closed. It adds
@@ -280,31 +300,20 @@ func (r *request) startLockDelay(client *clients.Client, id clients.LeaseID, s *
 }
 
 func (r *request) sessionInfo(text string) error {
-	return r.replySessions(clients.SingleKey(r.sessionKey(parseSessionID(text))), "")
+	return r.serveSessions(clients.SingleKey(r.sessionKey(parseSessionID(text))))
 }
 
-func (r *request) listSessions(node string) error {
-	return r.replySessions(clients.Prefix(r.sessionPrefix()), node)
+func (r *request) listSessions(string) error {
+	return r.serveSessions(clients.Prefix(r.sessionsByID()))
 }
 
-// replySessions returns the sessions in a span. If node is not empty, it only returns those of that node.
-func (r *request) replySessions(span clients.Span, node string) error {
-	read := func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
-		pairs, err := r.readRange(client, span)
-		if err != nil {
-			return nil, 0, err
-		}
-		return pairs, r.indexes.indexOf(r.user.Name, span, pairs), nil
+func (r *request) listNodeSessions(node string) error {
+	if node == "" {
+		return errorf(http.StatusBadRequest, "Missing node name")
 	}
-	pairs, err := runBlockingQuery(r, span, read)
-	if err != nil {
-		return r.explainMissingRights(err)
-	}
-	sessions := []session{}
-	for _, p := range pairs {
-		if s := storedSessionOf(p.Value, p.Version); s != nil && (node == "" || node == s.Node) {
-			sessions = append(sessions, s.session)
-		}
-	}
-	return r.reply(sessions)
+	return r.serveSessions(clients.Prefix(r.sessionsByNode(node)))
+}
+
+func (r *request) serveSessions(span clients.Span) error {
+	return r.explainMissingRights(r.serveQuery(query{kind: querySessions, span: span}))
 }

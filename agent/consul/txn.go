@@ -203,33 +203,61 @@ func (t *transaction) checkSize(ops []kvOp) error {
 		if op.Verb == "get" || op.Verb == "get-or-empty" {
 			readable -= len(t.fetched[op.Key].Value)
 		}
+	}
+	trees, err := t.readTrees(ops)
+	if err != nil {
+		return err
+	}
+	for _, tree := range trees {
+		room := &readable
+		if tree.deleted {
+			room = &deletable
+			t.countGuards = append(t.countGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
+		}
+		for _, p := range tree.Pairs {
+			*room -= pairBytes(p)
+		}
+		if tree.More() {
+			return errTxnTooLarge
+		}
+	}
+	if min(readable, deletable) < 0 {
+		return errTxnTooLarge
+	}
+	return t.reserveMemory(bufferCopies * (treeReadBytesMax - readable))
+}
+
+// treePage is the first page of a span that a transaction reads or deletes.
+type treePage struct {
+	clients.Page
+	span    clients.Span
+	deleted bool
+}
+
+// readTrees reads the trees of all operations in one request. Of those to delete, it only reads the keys.
+func (t *transaction) readTrees(ops []kvOp) (trees []treePage, err error) {
+	txn := t.user.Client.Txn(t.ctx)
+	for _, op := range ops {
 		if !op.isTreeOp() {
 			continue
 		}
 		for _, span := range treeSpans(op.Key) {
-			room, options := &readable, []clients.RangeOption(nil)
-			if op.Verb == "delete-tree" {
-				room, options = &deletable, append(options, clients.KeysOnly())
+			tree, read := treePage{span: span, deleted: op.Verb == "delete-tree"}, clients.OpRange(span)
+			if tree.deleted {
+				read = clients.OpRange(span, clients.KeysOnly())
 			}
-			page, err := t.user.Client.Range(t.ctx, span, options...)
-			if err != nil {
-				return err
-			}
-			for _, p := range page.Pairs {
-				*room -= pairBytes(p)
-			}
-			if page.More() || *room < 0 {
-				return errTxnTooLarge
-			}
-			if op.Verb == "delete-tree" {
-				t.countGuards = append(t.countGuards, clients.CompareCount(span, clients.LessOrEqual, uint64(page.Count)))
-			}
+			trees = append(trees, tree)
+			txn.Then(read)
 		}
 	}
-	if readable < 0 {
-		return errTxnTooLarge
+	if len(trees) == 0 {
+		return nil, nil
 	}
-	return t.reserveMemory(bufferCopies * (treeReadBytesMax - readable))
+	read, err := txn.Commit()
+	for i, result := range read.Results {
+		trees[i].Page = result.Page
+	}
+	return trees, err
 }
 
 var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,

@@ -25,9 +25,9 @@ const (
 
 var errClosed = errors.New("the agent is shutting down")
 
-// sharedWatch is a watch that all blocking queries of one user on one span share.
+// sharedWatch is a watch that all blocking requests with the same query share.
 type sharedWatch struct {
-	watchKey
+	query
 	state atomic.Pointer[watchState]
 	stop  context.CancelFunc
 
@@ -36,22 +36,19 @@ type sharedWatch struct {
 	idleTimer  *time.Timer
 }
 
-type watchKey struct {
-	user  *agent.User
-	span  clients.Span
-	stale bool // whether the watch continues while the agent is cut off from a quorum
-}
-
 // watchState is the state of a shared watch between two changes.
 type watchState struct {
-	changed chan struct{}   // closed when there is a new state
-	client  *clients.Client // the client of the watch, while it is running
-	err     error           // why the watch has ended
+	changed     chan struct{}   // closed when there is a new state
+	client      *clients.Client // the client of the watch, while it is running
+	err         error           // why the watch has ended
+	publishedAt time.Time
+	// index is that of a read that began after publishedAt, or 0. A request that knows it can wait without a read.
+	index atomic.Uint64
 }
 
-func (sw *sharedWatch) publish(next watchState) {
-	next.changed = make(chan struct{})
-	if old := sw.state.Swap(&next); old != nil {
+func (sw *sharedWatch) publish(next *watchState) {
+	next.changed, next.publishedAt = make(chan struct{}), time.Now()
+	if old := sw.state.Swap(next); old != nil {
 		close(old.changed)
 	}
 }
@@ -64,7 +61,7 @@ func (sw *sharedWatch) publishChanges(ctx context.Context, client *clients.Clien
 	}
 	w, err := client.Watch(ctx, sw.span, options...)
 	for err == nil {
-		sw.publish(watchState{client: client})
+		sw.publish(&watchState{client: client})
 		_, err = w.Next(ctx)
 	}
 	return err
@@ -86,37 +83,36 @@ type watchRegistry struct {
 	memoryPool *memory.Pool
 
 	mu      sync.Mutex
-	byKey   map[watchKey]*sharedWatch
+	byQuery map[query]*sharedWatch
 	clients []*watchClient
 }
 
 func newWatchRegistry(pool *memory.Pool) *watchRegistry {
 	ctx, stop := context.WithCancel(context.Background())
-	return &watchRegistry{ctx: ctx, stop: stop, memoryPool: pool, byKey: map[watchKey]*sharedWatch{}}
+	return &watchRegistry{ctx: ctx, stop: stop, memoryPool: pool, byQuery: map[query]*sharedWatch{}}
 }
 
-// acquire returns the shared watch for a span. The caller must pass it to release.
-func (reg *watchRegistry) acquire(user *agent.User, span clients.Span, stale bool) (*sharedWatch, error) {
+// acquire returns the shared watch for a query. The caller must pass it to release.
+func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	key := watchKey{user, span, stale}
-	if f := reg.byKey[key]; f != nil {
+	if f := reg.byQuery[q]; f != nil {
 		f.queryCount++
 		return f, nil
 	}
-	reserved := reg.memoryPool.Reserve(user.Name)
+	reserved := reg.memoryPool.Reserve(q.user.Name)
 	switch {
 	case reg.ctx.Err() != nil:
 		return nil, errClosed
-	case reg.countWatches(user) >= sharedWatchesMax:
+	case reg.countWatches(q.user) >= sharedWatchesMax:
 		return nil, errorf(http.StatusTooManyRequests,
 			"Blocking queries are waiting for %d different keys: watch a common prefix instead", sharedWatchesMax)
 	// Add AllowanceBytes to cancel the free allowance, which is only meant for connections.
-	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(span.From+span.End)):
+	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
 		return nil, errOutOfMemory
 	}
 	ctx, stop := context.WithCancel(reg.ctx)
-	f, l := &sharedWatch{watchKey: key, stop: stop, queryCount: 1}, reg.clientFor(user)
+	f, l := &sharedWatch{query: q, stop: stop, queryCount: 1}, reg.clientFor(q.user)
 	f.idleTimer = time.AfterFunc(watchIdleTimeout, func() {
 		reg.mu.Lock()
 		defer reg.mu.Unlock()
@@ -124,8 +120,8 @@ func (reg *watchRegistry) acquire(user *agent.User, span clients.Span, stale boo
 			reg.remove(f)
 		}
 	})
-	f.publish(watchState{})
-	reg.byKey[key] = f
+	f.publish(&watchState{})
+	reg.byQuery[q] = f
 	l.watchCount++
 	reg.wg.Go(func() {
 		defer reserved.Set(0)
@@ -137,7 +133,7 @@ func (reg *watchRegistry) acquire(user *agent.User, span clients.Span, stale boo
 func (reg *watchRegistry) release(f *sharedWatch) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	if f.queryCount--; f.queryCount == 0 && reg.byKey[f.watchKey] == f {
+	if f.queryCount--; f.queryCount == 0 && reg.byQuery[f.query] == f {
 		f.idleTimer.Reset(watchIdleTimeout)
 	}
 }
@@ -168,8 +164,8 @@ func (reg *watchRegistry) clientFor(user *agent.User) *watchClient {
 func (reg *watchRegistry) remove(f *sharedWatch) {
 	f.stop()
 	f.idleTimer.Stop()
-	if reg.byKey[f.watchKey] == f {
-		delete(reg.byKey, f.watchKey)
+	if reg.byQuery[f.query] == f {
+		delete(reg.byQuery, f.query)
 	}
 }
 
@@ -188,7 +184,7 @@ func (reg *watchRegistry) runWatch(ctx context.Context, f *sharedWatch, l *watch
 	if l.watchCount--; client == nil {
 		reg.clients = slices.DeleteFunc(reg.clients, func(other *watchClient) bool { return other == l })
 	}
-	f.publish(watchState{err: err})
+	f.publish(&watchState{err: err})
 }
 
 func (reg *watchRegistry) close() {

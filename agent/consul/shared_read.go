@@ -1,0 +1,129 @@
+package consul
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/clients"
+)
+
+// readsPerQueryMax limits the reads in flight for one query. Further requests wait, and share the next read. With only
+// one, the second of two requests would always need two round trips.
+const readsPerQueryMax = 4
+
+// readFunc computes the answer to a query. It reserves the memory that it needs.
+type readFunc func(context.Context, query, *clients.Client, *memory.Reservation) (answer, error)
+
+// readRegistry lets requests with the same query share one read of the cluster, and one copy of the answer. A request
+// only uses a read that began after it arrived, so it stays linearizable. It is safe for concurrent use.
+type readRegistry struct {
+	read       readFunc
+	memoryPool *memory.Pool
+
+	mu     sync.Mutex
+	groups map[readKey]*readGroup
+}
+
+type readKey struct {
+	query
+	client *clients.Client
+}
+
+// readGroup contains the reads for one query.
+type readGroup struct {
+	slots chan struct{} // a semaphore for the reads in flight
+
+	// These are protected by readRegistry.mu.
+	readCount int
+	newest    *sharedRead // may be nil
+}
+
+// sharedRead is one read of the cluster.
+type sharedRead struct {
+	done   chan struct{} // closed when answer and err are set
+	answer answer
+	err    error
+	cancel context.CancelFunc
+
+	// These are protected by readRegistry.mu.
+	began        time.Time // zero while it waits for a slot
+	requestCount int       // once it is 0, the read is cancelled
+}
+
+func newReadRegistry(pool *memory.Pool, read readFunc) *readRegistry {
+	return &readRegistry{read: read, memoryPool: pool, groups: map[readKey]*readGroup{}}
+}
+
+// join waits for a read that begins after the given time, which must not be in the future. Unless there is an error,
+// the caller must pass the read to leave when it no longer needs the answer.
+func (reg *readRegistry) join(
+	ctx context.Context, q query, client *clients.Client, after time.Time,
+) (read *sharedRead, err error) {
+	read = reg.findOrStart(readKey{q, client}, after)
+	select {
+	case <-read.done:
+		err = read.err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		reg.leave(read)
+		return nil, err
+	}
+	return read, nil
+}
+
+func (reg *readRegistry) leave(read *sharedRead) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if read.requestCount--; read.requestCount == 0 {
+		read.cancel()
+	}
+}
+
+func (reg *readRegistry) findOrStart(key readKey, after time.Time) *sharedRead {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	group := reg.groups[key]
+	if group == nil {
+		group = &readGroup{slots: make(chan struct{}, readsPerQueryMax)}
+		reg.groups[key] = group
+	}
+	if read := group.newest; read != nil && read.requestCount > 0 && (read.began.IsZero() || read.began.After(after)) {
+		read.requestCount++
+		return read
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	group.newest = &sharedRead{done: make(chan struct{}), cancel: cancel, requestCount: 1}
+	group.readCount++
+	go reg.run(ctx, key, group, group.newest)
+	return group.newest
+}
+
+// run executes a read, and holds its memory until ctx ends because the last request has left.
+func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup, read *sharedRead) {
+	reserved := reg.memoryPool.Reserve(key.user.Name)
+	select {
+	case group.slots <- struct{}{}:
+		reg.mu.Lock()
+		read.began = time.Now()
+		reg.mu.Unlock()
+		read.answer, read.err = reg.read(ctx, key.query, key.client, reserved)
+		reserved.Set(len(read.answer.body))
+		<-group.slots
+		close(read.done)
+		<-ctx.Done()
+	case <-ctx.Done():
+	}
+	reserved.Set(0)
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if group.newest == read {
+		group.newest = nil
+	}
+	if group.readCount--; group.readCount == 0 {
+		delete(reg.groups, key)
+	}
+}
