@@ -20,8 +20,10 @@ const secretBytesMin = 16
 
 // Account lets programs that know a secret act as the user of a client profile.
 type Account struct {
-	Secret  string // a Redis password or Consul token of at least 16 bytes
-	Profile string // path of the client profile
+	Secret string // a Redis password or Consul token of at least 16 bytes
+	// Profile is the path of the client profile. If it is empty, the secret is the password of the agent's own user, and
+	// programs without a secret are refused.
+	Profile string
 }
 
 // User is a user of the cluster.
@@ -47,7 +49,8 @@ func (u *User) Dial(ctx context.Context) (*clients.Client, error) {
 type Users struct {
 	all []*User // the agent's own user is the first
 	// Secrets are hashed, so that the duration of a lookup reveals nothing about them.
-	bySecret map[[sha256.Size]byte]*User
+	bySecret       map[[sha256.Size]byte]*User
+	requiresSecret bool
 }
 
 // Connect connects to the cluster with the agent's own certificate and with that of each account. The options apply to
@@ -58,17 +61,9 @@ func Connect(ctx context.Context, own profile.Source, accounts []Account, option
 		return nil, err
 	}
 	for _, a := range accounts {
-		if len(a.Secret) < secretBytesMin {
-			return nil, fmt.Errorf("the secret for %s is too short: use at least %d characters", a.Profile, secretBytesMin)
-		}
-		if other, taken := us.Login(a.Secret); taken {
-			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.source.File, a.Profile)
-		}
-		u, err := us.add(profile.Source{File: a.Profile})
-		if err != nil {
+		if err := us.addAccount(a); err != nil {
 			return nil, err
 		}
-		us.bySecret[sha256.Sum256([]byte(a.Secret))] = u
 	}
 	for _, u := range us.all {
 		u.options = append([]clients.Option{clients.WithName("epaxos agent")}, options...)
@@ -83,6 +78,23 @@ func Connect(ctx context.Context, own profile.Source, accounts []Account, option
 	return us, nil
 }
 
+func (us *Users) addAccount(a Account) (err error) {
+	u := us.Default()
+	if a.Profile == "" {
+		us.requiresSecret = true
+	} else if u, err = us.add(profile.Source{File: a.Profile}); err != nil {
+		return err
+	}
+	if len(a.Secret) < secretBytesMin {
+		return fmt.Errorf("the secret of user %q is too short: use at least %d characters", u.Name, secretBytesMin)
+	}
+	if other, taken := us.Login(a.Secret); taken {
+		return fmt.Errorf("the users %q and %q have the same secret: change one of them", other.Name, u.Name)
+	}
+	us.bySecret[sha256.Sum256([]byte(a.Secret))] = u
+	return nil
+}
+
 func (us *Users) add(source profile.Source) (*User, error) {
 	p, err := source.Load()
 	if err != nil {
@@ -93,8 +105,11 @@ func (us *Users) add(source profile.Source) (*User, error) {
 	return u, nil
 }
 
-// Default returns the agent's own user. It applies to programs that present no secret.
+// Default returns the agent's own user. It applies to programs that present no secret, unless RequiresSecret is true.
 func (us *Users) Default() *User { return us.all[0] }
+
+// RequiresSecret reports whether programs without a secret must be refused, because the agent's own user has one.
+func (us *Users) RequiresSecret() bool { return us.requiresSecret }
 
 // Login returns the user that a secret selects.
 func (us *Users) Login(secret string) (*User, bool) {

@@ -27,6 +27,14 @@ func (q *quorumTracker) update(reachable bool, now time.Time) {
 	}
 }
 
+// HasQuorum reports whether the client is connected to a voter that responds, and that has not lost its quorum. It
+// sends no request and needs no rights, so it suits a health check. A replica reports a loss after five seconds.
+func (c *Client) HasQuorum() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.closed && c.selector.reachesQuorum(time.Now())
+}
+
 // quorumLost returns a channel that is closed when the client has been cut off for watchPatience.
 func (c *Client) quorumLost() <-chan struct{} {
 	c.mu.Lock()

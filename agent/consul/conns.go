@@ -11,12 +11,13 @@ import (
 // assignUserKey is the key of a function in the context of a request, which counts its connection for a user.
 type assignUserKey struct{}
 
-// LimitConnections limits the open connections of a server for a Handler. A user may have three quarters of what the
-// others have left, and gets status 429 above that. It sets ConnContext and ConnState, and must be called before the
-// server starts.
-func LimitConnections(server *http.Server, limit int) {
+// LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
+// what the others have left, and gets status 429 above that. It sets ConnContext and ConnState, and must be called
+// before the server starts.
+func (h *Handler) LimitConnections(server *http.Server, limit int) {
 	pool := conns.NewPool(limit)
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		h.metrics.Connections.Inc()
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
 		}
@@ -25,6 +26,7 @@ func LimitConnections(server *http.Server, limit int) {
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		if state == http.StateClosed || state == http.StateHijacked {
 			pool.Remove(c)
+			h.metrics.Connections.Dec()
 		}
 	}
 }

@@ -22,8 +22,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/agent/internal/metrics"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/httpguard"
 )
@@ -55,6 +58,7 @@ type Handler struct {
 	users         *agent.Users
 	nodeName      string
 	memoryPool    *memory.Pool
+	metrics       *metrics.Protocol
 	reads         *readRegistry
 	watches       *watchRegistry
 	indexes       *indexTable
@@ -67,7 +71,7 @@ func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
 	pool := memory.NewPool()
 	h := &Handler{
-		users: users, nodeName: cmp.Or(node, "epaxos"), memoryPool: pool,
+		users: users, nodeName: cmp.Or(node, "epaxos"), memoryPool: pool, metrics: metrics.NewProtocol("consul", pool),
 		watches: newWatchRegistry(pool), indexes: newIndexTable(),
 	}
 	h.reads = newReadRegistry(pool, h.read)
@@ -76,6 +80,9 @@ func NewHandler(users *agent.Users) *Handler {
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
 func (h *Handler) Close() { h.watches.close() }
+
+// Collector returns the metrics of the handler, see docs/metrics.md.
+func (h *Handler) Collector() prometheus.Collector { return h.metrics }
 
 // request is one HTTP request of a known user.
 type request struct {
@@ -91,6 +98,7 @@ type request struct {
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	h.metrics.Requests.Inc()
 	r := &request{Handler: h, ctx: req.Context(), w: w}
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("X-Consul-KnownLeader", "true")
@@ -106,12 +114,15 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	if err != nil {
 		e := statusOf(err)
+		if r.ctx.Err() == nil { // it is normal that a program abandons a blocking query
+			h.metrics.Errors.WithLabelValues(strconv.Itoa(e.code)).Inc()
+		}
 		r.send(e.code, "text/plain; charset=utf-8", []byte(e.text))
 	}
 }
 
 // authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
-// Without a token, the agent's own user applies.
+// Without a token, the agent's own user applies, unless it has a secret.
 func (r *request) authenticate(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // only set a deadline for a body, because net/http clears it at the end of one
 		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
@@ -137,6 +148,8 @@ func (r *request) authenticate(req *http.Request) (err error) {
 		if r.user, known = r.users.Login(token); !known {
 			return errorf(http.StatusForbidden, "ACL not found")
 		}
+	} else if r.users.RequiresSecret() {
+		return errorf(http.StatusForbidden, "Permission denied: this agent requires a token")
 	}
 	return r.countConnection()
 }

@@ -357,6 +357,17 @@ func TestTokenSelectsTheUser(t *testing.T) {
 	a.wantResponse("PUT kv/a", "403 Host")
 }
 
+func TestPasswordIsRequired(t *testing.T) {
+	t.Parallel()
+	const password = "0123456789abcdef"
+	a := startAgent(t, servertest.StartCluster(t, 1), agent.Account{Secret: password})
+	for _, request := range []string{"GET kv/a", "PUT kv/a", "PUT txn []", "GET agent/self", "GET status/leader", "GET kv/a?token="} {
+		a.wantResponse(request, "403 ", "requires a token")
+	}
+	a.wantResponse("GET kv/a?token=wrong", "403 ACL not found")
+	a.wantResponse("GET kv/a?token="+password, "404 ")
+}
+
 func TestInvalidRequestsAreRejected(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	a.wantResponse("GET catalog/services", "501 ", "/v1/kv/KEY")
@@ -425,8 +436,9 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	require.NoError(t, err)
 	startAgent(t, profile).grantAccess("shop", "a")
-	web := httptest.NewUnstartedServer(startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler)
-	consul.LimitConnections(web.Config, 4)
+	handler := startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler
+	web := httptest.NewUnstartedServer(handler)
+	handler.LimitConnections(web.Config, 4)
 	web.Start()
 	defer web.Close()
 	for i, step := range []struct {
@@ -467,6 +479,7 @@ func TestWithoutQuorum(t *testing.T) {
 	c.Stop(1)
 	require.Regexp(t, "^500 .*no quorum", <-consistent)
 	poll.Until(t, "the isolation", func() (any, bool) { return nil, c.Servers[0].Status().Isolated })
+	poll.Until(t, "the client to know it", func() (any, bool) { return nil, !a.client.HasQuorum() })
 	response, _ := a.do("PUT kv/job refused")
 	require.Regexp(t, "^500 .*not applied", response)
 	a.wantResponse("GET kv/job?raw&stale", "200 old")
@@ -476,6 +489,7 @@ func TestWithoutQuorum(t *testing.T) {
 		return response, response == "200 true"
 	})
 	require.Equal(t, "200 new", <-stale)
+	poll.Until(t, "the client to know the quorum", func() (any, bool) { return nil, a.client.HasQuorum() })
 }
 
 func TestGetIsOneLocalRead(t *testing.T) {

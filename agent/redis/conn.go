@@ -23,6 +23,12 @@ const (
 	smallReplyBytes = 1 << 10
 )
 
+// unauthenticatedBytesMax limits all that a client may send before it has logged in, if the agent requires a secret. So
+// it cannot take the memory of a user, and has few guesses for each connection.
+const unauthenticatedBytesMax = 4 << 10
+
+const errNoAuth = respError("NOAUTH Authentication required.")
+
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
 type conn struct {
 	server   *Server
@@ -32,13 +38,15 @@ type conn struct {
 	outbox   outbox
 	out      encoder
 
-	user            *userState
-	assignedToUser  bool // whether Server.sockets counts the connection for user
-	db              int
-	multi           *multiState       // nil outside of MULTI
-	watchedVersions map[string]uint64 // the version of each key at WATCH
-	watchFailed     bool              // whether a WATCH has failed, so that EXEC must not succeed
-	closing         bool
+	user                 *userState
+	assignedToUser       bool // whether Server.sockets counts the connection for user
+	mustLogIn            bool // whether the agent requires a secret, and the client has not sent one
+	unauthenticatedBytes int  // bytes received while mustLogIn was set
+	db                   int
+	multi                *multiState       // nil outside of MULTI
+	watchedVersions      map[string]uint64 // the version of each key at WATCH
+	watchFailed          bool              // whether a WATCH has failed, so that EXEC must not succeed
+	closing              bool
 
 	pendingSteps     []step // commands that are parsed, but not executed
 	pendingBytes     int
@@ -56,10 +64,11 @@ type conn struct {
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
 	c := &conn{server: s, socket: socket, id: id, openedAt: time.Now(), user: s.stateOf(s.users.Default())}
+	c.mustLogIn = s.users.RequiresSecret()
 	c.inputMemory, c.workMemory = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
 	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
 	c.outbox.unsentDecreased.L = &c.outbox.mu
-	c.out.Writer = bufio.NewWriterSize(&c.outbox, 1024)
+	c.out = encoder{Writer: bufio.NewWriterSize(&c.outbox, 1024), onError: s.countError}
 	return c
 }
 
@@ -147,7 +156,15 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	if c.server.acceptCtx.Err() != nil {
 		return 0, ErrServerClosed // SetReadDeadline may have overwritten the deadline that Shutdown has set
 	}
+	if c.mustLogIn {
+		if p = p[:min(len(p), unauthenticatedBytesMax-c.unauthenticatedBytes)]; len(p) == 0 {
+			return 0, errNoAuth
+		}
+	}
 	n, err := c.socket.Read(p)
+	if c.mustLogIn {
+		c.unauthenticatedBytes += n
+	}
 	c.commandBytesRead += n
 	if c.bufferFilled = n == len(p); c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
@@ -163,6 +180,7 @@ func (c *conn) handleCommand(args []string) {
 		c.pendingSteps, c.closing = nil, true
 		return
 	}
+	c.server.metrics.Requests.Inc()
 	next := c.dispatch(args)
 	c.pendingSteps = append(c.pendingSteps, next)
 	c.pendingBytes += sizeOfArgs(args)
@@ -173,6 +191,9 @@ func (c *conn) handleCommand(args []string) {
 
 func (c *conn) dispatch(args []string) step {
 	cmd, err := c.server.lookupCommand(args)
+	if c.mustLogIn && err == nil && cmd.name != "auth" && cmd.name != "hello" && cmd.name != "quit" {
+		return replyStep(errNoAuth)
+	}
 	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
 		return replyStep(c.multi.enqueue(cmd, args, err))
 	}

@@ -49,7 +49,7 @@ func reset(r request) reply {
 	if err := c.setUser(c.server.users.Default()); err != nil {
 		return errorReply(err)
 	}
-	c.db, c.multi, c.out.resp3 = 0, nil, false
+	c.db, c.multi, c.out.resp3, c.mustLogIn = 0, nil, false, c.server.users.RequiresSecret()
 	c.setLabel(&c.labels.name, "")
 	unwatch(r)
 	return simpleString("RESET")
@@ -75,6 +75,7 @@ func (c *conn) login(name, secret string) reply {
 	if err := c.setUser(user); err != nil {
 		return errorReply(err)
 	}
+	c.mustLogIn, c.unauthenticatedBytes = false, 0
 	return statusOK
 }
 
@@ -103,6 +104,9 @@ func hello(r request) reply {
 		if result != statusOK {
 			return result
 		}
+	}
+	if c.mustLogIn {
+		return errNoAuth
 	}
 	c.out.resp3 = protocol == 3
 	return mapReply{

@@ -165,7 +165,8 @@ func unquote(text string) (quoted, rest string, ok bool) {
 // encoder writes replies. Flush returns the first error.
 type encoder struct {
 	*bufio.Writer
-	resp3 bool
+	resp3   bool
+	onError func(respError) // is called for each error, also inside another reply
 }
 
 // newlineReplacer prevents a text from ending its reply early, and so from forging the next one.
@@ -180,6 +181,7 @@ func (e encoder) encode(r reply) {
 	case simpleString:
 		e.writeLine("+", newlineReplacer.Replace(string(r)))
 	case respError:
+		e.onError(r)
 		e.writeLine("-", newlineReplacer.Replace(string(r)))
 	case int64:
 		e.writeNumber(':', r)

@@ -14,7 +14,7 @@ import (
 
 func encodeCommand(args []string) string {
 	var text strings.Builder
-	e := encoder{Writer: bufio.NewWriter(&text)}
+	e := encoder{Writer: bufio.NewWriter(&text), onError: func(respError) {}}
 	e.writeNumber('*', int64(len(args)))
 	for _, arg := range args {
 		e.encode(arg)

@@ -28,6 +28,7 @@ import (
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/conns"
 	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/agent/internal/metrics"
 )
 
 // DefaultPrefix is the default of Options.Prefix.
@@ -63,6 +64,7 @@ type Server struct {
 	serving       sync.WaitGroup
 
 	memory     *memory.Pool
+	metrics    *metrics.Protocol
 	sockets    *conns.Pool
 	userStates sync.Map // a *userState for each *agent.User
 
@@ -98,6 +100,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 		users: users, options: options, commands: commandsByName(), startedAt: time.Now(),
 		memory: memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
+	s.metrics = metrics.NewProtocol("redis", s.memory)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.acceptCtx, s.stopAccepting = context.WithCancel(s.ctx)
 	return s
@@ -145,7 +148,9 @@ func (s *Server) startConn(socket net.Conn) {
 	s.lastConnID++
 	c := newConn(s, socket, s.lastConnID)
 	s.conns[c.id] = c
+	s.metrics.Connections.Inc()
 	s.serving.Go(func() {
+		defer s.metrics.Connections.Dec()
 		defer socket.Close()
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
 		defer context.AfterFunc(s.acceptCtx, func() { _ = socket.SetReadDeadline(time.Now()) })()

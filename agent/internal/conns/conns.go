@@ -6,6 +6,7 @@ package conns
 
 import (
 	"container/list"
+	"crypto/tls"
 	"net"
 	"sync"
 
@@ -45,6 +46,9 @@ func (p *Pool) Add(c net.Conn) bool {
 		}
 		oldest := p.anonymous.Front().Value.(net.Conn)
 		p.remove(oldest)
+		if secure, ok := oldest.(*tls.Conn); ok {
+			oldest = secure.NetConn() // closing TLS sends an alert, and waits if the client does not read
+		}
 		_ = oldest.Close() // it may be closed already
 	}
 	p.entries[c] = entry{anonymous: p.anonymous.PushBack(c)}

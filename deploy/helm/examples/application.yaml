@@ -1,5 +1,6 @@
 # An application with the agent as a sidecar, for the release "epaxos" with the values of agent-sidecar.yaml. It finds
-# Redis at 127.0.0.1:6379 and Consul at 127.0.0.1:8500. Apply it with kubectl.
+# Redis at 127.0.0.1:6379 and Consul at 127.0.0.1:8500. Only this pod can connect, so there is no password. Apply it
+# with kubectl.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -20,12 +21,13 @@ spec:
         - name: agent
           image: ghcr.io/epaxos/epaxos:0.1.0
           restartPolicy: Always # starts before the application, and stops after it
-          args: [agent, --redis=127.0.0.1:6379, --http=127.0.0.1:8500]
+          args: [agent, --redis=127.0.0.1:6379, --http=127.0.0.1:8500, "--admin-listen=:7410"]
           envFrom: [{configMapRef: {name: epaxos-client}}]
-          startupProbe: # the kubelet cannot connect to loopback
-            exec: {command: [wget, -qO-, "http://127.0.0.1:8500/v1/status/leader"]}
-            periodSeconds: 2
-            failureThreshold: 60
+          ports: [{name: agent-admin, containerPort: 7410}] # also has /metrics
+          startupProbe: {httpGet: {path: /readyz, port: agent-admin}, periodSeconds: 2, failureThreshold: 60}
+          livenessProbe: {httpGet: {path: /livez, port: agent-admin}}
+          # Without a quorum, the pod gets no traffic. Remove this if the application is still useful then.
+          readinessProbe: {httpGet: {path: /readyz, port: agent-admin}, periodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts: [{name: epaxos, mountPath: /tls, readOnly: true}]
       containers:

@@ -26,15 +26,20 @@ type adminServer struct {
 	handler atomic.Pointer[http.Handler]
 }
 
+// newAdminHTTPServer returns a server for metrics and health checks, with limits for clients that we do not know.
+func newAdminHTTPServer(handler http.Handler) *http.Server {
+	return &http.Server{
+		Handler:           handler,
+		ConnState:         httpguard.LimitConns(adminConnectionsMax),
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+	}
+}
+
 // startAdmin listens at the address of admin.listen. If that is off, or is auto and in use, the result serves nothing.
 func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) {
 	a := &adminServer{}
 	a.setWaiting(startingReason)
-	a.http = &http.Server{
-		Handler:           a,
-		ConnState:         httpguard.LimitConns(adminConnectionsMax),
-		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
-	}
+	a.http = newAdminHTTPServer(a)
 	address := settings.AdminAddress()
 	if address == "" {
 		return a, nil

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/agent"
@@ -26,14 +28,16 @@ const httpConnectionsMax = 16 << 10
 
 // agentFlags are the flags of "epaxos agent".
 type agentFlags struct {
-	connection  cli.ClientFlags
-	users       []string
-	httpAddr    string
-	redisAddr   string
-	redisPrefix string
-	allowRemote bool
-	timeout     time.Duration
-	logFormat   string
+	connection   cli.ClientFlags
+	passwordFile string
+	users        []string
+	httpAddr     string
+	redisAddr    string
+	adminAddr    string
+	redisPrefix  string
+	listen       listenFlags
+	timeout      time.Duration
+	logFormat    string
 }
 
 func agentCommand(env *cli.Env) *cobra.Command {
@@ -47,35 +51,40 @@ once. It keeps no data, so all agents show the same. See docs/agent.md.
 
 Programs act as the user of the certificate, who should only have the rights that they
 need ("epaxos access"). To act as another user, a program sends the secret of a --user as
-its Consul token or Redis password.`,
+its Consul token or Redis password. With --password-file, all programs need a secret.
+
+Addresses other than loopback require --password-file, and --listen-cert for TLS.`,
 		Example: "  epaxos agent --profile cluster/app.yaml --http 127.0.0.1:8500\n" +
 			"  epaxos agent --redis 127.0.0.1:6379 --user cluster/shop.yaml=shop.secret",
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 	}
 	flags := cmd.Flags()
 	f.connection.AddSourceFlags(flags)
+	flags.StringVar(&f.passwordFile, "password-file", "",
+		"refuse programs without a secret; this `file` contains that of the agent's own user")
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.httpAddr, "http", "", "serve Consul's HTTP API at this `host:port`")
 	flags.StringVar(&f.redisAddr, "redis", "", "serve the Redis protocol at this `host:port`")
 	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
 		"store the keys of Redis clients under this `prefix` and the database number")
-	flags.BoolVar(&f.allowRemote, "allow-remote", false, "allow addresses other than loopback, although there is no TLS")
+	f.listen.add(flags)
+	flags.StringVar(&f.adminAddr, "admin-listen", "", "serve /metrics, /livez and /readyz at this `host:port`")
 	flags.DurationVar(&f.timeout, "timeout", cli.TimeoutDefault, "time limit for each request to the cluster")
 	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
 	cmd.MarkFlagsOneRequired("http", "redis")
+	cmd.MarkFlagsRequiredTogether("listen-cert", "listen-key")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
 		return logErrorAsJSON(env, cmd, f.logFormat, f.runAgent(ctx, env))
 	})
 	return cmd
 }
 
-// agentProtocol is a protocol that the agent can serve.
-type agentProtocol struct {
-	name, address string
-	// start serves a listener in the background, and sends the error to ended when serving ends. The returned function
-	// stops the server, and lets open requests finish.
-	start func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context))
+// protocolServer serves one protocol of the agent. Shutdown lets open requests finish until its context ends.
+type protocolServer interface {
+	Serve(net.Listener) error
+	Shutdown(context.Context) error
+	Collector() prometheus.Collector
 }
 
 func (f *agentFlags) runAgent(ctx context.Context, env *cli.Env) error {
@@ -87,38 +96,61 @@ func (f *agentFlags) runAgent(ctx context.Context, env *cli.Env) error {
 	if f.redisPrefix == "" {
 		return cli.UsageErrorf("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
 	}
+	for _, address := range []string{f.httpAddr, f.redisAddr} {
+		if err := f.listen.checkAddress(address, f.passwordFile != ""); err != nil {
+			return err
+		}
+	}
 	LimitMemory(0, env.LookupEnv)
 	return f.serve(ctx, env, newLogger(env, config.Log{Format: f.logFormat}))
 }
 
 // serve runs the agent until ctx ends.
 func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) error {
-	users, err := f.connect(ctx, env, log)
+	monitor := agent.NewMonitor()
+	if f.adminAddr != "" {
+		listener, err := net.Listen("tcp", f.adminAddr)
+		if err != nil {
+			return fmt.Errorf("serve metrics: %w", err)
+		}
+		web := newAdminHTTPServer(monitor)
+		defer web.Close()
+		go web.Serve(listener) //nolint:errcheck // it always returns an error, after Close
+		fmt.Fprintf(env.Stdout, "serving metrics and health checks at %s\n", listener.Addr())
+	}
+	users, err := f.connect(ctx, env, log, monitor)
 	if err != nil {
 		return err
 	}
 	defer users.Close()
-	protocols := []agentProtocol{
-		{"Consul's HTTP API", f.httpAddr, startConsul},
-		{"the Redis protocol", f.redisAddr, f.startRedis(log)},
+	protocols := []struct {
+		name, address string
+		server        protocolServer
+	}{
+		{"Consul's HTTP API", f.httpAddr, newConsulServer(users, log)},
+		{"the Redis protocol", f.redisAddr,
+			redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})},
 	}
 	ended := make(chan error, len(protocols))
 	for _, p := range protocols {
-		if p.address == "" {
-			continue
-		}
-		listener, err := f.listen(p.address)
-		if err != nil {
-			return err
-		}
-		stop := p.start(listener, users, ended)
 		defer func() {
 			drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 			defer cancel()
-			stop(drain)
+			_ = p.server.Shutdown(drain) // the remaining programs see a broken connection
 		}()
+		if p.address == "" {
+			continue
+		}
+		listener, err := f.listen.open(p.address, log)
+		if err != nil {
+			return err
+		}
+		monitor.Register(p.server.Collector())
+		go func() { ended <- p.server.Serve(listener) }()
 		fmt.Fprintf(env.Stdout, "serving %s at %s as user %q\n", p.name, listener.Addr(), users.Default().Name)
 	}
+	monitor.SetUsers(users)
+	defer monitor.SetUsers(nil)
 	select {
 	case err := <-ended:
 		return err
@@ -128,7 +160,9 @@ func (f *agentFlags) serve(ctx context.Context, env *cli.Env, log *slog.Logger) 
 	}
 }
 
-func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger) (*agent.Users, error) {
+func (f *agentFlags) connect(
+	ctx context.Context, env *cli.Env, log *slog.Logger, monitor *agent.Monitor,
+) (*agent.Users, error) {
 	c := cli.ClientFlags{
 		Env: env, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
 	}
@@ -136,10 +170,36 @@ func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
-	accounts := make([]agent.Account, len(f.users))
-	for i, user := range f.users {
+	accounts, err := f.readAccounts()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	users, err := agent.Connect(ctx, c.Source(), accounts,
+		clients.WithTimeout(f.timeout), clients.WithLogger(log), clients.WithObserver(monitor.Observe))
+	if err != nil {
+		return nil, err
+	}
+	_, err = users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale)
+	if err == nil && !users.RequiresSecret() {
+		log.Warn("every program that can connect has access to all keys: use a user of \"epaxos access add\"",
+			"user", users.Default().Name)
+	}
+	return users, nil
+}
+
+func (f *agentFlags) readAccounts() (accounts []agent.Account, err error) {
+	if f.passwordFile != "" {
+		secret, err := readSecret(f.passwordFile)
+		if err != nil {
+			return nil, fmt.Errorf("read the password: %w", err)
+		}
+		accounts = append(accounts, agent.Account{Secret: secret})
+	}
+	for _, user := range f.users {
 		profile, file, ok := strings.Cut(user, "=")
-		if !ok {
+		if !ok || profile == "" {
 			return nil, cli.UsageErrorf(
 				"--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
 		}
@@ -147,19 +207,9 @@ func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger
 		if err != nil {
 			return nil, fmt.Errorf("read the secret for %s: %w", profile, err)
 		}
-		accounts[i] = agent.Account{Secret: secret, Profile: profile}
+		accounts = append(accounts, agent.Account{Secret: secret, Profile: profile})
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.timeout)
-	defer cancel()
-	users, err := agent.Connect(ctx, c.Source(), accounts, clients.WithTimeout(f.timeout), clients.WithLogger(log))
-	if err != nil {
-		return nil, err
-	}
-	if _, err := users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale); err == nil {
-		log.Warn("every program that can connect has access to all keys: use a user of \"epaxos access add\"",
-			"user", users.Default().Name)
-	}
-	return users, nil
+	return accounts, nil
 }
 
 func readSecret(name string) (string, error) {
@@ -176,37 +226,25 @@ func readSecret(name string) (string, error) {
 	return strings.TrimSpace(string(secret)), err
 }
 
-func (f *agentFlags) listen(address string) (net.Listener, error) {
-	addr, err := net.ResolveTCPAddr("tcp", address)
-	switch {
-	case err != nil:
-		return nil, cli.UsageErrorf("cannot listen at %q: %v", address, err)
-	case !addr.IP.IsLoopback() && !f.allowRemote:
-		return nil, cli.UsageErrorf("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote",
-			address)
-	}
-	return net.Listen("tcp", addr.String())
+// consulServer is the protocolServer for Consul's API.
+type consulServer struct {
+	*http.Server
+	handler *consul.Handler
 }
 
-func startConsul(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context)) {
+func newConsulServer(users *agent.Users, log *slog.Logger) consulServer {
 	handler := consul.NewHandler(users)
 	web := &http.Server{
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
-	consul.LimitConnections(web, httpConnectionsMax)
-	go func() { ended <- web.Serve(l) }()
-	return func(drain context.Context) {
-		handler.Close()
-		if web.Shutdown(drain) != nil {
-			_ = web.Close() // the remaining programs see a broken connection
-		}
-	}
+	handler.LimitConnections(web, httpConnectionsMax)
+	return consulServer{web, handler}
 }
 
-func (f *agentFlags) startRedis(log *slog.Logger) func(net.Listener, *agent.Users, chan<- error) func(context.Context) {
-	return func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context)) {
-		server := redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})
-		go func() { ended <- server.Serve(l) }()
-		return func(drain context.Context) { _ = server.Shutdown(drain) }
-	}
+func (s consulServer) Collector() prometheus.Collector { return s.handler.Collector() }
+
+func (s consulServer) Shutdown(drain context.Context) error {
+	s.handler.Close()
+	return cmp.Or(s.Server.Shutdown(drain), s.Close()) // Close ends the connections that are left
 }

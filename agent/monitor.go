@@ -1,0 +1,105 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/httpguard"
+)
+
+// Monitor is an http.Handler for the metrics and the health of an agent, see docs/metrics.md:
+//
+//	/metrics  metrics for Prometheus
+//	/livez    200 while the process responds
+//	/readyz   200 if the agent reaches a replica with a quorum, otherwise 503 and the reason
+//
+// Its requests need no secret, and cause no requests to the cluster. It is safe for concurrent use.
+type Monitor struct {
+	http.Handler
+	registry *prometheus.Registry
+	latency  *prometheus.HistogramVec
+	failures *prometheus.CounterVec
+	users    atomic.Pointer[Users]
+}
+
+// NewMonitor returns a monitor that is not ready until SetUsers is called.
+func NewMonitor() *Monitor {
+	m := &Monitor{
+		registry: prometheus.NewRegistry(),
+		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "epaxos_agent_cluster_request_duration_seconds",
+			Help:    "Time of the agent's requests to the cluster, with all retries, by kind. Watches are not included.",
+			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 16),
+		}, []string{"kind"}),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "epaxos_agent_cluster_request_failures_total",
+			Help: "Those of these requests that returned an error, by code.",
+		}, []string{"code"}),
+	}
+	ready := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "epaxos_agent_ready", Help: "Whether the agent serves programs and reaches a quorum. /readyz says why not.",
+	}, func() float64 {
+		if m.notReady() == "" {
+			return 1
+		}
+		return 0
+	})
+	m.registry.MustRegister(ready, m.latency, m.failures,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics",
+		httpguard.Throttle(promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{DisableCompression: true})))
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /readyz", m.serveReadiness)
+	m.Handler = mux
+	return m
+}
+
+// Register adds the metrics of a protocol. It panics if this protocol is already registered.
+func (m *Monitor) Register(protocol prometheus.Collector) { m.registry.MustRegister(protocol) }
+
+// Observe measures a request to the cluster. Pass it to Connect, with clients.WithObserver.
+func (m *Monitor) Observe(_ context.Context, kind clients.Kind) func(clients.Report) {
+	if kind == clients.KindWatch {
+		return nil
+	}
+	return m.record
+}
+
+func (m *Monitor) record(r clients.Report) {
+	m.latency.WithLabelValues(r.Kind.String()).Observe(r.Took.Seconds())
+	if e, ok := errors.AsType[*clients.Error](r.Err); ok {
+		m.failures.WithLabelValues(e.Code.String()).Inc()
+	}
+}
+
+// SetUsers tells the monitor that the agent serves these users. nil means that it has stopped accepting programs.
+func (m *Monitor) SetUsers(users *Users) { m.users.Store(users) }
+
+// notReady returns why the agent is not ready, or "". Anybody can read this, so it names no users or addresses.
+func (m *Monitor) notReady() string {
+	switch users := m.users.Load(); {
+	case users == nil:
+		return "the agent is starting or shutting down"
+	case !users.Default().Client.HasQuorum():
+		return "the agent reaches no replica with a quorum"
+	}
+	return ""
+}
+
+func (m *Monitor) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	if reason := m.notReady(); reason != "" {
+		http.Error(w, reason, http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
+}

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+const agentPassword = "0123456789abcdef"
+
+// secureAgent is an agent with TLS and a password.
+type secureAgent struct {
+	t                    *testing.T
+	admin, consul, redis string
+	tls                  *tls.Config
+}
+
+func startSecureAgent(t *testing.T, profile string) secureAgent {
+	dir := t.TempDir()
+	write := func(name string, content []byte) string {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
+		return filepath.Join(dir, name)
+	}
+	example := httptest.NewTLSServer(nil) // it has a certificate for 127.0.0.1
+	example.Close()
+	key, err := x509.MarshalPKCS8PrivateKey(example.TLS.Certificates[0].PrivateKey)
+	require.NoError(t, err)
+	args := []string{
+		"agent", "--profile", profile, "--http=127.0.0.1:0", "--redis=127.0.0.1:0", "--admin-listen=127.0.0.1:0",
+		"--password-file", write("password", []byte(agentPassword+"\n")),
+		"--listen-cert", write("cert.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: example.Certificate().Raw})),
+		"--listen-key", write("key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})),
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	out, in := io.Pipe()
+	code := make(chan int, 1)
+	go func() {
+		code <- run(ctx, &cli.Env{Stdout: in, Stderr: t.Output(), LookupEnv: func(string) (string, bool) { return "", false }}, args)
+		in.Close()
+	}()
+	t.Cleanup(func() {
+		stop()
+		require.Equal(t, cli.ExitOK, <-code)
+	})
+	var addrs []string
+	for lines := bufio.NewScanner(out); len(addrs) < 3 && lines.Scan(); {
+		addrs = append(addrs, regexp.MustCompile(`127\S+`).FindString(lines.Text()))
+	}
+	require.Len(t, addrs, 3)
+	return secureAgent{t, addrs[0], addrs[1], addrs[2], example.Client().Transport.(*http.Transport).TLSClientConfig}
+}
+
+// get returns the status and the body of a response.
+func (a secureAgent) get(url string) string {
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: a.tls, DisableKeepAlives: true}}
+	response, err := client.Get(url)
+	require.NoError(a.t, err)
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	return response.Status[:4] + string(body)
+}
+
+func (a secureAgent) awaitReadiness(want string) {
+	poll.Until(a.t, want, func() (string, bool) {
+		got := a.get("http://" + a.admin + "/readyz")
+		return got, strings.HasPrefix(got, want)
+	})
+}
+
+func TestAgentWithTLSPasswordAndMetrics(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.NewCluster(t, 1)
+	cluster.StartAll()
+	a := startSecureAgent(t, cluster.Profile)
+	a.awaitReadiness("200 ok")
+
+	conn, err := tls.Dial("tcp", a.redis, a.tls)
+	require.NoError(t, err)
+	defer conn.Close()
+	io.WriteString(conn, "GET cart\r\nAUTH "+agentPassword+"\r\nSET cart book\r\nQUIT\r\n")
+	replies, _ := io.ReadAll(conn)
+	require.Equal(t, "-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n", string(replies))
+	cart := a.consul + "/v1/kv/redis/0/cart?raw"
+	require.Contains(t, a.get("https://"+cart), "403 ")
+	require.Equal(t, "200 book", a.get("https://"+cart+"&token="+agentPassword))
+
+	cluster.Stop(0)
+	a.awaitReadiness("503 the agent reaches no replica with a quorum")
+	require.Equal(t, "200 ok\n", a.get("http://"+a.admin+"/livez"))
+	metrics := a.get("http://" + a.admin + "/metrics")
+	for _, line := range []string{
+		`ready 0`, `requests_total{protocol="redis"} 4`, `requests_total{protocol="consul"} 2`,
+		`errors_total{code="NOAUTH",protocol="redis"} 1`, `errors_total{code="403",protocol="consul"} 1`,
+		`cluster_request_duration_seconds_count{kind="command"} 1`,
+	} {
+		require.Contains(t, metrics, "\nepaxos_agent_"+line+"\n")
+	}
+	docs, err := os.ReadFile("../../docs/metrics.md")
+	require.NoError(t, err)
+	for _, match := range regexp.MustCompile(`# TYPE (epaxos_\w+)`).FindAllStringSubmatch(metrics, -1) {
+		require.Contains(t, string(docs), "| `"+match[1]+"` |")
+	}
+	cluster.Start(0)
+	a.awaitReadiness("200 ok")
+}
+
+func TestAgentUsage(t *testing.T) {
+	for args, says := range map[string]string{
+		"--redis :6379": "without a password",
+		"--http db.example:8500 --allow-plaintext":     "without a password",
+		"--http 0.0.0.0:8500 --password-file p":        "unencrypted",
+		"--redis 6379":                                 "missing port",
+		"--redis 127.0.0.1:6379 --listen-cert crt.pem": "listen-key",
+	} {
+		got := runCommand(t.Context(), "", nil, strings.Fields("agent "+args)...)
+		if got.exitCode != cli.ExitUsage || !strings.Contains(got.stderr, says) {
+			t.Errorf("%s: %+v, want code 2 and %q", args, got, says)
+		}
+	}
+}
