@@ -65,7 +65,7 @@ compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis
 	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -runs=10000 \
 		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
 
-compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik
+compat-consul: ## run Consul's clients against agents in three regions; requires patroni, postgresql, traefik, vault and tofu
 	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
 
 soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz target

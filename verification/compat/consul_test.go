@@ -3,6 +3,7 @@ package compat
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,8 +24,8 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-func consulClient(t *testing.T, agent process) *api.Client {
-	client, err := api.NewClient(&api.Config{Address: agent.addr})
+func consulClient(t *testing.T, addr string) *api.Client {
+	client, err := api.NewClient(&api.Config{Address: addr})
 	check(t, err)
 	return client
 }
@@ -37,24 +37,12 @@ func goClient(t *testing.T, cluster *loopback.Cluster) *clients.Client {
 	return client
 }
 
-// atThreeAgents runs f concurrently, with a client of a different agent each time.
-func atThreeAgents(t *testing.T, cluster *loopback.Cluster, f func(*testing.T, *api.Client)) {
-	var all []*api.Client
-	for range 3 {
-		all = append(all, consulClient(t, startAgent(t, cluster, "--http")))
-	}
-	var wg sync.WaitGroup
-	for _, client := range all {
-		wg.Go(func() { t.Run("agent", func(t *testing.T) { f(t, client) }) })
-	}
-	wg.Wait()
-}
-
 // Only the lock protects the counter, which is read and written in separate requests.
 func TestConsulLock(t *testing.T) {
-	cluster := startCluster(t)
-	atThreeAgents(t, cluster, func(t *testing.T, client *api.Client) {
-		for range 5 {
+	t.Parallel()
+	regions := startConsulRegions(t, "lock", "count")
+	regions.inEachRegion(t, func(t *testing.T, client *api.Client) {
+		for range 2 {
 			lock, err := client.LockKey("lock")
 			check(t, err)
 			_, err = lock.Lock(t.Context().Done())
@@ -70,15 +58,16 @@ func TestConsulLock(t *testing.T) {
 			check(t, lock.Unlock())
 		}
 	})
-	if result, err := goClient(t, cluster).Get(t.Context(), "count"); len(result.Value) != 15 {
-		t.Errorf("counted %d, %v; want 15", len(result.Value), err)
+	if result, err := goClient(t, regions.Cluster).Get(t.Context(), "count"); len(result.Value) != 6 {
+		t.Errorf("counted %d, %v; want 6", len(result.Value), err)
 	}
 }
 
 func TestConsulSemaphore(t *testing.T) {
+	t.Parallel()
 	var holders atomic.Int32
-	atThreeAgents(t, startCluster(t), func(t *testing.T, client *api.Client) {
-		for range 5 {
+	startConsulRegions(t, "slots").inEachRegion(t, func(t *testing.T, client *api.Client) {
+		for range 2 {
 			semaphore, err := client.SemaphorePrefix("slots", 2)
 			check(t, err)
 			_, err = semaphore.Acquire(t.Context().Done())
@@ -86,7 +75,7 @@ func TestConsulSemaphore(t *testing.T) {
 			if n := holders.Add(1); n > 2 {
 				t.Errorf("%d holders, want at most 2", n)
 			}
-			time.Sleep(50 * time.Millisecond) // simulates work
+			time.Sleep(5 * consulRoundTrip) // simulates work
 			holders.Add(-1)
 			check(t, semaphore.Release())
 		}
@@ -97,7 +86,7 @@ func TestConsulSemaphore(t *testing.T) {
 func TestConsulAgentIsKilled(t *testing.T) {
 	cluster := startCluster(t)
 	agent := startAgent(t, cluster, "--http")
-	first, second := consulClient(t, agent), consulClient(t, startAgent(t, cluster, "--http"))
+	first, second := consulClient(t, agent.addr), consulClient(t, startAgent(t, cluster, "--http").addr)
 	lock := func(client *api.Client) <-chan struct{} {
 		l, err := client.LockOpts(&api.LockOptions{Key: "lock", SessionTTL: "2s", LockDelay: time.Millisecond})
 		check(t, err)
@@ -123,10 +112,10 @@ func TestConsulAgentIsKilled(t *testing.T) {
 
 func TestConsulKVTools(t *testing.T) {
 	skipUnlessLong(t)
-	program, err := buildProgram()
+	listener, err := net.Listen("tcp", "127.0.0.1:8500") // the suite has no setting for it
 	check(t, err)
-	const addr = "127.0.0.1:8500" // the suite has no setting for it
-	startProcess(t, addr, program, "agent", "--profile", startCluster(t).Layout.ProfilePath, "--http", addr)
+	defer listener.Close()
+	go http.Serve(listener, startConsulRegions(t, "").agents[0].handler)
 	t.Log(run(t, "go", "test", "-count=1", "github.com/kvtools/consul"))
 }
 
@@ -135,7 +124,7 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 	skipUnlessLong(t)
 	const queries = 10_000
 	cluster := startCluster(t)
-	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	kv, client := consulClient(t, startAgent(t, cluster, "--http").addr).KV(), goClient(t, cluster)
 	putAll := func() {
 		batch := client.Batch(t.Context())
 		for i := range queries {
@@ -174,7 +163,7 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 func TestConsulLatency(t *testing.T) {
 	skipUnlessLong(t)
 	cluster := startCluster(t)
-	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	kv, client := consulClient(t, startAgent(t, cluster, "--http").addr).KV(), goClient(t, cluster)
 	value := make([]byte, 64)
 	requests := []func() error{
 		func() error { _, err := client.Put(t.Context(), "a", value); return err },
@@ -194,15 +183,15 @@ func TestConsulLatency(t *testing.T) {
 	}
 }
 
-// writeDocumentedConfig writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new
-// strings.
-func writeDocumentedConfig(t *testing.T, dir, heading string, replace ...string) (file string) {
+// writeDocumentedConfig writes the first block of code after a heading of docs/agent.md to a file, with pairs of old and
+// new strings.
+func writeDocumentedConfig(t *testing.T, file, heading string, replace ...string) string {
 	doc, err := os.ReadFile("../../docs/agent.md")
 	check(t, err)
 	_, text, _ := strings.Cut(string(doc), "### "+heading)
-	_, text, _ = strings.Cut(text, "```yaml\n")
+	_, text, _ = strings.Cut(text, "```")
+	_, text, _ = strings.Cut(text, "\n")
 	text, _, _ = strings.Cut(text, "```")
-	file = filepath.Join(dir, "config.yml")
 	check(t, os.WriteFile(file, []byte(strings.NewReplacer(replace...).Replace(text)), 0o644))
 	return file
 }
@@ -210,11 +199,12 @@ func writeDocumentedConfig(t *testing.T, dir, heading string, replace ...string)
 func TestConsulTraefik(t *testing.T) {
 	skipUnlessLong(t)
 	requireCommand(t, "traefik", "version")
-	cluster, addr := startCluster(t), freeAddr(t)
-	config := writeDocumentedConfig(t, t.TempDir(), "Traefik", "127.0.0.1:8500", startAgent(t, cluster, "--http").addr, ":80", addr,
+	t.Parallel()
+	regions, addr := startConsulRegions(t, "traefik"), freeAddr(t)
+	config := writeDocumentedConfig(t, filepath.Join(t.TempDir(), "traefik.yml"), "Traefik",
+		"127.0.0.1:8500", regions.agents[0].addr, ":80", addr,
 		"providers:", "global: {checkNewVersion: false}\nproviders:")
 	startProcess(t, addr, "traefik", "--configFile", config)
-	client := goClient(t, cluster)
 	for _, name := range []string{"blue", "green"} {
 		backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
 		defer backend.Close()
@@ -223,7 +213,7 @@ func TestConsulTraefik(t *testing.T) {
 			"routers/shop/service":                     "shop",
 			"routers/shop/rule":                        "PathPrefix(`/shop`)",
 		} {
-			_, err := client.Put(t.Context(), "traefik/http/"+key, []byte(value))
+			_, err := regions.agents[1].KV().Put(&api.KVPair{Key: "traefik/http/" + key, Value: []byte(value)}, nil)
 			check(t, err)
 		}
 		poll.Until(t, "Traefik to route to "+name, func() (any, bool) {

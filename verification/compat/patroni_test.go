@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -21,11 +20,10 @@ import (
 type patroniHost struct {
 	t                         *testing.T
 	dir, binDir, config, addr string
-	agent                     process
 	patroni                   *exec.Cmd
 }
 
-func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patroniHost {
+func newPatroniHost(t *testing.T, agent *consulAgent, name string) *patroniHost {
 	bins, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if len(bins) == 0 {
 		t.Fatal("install the Debian packages postgresql, patroni and python3-consul")
@@ -33,9 +31,9 @@ func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patro
 	dir, err := os.MkdirTemp("", "patroni") // another user could not reach t.TempDir
 	check(t, err)
 	check(t, os.Chmod(dir, 0o777))
-	d := &patroniHost{t: t, dir: dir, binDir: bins[0], addr: freeAddr(t), agent: startAgent(t, cluster, "--http")}
-	d.config = writeDocumentedConfig(t, dir, "Patroni",
-		"127.0.0.1:8500", d.agent.addr, "db1.example:8008", freeAddr(t), "db1.example:5432", d.addr, "db1", name,
+	d := &patroniHost{t: t, dir: dir, binDir: bins[0], addr: freeAddr(t)}
+	d.config = writeDocumentedConfig(t, filepath.Join(dir, "patroni.yml"), "Patroni",
+		"127.0.0.1:8500", agent.addr, "db1.example:8008", freeAddr(t), "db1.example:5432", d.addr, "db1", name,
 		"/var/lib/postgresql", dir, "/usr/lib/postgresql/15/bin", d.binDir,
 		"  pgpass:", "  parameters: {unix_socket_directories: "+dir+"}\n  pgpass:")
 	d.start()
@@ -106,10 +104,11 @@ func (h *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
 func TestConsulPatroni(t *testing.T) {
 	skipUnlessLong(t)
 	requireCommand(t, "patroni", "--version")
-	cluster := startCluster(t)
-	a := newPatroniHost(t, cluster, "a")
+	t.Parallel()
+	regions := startConsulRegions(t, "service/")
+	a := newPatroniHost(t, regions.agents[0], "a")
 	a.awaitWritable("the bootstrap")
-	b := newPatroniHost(t, cluster, "b")
+	b := newPatroniHost(t, regions.agents[1], "b")
 	a.awaitReplicationTo(b, "bootstrap")
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -125,7 +124,7 @@ func TestConsulPatroni(t *testing.T) {
 	})
 
 	began := time.Now()
-	check(t, cluster.Kill(1))
+	check(t, regions.Kill(1))
 	a.crash()
 	b.awaitWritable("a failover after the crash")
 	t.Logf("new primary %v after the primary and a replica of the store have crashed", time.Since(began))
@@ -133,9 +132,9 @@ func TestConsulPatroni(t *testing.T) {
 	b.awaitReplicationTo(a, "rejoin")
 
 	began = time.Now()
-	check(t, b.agent.Process.Signal(syscall.SIGSTOP))
+	check(t, regions.Emulator.SetDown(regions.agents[1].site, true))
 	a.awaitWritable("a failover after the partition")
 	t.Logf("new primary %v after the primary has lost the store", time.Since(began))
-	check(t, b.agent.Process.Signal(syscall.SIGCONT))
+	check(t, regions.Emulator.SetDown(regions.agents[1].site, false))
 	a.awaitReplicationTo(b, "partition")
 }
