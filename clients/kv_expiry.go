@@ -19,9 +19,9 @@ func (e withExpiry) applyPut(op *wire.Op) { op.Expiry = e() }
 // reads, snapshots and watches. These see a normal delete, usually one round trip later. A request that arrives in
 // between waits for this delete, also a session read.
 //
-// Restarts and restores do not extend the TTL by more than a round trip if the wall clocks of a majority of the voters
-// agree. Otherwise, it begins again at a restart. The clock of the client has no effect, and one wrong wall clock of a
-// voter deletes nothing early, unless this is the only voter.
+// Restarts and restores extend the TTL by at most a round trip and the difference between the wall clocks of the
+// voters. If no majority of these is within two seconds, the TTL begins again at a restart. One wrong wall clock
+// deletes nothing early, unless it is that of the only voter.
 func WithTTL(ttl time.Duration) PutOption {
 	return withExpiry(func() wire.Expiry { return expiryAfter(ttl) })
 }

@@ -2,8 +2,7 @@ package epaxos
 
 import "time"
 
-// ClockQuery asks a voter for the time on its wall clock (rule E6). Like ClockReply, it belongs to no epoch, and is not
-// handled by Replica.
+// ClockQuery asks a voter for the time on its wall clock (rule E6). Replica handles neither this message nor its reply.
 type ClockQuery struct {
 	Process uint64        // changes when the sender restarts
 	SentAt  time.Duration // on the monotonic clock of the sender
@@ -13,6 +12,10 @@ type ClockQuery struct {
 type ClockReply struct {
 	Query ClockQuery
 	Time  time.Duration // since 1970; at most ClockTimeMax
+
+	// The instances that the voter knows (rule E7).
+	Epoch        Epoch
+	HighestSlots Dependencies
 }
 
 // ClockTimeMax is the latest time that a wall clock may show. It is in the year 2116, and leaves room for sums.

@@ -56,6 +56,7 @@ type epoch struct {
 	nextMembers     *wire.Members       // set by an executed Reconfigure until the change is saved
 	lastExecuted    []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
 	renewalProposed bool
+	lagChecks       []lagCheck    // by column
 	startedAt       time.Duration // when this replica began the epoch, or restarted in it
 }
 
@@ -141,7 +142,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	case found && !votes:
 		e.role = Learner
 	case votes && (n.hasState || members.Epoch == 1):
-		e.role = Voter
+		e.role, e.lagChecks = Voter, make([]lagCheck, e.membership.N())
 		core, err := n.config.NewCore(e.membership)
 		if err != nil {
 			return err

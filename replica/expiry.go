@@ -17,7 +17,39 @@ type heldRequest struct {
 	proposal  epaxos.ProposalID
 	request   epaxos.Request
 	footprint epaxos.Footprint
+	wait      expiryWait
+}
+
+// expiryWait is the state of a request that must not see overdue keys.
+type expiryWait struct {
 	arrivedAt time.Duration
+	waits     bool   // the result of the last check
+	progress  uint64 // ttl.Timers.Progress at that time
+}
+
+// lagCheck finds out until when this replica has executed all instances that another voter knows (rule E7).
+type lagCheck struct {
+	slots      epaxos.Dependencies // what we must execute next; nil if the check waits for a reply
+	queriedAt  time.Duration       // when we sent the query that has returned slots
+	upToDateAt time.Duration       // queriedAt of the last slots that we have executed
+}
+
+// upToDateAt returns a time before which all committed instances have been executed here, or 0 if there is none. Each
+// such instance is known to a voter of any quorum, as in rule Q1.
+func (n *Node) upToDateAt() time.Duration {
+	times := make([]time.Duration, 0, epaxos.VotersMax)
+	for i := range n.lagChecks {
+		c := &n.lagChecks[i]
+		if c.slots != nil && n.graph.Executed().CoversAll(c.slots) {
+			c.slots, c.upToDateAt = nil, c.queriedAt
+		}
+		if n.membership.Voters[i] == n.config.ID {
+			c.upToDateAt = n.now // the other checks include our own slots
+		}
+		times = append(times, c.upToDateAt)
+	}
+	slices.Sort(times)
+	return times[len(times)-n.membership.SlowQuorum()]
 }
 
 // tickExpiry reads the clocks of the other voters, and proposes to delete the keys whose time is up.
@@ -27,6 +59,7 @@ func (n *Node) tickExpiry() {
 			n.send(id, query)
 		}
 	}
+	n.timers.NoteUpToDate(n.upToDateAt())
 	if err := n.timers.Tick(n.now, n.peers.ownRank(), n.proposeControl); err != nil {
 		n.fatalErr = fmt.Errorf("read the timers of keys: %w", err)
 	}
@@ -36,15 +69,30 @@ func (n *Node) tickExpiry() {
 func (n *Node) stepClock(p *peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.ClockQuery:
-		if reply, ok := n.clock.Answer(n.now, m); ok && n.probationOver && p.isMember {
+		if reply, ok := n.clock.Answer(n.now, m); ok && n.probationOver && p.isMember && n.core != nil {
+			reply.Epoch, reply.HighestSlots = n.members.Epoch, n.core.HighestSlots()
 			n.send(p.Replica, reply)
 		}
 	case epaxos.ClockReply:
-		n.clock.NoteReply(n.now, p.Replica, m, n.membership.Voters)
+		if n.clock.NoteReply(n.now, p.Replica, m, n.membership.Voters) {
+			n.startLagCheck(p.Replica, &m)
+		}
 	default:
 		return false
 	}
 	return true
+}
+
+// startLagCheck starts the check for a voter with its reply, unless one is running.
+func (n *Node) startLagCheck(from epaxos.ReplicaID, m *epaxos.ClockReply) {
+	column, votes := n.membership.Column(from)
+	if n.core == nil || !votes || m.Epoch != n.members.Epoch || len(m.HighestSlots) != n.membership.N() {
+		return
+	}
+	if c := &n.lagChecks[column]; c.slots == nil {
+		c.slots, c.queriedAt = n.core.HighestSlots(), m.Query.SentAt
+		c.slots.Raise(m.HighestSlots)
+	}
 }
 
 // agreedUnixMillis returns the time for a request that arrives now, or 0 if the clocks do not agree. It is an upper
@@ -57,9 +105,12 @@ func (n *Node) agreedUnixMillis() uint64 {
 }
 
 // awaitsExpiry reports whether a request must wait for keys that were overdue when it arrived, and has them deleted.
-func (n *Node) awaitsExpiry(user string, f epaxos.Footprint, arrivedAt time.Duration) bool {
-	waits, err := n.timers.ExpireOverdue(n.now, ttl.Request{User: user, Footprint: f, ArrivedAt: arrivedAt})
-	n.fatalErr = cmp.Or(n.fatalErr, err)
+func (n *Node) awaitsExpiry(user string, f epaxos.Footprint, w *expiryWait) bool {
+	if w.waits && w.progress == n.timers.Progress() {
+		return true
+	}
+	waits, err := n.timers.ExpireOverdue(n.now, ttl.Request{User: user, Footprint: f, ArrivedAt: w.arrivedAt})
+	w.waits, w.progress, n.fatalErr = waits, n.timers.Progress(), cmp.Or(n.fatalErr, err)
 	return waits
 }
 
@@ -67,21 +118,19 @@ func (n *Node) awaitsExpiry(user string, f epaxos.Footprint, arrivedAt time.Dura
 // the requests that this replica cannot propose.
 func (n *Node) releaseHeld(answers []Answer) []Answer {
 	unavailable := n.checkAvailable()
-	if n.timers.TakeProgress() || unavailable != nil {
-		n.held = slices.DeleteFunc(n.held, func(r *heldRequest) bool {
-			err := unavailable
-			if err == nil {
-				if n.awaitsExpiry(r.request.User, r.footprint, r.arrivedAt) {
-					return false
-				}
-				err = n.proposeNow(r.proposal, r.request, r.footprint)
+	n.held = slices.DeleteFunc(n.held, func(r *heldRequest) bool {
+		err := unavailable
+		if err == nil {
+			if n.awaitsExpiry(r.request.User, r.footprint, &r.wait) {
+				return false
 			}
-			if err != nil {
-				answers = append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: err})
-			}
-			return true
-		})
-	}
+			err = n.proposeNow(r.proposal, r.request, r.footprint)
+		}
+		if err != nil {
+			answers = append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: err})
+		}
+		return true
+	})
 	n.timers.ProposeBatches(n.proposeControl)
 	return answers
 }

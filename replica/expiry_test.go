@@ -31,7 +31,7 @@ func newExpiryCluster(t *testing.T, config ttl.Config) *testCluster {
 		c.crash(i)
 	}
 	c.exchangeHellos()
-	c.runFor(time.Second)
+	c.runFor(2 * time.Second)
 	return c
 }
 
@@ -144,9 +144,56 @@ func TestTTLAfterARestartOfAllReplicas(t *testing.T) {
 
 func TestWallClocksDoNotAffectRunningReplicas(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
-	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
-	c.clockErrors = [3]time.Duration{time.Hour, time.Hour, time.Hour}
-	c.checkExpiresIn("k", 10*time.Second)
+	for _, by := range []time.Duration{time.Hour, -time.Hour} {
+		c.execute(1, withTTL(wire.OpPut, "before", 5*time.Second))
+		c.clockErrors = [3]time.Duration{by, by, by}
+		c.checkExpiresIn("before", 5*time.Second)
+		c.execute(1, withTTL(wire.OpPut, "after", 5*time.Second))
+		c.checkExpiresIn("after", 5*time.Second)
+	}
+}
+
+// The first voter is cut off while a key is written. It must still be the one that deletes the key on time.
+func TestVoterThatWasBehindKnowsTheTimeLeft(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 1 || e.To == 1 }
+	c.execute(1, withTTL(wire.OpPut, "k", 20*time.Second))
+	c.runFor(15 * time.Second)
+	c.drop = nil
+	c.checkExpiresIn("k", 5*time.Second)
+}
+
+// A request has a start that is far too early, as after a pause of its replica. Voters that are up to date ignore it.
+func TestEarlyStartDoesNotAffectRunningReplicas(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.clockErrors = [3]time.Duration{-time.Hour, -time.Hour, -time.Hour}
+	c.runFor(2 * time.Second)
+	c.submitOp(1, withTTL(wire.OpPut, "k", 5*time.Second), 0)
+	c.clockErrors = [3]time.Duration{}
+	c.now += 50 * time.Millisecond
+	for _, i := range []int{0, 2} { // the others agree on the new time before they see the write
+		c.nodes[i].Tick(c.now)
+	}
+	for range 3 {
+		c.turn(0)
+		c.turn(2)
+	}
+	c.checkExpiresIn("k", 5*time.Second)
+}
+
+func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.putExpiring(40*wire.TimersMax, time.Second)
+	c.execute(0, withTTL(wire.OpPut, "z", time.Second))
+	c.now += 2 * time.Second
+	c.submitOp(2, wire.Op{Kind: wire.OpRange, End: []byte("a")}, wire.SessionConsistency)
+	get := c.submitOp(2, wire.Op{Kind: wire.OpGet, Key: []byte("z")}, wire.SessionConsistency)
+	for c.answers[get].Proposal == 0 {
+		for i := range c.nodes {
+			c.turn(i)
+		}
+	}
+	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersMax)
 }
 
 // putExpiring writes the keys "0", "1" and so on with a TTL.

@@ -89,8 +89,8 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.checkAvailable(); err != nil {
 		return err
 	}
-	if !f.IsControl() && n.awaitsExpiry(request.User, f, n.now) {
-		n.held = append(n.held, &heldRequest{id, request, f, n.now})
+	if wait := (expiryWait{arrivedAt: n.now}); !f.IsControl() && n.awaitsExpiry(request.User, f, &wait) {
+		n.held = append(n.held, &heldRequest{id, request, f, wait})
 		return nil
 	}
 	return n.proposeNow(id, request, f)

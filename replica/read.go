@@ -74,8 +74,9 @@ type readQueue struct {
 type pendingRead struct {
 	Read
 	hasReadPoint     bool          // whether Token contains what we have to execute first
-	startedAt        time.Duration // when the read arrived, or the probe began
+	startedAt        time.Duration // when a read of a snapshot arrived, or a probe began
 	isStalenessProbe bool          // whether it only serves probeStaleness, and reads nothing
+	expiry           expiryWait
 
 	local       bool // whether this replica has found the read point by itself
 	denied      bool // whether the rights of this replica forbade a read of several keys when it requested the read point
@@ -120,7 +121,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		if r.Consistency == wire.Stale {
 			n.probeStaleness()
 		}
-		n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true, startedAt: n.now})
+		n.reads.addLocal(n.now, r)
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
@@ -133,7 +134,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	case n.peers.epochSuperseded():
 		return ErrBehind
 	case r.Consistency == wire.Linearizable:
-		pending := pendingRead{Read: r, startedAt: n.now}
+		pending := pendingRead{Read: r, expiry: expiryWait{arrivedAt: n.now}}
 		waits, err := n.attemptRead(&pending)
 		if waits {
 			n.reads.waiting = append(n.reads.waiting, pending)
@@ -142,8 +143,13 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	case r.Token.Epoch > n.members.Epoch || len(r.Token.Deps) != n.membership.N():
 		return ErrBehind
 	}
-	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true, startedAt: n.now})
+	n.reads.addLocal(n.now, r)
 	return nil
+}
+
+// addLocal adds a stale read or a session read. Neither needs a query.
+func (rs *readQueue) addLocal(now time.Duration, r Read) {
+	rs.waiting = append(rs.waiting, pendingRead{Read: r, hasReadPoint: true, expiry: expiryWait{arrivedAt: now}})
 }
 
 // HasGrants reports whether this replica is a local reader with enough read grants (rule B5).
@@ -393,7 +399,7 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 // shows no keys.
 func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
 	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly &&
-		n.awaitsExpiry(r.User, r.Footprint, r.startedAt) && !n.isDenied(r)
+		n.awaitsExpiry(r.User, r.Footprint, &r.expiry) && !n.isDenied(r)
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added

@@ -44,7 +44,9 @@ func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
 		}
 		b = b[n:]
 	}
-	e = expiry{stamp: fields[0], ttlMillis: fields[1] >> 1, deadline: fields[2], start: fields[3], fromAdd: fields[1]&1 == 1}
+	e = expiry{
+		stamp: fields[0], ttlMillis: fields[1] >> 1, fromAdd: fields[1]&1 == 1, deadline: fields[2], start: fields[3],
+	}
 	return e, b, e.ttlMillis <= wire.TTLMillisMax
 }
 

@@ -14,10 +14,12 @@ func (e *encoder) encodeClockQuery(m *epaxos.ClockQuery) {
 }
 
 func (e *encoder) encodeClockReply(m *epaxos.ClockReply) {
-	e.encodeMessageHeader(TypeClockReply, 3)
+	e.encodeMessageHeader(TypeClockReply, 5)
 	e.uint(m.Query.Process)
 	e.uint(uint64(m.Query.SentAt))
 	e.uint(uint64(m.Time))
+	e.uint(uint64(m.Epoch))
+	e.encodeDependencies(m.HighestSlots)
 }
 
 func (d *decoder) decodeClockQuery() epaxos.Message { return d.decodeClockQueryFields() }
@@ -29,5 +31,6 @@ func (d *decoder) decodeClockQueryFields() epaxos.ClockQuery {
 func (d *decoder) decodeClockReply() epaxos.Message {
 	return epaxos.ClockReply{
 		Query: d.decodeClockQueryFields(), Time: time.Duration(d.uint("time", 0, uint64(epaxos.ClockTimeMax))),
+		Epoch: d.decodeEpoch("epoch"), HighestSlots: d.decodeDependencies("slots"),
 	}
 }

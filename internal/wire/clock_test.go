@@ -24,9 +24,13 @@ var (
 		func(t *rapid.T) epaxos.Message {
 			return epaxos.ClockReply{
 				Query: drawClockQuery(t), Time: time.Duration(drawNumber(t, 0, uint64(epaxos.ClockTimeMax))),
+				Epoch: drawEpoch(t), HighestSlots: drawDependencies(t),
 			}
 		},
-		messageSample{"usual", epaxos.ClockReply{Query: epaxos.ClockQuery{Process: 7, SentAt: time.Second}, Time: 1 << 60}},
+		messageSample{"usual", epaxos.ClockReply{
+			Query: epaxos.ClockQuery{Process: 7, SentAt: time.Second}, Time: 1 << 60,
+			Epoch: 1, HighestSlots: epaxos.Dependencies{4, 0, 9},
+		}},
 	)
 )
 

@@ -449,5 +449,5 @@ var messageDecoders = [...]struct {
 	TypeAcceptReplyWithGrants:    {"AcceptReply", 3, (*decoder).decodeAcceptReplyWithGrants},
 	TypeFinalReadReply:           {"ReadReply", 3, (*decoder).decodeFinalReadReply},
 	TypeClockQuery:               {"ClockQuery", 2, (*decoder).decodeClockQuery},
-	TypeClockReply:               {"ClockReply", 3, (*decoder).decodeClockReply},
+	TypeClockReply:               {"ClockReply", 5, (*decoder).decodeClockReply},
 }

@@ -11,7 +11,7 @@ import (
 const (
 	batchBytesMax     = 32 << 10 // size of the keys in one command
 	backlogBatchesMax = 8        // batches that no request has asked for
-	userBatchesMax    = 4        // batches for the requests of one user
+	userBatchesMax    = 4        // batches for the single keys of one user, and as many for the ranges
 	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
 	takeoverDelay = time.Second
 )
@@ -28,6 +28,7 @@ type expiryBatch struct {
 type batchOwner struct {
 	isBacklog bool
 	user      string
+	forRange  bool // a range can need a whole backlog deleted, so single keys must not wait behind it
 }
 
 // ProposeFunc proposes a control request. It returns false if the replica refuses it.
@@ -105,7 +106,7 @@ func (ts *Timers) endBatches(matches func(*expiryBatch) bool) {
 // NoteExecuted ends an executed proposal of this replica.
 func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
 	ts.endBatches(func(b *expiryBatch) bool { return b.proposal == id })
-	ts.progressed = true
+	ts.progress++
 }
 
 // AbortProposals ends all batches. The caller must call it at the end of an epoch, because the proposals may never be

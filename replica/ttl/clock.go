@@ -15,7 +15,8 @@ const (
 	clockQueryInterval = time.Second
 	// readingLifetime is the time for which a reading counts. It outlasts some lost queries.
 	readingLifetime = 5 * time.Second
-	// clockSettleTime is how long a replica waits for the first agreement. Until then, it sends queries more often.
+	// clockSettleTime is how long requests wait for the first agreement. After a start, queries are more frequent for
+	// this time.
 	clockSettleTime = 2 * time.Second
 	// clockStepMin is the smallest change of our wall clock that counts as a step, and not as drift.
 	clockStepMin = 100 * time.Millisecond
@@ -27,16 +28,16 @@ type WallClock func(now time.Duration) time.Duration
 // AgreedClock estimates the time of day from the wall clocks of all voters (rule E6). As in Marzullo's algorithm, a
 // reading is an interval, because we don't know at which moment of a round trip the peer has looked at its clock.
 type AgreedClock struct {
-	wallClock WallClock // nil if the replica has none
-	process   uint64    // distinguishes our queries from those before a restart; 0 before the first one
-	settlesAt time.Duration
+	wallClock WallClock     // nil if the replica has none
+	process   uint64        // distinguishes our queries from those before a restart; 0 before the first one
+	startedAt time.Duration // when we sent the first query
 	nextQuery time.Duration
 
 	ownOffset time.Duration  // wall clock minus monotonic clock, when we last looked
 	readings  []clockReading // the newest one of each peer
-	agreed    offsetRange    // contains the clocks of a majority; valid until agreedEnd
-	agreedEnd time.Duration
-	disagree  bool // whether we have the readings of a majority, but no agreement
+	agreed    offsetRange    // contains the clocks of a majority
+	agreedEnd time.Duration  // when the first of their readings stops counting; 0 if agreed is unusable
+	disagree  bool           // whether we have the readings of a majority, but no agreement
 }
 
 // offsetRange bounds the difference between a wall clock, as the time since 1970, and our monotonic clock.
@@ -61,9 +62,13 @@ func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration,
 	return now + c.agreed.low, now + c.agreed.high, now < c.agreedEnd
 }
 
-// Settled reports whether the clocks have agreed since the start, or have had enough time to do so.
-func (c *AgreedClock) Settled(now time.Duration) bool {
-	return c.wallClock == nil || c.process != 0 && now >= c.settlesAt
+// earliest returns a lower bound of the time since 1970, or 0 if there is none. Unlike Bounds, it continues the last
+// agreement while no majority replies.
+func (c *AgreedClock) earliest(now time.Duration) time.Duration {
+	if earliest, _, _ := c.Bounds(now); c.agreedEnd != 0 {
+		return earliest
+	}
+	return 0
 }
 
 // Disagree reports whether this replica has read the clocks of a majority, and has found no majority that agrees.
@@ -86,10 +91,10 @@ func (c *AgreedClock) Tick(now time.Duration, voters []epaxos.ReplicaID) (query 
 	}
 	c.readOwnClock(now)
 	if c.process == 0 {
-		c.process, c.settlesAt = uint64(now+c.ownOffset)|1, now+clockSettleTime
+		c.process, c.startedAt = uint64(now+c.ownOffset)|1, now
 	}
 	c.agree(now, voters)
-	if c.nextQuery = now + clockQueryInterval; !c.Settled(now) {
+	if c.nextQuery = now + clockQueryInterval; c.agreedEnd == 0 && now < c.startedAt+clockSettleTime {
 		c.nextQuery = now + clockSettleTime/10
 	}
 	return epaxos.ClockQuery{Process: c.process, SentAt: now}, true
@@ -104,18 +109,19 @@ func (c *AgreedClock) Answer(now time.Duration, query epaxos.ClockQuery) (reply 
 	return reply, reply.Time > 0 && reply.Time <= epaxos.ClockTimeMax
 }
 
-// NoteReply records the reply of a peer.
+// NoteReply records the reply of a peer. It returns false if this is not a reply to a recent query of this process.
 func (c *AgreedClock) NoteReply(now time.Duration, from epaxos.ReplicaID, reply epaxos.ClockReply,
 	voters []epaxos.ReplicaID,
-) {
+) bool {
 	sentAt := reply.Query.SentAt
 	if c.process == 0 || reply.Query.Process != c.process || sentAt > now || now-sentAt > ClockTolerance {
-		return
+		return false
 	}
 	c.readOwnClock(now)
 	c.readings = append(slices.DeleteFunc(c.readings, func(r clockReading) bool { return r.voter == from }),
 		clockReading{offsetRange{reply.Time - now, reply.Time - sentAt}, from, sentAt + readingLifetime})
 	c.agree(now, voters)
+	return true
 }
 
 // agree finds the narrowest interval that contains the clocks of a majority.
@@ -125,6 +131,9 @@ func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
 	})
 	own := clockReading{offsetRange: offsetRange{c.ownOffset, c.ownOffset}, end: now + readingLifetime}
 	all := append(slices.Clip(c.readings), own)
+	if c.disagree = len(all) > len(voters)/2; !c.disagree {
+		return
+	}
 	c.agreedEnd = 0
 	width := ClockTolerance
 	for _, lowest := range all {
@@ -134,11 +143,10 @@ func (c *AgreedClock) agree(now time.Duration, voters []epaxos.ReplicaID) {
 				continue
 			}
 			if count, end := candidate.countReadings(all); count > len(voters)/2 {
-				c.agreed, c.agreedEnd, c.settlesAt, width = candidate, end, 0, candidate.high-candidate.low
+				c.agreed, c.agreedEnd, c.disagree, width = candidate, end, false, candidate.high-candidate.low
 			}
 		}
 	}
-	c.disagree = c.agreedEnd == 0 && len(all) > len(voters)/2
 }
 
 // countReadings returns the number of readings within the range, and when the first of them stops counting.

@@ -18,7 +18,7 @@ type Request struct {
 // to batches, as far as the user has room, and the caller must then call ProposeBatches. An error is final.
 func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err error) {
 	ts.noteAgreement(now)
-	settled := ts.clock.Settled(now)
+	settled := ts.settled(now)
 	if ts.loaded && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > r.ArrivedAt) {
 		return false, nil
 	}
@@ -30,12 +30,12 @@ func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err e
 		if loaded, err := ts.ensureLoaded(now, from, end); err != nil || !loaded {
 			return true, err
 		}
-		if !settled { // any TTL may turn out to have ended
-			waits = waits || ts.root.findDue(allTimers, from, end, never) != nil
-			continue
+		if !settled && ts.root.findDue(allTimers, from, end, never) != nil {
+			return true, nil // its TTL may turn out to have ended
 		}
+		owner := batchOwner{user: r.User, forRange: !r.Footprint[i : i+1].IsSingleKey()}
 		for t := ts.root.findDue(allTimers, from, end, r.ArrivedAt); t != nil; {
-			if waits = true; !t.batched && !ts.addToBatch(batchOwner{user: r.User}, t) {
+			if waits = true; !t.batched && !ts.addToBatch(owner, t) {
 				return true, nil
 			}
 			t = ts.root.findDue(unbatchedTimers, from, end, r.ArrivedAt)
@@ -66,7 +66,7 @@ func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool
 	case end == from+"\x00":
 		t, err := ts.applied.Timer(from)
 		if err == nil {
-			ts.Update(now, "", t)
+			ts.set(now, ts.startOf(now, &t), "", t)
 		}
 		return true, err
 	}
@@ -78,9 +78,5 @@ func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool
 	return loaded, err
 }
 
-// TakeProgress reports whether a request that waits may get further than at the last call.
-func (ts *Timers) TakeProgress() bool {
-	progressed := ts.progressed
-	ts.progressed = false
-	return progressed
-}
+// Progress returns a number that changes whenever a request that waits may get further.
+func (ts *Timers) Progress() uint64 { return ts.progress }

@@ -31,6 +31,9 @@ var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, o
 const (
 	timerBytes          = 160  // memory for a timer, without its key
 	timersLoadedPerTick = 4096 // timers read from the state after a start
+	// lagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room for the
+	// interval of the queries, and a slow round trip.
+	lagMin = 3 * clockQueryInterval
 )
 
 // Timers contains a timer for each key that expires. After a state has been installed, it must be replaced.
@@ -44,18 +47,20 @@ type Timers struct {
 	loadCursor string // where load continues; the timers of all earlier keys are in the tree
 	loaded     bool   // whether we have read all timers of the state
 
-	// The first agreement of the wall clocks. A TTL that began earlier may have begun before we executed its write.
-	agreedAt   time.Duration // on the monotonic clock
-	agreedTime time.Duration // a lower bound of the time since 1970 at agreedAt; 0 before the agreement
+	hasAgreed  bool          // whether the wall clocks have agreed since the timers were created
+	settlesAt  time.Duration // until when requests wait for that; never before the first tick
+	upToDateAt time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
 	batches       []*expiryBatch
 	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
-	progressed    bool          // whether TakeProgress returns true
+	progress      uint64        // see Progress
 }
 
 // NewTimers returns an empty set of timers. Tick loads those of the state.
 func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
-	return &Timers{applied: applied, clock: clock, memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes))}
+	return &Timers{
+		applied: applied, clock: clock, memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)), settlesAt: never,
+	}
 }
 
 // Len returns the number of timers.
@@ -64,25 +69,33 @@ func (ts *Timers) Len() int { return ts.count }
 // Tick loads more timers from the state, and proposes to delete the keys whose time is up. rank is the number of live
 // voters before this one.
 func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
+	ts.settlesAt = min(ts.settlesAt, now+clockSettleTime)
 	ts.noteAgreement(now)
 	if err := ts.load(now); err != nil {
 		return err
 	}
 	ts.batchBacklog(now, rank)
 	ts.ProposeBatches(propose)
-	ts.progressed = true
+	ts.progress++
 	return nil
 }
 
 // noteAgreement records the first agreement of the wall clocks, and has all timers loaded again with it.
 func (ts *Timers) noteAgreement(now time.Duration) {
-	if ts.agreedTime != 0 {
-		return
-	}
-	if earliest, _, ok := ts.clock.Bounds(now); ok {
-		ts.agreedAt, ts.agreedTime, ts.loadCursor, ts.loaded = now, earliest, "", false
+	if !ts.hasAgreed {
+		if _, _, ts.hasAgreed = ts.clock.Bounds(now); ts.hasAgreed {
+			ts.loadCursor, ts.loaded = "", false
+		}
 	}
 }
+
+// settled reports whether the wall clocks have agreed, or have had enough time to do so.
+func (ts *Timers) settled(now time.Duration) bool {
+	return ts.hasAgreed || now >= ts.settlesAt || ts.clock.wallClock == nil
+}
+
+// NoteUpToDate records that this replica has executed all writes that were committed before the given time.
+func (ts *Timers) NoteUpToDate(at time.Duration) { ts.upToDateAt = max(ts.upToDateAt, at) }
 
 // load starts up to timersLoadedPerTick more of the timers in the state.
 func (ts *Timers) load(now time.Duration) error {
@@ -96,27 +109,50 @@ func (ts *Timers) load(now time.Duration) error {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
 		}
-		ts.Update(now, "", t)
+		ts.set(now, ts.startOf(now, &t), "", t)
 		return true
 	})
 }
 
-// Update starts, changes or stops a timer.
+// Update starts, changes or stops the timer of a key that a command has just written (rules E4 and E7).
 func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
-	old := ts.root.find(to.Key)
+	start := now
+	switch {
+	case ts.upToDateAt == 0:
+		start = ts.startOf(now, &to)
+	case now-ts.upToDateAt >= lagMin:
+		start = max(ts.startOf(now, &to), ts.upToDateAt)
+	}
+	ts.set(now, start, user, to)
+}
+
+// startOf returns when a TTL began according to the wall clocks, or now if that is unknown.
+func (ts *Timers) startOf(now time.Duration, t *wire.Timer) time.Duration {
+	if !ts.hasAgreed || t.StartUnixMillis == 0 {
+		return now
+	}
+	agreed := uint64(ts.clock.earliest(now).Milliseconds())
+	return now - time.Duration(agreed-min(t.StartUnixMillis, agreed))*time.Millisecond
+}
+
+// set measures a TTL from the given start, or stops the timer if there is no TTL. It never postpones an expiry.
+func (ts *Timers) set(now, start time.Duration, user string, to wire.Timer) {
+	old, end := ts.root.find(to.Key), start+time.Duration(to.TTLMillis)*time.Millisecond
 	if old != nil && old.SameExpiry(&to) {
-		if end := ts.endOf(now, &to); end < old.expiresAt {
+		if end < old.expiresAt {
 			old.expiresAt = end
 			ts.root = ts.root.put(old)
 		}
 		return
 	}
 	if old != nil {
-		user, ts.progressed = old.user, ts.progressed || old.expiresAt <= now
+		if user = old.user; old.expiresAt <= now {
+			ts.progress++
+		}
 	}
 	switch {
 	case to.TTLMillis > 0:
-		ts.root = ts.root.put(&timer{Timer: to, user: user, expiresAt: ts.endOf(now, &to)})
+		ts.root = ts.root.put(&timer{Timer: to, user: user, expiresAt: end})
 		if old == nil {
 			ts.count++
 			ts.memoryPool.Add(user, timerBytes+len(to.Key))
@@ -127,18 +163,9 @@ func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	}
 }
 
-// endOf returns the end of a TTL that we learn of now (rules E4 and E7).
-func (ts *Timers) endOf(now time.Duration, t *wire.Timer) time.Duration {
-	start := now
-	if agreed := uint64(ts.agreedTime.Milliseconds()); t.StartUnixMillis != 0 && t.StartUnixMillis < agreed {
-		start = ts.agreedAt - time.Duration(agreed-t.StartUnixMillis)*time.Millisecond
-	}
-	return start + time.Duration(t.TTLMillis)*time.Millisecond
-}
-
 // Quiet reports whether the timers can do without frequent ticks.
 func (ts *Timers) Quiet(now time.Duration) bool {
-	return ts.loaded && ts.clock.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+	return ts.loaded && ts.settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
 }
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
