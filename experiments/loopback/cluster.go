@@ -13,7 +13,6 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
@@ -37,21 +36,24 @@ type Cluster struct {
 	Profile        *wan.Profile  // nil without emulation
 	Emulator       *wan.Emulator // has two sites for each region, see WithClientSites; nil without emulation
 	Layout         bootstrap.Layout
-	Replicas       []*server.Server
-	SuspectTimeout time.Duration // how long a replica can be silent before it is suspected
+	Replicas       []*server.Server // Restart replaces an element: use Replica if it can run at the same time
+	SuspectTimeout time.Duration    // how long a replica can be silent before it is suspected
 
 	dir           string // temporary directory of all replicas
 	clientProfile profile.Profile
 	options       Options
 
-	mu          sync.Mutex
-	killedIndex int // index of the killed replica, or -1
+	mu     sync.Mutex
+	killed []bool // for each region
+	cutOff []bool
 }
 
 // New creates directories and starts the replicas, without waiting until they are connected. Use Close to stop the
 // replicas and remove the directories.
 func New(o Options) (*Cluster, error) {
-	c := &Cluster{killedIndex: -1, Profile: o.Profile, options: o}
+	c := &Cluster{
+		Profile: o.Profile, options: o, killed: make([]bool, o.ReplicaCount), cutOff: make([]bool, o.ReplicaCount),
+	}
 	var err error
 	if c.Profile != nil {
 		if c.Emulator, err = wan.New(WithClientSites(c.Profile), o.Seed); err != nil {
@@ -92,7 +94,7 @@ func (c *Cluster) open(replicas int) error {
 	}()
 	var addrs, names []string
 	for i := range replicas {
-		conn, err := c.listen(i)
+		conn, err := c.listen(i, listenAddr)
 		if err != nil {
 			return fmt.Errorf("open a socket for replica %d: %w", i+1, err)
 		}
@@ -113,31 +115,44 @@ func (c *Cluster) open(replicas int) error {
 	if c.clientProfile, err = profile.Load(c.Layout.ProfilePath); err != nil {
 		return err
 	}
-	for _, path := range c.Layout.ConfigPaths {
-		config, err := server.Load(path)
+	for i := range replicas {
+		conn := conns[0]
+		conns = conns[1:]
+		replica, err := c.start(i, conn)
 		if err != nil {
 			return err
-		}
-		config.Conn, conns = conns[0], conns[1:]
-		c.SuspectTimeout = config.Timing.Suspect
-		if c.options.Configure != nil {
-			c.options.Configure(&config)
-		}
-		replica, err := server.Open(config, kv.Machine{})
-		if err != nil {
-			return fmt.Errorf("start %s: %w", config.Name, errors.Join(err, ignoreClosed(config.Conn.Close())))
 		}
 		c.Replicas = append(c.Replicas, replica)
 	}
 	return nil
 }
 
-// listen opens a socket at a site of the emulator, or an ordinary one if there is no emulator.
-func (c *Cluster) listen(site int) (net.PacketConn, error) {
-	if c.Emulator != nil {
-		return c.Emulator.Listen(site, "udp", listenAddr)
+// start starts the replica of region i. It closes conn if it fails.
+func (c *Cluster) start(i int, conn net.PacketConn) (*server.Server, error) {
+	config, err := server.Load(c.Layout.ConfigPaths[i])
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
 	}
-	return net.ListenPacket("udp", listenAddr)
+	config.Conn = conn
+	if len(c.Replicas) == 0 {
+		c.SuspectTimeout = config.Timing.Suspect
+	}
+	if c.options.Configure != nil {
+		c.options.Configure(&config)
+	}
+	replica, err := server.Open(config, kv.Machine{})
+	if err != nil {
+		return nil, fmt.Errorf("start %s: %w", config.Name, errors.Join(err, ignoreClosed(config.Conn.Close())))
+	}
+	return replica, nil
+}
+
+// listen opens a socket at a site of the emulator, or an ordinary one if there is no emulator.
+func (c *Cluster) listen(site int, addr string) (net.PacketConn, error) {
+	if c.Emulator != nil {
+		return c.Emulator.Listen(site, "udp", addr)
+	}
+	return net.ListenPacket("udp", addr)
 }
 
 // Region returns the name of region i.
@@ -257,34 +272,6 @@ func Poll(ctx context.Context, failure string, check func() (bool, error)) error
 	}
 }
 
-// Kill crashes a replica. The socket is closed first, so that messages in transit are lost.
-func (c *Cluster) Kill(id epaxos.ReplicaID) error {
-	i := int(id) - 1
-	c.mu.Lock()
-	c.killedIndex = i
-	c.mu.Unlock()
-	if c.Emulator != nil {
-		if err := c.Emulator.SetDown(i, true); err != nil {
-			return err
-		}
-	}
-	c.Replicas[i].Abort()
-	return nil
-}
-
-// Alive returns all replicas that have not been killed.
-func (c *Cluster) Alive() []*server.Server {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var alive []*server.Server
-	for i, replica := range c.Replicas {
-		if i != c.killedIndex {
-			alive = append(alive, replica)
-		}
-	}
-	return alive
-}
-
 // Err returns the error of a replica that stopped by itself, or nil.
 func (c *Cluster) Err() error {
 	for _, replica := range c.Alive() {
@@ -297,6 +284,9 @@ func (c *Cluster) Err() error {
 
 // Close stops all replicas and removes their directories.
 func (c *Cluster) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.killed) // so that Restart has no effect
 	errs := make([]error, len(c.Replicas)+1)
 	var wg sync.WaitGroup
 	for i, replica := range c.Replicas {
