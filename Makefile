@@ -137,5 +137,8 @@ experiments-real: build ## compare them on real replicas, too, in about 20 minut
 demo: ## run a cluster with load in one process, for ten seconds
 	$(GO) run ./cmd/epaxos demo --duration 10s --verify
 
+demo-image: ## take docs/images/demo.png again; requires chromium
+	.ci/must-test $(GO) test -count=1 -v -run TestScreenshot ./experiments/demo -args -screenshot=$(abspath docs/images/demo.png)
+
 cluster: build ## run three replicas in one process until you press Ctrl-C
-	bin/epaxos demo --replicas 3 --rtt none --duration 1s --keep
+	bin/epaxos demo --replicas 3 --rtt none --clients 0 --keep

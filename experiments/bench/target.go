@@ -21,7 +21,9 @@ type Answer struct {
 	Outcome      clients.Outcome // whether the operation took effect
 	IsCommand    bool            // whether the operation needed an instance, so FastPath is valid
 	FastPath     bool
-	Result       wire.Result // result of the state machine, if the operation was executed
+	Forwarded    bool              // whether the home of a contended key has led the command
+	Replica      clients.ReplicaID // the replica that has responded; 0 if it is unknown
+	Result       wire.Result       // result of the state machine, if the operation was executed
 	// Resolve looks up an unknown outcome. It is nil if that is impossible.
 	Resolve func(context.Context) (clients.Outcome, error)
 }
@@ -58,7 +60,10 @@ func (c *clientTarget) toAnswer(reply clients.Reply, err error, readOnly bool) A
 		case result.Status != wire.OpOK:
 			return Answer{FailureCause: "rejected by the state machine", Outcome: clients.NotApplied}
 		}
-		return Answer{Outcome: clients.Applied, IsCommand: !readOnly, FastPath: reply.Fast, Result: result}
+		return Answer{
+			Outcome: clients.Applied, IsCommand: !readOnly, FastPath: reply.Fast, Forwarded: reply.Home != 0,
+			Replica: reply.Replica, Result: result,
+		}
 	}
 	failed, ok := errors.AsType[*clients.Error](err)
 	if !ok {

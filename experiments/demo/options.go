@@ -31,15 +31,15 @@ const (
 // Options configures a run.
 type Options struct {
 	ReplicaCount     int           // 3, 5 or 7
-	Duration         time.Duration // length of the measured window
-	ClientsPerRegion int           // clients per region
+	Duration         time.Duration // length of the measured window; with KeepRunning, 0 skips the measurement
+	ClientsPerRegion int           // clients per region; may be 0 without a measurement
 	ConflictPercent  float64       // percentage of operations that use one key shared by all regions
 	WritePercent     float64       // percentage of puts; the other operations are gets
 	RTTProfile       string        // wan3, wan5, wan7, a file for wan.Load, or RTTNone
 	Kill             *Kill         // the replica to crash, or nil
 	// Verify selects a check that the history is linearizable and that all replicas have the same state.
 	Verify      bool
-	KeepRunning bool      // whether to keep the cluster running after the report, until the context ends
+	KeepRunning bool      // whether cluster and load continue until the context ends, with the controls of the page
 	JSONPath    string    // file for the report, if not empty
 	TracePath   string    // file for all messages and records of the replicas, if not empty
 	Seed        uint64    // seed for the operations and the emulated network
@@ -76,12 +76,13 @@ func ParseKill(text string) (Kill, error) {
 
 // Validate checks the ranges of the options, and that the profile of round trips can be loaded.
 func (o *Options) Validate() error {
+	measures := !o.KeepRunning || o.Duration != 0 || o.Verify || o.JSONPath != ""
 	switch {
 	case !slices.Contains([]int{3, 5, 7}, o.ReplicaCount):
 		return fmt.Errorf("%d replicas: use 3, 5 or 7", o.ReplicaCount)
-	case o.Duration < 100*time.Millisecond || o.Duration > durationMax:
+	case measures && (o.Duration < 100*time.Millisecond || o.Duration > durationMax):
 		return fmt.Errorf("duration %v: must be between 100ms and %v", o.Duration, durationMax)
-	case o.ClientsPerRegion < 1 || o.ClientsPerRegion > clientsMax:
+	case o.ClientsPerRegion < 0 || o.ClientsPerRegion == 0 && measures || o.ClientsPerRegion > clientsMax:
 		return fmt.Errorf("%d clients per region: must be between 1 and %d", o.ClientsPerRegion, clientsMax)
 	case !isPercentage(o.ConflictPercent):
 		return fmt.Errorf("conflict %v: need a percentage, 0 to 100", o.ConflictPercent)

@@ -77,7 +77,7 @@ func (r *run) report() *Report {
 	if o.Kill != nil {
 		report.Settings.Kill = o.Kill.String()
 	}
-	if r.cluster == nil {
+	if r.cluster == nil || o.Duration == 0 {
 		return report
 	}
 	report.SuspectTimeoutMS = millis(r.cluster.SuspectTimeout)

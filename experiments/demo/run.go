@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,7 +16,6 @@ import (
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/server"
-	"github.com/epaxos/epaxos/server/admin"
 	"github.com/epaxos/epaxos/verification/history"
 )
 
@@ -38,20 +36,22 @@ var ErrFailed = errors.New("the demonstration failed")
 
 // run holds the cluster, the clients and the measurements of one call of Run.
 type run struct {
-	options      Options
-	startedAt    time.Time
-	tracer       *tracer // nil without a trace
-	cluster      *loopback.Cluster
-	clients      []*clients.Client // one client per region
-	recorder     *history.Recorder // nil without verification
-	pageListener net.Listener      // serves the live page
-	outcome      *bench.Outcome    // nil until the load has ended
-	cpuTime      time.Duration     // processor time since the end of the warm-up
+	options    Options
+	startedAt  time.Time
+	tracer     *tracer // nil without a trace
+	cluster    *loopback.Cluster
+	clients    []*clients.Client // one client per region
+	recorder   *history.Recorder // nil without verification
+	page       *page
+	pageServer *http.Server
+	pageURL    string
+	outcome    *bench.Outcome // nil until the load has ended
+	cpuTime    time.Duration  // processor time since the end of the warm-up
 }
 
 // Run runs a cluster. Progress and tables are written to Options.Out and the report to Options.JSONPath. The report is
 // also returned. If the error is ErrFailed, the report is complete. With other errors, it contains the measurements
-// so far. If the options are invalid, the report is nil.
+// so far. If the options are invalid, the report is nil. Without a Duration, it contains no measurements.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -67,8 +67,10 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if o.JSONPath != "" {
 		err = errors.Join(err, report.write(o.JSONPath))
 	}
-	if o.KeepRunning && r.cluster != nil && ctx.Err() == nil {
+	if o.KeepRunning && ctx.Err() == nil && (err == nil || errors.Is(err, ErrFailed)) {
 		r.keepRunning(ctx)
+	} else if err == nil && !o.KeepRunning {
+		r.printf("\nto keep the cluster running, and crash regions from your browser: epaxos demo --keep\n")
 	}
 	return report, errors.Join(err, r.close())
 }
@@ -80,11 +82,12 @@ func (r *run) printf(format string, args ...any) { fmt.Fprintf(r.options.Out, fo
 // runPhases starts the cluster, measures, verifies and prints the report. It always returns a report.
 func (r *run) runPhases(ctx context.Context) (*Report, error) {
 	err := r.start(ctx)
-	if err == nil {
+	measures := r.options.Duration > 0
+	if err == nil && measures {
 		err = r.measure(ctx)
 	}
 	report := r.report()
-	if err != nil {
+	if err != nil || !measures {
 		return report, err
 	}
 	r.verify(ctx, report)
@@ -127,21 +130,15 @@ func (r *run) start(ctx context.Context) error {
 	return err
 }
 
-// servePage serves the live page with all replicas, at any free port.
-func (r *run) servePage() (err error) {
-	if r.pageListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
-		return fmt.Errorf("serve the live page: %w", err)
+// servePage serves the page at any free port of loopback.
+func (r *run) servePage() error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return fmt.Errorf("serve the page: %w", err)
 	}
-	mux, urls := http.NewServeMux(), []string{}
-	for i, replica := range r.cluster.Replicas {
-		url := fmt.Sprintf("%d/", i+1)
-		handler := admin.Handler(replica, admin.Options{Details: true})
-		mux.Handle("/"+url, http.StripPrefix("/"+strings.TrimSuffix(url, "/"), handler))
-		urls = append(urls, url)
-	}
-	mux.Handle("/{$}", admin.Page(urls...))
-	web := &http.Server{Handler: mux, ReadHeaderTimeout: time.Second}
-	go web.Serve(r.pageListener) //nolint:errcheck // it always returns an error, when the listener is closed
+	r.page, r.pageURL = newPage(r.cluster, &r.options, r.elapsed), "http://"+listener.Addr().String()
+	r.pageServer = &http.Server{Handler: r.page.handler(), ReadHeaderTimeout: time.Minute}
+	go r.pageServer.Serve(listener) //nolint:errcheck // it always returns an error, when the server is closed
 	return nil
 }
 
@@ -153,7 +150,9 @@ func (r *run) printIntro() {
 	r.printf("%d replicas and %d clients for each; %s\n", r.options.ReplicaCount, r.options.ClientsPerRegion, network)
 	r.printf("%v %% puts, %v %% of the operations on one shared key; seed %d\n",
 		r.options.WritePercent, r.options.ConflictPercent, r.options.Seed)
-	r.printf("watch it at http://%s\n", r.pageListener.Addr())
+	if r.options.Duration > 0 {
+		r.printf("watch it at %s\n", r.pageURL)
+	}
 }
 
 // measure runs the clients until all operations have ended. It also kills the replica in Options.Kill, if any.
@@ -182,29 +181,39 @@ func (r *run) measure(ctx context.Context) error {
 }
 
 func (r *run) benchConfig(ctx context.Context) bench.Config {
-	o := &r.options
-	load := workload.Load{ClientCount: o.ClientsPerRegion}
-	spec := &workload.Spec{
-		Load: load, ConflictPercent: o.ConflictPercent, WritePercent: o.WritePercent,
-		ValueBytes: valueBytes, OwnKeyCount: keysPerClient * o.ClientsPerRegion,
-	}
 	config := bench.Config{
-		Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.printProgress,
+		Load: r.load(), Warmup: warmUp, Duration: r.options.Duration, OperationContext: ctx, OnSecond: r.printProgress,
 	}
-	for i, client := range r.clients {
-		stream := func(purpose uint64) *rand.Rand {
-			return rand.New(rand.NewPCG(o.Seed, uint64(i)<<8|purpose))
-		}
-		target := bench.ClientTarget(client, bench.Routing{})
+	for i := range r.clients {
+		target := r.newTarget(i)
 		if r.recorder != nil {
 			target = &recordingTarget{target: target, region: i, run: r}
 		}
 		config.Regions = append(config.Regions, bench.Region{
-			Name: r.cluster.Region(i), Targets: []bench.Target{target},
-			Source: workload.NewSource(spec, i, workload.RandomStreams{Arrivals: stream(1), Keys: stream(2)}),
+			Name: r.cluster.Region(i), Targets: []bench.Target{target}, Source: r.newSource(i, r.options.ConflictPercent),
 		})
 	}
 	return config
+}
+
+func (r *run) load() workload.Load { return workload.Load{ClientCount: r.options.ClientsPerRegion} }
+
+func (r *run) newTarget(region int) bench.Target {
+	return timedTarget{bench.ClientTarget(r.clients[region], bench.Routing{}), r.page.timelines[region]}
+}
+
+func (r *run) newSource(region int, conflictPercent float64) bench.Source {
+	spec := &workload.Spec{
+		Load: r.load(), ConflictPercent: conflictPercent, WritePercent: r.options.WritePercent,
+		ValueBytes: valueBytes, OwnKeyCount: keysPerClient * r.options.ClientsPerRegion,
+	}
+	streams := workload.RandomStreams{Arrivals: r.newRandom(region, 1), Keys: r.newRandom(region, 2)}
+	return workload.NewSource(spec, region, streams)
+}
+
+// newRandom returns a stream that only depends on the seed and the arguments.
+func (r *run) newRandom(region int, purpose uint64) *rand.Rand {
+	return rand.New(rand.NewPCG(r.options.Seed, uint64(region)<<8|purpose))
 }
 
 // printProgress prints the results of one second.
@@ -214,23 +223,14 @@ func (r *run) printProgress(s bench.SecondStats) {
 	}
 }
 
-// keepRunning keeps the cluster running until the context ends.
-func (r *run) keepRunning(ctx context.Context) {
-	r.printf("\nthe cluster runs until you interrupt it; its endpoints are\n")
-	for i, addr := range r.cluster.Layout.Addrs {
-		r.printf("  %-4s %s\n", r.cluster.Region(i), addr)
-	}
-	r.printf("for example:\n  epaxos put colour blue --profile %s\n", r.cluster.Layout.ProfilePath)
-	<-ctx.Done()
-}
-
 func (r *run) close() error {
-	errs := []error{loopback.CloseAll(r.clients)}
+	var errs []error
+	if r.pageServer != nil {
+		errs = append(errs, r.pageServer.Close())
+	}
+	errs = append(errs, loopback.CloseAll(r.clients))
 	if r.cluster != nil {
 		errs = append(errs, r.cluster.Close())
-	}
-	if r.pageListener != nil {
-		errs = append(errs, r.pageListener.Close())
 	}
 	if r.tracer != nil {
 		errs = append(errs, r.tracer.close())
