@@ -30,41 +30,33 @@ type reader struct {
 	query
 	ctx      context.Context
 	client   *clients.Client
-	snapshot *clients.Snapshot // nil in the first attempt
+	snapshot *clients.Snapshot // if nil, the answer must fit into one page
 	memory   *memory.Reservation
 
 	content *maphash.Hash // the keys and versions that determine the index
-	version uint64        // the index, if the query is for one key that exists
+	index   uint64        // only set if the query is for one key that exists
 	age     time.Duration
 }
 
-// read implements readFunc. If one page is not sufficient, it starts again with a snapshot.
-func (h *Handler) read(
-	ctx context.Context, q query, client *clients.Client, reserved *memory.Reservation,
-) (answer, error) {
-	attempt := func(snapshot *clients.Snapshot) (answer, error) {
-		reserved.Set(0)
-		r := reader{
-			query: q, ctx: ctx, client: client, snapshot: snapshot, memory: reserved, content: h.indexes.newContentHash(),
-		}
-		body, err := r.readBody()
+// read implements readFunc.
+func (h *Handler) read(ctx context.Context, key readKey, reserved *memory.Reservation) (answer, error) {
+	r := reader{query: key.query, ctx: ctx, client: key.client, memory: reserved, content: h.indexes.newContentHash()}
+	if key.withSnapshot {
+		snapshot, release, err := h.createSnapshot(ctx, key.user, key.client)
 		if err != nil {
 			return answer{}, err
 		}
-		if r.version == 0 {
-			r.version = h.indexes.indexOf(q, r.content)
-		}
-		return answer{body: body, index: r.version, age: r.age}, nil
+		defer release()
+		r.snapshot = snapshot
 	}
-	if a, err := attempt(nil); !errors.Is(err, errNeedsSnapshot) {
-		return a, err
-	}
-	snapshot, release, err := h.createSnapshot(ctx, q.user, client)
+	body, err := r.readBody()
 	if err != nil {
 		return answer{}, err
 	}
-	defer release()
-	return attempt(snapshot)
+	if r.index == 0 {
+		r.index = h.indexes.indexOf(key.query, r.content)
+	}
+	return answer{body: body, index: r.index, age: r.age}, nil
 }
 
 // createSnapshot waits until the user may have another snapshot, and creates it. release does not wait, because it must
@@ -125,7 +117,7 @@ func (r *reader) readKey() ([]byte, error) {
 	} else if err := r.reserve(len(result.Value)); err != nil {
 		return nil, err
 	}
-	if r.version = e.index; r.kind == queryRawValue {
+	if r.index = e.index; r.kind == queryRawValue {
 		return append([]byte{}, e.value...), nil
 	}
 	return marshal([]kvPair{e.toKVPair()}, r.pretty)

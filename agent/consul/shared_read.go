@@ -2,6 +2,7 @@ package consul
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -10,11 +11,12 @@ import (
 )
 
 // readsPerQueryMax limits the reads in flight for one query. Further requests wait, and share the next read. With only
-// one, the second of two requests would always need two round trips.
+// one, the second of two requests would always need two round trips. Reads with a snapshot are large, so they do run
+// one at a time.
 const readsPerQueryMax = 4
 
-// readFunc computes the answer to a query. It reserves the memory that it needs.
-type readFunc func(context.Context, query, *clients.Client, *memory.Reservation) (answer, error)
+// readFunc computes the answer to a query, or returns errNeedsSnapshot. It reserves the memory that it needs.
+type readFunc func(context.Context, readKey, *memory.Reservation) (answer, error)
 
 // readRegistry lets requests with the same query share one read of the cluster, and one copy of the answer. A request
 // only uses a read that began after it arrived, so it stays linearizable. It is safe for concurrent use.
@@ -28,7 +30,8 @@ type readRegistry struct {
 
 type readKey struct {
 	query
-	client *clients.Client
+	client       *clients.Client
+	withSnapshot bool
 }
 
 // readGroup contains the reads for one query.
@@ -60,8 +63,16 @@ func newReadRegistry(pool *memory.Pool, read readFunc) *readRegistry {
 // the caller must pass the read to leave when it no longer needs the answer.
 func (reg *readRegistry) join(
 	ctx context.Context, q query, client *clients.Client, after time.Time,
-) (read *sharedRead, err error) {
-	read = reg.findOrStart(readKey{q, client}, after)
+) (*sharedRead, error) {
+	read, err := reg.await(ctx, readKey{query: q, client: client}, after)
+	if errors.Is(err, errNeedsSnapshot) {
+		return reg.await(ctx, readKey{query: q, client: client, withSnapshot: true}, after)
+	}
+	return read, err
+}
+
+func (reg *readRegistry) await(ctx context.Context, key readKey, after time.Time) (read *sharedRead, err error) {
+	read = reg.findOrStart(key, after)
 	select {
 	case <-read.done:
 		err = read.err
@@ -88,7 +99,11 @@ func (reg *readRegistry) findOrStart(key readKey, after time.Time) *sharedRead {
 	defer reg.mu.Unlock()
 	group := reg.groups[key]
 	if group == nil {
-		group = &readGroup{slots: make(chan struct{}, readsPerQueryMax)}
+		slots := readsPerQueryMax
+		if key.withSnapshot {
+			slots = 1
+		}
+		group = &readGroup{slots: make(chan struct{}, slots)}
 		reg.groups[key] = group
 	}
 	if read := group.newest; read != nil && read.requestCount > 0 && (read.began.IsZero() || read.began.After(after)) {
@@ -110,7 +125,7 @@ func (reg *readRegistry) run(ctx context.Context, key readKey, group *readGroup,
 		reg.mu.Lock()
 		read.began = time.Now()
 		reg.mu.Unlock()
-		read.answer, read.err = reg.read(ctx, key.query, key.client, reserved)
+		read.answer, read.err = reg.read(ctx, key, reserved)
 		reserved.Set(len(read.answer.body))
 		<-group.slots
 		close(read.done)

@@ -10,15 +10,19 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
-	"github.com/epaxos/epaxos/clients"
 )
 
 const testRoundTrip = 70 * time.Millisecond
 
 // newTestRegistry returns a registry whose reads take testRoundTrip, and return the time of their beginning as the index.
+// Trees need a snapshot.
 func newTestRegistry() (reg *readRegistry, q query, reads chan struct{}) {
 	reads = make(chan struct{}, 1000)
-	return newReadRegistry(memory.NewPool(), func(context.Context, query, *clients.Client, *memory.Reservation) (answer, error) {
+	return newReadRegistry(memory.NewPool(), func(_ context.Context, key readKey, _ *memory.Reservation) (answer, error) {
+		if key.kind == queryTree && !key.withSnapshot {
+			time.Sleep(testRoundTrip)
+			return answer{}, errNeedsSnapshot
+		}
 		reads <- struct{}{}
 		a := answer{index: uint64(time.Now().UnixNano()), body: make([]byte, 1<<20)}
 		time.Sleep(testRoundTrip)
@@ -42,6 +46,7 @@ func TestRequestsShareOnlyLaterReads(t *testing.T) {
 			}()
 		}
 		time.Sleep(time.Second)
+		synctest.Wait()
 		require.LessOrEqual(t, len(reads), (roundTrips+1)*readsPerQueryMax)
 		require.Empty(t, reg.groups)
 		require.Zero(t, reg.memoryPool.Total())
@@ -61,5 +66,25 @@ func TestSharedReadOutlivesItsFirstRequest(t *testing.T) {
 		require.Len(t, reads, 1)
 		require.Equal(t, len(read.answer.body)-memory.AllowanceBytes, reg.memoryPool.Total())
 		reg.leave(read)
+	})
+}
+
+// Several large reads at the same time would exhaust the memory of the user.
+func TestBurstSharesOneLargeRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, q, reads := newTestRegistry()
+		q.kind = queryTree
+		for range 20 {
+			time.Sleep(time.Millisecond)
+			go func() {
+				read, err := reg.join(t.Context(), q, nil, time.Now())
+				require.NoError(t, err)
+				time.Sleep(testRoundTrip) // sends the answer
+				reg.leave(read)
+			}()
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Len(t, reads, 1)
 	})
 }
