@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -22,7 +21,7 @@ type view struct {
 	machine                execution.StateMachine
 	expirer                execution.Expirer // machine as an Expirer; nil if its keys cannot expire
 	footprint              epaxos.Footprint
-	sortedKeys             []epaxos.Access // the keys of the state machine in a large footprint, sorted
+	sortedKeys, ranges     epaxos.Footprint // the two results of SortedKeys, if the footprint is large
 	budgetBytes, usedBytes int
 	scannedKeys            int   // keys that the scans of this request have visited
 	err                    error // the first error; all later accesses are ignored
@@ -39,20 +38,9 @@ func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
 	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
 	v.footprint, v.err = footprint, nil
-	if same || len(footprint) <= linearSearchMax {
-		return
+	if !same && len(footprint) > linearSearchMax {
+		v.sortedKeys, v.ranges = footprint.SortedKeys()
 	}
-	v.sortedKeys = v.sortedKeys[:0]
-	for i := range footprint {
-		if a := &footprint[i]; a.Space == epaxos.SpaceState && a.Mode != epaxos.Everything && !a.Range {
-			v.sortedKeys = append(v.sortedKeys, footprint[i])
-		}
-	}
-	slices.SortFunc(v.sortedKeys, compareKeys)
-}
-
-func compareKeys(a, b epaxos.Access) int {
-	return cmp.Or(cmp.Compare(a.Space, b.Space), strings.Compare(a.Key, b.Key))
 }
 
 func (v *view) close() error {
@@ -245,23 +233,17 @@ func (v *view) checkAccess(key string, a accessKind) bool {
 }
 
 func (v *view) permits(space epaxos.Space, key string, kind accessKind) bool {
-	if len(v.footprint) <= linearSearchMax || space != epaxos.SpaceState {
-		for i := range v.footprint {
-			if a := &v.footprint[i]; covers(a, space, key) && kind.allowedBy(a.Mode) {
+	candidates := v.footprint
+	if len(v.footprint) > linearSearchMax {
+		for at := v.sortedKeys.SearchKey(space, key); at < len(v.sortedKeys) && covers(&v.sortedKeys[at], space, key); at++ {
+			if kind.allowedBy(v.sortedKeys[at].Mode) {
 				return true
 			}
 		}
-		return false
+		candidates = v.ranges
 	}
-	at, _ := slices.BinarySearchFunc(v.sortedKeys, epaxos.Access{Space: space, Key: key}, compareKeys)
-	for ; at < len(v.sortedKeys) && v.sortedKeys[at].Key == key && v.sortedKeys[at].Space == space; at++ {
-		if kind.allowedBy(v.sortedKeys[at].Mode) {
-			return true
-		}
-	}
-	for i := range v.footprint {
-		a := &v.footprint[i]
-		if (a.Range || a.Mode == epaxos.Everything) && covers(a, space, key) && kind.allowedBy(a.Mode) {
+	for i := range candidates {
+		if a := &candidates[i]; covers(a, space, key) && kind.allowedBy(a.Mode) {
 			return true
 		}
 	}
