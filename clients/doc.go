@@ -70,9 +70,8 @@
 // adds a round trip to it. A write and a range that contains the key wait for each other. Reads do not delay each
 // other, and neither do additions (Client.Add).
 //
-// A key can have up to 4 KiB and a value up to 1 MiB. A transaction can have up to 4 MiB, 512 KiB of different
-// keys, 128 conditions, and 128 operations in each branch. One operation returns at most 1,280 KiB. Longer ranges are
-// returned in pages.
+// A key can have up to 4 KiB and a value up to 1 MiB. A transaction can have up to 4 MiB, and 4,000
+// different keys with 512 KiB in total. One operation returns at most 1,280 KiB. Longer ranges are returned in pages.
 //
 // # Timeouts and errors
 //

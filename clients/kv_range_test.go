@@ -180,7 +180,7 @@ func TestErrorsStateTheExceededLimit(t *testing.T) {
 			{"4096", func() error { _, err := c.Get(ctx, long); return err }},
 			{"1048576", func() error { _, err := c.Put(ctx, "k", append(large, 'x')); return err }},
 			{"4096", func() error { _, err := c.Range(ctx, clients.Prefix(long)); return err }},
-			{"128", func() error { _, err := txn.Commit(); return err }},
+			{"4096", func() error { _, err := txn.Commit(); return err }},
 		} {
 			err := f.do()
 			wantError(t, err, clients.CodeInvalid, clients.NotApplied)

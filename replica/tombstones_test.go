@@ -119,14 +119,14 @@ func TestTombstonesAreCollectedWhileTheFirstVoterIsBehind(t *testing.T) {
 // All replicas delete the tombstones on their event loops, so the steps of a collection must not follow each other at
 // once.
 func TestCollectionIsPaced(t *testing.T) {
-	const keys = 3 << 10
+	const keys, keysPerTxn = 3 << 10, 64
 	c := newTestCluster(t, 1)
 	c.configs[0].TombstonesMax = keys
 	c.crash(0)
 	c.runFor(time.Second)
-	for first := 0; first < keys; first += wire.OpsMax / 2 {
+	for first := 0; first < keys; first += keysPerTxn {
 		txn := wire.Op{Kind: wire.OpTxn}
-		for i := range wire.OpsMax / 2 {
+		for i := range keysPerTxn {
 			key := fmt.Append(nil, first+i)
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: key}, wire.Op{Kind: wire.OpDelete, Key: key})
 		}

@@ -18,12 +18,13 @@ var expiringKeysFlag = flag.Int("expiring", longtest.Pick(300, 2000), "number of
 // TestKeysExpire checks that keys are deleted after their TTL, and not before. All expire at the same moment, which is
 // the worst case.
 func TestKeysExpire(t *testing.T) {
+	const keysPerTxn = 128
 	c := startCluster(t, 3)
 	began := time.Now()
 	end := began.Add(time.Second + time.Duration(*expiringKeysFlag)*100*time.Microsecond)
 	for key := 0; key < *expiringKeysFlag; {
 		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTLMillis: uint64(max(time.Until(end).Milliseconds(), 1))}
-		for ; len(txn.Then) < wire.OpsMax && key < *expiringKeysFlag; key++ {
+		for ; len(txn.Then) < keysPerTxn && key < *expiringKeysFlag; key++ {
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "session/%08d", key), Expiry: ttl})
 		}
 		if !c.put(t, c.Servers[key%len(c.Servers)], wire.AppendOp(nil, &txn)) {

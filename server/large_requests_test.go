@@ -81,6 +81,24 @@ func TestKeysOfARequestAreLimited(t *testing.T) {
 	require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
 }
 
+func TestTransactionWithThousandsOfKeys(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	client := startCluster(t, 3).Dial(ctx)
+	var puts, gets []clients.Op
+	for i := range 4000 {
+		puts, gets = append(puts, clients.OpPut(fmt.Sprint(i), []byte("v"))), append(gets, clients.OpGet(fmt.Sprint(i)))
+	}
+	must(client.Txn(ctx).Then(puts...).Commit())(t)
+	read := must(client.Txn(ctx).Then(gets...).Commit())(t)
+	require.Equal(t, "v", string(read.Results[len(gets)-1].Value))
+	for _, ops := range [][]clients.Op{puts, gets} {
+		_, err := client.Txn(ctx).If(clients.Absent("k")).Then(ops...).Commit()
+		require.ErrorContains(t, err, "4001 different keys")
+		require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
+	}
+}
+
 // TestRequestOverBudget checks that a transaction that reads 8 MiB fails with ErrOverBudget and has no effect, while
 // one that reads 7 MiB succeeds (rules X11 and X12).
 func TestRequestOverBudget(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 const (
 	txnOpsMax = 64
-	// commitOpsMax is the limit of clients.Txn for conditions and for operations.
+	// commitOpsMax limits the conditions and the operations of a commit. It is the limit of clients.Txn for ranges.
 	commitOpsMax = 128
 	// Within these limits for all trees of a transaction, one command can read or delete them.
 	treeReadBytesMax   = 768 << 10

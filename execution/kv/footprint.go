@@ -62,6 +62,9 @@ func validate(op *wire.Op) error {
 	if n := max(len(op.Compares), len(op.Then), len(op.Else)); n > wire.OpsMax {
 		return fmt.Errorf("transaction: %d comparisons or operations in one list: the limit is %d", n, wire.OpsMax)
 	}
+	if n := rangesPerList(op); n > wire.RangesMax {
+		return fmt.Errorf("transaction: %d ranges in one list: the limit is %d", n, wire.RangesMax)
+	}
 	for i := range op.Compares {
 		c := &op.Compares[i]
 		err := validateCondition(c)
@@ -85,6 +88,26 @@ func validate(op *wire.Op) error {
 		}
 	}
 	return nil
+}
+
+// rangesPerList returns the largest number of ranges in the comparisons or in a branch of a transaction. Unlike keys,
+// the ranges of two commands are compared pair by pair.
+func rangesPerList(txn *wire.Op) (most int) {
+	for i := range txn.Compares {
+		if txn.Compares[i].Target == wire.CompareCount {
+			most++
+		}
+	}
+	for _, branch := range [][]wire.Op{txn.Then, txn.Else} {
+		ranges := 0
+		for i := range branch {
+			if branch[i].Kind.Ranged() {
+				ranges++
+			}
+		}
+		most = max(most, ranges)
+	}
+	return most
 }
 
 func validateSingleOp(op *wire.Op) error {

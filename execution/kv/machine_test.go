@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -307,6 +308,7 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 			Kind: wire.OpCompareAndSet, Key: []byte("k"), Compares: []wire.Compare{valueIs("l", "")},
 		}},
 		{"many operations", wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, wire.OpsMax+1)}},
+		{"many ranges", wire.Op{Kind: wire.OpTxn, Else: slices.Repeat([]wire.Op{readRange("a", "b")}, wire.RangesMax+1)}},
 		{"empty key to compare", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{valueIs("", "")}}},
 		{"unknown target in a transaction", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{{Key: []byte("k")}}}},
 		{"bad operation inside", wire.Op{Kind: wire.OpTxn, Else: []wire.Op{put("", "")}}},

@@ -35,7 +35,8 @@ const (
 	ResultMax     = 1088 << 10 // bytes of all values in the result of a transaction
 	ReadResultMax = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
 	BudgetMax     = 8 << 20    // bytes that one request reads, writes and returns
-	OpsMax        = 128        // comparisons, and operations in each branch, of a transaction
+	OpsMax        = 4096       // comparisons, and operations in each branch, of a transaction
+	RangesMax     = 128        // ranges among them, in each of the three lists
 
 	NameMax        = 64   // bytes of the name of a client or a member
 	HolderBytesMax = 128  // bytes of the description of a session's owner

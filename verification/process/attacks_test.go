@@ -105,7 +105,7 @@ var (
 		return op
 	})
 	expiringKeys = commands(64, func(*rawConn) wire.Op { // all expire at the same times
-		return txn(wire.OpsMax, func(int) wire.Op {
+		return txn(128, func(int) wire.Op {
 			op := put(randomKey(16), 1)
 			op.Expiry.TTLMillis = uint64(4000 - time.Now().UnixMilli()%4000)
 			return op
@@ -128,20 +128,20 @@ var (
 	})
 	manyRanges = commands(16, func(*rawConn) wire.Op { // comparing two footprints is as slow as it can be
 		part := func(int) wire.Op {
-			key := "a/" + strings.Repeat("x", server.FootprintBytesMax/(4*wire.OpsMax)-32) + randomKey(16)
+			key := "a/" + strings.Repeat("x", server.FootprintBytesMax/(4*wire.RangesMax)-32) + randomKey(16)
 			return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(key), End: []byte(key + "0")}
 		}
-		op := txn(wire.OpsMax, part)
-		op.Else = txn(wire.OpsMax, part).Then
+		op := txn(wire.RangesMax, part)
+		op.Else = txn(wire.RangesMax, part).Then
 		return op
 	})
 	nestedRanges = commands(256, func(*rawConn) wire.Op { // each overlaps all others in the conflict index
-		return txn(wire.OpsMax, func(int) wire.Op {
+		return txn(wire.RangesMax, func(int) wire.Op {
 			return wire.Op{Kind: wire.OpRange, Key: []byte(randomKey(16)), End: []byte("a0"), Limit: 1}
 		})
 	})
 
-	countingReads = flood{conns: 2, depth: 64, request: always(read(wire.Stale, txn(wire.OpsMax, func(int) wire.Op {
+	countingReads = flood{conns: 2, depth: 64, request: always(read(wire.Stale, txn(wire.RangesMax, func(int) wire.Op {
 		return wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
 	})))}
 	// Scans from random keys, so that the store maps all its table files into memory.
@@ -193,13 +193,13 @@ func putLargeValue(c *rawConn) { mustDo(c, command(put("a/large", wire.ValueMax)
 
 // deleteKeys writes keys under "a/d/", and deletes all but one in keepEvery.
 func deleteKeys(count, keepEvery int) func(*rawConn) {
-	const batchKeys = 16 * wire.OpsMax
+	const txnKeys, batchKeys = 128, 2048
 	return func(c *rawConn) {
 		for _, deleting := range []bool{false, true} {
 			for first := 0; first < count; first += batchKeys {
 				var batch []wire.ClientRequest
-				for next := first; next < first+batchKeys; next += wire.OpsMax {
-					batch = append(batch, command(txn(wire.OpsMax, func(i int) wire.Op {
+				for next := first; next < first+batchKeys; next += txnKeys {
+					batch = append(batch, command(txn(txnKeys, func(i int) wire.Op {
 						op := put(fmt.Sprintf("a/d/%08d", next+i), 1)
 						if deleting && (next+i)%keepEvery != 0 {
 							op.Kind = wire.OpDelete
