@@ -35,6 +35,8 @@ type Result struct {
 	// only an estimate, see WithTTL. It is set in the same cases as Lease. For Swap, Take, Expire, ExpireAt and Persist,
 	// it is the expiry before the operation.
 	Expires time.Time
+	// Claim is the rank of the claim on the key, or 0 if there is none, see OpClaim. It is set in the same cases as Lease.
+	Claim uint64
 	// LeaseGone is set if an operation in a transaction did not write anything because its lease does not exist.
 	LeaseGone bool
 	// Page is the result of OpRange and OpDeleteRange in transactions.
@@ -209,7 +211,7 @@ func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge, Omitted: r.Status == wire.OpResultTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
-		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.ExpiresAt),
+		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.ExpiresAt), Claim: r.Claim,
 		Replica: reply.Replica, Fast: reply.Fast, Local: reply.Local, Home: reply.Home, Age: reply.Age,
 	}
 }

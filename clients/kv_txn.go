@@ -47,6 +47,13 @@ func CompareVersion(key string, relation Relation, version uint64) Compare {
 	}}
 }
 
+// CompareSize compares the length of the value of a key in bytes. It is 0 if the key does not exist.
+func CompareSize(key string, relation Relation, bytes uint64) Compare {
+	return Compare{wire.Compare{
+		Key: []byte(key), Target: wire.CompareSize, Relation: wire.CompareRelation(relation), Version: bytes,
+	}}
+}
+
 // Exists is true if the key exists.
 func Exists(key string) Compare { return CompareVersion(key, Greater, 0) }
 
@@ -173,11 +180,12 @@ type TxnResult struct {
 	Home      ReplicaID // the replica that led the command for a contended key, see Reply.Home
 }
 
-// Commit sends the transaction and waits for its result.
-func (t *Txn) Commit() (TxnResult, error) {
-	var options []ReadOption
+// Commit sends the transaction and waits for its result. The options only apply if it only reads.
+func (t *Txn) Commit(options ...ReadOption) (TxnResult, error) {
 	if t.snapshot != nil {
-		options = append(options, t.snapshot)
+		options = []ReadOption{t.snapshot}
+	} else if !t.readOnly() {
+		options = nil
 	}
 	result, reply, err := t.client.execute(t.ctx, &t.op, t.snapshot != nil || t.readOnly(), options...)
 	if err != nil {

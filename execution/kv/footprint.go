@@ -36,7 +36,7 @@ func (Machine) Operations(payload []byte) int {
 	return len(op.Compares) + max(len(op.Then), len(op.Else))
 }
 
-// Grows implements execution.Grower. It returns false for operations that only read and delete.
+// Grows implements execution.Grower. It returns false for operations that only read, delete and claim.
 func (Machine) Grows(payload []byte) bool {
 	op, err := wire.DecodeOp(payload)
 	return err != nil || grows(op)
@@ -44,7 +44,7 @@ func (Machine) Grows(payload []byte) bool {
 
 func grows(op wire.Op) bool {
 	switch op.Kind {
-	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake:
+	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake, wire.OpClaim, wire.OpRelease:
 		return false
 	case wire.OpTxn:
 		return slices.ContainsFunc(op.Then, grows) || slices.ContainsFunc(op.Else, grows)
@@ -149,7 +149,7 @@ func validateSingleOp(op *wire.Op) error {
 
 func validateCondition(c *wire.Compare) error {
 	switch {
-	case c.Target < wire.CompareValue || c.Target > wire.CompareNumber:
+	case c.Target < wire.CompareValue || c.Target > wire.CompareLast:
 		return fmt.Errorf("compare target %d is unknown", c.Target)
 	case c.Relation < wire.Equal || c.Relation > wire.GreaterOrEqual:
 		return fmt.Errorf("compare relation %d is unknown", c.Relation)

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -16,15 +17,17 @@ import (
 // A saved value consists of the version (8 bytes, big endian) and the value of the key. When a key is deleted, its
 // tombstone is the version, with deletedBit set (View.DeleteWithTombstone). If versions started again, a client that
 // compares them could mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is
-// set and the lease ID is stored between the version and the value. If expiryBit is set, an expiry comes right before
-// the value.
+// set and the lease ID is stored between the version and the value. If claimBit is set, a claim follows. If expiryBit
+// is set, an expiry comes right before the value.
 
 const (
 	versionBytes = 8
 	deletedBit   = 1 << 63
 	leasedBit    = 1 << 62
 	expiryBit    = 1 << 61
+	claimBit     = 1 << 60
 	leaseBytes   = 16
+	claimBytes   = 8
 )
 
 // errMalformedValue is returned if the saved state contains a value that Machine did not write.
@@ -37,6 +40,7 @@ type keyState struct {
 	value     []byte
 	valueSize int              // length of the value; only set by executor.getHead
 	lease     epaxos.SessionID // zero if the key has no lease
+	claim     uint64           // rank of the claim; 0 if there is none
 	expiry    expiry
 }
 
@@ -46,9 +50,9 @@ func parseKeyState(saved []byte) (keyState, error) {
 		return keyState{}, errMalformedValue
 	}
 	version, rest := binary.BigEndian.Uint64(saved), saved[versionBytes:]
-	rec := keyState{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
+	rec := keyState{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit | claimBit)}
 	if !rec.found {
-		if len(rest) > 0 || version&(leasedBit|expiryBit) != 0 {
+		if len(rest) > 0 || version&(leasedBit|expiryBit|claimBit) != 0 {
 			return keyState{}, errMalformedValue
 		}
 		return rec, nil
@@ -58,6 +62,12 @@ func parseKeyState(saved []byte) (keyState, error) {
 			return keyState{}, errMalformedValue
 		}
 		rec.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
+	}
+	if version&claimBit != 0 {
+		if len(rest) < claimBytes {
+			return keyState{}, errMalformedValue
+		}
+		rec.claim, rest = binary.BigEndian.Uint64(rest), rest[claimBytes:]
 	}
 	if version&expiryBit != 0 {
 		var ok bool
@@ -71,9 +81,12 @@ func parseKeyState(saved []byte) (keyState, error) {
 
 // encode returns the saved value of a key that exists. It is the inverse of parseKeyState.
 func (rec *keyState) encode() []byte {
-	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytesMax)
+	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+claimBytes+expiryBytesMax)
 	if !rec.lease.IsZero() {
 		version, head = version|leasedBit, append(head, rec.lease[:]...)
+	}
+	if rec.claim != 0 {
+		version, head = version|claimBit, binary.BigEndian.AppendUint64(head, rec.claim)
 	}
 	if rec.expiry.stamp != 0 {
 		version, head = version|expiryBit, rec.expiry.append(head)
@@ -130,7 +143,7 @@ func (rec *keyState) visibleVersion() uint64 {
 func (rec keyState) result(status wire.OpStatus) wire.Result {
 	return wire.Result{
 		Status: status, Found: rec.found, Value: rec.value, Version: rec.visibleVersion(), Lease: rec.lease,
-		ExpiresAt: rec.expiry.deadline,
+		ExpiresAt: rec.expiry.deadline, Claim: rec.claim,
 	}
 }
 
@@ -150,6 +163,10 @@ func (rec *keyState) satisfies(c *wire.Compare) bool {
 			lease = rec.lease.Key()
 		}
 		order = cmp.Compare(lease, string(c.Value))
+	case wire.CompareSize:
+		order = cmp.Compare(uint64(rec.valueSize), c.Version)
+	case wire.CompareClaim:
+		order = cmp.Compare(cmp.Or(rec.claim, math.MaxUint64), c.Version)
 	case wire.CompareNumber:
 		number, ok := rec.number()
 		if !ok {

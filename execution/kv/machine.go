@@ -84,6 +84,8 @@ func (e *executor) apply(op *wire.Op) wire.Result {
 		return e.add(op)
 	case wire.OpExpire:
 		return e.setExpiry(op)
+	case wire.OpClaim, wire.OpRelease:
+		return e.setClaim(op)
 	case wire.OpRange, wire.OpDeleteRange:
 		return e.applyRange(op)
 	case wire.OpTxn:
@@ -141,7 +143,7 @@ func (e *executor) loadForCompare(key []byte, c *wire.Compare) keyState {
 	return e.getHead(key)
 }
 
-// put writes the next version of a key, which keeps its lease and its expiry.
+// put writes the next version of a key, which keeps its lease and its expiry, and loses its claim.
 func (e *executor) put(key []byte, before keyState, value []byte) wire.Result {
 	after := keyState{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
 	e.view.Put(string(key), after.encode())

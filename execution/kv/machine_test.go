@@ -214,6 +214,27 @@ func TestCompareNumber(t *testing.T) {
 	}
 }
 
+func TestCompareSizeAndClaim(t *testing.T) {
+	b := newKVTest(t)
+	holds := func(target wire.CompareTarget, operand uint64) bool {
+		c := wire.Compare{Key: []byte("k"), Target: target, Relation: wire.Equal, Version: operand}
+		return b.do(wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{c}}).Succeeded
+	}
+	const unclaimed = 1<<64 - 1
+	require.True(t, holds(wire.CompareSize, 0) && holds(wire.CompareClaim, unclaimed))
+	expiring := put("k", strings.Repeat("x", 1000))
+	expiring.Expiry = wire.Expiry{TTLMillis: 5, AtUnixMillis: 9}
+	b.do(expiring)
+	for _, rank := range []uint64{8, 7, 9} {
+		b.do(wire.Op{Kind: wire.OpClaim, Key: []byte("k"), Rank: rank})
+	}
+	require.True(t, holds(wire.CompareSize, 1000) && holds(wire.CompareClaim, 7))
+	got := b.do(get("k"))
+	require.Equal(t, []uint64{7, 9, 3}, []uint64{got.Claim, got.ExpiresAt, got.Version})
+	b.do(put("k", "v"))
+	require.True(t, holds(wire.CompareClaim, unclaimed))
+}
+
 // Then must be executed only if all comparisons are true. Its operations see each other's effects, and the other branch
 // must have no effect.
 func TestTransactionBranches(t *testing.T) {

@@ -26,6 +26,7 @@ type modelValue struct {
 	version uint64
 	deleted bool
 	expires bool
+	claim   uint64
 }
 
 func (m modelKV) do(op *wire.Op) (text string) {
@@ -57,6 +58,16 @@ func (m modelKV) do(op *wire.Op) (text string) {
 			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
 		}
 		return set(rec.value, "", "")
+	case wire.OpClaim, wire.OpRelease:
+		claims := op.Kind == wire.OpClaim && (rec.claim == 0 || op.Rank < rec.claim)
+		if !found || !claims && (op.Kind == wire.OpClaim || op.Rank != rec.claim) {
+			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
+		}
+		if rec.version, rec.claim = rec.version+1, 0; claims {
+			rec.claim = op.Rank
+		}
+		m[key] = rec
+		return fmt.Sprintf("ok v%d %q", rec.version, "")
 	case wire.OpAppend:
 		return set(rec.value+string(op.Value), "", "")
 	case wire.OpSwap:
@@ -128,6 +139,8 @@ func drawOp(t *rapid.T) wire.Op {
 	switch kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpLast)).Draw(t, "kind")); kind {
 	case wire.OpTxn:
 		return get(key)
+	case wire.OpClaim, wire.OpRelease:
+		return wire.Op{Kind: kind, Key: []byte(key), Rank: rapid.Uint64Range(1, 2).Draw(t, "rank")}
 	case wire.OpCompareAndSet:
 		return compareAndSet(key, "set", versionIs(key, wire.Equal, rapid.Uint64Range(0, 3).Draw(t, "version")))
 	case wire.OpRange, wire.OpDeleteRange:

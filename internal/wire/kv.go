@@ -25,8 +25,10 @@ const (
 	OpRange         // reads up to Limit keys of [Key, End) in ascending order; see Options
 	OpDeleteRange   // deletes up to Limit keys of [Key, End) in ascending order
 	OpExpire        // sets or removes the expiry of an existing key
+	OpClaim         // gives an existing key the claim Rank, unless it has a lower one
+	OpRelease       // removes the claim of a key if it is Rank
 
-	OpLast = OpExpire // the newest kind; tests use all kinds up to this one
+	OpLast = OpRelease // the newest kind; tests use all kinds up to this one
 )
 
 // RangeOptions determines what OpRange returns. At most one bit can be set.
@@ -71,6 +73,7 @@ type Op struct {
 	Folders  Folders          // for OpRange with RangeKeys: return only the first key of each folder
 	Lease    epaxos.SessionID // for put, compare-and-set and swap: attach the key to this lease; zero if none
 	Expiry   Expiry           // when the key expires; for the kinds that are Expirable
+	Rank     uint64           // for OpClaim and OpRelease; not 0
 	NoValue  bool             // for compare-and-set: do not return the current value if the comparison fails
 }
 
@@ -107,6 +110,10 @@ const (
 	CompareCount                            // compares the number of keys in [Key, End) with Version; only in transactions
 	CompareLease                            // compares the lease's SessionID.Key, or "", with Value; only in transactions
 	CompareNumber                           // compares the decimal value (0 if missing) with Number; only in transactions
+	CompareSize                             // compares the length of the value with Version; only in transactions
+	CompareClaim                            // compares the claim (2^64-1 if none) with Version; only in transactions
+
+	CompareLast = CompareClaim // the newest target
 )
 
 // CompareRelation is the required relation between the current and the given value or version.
@@ -196,6 +203,7 @@ type Result struct {
 	// ExpiresAt is Expiry.AtUnixMillis of the key for a get or a failed comparison, and the previous one for swap, take
 	// and OpExpire. It is 0 if there is none.
 	ExpiresAt uint64
+	Claim     uint64 // rank of the claim on the key, after a get or a failed comparison; 0 if there is none
 }
 
 // Pair is a key in the result of a range read.
@@ -267,6 +275,11 @@ func (e *encoder) encodeOp(encodeOp *Op) {
 		e.bytes(encodeOp.Key)
 		e.int(encodeOp.Delta)
 		e.encodeOptionalOpFields(encodeOp)
+	case OpClaim, OpRelease:
+		e.array(3)
+		e.uint(uint64(encodeOp.Kind))
+		e.bytes(encodeOp.Key)
+		e.uint(encodeOp.Rank)
 	case OpTxn:
 		e.array(4)
 		e.uint(uint64(encodeOp.Kind))
@@ -353,7 +366,9 @@ func (e *encoder) encodeCompare(c *Compare) {
 }
 
 // usesVersion reports whether the operand is Version.
-func (t CompareTarget) usesVersion() bool { return t == CompareVersion || t == CompareCount }
+func (t CompareTarget) usesVersion() bool {
+	return t == CompareVersion || t == CompareCount || t == CompareSize || t == CompareClaim
+}
 
 // encodeCondition encodes the fields of a comparison after its key.
 func (e *encoder) encodeCondition(c *Compare) {
@@ -401,6 +416,8 @@ func (d *decoder) decodeOp(txn bool) Op {
 		op.Compares = []Compare{d.decodeCondition(op.Key, CompareVersion)}
 	case OpIncrement, OpAdd:
 		op.Delta = d.int64("delta")
+	case OpClaim, OpRelease:
+		op.Rank = d.uint("rank", 1, math.MaxUint64)
 	case OpRange, OpDeleteRange:
 		op.End, op.Limit = d.bytesNoCopy("end", KeyMax), d.uint64("limit")
 		if op.Kind == OpRange {
@@ -435,6 +452,7 @@ func (d *decoder) decodeFolders() Folders {
 var opFields = [OpLast + 1]int{
 	OpGet: 2, OpPut: 3, OpDelete: 2, OpCompareAndSet: 6, OpIncrement: 3, OpTxn: 4,
 	OpAppend: 3, OpAdd: 3, OpSwap: 3, OpTake: 2, OpRange: 5, OpDeleteRange: 4, OpExpire: 2,
+	OpClaim: 3, OpRelease: 3,
 }
 
 func (d *decoder) decodeOps(field string) []Op {
@@ -463,7 +481,7 @@ func (d *decoder) decodeCompares() []Compare {
 
 func (d *decoder) decodeCompare() Compare {
 	fields := d.array("compare", 1, math.MaxInt)
-	c := d.decodeCondition(d.bytesNoCopy("compare key", KeyMax), CompareNumber)
+	c := d.decodeCondition(d.bytesNoCopy("compare key", KeyMax), CompareLast)
 	known := compareFields
 	if c.Target == CompareCount {
 		known++
@@ -498,6 +516,7 @@ const (
 	resultMinBytes    = 1 + resultFields
 	rangeResultFields = resultFields + 3      // fields of a Result that includes Pairs, Count and NextKey
 	leaseResultFields = rangeResultFields + 2 // fields of a Result that also includes Lease and ExpiresAt
+	claimResultFields = leaseResultFields + 1 // fields of a Result that also includes Claim
 	pairFields        = 3
 	pairMinBytes      = 1 + pairFields
 )
@@ -515,16 +534,16 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 func (e *encoder) encodeResult(r *Result) {
-	ranged := len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil
+	fields := resultFields
 	switch {
+	case r.Claim != 0:
+		fields = claimResultFields
 	case !r.Lease.IsZero() || r.ExpiresAt != 0:
-		ranged = true
-		e.array(leaseResultFields)
-	case ranged:
-		e.array(rangeResultFields)
-	default:
-		e.array(resultFields)
+		fields = leaseResultFields
+	case len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil:
+		fields = rangeResultFields
 	}
+	e.array(fields)
 	e.uint(uint64(r.Status))
 	e.bool(r.Found)
 	e.bytes(r.Value)
@@ -534,7 +553,7 @@ func (e *encoder) encodeResult(r *Result) {
 	for i := range r.Results {
 		e.encodeResult(&r.Results[i])
 	}
-	if !ranged {
+	if fields < rangeResultFields {
 		return
 	}
 	e.array(len(r.Pairs))
@@ -546,9 +565,12 @@ func (e *encoder) encodeResult(r *Result) {
 	}
 	e.uint(r.Count)
 	e.bytes(r.NextKey)
-	if !r.Lease.IsZero() || r.ExpiresAt != 0 {
+	if fields >= leaseResultFields {
 		e.encodeSessionID(&r.Lease)
 		e.uint(r.ExpiresAt)
+	}
+	if fields >= claimResultFields {
+		e.uint(r.Claim)
 	}
 }
 
@@ -582,6 +604,10 @@ func (d *decoder) decodeResult(txn bool) Result {
 		if extra > 0 {
 			extra--
 			r.ExpiresAt = d.uint("expires", 0, math.MaxInt64)
+		}
+		if extra > 0 {
+			extra--
+			r.Claim = d.uint64("claim")
 		}
 	}
 	d.skip(extra)

@@ -32,6 +32,8 @@ var opCodec = codec[Op]{
 		{"put with ttl", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTLMillis: 300, AtUnixMillis: 1 << 40}}},
 		{"expire", Op{Kind: OpExpire, Key: []byte("x"), Expiry: Expiry{TTLMillis: TTLMillisMax, AtUnixMillis: 1}}},
 		{"persist", Op{Kind: OpExpire, Key: []byte("x")}},
+		{"claim", Op{Kind: OpClaim, Key: []byte("x"), Rank: 7}},
+		{"release", Op{Kind: OpRelease, Key: []byte("x"), Rank: 7}},
 		{"put nothing", Op{Kind: OpPut, Key: []byte{}, Value: []byte{}}},
 		{"delete", Op{Kind: OpDelete, Key: []byte("x")}},
 		{"compare and set", Op{
@@ -107,6 +109,8 @@ func drawOp(t *rapid.T, txn bool) Op {
 		op.Value, op.Compares = drawBytes(t), []Compare{drawCompare(t, op.Key)}
 	case OpIncrement, OpAdd:
 		op.Delta = rapid.Int64().Draw(t, "delta")
+	case OpClaim, OpRelease:
+		op.Rank = drawNumber(t, 1, math.MaxUint64)
 	}
 	op.NoValue = op.Kind == OpCompareAndSet && rapid.Bool().Draw(t, "no value")
 	if op.Kind.Leasable() {
@@ -127,6 +131,8 @@ func drawTxnCompare(t *rapid.T) Compare {
 		c.Target, c.Value, c.Version = CompareLease, drawBytes(t), 0
 	case 2:
 		c.Target, c.Value, c.Version, c.Number = CompareNumber, nil, 0, rapid.Int64().Draw(t, "number")
+	case 3:
+		c.Target, c.Value = CompareTarget(drawNumber(t, uint64(CompareSize), uint64(CompareClaim))), nil
 	}
 	return c
 }
@@ -228,6 +234,7 @@ var resultCodec = codec[Result]{
 		{"count", Result{Status: OpOK, Count: 300}},
 		{"nothing yet", Result{Status: OpOK, NextKey: []byte("a")}},
 		{"leased", Result{Status: OpOK, Found: true, Value: []byte("v"), Version: 3, Lease: sampleSessionID(2)}},
+		{"claimed", Result{Status: OpOK, Found: true, Version: 3, Claim: 7}},
 		{"no lease", Result{Status: OpLeaseGone, Found: true, Version: 3}},
 		{"transaction on a range", Result{Status: OpOK, Succeeded: true, Results: []Result{{Status: OpOK, Count: 1}}}},
 	},
@@ -239,7 +246,7 @@ var resultCodec = codec[Result]{
 	encode: func(dst []byte, r Result) []byte { return AppendResult(dst, &r) },
 	decode: DecodeResult,
 	omitsLastField: func(r Result) bool {
-		return r.Lease.IsZero() && (len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil)
+		return r.Claim == 0 && (!r.Lease.IsZero() || len(r.Pairs) > 0 || r.Count > 0 || r.NextKey != nil)
 	},
 }
 
@@ -251,7 +258,7 @@ func drawResult(t *rapid.T) Result {
 	if rapid.Bool().Draw(t, "ranged") {
 		r.Pairs, r.Count, r.NextKey = drawList(t, 4, drawPair), drawNumber(t, 0, math.MaxUint64), drawBytes(t)
 	}
-	r.Lease = drawSession(t)
+	r.Lease, r.Claim = drawSession(t), drawNumber(t, 0, math.MaxUint64)
 	return r
 }
 

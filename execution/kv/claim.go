@@ -1,0 +1,26 @@
+package kv
+
+import "github.com/epaxos/epaxos/internal/wire"
+
+// A claim is a number on a key with which optimistic writers take turns (docs/decisions/0056-claims.md). The machine
+// only stores and compares it: it never refuses a write because of a claim.
+
+// setClaim executes OpClaim and OpRelease. Like a change of the expiry, a change of the claim writes the next version.
+func (e *executor) setClaim(op *wire.Op) wire.Result {
+	rec := e.getHead(op.Key)
+	changes, claim := rec.claim == 0 || op.Rank < rec.claim, op.Rank
+	if op.Kind == wire.OpRelease {
+		changes, claim = rec.claim == op.Rank, 0
+	}
+	switch {
+	case !rec.found || !changes:
+	case e.grownBytes+rec.valueSize > wire.GrowthBytesMax:
+		return wire.Result{Status: wire.OpLimitExceeded, Found: true, Version: rec.version}
+	default:
+		e.grownBytes += rec.valueSize
+		rec = e.get(op.Key)
+		rec.version, rec.claim = rec.version+1, claim
+		e.view.Put(string(op.Key), rec.encode())
+	}
+	return wire.Result{Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion()}
+}
