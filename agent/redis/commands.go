@@ -2,7 +2,6 @@ package redis
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -23,6 +22,7 @@ const (
 	flagBarrier    // runs after all earlier commands, and not in transactions or scripts
 	flagNoQueue    // is executed at once even between MULTI and EXEC; does not run in scripts
 	flagNoScript   // does not run in scripts
+	flagNoMulti    // does not run in transactions
 	flagSplittable // runs in parts if it has too many keys
 )
 
@@ -63,7 +63,7 @@ var commands = []command{
 	{"decrby", 3, flagWrite, oneKey, increment(-1)},
 	{"incrbyfloat", 3, flagWrite, oneKey, incrementFloat},
 	{"epaxos.add", -3, flagWrite, oneKey, epaxosAdd},
-	{"epaxos.peek", 2, flagRead | flagBarrier, oneKey, immediateCommand(epaxosPeek)},
+	{"epaxos.peek", 2, flagRead | flagNoScript | flagNoMulti, oneKey, epaxosPeek},
 
 	{"expire", -3, flagWrite, oneKey, expire(seconds)},
 	{"pexpire", -3, flagWrite, oneKey, expire(millis)},
@@ -177,14 +177,26 @@ func immediateCommand(run func(request) reply) func(request) step {
 	}
 }
 
+// chunkLength returns how many of the keys with these names fit into one transaction, but at least one.
+func (r request) chunkLength(names []string) int {
+	prefix, bytes := r.keyPrefix(*r.db), 0
+	for i, name := range names {
+		if bytes += keyCost(prefix + name); bytes > txnKeyBytesMax {
+			return max(i, 1)
+		}
+	}
+	return len(names)
+}
+
 // executeInChunks executes a command with more keys than one transaction can have. Each part is atomic.
 func executeInChunks(cmd *command, r request) reply {
 	var sum int64
 	var values []reply
 	bytes := 0
-	for keys := range slices.Chunk(r.args[1:], txnKeysMax) {
-		r.args = append([]string{r.name}, keys...)
-		part, err := r.conn.execute(cmd.parse(r), nil)
+	for names := r.args[1:]; len(names) > 0; {
+		n := r.chunkLength(names)
+		r.args, names = append([]string{r.name}, names[:n]...), names[n:]
+		part, err := r.conn.executeStep(cmd.parse(r))
 		if err != nil {
 			return partialErrorReply(err, sum*boolToInt(cmd.flags&flagWrite != 0))
 		}

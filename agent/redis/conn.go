@@ -14,7 +14,7 @@ import (
 )
 
 // pendingBytesMax limits the commands of a pipeline that we collect before we execute them.
-const pendingBytesMax = 128 << 10
+const pendingBytesMax = 512 << 10
 
 const (
 	stepOverheadBytes = 256 // memory for a parsed command, in addition to its arguments
@@ -46,6 +46,7 @@ type conn struct {
 	multi                *multiState       // nil outside of MULTI
 	watchedVersions      map[string]uint64 // the version of each key at WATCH
 	watchFailed          bool              // whether a WATCH has failed, so that EXEC must not succeed
+	aloneUntil           time.Time         // until then, it shares no batch with other connections
 	closing              bool
 
 	pendingSteps     []step // commands that are parsed, but not executed
@@ -207,30 +208,11 @@ func (c *conn) dispatch(args []string) step {
 		c.executePending()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}
-	if cmd.flags&flagSplittable != 0 && len(args)-1 > txnKeysMax {
+	if cmd.flags&flagSplittable != 0 && r.chunkLength(args[1:]) < len(args)-1 {
 		c.executePending()
 		return replyStep(executeInChunks(cmd, r))
 	}
 	return cmd.parse(r)
-}
-
-// executePending executes the pending commands and sends their replies.
-func (c *conn) executePending() {
-	parsed := c.workMemory.Held() // memory for the replies that pendingSteps already contains
-	defer c.workMemory.Set(0)
-	for steps := c.pendingSteps; len(steps) > 0; {
-		n := batchLength(steps)
-		for _, r := range c.executeAll(steps[:n]) {
-			c.out.encode(r)
-		}
-		c.workMemory.Set(parsed)
-		if c.out.Flush() != nil {
-			c.closing = true
-			break
-		}
-		steps = steps[n:]
-	}
-	c.pendingSteps, c.pendingBytes = nil, 0
 }
 
 func sizeOfArgs(args []string) (bytes int) {

@@ -23,8 +23,6 @@ func increment(sign int64) func(request) step {
 		}
 		return singleOpStep(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
 			switch sum, err := result.Int(); {
-			case result.Omitted:
-				return errReplyOmitted
 			case err != nil:
 				return errNotInteger
 			case !result.Succeeded:
@@ -64,14 +62,8 @@ func epaxosAdd(r request) step {
 
 // epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's
 // writes through this agent, but may lack the latest ones of others.
-func epaxosPeek(r request) reply {
-	ctx, cancel := r.conn.commandContext()
-	defer cancel()
-	result, err := r.conn.user.Client.Get(ctx, r.key(1), clients.SessionConsistent)
-	if err != nil {
-		return errorReply(err)
-	}
-	return valueOf(result)
+func epaxosPeek(r request) step {
+	return singleOpStep(op{kind: opPeek, key: r.key(1), needsOldValue: true}, valueOf)
 }
 
 func incrementFloat(r request) step {

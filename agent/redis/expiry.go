@@ -106,12 +106,10 @@ func expire(u timeUnit) func(request) step {
 		case err != nil:
 			return errorStep(err)
 		case len(conditions) == 0:
-			return singleOpStep(o, func(result clients.Result) reply {
-				return replyIfExpirySet(result, boolToInt(result.Found))
-			})
+			return singleOpStep(o, func(result clients.Result) reply { return boolToInt(result.Found) })
 		}
 		return viewStep(func(v *view) reply {
-			old := v.get(o.key).expiry.at
+			old := v.head(o.key).expiry.at
 			never := old.IsZero()
 			refused := conditions["nx"] && !never || conditions["xx"] && never ||
 				conditions["gt"] && (never || !x.at.After(old)) || conditions["lt"] && !never && !x.at.Before(old)
@@ -120,18 +118,9 @@ func expire(u timeUnit) func(request) step {
 	}
 }
 
-// replyIfExpirySet returns r if an opExpire has succeeded. Otherwise, conn.expireLargeValues could not change the
-// expiry either, and the reply is an UNKNOWN error.
-func replyIfExpirySet(result clients.Result, r reply) reply {
-	if !result.Succeeded {
-		return respError("UNKNOWN the expiry of this large value may not have been changed: send the command on its own")
-	}
-	return r
-}
-
 func persist(r request) step {
 	return singleOpStep(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
-		return replyIfExpirySet(result, boolToInt(!result.Expires.IsZero()))
+		return boolToInt(!result.Expires.IsZero())
 	})
 }
 

@@ -49,7 +49,7 @@ func rename(r request) step {
 		if !e.found {
 			return respError("ERR no such key")
 		}
-		moves := from != to && (replace || !v.get(to).found)
+		moves := from != to && (replace || !v.head(to).found)
 		if moves {
 			v.put(to, e.value, expiry{at: e.expiry.at, ttl: e.expiry.ttl})
 			v.delete(from)
@@ -74,7 +74,7 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	if span.From = max(span.From, from); span.From >= span.End {
 		return nil, "", nil
 	}
-	ctx, cancel := r.conn.commandContext()
+	ctx, cancel := r.conn.server.commandContext()
 	defer cancel()
 	page, err := r.conn.user.Client.Range(ctx, span, clients.KeysOnly(), clients.Limit(limit))
 	for _, pair := range page.Pairs {
@@ -149,7 +149,7 @@ func listKeys(r request) reply {
 // applyToAllPages applies an operation to all pages of a database, and returns the number of keys.
 func (r request) applyToAllPages(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
 	for span := clients.Prefix(r.keyPrefix(db)); span.From != ""; {
-		ctx, cancel := r.conn.commandContext()
+		ctx, cancel := r.conn.server.commandContext()
 		result, err := r.conn.user.Client.Begin(ctx, operation(span)).Wait()
 		cancel()
 		if err != nil {

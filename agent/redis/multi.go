@@ -1,6 +1,10 @@
 package redis
 
-import "strings"
+import (
+	"maps"
+	"slices"
+	"strings"
+)
 
 // multiState contains the commands between MULTI and EXEC.
 type multiState struct {
@@ -18,7 +22,7 @@ type queuedCommand struct {
 func (m *multiState) enqueue(cmd *command, args []string, err error) reply {
 	switch {
 	case err != nil:
-	case cmd.flags&flagBarrier != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
+	case cmd.flags&(flagBarrier|flagNoMulti) != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
 		err = respError("ERR Command not allowed inside a transaction")
 	case m.bytes+sizeOfArgs(args) > commandBytesMax:
 		err = respErrorf("ERR the commands of a transaction can have at most %d MiB", commandBytesMax>>20)
@@ -55,7 +59,7 @@ func exec(r request) step {
 	if discard(r); m.failed || watchFailed {
 		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
-	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes
+	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes + costOfKeys(maps.Keys(watched))
 	if !c.workMemory.Take(parsed) {
 		return errorStep(errOutOfMemory)
 	}
@@ -64,13 +68,16 @@ func exec(r request) step {
 	for i, q := range m.queue {
 		steps[i] = q.cmd.parse(request{conn: c, name: q.cmd.name, args: q.args, db: &db})
 	}
-	if len(watched) == 0 && db == c.db {
-		return combineSteps(steps) // it can share a round trip with the rest of the pipeline
+	whole := combineSteps(steps)
+	whole.keys, whole.watched = slices.AppendSeq(whole.keys, maps.Keys(watched)), watched
+	if db == c.db {
+		return whole
 	}
+	// The keys of the next commands depend on whether the SELECT in this transaction takes effect.
 	parsed = c.workMemory.Held()
 	c.executePending()
 	c.workMemory.Set(parsed)
-	result, err := c.execute(combineSteps(steps), watched)
+	result, err := c.executeStep(whole)
 	if err != nil {
 		return errorStep(err)
 	}
@@ -94,11 +101,11 @@ func watch(r request) reply {
 	if len(keys) == 0 {
 		return statusOK
 	}
-	if len(c.watchedVersions)+len(keys) > txnKeysMax {
+	if costOfKeys(slices.Values(keys))+costOfKeys(maps.Keys(c.watchedVersions)) > txnKeyBytesMax {
 		c.watchFailed = true
 		return errTooManyKeys
 	}
-	ctx, cancel := c.commandContext()
+	ctx, cancel := c.server.commandContext()
 	defer cancel()
 	results, err := readKeys(ctx, c.user.Client, keys)
 	if err != nil {

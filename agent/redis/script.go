@@ -34,7 +34,7 @@ func (c *conn) compileScript(source string) (*script, error) {
 	if known, ok := c.user.scripts.get(digest); ok {
 		return known, nil
 	}
-	ctx, cancel := c.commandContext()
+	ctx, cancel := c.server.commandContext()
 	defer cancel()
 	if !c.user.interpreterSlots.acquire(ctx) {
 		return nil, errScriptTimeout
@@ -146,7 +146,7 @@ func eval(r request) step {
 			return nil
 		})
 	}
-	return viewStep(func(v *view) reply {
+	return step{keys: keys, digest: digest, run: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
 			v.err = errScriptTimeout
 			return nil
@@ -158,7 +158,7 @@ func eval(r request) step {
 		}
 		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
-	}, keys...)
+	}}
 }
 
 // scriptRun is one attempt to run a script.
@@ -329,7 +329,7 @@ func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 			}
 		}
 		if depth == replyDepthMax {
-			if sr.view.err == nil && len(sr.view.changedKeys()) > 0 {
+			if sr.view.err == nil && len(sr.view.before) > 0 {
 				sr.view.err = respError("ERR the reply of the script is nested too deeply; nothing was written")
 			}
 			return respError("ERR reached lua stack limit")

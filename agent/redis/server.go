@@ -9,9 +9,13 @@
 //
 // # Implementation
 //
-// Each command is parsed into a step (step.go). Most steps are a fixed list of operations, which the cluster executes
-// in one round trip. The others, such as scripts, run on a view: a local copy of their keys, whose changes are
-// committed if no version has changed (view.go). A view can execute operations too, so each command is defined once.
+// Each command is parsed into a step (step.go). Most steps are a fixed list of operations. The others, such as scripts,
+// need a view: a local copy of their keys (view.go). A view can execute operations too, so each command is defined once.
+//
+// All steps that a connection has received form a job (execute.go). Jobs that need the same keys on a view wait for
+// each other and then run together (queue.go). A batch executes its jobs with one transaction (batch.go): it decides
+// which operations the cluster can execute (plan.go), runs the rest on a view (evaluation.go), and commits both if the
+// view is still current (commit.go). Batches that conflict take turns (claims.go).
 package redis
 
 import (
@@ -76,16 +80,16 @@ type Server struct {
 // userState is what the connections of one user share. No user can see, evict or wait for that of another one.
 type userState struct {
 	*agent.User
-	locks            keyLocks
+	queues           queues
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
-	rereadSlots      semaphore
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
 	state, _ := s.userStates.LoadOrStore(user, &userState{
-		User: user, interpreterSlots: make(semaphore, interpretersMax), rereadSlots: make(semaphore, rereadsMax),
+		User: user, interpreterSlots: make(semaphore, interpretersMax),
+		queues: queues{server: s, user: user, byName: map[string]*queue{}},
 	})
 	return state.(*userState)
 }

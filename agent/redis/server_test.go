@@ -38,6 +38,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// txnKeysMax is the number of short keys that a transaction can use.
+const txnKeysMax = txnOpsMax / 2
+
 func check(t *testing.T, err error) {
 	t.Helper()
 	require.NoError(t, err)
@@ -100,11 +103,18 @@ func startFixtureWithProfile(t *testing.T, profile string, options Options, acco
 		if err := <-served; !errors.Is(err, ErrServerClosed) {
 			t.Error(err)
 		}
-		if locks := len(f.stateOf(users.Default()).locks.queues); f.memory.Total() != 0 || locks != 0 {
-			t.Errorf("%d bytes and %d locks were not released", f.memory.Total(), locks)
+		if queues := len(f.stateOf(users.Default()).queues.byName); f.memory.Total() != 0 || queues != 0 {
+			t.Errorf("%d bytes and %d queues were not released", f.memory.Total(), queues)
 		}
 	})
 	return f
+}
+
+// holdRequests keeps requests from being sent to the cluster until resume is called.
+func (f *fixture) holdRequests() (resume func()) {
+	resumed := make(chan struct{})
+	f.beforeRequest.Store(new(func() { <-resumed }))
+	return func() { close(resumed) }
 }
 
 type client struct {
@@ -119,6 +129,22 @@ func (f *fixture) dial() *client {
 	f.t.Cleanup(func() { socket.Close() })
 	return &client{socket, f.t, bufio.NewReader(socket)}
 }
+
+// dialPipe is like dial, but the agent receives each pipeline without gaps.
+func (f *fixture) dialPipe() *client {
+	ours, theirs := net.Pipe()
+	f.t.Cleanup(func() { ours.Close() })
+	f.startConn(&gaplessConn{Conn: theirs, in: bufio.NewReaderSize(theirs, 1<<20)})
+	return &client{ours, f.t, bufio.NewReader(ours)}
+}
+
+// gaplessConn receives a whole write of the other end at once, so that deadlines cannot divide it.
+type gaplessConn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+func (c *gaplessConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
 // readReply returns the next reply as text. Errors are reduced to their code.
 func (c *client) readReply() string {
@@ -151,13 +177,17 @@ func (c *client) readReplies(n int) string {
 
 // do sends a pipeline of commands, which are separated by semicolons.
 func (c *client) do(pipeline string) string {
+	c.send(pipeline)
+	return c.readReplies(strings.Count(pipeline, ";") + 1)
+}
+
+func (c *client) send(pipeline string) {
 	var text strings.Builder
 	for line := range strings.SplitSeq(pipeline, ";") {
 		args, _ := splitInline(line)
 		text.WriteString(encodeCommand(args))
 	}
 	io.WriteString(c, text.String())
-	return c.readReplies(strings.Count(pipeline, ";") + 1)
 }
 
 func (c *client) expect(pipeline, want string) {
@@ -168,16 +198,17 @@ func (c *client) expect(pipeline, want string) {
 }
 
 // repeatNumbered repeats a text, and replaces # by the numbers from 0 to n-1.
-func repeatNumbered(text string, n int) (all string) {
+func repeatNumbered(text string, n int) string {
+	var all strings.Builder
 	for i := range n {
-		all += strings.ReplaceAll(text, "#", strconv.Itoa(i))
+		all.WriteString(strings.ReplaceAll(text, "#", strconv.Itoa(i)))
 	}
-	return all
+	return all.String()
 }
 
 func TestRoundTripsPerCommand(t *testing.T) {
 	f := startFixture(t)
-	c := f.dial()
+	c := f.dialPipe()
 	for _, test := range []struct {
 		pipeline, want string
 		requests       int64
@@ -193,18 +224,25 @@ func TestRoundTripsPerCommand(t *testing.T) {
 		{"incr a", "ERR", 1},
 		{"multi; set n 0 nx ex 900; incr n; persist n; ttl n; exec; get n", "OK QUEUED QUEUED QUEUED QUEUED [OK 1 1 -1] 1", 1},
 		{"epaxos.add n 1 ex 900; epaxos.add n 1; epaxos.add a 1", "OK OK ERR", 1},
-		{"epaxos.add n 1; get n", "OK 4", 2},
+		{"epaxos.add n 1; get n", "OK 4", 1},
 		{"epaxos.peek n", "4", 1},
 		{"append a y; append a z", "2 3", 2},
 		{`eval "return redis.call('get', KEYS[1])" 1 a`, "xyz", 1},
 		{`eval "return redis.call('del', KEYS[1])" 1 a`, "1", 2},
-		{`eval "return redis.call('mget', 'a', 'n')" 0`, "[nil 4]", 3},
+		{`eval "return redis.call('mget', 'a', 'n')" 0`, "[nil 4]", 1},
 		{"watch n; multi; incr n; exec", "OK OK QUEUED [5]", 2},
 		{"set n 9223372036854775807; incr n; get n", "OK ERR 9223372036854775807", 2},
+		{"epaxos.peek p; epaxos.add p 2; epaxos.peek p; epaxos.add p 1; epaxos.peek p", "nil OK 2 OK 3", 2},
+		{"epaxos.peek p; set p 7; epaxos.peek p", "3 OK 7", 1},
+		{"get p; expire p 900; getdel p; getset p 1; getdel p", "7 1 7 nil 1", 1},
+		{`set p 1; eval "return redis.call('incr', 'p')" 0; get p`, "OK 2 2", 2},
+		{`watch p; incr p; multi; incr q; exec; get q`, "OK 3 OK QUEUED nil nil", 3},
+		{repeatNumbered(`eval "return redis.call('incr', KEYS[1])" 1 s#; get t#;`, 500) + "ping", strings.Repeat("1 nil ", 500) + "PONG", 2},
+		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("1 ", 500) + "PONG", 2},
 	} {
 		f.requestCount.Store(0)
 		if c.expect(test.pipeline, test.want); f.requestCount.Load() != test.requests {
-			t.Errorf("%s: %d requests, want %d", test.pipeline, f.requestCount.Load(), test.requests)
+			t.Errorf("%.200s: %d requests, want %d", test.pipeline, f.requestCount.Load(), test.requests)
 		}
 	}
 }
@@ -261,6 +299,13 @@ func TestManyKeys(t *testing.T) {
 	_, err := store.Put(t.Context(), "redis/other", nil)
 	check(t, err)
 	c.expect("mset"+repeatNumbered(" k# v", txnKeysMax+1)+"; dbsize", "ERR 0")
+	c.expect("mset"+repeatNumbered(" k# v", txnKeysMax)+"; del"+repeatNumbered(" k#", 2*txnKeysMax), "OK 2048")
+	for _, command := range []string{"incr k#;", "append k# x;", "set k# v xx ex 900;"} {
+		if got := c.do("multi;" + repeatNumbered(command, txnKeysMax) + "exec"); strings.Contains(got, "ERR") || !strings.HasSuffix(got, "]") {
+			t.Errorf("%s in a transaction: %s", command, got[len(got)-40:])
+		}
+	}
+	c.expect(`eval "for i = 0, 2047 do redis.call('del', 'k' .. i) end" 0; dbsize`, "nil 0")
 	c.expect(repeatNumbered("set k# #;", 2000)+"dbsize; keys k1?99x*; keys k[12]99", strings.Repeat("OK ", 2000)+"2000 [] [k199 k299]")
 	c.expect("mget none"+repeatNumbered(" k#", 300)+"; del"+repeatNumbered(" k#", 300), "[nil"+repeatNumbered(" #", 300)+"] 300")
 	found := 0
@@ -280,7 +325,7 @@ func TestManyKeys(t *testing.T) {
 func TestFailedTransactionsWriteNothing(t *testing.T) {
 	c := startFixture(t).dial()
 	c.expect(`eval "redis.call('set', 'a', 1) pcall(string.rep, 'x', 1e9)" 0; append b x; get a`, "ERR 1 nil")
-	c.expect(`eval "for i = 0, 128 do redis.pcall('set', i, 1) end" 0; get 0`, "ERR nil")
+	c.expect(`eval "for i = 0, 2048 do redis.pcall('set', i, 1) end" 0; get 0`, "ERR nil")
 	c.expect("watch"+repeatNumbered(" k#", txnKeysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
 	c.expect("watch b; set b y; multi; select 1; exec; get b", "OK OK OK QUEUED nil y")
 }
@@ -294,7 +339,7 @@ func TestScriptCache(t *testing.T) {
 func TestShutdownWaitsForReplies(t *testing.T) {
 	f := startFixture(t)
 	idle, busy := f.dial(), f.dial()
-	held := f.stateOf(f.users.Default()).locks.lock(t.Context(), []string{"redis/0/a"})
+	resume := f.holdRequests()
 	io.WriteString(busy, "append a x\n")
 	poll.Until(t, "a request", func() (any, bool) {
 		n := f.requestCount.Load()
@@ -303,7 +348,7 @@ func TestShutdownWaitsForReplies(t *testing.T) {
 	stopped := make(chan error)
 	go func() { stopped <- f.Shutdown(t.Context()) }()
 	got := idle.readReply()
-	f.stateOf(f.users.Default()).locks.unlock(held)
+	resume()
 	if got += " " + busy.readReplies(2); got != "closed 1 closed" {
 		t.Errorf("the clients received %s", got)
 	}
@@ -398,10 +443,12 @@ func TestRereadsAreLimited(t *testing.T) {
 	c, large := f.dial(), strings.Repeat("x", 600<<10)
 	c.do(repeatNumbered("set k# "+large+";", 12) + "ping")
 	f.requestCount.Store(0)
-	if c.do("mget" + strings.Repeat(" k0", 12)); f.requestCount.Load() != 2 {
-		t.Errorf("%d requests for one key, want 2", f.requestCount.Load())
+	if c.do("mget" + strings.Repeat(" k0", 12)); f.requestCount.Load() != 1 {
+		t.Errorf("%d requests for one key, want 1", f.requestCount.Load())
 	}
-	// There is room for one value, and some more reads can start before it arrives.
+	if c.expect("exists"+repeatNumbered(" k#", 12), "12"); f.requestCount.Load() != 2 {
+		t.Error("EXISTS has read the omitted values")
+	}
 	f.exhaustMemoryExcept(2 * valueBytesMax)
 	c.expect("mget"+repeatNumbered(" k#", 12), "OOM")
 }
@@ -518,6 +565,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 	for _, command := range []string{
 		"get big", "mget big a", "epaxos.peek big", "keys *", "scan 0", "command", "setrange b 50000 x", "append big x",
 		`eval "return string.rep('x', 50000)" 0`, "multi;" + strings.Repeat("time;", 50) + "exec", "getdel big",
+		"exists" + repeatNumbered(" k#", 50),
 	} {
 		if got := c.do(command); !strings.HasSuffix(got, "OOM") {
 			t.Errorf("%.40s without room: %.40s", command, got)

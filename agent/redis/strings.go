@@ -13,22 +13,15 @@ const (
 )
 
 func valueOf(result clients.Result) reply {
-	switch {
-	case result.Omitted:
-		return errReplyOmitted
-	case result.Found:
-		return result.Value
-	default:
+	if !result.Found {
 		return nil
 	}
+	return result.Value
 }
 
 // readValueStep returns a step that computes its reply from the value of a key. A missing key is empty.
 func readValueStep(key string, makeReply func(value []byte) reply) step {
 	return singleOpStep(op{kind: opGet, key: key, needsOldValue: true}, func(result clients.Result) reply {
-		if result.Omitted {
-			return errReplyOmitted
-		}
 		return makeReply(result.Value)
 	})
 }
@@ -130,7 +123,7 @@ func getEx(r request) step {
 		return getDel(r)
 	}
 	ops := []op{o, {kind: opGet, key: o.key, needsOldValue: true}}
-	return opsStep(ops, func(results []clients.Result) reply { return replyIfExpirySet(results[0], valueOf(results[1])) })
+	return opsStep(ops, func(results []clients.Result) reply { return valueOf(results[1]) })
 }
 
 func mget(r request) step {
@@ -158,7 +151,7 @@ func msetNX(r request) step {
 	}
 	puts := mset(r)
 	return viewStep(func(v *view) reply {
-		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.get(key).found }) {
+		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.head(key).found }) {
 			return int64(0)
 		}
 		v.runStep(puts)

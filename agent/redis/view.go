@@ -2,8 +2,6 @@ package redis
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
@@ -13,20 +11,32 @@ import (
 const (
 	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
 	budgetBytes   = 64 << 20
-	errOverBudget = respError("ERR the script or transaction needs too much memory or too many instructions; " +
-		"nothing was written")
+	errOverBudget = respError("ERR the command, script or transaction needs too much memory or too many " +
+		"instructions; nothing was written")
+	errIncomplete = respError("NOTAPPLIED a key has not been read yet") // no client sees it, because the batch tries again
 )
 
-// view is a local copy of some keys. It reads other keys when they are first used.
+// view contains the keys of a snapshot with the changes of the steps so far. It never waits for the cluster. If a step
+// needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So one evaluation
+// usually finds everything that the batch has to read for the next one.
 type view struct {
-	ctx           context.Context
-	client        *clients.Client
-	memory        *memory.Reservation
-	reservedBytes int // bytes taken from memory; they stay reserved for the next attempt
-	entries       map[string]*entry
-	readCount     int   // reads from the cluster; after two, the entries may be from different moments
+	ctx      context.Context
+	snapshot map[string]clients.Result
+	entries  map[string]*entry // the keys that steps have used
+	declared keySet
+	keyBytes int  // the keyCost of the declared keys and of all entries
+	exact    bool // whether to abort a step instead of guessing
+
+	hasMissingKeys bool     // whether some entries are not in the snapshot
+	omittedKeys    []string // keys whose values were needed, but are omitted in the snapshot
+
+	// These fields describe the current step.
+	before        map[string]entry    // the entries that it has changed, as they were before
+	memory        *memory.Reservation // nil if the view charges nothing
+	budgetBytes   int
 	chargedBytes  int   // the used part of budgetBytes
-	err           error // if it is set, replies are meaningless and nothing is committed
+	reservedBytes int   // bytes taken from memory
+	err           error // if it is set, the reply is meaningless and the step must be undone
 }
 
 // entry is a key in a view. Values are shared with replies, and must not be changed in place.
@@ -34,93 +44,116 @@ type entry struct {
 	version uint64 // the key's version in the cluster
 	found   bool
 	value   []byte
+	omitted bool   // whether value is unknown, and not in view.omittedKeys
 	expiry  expiry // expiry.keep is set until a step changes the expiry
 	written bool
 }
 
-func getOps(keys []string) []clients.Op {
-	ops := make([]clients.Op, len(keys))
-	for i, key := range keys {
-		ops[i] = clients.OpGet(key)
-	}
-	return ops
-}
-
-// readKeys reads keys atomically. A single key needs no transaction, and so no write to a disk.
-func readKeys(ctx context.Context, client *clients.Client, keys []string) ([]clients.Result, error) {
-	if len(keys) == 1 {
-		result, err := client.Get(ctx, keys[0])
-		return []clients.Result{result}, err
-	}
-	result, err := client.Txn(ctx).Then(getOps(keys)...).Commit()
-	return result.Results, err
-}
-
-func (v *view) fetchKeys(keys []string) {
-	if v.err != nil || len(keys) == 0 {
-		return
-	}
-	if len(v.entries)+len(keys) > txnKeysMax {
-		v.err = errTooManyKeys
-		return
-	}
-	var results []clients.Result
-	if results, v.err = readKeys(v.ctx, v.client, keys); v.err == nil {
-		v.storeResults(keys, results)
+func (b *batch) newView(ctx context.Context, snapshot map[string]clients.Result) *view {
+	return &view{
+		ctx: ctx, snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact,
+		entries: map[string]*entry{}, before: map[string]entry{},
 	}
 }
 
-func (v *view) storeResults(keys []string, results []clients.Result) {
-	if v.readCount++; v.entries == nil {
-		v.entries = map[string]*entry{}
+func (v *view) beginStep(memory *memory.Reservation, budgetBytes int) {
+	if len(v.before) > 0 {
+		v.before = map[string]entry{}
 	}
-	var omitted []string
-	for i, r := range results {
-		if r.Omitted {
-			omitted = append(omitted, keys[i])
-			continue
-		}
-		v.chargeBudget(len(r.Value))
-		v.entries[keys[i]] = &entry{
-			version: r.Version, found: r.Found, value: r.Value, expiry: expiry{at: r.Expires, keep: true},
-		}
-	}
-	v.fetchKeys(omitted)
+	v.memory, v.budgetBytes, v.chargedBytes, v.reservedBytes, v.err = memory, budgetBytes, 0, 0, nil
 }
 
-func (v *view) get(key string) *entry {
-	if v.entries[key] == nil {
-		v.fetchKeys([]string{key})
+func (v *view) undoStep() {
+	for key, e := range v.before {
+		*v.entries[key] = e
 	}
+}
+
+// writtenBytes returns the size of the values that the current step has written.
+func (v *view) writtenBytes() (bytes int) {
+	for key := range v.before {
+		bytes += len(v.entries[key].value)
+	}
+	return bytes
+}
+
+// head returns a key without making sure that it has its value.
+func (v *view) head(key string) *entry {
 	if v.err != nil {
 		return &entry{}
+	}
+	if e := v.entries[key]; e != nil {
+		return e
+	}
+	if !v.declared[key] {
+		if v.keyBytes += keyCost(key); v.keyBytes > txnKeyBytesMax {
+			v.err = errTooManyKeys
+			return &entry{}
+		}
+	}
+	r, known := v.snapshot[key]
+	if !known {
+		v.hasMissingKeys = true
+		v.guess()
+	}
+	v.entries[key] = &entry{
+		version: r.Version, found: r.Found, value: r.Value, omitted: r.Omitted, expiry: expiry{at: r.Expires, keep: true},
 	}
 	return v.entries[key]
 }
 
+func (v *view) get(key string) *entry {
+	e := v.head(key)
+	if e.omitted {
+		e.omitted, v.omittedKeys = false, append(v.omittedKeys, key)
+		v.guess()
+	}
+	return e
+}
+
+func (v *view) guess() {
+	if v.exact {
+		v.err = errIncomplete
+	}
+}
+
+// change returns the entry of a key that the current step is about to write.
+func (v *view) change(key string) *entry {
+	e := v.head(key)
+	if v.err != nil {
+		return &entry{}
+	}
+	if _, saved := v.before[key]; !saved {
+		v.before[key] = *e
+	}
+	e.written = true
+	return e
+}
+
 func (v *view) put(key string, value []byte, x expiry) {
 	v.chargeBudget(len(value))
-	e := v.get(key)
-	if e.found, e.value, e.written = true, value, true; !x.keep {
+	e := v.change(key)
+	if e.found, e.value, e.omitted = true, value, false; !x.keep {
 		e.expiry = x
 	}
 }
 
 func (v *view) delete(key string) {
-	if e := v.get(key); e.found {
+	if v.head(key).found {
+		e := v.change(key)
 		*e = entry{version: e.version, written: true}
 	}
 }
 
-// chargeBudget counts bytes against budgetBytes and the user's memory. If either is exhausted, it sets v.err. It
+// chargeBudget counts bytes against the budget and the user's memory. If either is exhausted, it sets v.err. It
 // reports whether the step can continue.
 func (v *view) chargeBudget(bytes int) bool {
-	if v.err != nil {
-		return false
+	if v.err != nil || v.memory == nil {
+		return v.err == nil
 	}
 	v.chargedBytes += bytes
 	switch more := v.chargedBytes - v.reservedBytes + 1024; { // 1 KiB extra, to lock the pool less often
-	case v.chargedBytes > budgetBytes:
+	case v.chargedBytes > v.budgetBytes:
 		v.err = errOverBudget
 	case v.chargedBytes <= v.reservedBytes:
 	case v.memory.Take(more):
@@ -131,6 +164,7 @@ func (v *view) chargeBudget(bytes int) bool {
 	return v.err == nil
 }
 
+// runStep runs a part of a script or transaction.
 func (v *view) runStep(s step) reply {
 	if v.err != nil {
 		return nil
@@ -147,10 +181,13 @@ func (v *view) runStep(s step) reply {
 
 // apply executes an operation as the cluster would.
 func (v *view) apply(o op) clients.Result {
-	e := v.get(o.key)
+	e := v.head(o.key)
+	if o.needsOldValue || o.kind == opIncrement || o.kind == opAdd {
+		e = v.get(o.key)
+	}
 	result := clients.Result{Succeeded: true, Found: e.found, Value: e.value, Expires: e.expiry.at}
 	switch o.kind {
-	case opGet:
+	case opGet, opPeek:
 	case opPut, opPutIfAbsent, opPutIfPresent:
 		if result.Succeeded = o.kind == opPut || e.found == (o.kind == opPutIfPresent); result.Succeeded {
 			v.put(o.key, o.value, o.expiry)
@@ -159,7 +196,8 @@ func (v *view) apply(o op) clients.Result {
 		v.delete(o.key)
 	case opExpire:
 		if e.found && !(o.expiry.at.IsZero() && e.expiry.at.IsZero()) {
-			e.expiry, e.written = o.expiry, true
+			v.get(o.key) // the commit writes the value again
+			v.change(o.key).expiry = o.expiry
 		}
 	case opIncrement, opAdd:
 		n, err := result.Int()
@@ -169,42 +207,8 @@ func (v *view) apply(o op) clients.Result {
 		}
 		result.Value = strconv.AppendInt(nil, n+o.delta, 10)
 		if v.put(o.key, result.Value, keepExpiry); e.expiry.at.IsZero() {
-			e.expiry = o.expiry
+			v.change(o.key).expiry = o.expiry
 		}
 	}
 	return result
-}
-
-// changedKeys returns the sorted keys that commit would write.
-func (v *view) changedKeys() (keys []string) {
-	for key, e := range v.entries {
-		if e.written {
-			keys = append(keys, key)
-		}
-	}
-	slices.Sort(keys)
-	return keys
-}
-
-// commit writes the changes if all keys still have their versions. Otherwise, it returns false, and the view contains
-// the current state or an error.
-func (v *view) commit(ctx context.Context) bool {
-	keys := slices.Sorted(maps.Keys(v.entries))
-	txn := v.client.Txn(ctx).Else(getOps(keys)...)
-	for _, key := range keys {
-		e := v.entries[key]
-		txn.If(clients.CompareVersion(key, clients.Equal, e.version))
-		switch {
-		case e.written && e.found:
-			txn.Then(clients.OpPut(key, e.value, e.expiry.putOptions()...))
-		case e.written:
-			txn.Then(clients.OpDelete(key))
-		}
-	}
-	result, err := txn.Commit()
-	*v = view{ctx: v.ctx, client: v.client, memory: v.memory, reservedBytes: v.reservedBytes, err: err}
-	if err == nil && !result.Succeeded {
-		v.storeResults(keys, result.Results)
-	}
-	return result.Succeeded
 }

@@ -1,0 +1,306 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	// txnOpsMax is the cluster's limit for the conditions of a transaction, and for its operations.
+	txnOpsMax = 4096
+	// txnKeyBytesMax is the cluster's limit for the keys of a transaction.
+	txnKeyBytesMax = 512 << 10
+	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
+	// that several steps read together.
+	sharedBytesMax = 8 << 20
+	// keyOverheadBytes is the memory for the operations, conditions and results of a key in a step.
+	keyOverheadBytes = 1 << 10
+)
+
+// keyCost returns what a key counts towards txnKeyBytesMax. The minimum leaves room for two conditions on each key.
+func keyCost(key string) int { return max(len(key), 2*txnKeyBytesMax/txnOpsMax) }
+
+func costOfKeys(keys iter.Seq[string]) (bytes int) {
+	for key := range keys {
+		bytes += keyCost(key)
+	}
+	return bytes
+}
+
+type keySet map[string]bool
+
+// batch executes the steps of some jobs in order, and all at one moment.
+//
+// Each key is either local or remote. The steps on local keys run in the agent, on a view of a snapshot. The operations
+// on remote keys are passed to the cluster. One transaction then checks that the snapshot is still current, writes the
+// changes of the view, and executes these operations. If it fails, it returns a new snapshot for the next attempt. A
+// batch that writes nothing needs no transaction: it takes effect at the moment of its snapshot.
+//
+// A key is remote as long as possible, because this needs no read and cannot conflict.
+type batch struct {
+	server    *Server
+	client    *clients.Client
+	jobs      []*job
+	shared    bool // whether the jobs come from a queue
+	stepCount int  // steps that use the cluster
+	keyCount  int  // keys of all steps, with repetitions
+
+	declared     keySet // the keys that are known before the steps run
+	declaredCost int    // the sum of their keyCost
+	local        keySet // the declared keys that are local
+	undeclared   keySet // the other keys that scripts have used in the last evaluation; they are local too
+
+	snapshot     map[string]clients.Result // keys at one moment after the last job has arrived; values may be omitted
+	peeked       map[string]clients.Result // keys at the nearest replica, for EPAXOS.PEEK
+	keyMemory    *memory.Reservation       // keyOverheadBytes for each of keyCount
+	valueMemory  *memory.Reservation       // the values in snapshot and peeked
+	resultMemory *memory.Reservation       // the values that remote operations may return
+
+	claims claims
+	// exact is set if the batch must only access what its steps need, so that a refusal is certainly their fault. It then
+	// neither guesses keys nor claims them.
+	exact bool
+}
+
+func newBatch(s *Server, user *agent.User, jobs []*job, shared bool) *batch {
+	b := &batch{
+		server: s, client: user.Client, jobs: jobs, shared: shared, declared: keySet{}, local: keySet{},
+		valueMemory: s.memory.Reserve(user.Name), resultMemory: s.memory.Reserve(user.Name),
+		keyMemory: s.memory.Reserve(user.Name), claims: newClaims(jobs[0].arrivedAt, s.options.Timeout),
+	}
+	for s := range b.steps() {
+		if s.usesCluster() {
+			b.stepCount++
+		}
+		b.keyCount += len(s.keys)
+		for _, key := range s.keys {
+			if b.declared[key] = true; s.run != nil {
+				b.local[key] = true
+			}
+		}
+	}
+	b.declaredCost = costOfKeys(maps.Keys(b.declared))
+	return b
+}
+
+func (b *batch) steps() iter.Seq[*step] {
+	return func(yield func(*step) bool) {
+		for _, j := range b.jobs {
+			for i := range j.steps {
+				if !yield(&j.steps[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (b *batch) canSplit() bool { return b.shared || b.stepCount > 1 }
+
+// execute sets the replies of all jobs, or returns an error for all of them. If the error is a respError, nothing was
+// written. A job that is too expensive for a shared batch is ended with errSplit, and removed from b.jobs.
+func (b *batch) execute() error {
+	if b.declaredCost > txnKeyBytesMax {
+		return errTooManyKeys
+	}
+	ctx, cancel := b.server.commandContext()
+	defer cancel()
+	if !b.keyMemory.Take(b.keyCount * keyOverheadBytes) {
+		return errOutOfMemory
+	}
+	defer b.keyMemory.Set(0)
+	defer b.valueMemory.Set(0)
+	defer b.resultMemory.Set(0)
+	defer b.claims.releaseAll(b.server, b.client)
+	for ctx.Err() == nil {
+		done, err := b.attempt(ctx)
+		speculated := len(b.undeclared) > 1 || len(b.claims.busy) > 0
+		switch {
+		case done:
+			return nil
+		case err == nil:
+		case speculated && !b.exact && !b.canSplit() && isRefusal(err) && !errors.As(err, new(respError)):
+			b.exact, b.undeclared = true, nil
+		default:
+			return err
+		}
+	}
+	return errContended
+}
+
+// attempt evaluates the steps and commits the result. If it returns neither true nor an error, it has learned something
+// for the next attempt.
+func (b *batch) attempt(ctx context.Context) (done bool, err error) {
+	p, err := b.newPlan()
+	if err == nil {
+		err = b.readMissingKeys(ctx, p)
+	}
+	if err != nil {
+		return false, err
+	}
+	e := b.newEvaluation(ctx, p)
+	expensive, err := e.runJobs()
+	switch {
+	case expensive != nil:
+		b.jobs = slices.DeleteFunc(b.jobs, func(j *job) bool { return j == expensive })
+		expensive.done <- errSplit
+		return false, nil
+	case b.noteUsedKeys(e) || e.view.hasMissingKeys:
+		return false, nil
+	case len(e.view.omittedKeys) > 0:
+		return false, b.readOmittedValues(ctx, e.view.omittedKeys)
+	case err != nil:
+		return false, err
+	case e.writes():
+		if done, err = b.commit(ctx, e); !done {
+			return false, err
+		}
+	case len(p.remote) > 0: // a single read is cheaper than a transaction, and cannot fail
+		b.makeLocal(maps.Keys(p.remote))
+		return false, nil
+	}
+	e.setReplies()
+	return true, nil
+}
+
+func (b *batch) makeLocal(keys iter.Seq[string]) {
+	for key := range keys {
+		b.local[key] = true
+	}
+}
+
+// noteUsedKeys makes the keys local that scripts have used without declaring them. It reports whether another step has
+// treated one of them as remote.
+func (b *batch) noteUsedKeys(e *evaluation) (wasRemote bool) {
+	b.undeclared = keySet{}
+	for key := range e.view.entries {
+		switch {
+		case !b.declared[key]:
+			b.undeclared[key] = true
+		case !b.local[key]:
+			b.local[key], wasRemote = true, true
+		}
+	}
+	return wasRemote
+}
+
+func (b *batch) localKeys() []string {
+	return slices.AppendSeq(slices.Collect(maps.Keys(b.local)), maps.Keys(b.undeclared))
+}
+
+// readMissingKeys reads a new snapshot unless it has all local keys, and the keys that the plan peeks at.
+func (b *batch) readMissingKeys(ctx context.Context, p *plan) (err error) {
+	if keys := b.localKeys(); !containsAll(b.snapshot, keys) {
+		results, err := readKeys(ctx, b.client, keys)
+		if err != nil {
+			return err
+		}
+		b.setSnapshot(keys, results)
+	}
+	if !containsAll(b.peeked, p.peekedKeys) {
+		b.peeked, err = b.readValues(ctx, p.peekedKeys, clients.SessionConsistent)
+	}
+	return err
+}
+
+func containsAll(results map[string]clients.Result, keys []string) bool {
+	return !slices.ContainsFunc(keys, func(key string) bool {
+		_, ok := results[key]
+		return !ok
+	})
+}
+
+// setSnapshot replaces the snapshot. It omits the values for which the user has no room, because no step may need them.
+func (b *batch) setSnapshot(keys []string, results []clients.Result) {
+	b.snapshot, b.peeked = make(map[string]clients.Result, len(keys)), nil
+	b.valueMemory.Set(0)
+	for i, r := range results {
+		if !b.valueMemory.Take(len(r.Value)) {
+			r.Value, r.Omitted = nil, true
+		}
+		b.snapshot[keys[i]] = r
+	}
+}
+
+// readOmittedValues completes the snapshot, or discards it if one of the keys has changed.
+func (b *batch) readOmittedValues(ctx context.Context, keys []string) error {
+	if b.shared {
+		return errSplit
+	}
+	results, err := b.readValues(ctx, keys)
+	if err != nil {
+		return err
+	}
+	for key, r := range results {
+		if r.Version != b.snapshot[key].Version {
+			if b.snapshot = nil; b.canSplit() {
+				return errSplit
+			}
+			return nil
+		}
+		b.snapshot[key] = r
+	}
+	return nil
+}
+
+// readValues reads keys with as many requests as their values need.
+func (b *batch) readValues(
+	ctx context.Context, keys []string, options ...clients.ReadOption,
+) (map[string]clients.Result, error) {
+	complete := make(map[string]clients.Result, len(keys))
+	for len(keys) > 0 {
+		results, err := readKeys(ctx, b.client, keys, options...)
+		if err != nil {
+			return nil, err
+		}
+		var omitted []string
+		for i, r := range results {
+			switch {
+			case r.Omitted:
+				omitted = append(omitted, keys[i])
+			case !b.valueMemory.Take(len(r.Value)):
+				return nil, errOutOfMemory
+			default:
+				complete[keys[i]] = r
+			}
+		}
+		if held := b.valueMemory.Held(); held > budgetBytes || held > sharedBytesMax && b.canSplit() {
+			return nil, errOverBudget
+		}
+		keys = omitted
+	}
+	return complete, nil
+}
+
+// readKeys reads keys atomically. If their values are too large for one response, some are omitted.
+func readKeys(
+	ctx context.Context, client *clients.Client, keys []string, options ...clients.ReadOption,
+) ([]clients.Result, error) {
+	var read clients.TxnResult
+	var err error
+	if len(keys) == 1 {
+		read.Results = make([]clients.Result, 1)
+		read.Results[0], err = client.Get(ctx, keys[0], options...)
+	} else {
+		read, err = client.Txn(ctx).Then(getOps(keys)...).Commit(options...)
+	}
+	if err != nil && !isRefusal(err) { // a read has no effect, even if its outcome is unknown
+		err = respErrorf("NOTAPPLIED %v", err)
+	}
+	return read.Results, err
+}
+
+func getOps(keys []string) []clients.Op {
+	ops := make([]clients.Op, len(keys))
+	for i, key := range keys {
+		ops[i] = clients.OpGet(key)
+	}
+	return ops
+}

@@ -1,0 +1,197 @@
+package redis
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+const incrementScript = `eval "return redis.call('incr', KEYS[1])" 1 hot`
+
+// startRestricted starts an agent whose user may write the keys that start with "hot", and read those with "ro". It also
+// returns the agent of an administrator.
+func startRestricted(t *testing.T) (restricted, admin *fixture) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
+	check(t, err)
+	admin = startFixtureWithProfile(t, profile, options)
+	user := clients.User{Name: "shop", Write: []string{"redis/0/hot"}, Read: []string{"redis/0/ro"}}
+	check(t, admin.users.Default().Client.Admin().SetUser(t.Context(), user))
+	return startFixtureWithProfile(t, shop, options), admin
+}
+
+// doTogether sends each pipeline on its own connection while a script on the key "hot" is running, so that they form the
+// next batch.
+func (f *fixture) doTogether(pipelines []string) (replies []string) {
+	resume, queues := f.holdRequests(), &f.stateOf(f.users.Default()).queues
+	var conns []*client
+	for i, pipeline := range append([]string{incrementScript}, pipelines...) {
+		conns = append(conns, f.dialPipe())
+		conns[i].send(pipeline)
+		poll.Until(f.t, "the job to be queued", func() (any, bool) {
+			queues.mu.Lock()
+			defer queues.mu.Unlock()
+			q := queues.byName["redis/0/hot"]
+			return nil, q != nil && len(q.waiting) == i
+		})
+	}
+	resume()
+	for i, pipeline := range pipelines {
+		replies = append(replies, conns[i+1].readReplies(strings.Count(pipeline, ";")+1))
+	}
+	return replies
+}
+
+func TestScriptsOfConnectionsShareACommit(t *testing.T) {
+	f := startFixture(t)
+	for i, got := range f.doTogether(slices.Repeat([]string{incrementScript}, 30)) {
+		require.Equal(t, strconv.Itoa(i+2), got)
+	}
+	require.EqualValues(t, 4, f.requestCount.Load())
+}
+
+func TestBadCommandsDoNotFailTheirBatch(t *testing.T) {
+	const write = `eval "redis.call('incrby', KEYS[1], 100) `
+	for name, test := range map[string]struct{ pipeline, want string }{
+		"forbidden key":    {write + `redis.call('get', 'secret')" 1 hot`, "NOPERM"},
+		"forbidden write":  {write + `redis.call('set', 'ro', 1)" 1 hot`, "NOPERM"},
+		"in a pipeline":    {"set secret 1; " + `eval "return 1" 1 hot; get hot2`, "NOPERM 1 nil"},
+		"endless":          {write + `while true do end" 1 hot`, "ERR"},
+		"unsupported":      {write + `cmsgpack.pack(1)" 1 hot`, "ERR"},
+		"too large":        {write + `redis.call('set', 'hot2', ('x'):rep(2^20 + 1))" 1 hot`, "ERR"},
+		"too many keys":    {write + `for i = 1, 3000 do redis.call('get', 'hot' .. i) end" 1 hot`, "ERR"},
+		"slow but correct": {`eval "for i = 1, 1e6 do end return 1" 1 hot`, "1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, _ := startRestricted(t)
+			replies := f.doTogether([]string{incrementScript, test.pipeline, incrementScript, incrementScript})
+			require.Equal(t, test.want, replies[1])
+			require.ElementsMatch(t, []string{"2", "3", "4"}, slices.Delete(replies, 1, 2))
+			f.dial().expect("get hot", "4")
+		})
+	}
+}
+
+// The first snapshot of a batch must not serve a script that arrives later.
+func TestQueuedReadSeesEarlierWrites(t *testing.T) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	interpreters := f.stateOf(f.users.Default()).interpreterSlots
+	first, second := f.dial(), f.dial()
+	read := "evalsha " + first.do(`script load "return redis.call('get', KEYS[1])"`) + " 1 k"
+	for range interpretersMax {
+		interpreters.acquire(t.Context())
+	}
+	first.send(read)
+	poll.Until(t, "the first read", func() (any, bool) { return nil, f.requestCount.Load() == 1 })
+	other.expect("set k new", "OK")
+	second.send(read)
+	interpreters.release()
+	require.Equal(t, "new", second.readReply())
+}
+
+// Between any two requests of the far agent, the near one makes several.
+func TestFarAgentGetsItsTurn(t *testing.T) {
+	for name, test := range map[string]struct{ near, far string }{
+		"scripts":      {incrementScript, incrementScript},
+		"plain writes": {"incr hot", incrementScript},
+		"only read":    {"incr hot", `eval "return redis.call('incrby', 'copy', redis.call('get', KEYS[1]))" 1 hot`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+			near, far := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options)
+			var stop atomic.Bool
+			var running sync.WaitGroup
+			defer running.Wait()
+			defer stop.Store(true)
+			nearClient := near.dial()
+			nearClient.expect("set hot 0", "OK")
+			running.Go(func() {
+				for !stop.Load() {
+					if _, err := strconv.Atoi(nearClient.do(test.near)); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+			far.beforeRequest.Store(new(func() {
+				count := near.requestCount.Load()
+				poll.Until(t, "the near agent", func() (any, bool) { return nil, stop.Load() || near.requestCount.Load() > count+3 })
+			}))
+			_, err := strconv.Atoi(far.dial().do(test.far))
+			check(t, err)
+			require.LessOrEqual(t, far.requestCount.Load(), int64(8))
+			// The near agent continues, so the claim is gone.
+			before := far.dial().do("get hot")
+			poll.Until(t, "the next write", func() (any, bool) { return nil, far.dial().do("get hot") != before })
+		})
+	}
+}
+
+func TestAbandonedClaimIsReleased(t *testing.T) {
+	t.Parallel()
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: 5 * time.Second})
+	c, store := f.dial(), f.users.Default().Client
+	c.expect("set k 1", "OK")
+	_, err := store.Begin(t.Context(), clients.OpClaim("redis/0/k", 1)).Wait()
+	check(t, err)
+	c.expect("get k", "1")
+	c.expect("setnx k 2", "0")
+	result, err := store.Get(t.Context(), "redis/0/k")
+	check(t, err)
+	require.Zero(t, result.Claim)
+}
+
+// Additions ignore claims. They must not keep the rest of a pipeline from succeeding.
+func TestPipelineSurvivesIgnoredClaims(t *testing.T) {
+	f, admin := startRestricted(t)
+	c := f.dialPipe()
+	var replied atomic.Bool
+	f.beforeRequest.Store(new(func() {
+		if !replied.Load() {
+			admin.dial().expect("epaxos.add hot 0", "OK")
+		}
+	}))
+	c.send("append hot2 x; " + incrementScript)
+	require.Equal(t, "1", c.readReply())
+	replied.Store(true)
+	require.Equal(t, "1", c.readReply())
+}
+
+// A batch claims and guesses keys that its user may not be allowed to write or read.
+func TestSpeculationNeedsNoRights(t *testing.T) {
+	f, admin := startRestricted(t)
+	c, other := f.dial(), admin.dial()
+	other.expect("mset hot:name hot:a hot:a 5", "OK")
+	c.expect(`eval "return redis.call('get', redis.call('get', 'hot:name') or 'secret')" 0`, "5")
+	f.requestCount.Store(0)
+	f.beforeRequest.Store(new(func() {
+		if n := f.requestCount.Load(); n <= 2 {
+			other.expect(fmt.Sprint("set ro ", n), "OK")
+		}
+	}))
+	c.expect(`eval "return redis.call('incrby', 'hot', redis.call('get', KEYS[1]))" 1 ro`, "2")
+}
+
+// A command that the cluster can execute does not conflict, even in a batch with a script.
+func TestRemoteKeysAreNotValidated(t *testing.T) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	f.beforeRequest.Store(new(func() { other.do("incr a; incr b") }))
+	f.dialPipe().expect("get a; "+incrementScript+"; epaxos.add b 1; incr a", "2 1 OK 3")
+	require.EqualValues(t, 2, f.requestCount.Load())
+}

@@ -1,0 +1,90 @@
+package redis
+
+import (
+	"context"
+	"maps"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// commit executes the transaction of an evaluation, and reports whether its conditions were true. If not, it prepares
+// the next attempt.
+func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err error) {
+	if ctx.Err() != nil {
+		return false, errContended
+	}
+	// The commit has its own deadline. Otherwise, contention would usually end with an unknown outcome.
+	commitCtx, cancel := b.server.commandContext()
+	defer cancel()
+	txn := b.client.Txn(commitCtx)
+	for _, o := range e.remoteOps {
+		txn.Then(o.toClientOp())
+	}
+	b.addLocalKeys(txn, e.view)
+	keys := b.localKeys() // the keys of the next snapshot
+	for key, use := range e.plan.remote {
+		conditions := use.conditions(key)
+		if use.writes {
+			conditions = append(conditions, b.claims.condition(key))
+		}
+		if len(conditions) > 0 { // without any, additions commute
+			txn.If(conditions...)
+			keys = append(keys, key)
+		}
+	}
+	result, err := txn.Else(b.claims.ops(keys, !b.exact)...).Else(getOps(keys)...).Commit()
+	if err != nil {
+		return false, err
+	}
+	if !result.Succeeded {
+		b.setSnapshot(keys, result.Results[len(result.Results)-len(keys):])
+		return false, b.prepareRetry(ctx, e)
+	}
+	e.setRemoteResults(result.Results)
+	for key, entry := range e.view.entries {
+		if entry.written { // this has removed the claim
+			delete(b.claims.busy, key)
+		}
+	}
+	return true, nil
+}
+
+// addLocalKeys adds the conditions that all keys of a view are unchanged, and the writes of the view.
+func (b *batch) addLocalKeys(txn *clients.Txn, v *view) {
+	for key, e := range v.entries {
+		txn.If(clients.CompareVersion(key, clients.Equal, e.version))
+		if !e.written {
+			continue
+		}
+		b.claims.observe(key, b.snapshot[key], false, true)
+		if txn.If(b.claims.condition(key)); e.found {
+			txn.Then(clients.OpPut(key, e.value, e.expiry.putOptions()...))
+		} else {
+			txn.Then(clients.OpDelete(key))
+		}
+	}
+}
+
+// prepareRetry uses the new snapshot to find out why the commit of an evaluation has failed.
+func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
+	explained := false
+	for key, now := range b.snapshot {
+		if entry := e.view.entries[key]; entry != nil {
+			changed := now.Version != entry.version
+			explained = b.claims.observe(key, now, changed, entry.written) || changed || explained
+		} else if use := e.plan.remote[key]; use != nil {
+			if !use.satisfiedBy(now) {
+				b.local[key], explained = true, true
+			}
+			explained = b.claims.observe(key, now, false, use.writes) || explained
+		}
+	}
+	if !explained { // the same transaction could fail again
+		b.makeLocal(maps.Keys(e.plan.remote))
+	}
+	if b.claims.areIgnored() && b.canSplit() { // the other steps must not fail with those that use this key
+		return errSplit
+	}
+	b.claims.pause(ctx)
+	return nil
+}

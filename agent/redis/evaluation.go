@@ -1,0 +1,152 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// evaluation is one run of the steps of a batch. It has no effect outside the agent.
+type evaluation struct {
+	batch     *batch
+	plan      *plan
+	view      *view // the local keys
+	nearest   *view // the keys that EPAXOS.PEEK reads, with the additions of the steps so far
+	workBytes int   // the budget that all steps have used
+
+	outcomes      []stepOutcome // one for each step
+	remoteOps     []op
+	remoteResults []remoteResult // one for each of remoteOps
+}
+
+// stepOutcome is the reply of a step, or the results from which makeReply computes it after the commit.
+type stepOutcome struct {
+	reply     reply
+	makeReply func([]clients.Result) reply
+	results   []clients.Result
+}
+
+// remoteResult is the place for the result of a remote operation.
+type remoteResult struct {
+	job    *job
+	result *clients.Result
+}
+
+func (b *batch) newEvaluation(ctx context.Context, p *plan) *evaluation {
+	return &evaluation{batch: b, plan: p, view: b.newView(ctx, b.snapshot), nearest: b.newView(ctx, b.peeked)}
+}
+
+// runJobs runs all steps. It stops at an error that concerns the whole batch, or at a job that is too expensive for a
+// shared one. If the view lacks keys or values, the outcomes and the error are meaningless.
+func (e *evaluation) runJobs() (expensive *job, err error) {
+	b := e.batch
+	for _, j := range b.jobs {
+		j.memory.Set(j.parsedBytes)
+		workBefore := e.workBytes
+		for i := range j.steps {
+			s, budget := &j.steps[i], budgetBytes
+			if b.shared {
+				budget = sharedBytesMax - (e.workBytes - workBefore)
+			}
+			if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
+				return nil, errSplit
+			}
+			switch err := e.runStep(j, s, budget); {
+			case err == nil:
+			case errors.Is(err, errOverBudget) && b.shared:
+				return j, nil
+			case errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys), errors.Is(err, errScriptTimeout):
+				return nil, err
+			default: // the step was aborted
+				e.view.undoStep()
+				e.outcomes[len(e.outcomes)-1] = stepOutcome{reply: errorReply(err)}
+			}
+		}
+	}
+	return nil, nil
+}
+
+// runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.
+func (e *evaluation) runStep(j *job, s *step, budget int) error {
+	v, held := e.view, j.memory.Held()
+	v.beginStep(j.memory, budget)
+	var outcome stepOutcome
+	keptBytes := 0
+	switch {
+	case e.hasChanged(s.watched):
+		outcome.reply = nullArray{}
+	case s.run != nil:
+		outcome.reply = s.run(v)
+		keptBytes = sizeOfReply(outcome.reply) + v.writtenBytes()
+	default:
+		outcome = stepOutcome{makeReply: s.makeReply, results: make([]clients.Result, len(s.ops))}
+		for i, o := range s.ops {
+			if e.apply(j, o, &outcome.results[i]); o.needsOldValue {
+				keptBytes += len(outcome.results[i].Value)
+			}
+		}
+	}
+	e.outcomes, e.workBytes = append(e.outcomes, outcome), e.workBytes+v.chargedBytes
+	if j.memory.Set(held); v.err == nil && !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
+		return errOutOfMemory
+	}
+	return v.err
+}
+
+// hasChanged reports whether a watched key has changed. For remote keys, the commit checks this.
+func (e *evaluation) hasChanged(watched map[string]uint64) bool {
+	for key, version := range watched {
+		if e.batch.local[key] {
+			if entry := e.view.head(key); entry.written || entry.version != version {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// apply executes an operation on a local key, or adds it to the commit.
+func (e *evaluation) apply(j *job, o op, result *clients.Result) {
+	if e.batch.local[o.key] {
+		*result = e.view.apply(o)
+		return
+	}
+	if use := e.plan.remote[o.key]; use == nil || use.peeksAtNearest() {
+		if *result = e.nearest.apply(o); o.kind == opPeek {
+			return
+		}
+	}
+	e.remoteOps, e.remoteResults = append(e.remoteOps, o), append(e.remoteResults, remoteResult{j, result})
+}
+
+func (e *evaluation) writes() bool {
+	for _, entry := range e.view.entries {
+		if entry.written {
+			return true
+		}
+	}
+	return slices.ContainsFunc(e.remoteOps, op.isWrite)
+}
+
+// setRemoteResults takes the results of a commit. Their memory passes from the batch to the jobs.
+func (e *evaluation) setRemoteResults(results []clients.Result) {
+	for i, r := range e.remoteResults {
+		*r.result = results[i]
+		r.job.memory.Set(r.job.memory.Held() + len(results[i].Value))
+	}
+}
+
+func (e *evaluation) setReplies() {
+	outcomes := e.outcomes
+	for _, j := range e.batch.jobs {
+		j.replies = make([]reply, len(j.steps))
+		for i, o := range outcomes[:len(j.steps)] {
+			if j.replies[i] = o.reply; o.makeReply != nil {
+				j.replies[i] = o.makeReply(o.results)
+			}
+		}
+		outcomes = outcomes[len(j.steps):]
+	}
+}

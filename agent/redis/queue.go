@@ -1,0 +1,132 @@
+package redis
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
+)
+
+const (
+	// A batch takes further jobs from a queue until it has this many keys or steps.
+	mergedKeysMax = 1024
+	// sharedInputBytesMax limits the commands of a job in a queue, because others wait while they are sent.
+	sharedInputBytesMax = 512 << 10
+
+	errQueueTimeout = respError("NOTAPPLIED earlier commands on the same keys took too long; nothing was written")
+)
+
+// job contains the waiting steps of one connection. The connection does nothing else until the job has ended.
+type job struct {
+	steps       []step
+	memory      *memory.Reservation // the workMemory of the connection
+	parsedBytes int                 // the part of memory that the steps need before they run
+	arrivedAt   time.Time
+	replies     []reply // a reply for each step, if the job has succeeded
+
+	names []string   // the result of queueNames, for a job in a queue
+	done  chan error // receives the result of a job in a queue
+}
+
+// queueNames returns the keys of the steps that need a view. For a script that declares no keys, its digest stands for
+// them.
+func (j *job) queueNames() (names []string) {
+	for _, s := range j.steps {
+		switch {
+		case s.run == nil:
+		case len(s.keys) > 0:
+			names = append(names, s.keys...)
+		default:
+			names = append(names, s.digest)
+		}
+	}
+	return names
+}
+
+// queues lets the jobs of one user share batches. If a running batch has one of the keys of a job on its view, they
+// would conflict. So the job waits for that batch, and runs in the next one with all others that have waited. This only
+// affects speed: batches that conflict anyway take turns like those of different agents.
+type queues struct {
+	server *Server
+	user   *agent.User
+
+	mu     sync.Mutex
+	byName map[string]*queue // the queue for each name of a running batch
+}
+
+// queue contains the jobs that wait for a batch. One goroutine serves it until it is empty.
+type queue struct {
+	waiting []*job
+	names   []string // its entries in queues.byName
+}
+
+// execute executes a job in a shared batch. After a refusal, the job must run alone to find out its replies.
+func (qs *queues) execute(j *job, names []string) error {
+	j.names, j.done = names, make(chan error, 1)
+	qs.mu.Lock()
+	if i := slices.IndexFunc(names, func(name string) bool { return qs.byName[name] != nil }); i >= 0 {
+		q := qs.byName[names[i]]
+		q.waiting = append(q.waiting, j)
+	} else {
+		q := &queue{waiting: []*job{j}}
+		first := qs.takeJobs(q)
+		qs.server.serving.Go(func() { qs.serve(q, first) })
+	}
+	qs.mu.Unlock()
+	return <-j.done
+}
+
+func (qs *queues) serve(q *queue, jobs []*job) {
+	for len(jobs) > 0 {
+		qs.executeShared(jobs)
+		qs.mu.Lock()
+		jobs = qs.takeJobs(q)
+		qs.mu.Unlock()
+	}
+}
+
+// takeJobs removes the jobs of the next batch from a queue, and directs later jobs with their names to this queue. The
+// caller must hold qs.mu.
+func (qs *queues) takeJobs(q *queue) (jobs []*job) {
+	for _, name := range q.names {
+		delete(qs.byName, name)
+	}
+	q.names = nil
+	for size := 0; len(q.waiting) > 0 && size < mergedKeysMax; {
+		j := q.waiting[0]
+		q.waiting[0], q.waiting = nil, q.waiting[1:]
+		if time.Since(j.arrivedAt) > qs.server.options.Timeout {
+			j.done <- errQueueTimeout
+			continue
+		}
+		jobs = append(jobs, j)
+		for _, s := range j.steps {
+			size += max(len(s.keys), 1)
+		}
+		for _, name := range j.names {
+			if qs.byName[name] == nil {
+				qs.byName[name], q.names = q, append(q.names, name)
+			}
+		}
+	}
+	return jobs
+}
+
+// executeShared executes jobs in one batch and ends them. The cluster does not say which key it has refused, so we then
+// try each half.
+func (qs *queues) executeShared(jobs []*job) {
+	b := newBatch(qs.server, qs.user, jobs, true)
+	err := b.execute()
+	if half := len(b.jobs) / 2; isRefusal(err) && half > 0 {
+		var first sync.WaitGroup
+		first.Go(func() { qs.executeShared(b.jobs[:half]) })
+		qs.executeShared(b.jobs[half:])
+		first.Wait()
+		return
+	}
+	for _, j := range b.jobs {
+		j.done <- err
+	}
+}
