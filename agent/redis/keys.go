@@ -2,6 +2,7 @@ package redis
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -61,16 +62,30 @@ func rename(r request) step {
 	}, from, to)
 }
 
+// spanOfPattern returns the keys that begin with the literal part of a pattern. A narrow range is cheaper, and the user
+// may not be allowed to read more.
+func spanOfPattern(prefix, pattern string) clients.Span {
+	literal := []byte(prefix)
+	for i := 0; i < len(pattern); i++ {
+		if strings.IndexByte("*?[", pattern[i]) >= 0 {
+			return clients.Prefix(string(literal))
+		}
+		if pattern[i] == '\\' && i+1 < len(pattern) {
+			i++
+		}
+		literal = append(literal, pattern[i])
+	}
+	return clients.Span{From: string(literal), End: string(literal) + "\x00"}
+}
+
 // readKeyPage reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key
 // from, and next is empty after the last page. Both include the prefix.
 func (r request) readKeyPage(pattern, from string, limit int) (names []reply, next string, err error) {
 	if len(pattern) > patternBytesMax {
 		return nil, "", errPatternTooLong
 	}
-	// Read only the keys with the literal prefix of the pattern. A narrow range is cheaper, and the user may not be
-	// allowed to read more.
 	prefix := r.keyPrefix(*r.db)
-	span := clients.Prefix(prefix + pattern[:strings.IndexAny(pattern+"*", `*?[\`)])
+	span := spanOfPattern(prefix, pattern)
 	if span.From = max(span.From, from); span.From >= span.End {
 		return nil, "", nil
 	}
@@ -132,6 +147,10 @@ func scan(r request) reply {
 }
 
 func listKeys(r request) reply {
+	return r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
+}
+
+func (r request) readMatchingKeys() reply {
 	var all []reply
 	for from, bytes := "", 0; bytes < budgetBytes; {
 		names, next, err := r.readKeyPage(r.args[1], from, 0)
@@ -146,28 +165,37 @@ func listKeys(r request) reply {
 	return respError("ERR too many keys match: use SCAN")
 }
 
-// applyToAllPages applies an operation to all pages of a database, and returns the number of keys.
-func (r request) applyToAllPages(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
-	for span := clients.Prefix(r.keyPrefix(db)); span.From != ""; {
-		ctx, cancel := r.conn.server.commandContext()
-		result, err := r.conn.user.Client.Begin(ctx, operation(span)).Wait()
-		cancel()
+func dbSize(r request) reply {
+	return r.conn.user.sharedReads.do("dbsize "+r.keyPrefix(*r.db), func() reply {
+		count, err := r.applyToSpans([]clients.Span{clients.Prefix(r.keyPrefix(*r.db))}, func(span clients.Span) clients.Op {
+			return clients.OpRange(span, clients.CountOnly())
+		})
 		if err != nil {
-			return count, err
+			return errorReply(err)
 		}
-		count, span.From = count+int64(result.Page.Count), result.Page.Next
-	}
-	return count, nil
+		return count
+	})
 }
 
-func dbSize(r request) reply {
-	count, err := r.applyToAllPages(*r.db, func(span clients.Span) clients.Op {
-		return clients.OpRange(span, clients.CountOnly())
-	})
-	if err != nil {
-		return errorReply(err)
+// applyToSpans applies an operation to all pages of some spans, and returns the number of keys. The spans share their
+// round trips.
+func (r request) applyToSpans(spans []clients.Span, operation func(clients.Span) clients.Op) (count int64, err error) {
+	for len(spans) > 0 {
+		ctx, cancel := r.conn.server.commandContext()
+		txn := r.conn.user.Client.Txn(ctx)
+		for _, span := range spans {
+			txn.Then(operation(span))
+		}
+		pages, err := txn.Commit()
+		if cancel(); err != nil {
+			return count, err
+		}
+		for i, result := range pages.Results {
+			count, spans[i].From = count+int64(result.Page.Count), result.Page.Next
+		}
+		spans = slices.DeleteFunc(spans, func(span clients.Span) bool { return span.From == "" })
 	}
-	return count
+	return count, nil
 }
 
 // hasValidFlushMode reports whether the arguments from i on are missing, SYNC or ASYNC.
@@ -175,20 +203,20 @@ func (r request) hasValidFlushMode(i int) bool {
 	return len(r.args) == i || len(r.args) == i+1 && (r.lowerArg(i) == "sync" || r.lowerArg(i) == "async")
 }
 
-// flushKeys implements FLUSHDB and FLUSHALL. It deletes one database at a time, because other keys may share
+// flushKeys implements FLUSHDB and FLUSHALL. It deletes a range for each database, because other keys may share
 // Options.Prefix.
 func flushKeys(r request) reply {
 	if !r.hasValidFlushMode(1) {
 		return errSyntax
 	}
-	var deleted int64
+	var spans []clients.Span
 	for db := range databaseCount {
 		if db == *r.db || r.name == "flushall" {
-			count, err := r.applyToAllPages(db, clients.OpDeleteRange)
-			if deleted += count; err != nil {
-				return partialErrorReply(err, deleted)
-			}
+			spans = append(spans, clients.Prefix(r.keyPrefix(db)))
 		}
+	}
+	if deleted, err := r.applyToSpans(spans, clients.OpDeleteRange); err != nil {
+		return partialErrorReply(err, deleted)
 	}
 	return statusOK
 }

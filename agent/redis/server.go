@@ -81,6 +81,7 @@ type Server struct {
 type userState struct {
 	*agent.User
 	queues           queues
+	sharedReads      sharedReads
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
