@@ -1,9 +1,7 @@
 package compat
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"net/http/httptest"
 	"path/filepath"
 	"slices"
@@ -13,20 +11,13 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/loopback"
-	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
-	"github.com/epaxos/epaxos/verification/poll"
 )
 
-const consulRoundTrip = 70 * time.Millisecond
-
-// consulRegions are three regions, each with a replica and an agent. The agents run in this process, because their
-// packets must pass through the emulator.
+// consulRegions are three regions, each with a replica and an agent.
 type consulRegions struct {
 	*loopback.Cluster
 	agents []*consulAgent
@@ -36,16 +27,12 @@ type consulAgent struct {
 	*api.Client
 	handler *consul.Handler
 	addr    string
-	site    int // in the emulator
-
-	mu         sync.Mutex
-	roundTrips int // length of the longest chain of requests to the cluster, each sent after the previous one has ended
+	*regionalUsers
 }
 
 // startConsulRegions starts agents for a user who may only write the given prefixes, and have sessions.
 func startConsulRegions(t *testing.T, prefixes ...string) consulRegions {
-	world := wan.Uniform(3, float64(consulRoundTrip.Milliseconds()))
-	r := consulRegions{Cluster: startClusterWith(t, loopback.Options{ReplicaCount: 3, Profile: &world})}
+	r := consulRegions{Cluster: startRegions(t)}
 	file, _, err := bootstrap.NewUser(filepath.Dir(r.Layout.ProfilePath), "app")
 	check(t, err)
 	user := clients.User{Name: "app", Write: append(prefixes, ".consul/app/")}
@@ -57,42 +44,16 @@ func startConsulRegions(t *testing.T, prefixes ...string) consulRegions {
 }
 
 func (r consulRegions) startAgent(t *testing.T, region int, profileFile string) *consulAgent {
-	a := &consulAgent{site: len(r.Replicas) + region}
-	users, err := agent.Connect(t.Context(), profile.Source{File: profileFile}, nil, clients.WithObserver(a.observe),
-		clients.WithPacketConn(func() (net.PacketConn, error) { return r.Emulator.Listen(a.site, "udp", "127.0.0.1:0") }))
-	check(t, err)
-	a.handler = consul.NewHandler(users)
+	a := &consulAgent{regionalUsers: connectInRegion(t, r.Cluster, region, profileFile)}
+	a.handler = consul.NewHandler(a.Users)
 	web := httptest.NewServer(a.handler)
 	t.Cleanup(func() {
 		a.handler.Close()
 		web.Close()
-		users.Close()
-	})
-	poll.Until(t, "the agent to use the replica of its region", func() (any, bool) {
-		replicas := users.Default().Client.Replicas()
-		return replicas, slices.ContainsFunc(replicas, func(r clients.ReplicaInfo) bool { return r.Current && int(r.Replica) == region+1 })
 	})
 	a.addr = web.Listener.Addr().String()
 	a.Client = consulClient(t, a.addr)
 	return a
-}
-
-func (a *consulAgent) observe(_ context.Context, kind clients.Kind) func(clients.Report) {
-	if kind == clients.KindWatch {
-		return nil
-	}
-	position := a.chainLength() + 1
-	return func(clients.Report) {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.roundTrips = max(a.roundTrips, position)
-	}
-}
-
-func (a *consulAgent) chainLength() int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.roundTrips
 }
 
 // inEachRegion runs f concurrently, with the client of a different region each time.
@@ -156,7 +117,7 @@ func TestConsulRoundTrips(t *testing.T) {
 	}
 	for i, step := range steps {
 		t.Logf("%s: %d round trips, in the time of %.1f", step.name, slices.Min(counts[i]),
-			float64(slices.Min(times[i]))/float64(consulRoundTrip))
+			float64(slices.Min(times[i]))/float64(roundTrip))
 		if slices.Min(counts[i]) > step.roundTrips {
 			t.Errorf("%s: took %v round trips, want %d", step.name, counts[i], step.roundTrips)
 		}

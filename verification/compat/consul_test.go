@@ -75,7 +75,7 @@ func TestConsulSemaphore(t *testing.T) {
 			if n := holders.Add(1); n > 2 {
 				t.Errorf("%d holders, want at most 2", n)
 			}
-			time.Sleep(5 * consulRoundTrip) // simulates work
+			time.Sleep(5 * roundTrip) // simulates work
 			holders.Add(-1)
 			check(t, semaphore.Release())
 		}

@@ -6,6 +6,7 @@ replace github.com/epaxos/epaxos => ../..
 
 require (
 	github.com/epaxos/epaxos v0.0.0
+	github.com/anishathalye/porcupine v1.3.1
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/hashicorp/consul/api v1.33.4
 	github.com/kvtools/consul v1.0.2

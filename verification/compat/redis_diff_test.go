@@ -35,7 +35,7 @@ var redisChoices = map[string][]string{
 
 func randomRedisCommand(random *rand.Rand) (args []any) {
 	if random.IntN(8) == 0 {
-		args = []any{"eval", "return {redis.pcall(unpack(ARGV)), redis.pcall(unpack(ARGV))}", 1, "a"}
+		args = []any{"eval", "return {redis.pcall(unpack(ARGV)), redis.pcall(unpack(ARGV))}", 1, redisChoices["K"][random.IntN(3)]}
 	}
 	for word := range strings.FieldsSeq(redisTemplates[random.IntN(len(redisTemplates))]) {
 		if choices := redisChoices[word]; choices != nil {
@@ -57,7 +57,7 @@ func startRedis(t *testing.T) string {
 // TestRedisDifferential sends the same pipelines, transactions and scripts to the agent and to Redis.
 func TestRedisDifferential(t *testing.T) {
 	theirs := startRedis(t)
-	ours, _ := serveRedis(t, startCluster(t))
+	ours := serveRedis(t, startCluster(t))
 	pairs := [][2]*goredis.Client{{dialRedis(t, ours, 2), dialRedis(t, theirs, 2)}, {dialRedis(t, ours, 3), dialRedis(t, theirs, 3)}}
 	random := rand.New(rand.NewPCG(*seed, 1))
 	for i := range *runs {
@@ -67,7 +67,7 @@ func TestRedisDifferential(t *testing.T) {
 				commands = append(commands, randomRedisCommand(random))
 			}
 		}
-		if add(random.IntN(6)); i%3 > 0 {
+		if add(random.IntN(12)); i%3 > 0 {
 			if i%3 == 2 {
 				commands = append(commands, []any{"setnx", "a", "1"}, []any{"watch", "a"}, []any{"incr", redisChoices["K"][i%2]})
 			}

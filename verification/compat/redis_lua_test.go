@@ -46,7 +46,7 @@ var luaChoices = map[string]string{
 // TestRedisLua compares the results of fixed and random scripts with those of Redis.
 func TestRedisLua(t *testing.T) {
 	theirs := dialRedis(t, startRedis(t), 2)
-	addr, _ := serveRedis(t, startCluster(t))
+	addr := serveRedis(t, startCluster(t))
 	ours, random := dialRedis(t, addr, 2), rand.New(rand.NewPCG(*seed, 1))
 	fixed, err := os.ReadFile("testdata/differential.lua")
 	check(t, err)

@@ -33,7 +33,7 @@ func TestRedisSuite(t *testing.T) {
 	}
 	for _, unit := range []string{"type/string", "type/incr", "expire", "multi", "scripting"} {
 		t.Run(filepath.Base(unit), func(t *testing.T) {
-			addr, _ := serveRedis(t, startCluster(t))
+			addr := serveRedis(t, startCluster(t))
 			t.Setenv("TERM", "dumb")
 			output := run(t, "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", portOf(addr),
 				"--single", "unit/"+unit, "--skipfile", skip, "--durable", "--ignore-encoding",

@@ -15,22 +15,26 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/redis"
-	"github.com/epaxos/epaxos/clients"
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// serveRedis runs an agent in this process, and returns its address and its client.
-func serveRedis(t *testing.T, cluster *loopback.Cluster, options ...clients.Option) (string, *clients.Client) {
-	users, err := agent.Connect(t.Context(), clientprofile.Source{File: cluster.Layout.ProfilePath}, nil, options...)
+// serveRedis runs an agent in this process, and returns its address.
+func serveRedis(t *testing.T, cluster *loopback.Cluster) string {
+	users, err := agent.Connect(t.Context(), clientprofile.Source{File: cluster.Layout.ProfilePath}, nil)
 	check(t, err)
+	t.Cleanup(func() { check(t, users.Close()) })
+	return serveRedisFor(t, users)
+}
+
+func serveRedisFor(t *testing.T, users *agent.Users) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	server := redis.NewServer(users, redis.Options{})
 	go server.Serve(listener)
-	t.Cleanup(func() { check(t, errors.Join(server.Close(), users.Close())) })
-	return listener.Addr().String(), users.Default().Client
+	t.Cleanup(func() { check(t, server.Close()) })
+	return listener.Addr().String()
 }
 
 func dialRedis(t *testing.T, addr string, protocol int) *goredis.Client {
@@ -42,29 +46,31 @@ func dialRedis(t *testing.T, addr string, protocol int) *goredis.Client {
 func portOf(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
 
 func TestRedisPrograms(t *testing.T) {
-	addr, _ := serveRedis(t, startCluster(t))
+	t.Parallel()
+	agents := startRedisRegions(t, startRegions(t))
+	addr := agents[0].addr
 	port := portOf(addr)
 	t.Run("redis-cli", func(t *testing.T) {
 		requireCommand(t, "redis-cli", "--version")
 		run(t, "sh", "-c", "seq 500 | sed 's/.*/SET cli:& &/' | redis-cli --pipe -p "+port)
-		if got := run(t, "redis-cli", "-3", "-p", port, "--scan", "--pattern", "cli:?99"); got != "cli:199\ncli:299\ncli:399\ncli:499\n" {
+		if got := run(t, "redis-cli", "-3", "-p", portOf(agents[1].addr), "--scan", "--pattern", "cli:?99"); got != "cli:199\ncli:299\ncli:399\ncli:499\n" {
 			t.Errorf("--scan printed %q", got)
 		}
 	})
 	t.Run("redis-benchmark", func(t *testing.T) {
 		requireCommand(t, "redis-benchmark", "--version")
-		output := run(t, "redis-benchmark", "-p", port, "-q", "-n", "500", "-t", "ping,set,get,incr,mset")
+		output := run(t, "redis-benchmark", "-p", port, "-q", "-n", "200", "-t", "ping,set,get,incr,mset")
 		if strings.Count(output, "requests per second") != 6 || strings.Contains(output, "WARN") {
 			t.Error(output)
 		}
 	})
 	t.Run("redis-py", func(t *testing.T) {
 		requireCommand(t, "/usr/bin/python3", "-c", "import redis")
-		run(t, "/usr/bin/python3", "testdata/redis_py.py", port)
+		run(t, "/usr/bin/python3", "testdata/redis_py.py", portOf(agents[1].addr))
 	})
 	t.Run("node", func(t *testing.T) {
 		requireCommand(t, "npm", "--prefix", "testdata/node", "ls")
-		run(t, "node", "testdata/node/redis.js", port)
+		run(t, "node", "testdata/node/redis.js", portOf(agents[2].addr))
 	})
 	for _, protocol := range []int{2, 3} {
 		t.Run(fmt.Sprint("go-redis RESP", protocol), func(t *testing.T) {
@@ -89,16 +95,16 @@ func TestRedisPrograms(t *testing.T) {
 }
 
 func TestRedsync(t *testing.T) {
-	ctx, cluster := t.Context(), startCluster(t)
+	t.Parallel()
+	ctx := t.Context()
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	for range 3 {
-		addr, _ := serveRedis(t, cluster)
-		client := dialRedis(t, addr, 3)
+	for _, a := range startRedisRegions(t, startRegions(t)) {
+		client := a.Client
 		mutex := redsync.New(redsyncpool.NewPool(client)).NewMutex("lock",
-			redsync.WithExpiry(time.Hour), redsync.WithTries(10000), redsync.WithRetryDelay(5*time.Millisecond))
+			redsync.WithExpiry(time.Hour), redsync.WithTries(10000), redsync.WithRetryDelay(roundTrip))
 		workers.Go(func() {
-			for range 20 {
+			for range 3 {
 				err := mutex.Lock()
 				holders := client.Incr(ctx, "holders").Val()
 				extended, _ := mutex.Extend()

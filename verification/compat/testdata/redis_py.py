@@ -10,15 +10,15 @@ assert r.pipeline().set("n", 0, ex=600).incr("n").decr("n").execute() == [True, 
 
 
 def count(_):
-    with r.lock("lock", timeout=600, sleep=0.005) as lock:
+    with r.lock("lock", timeout=600, sleep=0.05) as lock:
         n = int(r.get("n"))
         assert lock.extend(60) and lock.reacquire() and lock.owned()
         r.set("n", n + 1)
 
 
 with ThreadPoolExecutor(4) as pool:
-    list(pool.map(count, range(20)))
-assert r.get("n") == b"20" and list(r.scan_iter()) == [b"n"]
+    list(pool.map(count, range(4)))
+assert r.get("n") == b"4" and list(r.scan_iter()) == [b"n"]
 
 # An abandoned lock expires, and its holder cannot release the next one.
 old, new = r.lock("lock", timeout=0.05), r.lock("lock")
