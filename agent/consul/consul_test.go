@@ -238,6 +238,19 @@ func TestLikeConsulBlockingQueries(t *testing.T) {
 	}
 }
 
+// The prefix "." needs two ranges, because the reserved keys are in the middle of it.
+func TestLargestTransactions(t *testing.T) {
+	a, _ := startTwoAgents(t)
+	session := ` ,"Session":"` + a.createSession("") + `"`
+	for _, op := range []string{"lock kN" + session, "unlock kN" + session, "get-tree .", "delete-tree ."} {
+		ops := make([]string, 64)
+		for i := range ops {
+			ops[i] = strings.Replace(op, "N", strconv.Itoa(i), 1)
+		}
+		a.wantResponse(txnRequest(ops...), "200 ")
+	}
+}
+
 // Increments by transactions at two agents must not get lost.
 func TestConcurrentTransactions(t *testing.T) {
 	a, b := startTwoAgents(t)

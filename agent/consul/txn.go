@@ -20,9 +20,8 @@ import (
 // everything that we have used still has the same version. Otherwise, we start again.
 
 const (
+	// txnOpsMax is Consul's limit. Each operation needs at most two ranges, so they fit into a clients.Txn.
 	txnOpsMax = 64
-	// commitOpsMax limits the conditions and the operations of a commit. It is the limit of clients.Txn for ranges.
-	commitOpsMax = 128
 	// Within these limits for all trees of a transaction, one command can read or delete them.
 	treeReadBytesMax   = 768 << 10
 	treeDeleteBytesMax = 120 << 10
@@ -261,7 +260,7 @@ func (t *transaction) readTrees(ops []kvOp) (trees []treePage, err error) {
 }
 
 var errTxnTooLarge = errorf(http.StatusRequestEntityTooLarge,
-	"Transaction too large: it reads, deletes or locks too many keys; split it")
+	"Transaction too large: it reads or deletes too many keys; split it")
 
 // commit sends the writes on the condition that the keys in readSet are unchanged, and builds the results. It returns
 // false if the transaction must be repeated. It also checks the versions after a failed operation, because the failure
@@ -272,10 +271,7 @@ func (t *transaction) commit() (done bool, err error) {
 		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetched[key].Version))
 	}
 	var committed clients.TxnResult
-	switch {
-	case max(len(guards), len(t.writes)) > commitOpsMax:
-		return false, errTxnTooLarge
-	case len(guards) > 1 || len(t.writes) > 0:
+	if len(guards) > 1 || len(t.writes) > 0 {
 		if committed, err = t.user.Client.Txn(t.ctx).If(guards...).Then(t.writes...).Commit(); !committed.Succeeded {
 			return false, err
 		}
