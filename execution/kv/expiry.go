@@ -21,8 +21,9 @@ type expiry struct {
 	fromAdd   bool   // whether ttlMillis was set by an addition
 }
 
-// expiryBytesMax is the maximum size of an encoded expiry.
-const expiryBytesMax = 4 * binary.MaxVarintLen64
+// expiryBytesMax is the maximum size of an encoded expiry. Its stamp and its deadline take up to nine bytes each, and
+// the other two fields seven.
+const expiryBytesMax = 32
 
 func (e *expiry) append(dst []byte) []byte {
 	ttl := e.ttlMillis << 1

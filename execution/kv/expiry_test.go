@@ -1,9 +1,15 @@
 package kv
 
 import (
+	"math"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Rule E3: replicas execute additions in different orders, and must store the same expiry.
@@ -24,4 +30,17 @@ func TestAdditionsWithATTLCommute(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Leases, claims and expiries are read from the head of a value. If they did not fit, all replicas would stop.
+func TestLargestHeaderFitsIntoTheHead(t *testing.T) {
+	const version = claimBit - 1
+	rec := keyState{
+		found: true, version: version, lease: epaxos.SessionID{1}, claim: math.MaxUint64,
+		expiry: expiry{
+			stamp: version, ttlMillis: wire.TTLMillisMax, fromAdd: true, deadline: math.MaxInt64,
+			start: uint64(time.Duration(math.MaxInt64).Milliseconds()),
+		},
+	}
+	require.LessOrEqual(t, len(rec.encode()), execution.HeadBytes)
 }
