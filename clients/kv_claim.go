@@ -9,9 +9,9 @@ import "github.com/epaxos/epaxos/internal/wire"
 // that has lost adds OpClaim and OpGet to its Else branch. The key keeps the claim with the lowest rank, so that this
 // writer succeeds next. Claims only affect writers that check them.
 //
-// Every write removes the claim, and so does OpRelease. A claim does not expire: if it stays for too long, its owner may
-// have crashed, and others should release it (Result.Claim). A change of the claim creates a new version of the key, and
-// counts towards the limit that OpAppend describes. A key that does not exist cannot be claimed.
+// Every write removes the claim, and so does OpRelease. A claim does not expire: if it stays for too long, its owner
+// may have crashed, and others should release it (Result.Claim). A change of the claim creates a new version of the
+// key, and counts towards the limit that OpAppend describes. A key that does not exist cannot be claimed.
 func OpClaim(key string, rank uint64) Op {
 	return Op{wire.Op{Kind: wire.OpClaim, Key: []byte(key), Rank: rank}}
 }

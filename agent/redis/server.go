@@ -10,7 +10,7 @@
 // # Implementation
 //
 // Each command is parsed into a step (step.go). Most steps are a fixed list of operations. The others, such as scripts,
-// need a view: a local copy of their keys (view.go). A view can execute operations too, so each command is defined once.
+// need a view: a local copy of their keys (view.go). A view also executes operations, so each command is defined once.
 //
 // All steps that a connection has received form a job (execute.go). Jobs that need the same keys on a view wait for
 // each other and then run together (queue.go). A batch executes its jobs with one transaction (batch.go): it decides
