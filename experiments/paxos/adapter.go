@@ -14,7 +14,7 @@ import (
 //
 // The node is not aware of logs. Records and messages are opaque bytes in the only request of an epaxos.Record or
 // PreAccept. Executed commands are converted to instances of a single column, numbered from 1 without gaps, that
-// depend on all previous ones. A read is a command in the log that has no effect.
+// depend on all previous ones.
 //
 // An Adapter supports only one epoch. It is not safe for concurrent use.
 type Adapter struct {
@@ -94,9 +94,13 @@ func (a *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Requ
 	return nil
 }
 
-// Read determines the point up to which we must execute before a read can be served, using a command without effect.
-// Since Read is not allowed to fail, the command waits if the queue is full.
+// Read determines the point up to which we must execute before a read can be served. If the core has no read index, it
+// uses a command without effect. Since Read is not allowed to fail, this command waits if the queue is full.
 func (a *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
+	a.hasProposed = true // queries contain the start number, too
+	if a.core.Read(now, id) {
+		return
+	}
 	if a.Propose(now, id, epaxos.Request{}, nil) != nil {
 		a.postponedReads = append(a.postponedReads, id)
 	}
@@ -166,6 +170,7 @@ func (a *Adapter) Ready() epaxos.Ready {
 	for i := range r.Execute {
 		a.execute(&r.Execute[i], &out)
 	}
+	a.addReadPoints(r.Reads, &out)
 	return out
 }
 
@@ -188,7 +193,12 @@ func (a *Adapter) execute(x *Execution, out *epaxos.Ready) {
 			out.Led = append(out.Led, epaxos.Led{ID: id, Proposals: proposals, Fast: fast})
 		}
 	}
-	for _, id := range waiting {
+	a.addReadPoints(waiting, out)
+}
+
+// addReadPoints lets reads wait for all that the log has executed so far.
+func (a *Adapter) addReadPoints(reads []epaxos.ProposalID, out *epaxos.Ready) {
+	for _, id := range reads {
 		out.Reads = append(out.Reads, epaxos.ReadPoint{Proposal: id, Deps: a.depsUpTo(a.executedCount)})
 	}
 }

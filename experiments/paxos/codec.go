@@ -22,6 +22,8 @@ var encodedTypes = []reflect.Type{
 	reflect.TypeFor[Accepted](), reflect.TypeFor[Decide](), reflect.TypeFor[Refusal](), reflect.TypeFor[Heartbeat](),
 	reflect.TypeFor[Fetch](), reflect.TypeFor[Propose](), reflect.TypeFor[Vote](), reflect.TypeFor[Fill](),
 	reflect.TypeFor[FetchCommand](), reflect.TypeFor[Record](), reflect.TypeFor[startNumber](),
+	reflect.TypeFor[ReadIndex](), reflect.TypeFor[ReadIndexReply](), reflect.TypeFor[Confirm](),
+	reflect.TypeFor[Confirmed](),
 }
 
 var typeIndexes = func() map[reflect.Type]byte {

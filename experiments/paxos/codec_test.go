@@ -26,6 +26,8 @@ func samples() []any {
 		Heartbeat{Ballot: ballot, Decided: 4, Fast: 5}, Fetch{From: 4, To: 6}, Propose{Value: value},
 		Vote{Ballot: ballot, Slot: 4, ID: value.ID}, Fill{Ballot: ballot, Slot: 4}, FetchCommand{ID: value.ID},
 		Record{Slot: 7, Promised: ballot, Voted: true, Round: round, Entry: Entry{value}}, startNumber(300),
+		ReadIndex{ID: QueryID{1, 2}}, ReadIndexReply{ID: QueryID{1, 2}, Slot: 4}, Confirm{Ballot: ballot, Number: 3},
+		Confirmed{Ballot: ballot, Number: 3},
 	}
 }
 

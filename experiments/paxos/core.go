@@ -18,6 +18,9 @@ type Core interface {
 	// Cancel withdraws a request that was proposed in this turn. It returns false if the request is unknown or was
 	// already sent.
 	Cancel(id epaxos.ProposalID) bool
+	// Read begins a linearizable read, which Ready.Reads returns when it can be served. It returns false if the protocol
+	// has no leader that knows all decisions. The caller must then propose the read.
+	Read(now time.Duration, id epaxos.ProposalID) bool
 	Step(now time.Duration, e Envelope)
 	Tick(now time.Duration)
 	Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool)
@@ -86,7 +89,7 @@ type Limits struct {
 // DefaultLimits returns the same values as epaxos.DefaultLimits.
 func DefaultLimits() Limits { return Limits{InFlight: 1024, BatchSize: 32, Queue: 16384} }
 
-// Timing contains timeouts. They affect progress but not safety.
+// Timing contains timeouts. Except for Lease, they affect progress but not safety.
 type Timing struct {
 	Resend          time.Duration // time until we repeat an unanswered message
 	Fetch           time.Duration // time between requests for missing decisions
@@ -94,6 +97,9 @@ type Timing struct {
 	Gossip          time.Duration // time between heartbeats
 	Backoff         time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
 	VoteTimeout     time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
+	// Lease is how long a replica that has confirmed the leader takes part in no election. During this time, the leader
+	// serves reads without a quorum, which is only safe if no clock runs a tenth faster than another. 0 disables it.
+	Lease time.Duration
 }
 
 // DefaultTiming returns the same values as epaxos.DefaultTiming, where they exist.
@@ -137,6 +143,7 @@ type Ready struct {
 	Messages []Envelope
 	Chosen   []Chosen
 	Execute  []Execution
+	Reads    []epaxos.ProposalID // reads that can be served after Execute
 }
 
 // Stats contains counters since the start.

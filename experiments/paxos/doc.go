@@ -23,15 +23,20 @@
 //     Distributed Computing 2006). It proposes the value that may have been decided. If there is none, it proposes
 //     all values that have votes. A command that still lost its slot gets votes in a later one.
 //
+// # Reads
+//
+// Multi and Flexible serve linearizable reads like Raft: with a read index from the leader, who has a quorum confirm
+// its ballot or, with Timing.Lease, holds a lease. In Basic and Fast, no replica knows all decisions, so a read is a
+// command without effect.
+//
 // # Running in a node
 //
-// A Core has its own types, and is used in virtual time by the experiments. Adapter adapts it to package replica, where
-// it is used instead of epaxos.Replica. The store, transport, executor and clients are the same, and it is possible to
-// crash and restart replicas (docs/decisions/0022).
+// A Core has its own types. Adapter adapts it to package replica, where it is used instead of epaxos.Replica. The
+// store, transport, executor and clients are the same, and it is possible to crash and restart replicas
+// (docs/decisions/0022).
 //
 // # Not implemented
 //
-// There is no log compaction, and there are no snapshots, membership changes, leader leases or reads that bypass the
-// log. They are not needed, because an experiment ends early enough, and none of them would reduce the latency of
-// commands.
+// There is no log compaction, and there are no snapshots or membership changes. They are not needed, because an
+// experiment ends early enough, and none of them would reduce the latency of commands.
 package paxos

@@ -16,7 +16,7 @@ func (m *multiPaxos) maybeStartElection() {
 		return
 	}
 	wait := time.Duration(m.livePredecessors()) * m.config.Timing.ElectionStagger
-	if m.now-m.leaderChangedAt >= wait {
+	if m.now-max(m.leaderChangedAt, m.reads.grantedUntil) >= wait {
 		m.startElection()
 	}
 }
@@ -78,13 +78,14 @@ func (m *multiPaxos) becomeFollower(ballot Ballot) {
 	}
 }
 
-// clearProposals discards the proposals of an earlier term.
+// clearProposals discards the proposals, the confirmations and the lease of an earlier term.
 func (m *multiPaxos) clearProposals() {
 	for _, s := range m.proposedSlots {
 		s.inFlight = false
 	}
 	m.queue, m.proposedSlots, m.inFlightCount = nil, nil, 0
 	m.enqueued = map[CommandID]struct{}{}
+	m.reads.unconfirmed, m.reads.rounds, m.reads.leaseUntil = nil, nil, 0
 }
 
 func (m *multiPaxos) onRefusal(msg Refusal) {
@@ -107,6 +108,7 @@ func (m *multiPaxos) onHeartbeat(from int, msg Heartbeat) {
 		return
 	}
 	m.electedBallot = msg.Ballot
+	m.resendQueries(0)
 	for _, c := range m.unfinished() {
 		if !c.finished {
 			m.submit(c)
@@ -126,7 +128,7 @@ func (m *multiPaxos) reportsFrom(from Slot) []Report {
 }
 
 func (m *multiPaxos) onPrepare(from int, msg Prepare) {
-	if msg.SingleSlot || msg.From == 0 || m.refuseOrFollow(from, msg.Ballot) {
+	if msg.SingleSlot || msg.From == 0 || m.now < m.reads.grantedUntil || m.refuseOrFollow(from, msg.Ballot) {
 		return
 	}
 	m.send(from, Promise{Ballot: msg.Ballot, From: msg.From, Reports: m.reportsFrom(msg.From)})
@@ -165,6 +167,7 @@ func (m *multiPaxos) becomeLeader() {
 	}
 	m.reports = nil
 	m.nextSlot = m.firstSlot + Slot(len(bySlot))
+	m.inheritedUpTo = m.nextSlot - 1
 	for i, reports := range bySlot {
 		s := m.slot(m.firstSlot + Slot(i))
 		for _, r := range reports {
@@ -183,6 +186,7 @@ func (m *multiPaxos) becomeLeader() {
 	h := m.heartbeat()
 	h.Decided = m.decidedUpTo
 	m.broadcast(h)
+	m.resendQueries(0)
 	for _, c := range m.unfinished() {
 		if !c.finished {
 			m.submit(c)

@@ -99,6 +99,9 @@ func (l *replicatedLog) Propose(now time.Duration, id epaxos.ProposalID, r epaxo
 	return nil
 }
 
+// Read implements Core for protocols without a leader.
+func (l *replicatedLog) Read(time.Duration, epaxos.ProposalID) bool { return false }
+
 // HasReady reports whether Ready would return any work.
 func (l *replicatedLog) HasReady() bool {
 	r := &l.ready

@@ -104,16 +104,49 @@ type FetchCommand struct {
 	ID CommandID
 }
 
-func (Forward) message()      {}
-func (Prepare) message()      {}
-func (Promise) message()      {}
-func (Accept) message()       {}
-func (Accepted) message()     {}
-func (Decide) message()       {}
-func (Refusal) message()      {}
-func (Heartbeat) message()    {}
-func (Fetch) message()        {}
-func (Propose) message()      {}
-func (Vote) message()         {}
-func (Fill) message()         {}
-func (FetchCommand) message() {}
+// QueryID identifies a query among those of its sender.
+type QueryID struct {
+	StartNumber uint32
+	Number      uint64
+}
+
+// ReadIndex asks the leader up to which slot a read must wait.
+type ReadIndex struct {
+	ID QueryID
+}
+
+// ReadIndexReply names a slot that covers all commands that were executed anywhere before the query arrived.
+type ReadIndexReply struct {
+	ID   QueryID
+	Slot Slot
+}
+
+// Confirm asks whether the sender still leads.
+type Confirm struct {
+	Ballot Ballot
+	Number uint64
+}
+
+// Confirmed reports that the sender has promised no higher ballot.
+type Confirmed struct {
+	Ballot Ballot
+	Number uint64
+}
+
+func (Forward) message()        {}
+func (Prepare) message()        {}
+func (Promise) message()        {}
+func (Accept) message()         {}
+func (Accepted) message()       {}
+func (Decide) message()         {}
+func (Refusal) message()        {}
+func (Heartbeat) message()      {}
+func (Fetch) message()          {}
+func (Propose) message()        {}
+func (Vote) message()           {}
+func (Fill) message()           {}
+func (FetchCommand) message()   {}
+func (ReadIndex) message()      {}
+func (ReadIndexReply) message() {}
+func (Confirm) message()        {}
+func (Confirmed) message()      {}

@@ -18,6 +18,7 @@ type multiPaxos struct {
 	leading       bool
 	ballot        Ballot // ballot of our candidacy or term
 	firstSlot     Slot   // first slot of our term
+	inheritedUpTo Slot   // last slot that an earlier leader may have decided
 	promises      columnSet
 	reports       []receivedReport
 	prepareSentAt time.Duration
@@ -29,7 +30,8 @@ type multiPaxos struct {
 	electedBallot Ballot                 // ballot of the last leader known to be elected
 	proposedSlots []*slot                // slots proposed in this term, ordered by number; may include decided ones
 
-	fast *fastState // nil without fast rounds
+	reads readState
+	fast  *fastState // nil without fast rounds
 }
 
 // receivedReport is a vote that a candidate received.
@@ -61,6 +63,9 @@ func (m *multiPaxos) Restored(now time.Duration) {
 		m.leaderColumn = column
 	}
 	m.leaderChangedAt = now
+	if !m.promised.IsZero() { // the leader may rely on a confirmation from before the restart
+		m.reads.grantedUntil = now + m.config.Timing.Lease
+	}
 	if m.fast != nil {
 		for _, s := range m.slots {
 			for _, v := range s.entry {
@@ -93,7 +98,7 @@ func (m *multiPaxos) IsLeader() bool { return m.leading }
 // event.
 func (m *multiPaxos) HasReady() bool {
 	return m.replicatedLog.HasReady() || m.leading && len(m.queue) > 0 && m.inFlightCount < m.config.Limits.InFlight ||
-		m.fast != nil && len(m.fast.displacedValues) > 0
+		m.fast != nil && len(m.fast.displacedValues) > 0 || m.hasReadWork()
 }
 
 func (m *multiPaxos) Ready() Ready {
@@ -104,6 +109,7 @@ func (m *multiPaxos) Ready() Ready {
 		m.proposeDisplaced()
 	}
 	m.proposeQueued()
+	m.advanceReads()
 	return m.takeReady()
 }
 
@@ -116,6 +122,8 @@ func (m *multiPaxos) Tick(now time.Duration) {
 		}
 	}
 	m.resend()
+	m.resendQueries(m.config.Timing.Resend)
+	m.renewLease()
 	m.gossip(m.heartbeat())
 	m.catchUp()
 }
@@ -163,6 +171,14 @@ func (m *multiPaxos) Step(now time.Duration, e Envelope) {
 		m.onHeartbeat(from, msg)
 	case Fetch:
 		m.onFetch(from, msg)
+	case ReadIndex:
+		m.onReadIndex(from, msg.ID)
+	case ReadIndexReply:
+		m.onReadIndexReply(msg)
+	case Confirm:
+		m.onConfirm(from, msg)
+	case Confirmed:
+		m.onConfirmed(from, msg)
 	default:
 		if m.fast != nil {
 			m.stepFast(from, msg)

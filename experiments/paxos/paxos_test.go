@@ -37,14 +37,18 @@ func config(kind Kind, q Quorums, id, n int) Config {
 	}
 }
 
-func newCluster(t *testing.T, kind Kind, q Quorums, n int) *cluster {
+func newCluster(t *testing.T, kind Kind, q Quorums, n int, changes ...func(*Config)) *cluster {
 	t.Helper()
 	c := &cluster{
 		t: t, down: make([]bool, n), executed: make([][]string, n), chosen: map[epaxos.ProposalID]bool{},
 		decidedFast: map[epaxos.ProposalID]bool{}, answered: map[epaxos.ProposalID]bool{},
 	}
 	for i := range n {
-		core, err := New(config(kind, q, i+1, n))
+		own := config(kind, q, i+1, n)
+		for _, change := range changes {
+			change(&own)
+		}
+		core, err := New(own)
 		require.NoError(t, err)
 		core.Restored(0)
 		c.cores = append(c.cores, core)
@@ -67,6 +71,9 @@ func (c *cluster) flush(i int) {
 		for _, p := range x.Proposals {
 			c.answered[p] = true
 		}
+	}
+	for _, p := range ready.Reads {
+		c.answered[p] = true
 	}
 }
 
