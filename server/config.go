@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
+	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
 
@@ -65,6 +66,7 @@ type Config struct {
 
 func init() {
 	hooks.ServerConfig = fromSettings
+	hooks.NodeSettings = (*Config).nodeSettings
 	hooks.AdaptReplica = func(c *Config, adapt func(*replica.Config)) { c.adaptNodeConfig = adapt }
 }
 
@@ -117,6 +119,21 @@ func fromSettings(s config.Config) Config {
 // writeBackDelay is the default of Timing.WriteBack. It is short enough that a restart executes few commands again, and
 // long enough that many turns share one transaction.
 const writeBackDelay = 100 * time.Millisecond
+
+// nodeSettings returns the part of the node's configuration that follows from c alone.
+func (c *Config) nodeSettings() replica.Config {
+	memory := c.memoryLimits()
+	return replica.Config{
+		WriteBackDelay: c.Timing.WriteBack, Trace: c.Trace, FormatMax: c.formatMax(), ComparePeriod: c.ComparePeriod,
+		Transfer: replica.TransferConfig{BytesPerSecond: c.TransferRate},
+		Expiry:   ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
+		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
+		RetainBytes:  memory.retainBytes,
+		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
+
+		IsolationTimeout: isolationFactor * c.Timing.Suspect,
+	}
+}
 
 func (c *Config) setDefaults() {
 	if c.Logger == nil {

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +21,6 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
@@ -179,22 +177,12 @@ func (s *Server) openNode() error {
 }
 
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
-	memory := s.config.memoryLimits()
-	c := replica.Config{
-		ID: s.id, Incarnation: s.dir.Identity.Incarnation, Cluster: s.dir.Identity.Cluster,
-		SigningKey: store.Secret("log positions"),
-		Members:    s.dir.Record.Plan.Members.Members, NewCore: s.newCore,
-		Store: store, Machine: s.machine, WriteBackDelay: s.config.Timing.WriteBack, Trace: s.config.Trace,
-		FormatMax: s.config.formatMax(),
-		Transfer:  replica.TransferConfig{BytesPerSecond: s.config.TransferRate, IsQueued: s.outbox.hasChunksFor},
-		IsAwaited: s.calls.isAwaited, ComparePeriod: s.config.ComparePeriod,
-		Expiry: ttl.Config{MemoryBytes: memory.timerBytes, WallClock: s.wallClock}, CacheBytes: memory.cacheBytes,
-		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: s.config.Watches},
-		RetainBytes:  memory.retainBytes,
-		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
-
-		IsolationTimeout: isolationFactor * s.config.Timing.Suspect,
-	}
+	c := s.config.nodeSettings()
+	c.ID, c.Incarnation, c.Cluster = s.id, s.dir.Identity.Incarnation, s.dir.Identity.Cluster
+	c.SigningKey, c.Members = store.Secret("log positions"), s.dir.Record.Plan.Members.Members
+	c.NewCore, c.Store, c.Machine = s.newCore, store, s.machine
+	c.Transfer.IsQueued, c.IsAwaited = s.outbox.hasChunksFor, s.calls.isAwaited
+	c.Expiry.WallClock = s.wallClock
 	if s.config.adaptNodeConfig != nil {
 		s.config.adaptNodeConfig(&c)
 	}

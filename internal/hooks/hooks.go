@@ -6,6 +6,9 @@ package hooks
 var (
 	// ServerConfig is a func(config.Config) server.Config. It converts validated settings.
 	ServerConfig any
+	// NodeSettings is a func(*server.Config) replica.Config. It returns the limits and periods that a server gives its
+	// node, so that experiments in virtual time use the same ones.
+	NodeSettings any
 	// AdaptReplica is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
 	// replica, which is required for experiments with other protocols (decision 0022).
 	AdaptReplica any
