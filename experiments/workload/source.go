@@ -20,6 +20,10 @@ const (
 	counterSuffix = "+"
 	// keysPerTxn is the number of keys that a transaction puts.
 	keysPerTxn = 2
+	// scanKeysMax is the maximum length of a scan, as in YCSB.
+	scanKeysMax = 100
+	// sharedKeysEnd is greater than all shared keys.
+	sharedKeysEnd = "key!"
 )
 
 // RandomStreams contains the random streams of a Source. They are separate, so that additional draws from one of them
@@ -28,12 +32,13 @@ type RandomStreams struct{ Arrivals, Keys *rand.Rand }
 
 // Source generates the requests of one region's clients. It is not safe for concurrent use.
 type Source struct {
-	spec     *Spec
-	region   int
-	streams  RandomStreams
-	keyCDF   []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
-	sequence uint64
-	padding  *rand.ChaCha8 // fills values; separate, so that their size does not affect keys and arrivals
+	spec        *Spec
+	region      int
+	streams     RandomStreams
+	keyCDF      []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
+	sequence    uint64
+	insertCount int
+	padding     *rand.ChaCha8 // fills values; separate, so that their size does not affect keys and arrivals
 }
 
 // NewSource returns the source of a region, counted from 0. The Spec must be valid.
@@ -65,6 +70,12 @@ func (s *Source) NextOp() wire.Op {
 	key := s.nextKey()
 	kind := s.streams.Keys.Float64() * 100
 	switch w := s.spec; {
+	case kind >= 100-w.InsertPercent:
+		s.insertCount++
+		return s.put(s.insertedKey(s.insertCount))
+	case kind >= 100-w.InsertPercent-w.ScanPercent:
+		limit := 1 + s.streams.Keys.Uint64N(scanKeysMax)
+		return wire.Op{Kind: wire.OpRange, Key: key, End: []byte(sharedKeysEnd), Limit: limit}
 	case kind < w.WritePercent:
 		return s.put(key)
 	case kind < w.WritePercent+w.AddPercent:
@@ -83,11 +94,33 @@ func (s *Source) nextKey() []byte {
 	r := s.streams.Keys
 	switch {
 	case s.keyCDF != nil && (s.spec.ConflictPercent == 0 || r.Float64()*100 >= s.spec.ConflictPercent):
-		return fmt.Appendf(nil, "key %d", sort.SearchFloat64s(s.keyCDF, r.Float64()))
+		return s.keyOfRank(sort.SearchFloat64s(s.keyCDF, r.Float64()))
 	case s.keyCDF != nil || r.Float64()*100 < s.spec.ConflictPercent:
 		return []byte(hotKey)
 	}
 	return fmt.Appendf(nil, "%d-%d", s.region+1, r.IntN(cmp.Or(s.spec.OwnKeyCount, ownKeysDefault)))
+}
+
+// keyOfRank returns a shared key. The most popular one has rank 0.
+func (s *Source) keyOfRank(rank int) []byte {
+	switch {
+	case !s.spec.PreferLatest:
+		return sharedKey(rank)
+	case rank < s.insertCount:
+		return s.insertedKey(s.insertCount - rank)
+	}
+	return sharedKey(rank - s.insertCount)
+}
+
+// sharedKey returns a different key for each number. As in YCSB, neighbours in popularity are not neighbours in order.
+func sharedKey(number int) []byte {
+	const odd = 0x9e3779b1
+	return fmt.Appendf(nil, "key %08x", uint32(number+1)*odd)
+}
+
+// insertedKey returns the key of an insert of this region, counted from 1.
+func (s *Source) insertedKey(number int) []byte {
+	return fmt.Appendf(sharedKey(s.spec.SharedKeyCount+number+s.region<<24), "-%d", s.region+1)
 }
 
 // put returns an operation with a value that is unique in the run. The value does not compress, so that its size is

@@ -6,12 +6,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Spec defines the requests. WritePercent, AddPercent and TxnPercent refer to all requests. The rest are gets.
+// Spec defines the requests. The percentages of operations refer to all requests. The rest are gets.
 //
 // Without ZipfExponent and ShareAllKeys, ConflictPercent of the requests use one key that all regions share. The other
 // requests use keys of their own region, chosen uniformly, so ConflictPercent is the rate at which requests interfere.
 // With ZipfExponent or ShareAllKeys, these other requests use SharedKeyCount keys that all regions share.
 type Spec struct {
+	Name            string // name in reports; empty unless it is one of Standard
 	Load            Load
 	ConflictPercent float64 // percentage of requests that use the hot key
 	ZipfExponent    float64 // exponent of the Zipf distribution of shared keys; 0 means uniform
@@ -21,6 +22,10 @@ type Spec struct {
 	WritePercent    float64 // percentage of puts
 	AddPercent      float64 // percentage of adds of one to a counter, see Source.NextOp
 	TxnPercent      float64 // percentage of transactions that put two keys
+	InsertPercent   float64 // percentage of puts of new keys, which lie between the shared ones
+	ScanPercent     float64 // percentage of reads of 1 to 100 keys from a key on
+	PreferLatest    bool    // whether the most popular shared keys are those that the region has inserted last
+	Update          Update  // how the requests of WritePercent change their key
 	ValueBytes      int     // size of values in bytes, at least 16
 }
 
@@ -34,12 +39,13 @@ const (
 
 // Validate checks the ranges of the percentages and sizes, and that the load has either a rate or clients.
 func (s *Spec) Validate() error {
+	operations := s.WritePercent + s.AddPercent + s.TxnPercent + s.InsertPercent + s.ScanPercent
 	for _, share := range []float64{
-		s.ConflictPercent, s.WritePercent, s.AddPercent, s.TxnPercent, s.WritePercent + s.AddPercent + s.TxnPercent,
+		s.ConflictPercent, s.WritePercent, s.AddPercent, s.TxnPercent, s.InsertPercent, s.ScanPercent, operations,
 	} {
 		if !(share >= 0 && share <= 100) {
 			return fmt.Errorf("conflicts %v %%, puts %v %%, adds %v %%, transactions %v %%: each must be 0 to 100, "+
-				"and the last three together at most 100", s.ConflictPercent, s.WritePercent, s.AddPercent, s.TxnPercent)
+				"and all operations together at most 100", s.ConflictPercent, s.WritePercent, s.AddPercent, s.TxnPercent)
 		}
 	}
 	switch {
@@ -55,4 +61,4 @@ func (s *Spec) Validate() error {
 	return nil
 }
 
-func (s *Spec) sharesKeys() bool { return s.ZipfExponent > 0 || s.ShareAllKeys }
+func (s *Spec) sharesKeys() bool { return s.ZipfExponent > 0 || s.ShareAllKeys || s.InsertPercent > 0 }

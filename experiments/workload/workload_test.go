@@ -3,7 +3,6 @@ package workload
 import (
 	"bytes"
 	"compress/gzip"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"strings"
@@ -67,18 +66,18 @@ func TestKeysFollowZipf(t *testing.T) {
 	for i := 1; i <= spec.SharedKeyCount; i++ {
 		harmonic += 1 / float64(i)
 	}
-	checkNear(t, "first key", keys["key 0"], 100/harmonic, 1)
-	checkNear(t, "second key", keys["key 1"], 50/harmonic, 1)
+	checkNear(t, "first key", keys[string(sharedKey(0))], 100/harmonic, 1)
+	checkNear(t, "second key", keys[string(sharedKey(1))], 50/harmonic, 1)
 
 	spec.ZipfExponent, spec.ShareAllKeys, spec.SharedKeyCount = 0, true, 10
 	keys, _ = shares(newTestSource(&spec, 0))
 	for i := range spec.SharedKeyCount {
-		checkNear(t, "a key of ten", keys[fmt.Sprintf("key %d", i)], 10, 1)
+		checkNear(t, "a key of ten", keys[string(sharedKey(i))], 10, 1)
 	}
 	spec.ConflictPercent = 40
 	keys, _ = shares(newTestSource(&spec, 0))
 	checkNear(t, "hot key with shared keys", keys[hotKey], 40, 1.5)
-	checkNear(t, "a shared key with a hot key", keys["key 3"], 6, 1)
+	checkNear(t, "a shared key with a hot key", keys[string(sharedKey(3))], 6, 1)
 }
 
 func TestOperationMix(t *testing.T) {
@@ -188,4 +187,46 @@ func TestValuesDoNotCompress(t *testing.T) {
 	if compressed.Len() < 2*spec.ValueBytes*99/100 {
 		t.Errorf("two values of %d bytes compress to %d", spec.ValueBytes, compressed.Len())
 	}
+}
+
+func TestStandardWorkloadsHaveTheirMix(t *testing.T) {
+	want := []map[wire.OpKind]float64{
+		{wire.OpGet: 50, wire.OpPut: 50}, {wire.OpGet: 95, wire.OpPut: 5}, {wire.OpGet: 100},
+		{wire.OpGet: 95, wire.OpPut: 5}, {wire.OpRange: 95, wire.OpPut: 5}, {wire.OpGet: 50, wire.OpPut: 50},
+		{wire.OpTxn: 100},
+	}
+	for i, standard := range Standards {
+		spec := standard.Spec(defaultSpec())
+		require.NoError(t, spec.Validate())
+		_, kinds := shares(newTestSource(&spec, 0))
+		require.InDeltaMapValues(t, want[i], kinds, 1, spec.Name)
+	}
+}
+
+func TestLatestInsertIsReadMost(t *testing.T) {
+	spec := Spec{SharedKeyCount: 1000, ZipfExponent: 0.99, InsertPercent: 5, PreferLatest: true}
+	source, latest, hits := newTestSource(&spec, 1), "", 0
+	for range drawCount {
+		if op := source.NextOp(); op.Kind == wire.OpPut {
+			latest = string(op.Key)
+		} else if string(op.Key) == latest {
+			hits++
+		}
+	}
+	checkNear(t, "reads of the latest key", 100*float64(hits)/drawCount, 12, 1)
+}
+
+func TestCompareAndSetStartsAgainUntilItSucceeds(t *testing.T) {
+	request := NewRequest(wire.Op{Kind: wire.OpPut, Key: []byte("k")}, CompareAndSet)
+	var kinds []wire.OpKind
+	for _, result := range []wire.Result{
+		{Status: wire.OpOK, Version: 1}, {Status: wire.OpCompareFailed}, {Status: wire.OpOK, Version: 2}, {Status: wire.OpOK},
+	} {
+		kinds = append(kinds, request.Op.Kind)
+		done, err := request.Advance(wire.AppendResult(nil, &result))
+		require.NoError(t, err)
+		require.Equal(t, len(kinds) == 4, done)
+	}
+	require.Equal(t, []wire.OpKind{wire.OpGet, wire.OpCompareAndSet, wire.OpGet, wire.OpCompareAndSet}, kinds)
+	require.Equal(t, uint64(2), request.Op.Compares[0].Version)
 }

@@ -60,8 +60,8 @@ func benchCommand(env *cli.Env) *cobra.Command {
 		Use:   "bench",
 		Short: "Benchmark a running cluster",
 		Long: `Sends a workload to a running cluster and measures what its clients see: throughput,
-latency, commands on the fast path, and errors. It writes many keys, such as "hot", "key 7"
-and "1-42", and does not delete them: do not run it on a cluster with real data.
+latency, commands on the fast path, and errors. It writes many keys, such as "hot", "1-42"
+and "key 9e3779b1", and does not delete them: do not run it on a cluster with real data.
 
 --at selects the replicas that the clients use: nearest; each, for clients at every voter;
 or a list such as 1,oregon. Each of these replicas is called a region. --load applies to
@@ -119,7 +119,7 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.StringVar(&b.hdrFile, "hdr", "",
 		"write the latency distribution to this `file`, in the text format of HdrHistogram")
 	flags.StringVar(&b.outDir, "out", "",
-		"write results.csv, results.json, report.html and run.json to this `directory`")
+		"write report.html, its plot as SVG, and the raw results to this `directory`")
 }
 
 // validate parses and checks the flags, and loads the profile.
