@@ -112,27 +112,22 @@ compare: build ## compare with etcd: ETCD= is its program, FLAGS= changes the sc
 	rm -rf bin/compare
 	$(GO) -C experiments/compare run . -epaxos ../../bin/epaxos -dir ../../bin/compare $(if $(ETCD),-etcd $(abspath $(ETCD))) $(FLAGS)
 
-# In virtual time, both runs of an experiment must write the same files.
-experiments: build ## compare EPaxos with other protocols in virtual time: OUT= is the directory for the results
-	for run in first second; do for name in family conflict-rate; do \
-		bin/epaxos experiment $$name --replicas 3,5 --out $(or $(OUT),bin/experiments)/$$run/$$name || exit 1; done; done
-	for name in family conflict-rate; do for file in results.csv results.json report.html; do \
-		cmp $(or $(OUT),bin/experiments)/first/$$name/$$file \
-			$(or $(OUT),bin/experiments)/second/$$name/$$file || exit 1; done; done
-	for rtt in sosp13 nsdi21; do bin/epaxos experiment conflict-rate --rtt $$rtt --protocols epaxos,multipaxos --warmup 2s \
-		--conflicts 0,2,10,25,50,100 --zipf 0.5,0.7,0.9,0.99,1.2 --out $(or $(OUT),bin/experiments)/homes/$$rtt || exit 1; done
-	bin/epaxos experiment moving-key --out $(or $(OUT),bin/experiments)/moving-key
-	bin/epaxos experiment failover --conflicts 2,50,100 --out $(or $(OUT),bin/experiments)/failover
-	for rate in 0 25; do bin/epaxos experiment slow-replica --protocols epaxos,multipaxos --conflicts $$rate \
-		--out $(or $(OUT),bin/experiments)/slow-replica/$$rate || exit 1; done
+results = $(or $(OUT),bin/experiments)
 
-experiments-real: build ## compare them on real replicas, too, in about 20 minutes: OUT= as above
-	for run in "conflict-rate --replicas 3 --conflicts 0,2,10,25,50,100" "conflict-rate --replicas 5 --conflicts 0,2,10,25,50,100" \
-		"family --replicas 3,5"; do bin/epaxos experiment $$run --mode both --load open:10 --warmup 2s --duration 10s \
-		--protocols epaxos,basicpaxos,multipaxos,flexiblepaxos,fastpaxos \
-		--out "$(or $(OUT),bin/experiments)/both/$$(echo $$run | tr -d , | tr ' ' -)" || exit 1; done
-	bin/epaxos experiment failover --mode both --load open:30 --protocols epaxos,multipaxos --replicas 5 \
-		--out $(or $(OUT),bin/experiments)/both/failover
+experiments: build ## run the simulations of docs/experiments.md, in about two minutes: OUT= is the directory for the results
+	for name in conflict-rate workloads read-modify-write family failover hot-key moving-key slow-replica loss; do \
+		bin/epaxos experiment $$name --out $(results)/$$name || exit 1; done
+
+real_flags = --mode both --check --load open:20 --warmup 2s --duration 5s
+
+experiments-real: build ## fail if simulated and real replicas have different medians, in under five minutes: OUT= as above
+	bin/epaxos experiment workloads $(real_flags) --out $(results)/real/workloads
+	bin/epaxos experiment conflict-rate $(real_flags) --protocols epaxos,epaxos-plain --conflicts 10,100 --writes 50 \
+		--out $(results)/real/conflict-rate
+
+plots: build ## draw the plots in docs/images again
+	for name in conflict-rate workloads read-modify-write; do \
+		bin/epaxos experiment $$name --out $(results)/$$name && cp $(results)/$$name/*.svg docs/images || exit 1; done
 
 demo: ## run a cluster with load in one process, for ten seconds
 	$(GO) run ./cmd/epaxos demo --duration 10s --verify

@@ -3,6 +3,7 @@ package experiments
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -10,90 +11,106 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// runBothModes runs the same points in virtual time and then on real replicas, using the same requests, and compares
-// the results. The results of virtual time are returned first.
-func (o *Options) runBothModes(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
-	model, actual := *o, *o
-	model.RealRunner, actual.Emulation = nil, networkOnly(o.Emulation)
-	simulated, err := model.runAll(ctx, points)
-	if err != nil {
-		return report.Report{}, nil, err
+// A simulated median agrees with a measured one if they differ by at most the larger of these.
+const (
+	agreementPercent = 10
+	agreementMillis  = 10
+)
+
+// runBothModes runs the same points in virtual time and then on real replicas, with the same requests.
+func (o *Options) runBothModes(
+	ctx context.Context, points []measure.Point,
+) (simulated, measured []measure.Result, err error) {
+	if simulated, err = o.inVirtualTime().runAll(ctx, points); err != nil {
+		return nil, nil, err
 	}
 	points = slices.Clone(points)
-	for i := range points {
-		points[i].Emulation = networkOnly(points[i].Emulation)
+	for i := range points { // disks and processors are real
+		points[i].Emulation.SyncTime, points[i].Emulation.CPUPerMessage = 0, 0
 	}
-	measured, err := actual.runAll(ctx, points)
-	if err != nil {
-		return report.Report{}, nil, err
-	}
-	e := findExperiment(o.Name)
-	page := e.report(&model, simulated)
-	all := []report.Section{modeComparison(groupRepetitions(simulated), groupRepetitions(measured))}
-	all = append(all, prefixTitles("In virtual time: ", page.Sections)...)
-	page.Sections = append(all, prefixTitles("On real replicas: ", e.report(&actual, measured).Sections)...)
-	return page, append(simulated, measured...), nil
+	measured, err = o.runAll(ctx, points)
+	return simulated, measured, err
 }
 
-// networkOnly returns the emulation that is needed for real replicas: the network, but not disks and processors.
-func networkOnly(e measure.Emulation) measure.Emulation {
-	e.SyncTime, e.CPUPerMessage = 0, 0
-	return e
+func (o *Options) inVirtualTime() *Options {
+	model := *o
+	model.RealRunner = nil
+	return &model
 }
 
-// prefixTitles adds a prefix to the titles. The sections are hidden on the terminal, which only shows the comparison.
-func prefixTitles(prefix string, sections []report.Section) []report.Section {
-	for i := range sections {
-		sections[i].Title, sections[i].PageOnly = prefix+sections[i].Title, true
+// compareModes returns a report that sets the medians of both modes side by side, followed by the plots of each mode.
+// With MustAgree, it also returns an error if any of them differ.
+func (o *Options) compareModes(simulated, measured []measure.Result) (report.Report, error) {
+	finding, table := compareMedians(groupRepetitions(simulated), groupRepetitions(measured))
+	model, actual := o.inVirtualTime().report(simulated), o.report(measured)
+	qualify(&model, "Simulated: ", "-simulated")
+	qualify(&actual, "Measured: ", "-measured")
+	page := report.Report{
+		Title: model.Title + ": simulated and measured", Findings: []report.Finding{finding},
+		Figures: append(actual.Figures, model.Figures...),
+		Method:  []string{model.Method[0], "Simulated runs. " + model.Method[1], "Measured runs. " + actual.Method[1]},
+		Tables:  append([]report.Table{table}, mapSlice(append(actual.Tables, model.Tables...), pageOnly)...),
 	}
-	return sections
+	if o.MustAgree && len(finding.Items) > 0 {
+		return page, fmt.Errorf("virtual time and real replicas disagree: %s", strings.Join(finding.Items, "; "))
+	}
+	return page, nil
 }
 
-// modeComparison shows the results of the same points, in the same order, next to each other.
-func modeComparison(simulated, measured []repetitions) report.Section {
-	t := report.Table{Header: []string{
-		"run", "n", "conflict %", "chosen p50: virtual", "real", "more %", "answered p50: virtual", "real", "more %",
-		"mean of the sites' p50: virtual", "real", "more %", "p99: virtual", "real", "fast %: virtual", "real",
-	}}
+// compareMedians compares the reads and the writes of the same points. The items of the finding are the disagreements.
+func compareMedians(simulated, measured []repetitions) (report.Finding, report.Table) {
+	var f report.Finding
+	t := report.Table{
+		Title:  "Virtual time and real replicas, in ms",
+		Header: []string{"run", "simulated p50", "measured", "difference", "simulated p99", "measured"},
+		Note:   "Both modes use the same requests. Real replicas also depend on the disk and on the load of the machine.",
+	}
+	largest := 0.0
 	for i, model := range simulated {
-		actual := measured[i]
-		row := []string{runLabel(&model[0]), fmt.Sprint(model[0].ReplicaCount), report.FormatNumber(model[0].ConflictPercent)}
-		for _, m := range []metric{commitP50, execP50, meanSiteP50} {
-			v, _ := model.mean(m)
-			r, _ := actual.mean(m)
-			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
+		for _, kind := range requestKinds {
+			actual, name := measured[i], runLabel(&model[0])+", "+kind.name
+			want, got := model.mean(kind.of.p50), actual.mean(kind.of.p50)
+			if math.IsNaN(want) && math.IsNaN(got) {
+				continue
+			}
+			difference := "–"
+			if !math.IsNaN(got - want) {
+				difference, largest = fmt.Sprintf("%+.1f", got-want), max(largest, math.Abs(got-want))
+			}
+			t.Rows = append(t.Rows, []string{
+				name, model.format(kind.of.p50, "%.1f"), actual.format(kind.of.p50, "%.1f"), difference,
+				model.format(kind.of.p99, "%.0f"), actual.format(kind.of.p99, "%.0f"),
+			})
+			if !(math.Abs(got-want) <= max(agreementMillis, got*agreementPercent/100)) {
+				f.Items = append(f.Items, fmt.Sprintf("%s: %s simulated, %s measured", name, millis(want), millis(got)))
+			}
 		}
-		for _, m := range []metric{execP99, fastPathPercent} {
-			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"))
-		}
-		t.Rows = append(t.Rows, row)
 	}
-	return report.Section{
-		Title: "Virtual time and real replicas",
-		Note: "Milliseconds. Both modes use the same requests, but real replicas also depend on the disk, the processor, " +
-			"QUIC and the load of the machine. If two groups of requests have different response times, the median can " +
-			"jump from one group to the other. In that case, compare the sites.",
-		Table: t,
-	}
+	f.Claim = fmt.Sprintf("%d of %d medians agree within %d %% or %d ms.", len(t.Rows)-len(f.Items),
+		len(t.Rows), agreementPercent, agreementMillis)
+	f.Evidence = fmt.Sprintf("The largest difference between virtual time and real replicas is %.1f ms.", largest)
+	return f, t
 }
 
 // runLabel identifies a run within its experiment.
 func runLabel(r *measure.Result) string {
-	name := r.Protocol
-	if _, phase, phased := strings.Cut(r.Experiment, ": "); phased {
-		name += ", " + phase
+	parts := []string{r.Title, fmt.Sprintf("n=%d", r.ReplicaCount)}
+	switch {
+	case r.Workload != "":
+		parts = append(parts, r.Workload)
+	case r.Zipf > 0:
+		parts = append(parts, fmt.Sprintf("Zipf %g", r.Zipf))
+	default:
+		parts = append(parts, conflictText(r))
 	}
-	if r.Zipf > 0 {
-		name += fmt.Sprintf(", zipf %g", r.Zipf)
+	if r.Fault != "" {
+		parts = append(parts, r.Fault)
 	}
-	return name
-}
-
-// meanSiteP50 is the mean of the sites' median response times.
-func meanSiteP50(r *measure.Result) float64 {
-	sum := 0.0
-	for i := range r.Regions {
-		sum += r.Regions[i].ExecLatency.P50
+	if r.LossPercent > 0 {
+		parts = append(parts, fmt.Sprintf("%g %% loss", r.LossPercent))
 	}
-	return sum / float64(len(r.Regions))
+	if r.ClientRegions != r.Sites {
+		parts = append(parts, "clients in "+r.ClientRegions)
+	}
+	return strings.Join(parts, ", ")
 }

@@ -3,143 +3,308 @@ package experiments
 import (
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
+var conflictExperiment = experiment{
+	name: "conflict-rate", summary: "Latency by the share of requests that interfere, or by skew (--zipf)",
+	title: "What conflicts do to EPaxos",
+	method: fmt.Sprintf("The conflict rate is the share of requests that use one key, which all regions share. The "+
+		"others use keys of their own region. With a Zipf exponent, all keys are shared. Multi-Paxos has a leader, and "+
+		"the same round trips as Raft. In EPaxos, each replica leads the writes of its own clients, and only writes of the "+
+		"same key are ordered. Plain EPaxos is the published protocol: our replica with homes switched off. A protocol "+
+		"loses if it is more than %d %% slower.", marginPercent),
+	defaults: Options{ConflictPercents: []float64{0, 2, 5, 10, 25, 50, 100}},
+	points:   conflictPoints, report: conflictReport,
+}
+
 func conflictPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
 	err := o.forEachBasePoint(func(p measure.Point) {
-		for _, c := range o.ConflictPercents {
+		for _, c := range slices.Compact(slices.Sorted(slices.Values(o.ConflictPercents))) {
 			p.Workload.ConflictPercent, p.Workload.ZipfExponent = c, 0
 			points = append(points, p)
 		}
-		for _, theta := range o.ZipfExponents {
-			p.Workload.ConflictPercent, p.Workload.ZipfExponent = 0, theta
+		for _, exponent := range slices.Compact(slices.Sorted(slices.Values(o.ZipfExponents))) {
+			p.Workload.ConflictPercent, p.Workload.ZipfExponent, p.Workload.ShareAllKeys = 0, exponent, true
 			points = append(points, p)
 		}
 	})
 	return points, err
 }
 
-func conflictReport(o *Options, results []measure.Result) report.Report {
-	groups := groupRepetitions(results)
-	page := report.Report{
-		Title: "Latency by conflict rate",
-		Intro: []string{
-			"The conflict rate is the share of requests that write one key shared by all regions. All other requests use " +
-				"keys of their own region. A request is chosen when the client's replica knows its outcome, and answered " +
-				"when that replica has executed it. EPaxos must first execute everything that the request depends on.",
-		},
-	}
-	for _, n := range o.ReplicaCounts {
-		selected := filter(groups, withReplicas(n))
-		if len(selected) == 0 {
-			continue
+// sweep contains the runs of all protocols for the same ascending values of one parameter.
+type sweep struct {
+	comparison
+	parameter string // its name
+	axis      string
+	fileName  string
+	format    string // turns a value into a phrase
+	value     metric
+}
+
+func conflictReport(c comparison) report.Report {
+	var page report.Report
+	isSkewed := func(r *measure.Result) bool { return r.Point().Workload.ShareAllKeys }
+	for _, part := range c.split(func(r *measure.Result) string { return fmt.Sprint(isSkewed(r)) }) {
+		s := sweep{
+			part, "conflict rate", "conflict rate: % of requests on one shared key", "conflict-rate", "%g %% conflicts",
+			func(r *measure.Result) float64 { return r.ConflictPercent },
 		}
-		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
-		if len(o.ConflictPercents) > 0 {
-			fixed := filter(selected, func(r *measure.Result) bool { return r.Zipf == 0 })
-			page.Sections = append(page.Sections, sweepSections(o, fixed, heading, "conflict %",
-				func(r *measure.Result) float64 { return r.ConflictPercent })...)
+		if isSkewed(part.first()) {
+			s = sweep{
+				part, "Zipf exponent", fmt.Sprintf("Zipf exponent of %d shared keys", c.options.KeyCount), "zipf", "Zipf %g",
+				func(r *measure.Result) float64 { return r.Zipf },
+			}
 		}
-		if len(o.ZipfExponents) > 0 {
-			skewed := filter(selected, func(r *measure.Result) bool { return r.Zipf > 0 })
-			page.Sections = append(page.Sections, sweepSections(o, skewed, heading, "zipf exponent",
-				func(r *measure.Result) float64 { return r.Zipf })...)
-		}
+		appendReport(&page, report.Report{Findings: s.findings(), Figures: s.figures(), Tables: s.tables()})
 	}
 	return page
 }
 
-// sweepSections shows how latency depends on one parameter.
-func sweepSections(o *Options, groups []repetitions, heading, parameter string, value metric) []report.Section {
-	note := parametersText(o, heading)
-	lines := func(title string, m metric) report.Section {
-		title += ", " + heading
-		return report.Section{
-			Title: title, Note: note, Collapsed: true, Chart: metricChart(groups, title, parameter, value, m),
-			Table: pivotTable(groups, parameter, value, m),
+func (s *sweep) phrase(r *measure.Result) string { return fmt.Sprintf(s.format, s.value(r)) }
+
+func (s *sweep) number(r *measure.Result) string { return report.FormatNumber(s.value(r)) }
+
+func (s *sweep) numbers() []string {
+	return mapSlice(s.split(s.number), func(c comparison) string { return s.number(c.first()) })
+}
+
+// variants returns the runs of each variant of EPaxos, the plain ones first.
+func (s *sweep) variants() []comparison {
+	var plain, others []comparison
+	for _, runs := range s.split(protocolTitle) {
+		if p := runs.protocol(); p.NoHomes {
+			plain = append(plain, runs)
+		} else if p.Family == "epaxos" {
+			others = append(others, runs)
 		}
 	}
-	name := func(r *measure.Result) []string { return []string{r.Protocol, report.FormatNumber(value(r))} }
-	sections := []report.Section{
-		{Title: "All numbers, " + heading, Note: "Milliseconds. " + note, Table: metricTable(groups, []string{"protocol",
-			parameter}, name, []metricColumn{
-			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered mean", execMean, "%.1f"},
-			{"p50", execP50, "%.1f"},
-			{"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"fast %", fastPathPercent, "%.1f"},
-			{"answers/s", throughput, "%.0f"}, {"msgs/cmd", messagesPerCommand, "%.1f"}, {"bytes/cmd", bytesPerCommand, "%.0f"},
-		})},
-		lines("Median until chosen", commitP50), lines("99th percentile until chosen", commitP99),
-		lines("Median response time", execP50), lines("99th percentile of the response time", execP99),
+	return append(plain, others...)
+}
+
+func (s *sweep) findings() []report.Finding {
+	var findings []report.Finding
+	var mentioned []string
+	for _, runs := range s.variants() {
+		if leader, found := s.leaderFor(runs.protocol()); found {
+			findings = append(findings, s.verdict(runs, leader))
+			mentioned = append(mentioned, runs.first().Title, leader.first().Title)
+		}
 	}
-	epaxosGroups := filter(groups, func(r *measure.Result) bool { return r.Family == "epaxos" })
-	if len(epaxosGroups) > 0 {
-		sections = append(sections, report.Section{
-			Title: "EPaxos* with conflicts, " + heading,
-			Note: "Dependencies count interfering commands that were not executed at the leader when the command was " +
-				"chosen; waits is the share of commands with any; components are those that execute as one. " + note,
-			Chart: metricChart(epaxosGroups, "Fast path, "+heading, parameter, value, fastPathPercent),
-			Table: metricTable(epaxosGroups, []string{"protocol", parameter}, name, []metricColumn{
-				{"fast %", fastPathPercent, "%.1f"}, {"waits %", waitingPercent, "%.1f"}, {"dependencies", depsMean, "%.2f"},
-				{"component mean", componentSizeMean, "%.2f"}, {"component max", componentSizeMax, "%.0f"},
-				{"answered p99.9", execP999, "%.1f"}, {"max", execMax, "%.1f"},
+	others := report.Finding{Claim: "Medians at " + s.phrase(s.first()) + ":"}
+	if len(findings) > 0 {
+		others.Claim = "The other protocols, at " + s.phrase(s.first()) + ":"
+	}
+	var medians []string
+	for _, runs := range s.split(protocolTitle) {
+		if r := runs.first(); !slices.Contains(mentioned, r.Title) {
+			medians = append(medians, fmt.Sprintf("%s has a median of %s, and %s.", r.Title,
+				millis(runs.groups[0].mean(execP50)), toleranceText(r)))
+		}
+	}
+	if others.Evidence = strings.Join(medians, " "); len(medians) > 0 {
+		findings = append(findings, others)
+	}
+	return findings
+}
+
+// losses returns the indexes of the values at which a protocol loses to a leader.
+func losses(runs, leader comparison, m metric) []int {
+	var at []int
+	for i, g := range runs.groups {
+		if loses(g.mean(m), leader.groups[i].mean(m)) {
+			at = append(at, i)
+		}
+	}
+	return at
+}
+
+// losesFrom reports whether a protocol loses from some value on, but not before.
+func losesFrom(at []int, runs comparison) bool {
+	return len(at) > 0 && at[0] > 0 && at[0]+len(at) == len(runs.groups)
+}
+
+// lossText says where a protocol loses to a leader.
+func (s *sweep) lossText(at []int, runs comparison) string {
+	where := "at " + enumerate(mapSlice(at, func(i int) string { return s.phrase(&runs.groups[i][0]) }))
+	switch {
+	case len(at) == 0:
+		return "never loses to a leader"
+	case losesFrom(at, runs) && len(at) > 1:
+		where = "from " + s.phrase(&runs.groups[at[0]][0]) + " upwards"
+	case len(at) == len(runs.groups) && len(at) > 1:
+		where = "at every " + s.parameter
+	}
+	return "loses to a leader " + where
+}
+
+// verdict says where a variant of EPaxos loses to a leader, and why.
+func (s *sweep) verdict(runs, leader comparison) report.Finding {
+	tail, last := losses(runs, leader, execP99), len(runs.groups)-1
+	f := report.Finding{
+		Claim: fmt.Sprintf("%s %s, judged by the median. By the 99th percentile, it %s.", runs.first().Title,
+			s.lossText(losses(runs, leader, execP50), runs), strings.Replace(s.lossText(tail, runs), " to a leader", "", 1)),
+		Evidence: s.cause(runs.groups[last]),
+	}
+	if len(tail) > 0 && runs.groups[last].mean(forwardedPercent) > 0 {
+		f.Evidence += " Forwarded writes can still wait for commands that other replicas lead, such as the checkpoints " +
+			"of client sessions."
+	}
+	for _, i := range slices.Compact([]int{0, last}) {
+		ours, theirs := runs.groups[i], leader.groups[i]
+		f.Items = append(f.Items, fmt.Sprintf("At %s: median %s and p99 %s, against %s and %s for %s.", s.phrase(&ours[0]),
+			millis(ours.mean(execP50)), millis(ours.mean(execP99)), millis(theirs.mean(execP50)),
+			millis(theirs.mean(execP99)), theirs[0].Title))
+	}
+	return f
+}
+
+// cause explains the latency of a run of EPaxos by the paths of its writes.
+func (s *sweep) cause(g repetitions) string {
+	switch at := s.phrase(&g[0]); {
+	case g.mean(forwardedPercent) > 0:
+		return fmt.Sprintf("When writes of a key conflict, the replicas forward them to one replica, the home of the key, "+
+			"which acts as a leader for this key alone. At %s, %s of the writes are forwarded, and %s take the slow path.",
+			at, percent(g.mean(forwardedPercent)), percent(g.mean(slowPercent)))
+	case g.mean(slowPercent) > 0:
+		return fmt.Sprintf("If replicas see concurrent writes of a key in different orders, a write needs a second round "+
+			"trip, the slow path. It must also wait for the writes that it depends on. At %s, %s of the writes take the slow "+
+			"path, and %s wait.", at, percent(g.mean(slowPercent)), percent(g.mean(waitingPercent)))
+	}
+	return ""
+}
+
+// offScaleFactor is how much slower than all others a protocol must be to be left out of plots, in which the others
+// would look flat.
+const offScaleFactor = 5
+
+// drawable returns the runs that plots show, and the legend, which also names a protocol that is left out.
+func (s *sweep) drawable() (comparison, []report.Key) {
+	keys, protocols := s.keys(), s.split(protocolTitle)
+	highest := mapSlice(protocols, func(runs comparison) float64 {
+		return slices.Max(mapSlice(runs.groups, func(g repetitions) float64 { return g.mean(execP99) }))
+	})
+	sorted := slices.Sorted(slices.Values(highest))
+	if n := len(sorted); n < 3 || !(sorted[n-1] > offScaleFactor*sorted[n-2]) {
+		return s.comparison, keys
+	}
+	worst := slices.Index(highest, sorted[len(sorted)-1])
+	keys[worst].Note = fmt.Sprintf("tolerates %d; off the scale", protocols[worst].first().F)
+	rest := slices.DeleteFunc(slices.Clone(s.groups), func(g repetitions) bool { return g[0].Title == keys[worst].Name })
+	return comparison{s.options, rest}, keys
+}
+
+func (s *sweep) figures() []report.Figure {
+	figures := []report.Figure{s.latencyFigure()}
+	if f := s.pathFigure(); len(f.Panels) > 0 {
+		figures = append(figures, f)
+	}
+	return append(figures, s.regionFigure())
+}
+
+func (s *sweep) mixSubtitle(more string) string {
+	return s.subtitle(strings.TrimSpace(s.options.mixText() + ". " + more))
+}
+
+func (s *sweep) latencyFigure() report.Figure {
+	shown, keys := s.drawable()
+	panel := func(title string, m metric) report.Panel {
+		lines := &report.Lines{Title: title, XLabel: s.axis, YLabel: "response time in ms", XNames: s.numbers()}
+		for _, runs := range shown.split(protocolTitle) {
+			series := report.Series{Style: styleOf(keys, runs.first())}
+			for i, g := range runs.groups {
+				series.X, series.Y = append(series.X, float64(i)), append(series.Y, g.mean(m))
+			}
+			lines.Series = append(lines.Series, series)
+			leader, found := s.leaderFor(runs.protocol())
+			if !found || !runs.protocol().NoHomes || len(lines.Marks) > 0 {
+				continue
+			}
+			if at := losses(runs, leader, m); losesFrom(at, runs) {
+				lines.Marks = []report.Mark{{X: float64(at[0]) - 0.5, Text: "plain EPaxos loses →"}}
+			}
+		}
+		return lines
+	}
+	return report.Figure{
+		Name: s.fileName + "-latency", Title: "Response time by " + s.parameter, Subtitle: s.mixSubtitle(s.leaderNote()),
+		Legend:  keys,
+		Caption: "Lower is better. The steps of the horizontal axis are the values that were run, and are not to scale.",
+		Panels:  []report.Panel{panel("Median", execP50), panel("99th percentile", execP99)},
+	}
+}
+
+// pathPanelsMax is the number of panels that fit side by side.
+const pathPanelsMax = 3
+
+func (s *sweep) pathFigure() report.Figure {
+	f := report.Figure{
+		Name: s.fileName + "-paths", Title: "Which path the writes take, in percent", Subtitle: s.mixSubtitle(""),
+		Caption: "The fast path is one round trip from the client's replica to its nearest quorum. A forwarded write costs " +
+			"as much as with a leader: a round trip to the home of its key, and one from there to a quorum.",
+		Legend: []report.Key{
+			{Name: "fast", Note: "one round trip", Style: 0}, {Name: "slow", Note: "two round trips", Style: 1},
+			{Name: "forwarded", Note: "to the home of the key", Style: 7},
+		},
+	}
+	for _, runs := range s.variants() {
+		if len(f.Panels) == pathPanelsMax || math.IsNaN(runs.groups[0].mean(fastPercent)) {
+			continue
+		}
+		f.Panels = append(f.Panels, &report.Shares{
+			Title: runs.first().Title, XLabel: s.axis, Styles: []report.Style{0, 1, 7}, XNames: s.numbers(),
+			Percents: mapSlice(runs.groups, func(g repetitions) []float64 {
+				return []float64{g.mean(fastPercent), g.mean(slowPercent), g.mean(forwardedPercent)}
 			}),
 		})
-		sections[len(sections)-1].Chart.YLabel = "percent on the fast path"
 	}
-	top := math.Inf(-1)
-	for _, g := range groups {
-		top = max(top, value(&g[0]))
-	}
-	highest := filter(groups, func(r *measure.Result) bool { return value(r) == top })
-	return append(sections, tailSection(fmt.Sprintf("Response times at %s %s, %s", parameter, report.FormatNumber(top),
-		heading), note, highest))
+	return f
 }
 
-// metricChart draws a metric by a parameter, with one line for each protocol.
-func metricChart(groups []repetitions, title, parameter string, value, m metric) *report.Chart {
-	c := &report.Chart{Title: title, XLabel: parameter, YLabel: "milliseconds", LogY: true}
-	for _, protocol := range protocolsOf(groups) {
-		s := report.Series{Name: protocol}
-		for _, g := range filter(groups, withProtocol(protocol)) {
-			y, _ := g.mean(m)
-			s.X, s.Y = append(s.X, value(&g[0])), append(s.Y, y)
-		}
-		c.Series = append(c.Series, s)
+// regionFigure shows the distributions of each region at the lowest, the middle and the highest value.
+func (s *sweep) regionFigure() report.Figure {
+	shown, keys := s.drawable()
+	f := report.Figure{
+		Name: s.fileName + "-regions", Title: "Response times in each region", Legend: keys,
+		Subtitle: s.mixSubtitle(s.leaderNote() + " " + barsCaption), Caption: "Each panel has its own scale.",
 	}
-	c.ClipOutliers()
-	c.LogY = maxMinRatio(c) > 4
-	return c
+	values := shown.split(s.number)
+	for _, i := range slices.Compact([]int{0, len(values) / 2, len(values) - 1}) {
+		bars := &report.Bars{Title: s.phrase(values[i].first()), XLabel: barsAxis}
+		for _, site := range strings.Fields(s.first().Sites) {
+			bars.Groups = append(bars.Groups, report.BarGroup{
+				Name: siteName(site), Bars: values[i].latencyBars(keys, latencyAt(site)),
+			})
+		}
+		f.Panels = append(f.Panels, bars)
+	}
+	return f
 }
 
-// maxMinRatio returns the ratio of the largest and the smallest value.
-func maxMinRatio(c *report.Chart) float64 {
-	low, high := math.Inf(1), 0.0
-	for _, s := range c.Series {
-		for _, y := range s.Y {
-			if y > 0 && y <= c.MaxY {
-				low, high = min(low, y), max(high, y)
-			}
-		}
+func (s *sweep) tables() []report.Table {
+	return []report.Table{
+		s.pivotTable("Median in ms", execP50), s.pivotTable("99th percentile in ms", execP99),
+		pageOnly(s.table("All response times in ms, and paths", s.parameter, s.number,
+			slices.Concat(latencyColumns, pathColumns))),
+		pageOnly(s.regionTable("Median of each region in ms", s.parameter, s.number, regionP50)),
+		s.dependencyTable(s.parameter, s.number),
+		pageOnly(s.table("Cost of a request", s.parameter, s.number, costColumns)),
 	}
-	return high / low
 }
 
-// pivotTable returns the table for a metricChart, with a row for each protocol and a column for each value.
-func pivotTable(groups []repetitions, parameter string, value, m metric) report.Table {
-	t := report.Table{Header: []string{"protocol, by " + parameter}}
-	for _, protocol := range protocolsOf(groups) {
-		row := []string{protocol}
-		for _, g := range filter(groups, withProtocol(protocol)) {
-			if len(t.Rows) == 0 {
-				t.Header = append(t.Header, report.FormatNumber(value(&g[0])))
-			}
-			row = append(row, g.format(m, "%.1f"))
-		}
-		t.Rows = append(t.Rows, row)
+// pivotTable has a row for each protocol, and a column for each value.
+func (s *sweep) pivotTable(title string, m metric) report.Table {
+	t := report.Table{
+		Title: title + ", by " + s.parameter, Header: append([]string{"protocol", "failures tolerated"}, s.numbers()...),
+	}
+	for _, runs := range s.split(protocolTitle) {
+		cells := mapSlice(runs.groups, func(g repetitions) string { return g.format(m, "%.0f") })
+		t.Rows = append(t.Rows, append([]string{runs.first().Title, fmt.Sprint(runs.first().F)}, cells...))
 	}
 	return t
 }

@@ -34,7 +34,11 @@ func shortOptions(t *testing.T, name string) Options {
 	case "conflict-rate":
 		o.Protocols, o.ConflictPercents, o.ZipfExponents, o.KeyCount = allProtocols, []float64{0, 100}, []float64{0.99}, 100
 	case "plan":
-		o.Protocols = "epaxos,multipaxos"
+		o.Protocols = "epaxos-plain,multipaxos"
+	case "workloads":
+		o.Protocols = "epaxos,epaxos-local,multipaxos-lease"
+	case "read-modify-write":
+		o.Load = "closed:1"
 	case "scale":
 		o.ReplicaCounts, o.ClientCounts, o.Load = []int{3, 5}, []int{1, 3}, "closed:1"
 	}
@@ -47,12 +51,15 @@ func runToFiles(t *testing.T, o Options) map[string]string {
 	o.OutDir = t.TempDir()
 	_, err := Run(context.Background(), o)
 	require.NoError(t, err)
+	entries, err := os.ReadDir(o.OutDir)
+	require.NoError(t, err)
 	files := map[string]string{}
-	for _, name := range []string{"results.csv", "results.json", "report.html"} {
-		content, err := os.ReadFile(filepath.Join(o.OutDir, name))
+	for _, entry := range entries {
+		content, err := os.ReadFile(filepath.Join(o.OutDir, entry.Name()))
 		require.NoError(t, err)
-		files[name] = string(content)
+		files[entry.Name()] = string(content)
 	}
+	delete(files, "run.json")
 	return files
 }
 
@@ -133,12 +140,16 @@ func checkJSON(t *testing.T, text string) {
 // checkPage checks that the page is well-formed and has no external resources.
 func checkPage(t *testing.T, page string) {
 	t.Helper()
+	if finding := strings.Index(page, `class="finding"`); finding < 0 || finding > strings.Index(page, "<details>") {
+		t.Error("the page does not begin with its findings")
+	}
+	page = strings.ReplaceAll(page, `xmlns="http://www.w3.org/2000/svg"`, "")
 	for _, outside := range []string{"http:", "https:", "src=", "@import", "url(", "<script"} {
 		if strings.Contains(page, outside) {
 			t.Errorf("the page contains %q", outside)
 		}
 	}
-	if strings.Contains(page, "NaN") || strings.Contains(page, "Inf") {
+	if strings.Contains(page, "%!") || strings.Contains(page, "NaN") || strings.Contains(page, "Inf") {
 		t.Error("the page contains an invalid number")
 	}
 	_, body, _ := strings.Cut(page, "<body>")
@@ -226,6 +237,7 @@ func TestParseProtocols(t *testing.T) {
 	}
 	for _, wrong := range []string{
 		"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all",
+		"epaxos,epaxos", "fastpaxos-lease",
 	} {
 		if _, err := measure.ParseProtocols(wrong, 5); err == nil {
 			t.Errorf("%q was accepted", wrong)
@@ -269,7 +281,7 @@ func TestTerminalShowsIntervalsAndProgress(t *testing.T) {
 	o.Terminal, o.Progress = &out, &bar
 	_, err := Run(context.Background(), o)
 	require.NoError(t, err)
-	if !strings.Contains(out.String(), "±") || !strings.Contains(out.String(), "zipf exponent") {
+	if !strings.Contains(out.String(), "±") || !strings.Contains(out.String(), "Zipf exponent") {
 		t.Errorf("no confidence interval, or no exponent:\n%s", out.String())
 	}
 	if !strings.Contains(bar.String(), "6 of 6 runs") {

@@ -13,37 +13,38 @@ import (
 )
 
 // TestHotKeyKeepsFastPath checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
-// have a home and take the fast path. Without a home, no component exceeds the limit given by the windows.
+// go to its home and avoid the slow path. Without a home, no component exceeds the limit given by the windows.
 func TestHotKeyKeepsFastPath(t *testing.T) {
 	if raceDetector {
 		t.Skip("uses only one goroutine")
 	}
 	o, err := Defaults("hot-key")
 	require.NoError(t, err)
-	o.Protocols, o.Load, o.Warmup, o.Duration = "epaxos", "closed:20", time.Second, 2*time.Second
+	o.Protocols, o.Load, o.Warmup, o.Duration = "epaxos,epaxos-plain", "closed:20", time.Second, 2*time.Second
 	points, err := hotKeyPoints(&o)
 	require.NoError(t, err)
 	allTunings := longtest.Pick(false, true)
 	results := map[string]measure.Result{}
 	for _, p := range points {
-		if p.Experiment == hotPutsOpenLoop || !allTunings && (p.Experiment == hotPutsOwnKeys || p.Tuning.Window > 1) {
+		name, window := p.Workload.Name, p.Tuning.Window
+		if name == hotPutsOpenLoop || name == hotPutsOwnKeys || p.Protocol.NoHomes && window != 1 && !allTunings {
 			continue
 		}
 		r, err := virtual.RunPoint(t.Context(), p)
 		require.NoError(t, err)
-		results[p.Experiment+", "+tuningName(&r)] = r
-		if window := p.Tuning.Window; window > 0 && window < unlimitedWindow && *r.ComponentSizeMax > window*p.ReplicaCount {
-			t.Errorf("%s: a component of %d with %d commands in flight", tuningName(&r), *r.ComponentSizeMax, window)
+		results[name+": "+r.Title] = r
+		if window > 0 && window < unlimitedWindow && *r.ComponentSizeMax > window*p.ReplicaCount {
+			t.Errorf("%s: a component of %d", r.Title, *r.ComponentSizeMax)
 		}
 	}
-	ownKeys, adds := results[hotAddsOwnKeys+", default"], results[hotAdds+", default"]
+	ownKeys, adds := results[hotAddsOwnKeys+": EPaxos as shipped"], results[hotAdds+": EPaxos as shipped"]
 	if *adds.FastShare < 0.99 || math.Abs(adds.ExecLatency.P50/ownKeys.ExecLatency.P50-1) > 0.1 {
 		t.Errorf("adds to one key: %.3f on the fast path, median %.1f ms instead of %.1f on own keys", *adds.FastShare,
 			adds.ExecLatency.P50, ownKeys.ExecLatency.P50)
 	}
-	batched, single := results[hotPuts+", default"], results[hotPuts+", 1 in flight, one by one"]
-	if batched.Throughput < 5*single.Throughput || *batched.FastShare < 0.9 {
-		t.Errorf("puts to one key: %.1f a second, %.1f one by one, %.3f on the fast path", batched.Throughput,
-			single.Throughput, *batched.FastShare)
+	batched, single := results[hotPuts+": EPaxos as shipped"], results[hotPuts+": Plain EPaxos, 1 put in flight"]
+	if batched.Throughput < 5*single.Throughput || *batched.SlowShare > 0.1 || *batched.ForwardedShare < 0.5 {
+		t.Errorf("puts to one key: %.1f a second, %.1f one by one, %.3f on the slow path, %.3f forwarded",
+			batched.Throughput, single.Throughput, *batched.SlowShare, *batched.ForwardedShare)
 	}
 }

@@ -3,7 +3,6 @@ package experiments
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
@@ -29,16 +28,18 @@ type metric func(*measure.Result) float64
 // studentT contains the factors for 95 % confidence intervals, by degrees of freedom starting at 1.
 var studentT = []float64{12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23}
 
-// mean returns the mean of a metric and half the width of its confidence interval. For a single run, the width is 0.
-func (g repetitions) mean(m metric) (mean, half float64) {
+// mean returns the mean of a metric over the repetitions.
+func (g repetitions) mean(m metric) float64 {
+	sum := 0.0
 	for i := range g {
-		mean += m(&g[i])
+		sum += m(&g[i])
 	}
-	n := float64(len(g))
-	mean /= n
-	if len(g) < 2 {
-		return mean, 0
-	}
+	return sum / float64(len(g))
+}
+
+// margin returns half the width of the confidence interval of a mean. There must be several repetitions.
+func (g repetitions) margin(m metric) float64 {
+	mean, n := g.mean(m), float64(len(g))
 	squares := 0.0
 	for i := range g {
 		d := m(&g[i]) - mean
@@ -48,19 +49,19 @@ func (g repetitions) mean(m metric) (mean, half float64) {
 	if len(g)-2 < len(studentT) {
 		factor = studentT[len(g)-2]
 	}
-	return mean, factor * math.Sqrt(squares/(n-1)/n)
+	return factor * math.Sqrt(squares/(n-1)/n)
 }
 
 // format formats a metric, with its confidence interval if there are repetitions.
 func (g repetitions) format(m metric, format string) string {
-	mean, half := g.mean(m)
+	mean := g.mean(m)
 	if math.IsNaN(mean) {
 		return "–"
 	}
 	if len(g) < 2 {
 		return fmt.Sprintf(format, mean)
 	}
-	return fmt.Sprintf(format+" ±"+format, mean, half)
+	return fmt.Sprintf(format+" ±"+format, mean, g.margin(m))
 }
 
 func valueOrNaN[T int | float64](p *T) float64 {
@@ -82,94 +83,123 @@ func regionMetric(site string, of func(*measure.Region) float64) metric {
 	}
 }
 
+// hasStopped reports whether a site has failed during a run.
+func hasStopped(r *measure.Result, site string) bool { return r.Fault == "site "+site+" stops" }
+
+// worstGap returns the longest time without a response in a region that has not failed.
 func worstGap(r *measure.Result) float64 {
 	worst := 0.0
 	for i := range r.Regions {
-		if r.Fault == "" || r.Fault != "site "+r.Regions[i].Site+" stops" {
+		if !hasStopped(r, r.Regions[i].Site) {
 			worst = max(worst, r.Regions[i].LongestGapMS)
 		}
 	}
 	return worst
 }
 
-var (
-	commitP50          = metric(func(r *measure.Result) float64 { return r.CommitLatency.P50 })
-	commitP99          = metric(func(r *measure.Result) float64 { return r.CommitLatency.P99 })
-	execMean           = metric(func(r *measure.Result) float64 { return r.ExecLatency.Mean })
-	execP50            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P50 })
-	execP90            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P90 })
-	execP99            = metric(func(r *measure.Result) float64 { return r.ExecLatency.P99 })
-	execP999           = metric(func(r *measure.Result) float64 { return r.ExecLatency.P999 })
-	execMax            = metric(func(r *measure.Result) float64 { return r.ExecLatency.Max })
-	throughput         = metric(func(r *measure.Result) float64 { return r.Throughput })
-	fastPathPercent    = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.FastShare) })
-	depsMean           = metric(func(r *measure.Result) float64 { return valueOrNaN(r.DepsMean) })
-	waitingPercent     = metric(func(r *measure.Result) float64 { return 100 * valueOrNaN(r.WaitingShare) })
-	componentSizeMean  = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMean) })
-	componentSizeMax   = metric(func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMax) })
-	messagesPerCommand = metric(func(r *measure.Result) float64 { return r.MessagesPerCommand })
-	bytesPerCommand    = metric(func(r *measure.Result) float64 { return r.BytesPerCommand })
-	syncsPerCommand    = metric(func(r *measure.Result) float64 { return r.SyncsPerCommand })
-	busiestMessages    = metric(func(r *measure.Result) float64 { return r.BusiestMessages })
-	unanswered         = metric(func(r *measure.Result) float64 { return float64(r.Unanswered) })
-)
+// latencyOf selects a distribution of a result. Its methods are metrics, which return NaN if it is empty.
+type latencyOf func(*measure.Result) (l measure.Latency, count int)
 
-// filter returns the groups that satisfy all conditions.
-func filter(groups []repetitions, conditions ...func(*measure.Result) bool) []repetitions {
-	return slices.DeleteFunc(slices.Clone(groups), func(g repetitions) bool {
-		for _, holds := range conditions {
-			if !holds(&g[0]) {
-				return true
+func (of latencyOf) pick(r *measure.Result, field func(measure.Latency) float64) float64 {
+	if l, count := of(r); count > 0 {
+		return field(l)
+	}
+	return math.NaN()
+}
+
+func (of latencyOf) mean(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.Mean })
+}
+
+func (of latencyOf) p50(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.P50 })
+}
+
+func (of latencyOf) p90(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.P90 })
+}
+
+func (of latencyOf) p99(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.P99 })
+}
+
+func (of latencyOf) p999(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.P999 })
+}
+
+func (of latencyOf) max(r *measure.Result) float64 {
+	return of.pick(r, func(l measure.Latency) float64 { return l.Max })
+}
+
+// latencyAt selects the response times of one site.
+func latencyAt(site string) latencyOf {
+	return func(r *measure.Result) (measure.Latency, int) {
+		for i := range r.Regions {
+			if r.Regions[i].Site == site {
+				return r.Regions[i].ExecLatency, r.Regions[i].Answered
 			}
 		}
-		return false
-	})
-}
-
-func withReplicas(n int) func(*measure.Result) bool {
-	return func(r *measure.Result) bool { return r.ReplicaCount == n }
-}
-
-func withConflict(c float64) func(*measure.Result) bool {
-	return func(r *measure.Result) bool { return r.Zipf == 0 && r.ConflictPercent == c }
-}
-
-func withProtocol(name string) func(*measure.Result) bool {
-	return func(r *measure.Result) bool { return r.Protocol == name }
-}
-
-// protocolsOf returns the distinct protocols of groups.
-func protocolsOf(groups []repetitions) []string {
-	var names []string
-	for _, g := range groups {
-		if !slices.Contains(names, g[0].Protocol) {
-			names = append(names, g[0].Protocol)
-		}
+		return measure.Latency{}, 0
 	}
-	return names
 }
 
-// metricColumn is a table column that shows one metric.
-type metricColumn struct {
+var (
+	allRequests = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ExecLatency, r.Answered })
+	commits     = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.CommitLatency, r.Answered })
+	reads       = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.ReadLatency, r.Reads })
+	writes      = latencyOf(func(r *measure.Result) (measure.Latency, int) { return r.WriteLatency, r.Answered - r.Reads })
+
+	execP50, execP99 = metric(allRequests.p50), metric(allRequests.p99)
+)
+
+// requestKinds divides the requests. Reads and writes can differ so much that their common median means little.
+var requestKinds = []struct {
+	name string
+	of   latencyOf
+}{{"reads", reads}, {"writes", writes}}
+
+func throughput(r *measure.Result) float64       { return r.Throughput }
+func busiestMessages(r *measure.Result) float64  { return r.BusiestMessages }
+func fastPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.FastShare) }
+func slowPercent(r *measure.Result) float64      { return 100 * valueOrNaN(r.SlowShare) }
+func forwardedPercent(r *measure.Result) float64 { return 100 * valueOrNaN(r.ForwardedShare) }
+func waitingPercent(r *measure.Result) float64   { return 100 * valueOrNaN(r.WaitingShare) }
+
+// column is a column of a table.
+type column struct {
 	name   string
 	metric metric
 	format string
 }
 
-// metricTable returns a table with one row for each group. The first cells identify the group.
-func metricTable(
-	groups []repetitions, names []string, name func(*measure.Result) []string, columns []metricColumn,
-) report.Table {
-	t := report.Table{Header: slices.Clone(names)}
-	for _, c := range columns {
-		t.Header = append(t.Header, c.name)
+var (
+	latencyColumns = []column{
+		{"mean", allRequests.mean, "%.0f"}, {"p50", execP50, "%.0f"}, {"p99", execP99, "%.0f"},
+		{"p99.9", allRequests.p999, "%.0f"}, {"answers/s", throughput, "%.0f"},
 	}
-	for _, g := range groups {
-		row := name(&g[0])
-		for _, c := range columns {
-			row = append(row, g.format(c.metric, c.format))
-		}
-		t.Rows = append(t.Rows, row)
+	pathColumns = []column{
+		{"fast %", fastPercent, "%.1f"}, {"slow %", slowPercent, "%.1f"}, {"forwarded %", forwardedPercent, "%.1f"},
 	}
+	dependencyColumns = []column{
+		{"committed p50", commits.p50, "%.0f"}, {"committed p99", commits.p99, "%.0f"}, {"waits %", waitingPercent, "%.1f"},
+		{"dependencies", func(r *measure.Result) float64 { return valueOrNaN(r.DepsMean) }, "%.2f"},
+		{"largest cycle", func(r *measure.Result) float64 { return valueOrNaN(r.ComponentSizeMax) }, "%.0f"},
+	}
+	costColumns = []column{
+		{"messages", func(r *measure.Result) float64 { return r.MessagesPerCommand }, "%.1f"},
+		{"at the busiest", busiestMessages, "%.1f"},
+		{"bytes", func(r *measure.Result) float64 { return r.BytesPerCommand }, "%.0f"},
+		{"syncs", func(r *measure.Result) float64 { return r.SyncsPerCommand }, "%.2f"},
+	}
+)
+
+// dependencyTable shows what happens between the commit of a request and its response.
+func (c comparison) dependencyTable(labelName string, labelOf label) report.Table {
+	t := pageOnly(c.table("Commits and dependencies", labelName, labelOf, dependencyColumns))
+	t.Note = "A request is committed when the replica of its client knows its outcome (ms). It waits if it then depends " +
+		"on commands that are not executed yet. The commands of a cycle execute together."
 	return t
 }
+
+func regionP50(r *measure.Region) float64 { return r.ExecLatency.P50 }
+func regionP99(r *measure.Region) float64 { return r.ExecLatency.P99 }

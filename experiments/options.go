@@ -19,6 +19,7 @@ type Options struct {
 	ReplicaCounts    []int
 	ConflictPercents []float64
 	ZipfExponents    []float64
+	Workloads        string // IDs of workload.Standards, separated by commas
 	KeyCount         int
 	WritePercent     float64
 	AddPercent       float64
@@ -40,6 +41,7 @@ type Options struct {
 	// both modes.
 	RealRunner Runner
 	BothModes  bool
+	MustAgree  bool // whether Run fails if the medians of both modes differ
 	OutDir     string
 	Version    string
 	Progress   io.Writer // receives the progress bar; nil disables it
@@ -150,11 +152,4 @@ func (o *Options) repeatPoints(points []measure.Point) []measure.Point {
 		}
 	}
 	return all
-}
-
-func (o *Options) modeText() string {
-	if o.RealRunner != nil {
-		return "on real replicas"
-	}
-	return "in virtual time"
 }

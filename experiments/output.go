@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// WriteFiles creates results.csv, results.json, report.html and run.json in OutDir. Name and Version identify the
-// run in run.json.
+// WriteFiles creates results.csv, results.json, report.html, run.json and an SVG file for each figure in OutDir. Name
+// and Version identify the run in run.json.
 func (o *Options) WriteFiles(page report.Report, results []measure.Result, wall time.Duration) error {
 	if err := os.MkdirAll(o.OutDir, 0o755); err != nil {
 		return fmt.Errorf("create the results directory: %w", err)
@@ -34,17 +34,15 @@ func (o *Options) WriteFiles(page report.Report, results []measure.Result, wall 
 	if err != nil {
 		return fmt.Errorf("encode the description of the run: %w", err)
 	}
-	files := []struct {
-		name    string
-		content []byte
-	}{
-		{"results.csv", []byte(CSV(results))},
-		{"results.json", append(record, '\n')},
-		{"report.html", []byte(page.HTML())},
-		{"run.json", append(settings, '\n')},
+	files := map[string]string{
+		"results.csv": CSV(results), "results.json": string(record) + "\n", "report.html": page.HTML(),
+		"run.json": string(settings) + "\n",
 	}
-	for _, f := range files {
-		if err := os.WriteFile(filepath.Join(o.OutDir, f.name), f.content, 0o644); err != nil {
+	for _, f := range page.Figures {
+		files[f.Name+".svg"] = f.SVG()
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(o.OutDir, name), []byte(content), 0o644); err != nil {
 			return fmt.Errorf("write the results: %w", err)
 		}
 	}
@@ -67,7 +65,7 @@ func CSV(results []measure.Result) string {
 		for _, region := range results[i].Regions {
 			r.Begun, r.Answered, r.Refused, r.Unanswered = region.Begun, region.Answered, region.Refused, region.Unanswered
 			r.CommitLatency, r.ExecLatency = region.CommitLatency, region.ExecLatency
-			r.Throughput = measure.Ratio(float64(region.Answered), r.DurationS)
+			r.Throughput = region.Throughput
 			line(region.Site, region.LongestGapMS)
 		}
 	}
@@ -151,9 +149,9 @@ func (p *progressBar) advance(point *measure.Point) {
 		return
 	}
 	filled := progressWidth * p.doneCount / p.runCount
-	fmt.Fprintf(p.out, "\r[%s%s] %d of %d runs, %.0f s  %-28s", strings.Repeat("#", filled),
+	fmt.Fprintf(p.out, "\r[%s%s] %d of %d runs, %.0f s  %-32s", strings.Repeat("#", filled),
 		strings.Repeat(".", progressWidth-filled), p.doneCount, p.runCount, time.Since(p.startedAt).Seconds(),
-		fmt.Sprintf("%s n=%d", point.Protocol.Name, point.ReplicaCount))
+		point.Protocol.Title)
 }
 
 func (p *progressBar) finish() {

@@ -5,11 +5,24 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/experiments/wan"
 )
+
+var planExperiment = experiment{
+	name: "plan", summary: "Predict the latency of all replica placements, and measure the best",
+	title: "Where to put replicas",
+	method: "Predictions use only round trips, quorums and the conflict rate, and know no homes. Clients are in the " +
+		"regions of the replicas. The best placements of each protocol and the worst one are run to verify them.",
+	defaults: Options{
+		Protocols: "epaxos-plain,multipaxos", ReplicaCounts: []int{3, 5}, ConflictPercents: []float64{2},
+		RTTProfile: "aws7", Duration: 30 * time.Second,
+	},
+	points: planPoints, report: planReport,
+}
 
 // measuredPlacementCount is the number of the best predictions that a run verifies.
 const measuredPlacementCount = 3
@@ -92,14 +105,14 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 	}
 	var all [][]prediction
 	for _, protocol := range protocols {
-		if protocol.Family == "basicpaxos" || protocol.Family == "fastpaxos" {
-			return nil, fmt.Errorf("plan supports epaxos, multipaxos and flexiblepaxos, not %s", protocol.Family)
+		if !protocol.NoHomes && protocol.Family != "multipaxos" && protocol.Family != "flexiblepaxos" {
+			return nil, fmt.Errorf("plan supports epaxos-plain, multipaxos and flexiblepaxos, not %s", protocol.Name)
 		}
 		var selected []prediction
 		for _, profile := range placements(full, n) {
 			p := base
 			p.Protocol, p.Profile = protocol, profile
-			p.Workload.ConflictPercent, p.Tuning.NoHomes = o.firstConflictPercent(), true // a prediction does not know the homes
+			p.Workload.ConflictPercent = o.firstConflictPercent()
 			selected = append(selected, predict(p))
 		}
 		slices.SortStableFunc(selected, func(a, b prediction) int {
@@ -135,61 +148,63 @@ func planPoints(o *Options) ([]measure.Point, error) {
 	return points, nil
 }
 
-func planReport(o *Options, results []measure.Result) report.Report {
-	page := report.Report{Title: "Where to put replicas", Intro: []string{
-		"Predictions use only round trips, quorums and the conflict rate. Clients are in the regions of the replicas. " +
-			"To verify them, we ran the best placements of each protocol and the worst one.",
-	}}
-	check := report.Table{Header: []string{"protocol, placement", "site", "p50 predicted", "measured", "p99 predicted",
-		"measured"}}
-	errors50, errors99, mean99 := 0.0, 0.0, 0.0
-	for _, g := range groupRepetitions(results) {
+// listedPlacementCount is the number of the best predictions that a report lists, besides the worst one.
+const listedPlacementCount = 8
+
+func planReport(c comparison) report.Report {
+	all, _ := c.options.predictions(c.first().ReplicaCount) // planPoints has reported any error
+	table := report.Table{
+		Title:  "Predicted response times in ms: the best placements of each protocol, and the worst",
+		Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"},
+	}
+	var findings []report.Finding
+	for _, ranked := range all {
+		best, worst := ranked[0], ranked[len(ranked)-1]
+		findings = append(findings, report.Finding{
+			Claim: fmt.Sprintf("The best placement for %s is %s.", best.point.Protocol.Title,
+				enumerate(mapSlice(best.point.Profile.Sites, siteName))),
+			Evidence: fmt.Sprintf("The predicted median of a region is %s on average, and %s in the worst placement.",
+				millis(best.meanP50), millis(worst.meanP50)),
+		})
+		for i, p := range ranked {
+			if i >= listedPlacementCount && i < len(ranked)-1 {
+				continue
+			}
+			leader := "–"
+			if p.point.Protocol.HasLeader() {
+				leader = p.point.Profile.Sites[p.point.LeaderOrder()[0]]
+			}
+			table.Rows = append(table.Rows, []string{
+				p.point.Protocol.Title, strings.Join(p.point.Profile.Sites, " "), leader, fmt.Sprintf("%.1f", p.meanP50),
+				fmt.Sprintf("%.1f", slices.Max(p.p50)), fmt.Sprintf("%.1f", slices.Max(p.p99)),
+			})
+		}
+	}
+	check, verdict := checkPredictions(c)
+	return report.Report{Findings: append(findings, verdict), Tables: []report.Table{table, check}}
+}
+
+// checkPredictions sets the predictions against the runs.
+func checkPredictions(c comparison) (report.Table, report.Finding) {
+	t := report.Table{
+		Title: "Predictions and runs, in ms", PageOnly: true,
+		Header: []string{"protocol", "placement", "site", "p50 predicted", "run", "p99 predicted", "run"},
+	}
+	error50, error99 := 0.0, 0.0
+	for _, g := range c.groups {
 		p := predict(g[0].Point())
 		for i, site := range strings.Fields(g[0].Sites) {
-			p50, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.ExecLatency.P50 }))
-			p99, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.ExecLatency.P99 }))
-			check.Rows = append(check.Rows, []string{
-				g[0].Protocol + " " + g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
+			p50, p99 := g.mean(latencyAt(site).p50), g.mean(latencyAt(site).p99)
+			if math.IsNaN(p50) {
+				continue
+			}
+			t.Rows = append(t.Rows, []string{
+				g[0].Title, g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
 			})
-			errors50, errors99 = max(errors50, math.Abs(p.p50[i]/p50-1)), max(errors99, math.Abs(p.p99[i]/p99-1))
-			mean99 += math.Abs(p.p99[i]/p99 - 1)
+			error50, error99 = max(error50, math.Abs(p.p50[i]/p50-1)), max(error99, math.Abs(p.p99[i]/p99-1))
 		}
 	}
-	for _, n := range o.ReplicaCounts {
-		all, err := o.predictions(n)
-		if err != nil {
-			continue // planPoints has already reported this error
-		}
-		table := report.Table{
-			Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"},
-		}
-		for _, selected := range all {
-			for i, p := range selected {
-				if i >= 8 && i < len(selected)-1 {
-					continue
-				}
-				leader := "–"
-				if p.point.Protocol.HasLeader() {
-					leader = p.point.Profile.Sites[p.point.LeaderOrder()[0]]
-				}
-				table.Rows = append(table.Rows, []string{
-					p.point.Protocol.Name, strings.Join(p.point.Profile.Sites, " "), leader, fmt.Sprintf("%.1f", p.meanP50),
-					fmt.Sprintf("%.1f", slices.Max(p.p50)), fmt.Sprintf("%.1f", slices.Max(p.p99)),
-				})
-			}
-		}
-		page.Sections = append(page.Sections, report.Section{
-			Title: fmt.Sprintf("Predictions for %d replicas: the best eight and the worst of each protocol", n), Table: table,
-			Note: "Response times in milliseconds. " +
-				parametersText(o, fmt.Sprintf("Conflicts %g %%", o.firstConflictPercent())),
-		})
-	}
-	page.Sections = append(page.Sections, report.Section{
-		Title: "Predictions checked", Table: check,
-		Note: fmt.Sprintf("Response times in milliseconds. The largest deviation of a median is %.0f %%, of a 99th "+
-			"percentile %.0f %%, %.0f %% on average.",
-			100*errors50, 100*errors99, 100*mean99/float64(max(len(check.Rows), 1))),
-	})
-	return page
+	return t, report.Finding{Claim: fmt.Sprintf("The predictions differ from the runs by at most %s at the median, and "+
+		"%s at the 99th percentile.", percent(100*error50), percent(100*error99))}
 }

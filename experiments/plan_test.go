@@ -22,9 +22,9 @@ func TestPredictionMatchesMeasurement(t *testing.T) {
 	for _, c := range []struct{ conflict, within50, within99 float64 }{{0, 0.05, 0.1}, {10, 0.05, 0.35}} {
 		p, err := o.basePoint(3)
 		require.NoError(t, err)
-		protocols, err := measure.ParseProtocols("epaxos", 3)
+		protocols, err := measure.ParseProtocols("epaxos-plain", 3)
 		require.NoError(t, err)
-		p.Protocol, p.Workload.ConflictPercent, p.Tuning.NoHomes = protocols[0], c.conflict, true
+		p.Protocol, p.Workload.ConflictPercent = protocols[0], c.conflict
 		r, err := virtual.RunPoint(t.Context(), p)
 		require.NoError(t, err)
 		predicted := predict(p)

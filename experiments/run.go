@@ -21,26 +21,27 @@ func Run(ctx context.Context, o Options) (report.Report, error) {
 		return report.Report{}, err
 	}
 	began := time.Now()
-	page, results, err := o.runAndReport(ctx, points)
-	if err != nil {
-		return report.Report{}, err
+	var page report.Report
+	var results []measure.Result
+	var verdict error
+	if o.BothModes {
+		simulated, measured, err := o.runBothModes(ctx, points)
+		if err != nil {
+			return page, err
+		}
+		page, verdict = o.compareModes(simulated, measured)
+		results = append(simulated, measured...)
+	} else {
+		if results, err = o.runAll(ctx, points); err != nil {
+			return page, err
+		}
+		page = o.report(results)
 	}
 	page.Print(o.Terminal)
-	if o.OutDir == "" {
-		return page, nil
+	if o.OutDir != "" {
+		err = o.WriteFiles(page, results, time.Since(began))
 	}
-	return page, o.WriteFiles(page, results, time.Since(began))
-}
-
-func (o *Options) runAndReport(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
-	if o.BothModes {
-		return o.runBothModes(ctx, points)
-	}
-	results, err := o.runAll(ctx, points)
-	if err != nil {
-		return report.Report{}, nil, err
-	}
-	return findExperiment(o.Name).report(o, results), results, nil
+	return page, errors.Join(err, verdict)
 }
 
 // Validate returns an error if the experiment is unknown, has no points, or has an invalid one.

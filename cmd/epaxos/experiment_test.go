@@ -14,7 +14,7 @@ func TestExperimentUsage(t *testing.T) {
 		args []string
 		why  string
 	}{
-		{[]string{"conflict-rate", "--protocols", "raft"}, "use one of [epaxos basicpaxos"},
+		{[]string{"conflict-rate", "--protocols", "raft"}, "unknown: use epaxos, epaxos-plain"},
 		{[]string{"conflict-rate", "--protocols", "epaxos-f2e2", "--replicas", "3"}, "too small for f=2 e=2"},
 		{[]string{"conflict-rate", "--replicas", "9"}, "has 5 sites, but there are 9 replicas"},
 		{[]string{"conflict-rate", "--replicas", "some"}, "is not a number"},
@@ -27,6 +27,8 @@ func TestExperimentUsage(t *testing.T) {
 		{[]string{"family", "--repeat", "0"}, "must be 1 to 1000"},
 		{[]string{"plan", "--load", "closed:3"}, "a plan needs a rate"},
 		{[]string{"plan", "--protocols", "fastpaxos"}, "plan supports"},
+		{[]string{"family", "--check"}, "--check requires --mode both"},
+		{[]string{"workloads", "--workloads", "g"}, "use each of a, b"},
 		{[]string{"family", "3"}, "unknown command"},
 	} {
 		end := runCommand(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
@@ -40,10 +42,10 @@ func TestExperimentRuns(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "results")
 	end := runCommand(t.Context(), "", nil, "experiment", "conflict-rate", "--replicas", "3", "--protocols", "epaxos,multipaxos",
 		"--conflicts", "0,50", "--duration", "500ms", "--warmup", "200ms", "--out", out)
-	if end.exitCode != 0 || !strings.Contains(end.stdout, "multipaxos") || !strings.Contains(end.stderr, "4 of 4 runs") {
+	if end.exitCode != 0 || !strings.Contains(end.stdout, "Multi-Paxos") || !strings.Contains(end.stderr, "4 of 4 runs") {
 		t.Fatalf("exit code %d, output %q, error %q", end.exitCode, end.stdout, end.stderr)
 	}
-	for _, name := range []string{"results.csv", "results.json", "report.html", "run.json"} {
+	for _, name := range []string{"results.csv", "results.json", "report.html", "run.json", "conflict-rate-latency.svg"} {
 		if content, err := os.ReadFile(filepath.Join(out, name)); err != nil || len(content) == 0 {
 			t.Errorf("%s: %d bytes, %v", name, len(content), err)
 		}

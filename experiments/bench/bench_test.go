@@ -247,12 +247,12 @@ func TestFillResult(t *testing.T) {
 		if err := o.Total.WriteHDR(&text); err != nil || !strings.Contains(text.String(), "Percentile") {
 			t.Errorf("%v: %s", err, text.String())
 		}
-		if tail := o.Total.TailSeries(); len(tail.X) == 0 || tail.Y[0] != 100 {
+		if tail := o.Total.TailSeries(0); len(tail.X) == 0 || tail.Y[0] != 100 {
 			t.Errorf("tail %+v", tail)
 		}
 		empty := Run(context.Background(), Config{Load: workload.Load{Rate: 1}})
 		empty.FillResult(&measure.Result{})
-		if tail := empty.Total.TailSeries(); len(tail.X) != 0 {
+		if tail := empty.Total.TailSeries(0); len(tail.X) != 0 {
 			t.Errorf("tail of nothing %+v", tail)
 		}
 	})

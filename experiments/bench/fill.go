@@ -26,7 +26,7 @@ func (o *Outcome) FillResult(r *measure.Result) {
 		}
 		r.Regions = append(r.Regions, measure.Region{
 			Site: p.Name, Begun: p.Begun, Answered: p.Answered, Refused: p.Refused, Unanswered: p.AppliedUnanswered + p.Unknown,
-			ExecLatency: p.Summary(), LongestGapMS: millis(p.LongestGap),
+			ExecLatency: p.Summary(), Throughput: round(o.Rate(p)), LongestGapMS: millis(p.LongestGap),
 		})
 	}
 	for _, q := range measure.Quantiles {
@@ -48,8 +48,8 @@ func millis(d time.Duration) float64 { return round(float64(d) / float64(time.Mi
 
 // TailSeries returns the distribution as a line of a chart: the percentage of operations that take longer than a given
 // number of milliseconds.
-func (p *Stats) TailSeries() report.Series {
-	s := report.Series{Name: p.Name}
+func (p *Stats) TailSeries(style report.Style) report.Series {
+	s := report.Series{Style: style}
 	if p.Latency.TotalCount() == 0 {
 		return s
 	}

@@ -111,10 +111,9 @@ func (r *run) start(ctx context.Context) error {
 
 // configureReplica applies the tuning and the protocol of the point to a replica, and attaches its probe.
 func (r *run) configureReplica(c *server.Config) {
-	r.point.Tuning.Apply(&c.Limits, &c.Timing.Core)
 	c.ClientRequests = inFlightMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
-	adapt(c, func(node *replica.Config) { r.probes[node.ID-1].configAdapter(c.Limits, c.Timing.Core)(node) })
+	adapt(c, func(node *replica.Config) { r.probes[node.ID-1].attach(c, node) })
 }
 
 // configureLinks sets the jitter and loss of the links between replicas.
@@ -203,7 +202,7 @@ func (r *run) crashSite() error {
 	if column < 0 {
 		column = r.point.LeaderOrder()[0]
 		for i, p := range r.probes {
-			if p.isLeader.Load() {
+			if p.IsLeader() {
 				column = i
 			}
 		}

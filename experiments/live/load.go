@@ -3,6 +3,7 @@ package live
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -26,18 +27,18 @@ type region struct {
 
 	// Guarded by run.mu.
 	stopped bool
-	waiting map[string][]*call          // requests sent but not received by the replica, by payload
-	calls   map[epaxos.ProposalID]*call // requests received by the replica
+	open    map[*call]struct{}
+	waiting map[string][]*call          // requests sent but not proposed by the replica, by payload
+	calls   map[epaxos.ProposalID]*call // requests proposed by the replica
 }
 
 // call is a request in progress.
 type call struct {
 	measure.Call
-	cancel    context.CancelFunc
-	payload   []byte
-	proposal  epaxos.ProposalID // 0 until the replica has received the request
-	committed bool
-	ended     bool
+	request  workload.Request
+	cancel   context.CancelFunc
+	payload  []byte            // the current operation
+	proposal epaxos.ProposalID // 0 until the replica has proposed it
 }
 
 // prepareLoad creates the regions and starts the meter's clock. Requests end with ctx at the latest.
@@ -53,7 +54,7 @@ func (r *run) prepareLoad(ctx context.Context) bench.Config {
 	for _, column := range p.Regions() {
 		g := &region{
 			Source: p.Source(column), run: r, column: column,
-			waiting: map[string][]*call{}, calls: map[epaxos.ProposalID]*call{},
+			open: map[*call]struct{}{}, waiting: map[string][]*call{}, calls: map[epaxos.ProposalID]*call{},
 		}
 		r.regions[column] = g
 		config.Regions = append(config.Regions, bench.Region{Source: g, Targets: []bench.Target{g}})
@@ -75,27 +76,40 @@ func (g *region) NextInterval() time.Duration {
 	}
 }
 
-// Start implements bench.Target. Gets are commands too, as in virtual time.
+// Start implements bench.Target.
 func (g *region) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &call{payload: wire.AppendOp(nil, op), cancel: cancel}
+	c := &call{request: workload.NewRequest(*op, g.run.point.Workload.Update), cancel: cancel}
 	if !g.run.beginCall(g, c) {
 		cancel()
 		done(bench.Answer{FailureCause: "the site has stopped"})
 		return
 	}
-	g.run.clients[g.column].Raw().Start(ctx, clients.Request{
-		Payload: c.payload,
-		Done: func(reply clients.Reply, err error) {
-			cancel()
-			g.run.endCall(g, c, reply, err)
-			var answer bench.Answer
-			if err != nil {
-				answer.FailureCause = "failed"
-			}
-			done(answer)
-		},
-	})
+	go func() {
+		defer cancel()
+		reply, err := g.exchange(ctx, c)
+		g.run.endCall(g, c, reply, err)
+		var answer bench.Answer
+		if err != nil {
+			answer.FailureCause = "failed"
+		}
+		done(answer)
+	}()
+}
+
+// exchange sends the operations of a request, one after the other. It returns the last reply.
+func (g *region) exchange(ctx context.Context, c *call) (reply clients.Reply, err error) {
+	for done := false; !done && err == nil; {
+		op := &c.request.Op
+		g.run.expectProposal(g, c, wire.AppendOp(nil, op))
+		request := clients.Request{Payload: c.payload, ReadOnly: op.ReadsOnly()}
+		reply, err = g.run.clients[g.column].Raw().Start(ctx, request).Wait()
+		g.run.forgetProposal(g, c)
+		if err == nil {
+			done, err = c.request.Advance(reply.Result)
+		}
+	}
+	return reply, err
 }
 
 // beginCall records the start of a request. It returns false if the site has stopped. In an open loop, latency counts
@@ -110,49 +124,47 @@ func (r *run) beginCall(g *region, c *call) bool {
 	if r.point.Workload.Load.IsOpen() {
 		at = g.dueAt
 	}
-	c.Call = r.meter.Begin(at, g.column)
-	g.waiting[string(c.payload)] = append(g.waiting[string(c.payload)], c)
+	c.Call = r.meter.Begin(at, g.column, c.request.IsRead())
+	g.open[c] = struct{}{}
 	return true
 }
 
-// endCall records the result of a request.
+// endCall records the result of a request, unless its site has stopped.
 func (r *run) endCall(g *region, c *call, reply clients.Reply, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.now()
-	if c.ended {
-		return
-	}
-	c.ended = true
-	if c.proposal == 0 {
-		g.removeWaiting(c)
-	} else {
-		delete(g.calls, c.proposal)
-	}
+	delete(g.open, c)
 	switch {
+	case g.stopped:
 	case err == nil:
-		if !c.committed { // another replica has led it
-			r.meter.RecordCommit(now, &c.Call, measure.Commit{Fast: reply.Fast})
-		}
-		r.meter.RecordResponse(now, &c.Call)
+		r.meter.RecordResponse(r.now(), &c.Call, r.point.Protocol.PathOf(reply.Fast, reply.Home != 0))
 	case errors.Is(err, clients.ErrOverloaded):
 		r.meter.RecordRefusal(&c.Call)
 	default: // it counts as unanswered
 	}
 }
 
-// removeWaiting removes a request that the replica has not received.
+// expectProposal lets recordProposal find the request that is about to send this payload.
+func (r *run) expectProposal(g *region, c *call, payload []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c.payload, c.proposal = payload, 0
+	g.waiting[string(payload)] = append(g.waiting[string(payload)], c)
+}
+
+// forgetProposal undoes expectProposal and recordProposal.
+func (r *run) forgetProposal(g *region, c *call) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	g.removeWaiting(c)
+	delete(g.calls, c.proposal)
+}
+
+// removeWaiting removes a request that the replica has not proposed.
 func (g *region) removeWaiting(c *call) {
 	key := string(c.payload)
-	queue := g.waiting[key]
-	for i := range queue {
-		if queue[i] == c {
-			queue = append(queue[:i:i], queue[i+1:]...)
-			break
-		}
-	}
-	g.waiting[key] = queue
-	if len(queue) == 0 {
+	g.waiting[key] = slices.DeleteFunc(g.waiting[key], func(other *call) bool { return other == c })
+	if len(g.waiting[key]) == 0 {
 		delete(g.waiting, key)
 	}
 }
@@ -187,8 +199,7 @@ func (r *run) recordCommit(column int, ids []epaxos.ProposalID, how measure.Comm
 	now := r.now()
 	for _, id := range ids {
 		if c := g.calls[id]; c != nil {
-			c.committed = true
-			r.meter.RecordCommit(now, &c.Call, how)
+			c.NoteCommit(now, how)
 		}
 	}
 }
@@ -208,21 +219,10 @@ func (r *run) stopRegion(column int) {
 		return
 	}
 	g.stopped = true
-	abandon := func(c *call) {
-		c.ended = true
+	for c := range g.open {
 		c.cancel()
 		r.meter.Abandon(&c.Call)
 	}
-	for _, c := range g.calls {
-		abandon(c)
-	}
-	for _, queue := range g.waiting {
-		for _, c := range queue {
-			abandon(c)
-		}
-	}
-	clear(g.calls)
-	clear(g.waiting)
 }
 
 // countMessage counts a message between two replicas.

@@ -2,63 +2,35 @@ package live
 
 import (
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments/measure"
-	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/server"
 )
 
-// probe observes one replica. Except for isLeader, only the replica's goroutine may use it.
+// probe observes one replica.
 type probe struct {
-	run      *run
-	column   int
-	adapter  *paxos.Adapter // nil for EPaxos*
-	chosen   []paxos.Chosen // decisions of the adapter that may be unsaved
-	isLeader atomic.Bool
+	measure.Probe
+	run    *run
+	column int
 }
 
-// configAdapter makes a replica run the protocol of the point, and attaches the probe.
-func (p *probe) configAdapter(limits epaxos.Limits, timing epaxos.Timing) func(*replica.Config) {
-	return func(c *replica.Config) {
-		if p.run.point.Protocol.Family == "epaxos" {
-			p.attachEPaxos(c, epaxos.Config{Rand: newRand(), Limits: limits, Timing: timing})
-		} else {
-			p.attachPaxos(c)
-		}
-	}
-}
-
-func (p *probe) attachEPaxos(c *replica.Config, config epaxos.Config) {
-	commits := &measure.Probe{
-		OnCommit:    func(ids []epaxos.ProposalID, commit measure.Commit) { p.run.recordCommit(p.column, ids, commit) },
-		OnComponent: func(size int) { p.run.countComponent(p.column, size) },
-	}
-	commits.Attach(c, config)
-	wrap := c.WrapCore
-	c.WrapCore = func(r *epaxos.Replica, g *graph.Graph, s *state.State) (replica.Core, replica.Order, error) {
+// attach makes a replica with this configuration run the protocol of the point, and reports to the run.
+func (p *probe) attach(settings *server.Config, node *replica.Config) {
+	p.OnCommit = func(ids []epaxos.ProposalID, commit measure.Commit) { p.run.recordCommit(p.column, ids, commit) }
+	p.OnComponent = func(size int) { p.run.countComponent(p.column, size) }
+	p.Attach(p.run.point, node, epaxos.Config{
+		Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), Limits: settings.Limits, Timing: settings.Timing.Core,
+	})
+	wrap := node.WrapCore
+	node.WrapCore = func(r *epaxos.Replica, g *graph.Graph, s *state.State) (replica.Core, replica.Order, error) {
 		core, order, err := wrap(r, g, s)
 		return &probedCore{Core: core, probe: p}, order, err
 	}
-}
-
-func (p *probe) attachPaxos(c *replica.Config) {
-	c.Compaction, c.IsolationTimeout = replica.NoCompaction, 0
-	c.WrapCore = func(_ *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
-		config := p.run.point.PaxosConfig()
-		config.ID, config.Rand = c.ID, newRand()
-		var err error
-		p.adapter, err = paxos.NewAdapter(config, c.Members.Membership())
-		return &probedCore{Core: p.adapter, probe: p}, &paxosOrder{Order: g, probe: p}, err
-	}
-}
-
-func newRand() *rand.Rand {
-	return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 }
 
 // probedCore reports proposals and messages to the run.
@@ -78,7 +50,7 @@ func (c *probedCore) Propose(
 	return err
 }
 
-// Ready records sent messages and decisions. If there is a slow replica in the point, this is where it is delayed.
+// Ready records sent messages. If there is a slow replica in the point, this is where it is delayed.
 func (c *probedCore) Ready() epaxos.Ready {
 	p := c.probe
 	if fault := &p.run.point.Fault; fault.SlowReplica == p.column+1 {
@@ -90,24 +62,5 @@ func (c *probedCore) Ready() epaxos.Ready {
 			p.run.countMessage(p.column, int(e.To)-1)
 		}
 	}
-	if p.adapter != nil {
-		p.chosen = append(p.chosen, p.adapter.Chosen()...)
-		p.isLeader.Store(p.adapter.IsLeader())
-	}
 	return ready
-}
-
-// paxosOrder reports the decisions of a paxos.Adapter when the node begins to execute, because they are saved by then.
-type paxosOrder struct {
-	replica.Order
-	probe *probe
-}
-
-func (o *paxosOrder) Pop() *graph.Vertex {
-	p := o.probe
-	for _, c := range p.chosen {
-		p.run.recordCommit(p.column, c.Proposals, measure.Commit{Fast: c.Fast, UnexecutedDepCount: -1})
-	}
-	p.chosen = p.chosen[:0]
-	return o.Order.Pop()
 }

@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -13,29 +14,29 @@ type Meter struct {
 	crashAt                time.Duration
 	crashedColumn          int // column of the crashed site, or -1
 
-	regions           []regionMeter
-	commitCount       int // responses whose commit was measured
-	fastCommits       int
-	depsSum           int
-	waitingCommits    int // responses that had to wait for dependencies
-	depsMax           int
-	epaxosCommits     int
-	componentCount    int // components that the first replica has executed
-	componentSizeSum  int
-	componentSizeMax  int
-	messageCount      int
-	frameBytes        int
-	syncCount         int
-	syncBytes         int
-	messagesByReplica []int // messages sent and received, by replica
-	responseCount     int   // responses in the measured time
-	buckets           [][]bucket
+	regions                       []regionMeter
+	readLatencies, writeLatencies []time.Duration
+	pathCounts                    [pathCount]int // writes by their path
+	depsSum                       int
+	waitingCommits                int // writes that had to wait for dependencies
+	depsMax                       int
+	componentCount                int // components that the first replica has executed
+	componentSizeSum              int
+	componentSizeMax              int
+	messageCount                  int
+	frameBytes                    int
+	syncCount                     int
+	syncBytes                     int
+	messagesByReplica             []int // messages sent and received, by replica
+	responseCount                 int   // responses in the measured time
+	buckets                       [][]bucket
 }
 
 // regionMeter contains the measurements of one region's clients.
 type regionMeter struct {
 	begun, unanswered, refused          int
 	commitLatencies, executionLatencies []time.Duration
+	responseCount                       int // responses in the measured time
 	lastResponseAt                      time.Duration
 	longestGap                          time.Duration // longest time between responses
 }
@@ -45,12 +46,39 @@ type Call struct {
 	Column   int // column of the client's region
 	SentAt   time.Duration
 	Measured bool
+	IsRead   bool
+
+	committedAt time.Duration // when the client's replica has committed the last command; 0 if it has led none
+	commit      Commit
 }
 
 // Commit describes how a request was committed.
 type Commit struct {
-	Fast               bool // whether it was decided by a fast quorum
-	UnexecutedDepCount int  // interfering instances that were not executed at that time; -1 for other protocols
+	UnexecutedDepCount int // interfering instances of EPaxos* that were not executed at that time
+}
+
+// NoteCommit records that the outcome of the request is now known to the client's replica.
+func (c *Call) NoteCommit(now time.Duration, commit Commit) { c.committedAt, c.commit = now, commit }
+
+// Path is the way in which a write was committed.
+type Path int
+
+const (
+	FastPath  Path = iota // the client's replica has led it, with one round trip
+	SlowPath              // the client's replica has led it, with more round trips
+	Forwarded             // the home of its key has led it, on either path
+	pathCount
+)
+
+// PathOf returns the path of a write from what its client learns.
+func (p Protocol) PathOf(fast, ledElsewhere bool) Path {
+	switch {
+	case ledElsewhere && p.Family == "epaxos":
+		return Forwarded
+	case fast:
+		return FastPath
+	}
+	return SlowPath
 }
 
 // bucket is one interval of a time line.
@@ -81,8 +109,8 @@ func NewMeter(p *Point) *Meter {
 func (m *Meter) inWindow(now time.Duration) bool { return now >= m.windowStart && now < m.windowEnd }
 
 // Begin records that a request is sent.
-func (m *Meter) Begin(now time.Duration, column int) Call {
-	c := Call{Column: column, SentAt: now, Measured: m.inWindow(now)}
+func (m *Meter) Begin(now time.Duration, column int, isRead bool) Call {
+	c := Call{Column: column, SentAt: now, Measured: m.inWindow(now), IsRead: isRead}
 	if c.Measured {
 		m.regions[column].begun++
 	}
@@ -103,43 +131,39 @@ func (m *Meter) RecordRefusal(c *Call) {
 	}
 }
 
-// RecordCommit records that the outcome of a request is now known to the client's replica.
-func (m *Meter) RecordCommit(now time.Duration, c *Call, commit Commit) {
-	if !c.Measured {
-		return
-	}
-	r := &m.regions[c.Column]
-	r.commitLatencies = append(r.commitLatencies, now-c.SentAt)
-	m.commitCount++
-	if commit.Fast {
-		m.fastCommits++
-	}
-	if commit.UnexecutedDepCount >= 0 {
-		m.epaxosCommits++
-		m.depsSum += commit.UnexecutedDepCount
-		m.depsMax = max(m.depsMax, commit.UnexecutedDepCount)
-		if commit.UnexecutedDepCount > 0 {
-			m.waitingCommits++
-		}
-	}
-}
-
-// RecordResponse records the response to a request.
-func (m *Meter) RecordResponse(now time.Duration, c *Call) {
+// RecordResponse records the last response to a request. The path only counts for writes.
+func (m *Meter) RecordResponse(now time.Duration, c *Call, path Path) {
 	r := &m.regions[c.Column]
 	if c.Measured {
+		r.commitLatencies = append(r.commitLatencies, cmp.Or(c.committedAt, now)-c.SentAt)
 		r.executionLatencies = append(r.executionLatencies, now-c.SentAt)
+		m.recordByKind(now-c.SentAt, c, path)
 	}
 	if !m.inWindow(now) {
 		return
 	}
 	m.responseCount++
+	r.responseCount++
 	r.longestGap = max(r.longestGap, now-max(r.lastResponseAt, m.windowStart))
 	r.lastResponseAt = now
 	if m.buckets != nil {
 		b := &m.buckets[c.Column][(now-m.windowStart)/BucketWidth]
 		b.count++
 		b.latencies = append(b.latencies, now-c.SentAt)
+	}
+}
+
+func (m *Meter) recordByKind(latency time.Duration, c *Call, path Path) {
+	if c.IsRead {
+		m.readLatencies = append(m.readLatencies, latency)
+		return
+	}
+	m.writeLatencies = append(m.writeLatencies, latency)
+	m.pathCounts[path]++
+	m.depsSum += c.commit.UnexecutedDepCount
+	m.depsMax = max(m.depsMax, c.commit.UnexecutedDepCount)
+	if c.commit.UnexecutedDepCount > 0 {
+		m.waitingCommits++
 	}
 }
 
@@ -186,9 +210,11 @@ func (m *Meter) RecordCrash(column int) { m.crashedColumn = column }
 
 // Finish completes the measurement. The time since the last response of each region also counts as a gap.
 func (m *Meter) Finish() {
+	slices.Sort(m.readLatencies)
+	slices.Sort(m.writeLatencies)
 	for i := range m.regions {
 		r := &m.regions[i]
-		if r.begun > 0 && i != m.crashedColumn {
+		if slices.Contains(m.point.Regions(), i) && i != m.crashedColumn {
 			r.longestGap = max(r.longestGap, m.windowEnd-max(r.lastResponseAt, m.windowStart))
 		}
 		r.unanswered = r.begun - len(r.executionLatencies) - r.refused

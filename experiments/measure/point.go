@@ -24,19 +24,15 @@ type Tuning struct {
 	Window       int           // our own commands on one key that are proposed and not executed
 	FastPathWait time.Duration // how long a slow quorum waits for a fast one
 	Gather       int           // waiting requests for a key that are combined into one command; 1 disables this
-	NoHomes      bool          // whether every replica leads its own commands, even on contended keys
 }
 
-// Apply changes the settings for which t has a value.
-func (t Tuning) Apply(limits *epaxos.Limits, timing *epaxos.Timing) {
+// apply changes the settings for which t has a value.
+func (t Tuning) apply(limits *epaxos.Limits, timing *epaxos.Timing) {
 	if t.Window > 0 {
 		limits.InFlightPerKey = t.Window
 	}
 	if t.Gather > 0 {
 		limits.Gather = t.Gather
-	}
-	if t.NoHomes {
-		limits.Homes = 0
 	}
 	if t.FastPathWait > 0 {
 		timing.FastPathWait = t.FastPathWait

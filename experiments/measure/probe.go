@@ -1,35 +1,93 @@
 package measure
 
 import (
+	"math/rand/v2"
+	"sync/atomic"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments/paxos"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
 
-// Probe reports what clients cannot see of a node that runs EPaxos*. It does not change the behavior of the node, whose
-// goroutine calls the functions.
+// Probe makes a node run the protocol of a point, and reports what clients cannot see. The goroutine of the node calls
+// the functions.
 type Probe struct {
 	OnCommit    func([]epaxos.ProposalID, Commit) // a command of this replica is committed and, if necessary, saved
-	OnComponent func(size int)                    // a component begins to execute
+	OnComponent func(size int)                    // a component of EPaxos* begins to execute
 
 	members epaxos.Membership
 	index   *deps.Index
 	led     map[epaxos.InstanceID]epaxos.Led // own commands that are committed, but not passed to the graph yet
+
+	chosen   []paxos.Chosen // decisions of another protocol that may be unsaved
+	isLeader atomic.Bool
 }
 
-// Attach sets NewCore and WrapCore of a node. Of core, the caller must set Rand, Limits and Timing.
-func (p *Probe) Attach(node *replica.Config, core epaxos.Config) {
+// Attach changes the configuration of a node. Of core, the caller must set Rand, and the Limits and Timing of a server.
+func (p *Probe) Attach(point *Point, node *replica.Config, core epaxos.Config) {
+	point.Tuning.apply(&core.Limits, &core.Timing)
+	if point.Protocol.NoHomes {
+		core.Limits.Homes = 0
+	}
 	node.NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
 		p.members, p.index, p.led = m, deps.New(m.N()), map[epaxos.InstanceID]epaxos.Led{}
 		core.ID, core.Membership, core.Index = node.ID, m, p.index
 		return epaxos.New(core)
 	}
+	if point.Protocol.Family != "epaxos" {
+		p.attachPaxos(point, node, core.Rand)
+		return
+	}
+	if point.Protocol.LocalReads {
+		node.Members.LocalReads = []wire.LocalPrefix{{Readers: node.Members.Membership().Voters}}
+	}
 	node.WrapCore = func(r *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
 		return &probedCore{Core: r, probe: p}, &probedGraph{Graph: g, probe: p}, nil
 	}
+}
+
+func (p *Probe) attachPaxos(point *Point, node *replica.Config, random *rand.Rand) {
+	node.Compaction, node.IsolationTimeout, node.ComparePeriod = replica.NoCompaction, 0, 0
+	node.WrapCore = func(_ *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
+		config := point.paxosConfig()
+		config.ID, config.Rand = node.ID, random
+		adapter, err := paxos.NewAdapter(config, p.members)
+		return &probedAdapter{Adapter: adapter, probe: p}, &probedLog{Order: g, probe: p}, err
+	}
+}
+
+// IsLeader reports whether the node leads a protocol with a leader. Any goroutine may call it.
+func (p *Probe) IsLeader() bool { return p.isLeader.Load() }
+
+// probedAdapter notes the decisions of another protocol.
+type probedAdapter struct {
+	*paxos.Adapter
+	probe *Probe
+}
+
+func (a *probedAdapter) Ready() epaxos.Ready {
+	ready := a.Adapter.Ready()
+	a.probe.chosen = append(a.probe.chosen, a.Chosen()...)
+	a.probe.isLeader.Store(a.IsLeader())
+	return ready
+}
+
+// probedLog reports these decisions when the node begins to execute, because they are saved by then.
+type probedLog struct {
+	replica.Order
+	probe *Probe
+}
+
+func (l *probedLog) Pop() *graph.Vertex {
+	for _, c := range l.probe.chosen {
+		l.probe.OnCommit(c.Proposals, Commit{})
+	}
+	l.probe.chosen = l.probe.chosen[:0]
+	return l.Order.Pop()
 }
 
 // probedCore notes which commands this replica has led.
@@ -56,7 +114,7 @@ func (g *probedGraph) Commit(id epaxos.InstanceID, command *epaxos.Command, deps
 	g.Graph.Commit(id, command, deps)
 	if led, ok := g.probe.led[id]; ok {
 		delete(g.probe.led, id)
-		g.probe.OnCommit(led.Proposals, Commit{Fast: led.Fast, UnexecutedDepCount: g.unexecutedDeps(id, command, deps)})
+		g.probe.OnCommit(led.Proposals, Commit{UnexecutedDepCount: g.unexecutedDeps(id, command, deps)})
 	}
 }
 
@@ -84,7 +142,7 @@ func (g *probedGraph) Pop() *graph.Vertex {
 // IsBackground reports whether an idle node sends this message too. Such messages do not count as a cost of commands.
 func IsBackground(m epaxos.Message) bool {
 	switch m.(type) {
-	case epaxos.Gossip, epaxos.Probe:
+	case epaxos.Gossip, epaxos.Probe, epaxos.ClockQuery, epaxos.ClockReply:
 		return true
 	default:
 		return paxos.IsHeartbeat(m)

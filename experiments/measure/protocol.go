@@ -1,10 +1,13 @@
 package measure
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/paxos"
@@ -13,91 +16,104 @@ import (
 // Protocol is a protocol with its parameters.
 type Protocol struct {
 	Name         string // the name as in a list of protocols, including parameters
+	Title        string // the name in reports
 	Family       string // epaxos, basicpaxos, multipaxos, flexiblepaxos, fastpaxos
 	F, E         int    // only for EPaxos*
+	NoHomes      bool   // whether every replica of EPaxos* leads its own commands, even on contended keys
+	LocalReads   bool   // whether all replicas of EPaxos* are local readers of all keys, or the leader has a lease
 	AcceptQuorum int    // phase-2 quorum of Flexible Paxos
 	LeaderSite   string // site of the first leader; empty selects the best one
 }
 
-// Families returns the names of the protocols, in the order of tables.
-func Families() []string {
-	return []string{"epaxos", "basicpaxos", "multipaxos", "flexiblepaxos", "fastpaxos"}
+// Protocols contains the protocols without their parameters.
+var Protocols = []Protocol{
+	{Name: "epaxos", Title: "EPaxos as shipped", Family: "epaxos"},
+	{Name: "epaxos-plain", Title: "Plain EPaxos", Family: "epaxos", NoHomes: true},
+	{Name: "multipaxos", Title: "Multi-Paxos", Family: "multipaxos"},
+	{Name: "flexiblepaxos", Title: "Flexible Paxos", Family: "flexiblepaxos"},
+	{Name: "fastpaxos", Title: "Fast Paxos", Family: "fastpaxos"},
+	{Name: "basicpaxos", Title: "Basic Paxos", Family: "basicpaxos"},
+	{Name: "epaxos-local", Title: "EPaxos with local reads", Family: "epaxos", LocalReads: true},
+	{Name: "multipaxos-lease", Title: "Multi-Paxos with a lease", Family: "multipaxos", LocalReads: true},
 }
 
-var protocolPattern = regexp.MustCompile(`^([a-z]+)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@([^,]+))?$`)
+// ProtocolSyntax explains the entries of a list of protocols.
+const ProtocolSyntax = "epaxos, epaxos-plain (no homes), epaxos-local (local reads), multipaxos, multipaxos-lease, " +
+	"flexiblepaxos, fastpaxos or basicpaxos; other quorums: epaxos-f2e1, epaxos-all, flexiblepaxos-q3; " +
+	"another leader: multipaxos@SITE"
 
-// ParseProtocols parses a list of protocols for n replicas. epaxos uses the default f and e, epaxos-f1e1 uses the
-// given ones, and epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q2 has phase-2 quorums of
-// 2. To choose the leader's site, add it after @.
+var protocolPattern = regexp.MustCompile(`^([a-z-]+?)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@([^,]+))?$`)
+
+// ParseProtocols parses a list of protocols for n replicas, see ProtocolSyntax. epaxos-f2e1 sets f and e, and
+// epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q3 has phase-2 quorums of 3.
 func ParseProtocols(list string, n int) ([]Protocol, error) {
 	var protocols []Protocol
 	for _, text := range strings.Split(list, ",") {
-		m := protocolPattern.FindStringSubmatch(strings.TrimSpace(text))
-		if m == nil {
-			return nil, fmt.Errorf("protocol %q: use one of %v, epaxos-f1e1, epaxos-all, "+
-				"flexiblepaxos-q2, or multipaxos@SITE", text, Families())
-		}
-		if m[5] != "" && m[1] == "epaxos" {
-			protocols = append(protocols, epaxosVariants(n)...)
-			continue
-		}
-		p, err := protocolFromMatch(m, n)
+		parsed, err := parseProtocol(strings.TrimSpace(text), n)
 		if err != nil {
 			return nil, fmt.Errorf("protocol %q: %w", text, err)
 		}
-		protocols = append(protocols, p)
+		for _, p := range parsed {
+			if slices.Contains(protocols, p) {
+				return nil, fmt.Errorf("protocol %q is in the list twice", p.Name)
+			}
+			protocols = append(protocols, p)
+		}
 	}
 	return protocols, nil
 }
 
-func protocolFromMatch(m []string, n int) (Protocol, error) {
+func parseProtocol(text string, n int) ([]Protocol, error) {
+	m := protocolPattern.FindStringSubmatch(text)
+	at := slices.IndexFunc(Protocols, func(p Protocol) bool { return m != nil && p.Name == m[1] })
+	if at < 0 {
+		return nil, errors.New("unknown: use " + ProtocolSyntax)
+	}
 	number := func(text string) int { v, _ := strconv.Atoi(text); return v }
-	p := Protocol{Name: m[1], Family: m[1], LeaderSite: m[6]}
+	p, f, e, quorum, all, site := Protocols[at], m[2], m[3], m[4], m[5], m[6]
+	members := NewMembership(n)
 	switch {
-	case m[2] != "" && p.Family != "epaxos", m[4] != "" && p.Family != "flexiblepaxos", m[5] != "",
-		m[6] != "" && (p.Family == "epaxos" || p.Family == "basicpaxos"):
-		return p, fmt.Errorf("it does not support this parameter")
-	}
-	switch p.Family {
-	case "epaxos":
-		members := NewMembership(n)
+	case f+all != "" && p.Family != "epaxos", quorum != "" && p.Family != "flexiblepaxos", site != "" && !p.HasLeader():
+		return nil, errors.New("it does not support this parameter")
+	case all != "":
+		return p.withAllQuorums(n), nil
+	case f != "":
+		members.F, members.E = number(f), number(e)
+		return []Protocol{p.withQuorums(members.F, members.E)}, members.Validate()
+	case p.Family == "epaxos":
 		p.F, p.E = members.F, members.E
-		if m[2] != "" {
-			p.F, p.E = number(m[2]), number(m[3])
-			p.Name = fmt.Sprintf("epaxos-f%de%d", p.F, p.E)
+	case quorum != "":
+		if p.AcceptQuorum = number(quorum); p.AcceptQuorum < 1 || p.AcceptQuorum > n {
+			return nil, fmt.Errorf("quorums of %d are impossible with %d replicas", p.AcceptQuorum, n)
 		}
-		members.F, members.E = p.F, p.E
-		return p, members.Validate()
-	case "flexiblepaxos":
+		p.Name, p.Title = p.Name+"-q"+quorum, p.Title+", quorum of "+quorum
+	case p.Family == "flexiblepaxos":
 		p.AcceptQuorum = max(2, n/2)
-		if m[4] != "" {
-			p.AcceptQuorum = number(m[4])
-			p.Name = fmt.Sprintf("flexiblepaxos-q%d", p.AcceptQuorum)
-		}
-		if p.AcceptQuorum < 1 || p.AcceptQuorum > n {
-			return p, fmt.Errorf("quorums of %d are impossible with %d replicas", p.AcceptQuorum, n)
-		}
-	case "basicpaxos", "multipaxos", "fastpaxos":
-	default:
-		return p, fmt.Errorf("unknown: use one of %v", Families())
 	}
-	if p.LeaderSite != "" {
-		p.Name += "@" + p.LeaderSite
+	if p.LeaderSite = site; site != "" {
+		p.Name, p.Title = p.Name+"@"+site, p.Title+" led by "+site
 	}
-	return p, nil
+	return []Protocol{p}, nil
 }
 
-// epaxosVariants returns EPaxos* with all valid pairs of f and e that are at least 1.
-func epaxosVariants(n int) []Protocol {
+func (p Protocol) withQuorums(f, e int) Protocol {
+	p.F, p.E = f, e
+	p.Name, p.Title = fmt.Sprintf("%s-f%de%d", p.Name, f, e), fmt.Sprintf("%s, f=%d e=%d", p.Title, f, e)
+	return p
+}
+
+// withAllQuorums returns EPaxos* with all valid pairs of f and e that are at least 1.
+func (p Protocol) withAllQuorums(n int) []Protocol {
 	var all []Protocol
 	for f := 1; 2*f+1 <= n; f++ {
 		for e := 1; e <= epaxos.LargestE(n, f); e++ {
-			all = append(all, Protocol{Name: fmt.Sprintf("epaxos-f%de%d", f, e), Family: "epaxos", F: f, E: e})
+			all = append(all, p.withQuorums(f, e))
 		}
 	}
 	return all
 }
 
+// NewMembership returns the replicas 1 to n with the default quorums.
 func NewMembership(n int) epaxos.Membership {
 	ids := make([]epaxos.ReplicaID, n)
 	for i := range ids {
@@ -120,9 +136,12 @@ func (p Protocol) Quorums(n int) paxos.Quorums {
 	}
 }
 
-// PaxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller must
+// leaderLease is shorter than the time until a replica is suspected, so it does not delay an election.
+const leaderLease = 900 * time.Millisecond
+
+// paxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller must
 // set ID, StartNumber and Rand.
-func (p *Point) PaxosConfig() paxos.Config {
+func (p *Point) paxosConfig() paxos.Config {
 	members := NewMembership(p.ReplicaCount)
 	config := paxos.Config{
 		Kind: paxos.KindMulti, Quorums: p.Protocol.Quorums(p.ReplicaCount),
@@ -133,6 +152,9 @@ func (p *Point) PaxosConfig() paxos.Config {
 		config.Kind = paxos.KindBasic
 	case "fastpaxos":
 		config.Kind = paxos.KindFast
+	}
+	if p.Protocol.LocalReads {
+		config.Timing.Lease = leaderLease
 	}
 	for _, column := range p.LeaderOrder() {
 		config.LeaderOrder = append(config.LeaderOrder, members.Voters[column])

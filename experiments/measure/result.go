@@ -11,6 +11,7 @@ type Result struct {
 	Experiment          string   `json:"experiment"`
 	Mode                string   `json:"mode"` // sim is virtual time, real is real replicas
 	Protocol            string   `json:"protocol"`
+	Title               string   `json:"title"` // the name of the protocol in reports
 	Family              string   `json:"family"`
 	ReplicaCount        int      `json:"replicas"`
 	F                   int      `json:"f"`
@@ -22,6 +23,7 @@ type Result struct {
 	Profile             string   `json:"profile"`
 	Sites               string   `json:"sites"`
 	ClientRegions       string   `json:"client_regions"`
+	Workload            string   `json:"workload"` // the name of a standard workload
 	Load                string   `json:"load"`
 	ConflictPercent     float64  `json:"conflict_percent"`
 	Zipf                float64  `json:"zipf"`
@@ -29,7 +31,7 @@ type Result struct {
 	WritePercent        float64  `json:"writes_percent"`
 	AddPercent          float64  `json:"adds_percent"`
 	TxnPercent          float64  `json:"txns_percent"`
-	ReadMode            string   `json:"reads"` // whether gets are commands, or their consistency level
+	ReadMode            string   `json:"consistency"` // of the gets
 	ValueBytes          int      `json:"value_bytes"`
 	WarmupS             float64  `json:"warmup_s"`
 	DurationS           float64  `json:"duration_s"`
@@ -42,17 +44,21 @@ type Result struct {
 	InFlightPerKey      int      `json:"epaxos_key_window"`
 	BatchSize           int      `json:"epaxos_gather"`
 	FastWaitMS          float64  `json:"epaxos_fast_path_wait_ms"`
-	NoHomes             bool     `json:"epaxos_no_homes"`
 	Fault               string   `json:"fault"`
 
 	Begun                int        `json:"begun"`
 	Answered             int        `json:"answered"`
+	Reads                int        `json:"answered_reads"` // the other answered requests are writes
 	Refused              int        `json:"refused"`
 	Unanswered           int        `json:"unanswered"`
 	CommitLatency        Latency    `json:"commit_ms"`
 	ExecLatency          Latency    `json:"execution_ms"`
+	ReadLatency          Latency    `json:"read_ms"`
+	WriteLatency         Latency    `json:"write_ms"`
 	Throughput           float64    `json:"answers_per_s"`
-	FastShare            *float64   `json:"fast_path_share"` // nil if the protocol has no fast path
+	FastShare            *float64   `json:"fast_path_share"` // of writes; nil without writes or without a fast path
+	SlowShare            *float64   `json:"slow_path_share"`
+	ForwardedShare       *float64   `json:"forwarded_share"`
 	DepsMean             *float64   `json:"unexecuted_dependencies_mean"`
 	DepsMax              *int       `json:"unexecuted_dependencies_max"`
 	WaitingShare         *float64   `json:"share_that_waits"`
@@ -96,6 +102,7 @@ type Region struct {
 	Unanswered    int     `json:"unanswered"`
 	CommitLatency Latency `json:"commit_ms"`
 	ExecLatency   Latency `json:"execution_ms"`
+	Throughput    float64 `json:"answers_per_s"`
 	LongestGapMS  float64 `json:"longest_gap_ms"` // longest time between two responses
 }
 

@@ -20,19 +20,21 @@ func (m *Meter) Result() Result {
 		r.Answered += len(region.executionLatencies)
 		r.Refused += region.refused
 		r.Unanswered += region.unanswered
-		if region.begun == 0 {
+		if !slices.Contains(p.Regions(), i) {
 			continue
 		}
 		r.Regions = append(r.Regions, Region{
 			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.executionLatencies), Refused: region.refused,
 			Unanswered:    region.unanswered,
 			CommitLatency: Summarize(region.commitLatencies), ExecLatency: Summarize(region.executionLatencies),
-			LongestGapMS: Millis(region.longestGap),
+			Throughput: Ratio(float64(region.responseCount), p.Duration.Seconds()), LongestGapMS: Millis(region.longestGap),
 		})
 	}
 	slices.Sort(commits)
 	slices.Sort(executions)
 	r.CommitLatency, r.ExecLatency = Summarize(commits), Summarize(executions)
+	r.ReadLatency, r.WriteLatency = Summarize(m.readLatencies), Summarize(m.writeLatencies)
+	r.Reads = len(m.readLatencies)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
@@ -54,13 +56,15 @@ func (m *Meter) fillCosts(r *Result) {
 	r.MessagesPerCommand, r.BytesPerCommand = Ratio(float64(m.messageCount), done), Ratio(float64(m.frameBytes), done)
 	r.SyncsPerCommand, r.SavedBytesPerCommand = Ratio(float64(m.syncCount), done), new(Ratio(float64(m.syncBytes), done))
 	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
-	if p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos" {
-		r.FastShare = new(Ratio(float64(m.fastCommits), float64(m.commitCount)))
+	writes := float64(len(m.writeLatencies))
+	if writes > 0 && (p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos") {
+		share := func(path Path) *float64 { return new(Ratio(float64(m.pathCounts[path]), writes)) }
+		r.FastShare, r.SlowShare, r.ForwardedShare = share(FastPath), share(SlowPath), share(Forwarded)
 	}
 	if p.Protocol.Family == "epaxos" {
-		r.DepsMean = new(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
+		r.DepsMean = new(Ratio(float64(m.depsSum), writes))
 		r.DepsMax = new(m.depsMax)
-		r.WaitingShare = new(Ratio(float64(m.waitingCommits), float64(m.epaxosCommits)))
+		r.WaitingShare = new(Ratio(float64(m.waitingCommits), writes))
 		r.ComponentSizeMean = new(Ratio(float64(m.componentSizeSum), float64(m.componentCount)))
 		r.ComponentSizeMax = new(m.componentSizeMax)
 	}
@@ -75,7 +79,8 @@ func newResult(p *Point) Result {
 		clients = append(clients, p.Profile.Sites[i])
 	}
 	r := Result{
-		Experiment: p.Experiment, Mode: "sim", ReadMode: "command", Protocol: p.Protocol.Name,
+		Experiment: p.Experiment, Mode: "sim", ReadMode: "linearizable", Protocol: p.Protocol.Name,
+		Title: p.Protocol.Title, Workload: w.Name,
 		Family: p.Protocol.Family, ReplicaCount: p.ReplicaCount,
 		F: p.Protocol.F, E: p.Protocol.E, PrepareQuorum: q.Prepare, AcceptQuorum: q.Accept, FastQuorum: q.Fast,
 		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), ClientRegions: strings.Join(clients, " "),
@@ -87,7 +92,7 @@ func newResult(p *Point) Result {
 		JitterPercent: e.JitterPercent, LossPercent: e.LossPercent,
 		point: *p,
 	}
-	r.InFlightPerKey, r.BatchSize, r.NoHomes = p.Tuning.Window, p.Tuning.Gather, p.Tuning.NoHomes
+	r.InFlightPerKey, r.BatchSize = p.Tuning.Window, p.Tuning.Gather
 	r.FastWaitMS = Millis(p.Tuning.FastPathWait)
 	if p.Protocol.Family != "epaxos" {
 		r.F = p.ReplicaCount - max(q.Prepare, q.Accept)
@@ -126,7 +131,7 @@ func (m *Meter) RealResult(c Cost) Result {
 func (m *Meter) timeLine() []TimeLine {
 	var lines []TimeLine
 	for i, buckets := range m.buckets {
-		if m.regions[i].begun == 0 {
+		if !slices.Contains(m.point.Regions(), i) {
 			continue
 		}
 		line := TimeLine{Site: m.point.Profile.Sites[i]}

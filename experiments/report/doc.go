@@ -1,2 +1,3 @@
-// Package report presents tables and line charts, on a terminal or as an HTML page without external resources.
+// Package report presents findings, plots and tables: on a terminal, as an HTML page without external resources, and
+// as SVG files.
 package report

@@ -1,51 +1,58 @@
 package virtual
 
 import (
-	"encoding/binary"
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // load contains the clients of a run. There is no delay between a client and the replica in its region.
 type load struct {
-	sim      *simulation
-	calls    map[epaxos.ProposalID]*call
-	regions  []*region // indexed by column; nil for regions without clients
-	lastID   epaxos.ProposalID
-	inFlight int // measured requests that wait for their response
+	sim        *simulation
+	regions    []*region
+	operations map[epaxos.ProposalID]operation // those without a response
+	lastID     epaxos.ProposalID
+	inFlight   int // measured requests that wait for their response
 }
 
 // region contains the clients of one site.
 type region struct {
 	column       int
 	source       *workload.Source
+	sessions     []*session // empty if the protocol needs none
 	stopped      bool
 	arrivalCount int
-	session      epaxos.SessionID
-	sentCount    uint64 // number of requests
+	writeCount   int
+	calls        map[*measure.Call]struct{} // requests in progress
 }
 
-// call is a request in progress.
-type call struct {
-	measure.Call
+// operation was sent to a replica.
+type operation struct {
 	region     *region
-	hostColumn int // column of the replica that it was sent to
-	committed  bool
+	call       *measure.Call // nil for operations on sessions
+	onResponse func(*host, *replica.Answer)
 }
+
+// refusalPause is how long a client of a closed loop waits after a refusal.
+const refusalPause = 50 * time.Millisecond
 
 func newLoad(sim *simulation) (*load, error) {
-	l := &load{sim: sim, calls: map[epaxos.ProposalID]*call{}, regions: make([]*region, sim.point.ReplicaCount)}
+	l := &load{sim: sim, operations: map[epaxos.ProposalID]operation{}}
 	for _, column := range sim.point.Regions() {
 		if column < 0 || column >= sim.point.ReplicaCount {
 			return nil, fmt.Errorf("region %d of %d", column+1, sim.point.ReplicaCount)
 		}
-		l.regions[column] = &region{column: column, source: sim.point.Source(column)}
+		l.regions = append(l.regions, &region{
+			column: column, source: sim.point.Source(column), calls: map[*measure.Call]struct{}{},
+		})
 	}
 	return l, nil
 }
@@ -53,79 +60,119 @@ func newLoad(sim *simulation) (*load, error) {
 // start starts the clients.
 func (l *load) start() {
 	for _, r := range l.regions {
-		switch {
-		case r == nil:
-		case l.sim.point.Workload.Load.ClientCount > 0:
-			for range l.sim.point.Workload.Load.ClientCount {
-				l.sim.events.Add(r.source.StartDelay(), func() { l.sendRequest(r) })
-			}
-		default:
+		if l.sim.point.Workload.Load.IsOpen() {
 			l.scheduleArrival(r)
+		}
+		for range l.sim.point.Workload.Load.ClientCount {
+			l.sim.after(r.source.StartDelay(), func() { l.beginCall(r) })
 		}
 	}
 }
 
+// over reports whether the measured time has ended.
+func (l *load) over() bool { return l.sim.loadTime() >= l.sim.point.Warmup+l.sim.point.Duration }
+
+// done reports whether there is nothing left to measure.
+func (l *load) done() bool { return l.over() && l.inFlight == 0 }
+
 // scheduleArrival schedules the next request of an open loop.
 func (l *load) scheduleArrival(r *region) {
-	l.sim.events.Add(l.sim.now+r.source.NextInterval(), func() {
-		if r.arrivalCount++; l.sim.point.SendsArrival(l.sim.now, r.column, r.arrivalCount) {
-			l.sendRequest(r)
+	l.sim.after(r.source.NextInterval(), func() {
+		if r.arrivalCount++; l.sim.point.SendsArrival(l.sim.loadTime(), r.column, r.arrivalCount) {
+			l.beginCall(r)
 		}
-		if !r.stopped && l.sim.now < l.endsAt() {
+		if !r.stopped && !l.over() {
 			l.scheduleArrival(r)
 		}
 	})
 }
 
-func (l *load) endsAt() time.Duration { return l.sim.point.Warmup + l.sim.point.Duration }
-
-// sendRequest sends a request, unless the run is already over.
-func (l *load) sendRequest(r *region) {
-	h := l.selectHost(r.column)
-	if r.stopped || l.sim.now >= l.endsAt() || h.replica == nil {
+// beginCall starts the next request of a region, unless the run is already over.
+func (l *load) beginCall(r *region) {
+	if r.stopped || l.over() {
 		return
 	}
-	l.lastID++
-	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, hostColumn: h.column}
-	l.calls[l.lastID] = c
-	if c.Measured {
+	request := workload.NewRequest(r.source.NextOp(), l.sim.point.Workload.Update)
+	c := new(l.sim.meter.Begin(l.sim.loadTime(), r.column, request.IsRead()))
+	if r.calls[c] = struct{}{}; c.Measured {
 		l.inFlight++
 	}
-	op := r.source.NextOp()
-	payload := wire.AppendOp(nil, &op)
+	l.continueCall(r, c, &request)
+}
+
+// continueCall sends the current operation of a request.
+func (l *load) continueCall(r *region, c *measure.Call, request *workload.Request) {
+	payload := wire.AppendOp(nil, &request.Op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		l.sim.err = err
 		return
 	}
-	request := l.newRequest(r, payload)
-	id := l.lastID
-	l.afterLinkDelay(r.column, h.column, func() { l.sim.propose(h, id, request, footprint) })
+	op := operation{region: r, call: c, onResponse: func(h *host, a *replica.Answer) {
+		if a.Aborted || a.Unknown || a.Status != state.Executed {
+			l.sim.meter.RecordRefusal(c)
+			l.endCall(r, c, refusalPause)
+			return
+		}
+		done, err := request.Advance(a.Result)
+		if l.sim.err = cmp.Or(l.sim.err, err); !done {
+			l.continueCall(r, c, request)
+			return
+		}
+		path := l.sim.point.Protocol.PathOf(a.Led.Fast, a.Led.ID.Replica != replicaID(h.column))
+		l.sim.meter.RecordResponse(l.sim.loadTime(), c, path)
+		l.endCall(r, c, 0)
+	}}
+	switch {
+	case footprint.ReadsOnly():
+		l.send(op, func(n *replica.Node, id epaxos.ProposalID) error {
+			read := replica.Read{Proposal: id, Payload: payload, Footprint: footprint, Consistency: wire.Linearizable}
+			return n.Read(l.sim.now, read)
+		})
+	case len(r.sessions) == 0:
+		l.propose(op, epaxos.Request{Payload: payload}, footprint)
+	default:
+		r.writeCount++
+		r.sessions[r.writeCount%len(r.sessions)].write(op, payload, footprint)
+	}
 }
 
-// newRequest assigns a request ID, as clients do by default. A session only accepts wire.SessionWindow numbers until
-// its client makes a checkpoint. To avoid checkpoints, a region gets a new session when it has used up these numbers.
-func (l *load) newRequest(r *region, payload []byte) epaxos.Request {
-	number := r.sentCount%wire.SessionWindow + 1
-	r.sentCount++
-	if number == 1 {
-		binary.BigEndian.PutUint64(r.session[8:], uint64(l.lastID))
-		for _, e := range l.sim.nodes {
-			e.installSession(r.session)
-		}
+// endCall forgets a request. In a closed loop, its client begins the next one after a pause.
+func (l *load) endCall(r *region, c *measure.Call, pause time.Duration) {
+	if delete(r.calls, c); c.Measured {
+		l.inFlight--
 	}
-	return epaxos.Request{Session: r.session, Number: number, Payload: payload}
+	if !l.sim.point.Workload.Load.IsOpen() {
+		l.sim.after(pause, func() { l.beginCall(r) })
+	}
+}
+
+func (l *load) propose(op operation, request epaxos.Request, f epaxos.Footprint) {
+	l.send(op, func(n *replica.Node, id epaxos.ProposalID) error { return n.Propose(l.sim.now, id, request, f) })
+}
+
+// send calls submit in the next turn of the region's replica.
+func (l *load) send(op operation, submit func(*replica.Node, epaxos.ProposalID) error) {
+	l.lastID++
+	id, h := l.lastID, l.selectHost(op.region.column)
+	l.operations[id] = op
+	l.afterLinkDelay(op.region.column, h.column, func() {
+		h.enqueue(func() {
+			if err := submit(h.node, id); err != nil {
+				l.respond(h, replica.Answer{Proposal: id, Aborted: true, Cause: err})
+			}
+		})
+	})
 }
 
 // selectHost returns the replica that the clients of a region use. Like real clients, they leave a replica that reports
-// to be slow if another one is clearly nearer.
+// to be slow if another one is clearly nearer. Only replicas of EPaxos* report this.
 func (l *load) selectHost(region int) *host {
 	best := l.sim.hosts[region]
-	e, ok := best.replica.(*epaxosReplica)
-	if !ok {
+	if l.sim.point.Protocol.Family != "epaxos" {
 		return best
 	}
-	least := e.node.Slowness(e.id) * 7 / 10
+	least := best.node.Slowness(replicaID(region)) * 7 / 10
 	for _, h := range l.sim.hosts {
 		if roundTrip := 2 * l.sim.links[region][h.column].delay; h.column != region && roundTrip < least {
 			best, least = h, roundTrip
@@ -140,69 +187,43 @@ func (l *load) afterLinkDelay(from, to int, arrive func()) {
 		arrive()
 		return
 	}
-	l.sim.events.Add(l.sim.now+l.sim.links[from][to].delay, arrive)
+	l.sim.after(l.sim.links[from][to].delay, arrive)
 }
 
-// handleAnswer records the commit of a request at the first answer of its replica. Once the request is executed, it
-// sends the response to the client.
-func (l *load) handleAnswer(column int, a *answer) {
-	c := l.calls[a.proposal]
-	if c == nil || c.hostColumn != column {
-		return
-	}
-	if !c.committed {
-		c.committed = true
-		l.sim.meter.RecordCommit(l.sim.now, &c.Call, measure.Commit{Fast: a.fast, UnexecutedDepCount: a.unexecutedDepCount})
-	}
-	if !a.executed {
-		return
-	}
-	delete(l.calls, a.proposal)
-	l.afterLinkDelay(column, c.region.column, func() { l.finishCall(c) })
-}
-
-func (l *load) finishCall(c *call) {
-	l.sim.meter.RecordResponse(l.sim.now, &c.Call)
-	if c.Measured {
-		l.inFlight--
-	}
-	if l.sim.point.Workload.Load.ClientCount > 0 {
-		l.sendRequest(c.region)
+// noteCommit records that the outcome of proposals is known to their replica.
+func (l *load) noteCommit(ids []epaxos.ProposalID, commit measure.Commit) {
+	for _, id := range ids {
+		if c := l.operations[id].call; c != nil {
+			c.NoteCommit(l.sim.loadTime(), commit)
+		}
 	}
 }
 
-// handleRefusal handles a rejected request. In a closed loop, the client tries again after a delay.
-func (l *load) handleRefusal(id epaxos.ProposalID) {
-	c := l.calls[id]
-	if c == nil {
+// respond sends an answer to its client.
+func (l *load) respond(h *host, a replica.Answer) {
+	op, awaited := l.operations[a.Proposal]
+	if !awaited {
 		return
 	}
-	delete(l.calls, id)
-	l.sim.meter.RecordRefusal(&c.Call)
-	if c.Measured {
-		l.inFlight--
-	}
-	if l.sim.point.Workload.Load.ClientCount > 0 {
-		l.sim.events.Add(l.sim.now+50*time.Millisecond, func() { l.sendRequest(c.region) })
-	}
+	delete(l.operations, a.Proposal)
+	l.afterLinkDelay(h.column, op.region.column, func() {
+		if !op.region.stopped {
+			op.onResponse(h, &a)
+		}
+	})
 }
 
 // stopRegion ends the clients of a region when its replica crashes.
 func (l *load) stopRegion(column int) {
-	r := l.regions[column]
-	if r == nil {
-		return
-	}
-	r.stopped = true
-	for id := epaxos.ProposalID(1); id <= l.lastID; id++ {
-		c := l.calls[id]
-		if c == nil || c.region != r {
+	for _, r := range l.regions {
+		if r.column != column {
 			continue
 		}
-		delete(l.calls, id)
-		l.sim.meter.Abandon(&c.Call)
-		if c.Measured {
-			l.inFlight--
+		r.stopped = true
+		for c := range r.calls { // the order does not matter, because this only counts
+			if l.sim.meter.Abandon(c); c.Measured {
+				l.inFlight--
+			}
 		}
 	}
 }

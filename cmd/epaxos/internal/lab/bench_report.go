@@ -289,39 +289,50 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 
 // htmlReport returns the content of report.html: the latencies by region, and the responses in each second.
 func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Report {
-	note := b.describeLoad() + "; replicas " + r.Sites + "."
-	page := report.Report{Title: "Benchmark of a running cluster", Intro: []string{
-		"Measured by the clients. With an open loop, latency includes the delay before sending.",
-	}}
-	regions := report.Section{Title: "By region", Note: "Response time in ms. " + note, Table: report.Table{
+	regions := report.Table{
+		Title:  "Response times by region, in ms",
 		Header: []string{"region", "responses", "per second", "mean", "p50", "p90", "p99", "p99.9", "max", "errors"},
-	}}
-	tail := &report.Chart{Title: "Response time", XLabel: "milliseconds", YLabel: "percentage that takes longer",
-		LogX: true,
-		LogY: true}
-	for _, p := range append([]bench.Stats{o.Total}, o.Regions...) {
+	}
+	tail := &report.Lines{
+		Title: "Response time", XLabel: "ms", YLabel: "percentage that takes longer", LogX: true, LogY: true,
+	}
+	var legend []report.Key
+	for i, p := range append([]bench.Stats{o.Total}, o.Regions...) {
 		l := p.Summary()
 		row := []string{p.Name, strconv.Itoa(p.Answered), fmt.Sprintf("%.1f", o.Rate(&p))}
 		for _, v := range []float64{l.Mean, l.P50, l.P90, l.P99, l.P999, l.Max} {
 			row = append(row, fmt.Sprintf("%.1f", v))
 		}
-		regions.Table.Rows = append(regions.Table.Rows, append(row, strconv.Itoa(p.Errors())))
-		tail.Series = append(tail.Series, p.TailSeries())
+		regions.Rows = append(regions.Rows, append(row, strconv.Itoa(p.Errors())))
+		tail.Series = append(tail.Series, p.TailSeries(report.Style(i)))
+		legend = append(legend, report.Key{Name: p.Name, Style: report.Style(i)})
 	}
-	regions.Chart = tail
-	timeline := report.Section{Title: "Second by second", Note: note, Collapsed: true, Table: report.Table{
-		Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
-	}}
-	rate := &report.Chart{Title: "Responses per second", XLabel: "seconds", YLabel: "responses per second"}
-	answers := report.Series{Name: "responses"}
+	seconds := report.Table{
+		Title: "Second by second", Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
+	}
+	var answers report.Series
 	for _, s := range o.PerSecond {
 		at := fmt.Sprintf("%.1f", s.At.Seconds())
-		timeline.Table.Rows = append(timeline.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
+		seconds.Rows = append(seconds.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
 			strconv.Itoa(s.InFlight), cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max)})
 		answers.X, answers.Y = append(answers.X, s.At.Seconds()), append(answers.Y, float64(s.Answers))
 	}
-	rate.Series = []report.Series{answers}
-	timeline.Chart = rate
-	page.Sections = []report.Section{regions, timeline}
-	return page
+	rate := &report.Lines{
+		Title: "Throughput", XLabel: "seconds", YLabel: "responses per second", Series: []report.Series{answers},
+	}
+	return report.Report{
+		Title: "Benchmark of a running cluster",
+		Findings: []report.Finding{{
+			Claim: fmt.Sprintf("The cluster answered %.0f operations per second, with %s.", r.Throughput,
+				formatCount(o.Total.Errors(), "error")),
+			Evidence: fmt.Sprintf("The median is %.1f ms, and the 99th percentile %.1f ms.", r.ExecLatency.P50,
+				r.ExecLatency.P99),
+		}},
+		Figures: []report.Figure{{
+			Name: "bench", Title: "What the clients saw", Subtitle: "Measured: " + b.describeLoad() + ".", Legend: legend,
+			Panels: []report.Panel{tail, rate},
+		}},
+		Method: []string{"The replicas are " + r.Sites + ". In an open loop, latency includes the delay before sending."},
+		Tables: []report.Table{regions, seconds},
+	}
 }

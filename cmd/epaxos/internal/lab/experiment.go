@@ -2,8 +2,11 @@ package lab
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/signal"
+	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -13,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/experiments"
 	"github.com/epaxos/epaxos/experiments/live"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/internal/version"
 )
 
@@ -26,7 +30,7 @@ By default, it simulates replicas and their network in virtual time. That is muc
 than real time, and the same options always produce the same results. With --mode real, it
 runs complete replicas with real sockets and disks, and only emulates the distance between
 them. docs/experiments.md explains the method and the results.`,
-		Example: "  epaxos experiment family --out results    # writes results/report.html",
+		Example: "  epaxos experiment conflict-rate --out results    # writes results/report.html",
 		Args:    cobra.NoArgs, GroupID: cli.GroupCluster,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -52,6 +56,7 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 		Example: fmt.Sprintf("  epaxos experiment %s --out results", name),
 	}
 	defineExperimentFlags(cmd.Flags(), &o, &f)
+	defineOwnFlags(cmd.Flags(), &o, &f)
 	var quiet bool
 	cmd.Flags().BoolVar(&quiet, "quiet", false, "do not print the progress")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
@@ -74,8 +79,11 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 		if _, err := experiments.Run(ctx, o); err != nil {
 			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("experiment %s: %w", name, err)}
 		}
-		if o.OutDir != "" {
-			fmt.Fprintf(env.Stdout, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.OutDir)
+		if o.OutDir == "" {
+			fmt.Fprintln(env.Stdout, "\nAdd --out DIR for a report with plots.")
+		} else {
+			fmt.Fprintf(env.Stdout, "\nOpen %s. Its plots and the raw results are next to it.\n",
+				filepath.Join(o.OutDir, "report.html"))
 		}
 		return nil
 	})
@@ -84,31 +92,14 @@ func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
 
 func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
 	flags.StringVar(&o.Protocols, "protocols", o.Protocols,
-		"list of epaxos, epaxos-f1e1, epaxos-all, basicpaxos, multipaxos, flexiblepaxos-q2, fastpaxos, and multipaxos@SITE")
+		"list of "+measure.ProtocolSyntax)
 	flags.StringVar(&f.mode, "mode", "sim",
 		"sim for virtual time, real for real replicas with emulated distances, or both")
 	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.ReplicaCounts), "numbers of replicas, such as 3,5,7")
-	if len(o.ConflictPercents) > 0 {
-		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
-			"percentages of requests on one shared key, such as 0,2,100")
-	}
-	if o.Name == "conflict-rate" {
-		flags.StringVar(&f.zipf, "zipf", "", "use shared keys with these Zipf exponents, such as 0.5,0.99,1.2")
-		flags.IntVar(&o.KeyCount, "keys", o.KeyCount, "number of shared keys for --zipf")
-	}
-	if o.Name == "scale" {
-		flags.StringVar(&f.clients, "clients", joinNumbers(o.ClientCounts),
-			"clients in each of the five regions, such as 1,100,2000, or none")
-	}
-	if o.Name == "slow-replica" {
-		flags.DurationVar(&o.SlowBy, "slow", o.SlowBy, "delay added to each turn of the slow replica")
-	}
+	flags.BoolVar(&o.MustAgree, "check", false, "with --mode both: fail if medians differ by more than 10 % and 10 ms")
 	flags.StringVar(&o.RTTProfile, "rtt", o.RTTProfile,
 		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a file")
 	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
-	flags.Float64Var(&o.WritePercent, "writes", o.WritePercent, "percentage of puts; the rest are gets")
-	flags.Float64Var(&o.AddPercent, "adds", o.AddPercent, "percentage of adds to counters")
-	flags.Float64Var(&o.TxnPercent, "txns", o.TxnPercent, "percentage of transactions with two puts")
 	flags.IntVar(&o.ValueBytes, "value", o.ValueBytes, "size of a value in bytes")
 	flags.DurationVar(&o.Warmup, "warmup", o.Warmup, "time before the measurement")
 	flags.DurationVar(&o.Duration, "duration", o.Duration, "length of the measurement")
@@ -119,24 +110,51 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.DurationVar(&o.Emulation.CPUPerMessage, "cpu", o.Emulation.CPUPerMessage, "CPU time per message, at both ends")
 	flags.Float64Var(&o.Emulation.JitterPercent, "jitter", o.Emulation.JitterPercent,
 		"maximum extra delay of a frame, in percent")
-	if o.Name != "loss" {
-		flags.Float64Var(&o.Emulation.LossPercent, "loss", o.Emulation.LossPercent,
-			"percentage of frames that are lost and sent again")
-	}
 	flags.IntVar(&o.Tuning.Window, "epaxos-window", 0,
 		"EPaxos: commands in flight per key and replica; 0 is the default")
 	flags.DurationVar(&o.Tuning.FastPathWait, "epaxos-fast-path-wait", 0,
 		"EPaxos: how long a slow quorum waits for a fast one; 0 is the default")
 	flags.IntVar(&o.Tuning.Gather, "epaxos-gather", 0,
 		"EPaxos: requests for one key that are packed into one command; 0 is the default, 1 disables it")
-	flags.BoolVar(&o.Tuning.NoHomes, "epaxos-no-homes", false,
-		"EPaxos: every replica leads its own commands, even on contended keys")
 	flags.IntVar(&o.WorkerCount, "workers", 0, "parallel runs; 0 is one per CPU")
-	flags.StringVar(&o.OutDir, "out", "", "write results.csv, results.json, report.html and run.json to this directory")
+	flags.StringVar(&o.OutDir, "out", "", "write report.html, its plots as SVG, and the raw results to this directory")
+}
+
+// defineOwnFlags defines the flags that only some experiments have.
+func defineOwnFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
+	if len(o.ConflictPercents) > 0 {
+		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.ConflictPercents),
+			"percentages of requests on one shared key, such as 0,2,100")
+	}
+	if !slices.Contains([]string{"workloads", "read-modify-write", "hot-key"}, o.Name) {
+		flags.Float64Var(&o.WritePercent, "writes", o.WritePercent, "percentage of puts; the rest are gets")
+		flags.Float64Var(&o.AddPercent, "adds", o.AddPercent, "percentage of adds to counters")
+		flags.Float64Var(&o.TxnPercent, "txns", o.TxnPercent, "percentage of transactions with two puts")
+	}
+	if o.Name != "loss" {
+		flags.Float64Var(&o.Emulation.LossPercent, "loss", o.Emulation.LossPercent,
+			"percentage of frames that are lost and sent again")
+	}
+	switch o.Name {
+	case "conflict-rate":
+		flags.StringVar(&f.zipf, "zipf", "", "use shared keys with these Zipf exponents, such as 0.5,0.99,1.2")
+		flags.IntVar(&o.KeyCount, "keys", o.KeyCount, "number of shared keys for --zipf")
+	case "workloads":
+		flags.StringVar(&o.Workloads, "workloads", o.Workloads, "a to f for those of YCSB, txn for transactions on two keys")
+		flags.IntVar(&o.KeyCount, "keys", o.KeyCount, "number of keys, which all regions share")
+	case "scale":
+		flags.StringVar(&f.clients, "clients", joinNumbers(o.ClientCounts),
+			"clients in each of the five regions, such as 1,100,2000, or none")
+	case "slow-replica":
+		flags.DurationVar(&o.SlowBy, "slow", o.SlowBy, "delay added to each turn of the slow replica")
+	}
 }
 
 // applyMode applies --mode. Some flags are only available in virtual time.
 func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options) error {
+	if o.MustAgree && f.mode != "both" {
+		return errors.New("--check requires --mode both")
+	}
 	switch f.mode {
 	case "sim":
 		return nil

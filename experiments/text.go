@@ -1,0 +1,105 @@
+package experiments
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/workload"
+)
+
+// These functions return the phrases of reports.
+
+func millis(v float64) string {
+	switch {
+	case math.IsNaN(v):
+		return "∞ (no response)"
+	case v >= 2000:
+		return fmt.Sprintf("%.1f s", v/1000)
+	}
+	return fmt.Sprintf("%.0f ms", v)
+}
+
+// percent rounds a percentage, but never to none or all.
+func percent(v float64) string {
+	if v > 0 && v < 1 || v > 99 && v < 100 {
+		return fmt.Sprintf("%.1f %%", v)
+	}
+	return fmt.Sprintf("%.0f %%", v)
+}
+
+// enumerate returns "a, b and c".
+func enumerate(items []string) string {
+	if len(items) < 2 {
+		return strings.Join(items, "")
+	}
+	return strings.Join(items[:len(items)-1], ", ") + " and " + items[len(items)-1]
+}
+
+func countOf(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+var siteNames = map[string]string{
+	"CA": "California", "VA": "Virginia", "EU": "Europe", "OR": "Oregon", "JP": "Japan", "SG": "Singapore",
+	"SP": "São Paulo",
+}
+
+func siteName(site string) string { return cmp.Or(siteNames[site], site) }
+
+func toleranceText(r *measure.Result) string { return "tolerates " + countOf(r.F, "failure") }
+
+// leaderText names a protocol with the site of its leader.
+func leaderText(r *measure.Result) string {
+	if r.Point().Protocol.LeaderSite != "" {
+		return r.Title
+	}
+	return fmt.Sprintf("%s (leader in %s)", r.Title, siteName(r.Leader))
+}
+
+func loadText(l workload.Load) string {
+	if l.IsOpen() {
+		return fmt.Sprintf("%g requests per second in each region", l.Rate)
+	}
+	return countOf(l.ClientCount, "client") + " in each region"
+}
+
+// mixText describes the operations of the options.
+func (o *Options) mixText() string {
+	var parts []string
+	for _, p := range []struct {
+		share float64
+		name  string
+	}{
+		{o.WritePercent, "puts"}, {o.AddPercent, "adds"}, {o.TxnPercent, "transactions"},
+		{100 - o.WritePercent - o.AddPercent - o.TxnPercent, "linearizable gets"},
+	} {
+		if p.share > 0 {
+			parts = append(parts, fmt.Sprintf("%g %% %s", p.share, p.name))
+		}
+	}
+	return enumerate(parts)
+}
+
+// setupText describes the parameters that all runs share.
+func (o *Options) setupText() string {
+	e := &o.Emulation
+	text := fmt.Sprintf("The numbers are simulated: the replicas run their real code in virtual time. A sync takes %v, "+
+		"and a message %v of processor time.", e.SyncTime, e.CPUPerMessage)
+	if o.RealRunner != nil {
+		text = "The numbers are measured on real replicas, with real sockets and disks."
+	}
+	text += fmt.Sprintf(" The network is emulated, with the round trips of %s, %g %% jitter and %g %% loss. Clients are "+
+		"next to the replica of their region, and values have %d bytes. Each run has %v of warm-up, and measures %v. "+
+		"The seed is %d, with %s.", o.RTTProfile, e.JitterPercent, e.LossPercent, max(o.ValueBytes, 16), o.Warmup,
+		o.Duration, o.Seed, countOf(max(o.RepeatCount, 1), "repetition"))
+	if o.Tuning != (measure.Tuning{}) {
+		text += fmt.Sprintf(" EPaxos does not have its default settings: %+v.", o.Tuning)
+	}
+	return text
+}
