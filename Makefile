@@ -125,9 +125,10 @@ experiments-real: build ## fail if simulated and real replicas have different me
 	bin/epaxos experiment conflict-rate $(real_flags) --protocols epaxos,epaxos-plain --conflicts 10,100 --writes 50 \
 		--out $(results)/real/conflict-rate
 
-plots: build ## draw the plots in docs/images again
+plots: build ## draw the plots in docs/images again, in two minutes; the last one has the needs of "make compare"
 	for name in conflict-rate workloads read-modify-write; do \
 		bin/epaxos experiment $$name --out $(results)/$$name && cp $(results)/$$name/*.svg docs/images || exit 1; done
+	$(MAKE) compare FLAGS='-plot $(CURDIR)/docs/images/region-fails.svg'
 
 demo: ## run a cluster with load in one process, for ten seconds
 	$(GO) run ./cmd/epaxos demo --duration 10s --verify

@@ -36,6 +36,7 @@ type options struct {
 	loadBothAtOnce       bool
 	filter               string
 	network              string
+	plotPath             string // if set, only the failure of a region is measured
 }
 
 func main() {
@@ -51,6 +52,7 @@ func main() {
 	flag.StringVar(&o.filter, "run", "", "only scenarios that match this regular expression")
 	flag.BoolVar(&o.loadBothAtOnce, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
 	flag.StringVar(&o.network, "network", "", "only regions or only loopback; -time, -rounds and -keys are for loopback")
+	flag.StringVar(&o.plotPath, "plot", "", "only let a region fail, and plot the puts of the others in this SVG file")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compare(ctx, o)
@@ -110,10 +112,12 @@ func compare(ctx context.Context, o options) (err error) {
 		return err
 	}
 	fmt.Println(machine)
-	if o.network != "loopback" {
+	if o.plotPath != "" {
+		err = plotFailure(ctx, o)
+	} else if o.network != "loopback" {
 		err = compareRegions(ctx, o, filter)
 	}
-	if o.network != "regions" && err == nil {
+	if o.plotPath == "" && o.network != "regions" && err == nil {
 		err = compareLoopback(ctx, o, filter)
 	}
 	if err != nil {
@@ -216,11 +220,10 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 func describeSetup(ctx context.Context, o options) (string, error) {
 	other := "The baseline is " + o.baselinePath
 	if o.baselinePath == "" {
-		version, err := exec.CommandContext(ctx, o.etcdPath, "--version").Output()
+		etcd, err := etcdVersion(ctx, o.etcdPath)
 		if err != nil {
-			return "", fmt.Errorf("%s --version: %w", o.etcdPath, err)
+			return "", err
 		}
-		etcd, _, _ := strings.Cut(strings.TrimPrefix(string(version), "etcd Version: "), "\n")
 		other = "epaxos uses mutual TLS, etcd " + etcd + " has no TLS"
 	}
 	sync, err := syncTime(o.dir)
@@ -231,6 +234,15 @@ func describeSetup(ctx context.Context, o options) (string, error) {
 		"All members sync their writes. %s.",
 		cmp.Or(readField("/proc/cpuinfo", "model name"), "unknown processor"), runtime.NumCPU(), runtime.GOOS, runtime.GOARCH,
 		milliseconds(sync), other), nil
+}
+
+func etcdVersion(ctx context.Context, program string) (string, error) {
+	out, err := exec.CommandContext(ctx, program, "--version").Output()
+	if err != nil {
+		return "", fmt.Errorf("%s --version: %w", program, err)
+	}
+	version, _, _ := strings.Cut(strings.TrimPrefix(string(out), "etcd Version: "), "\n")
+	return version, nil
 }
 
 // syncTime returns the median time of a small write with a sync.

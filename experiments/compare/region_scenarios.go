@@ -55,8 +55,9 @@ const waitLimit = 90 * time.Second
 // regionRun is the cluster of one measurement.
 type regionRun struct {
 	*cluster
-	router *wan.Router
-	stores []store // one client next to each member
+	router   *wan.Router
+	emulator *wan.Emulator
+	stores   []store // one client next to each member
 }
 
 // putLoad describes a load of puts. Its clients or its rate are spread over the first regionCount regions.

@@ -63,27 +63,44 @@ func compareRegions(ctx context.Context, o options, filter *regexp.Regexp) error
 
 // measureSide returns one cell for each unit. It removes dir unless it fails.
 func (s *regionScenario) measureSide(ctx context.Context, dir string, side regionSide) (cells []string, err error) {
-	emulator, err := wan.New(wan.Regions(), 1)
+	setup := regionSetup{profile: wan.Regions(), memberCount: 3, epaxosFlags: s.epaxosFlags}
+	err = setup.run(ctx, dir, side, func(r *regionRun) (err error) {
+		cells, err = s.measure(r, ctx)
+		return err
+	})
+	return cells, err
+}
+
+// regionSetup describes a cluster whose members are at the first sites of a profile.
+type regionSetup struct {
+	profile     wan.Profile
+	memberCount int
+	epaxosFlags []string
+}
+
+// run calls measure with a new cluster on a new network. It removes dir unless it fails.
+func (s regionSetup) run(ctx context.Context, dir string, side regionSide, measure func(*regionRun) error) error {
+	emulator, err := wan.New(s.profile, 1)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	router, err := wan.NewRouter(emulator)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer router.Close()
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return nil, err
+		return err
 	}
 	c := &cluster{name: "member", dir: dir, network: network{router: router, basePort: 7400}}
 	defer c.close()
 	if side.congestionControl == "" {
-		err = c.startEpaxos(ctx, side.program, 3, s.epaxosFlags...)
+		err = c.startEpaxos(ctx, side.program, s.memberCount, s.epaxosFlags...)
 	} else if err = router.SetCongestionControl(side.congestionControl); err == nil {
-		err = c.startEtcd(ctx, side.program, 3)
+		err = c.startEtcd(ctx, side.program, s.memberCount)
 	}
-	r := regionRun{cluster: c, router: router}
-	for member := 0; member < 3 && err == nil; member++ {
+	r := regionRun{cluster: c, router: router, emulator: emulator}
+	for member := 0; member < s.memberCount && err == nil; member++ {
 		var client store
 		if client, err = c.connect(ctx, member, false); err == nil {
 			defer client.Close()
@@ -91,11 +108,11 @@ func (s *regionScenario) measureSide(ctx context.Context, dir string, side regio
 		}
 	}
 	if err == nil {
-		cells, err = s.measure(&r, ctx)
+		err = measure(&r)
 	}
 	if err = errors.Join(err, ctx.Err()); err != nil {
-		return nil, err
+		return err
 	}
 	c.close()
-	return cells, os.RemoveAll(dir)
+	return os.RemoveAll(dir)
 }
