@@ -32,3 +32,12 @@ func TestPasswordIsRequired(t *testing.T) {
 	check(t, err)
 	require.Regexp(t, "^(NOAUTH|closed) closed$", c.readReplies(2)) // a reset can overtake the reply
 }
+
+// The replies to a stranger who does not read them would count as memory of the agent's own user.
+func TestFewCommandsAreAnsweredBeforeLogin(t *testing.T) {
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{}, agent.Account{Secret: "0123456789abcdef"})
+	c := f.dial()
+	_, err := io.WriteString(c, strings.Repeat("PING\n", 100))
+	check(t, err)
+	require.Equal(t, strings.Repeat("NOAUTH ", 32)+"closed", c.readReplies(33))
+}

@@ -23,9 +23,12 @@ const (
 	smallReplyBytes = 1 << 10
 )
 
-// unauthenticatedBytesMax limits all that a client may send before it has logged in, if the agent requires a secret. So
-// it cannot take the memory of a user, and has few guesses for each connection.
-const unauthenticatedBytesMax = 4 << 10
+// These limit all that a client may send before it has logged in, if the agent requires a secret. So it cannot take the
+// memory of a user, and has few guesses for each connection.
+const (
+	unauthenticatedBytesMax    = 4 << 10
+	unauthenticatedCommandsMax = 32 // a command of two bytes takes far more memory for its step and its reply
+)
 
 const errNoAuth = respError("NOAUTH Authentication required.")
 
@@ -42,6 +45,7 @@ type conn struct {
 	assignedToUser       bool // whether Server.sockets counts the connection for user
 	mustLogIn            bool // whether the agent requires a secret, and the client has not sent one
 	unauthenticatedBytes int  // bytes received while mustLogIn was set
+	unauthenticatedCount int  // commands received in that time
 	db                   int
 	multi                *multiState       // nil outside of MULTI
 	watchedVersions      map[string]uint64 // the version of each key at WATCH
@@ -183,6 +187,10 @@ func (c *conn) handleCommand(args []string) {
 	}
 	c.server.metrics.Requests.Inc()
 	next := c.dispatch(args)
+	if c.mustLogIn {
+		c.unauthenticatedCount++
+		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
+	}
 	c.pendingSteps = append(c.pendingSteps, next)
 	c.pendingBytes += sizeOfArgs(args)
 	if max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
@@ -198,7 +206,7 @@ func (c *conn) dispatch(args []string) step {
 	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
 		return replyStep(c.multi.enqueue(cmd, args, err))
 	}
-	if err == nil && !c.assignedToUser && cmd.name != "auth" && cmd.name != "hello" {
+	if err == nil && !c.assignedToUser && !c.mustLogIn && cmd.name != "auth" && cmd.name != "hello" {
 		err = c.setUser(c.user.User)
 	}
 	if err != nil {

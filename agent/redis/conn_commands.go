@@ -75,7 +75,7 @@ func (c *conn) login(name, secret string) reply {
 	if err := c.setUser(user); err != nil {
 		return errorReply(err)
 	}
-	c.mustLogIn, c.unauthenticatedBytes = false, 0
+	c.mustLogIn, c.unauthenticatedBytes, c.unauthenticatedCount = false, 0, 0
 	return statusOK
 }
 
