@@ -127,7 +127,7 @@ func (r *request) authenticate(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // only set a deadline for a body, because net/http clears it at the end of one
 		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
 	}
-	if isDNSRebinding(req) {
+	if !r.users.RequiresSecret() && isDNSRebinding(req) { // a web page does not know the secret
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
 	}
 	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {

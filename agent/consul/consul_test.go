@@ -379,6 +379,9 @@ func TestPasswordIsRequired(t *testing.T) {
 	}
 	a.wantResponse("GET kv/a?token=wrong", "403 ACL not found")
 	a.wantResponse("GET kv/a?token="+password, "404 ")
+	a.header.Set("Host", "agent.example:8501") // the name in a certificate, or behind a proxy on the same machine
+	a.wantResponse("GET kv/a?token="+password, "404 ")
+	a.wantResponse("GET kv/a", "403 ", "requires a token")
 }
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
