@@ -6,6 +6,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
@@ -52,6 +53,9 @@ type batch struct {
 	stepCount int  // steps that use the cluster
 	keyCount  int  // keys of all steps, with repetitions
 
+	// offerWaitingJobs removes the jobs from the batch's queue that accept returns true for. It may be nil.
+	offerWaitingJobs func(accept func(*job) bool)
+
 	declared     keySet // the keys that are known before the steps run
 	declaredCost int    // the sum of their keyCost
 	local        keySet // the declared keys that are local
@@ -88,6 +92,24 @@ func newBatch(s *Server, user *agent.User, jobs []*job, shared bool) *batch {
 	}
 	b.declaredCost = costOfKeys(maps.Keys(b.declared))
 	return b
+}
+
+// join adds a waiting job to a batch that has to try again, so that the job needs no turn of its own. The job must have
+// arrived before the snapshot was requested, and must not need other keys.
+func (b *batch) join(j *job, snapshotRequestedAt time.Time) bool {
+	keyCount := 0
+	for _, s := range j.steps {
+		keyCount += max(len(s.keys), 1)
+		if slices.ContainsFunc(s.keys, func(key string) bool { return !b.local[key] }) {
+			return false
+		}
+	}
+	if !j.arrivedAt.Before(snapshotRequestedAt) || b.keyCount+keyCount > mergedKeysMax ||
+		!b.keyMemory.Take(keyCount*keyOverheadBytes) {
+		return false
+	}
+	b.jobs, b.keyCount = append(b.jobs, j), b.keyCount+keyCount
+	return true
 }
 
 func (b *batch) steps() iter.Seq[*step] {

@@ -63,6 +63,28 @@ func TestScriptsOfConnectionsShareACommit(t *testing.T) {
 	require.EqualValues(t, 4, f.requestCount.Load())
 }
 
+func TestWaitingScriptsJoinTheNextAttempt(t *testing.T) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	queues, first, second := &f.stateOf(f.users.Default()).queues, f.dial(), f.dial()
+	f.beforeRequest.Store(new(func() {
+		switch f.requestCount.Load() {
+		case 1:
+			second.send(incrementScript)
+			poll.Until(t, "the job to be queued", func() (any, bool) {
+				queues.mu.Lock()
+				defer queues.mu.Unlock()
+				return nil, len(queues.byName["redis/0/hot"].waiting) == 1
+			})
+		case 2:
+			other.expect("set hot 10", "OK")
+		}
+	}))
+	first.expect(incrementScript, "11")
+	require.Equal(t, "12", second.readReply())
+	require.EqualValues(t, 3, f.requestCount.Load())
+}
+
 func TestBadCommandsDoNotFailTheirBatch(t *testing.T) {
 	const write = `eval "redis.call('incrby', KEYS[1], 100) `
 	for name, test := range map[string]struct{ pipeline, want string }{

@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"maps"
+	"time"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -32,13 +33,17 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 			keys = append(keys, key)
 		}
 	}
+	sentAt := time.Now()
 	result, err := txn.Else(b.claims.ops(keys, !b.exact)...).Else(getOps(keys)...).Commit()
 	if err != nil {
 		return false, err
 	}
 	if !result.Succeeded {
 		b.setSnapshot(keys, result.Results[len(result.Results)-len(keys):])
-		return false, b.prepareRetry(ctx, e)
+		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil {
+			b.offerWaitingJobs(func(j *job) bool { return b.join(j, sentAt) })
+		}
+		return false, err
 	}
 	e.setRemoteResults(result.Results)
 	for key, entry := range e.view.entries {

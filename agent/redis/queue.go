@@ -80,7 +80,7 @@ func (qs *queues) execute(j *job, names []string) error {
 
 func (qs *queues) serve(q *queue, jobs []*job) {
 	for len(jobs) > 0 {
-		qs.executeShared(jobs)
+		qs.executeShared(q, jobs)
 		qs.mu.Lock()
 		jobs = qs.takeJobs(q)
 		qs.mu.Unlock()
@@ -114,15 +114,22 @@ func (qs *queues) takeJobs(q *queue) (jobs []*job) {
 	return jobs
 }
 
-// executeShared executes jobs in one batch and ends them. The cluster does not say which key it has refused, so we then
-// try each half.
-func (qs *queues) executeShared(jobs []*job) {
+// executeShared executes jobs in one batch and ends them. Further jobs may join it from q, unless q is nil. The cluster
+// does not say which key it has refused, so after a refusal we try each half.
+func (qs *queues) executeShared(q *queue, jobs []*job) {
 	b := newBatch(qs.server, qs.user, jobs, true)
+	if q != nil {
+		b.offerWaitingJobs = func(accept func(*job) bool) {
+			qs.mu.Lock()
+			defer qs.mu.Unlock()
+			q.waiting = slices.DeleteFunc(q.waiting, accept)
+		}
+	}
 	err := b.execute()
 	if half := len(b.jobs) / 2; isRefusal(err) && half > 0 {
 		var first sync.WaitGroup
-		first.Go(func() { qs.executeShared(b.jobs[:half]) })
-		qs.executeShared(b.jobs[half:])
+		first.Go(func() { qs.executeShared(nil, b.jobs[:half]) })
+		qs.executeShared(nil, b.jobs[half:])
 		first.Wait()
 		return
 	}
