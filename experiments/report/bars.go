@@ -108,12 +108,13 @@ func (b Bar) draw(c *canvas, x *scale, y float64) {
 		c.rect("tint", b.Style, at(0), y-barHeight/2, at(b.P90)-at(0), barHeight)
 		c.line("whisker "+b.Style.class(), at(0), y, at(b.P99), y)
 	}
-	if b.end() > x.high {
-		text = "» " + text
-	}
 	c.rect("solid", b.Style, at(0), y-barHeight/2, at(b.Value)-at(0), barHeight)
 	c.marker(b.Style, at(0)-8, y)
-	c.text("value", "start", at(b.end())+5, y+4, text)
+	if b.end() > x.high { // the text may be too long for the room behind the bar
+		c.text("value halo", "end", at(b.end())+barTextWidth, y+4, "» "+text)
+	} else {
+		c.text("value", "start", at(b.end())+5, y+4, text)
+	}
 }
 
 // Shares is a panel with columns that are divided into percentages. Part i has the style Styles[i].
