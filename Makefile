@@ -114,7 +114,7 @@ compare: build ## compare with etcd: ETCD= is its program, FLAGS= changes the sc
 
 results = $(or $(OUT),bin/experiments)
 
-experiments: build ## run the simulations of docs/experiments.md, in about two minutes: OUT= is the directory for the results
+experiments: build ## run the simulations of docs/experiments.md, in a few minutes: OUT= is the directory for the results
 	for name in conflict-rate workloads read-modify-write family failover hot-key moving-key slow-replica loss; do \
 		bin/epaxos experiment $$name --out $(results)/$$name || exit 1; done
 
@@ -125,7 +125,7 @@ experiments-real: build ## fail if simulated and real replicas have different me
 	bin/epaxos experiment conflict-rate $(real_flags) --protocols epaxos,epaxos-plain --conflicts 10,100 --writes 50 \
 		--out $(results)/real/conflict-rate
 
-plots: build ## draw the plots in docs/images again, in two minutes; the last one has the needs of "make compare"
+plots: build ## draw the plots in docs/images again, in a few minutes; the last one has the needs of "make compare"
 	for name in conflict-rate workloads read-modify-write; do \
 		bin/epaxos experiment $$name --out $(results)/$$name && cp $(results)/$$name/*.svg docs/images || exit 1; done
 	$(MAKE) compare FLAGS='-plot $(CURDIR)/docs/images/region-fails.svg'
