@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/loglimit"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
@@ -49,7 +50,7 @@ func Join(ctx context.Context, config Config, report func(reason string)) error 
 	}
 	w := &waitingReplica{
 		config: config, credential: credential, incarnation: dir.Identity.Incarnation, dir: dir, report: report,
-		log: slog.New(newRateLimitedHandler(config.Logger.Handler())).With("name", credential.Name.Replica),
+		log: loglimit.New(config.Logger).With("name", credential.Name.Replica),
 	}
 	ctx, w.finish = context.WithCancelCause(ctx)
 	defer w.finish(nil)

@@ -19,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/forming"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/loglimit"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -108,7 +109,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	if err := s.loadIdentity(); err != nil {
 		return nil, err
 	}
-	s.log = slog.New(newRateLimitedHandler(config.Logger.Handler())).With("replica", s.id)
+	s.log = loglimit.New(config.Logger).With("replica", s.id)
 	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
@@ -363,85 +364,6 @@ var (
 func Init(dir string, addrs ...string) (configs []string, err error) {
 	layout, err := bootstrap.Init(bootstrap.Options{Dir: dir, Addrs: addrs})
 	return layout.ConfigPaths, err
-}
-
-// Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must
-// not be able to fill the disk.
-const (
-	logBurst  = 30
-	logWindow = time.Minute
-	// logMessagesMax limits how many different messages are counted.
-	logMessagesMax = 256
-)
-
-// rateLimitedHandler is a slog.Handler that omits messages which are repeated too often, except for errors and debug
-// messages.
-type rateLimitedHandler struct {
-	slog.Handler
-	counts *logCounts
-}
-
-type logCounts struct {
-	mu       sync.Mutex
-	messages map[string]*logCount
-}
-
-type logCount struct {
-	windowStart      time.Time
-	written, omitted int
-}
-
-func newRateLimitedHandler(h slog.Handler) slog.Handler {
-	return rateLimitedHandler{h, &logCounts{messages: map[string]*logCount{}}}
-}
-
-// Handle implements slog.Handler. The first message in a new window includes the number of omitted ones.
-func (l rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError {
-		omitted, write := l.counts.allow(r.Message, r.Time)
-		if !write {
-			return nil
-		}
-		if omitted > 0 {
-			r = r.Clone()
-			r.AddAttrs(slog.Int("left_out", omitted))
-		}
-	}
-	return l.Handler.Handle(ctx, r)
-}
-
-// WithAttrs implements slog.Handler.
-func (l rateLimitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return rateLimitedHandler{l.Handler.WithAttrs(attrs), l.counts}
-}
-
-// WithGroup implements slog.Handler.
-func (l rateLimitedHandler) WithGroup(name string) slog.Handler {
-	return rateLimitedHandler{l.Handler.WithGroup(name), l.counts}
-}
-
-// allow counts a message. It reports whether to write it, and how many were omitted before.
-func (c *logCounts) allow(message string, now time.Time) (omitted int, write bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	m := c.messages[message]
-	if m == nil {
-		if len(c.messages) == logMessagesMax {
-			clear(c.messages)
-		}
-		m = &logCount{windowStart: now}
-		c.messages[message] = m
-	}
-	if now.Sub(m.windowStart) >= logWindow {
-		omitted = m.omitted
-		*m = logCount{windowStart: now}
-	}
-	if m.written == logBurst {
-		m.omitted++
-		return 0, false
-	}
-	m.written++
-	return omitted, true
 }
 
 // retireIfDamaged retires the directory if fault means lost, damaged or diverged data, so that the directory cannot be

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	stdlog "log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -21,6 +22,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/loglimit"
 )
 
 // httpConnectionsMax limits the connections to Consul's API.
@@ -236,10 +238,18 @@ func newConsulServer(users *agent.Users, log *slog.Logger) consulServer {
 	handler := consul.NewHandler(users)
 	web := &http.Server{
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+		ErrorLog: stdlog.New(httpErrorLog{loglimit.New(log)}, "", 0),
 	}
 	handler.LimitConnections(web, httpConnectionsMax)
 	return consulServer{web, handler}
+}
+
+// httpErrorLog logs the errors of net/http under one message, so that the limit of the log applies to them.
+type httpErrorLog struct{ log *slog.Logger }
+
+func (l httpErrorLog) Write(text []byte) (int, error) {
+	l.log.Warn("an HTTP connection has failed", "error", strings.TrimSpace(string(text)))
+	return len(text), nil
 }
 
 func (s consulServer) Collector() prometheus.Collector { return s.handler.Collector() }

@@ -1,4 +1,4 @@
-package server_test
+package loglimit
 
 import (
 	"bytes"
@@ -9,8 +9,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/epaxos/epaxos/server"
 )
 
 // TestLogMessagesAreRateLimited checks that the log cannot be filled with messages that other machines cause, and that
@@ -18,7 +16,7 @@ import (
 func TestLogMessagesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		log := slog.New(server.NewRateLimitedHandler(slog.NewTextHandler(&out, nil)))
+		log := New(slog.New(slog.NewTextHandler(&out, nil)))
 		for i := range 10_000 {
 			log.With("peer", i%3).Warn("peer is down", "error", errors.New("reset"))
 		}
