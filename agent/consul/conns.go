@@ -18,6 +18,9 @@ func (h *Handler) LimitConnections(server *http.Server, limit int) {
 	pool := conns.NewPool(limit)
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		h.metrics.Connections.Inc()
+		if h.users.RequiresSecret() {
+			pool.LimitStrangers()
+		}
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
 		}

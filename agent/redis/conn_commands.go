@@ -46,10 +46,13 @@ func quit(r request) reply {
 
 func reset(r request) reply {
 	c := r.conn
-	if err := c.setUser(c.server.users.Default()); err != nil {
-		return errorReply(err)
+	// With a password, the connection stays in the share of its user, who may not know that of the default user.
+	if c.mustLogIn = c.server.users.RequiresSecret(); !c.mustLogIn {
+		if err := c.setUser(c.server.users.Default()); err != nil {
+			return errorReply(err)
+		}
 	}
-	c.db, c.multi, c.out.resp3, c.mustLogIn = 0, nil, false, c.server.users.RequiresSecret()
+	c.db, c.multi, c.out.resp3 = 0, nil, false
 	c.setLabel(&c.labels.name, "")
 	unwatch(r)
 	return simpleString("RESET")

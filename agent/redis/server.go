@@ -136,6 +136,9 @@ func (s *Server) Serve(listener net.Listener) error {
 }
 
 func (s *Server) startConn(socket net.Conn) {
+	if s.users.RequiresSecret() {
+		s.sockets.LimitStrangers()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.acceptCtx.Err() != nil {

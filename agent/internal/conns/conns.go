@@ -9,8 +9,16 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/epaxos/epaxos/internal/share"
+)
+
+// An anonymous connection can hold half a MiB of HTTP headers, so strangers may only have a few.
+const (
+	strangersMax = 256
+	// loginTime is how long a connection may stay anonymous while others wait for its place.
+	loginTime = 500 * time.Millisecond
 )
 
 // Pool contains the connections of one server. See share.Pool for the share of a user. It is safe for concurrent use.
@@ -27,6 +35,7 @@ type Pool struct {
 type entry struct {
 	user      string
 	anonymous *list.Element
+	addedAt   time.Time // only set while it is anonymous
 }
 
 // NewPool returns an empty pool for this many connections.
@@ -44,15 +53,41 @@ func (p *Pool) Add(c net.Conn) bool {
 		if p.anonymous.Len() == 0 {
 			return false
 		}
-		oldest := p.anonymous.Front().Value.(net.Conn)
-		p.remove(oldest)
-		if secure, ok := oldest.(*tls.Conn); ok {
-			oldest = secure.NetConn() // closing TLS sends an alert, and waits if the client does not read
-		}
-		_ = oldest.Close() // it may be closed already
+		p.closeOldestAnonymous()
 	}
-	p.entries[c] = entry{anonymous: p.anonymous.PushBack(c)}
+	p.entries[c] = entry{anonymous: p.anonymous.PushBack(c), addedAt: time.Now()}
 	return true
+}
+
+// LimitStrangers returns when there is room for another anonymous connection, after half a second at most. A server
+// that requires a secret must call it before each Add. It waits before it closes the oldest anonymous connection,
+// because thousands of programs may connect at once, and each needs some round trips to log in.
+func (p *Pool) LimitStrangers() {
+	for !p.makeRoomForStranger() {
+		time.Sleep(loginTime / 100)
+	}
+}
+
+func (p *Pool) makeRoomForStranger() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.anonymous.Len() < strangersMax {
+		return true
+	}
+	if oldest := p.anonymous.Front().Value.(net.Conn); time.Since(p.entries[oldest].addedAt) < loginTime {
+		return false
+	}
+	p.closeOldestAnonymous()
+	return true
+}
+
+func (p *Pool) closeOldestAnonymous() {
+	oldest := p.anonymous.Front().Value.(net.Conn)
+	p.remove(oldest)
+	if secure, ok := oldest.(*tls.Conn); ok {
+		oldest = secure.NetConn() // closing TLS sends an alert, and waits if the client does not read
+	}
+	_ = oldest.Close() // it may be closed already
 }
 
 // Assign counts a connection for a user. It has no effect and returns false if this user has no room, or if the
