@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // The part of the node in the expiry of keys (section E of docs/protocol.md).
 
-// heldRequest is a request that is not proposed yet, because it waits for overdue keys to be deleted (rule E8).
+// heldRequest is a request that is not proposed yet, because it waits for the deletes of overdue keys or for the
+// agreed time (rule E8).
 type heldRequest struct {
 	proposal  epaxos.ProposalID
 	request   epaxos.Request
@@ -114,6 +116,20 @@ func (n *Node) awaitsExpiry(user string, f epaxos.Footprint, w *expiryWait) bool
 	return waits
 }
 
+// mustHold reports whether a request must not be proposed yet. Right after a start, a TTL waits for the agreed time,
+// because a later restart could not continue it otherwise.
+func (n *Node) mustHold(r *heldRequest) bool {
+	if r.footprint.IsControl() || r.request.Number == 0 && !r.request.Session.IsZero() {
+		return false
+	}
+	if !n.timers.Settled(n.now) {
+		if m, ok := n.config.Machine.(execution.Expirer); ok && m.SetsTTL(r.request.Payload) {
+			return true
+		}
+	}
+	return n.awaitsExpiry(r.request.User, r.footprint, &r.wait)
+}
+
 // releaseHeld proposes the held requests that need not wait any more, and the deletes that others wait for. It aborts
 // the requests that this replica cannot propose.
 func (n *Node) releaseHeld(answers []Answer) []Answer {
@@ -121,7 +137,7 @@ func (n *Node) releaseHeld(answers []Answer) []Answer {
 	n.held = slices.DeleteFunc(n.held, func(r *heldRequest) bool {
 		err := unavailable
 		if err == nil {
-			if n.awaitsExpiry(r.request.User, r.footprint, &r.wait) {
+			if n.mustHold(r) {
 				return false
 			}
 			err = n.proposeNow(r.proposal, r.request, r.footprint)

@@ -142,6 +142,27 @@ func TestTTLAfterARestartOfAllReplicas(t *testing.T) {
 	}
 }
 
+// A write must get the start of its TTL even if its replica has not read the other clocks lately.
+func TestTTLAfterAnOutageSurvivesARestart(t *testing.T) {
+	for name, outage := range map[string]func(*testCluster){
+		"restart": func(c *testCluster) { c.restartAll(0) },
+		"partition": func(c *testCluster) {
+			c.drop = func(epaxos.Envelope) bool { return true }
+			c.runFor(6 * time.Second)
+			c.drop = nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newExpiryCluster(t, ttl.Config{})
+			outage(c)
+			c.awaitResult(c.submitOp(1, withTTL(wire.OpPut, "k", 8*time.Second), 0))
+			c.runFor(4 * time.Second)
+			c.restartAll(0)
+			c.checkExpiresIn("k", 4*time.Second)
+		})
+	}
+}
+
 func TestWallClocksDoNotAffectRunningReplicas(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
 	for _, by := range []time.Duration{time.Hour, -time.Hour} {

@@ -89,8 +89,8 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.checkAvailable(); err != nil {
 		return err
 	}
-	if wait := (expiryWait{arrivedAt: n.now}); !f.IsControl() && n.awaitsExpiry(request.User, f, &wait) {
-		n.held = append(n.held, &heldRequest{id, request, f, wait})
+	if r := (heldRequest{id, request, f, expiryWait{arrivedAt: n.now}}); n.mustHold(&r) {
+		n.held = append(n.held, new(r))
 		return nil
 	}
 	return n.proposeNow(id, request, f)

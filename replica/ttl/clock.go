@@ -20,6 +20,8 @@ const (
 	clockSettleTime = 2 * time.Second
 	// clockStepMin is the smallest change of our wall clock that counts as a step, and not as drift.
 	clockStepMin = 100 * time.Millisecond
+	// driftDivisor bounds the drift of clocks: they differ by at most this fraction of the time that has passed.
+	driftDivisor = 1000
 )
 
 // WallClock converts a recent time of the replica's monotonic clock to the time since 1970 on its wall clock.
@@ -52,23 +54,24 @@ type clockReading struct {
 // NewAgreedClock returns a clock without readings. If wallClock is nil, it sends nothing and never knows the time.
 func NewAgreedClock(wallClock WallClock) *AgreedClock { return &AgreedClock{wallClock: wallClock} }
 
-// Bounds returns an interval that contains the wall clocks of a majority of the voters, as times since 1970. ok is
-// false if no majority agrees.
+// Bounds returns an interval that contains the wall clocks of a majority of the voters, as times since 1970. While no
+// majority replies, it continues the last agreement, and widens it by the drift that clocks may have. ok is false if
+// there was no agreement since the clocks last disagreed.
 func (c *AgreedClock) Bounds(now time.Duration) (earliest, latest time.Duration, ok bool) {
 	if c.wallClock == nil {
 		return 0, 0, false
 	}
-	c.readOwnClock(now)
-	return now + c.agreed.low, now + c.agreed.high, now < c.agreedEnd
+	if c.readOwnClock(now); c.agreedEnd == 0 {
+		return 0, 0, false
+	}
+	drift := max(now-c.agreedEnd, 0) / driftDivisor
+	return max(now+c.agreed.low-drift, 0), now + c.agreed.high + drift, true
 }
 
-// earliest returns a lower bound of the time since 1970, or 0 if there is none. Unlike Bounds, it continues the last
-// agreement while no majority replies.
-func (c *AgreedClock) earliest(now time.Duration) time.Duration {
-	if earliest, _, _ := c.Bounds(now); c.agreedEnd != 0 {
-		return earliest
-	}
-	return 0
+// isFresh reports whether Bounds rests on readings that still count.
+func (c *AgreedClock) isFresh(now time.Duration) bool {
+	_, _, ok := c.Bounds(now)
+	return ok && now < c.agreedEnd
 }
 
 // Disagree reports whether this replica has read the clocks of a majority, and has found no majority that agrees.

@@ -44,20 +44,16 @@ func TestBoundsContainTheRightTime(t *testing.T) {
 
 func TestReadingsThatDoNotCount(t *testing.T) {
 	var offset time.Duration
-	agrees := func(c *AgreedClock, now time.Duration) bool {
-		_, _, ok := c.Bounds(now)
-		return ok
-	}
 	c, query := newTestClock(&offset)
 	reply := epaxos.ClockReply{Query: query, Time: noon}
 	c.NoteReply(roundTrip, 2, epaxos.ClockReply{Query: epaxos.ClockQuery{Process: query.Process + 2}, Time: noon}, voters)
-	require.False(t, agrees(c, roundTrip), "a reply to an earlier process")
+	require.False(t, c.isFresh(roundTrip), "a reply to an earlier process")
 	c.NoteReply(roundTrip, 4, reply, voters)
-	require.False(t, agrees(c, roundTrip), "a reply of a replica that does not vote")
+	require.False(t, c.isFresh(roundTrip), "a reply of a replica that does not vote")
 	c.NoteReply(roundTrip, 2, reply, voters)
 	c.NoteReply(roundTrip, 3, reply, voters)
-	require.True(t, agrees(c, time.Second))
-	require.False(t, agrees(c, readingLifetime), "old replies")
+	require.True(t, c.isFresh(time.Second))
+	require.False(t, c.isFresh(readingLifetime), "old replies")
 	offset = time.Hour
-	require.False(t, agrees(c, time.Second), "replies from before the machine was suspended")
+	require.False(t, c.isFresh(time.Second), "replies from before the machine was suspended")
 }

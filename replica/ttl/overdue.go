@@ -18,7 +18,7 @@ type Request struct {
 // to batches, as far as the user has room, and the caller must then call ProposeBatches. An error is final.
 func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err error) {
 	ts.noteAgreement(now)
-	settled := ts.settled(now)
+	settled := ts.Settled(now)
 	if ts.loaded && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > r.ArrivedAt) {
 		return false, nil
 	}

@@ -82,15 +82,17 @@ func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
 
 // noteAgreement records the first agreement of the wall clocks, and has all timers loaded again with it.
 func (ts *Timers) noteAgreement(now time.Duration) {
-	if !ts.hasAgreed {
-		if _, _, ts.hasAgreed = ts.clock.Bounds(now); ts.hasAgreed {
-			ts.loadCursor, ts.loaded = "", false
-		}
+	switch {
+	case ts.hasAgreed && ts.loaded:
+	case !ts.clock.isFresh(now):
+		ts.hasAgreed = false // the agreement has ended before we have loaded all timers
+	case !ts.hasAgreed:
+		ts.hasAgreed, ts.loadCursor, ts.loaded = true, "", false
 	}
 }
 
-// settled reports whether the wall clocks have agreed, or have had enough time to do so.
-func (ts *Timers) settled(now time.Duration) bool {
+// Settled reports whether the wall clocks have agreed, or have had enough time to do so.
+func (ts *Timers) Settled(now time.Duration) bool {
 	return ts.hasAgreed || now >= ts.settlesAt || ts.clock.wallClock == nil
 }
 
@@ -131,7 +133,8 @@ func (ts *Timers) startOf(now time.Duration, t *wire.Timer) time.Duration {
 	if !ts.hasAgreed || t.StartUnixMillis == 0 {
 		return now
 	}
-	agreed := uint64(ts.clock.earliest(now).Milliseconds())
+	earliest, _, _ := ts.clock.Bounds(now)
+	agreed := uint64(earliest.Milliseconds())
 	return now - time.Duration(agreed-min(t.StartUnixMillis, agreed))*time.Millisecond
 }
 
@@ -165,7 +168,7 @@ func (ts *Timers) set(now, start time.Duration, user string, to wire.Timer) {
 
 // Quiet reports whether the timers can do without frequent ticks.
 func (ts *Timers) Quiet(now time.Duration) bool {
-	return ts.loaded && ts.settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+	return ts.loaded && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
 }
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
