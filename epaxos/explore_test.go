@@ -104,7 +104,9 @@ var explorations = map[string][]exploration{
 		{
 			name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveriesMax: 1, checkLiveness: true,
 		},
-		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveriesMax: 1, checkLiveness: true},
+		{ // it is not complete after 48 million states
+			name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveriesMax: 1, statesMax: 10_000_000,
+		},
 	},
 	"five": fiveVoterExplorations,
 }
