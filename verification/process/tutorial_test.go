@@ -20,17 +20,19 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-// TestReadme runs all commands of the README in one directory and compares their output, except for times, sizes,
-// cluster IDs, and which replica responded on which path.
-func TestReadme(t *testing.T) {
-	longtest.Only(t, "starts three replicas and several demonstrations")
+// TestTutorial runs all commands of docs/tutorial.md in one directory and compares their output, except for times,
+// sizes, cluster IDs, and which replica responded on which path.
+func TestTutorial(t *testing.T) {
+	longtest.Only(t, "starts three replicas and an agent")
 	t.Parallel()
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip("bash is not installed")
+	for _, program := range []string{"bash", "curl"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("%s is not installed", program)
+		}
 	}
 	d := startBash(t)
 	commands := 0
-	for _, b := range codeBlocks(t, filepath.Join(root, "README.md")) {
+	for _, b := range codeBlocks(t, filepath.Join(root, "docs", "tutorial.md")) {
 		if !b.isConsole() {
 			continue
 		}
@@ -44,7 +46,7 @@ func TestReadme(t *testing.T) {
 		}
 	}
 	if commands < 10 {
-		t.Errorf("only %d commands in the README", commands)
+		t.Errorf("only %d commands in the tutorial", commands)
 	}
 }
 
@@ -54,7 +56,7 @@ type bashShell struct {
 	in       io.Writer
 	out      *bufio.Reader
 	stderr   *strings.Builder
-	basePort int // corresponds to port 7400 in the README
+	basePort int // corresponds to port 7400 in the tutorial
 }
 
 const endMark = "=== command ended with code "
@@ -110,7 +112,7 @@ func (d *bashShell) run(command string) ([]string, string) {
 func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	d.t.Helper()
 	line := d.adaptCommand(command)
-	// In the README, the text after each prompt of `epaxos shell` is its input. The shell prints no prompt in this test,
+	// In the tutorial, the text after each prompt of `epaxos shell` is its input. The shell prints no prompt in this test,
 	// so these lines are not part of the expected output.
 	var typed []string
 	want = slices.DeleteFunc(slices.Clone(want), func(shown string) bool {
@@ -128,7 +130,7 @@ func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 		d.t.Errorf("%v: %s: code %s\n%s\n%s", b, command, code, strings.Join(got, "\n"), d.stderr)
 	}
 	if len(strings.Join(want, "")) == 0 {
-		return // the README does not show the output
+		return // the tutorial does not show the output
 	}
 	a, z := maskVolatile(d.restorePorts(want)), maskVolatile(d.restorePorts(got))
 	if more := slices.Index(a, "..."); more >= 0 {
@@ -144,25 +146,22 @@ func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 var (
 	commentPattern    = regexp.MustCompile(`\s+# .*$`)
 	portPattern       = regexp.MustCompile(`127\.0\.0\.1:74(\d\d)`)
-	backgroundPattern = regexp.MustCompile(`(serve --config \S+) &`)
+	backgroundPattern = regexp.MustCompile(`(serve --config \S+|agent .*) &`)
 )
 
 // adaptCommand changes a command to make it fast and to avoid conflicts with other tests.
 func (d *bashShell) adaptCommand(command string) string {
 	command = commentPattern.ReplaceAllString(command, "")
-	if command == "go build -o bin/epaxos ./cmd/epaxos" || command == "go test ./..." {
-		return ":" // skip it: the binary is already built, and the tests are what is running now
+	if command == "go build -o bin/epaxos ./cmd/epaxos" {
+		return ":" // skip it: the binary is already built
 	}
-	command = strings.Replace(command, "go run ./cmd/epaxos", "bin/epaxos", 1)
 	command = portPattern.ReplaceAllStringFunc(command, func(s string) string {
 		return fmt.Sprintf("127.0.0.1:%d", d.basePort+int(s[len(s)-1]-'0'))
 	})
+	command = strings.ReplaceAll(command, ":8500", fmt.Sprint(":", d.basePort+5))
+	command = strings.ReplaceAll(command, ":6379", fmt.Sprint(":", d.basePort+6))
 	command = backgroundPattern.ReplaceAllString(command, "$1 >>serve.log 2>&1 &")
 	switch {
-	case strings.Contains(command, "epaxos demo"):
-		command += " --duration 500ms"
-	case strings.Contains(command, "epaxos experiment"):
-		command += " --duration 1s --warmup 100ms --conflicts 0,100 --protocols epaxos"
 	case strings.Contains(command, "epaxos watch"):
 		// The next command must not be run until the watch has started.
 		command += " until grep -q current changes; do sleep 0.05; done"
@@ -172,7 +171,7 @@ func (d *bashShell) adaptCommand(command string) string {
 	return command
 }
 
-// restorePorts replaces the ports with those of the README, and removes empty lines at both ends.
+// restorePorts replaces the ports with those of the tutorial, and removes empty lines at both ends.
 func (d *bashShell) restorePorts(lines []string) []string {
 	text := strings.Trim(strings.Join(lines, "\n"), "\n")
 	for i := range 10 {
@@ -216,13 +215,11 @@ var (
 	columnSeparator = regexp.MustCompile(`\t+|\s{2,}`)
 	volatilePattern = regexp.MustCompile(`\bcluster [a-z2-7]{12}\b|\b\d+(\.\d+)?(ms|µs|s|m|[KMGT]?i?B)\b|\d+\.\d+`)
 	replicaPattern  = regexp.MustCompile(`replica \d+( on the (fast|slow) path)?`)
-	numberPattern   = regexp.MustCompile(`\d+(\.\d+)?`)
 )
 
 // maskVolatile replaces all values that may differ from run to run.
 func maskVolatile(lines []string) []string {
 	var head []string
-	measures := false // the table contains only measurements
 	all := make([]string, len(lines))
 	for i, line := range lines {
 		cells := columnSeparator.Split(strings.TrimSpace(line), -1)
@@ -237,11 +234,8 @@ func maskVolatile(lines []string) []string {
 				}
 			}
 			all[i] = strings.Join(cells, " | ")
-		case cells[0] == "region", len(cells) > 1 && measures:
-			measures = true
-			all[i] = numberPattern.ReplaceAllString(strings.Join(cells, " | "), "~")
 		default:
-			head, measures = nil, false
+			head = nil
 			line = columnSeparator.ReplaceAllString(strings.TrimSpace(line), "  ")
 			all[i] = volatilePattern.ReplaceAllString(replicaPattern.ReplaceAllString(line, "replica ~"), "~")
 		}
