@@ -77,7 +77,10 @@ var explorations = map[string][]exploration{
 	"r2": {
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
 		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveriesMax: 2, checkLiveness: true},
-		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, crashesMax: 1},
+		{ // it is too large to finish
+			name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveriesMax: 2, crashesMax: 1,
+			statesMax: 10_000_000,
+		},
 	},
 	"early": {
 		{
