@@ -37,6 +37,12 @@ func costOfKeys(keys iter.Seq[string]) (bytes int) {
 
 type keySet map[string]bool
 
+func (s keySet) addAll(keys iter.Seq[string]) {
+	for key := range keys {
+		s[key] = true
+	}
+}
+
 // batch executes the steps of some jobs in order, and all at one moment.
 //
 // Each key is either local or remote. The steps on local keys run in the agent, on a view of a snapshot. The operations
@@ -140,7 +146,7 @@ func (b *batch) execute() error {
 	defer b.keyMemory.Set(0)
 	defer b.valueMemory.Set(0)
 	defer b.resultMemory.Set(0)
-	defer b.claims.releaseAll(b.server, b.client)
+	defer b.claims.releaseAll(b.server.ctx, b.client)
 	for ctx.Err() == nil {
 		done, err := b.attempt(ctx)
 		speculated := len(b.undeclared) > 1 || len(b.claims.busy) > 0
@@ -185,17 +191,11 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 			return false, err
 		}
 	case len(p.remote) > 0: // a single read is cheaper than a transaction, and cannot fail
-		b.makeLocal(maps.Keys(p.remote))
+		b.local.addAll(maps.Keys(p.remote))
 		return false, nil
 	}
 	e.setReplies()
 	return true, nil
-}
-
-func (b *batch) makeLocal(keys iter.Seq[string]) {
-	for key := range keys {
-		b.local[key] = true
-	}
 }
 
 // noteUsedKeys makes the keys local that scripts have used without declaring them. It reports whether another step has

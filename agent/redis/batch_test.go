@@ -33,6 +33,12 @@ func startRestricted(t *testing.T) (restricted, admin *fixture) {
 	return startFixtureWithProfile(t, shop, options), admin
 }
 
+// startTwoAgents returns an agent, and a connection to another agent of the same cluster.
+func startTwoAgents(t *testing.T) (f *fixture, other *client) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	return startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+}
+
 // doTogether sends each pipeline on its own connection while a script on the key "hot" is running, so that they form the
 // next batch.
 func (f *fixture) doTogether(pipelines []string) (replies []string) {
@@ -64,8 +70,7 @@ func TestScriptsOfConnectionsShareACommit(t *testing.T) {
 }
 
 func TestWaitingScriptsJoinTheNextAttempt(t *testing.T) {
-	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
-	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	f, other := startTwoAgents(t)
 	queues, first, second := &f.stateOf(f.users.Default()).queues, f.dial(), f.dial()
 	f.beforeRequest.Store(new(func() {
 		switch f.requestCount.Load() {
@@ -110,8 +115,7 @@ func TestBadCommandsDoNotFailTheirBatch(t *testing.T) {
 
 // The first snapshot of a batch must not serve a script that arrives later.
 func TestQueuedReadSeesEarlierWrites(t *testing.T) {
-	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
-	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	f, other := startTwoAgents(t)
 	interpreters := f.stateOf(f.users.Default()).interpreterSlots
 	first, second := f.dial(), f.dial()
 	read := "evalsha " + first.do(`script load "return redis.call('get', KEYS[1])"`) + " 1 k"
@@ -211,9 +215,35 @@ func TestSpeculationNeedsNoRights(t *testing.T) {
 
 // A command that the cluster can execute does not conflict, even in a batch with a script.
 func TestRemoteKeysAreNotValidated(t *testing.T) {
-	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
-	f, other := startFixtureWithProfile(t, profile, options), startFixtureWithProfile(t, profile, options).dial()
+	f, other := startTwoAgents(t)
 	f.beforeRequest.Store(new(func() { other.do("incr a; incr b") }))
 	f.dialPipe().expect("get a; "+incrementScript+"; epaxos.add b 1; incr a", "2 1 OK 3")
 	require.EqualValues(t, 2, f.requestCount.Load())
+}
+
+// The other agent changes the key before the first two commits, so that the second one claims it.
+func TestClaimsEndBeforeTheReply(t *testing.T) {
+	const atFirst = `if redis.call('get', KEYS[1]) ~= '3' then redis.call('incr', KEYS[2]) end`
+	for name, script := range map[string]string{
+		"only read":      `redis.call('set', KEYS[3], redis.call('get', KEYS[1]))`,
+		"no longer used": atFirst + ` redis.call('incr', KEYS[1])`,
+		"no commit":      atFirst,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, other := startTwoAgents(t)
+			f.beforeRequest.Store(new(func() {
+				if n := f.requestCount.Load(); n <= 3 {
+					other.expect(fmt.Sprintf("mset hot %d other 1", n), "OK")
+				}
+			}))
+			f.dial().expect(`eval "`+script+`" 3 hot other copy`, "nil")
+			require.EqualValues(t, 4, f.requestCount.Load())
+			for _, key := range []string{"redis/0/hot", "redis/0/other"} {
+				result, err := f.users.Default().Client.Get(t.Context(), key)
+				check(t, err)
+				require.Zero(t, result.Claim, key)
+			}
+		})
+	}
 }

@@ -11,11 +11,13 @@ import (
 const ignoredClaimsMax = 5
 
 // claims makes the batches of all agents take turns on busy keys, oldest first (clients.OpClaim). Without it, the batch
-// with the shortest round trip would always win. Claims only affect who commits next, so wrong clocks do no other harm.
+// with the shortest round trip would always win. Claims only affect who commits next. So a wrong clock can keep an agent
+// from getting its turn, but cannot cause a wrong result.
 type claims struct {
 	rank     uint64        // when the batch has arrived, in Unix microseconds
 	patience time.Duration // how long a claim may block an unchanged key before we assume that its owner has crashed
 	busy     map[string]*busyKey
+	held     keySet // the keys that may have our claim
 }
 
 // busyKey is a key that has made a commit fail, or that another batch has claimed.
@@ -27,7 +29,7 @@ type busyKey struct {
 }
 
 func newClaims(arrivedAt time.Time, timeout time.Duration) claims {
-	return claims{rank: uint64(max(arrivedAt.UnixMicro(), 1)), patience: timeout / 5}
+	return claims{rank: uint64(max(arrivedAt.UnixMicro(), 1)), patience: timeout / 5, held: keySet{}}
 }
 
 func (c *claims) isOlder(claim uint64) bool { return claim != 0 && claim < c.rank }
@@ -58,18 +60,18 @@ func (c *claims) observe(key string, state clients.Result, changed, writes bool)
 }
 
 // ops returns what a failed commit does with those of its keys that are busy: it removes an abandoned claim, or else
-// claims the key if mayClaim is set.
-func (c *claims) ops(keys []string, mayClaim bool) (ops []clients.Op) {
+// claims the key if mayClaim is set. It also returns the keys that it claims.
+func (c *claims) ops(keys []string, mayClaim bool) (ops []clients.Op, claimed []string) {
 	for _, key := range keys {
 		switch k := c.busy[key]; {
 		case k == nil:
 		case k.blocked && time.Since(k.seenAt) > c.patience:
 			ops = append(ops, clients.OpRelease(key, k.claim))
 		case mayClaim:
-			ops = append(ops, clients.OpClaim(key, c.rank))
+			ops, claimed = append(ops, clients.OpClaim(key, c.rank)), append(claimed, key)
 		}
 	}
-	return ops
+	return ops, claimed
 }
 
 // areIgnored reports whether claims do not protect one of the keys, as when EPAXOS.ADD or a Go client keeps writing it.
@@ -97,20 +99,21 @@ func (c *claims) pause(ctx context.Context) {
 	}
 }
 
-// releaseAll releases the remaining claims of a batch that has ended. It does not wait for the result.
-func (c *claims) releaseAll(s *Server, client *clients.Client) {
-	var ops []clients.Op
-	for key, k := range c.busy {
-		if k.claim == c.rank {
-			ops = append(ops, clients.OpRelease(key, c.rank))
-		}
+// releaseOps returns the operations that remove all claims of the batch. They have no effect on other keys.
+func (c *claims) releaseOps() (ops []clients.Op) {
+	for key := range c.held {
+		ops = append(ops, clients.OpRelease(key, c.rank))
 	}
-	if len(ops) == 0 {
+	return ops
+}
+
+// releaseAll removes the claims that no commit has removed. It must precede the replies, because a release is a new
+// version, which would fail the client's next WATCH.
+func (c *claims) releaseAll(ctx context.Context, client *clients.Client) {
+	if len(c.held) == 0 {
 		return
 	}
-	s.serving.Go(func() {
-		ctx, cancel := s.commandContext()
-		defer cancel()
-		_, _ = client.Txn(ctx).Then(ops...).Commit() // if it fails, others release the claims when they lose patience
-	})
+	ctx, cancel := context.WithTimeout(ctx, c.patience)
+	defer cancel()
+	_, _ = client.Txn(ctx).Then(c.releaseOps()...).Commit() // if it fails, others release the claims
 }

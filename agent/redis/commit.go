@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -33,8 +34,15 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 			keys = append(keys, key)
 		}
 	}
+	if !b.exact {
+		txn.Then(b.claims.releaseOps()...)
+	}
+	claimOps, claimed := b.claims.ops(keys, !b.exact)
 	sentAt := time.Now()
-	result, err := txn.Else(b.claims.ops(keys, !b.exact)...).Else(getOps(keys)...).Commit()
+	result, err := txn.Else(claimOps...).Else(getOps(keys)...).Commit()
+	if !result.Succeeded && !isRefusal(err) {
+		b.claims.held.addAll(slices.Values(claimed))
+	}
 	if err != nil {
 		return false, err
 	}
@@ -46,10 +54,8 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 		return false, err
 	}
 	e.setRemoteResults(result.Results)
-	for key, entry := range e.view.entries {
-		if entry.written { // this has removed the claim
-			delete(b.claims.busy, key)
-		}
+	if !b.exact {
+		clear(b.claims.held)
 	}
 	return true, nil
 }
@@ -85,7 +91,7 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 		}
 	}
 	if !explained { // the same transaction could fail again
-		b.makeLocal(maps.Keys(e.plan.remote))
+		b.local.addAll(maps.Keys(e.plan.remote))
 	}
 	if b.claims.areIgnored() && b.canSplit() { // the other steps must not fail with those that use this key
 		return errSplit

@@ -73,7 +73,7 @@ func (b *batch) newPlan() (*plan, error) {
 	if b.canSplit() {
 		return nil, errSplit
 	}
-	b.makeLocal(maps.Keys(p.remote))
+	b.local.addAll(maps.Keys(p.remote))
 	return &plan{}, nil
 }
 
