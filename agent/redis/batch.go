@@ -21,6 +21,9 @@ const (
 	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
 	// that several steps read together.
 	sharedBytesMax = 8 << 20
+	// discoveriesMax is how often a batch evaluates its steps only to find further keys, before it is split. Otherwise,
+	// a script whose keys never settle, or a long chain of scripts that select each other's keys, would fail all steps.
+	discoveriesMax = 4
 	// keyOverheadBytes is the memory for the operations, conditions and results of a key in a step.
 	keyOverheadBytes = 1 << 10
 )
@@ -50,6 +53,9 @@ func (s keySet) addAll(keys iter.Seq[string]) {
 // changes of the view, and executes these operations. If it fails, it returns a new snapshot for the next attempt. A
 // batch that writes nothing needs no transaction: it takes effect at the moment of its snapshot.
 //
+// The view guesses that an undeclared key does not exist, unless it is in the snapshot. The transaction checks this like
+// any other version. So a wrong guess costs no more than a read, and a script whose keys depend on a busy key claims it.
+//
 // A key is remote as long as possible, because this needs no read and cannot conflict.
 type batch struct {
 	server    *Server
@@ -66,6 +72,7 @@ type batch struct {
 	declaredCost int    // the sum of their keyCost
 	local        keySet // the declared keys that are local
 	undeclared   keySet // the other keys that scripts have used in the last evaluation; they are local too
+	discoveries  int    // attempts that have only failed because the snapshot lacked keys
 
 	snapshot     map[string]clients.Result // keys at one moment after the last job has arrived; values may be omitted
 	peeked       map[string]clients.Result // keys at the nearest replica, for EPAXOS.PEEK
@@ -149,10 +156,12 @@ func (b *batch) execute() error {
 	defer b.claims.releaseAll(b.server.ctx, b.client)
 	for ctx.Err() == nil {
 		done, err := b.attempt(ctx)
-		speculated := len(b.undeclared) > 1 || len(b.claims.busy) > 0
+		speculated := len(b.undeclared) > 0 || len(b.claims.busy) > 0
 		switch {
 		case done:
 			return nil
+		case err == nil && b.discoveries >= discoveriesMax && b.canSplit():
+			return errSplit
 		case err == nil:
 		case speculated && !b.exact && !b.canSplit() && isRefusal(err) && !errors.As(err, new(respError)):
 			b.exact, b.undeclared = true, nil
@@ -180,13 +189,14 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 		b.jobs = slices.DeleteFunc(b.jobs, func(j *job) bool { return j == expensive })
 		expensive.done <- errSplit
 		return false, nil
-	case b.noteUsedKeys(e) || e.view.hasMissingKeys:
+	case b.noteUsedKeys(e), e.view.hasMissingKeys && (b.exact || err != nil || len(e.view.omittedKeys) > 0):
+		b.discoveries++
 		return false, nil
 	case len(e.view.omittedKeys) > 0:
 		return false, b.readOmittedValues(ctx, e.view.omittedKeys)
 	case err != nil:
 		return false, err
-	case e.writes():
+	case e.writes() || e.view.hasMissingKeys:
 		if done, err = b.commit(ctx, e); !done {
 			return false, err
 		}
@@ -313,10 +323,15 @@ func readKeys(
 	} else {
 		read, err = client.Txn(ctx).Then(getOps(keys)...).Commit(options...)
 	}
-	if err != nil && !isRefusal(err) { // a read has no effect, even if its outcome is unknown
-		err = respErrorf("NOTAPPLIED %v", err)
+	return read.Results, readError(err)
+}
+
+// readError converts the error of a request that changes no value. It had no effect, even if its outcome is unknown.
+func readError(err error) error {
+	if err != nil && !isRefusal(err) {
+		return respErrorf("NOTAPPLIED %v", err)
 	}
-	return read.Results, err
+	return err
 }
 
 func getOps(keys []string) []clients.Op {

@@ -132,10 +132,13 @@ func TestQueuedReadSeesEarlierWrites(t *testing.T) {
 
 // Between any two requests of the far agent, the near one makes several.
 func TestFarAgentGetsItsTurn(t *testing.T) {
+	const counter = `eval "local id = redis.call('incr', KEYS[1]) `
 	for name, test := range map[string]struct{ near, far string }{
 		"scripts":      {incrementScript, incrementScript},
 		"plain writes": {"incr hot", incrementScript},
 		"only read":    {"incr hot", `eval "return redis.call('incrby', 'copy', redis.call('get', KEYS[1]))" 1 hot`},
+		"computed key": {"incr hot", counter + `redis.call('set', 'item' .. id, 1) return id" 1 hot`},
+		"no write":     {"incr hot", `eval "return redis.call('exists', 'item' .. redis.call('get', KEYS[1]))" 1 hot`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -204,6 +207,7 @@ func TestSpeculationNeedsNoRights(t *testing.T) {
 	c, other := f.dial(), admin.dial()
 	other.expect("mset hot:name hot:a hot:a 5", "OK")
 	c.expect(`eval "return redis.call('get', redis.call('get', 'hot:name') or 'secret')" 0`, "5")
+	c.expect(`eval "return redis.call('get', 'hot:a') or redis.call('set', KEYS[1], 1)" 1 ro`, "5")
 	f.requestCount.Store(0)
 	f.beforeRequest.Store(new(func() {
 		if n := f.requestCount.Load(); n <= 2 {
@@ -245,5 +249,33 @@ func TestClaimsEndBeforeTheReply(t *testing.T) {
 				require.Zero(t, result.Claim, key)
 			}
 		})
+	}
+}
+
+func TestWrongGuessHasNoEffect(t *testing.T) {
+	c := startFixture(t).dialPipe()
+	c.expect("set lock mine", "OK")
+	c.expect(`incr n; eval "return redis.call('get', 'lock') or redis.call('set', 'a', 1)" 0; mget a n`, "1 mine [nil 1]")
+}
+
+// Each script needs the result of the previous one to know its key. The first reply must not wait for the whole chain.
+func TestChainOfScriptsCommitsInParts(t *testing.T) {
+	const length = 40
+	const next = `eval "local n = redis.call('get', KEYS[1]) ` +
+		`return redis.call('incrby', KEYS[1], redis.call('get', 'step' .. n) or 0)" 1 head;`
+	f := startFixture(t)
+	c := f.dialPipe()
+	c.expect("mset head 0"+repeatNumbered(" step# 1", length), "OK")
+	f.requestCount.Store(0)
+	var replied atomic.Bool
+	f.beforeRequest.Store(new(func() {
+		if f.requestCount.Load() == length {
+			poll.Until(t, "the first reply", func() (any, bool) { return nil, replied.Load() })
+		}
+	}))
+	c.send(strings.Repeat(next, length) + "ping")
+	for i := range length {
+		require.Equal(t, strconv.Itoa(i+1), c.readReply())
+		replied.Store(true)
 	}
 }

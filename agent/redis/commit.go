@@ -43,6 +43,9 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	if !result.Succeeded && !isRefusal(err) {
 		b.claims.held.addAll(slices.Values(claimed))
 	}
+	if !e.writes() {
+		err = readError(err)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -78,10 +81,12 @@ func (b *batch) addLocalKeys(txn *clients.Txn, v *view) {
 
 // prepareRetry uses the new snapshot to find out why the commit of an evaluation has failed.
 func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
-	explained := false
+	explained, guessedWrong := false, false
 	for key, now := range b.snapshot {
 		if entry := e.view.entries[key]; entry != nil {
-			changed := now.Version != entry.version
+			_, known := e.view.snapshot[key]
+			changed := known && now.Version != entry.version
+			guessedWrong = guessedWrong || !known && now.Found
 			explained = b.claims.observe(key, now, changed, entry.written) || changed || explained
 		} else if use := e.plan.remote[key]; use != nil {
 			if !use.satisfiedBy(now) {
@@ -90,7 +95,11 @@ func (b *batch) prepareRetry(ctx context.Context, e *evaluation) error {
 			explained = b.claims.observe(key, now, false, use.writes) || explained
 		}
 	}
-	if !explained { // the same transaction could fail again
+	switch {
+	case explained:
+	case guessedWrong:
+		b.discoveries++
+	default: // the same transaction could fail again
 		b.local.addAll(maps.Keys(e.plan.remote))
 	}
 	if b.claims.areIgnored() && b.canSplit() { // the other steps must not fail with those that use this key

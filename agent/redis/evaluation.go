@@ -39,7 +39,7 @@ func (b *batch) newEvaluation(ctx context.Context, p *plan) *evaluation {
 }
 
 // runJobs runs all steps. It stops at an error that concerns the whole batch, or at a job that is too expensive for a
-// shared one. If the view lacks keys or values, the outcomes and the error are meaningless.
+// shared one. If the view lacks keys or values, the outcomes and the error rest on guesses.
 func (e *evaluation) runJobs() (expensive *job, err error) {
 	b := e.batch
 	for _, j := range b.jobs {

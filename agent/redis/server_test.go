@@ -238,7 +238,9 @@ func TestRoundTripsPerCommand(t *testing.T) {
 		{`set p 1; eval "return redis.call('incr', 'p')" 0; get p`, "OK 2 2", 2},
 		{`watch p; incr p; multi; incr q; exec; get q`, "OK 3 OK QUEUED nil nil", 3},
 		{repeatNumbered(`eval "return redis.call('incr', KEYS[1])" 1 s#; get t#;`, 500) + "ping", strings.Repeat("1 nil ", 500) + "PONG", 2},
-		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("1 ", 500) + "PONG", 2},
+		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("1 ", 500) + "PONG", 1},
+		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("2 ", 500) + "PONG", 2},
+		{`eval "local t = redis.call('time') return redis.call('incr', t[1] .. t[2])" 0`, "1", 1},
 	} {
 		f.requestCount.Store(0)
 		if c.expect(test.pipeline, test.want); f.requestCount.Load() != test.requests {

@@ -18,7 +18,7 @@ const (
 
 // view contains the keys of a snapshot with the changes of the steps so far. It never waits for the cluster. If a step
 // needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So one evaluation
-// usually finds everything that the batch has to read for the next one.
+// is often right, and otherwise usually finds everything that the batch has to read for the next one.
 type view struct {
 	ctx      context.Context
 	snapshot map[string]clients.Result
