@@ -3,6 +3,7 @@ package redis
 import (
 	"crypto/sha1"
 	"encoding/hex"
+	"math/rand/v2"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -146,6 +147,7 @@ func eval(r request) step {
 			return nil
 		})
 	}
+	seed := rand.Uint64() // the same for all attempts, so that they choose the same random keys
 	return step{keys: keys, digest: digest, run: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
 			v.err = errScriptTimeout
@@ -156,7 +158,7 @@ func eval(r request) step {
 		if !ok {
 			compiled, _ = newScript(source, digest) // it has been compiled before
 		}
-		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly}
+		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly, seed: seed}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
 	}}
 }
@@ -167,13 +169,14 @@ type scriptRun struct {
 	view     *view
 	db       int
 	readOnly bool
+	seed     uint64
 }
 
 // run executes a script. It keeps the writes of a script that raises an error, as Redis does. It discards them if a
 // limit is reached.
 func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	v := sr.view
-	vm := sandbox.New(v.ctx, v.chargeBudget)
+	vm := sandbox.New(v.ctx, sr.seed, v.chargeBudget)
 	defer vm.Close()
 	vm.SetStrings("KEYS", keys)
 	vm.SetStrings("ARGV", args)

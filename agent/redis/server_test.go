@@ -240,6 +240,7 @@ func TestRoundTripsPerCommand(t *testing.T) {
 		{repeatNumbered(`eval "return redis.call('incr', KEYS[1])" 1 s#; get t#;`, 500) + "ping", strings.Repeat("1 nil ", 500) + "PONG", 2},
 		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("1 ", 500) + "PONG", 1},
 		{repeatNumbered(`eval "return redis.call('incr', 'u#')" 0;`, 500) + "ping", strings.Repeat("2 ", 500) + "PONG", 2},
+		{`eval "return redis.call('incr', 'u' .. math.random(499))" 0`, "3", 2},
 		{`eval "local t = redis.call('time') return redis.call('incr', t[1] .. t[2])" 0`, "1", 1},
 	} {
 		f.requestCount.Store(0)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
-	"math/rand/v2"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -40,7 +39,7 @@ func coerceArguments(library *lua.LTable, name, kinds string) {
 }
 
 // openLibraries copies the safe parts of the standard library. Scripts cannot reach the interpreter's own globals.
-func (vm *Interpreter) openLibraries() {
+func (vm *Interpreter) openLibraries(seed uint64) {
 	l := vm.state
 	for _, open := range []lua.LGFunction{lua.OpenBase, lua.OpenString, lua.OpenTable, lua.OpenMath} {
 		invoke(l, l.NewFunction(open))
@@ -69,7 +68,7 @@ func (vm *Interpreter) openLibraries() {
 	}
 	vm.patchStrings(adopt("string"))
 	vm.patchTables(adopt("table"))
-	vm.patchMath(adopt("math"))
+	vm.patchMath(adopt("math"), seed)
 	vm.openBitLibrary()
 	vm.openJSONLibrary()
 	vm.DefineUnsupported(adopt("string"), "dump")
@@ -106,9 +105,8 @@ func toString(l *lua.LState) lua.LValue {
 
 // patchMath makes the math library match that of Redis, and gives the script its own random numbers. The generator is
 // lrand48, as in Redis.
-func (vm *Interpreter) patchMath(library *lua.LTable) {
+func (vm *Interpreter) patchMath(library *lua.LTable, seed uint64) {
 	const degree = math.Pi / 180
-	seed := rand.Uint64()
 	vm.defineFunctions(library, map[string]Function{
 		"deg": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) / degree },
 		"rad": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) * degree },

@@ -55,7 +55,8 @@ func (m *meteredContext) Done() <-chan struct{} {
 }
 
 // New returns an interpreter that stops when the context ends or charge returns false. Scripts cannot prevent this.
-func New(ctx context.Context, charge func(bytes int) bool) *Interpreter {
+// The seed determines the results of math.random.
+func New(ctx context.Context, seed uint64, charge func(bytes int) bool) *Interpreter {
 	l := lua.NewState(lua.Options{
 		SkipOpenLibs: true, MinimizeStackMemory: true, CallStackSize: 200,
 		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: 4 * valuesMax,
@@ -65,7 +66,7 @@ func New(ctx context.Context, charge func(bytes int) bool) *Interpreter {
 	}
 	vm.meter.Context, vm.meter.cancel = context.WithCancel(ctx)
 	vm.sparseTables = map[*lua.LTable]bool{}
-	vm.openLibraries()
+	vm.openLibraries(seed)
 	vm.defineHooks()
 	l.SetContext(vm.meter)
 	return vm

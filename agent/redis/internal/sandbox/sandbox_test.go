@@ -15,7 +15,7 @@ func runScript(ctx context.Context, source string) (result string, ok bool) {
 		return err.Error(), false
 	}
 	spent := 0
-	interp := New(ctx, func(bytes int) bool {
+	interp := New(ctx, 1, func(bytes int) bool {
 		spent += bytes
 		return spent <= budgetBytes
 	})
