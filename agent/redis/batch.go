@@ -21,6 +21,8 @@ const (
 	// sharedBytesMax limits the work of a job that others wait for, in the unit of budgetBytes. It also limits the values
 	// that several steps read together.
 	sharedBytesMax = 8 << 20
+	// timeSlicesPerTimeout divides Options.Timeout into the time that a job may run while other steps wait for it.
+	timeSlicesPerTimeout = 20
 	// discoveriesMax is how often a batch evaluates its steps only to find further keys, before it is split. Otherwise,
 	// a script whose keys never settle, or a long chain of scripts that select each other's keys, would fail all steps.
 	discoveriesMax = 4
@@ -182,8 +184,8 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	e := b.newEvaluation(ctx, p)
-	expensive, err := e.runJobs()
+	e := b.newEvaluation(p)
+	expensive, err := e.runJobs(ctx)
 	switch {
 	case expensive != nil:
 		b.jobs = slices.DeleteFunc(b.jobs, func(j *job) bool { return j == expensive })

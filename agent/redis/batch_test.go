@@ -279,3 +279,20 @@ func TestChainOfScriptsCommitsInParts(t *testing.T) {
 		replied.Store(true)
 	}
 }
+
+// The script cannot finish until the commands before it and those of another connection have their replies.
+func TestSlowScriptDoesNotFailItsBatch(t *testing.T) {
+	t.Parallel()
+	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{})
+	c, interpreters := f.dialPipe(), f.stateOf(f.users.Default()).interpreterSlots
+	digest := c.do(`script load "return 7"`)
+	for range interpretersMax {
+		interpreters.acquire(t.Context())
+	}
+	c.send("append a x; evalsha " + digest + " 1 hot")
+	poll.Until(t, "the first read", func() (any, bool) { return nil, f.requestCount.Load() > 0 })
+	f.dial().expect("append hot x", "1")
+	require.Equal(t, "1", c.readReply())
+	interpreters.release()
+	require.Equal(t, "7", c.readReply())
+}

@@ -9,6 +9,20 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
+// These limit the length of a number. We check them before we copy or parse a value, because a script can repeat this.
+const (
+	intBytesMax   = 64      // as in the cluster
+	floatBytesMax = 5 << 10 // as in Redis
+)
+
+// intOf returns the integer in a key, or 0 if the key does not exist.
+func intOf(result clients.Result) (int64, error) {
+	if len(result.Value) > intBytesMax {
+		return 0, errNotInteger
+	}
+	return result.Int()
+}
+
 func increment(sign int64) func(request) step {
 	return func(r request) step {
 		delta, ok := int64(1), true
@@ -22,7 +36,7 @@ func increment(sign int64) func(request) step {
 			return errorStep(respError("ERR decrement would overflow"))
 		}
 		return singleOpStep(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
-			switch sum, err := result.Int(); {
+			switch sum, err := intOf(result); {
 			case err != nil:
 				return errNotInteger
 			case !result.Succeeded:
@@ -70,7 +84,9 @@ func incrementFloat(r request) step {
 	key := r.key(1)
 	return viewStep(func(v *view) reply {
 		sum, delta := parseFloat("0"), parseFloat(r.args[2])
-		if e := v.get(key); e.found {
+		if e := v.get(key); len(e.value) > floatBytesMax {
+			sum = nil
+		} else if e.found && v.chargeBudget(len(e.value)) {
 			sum = parseFloat(string(e.value))
 		}
 		if sum == nil || delta == nil {
@@ -91,8 +107,11 @@ func incrementFloat(r request) step {
 // parseFloat returns nil if the text is not a number. Redis computes with a mantissa of 64 bits, so that 0.1 + 0.2 is
 // printed as 0.3. We only accept the range of float64, because huge exponents are expensive.
 func parseFloat(text string) *big.Float {
+	if len(text) > floatBytesMax {
+		return nil
+	}
 	approx, err := strconv.ParseFloat(text, 64)
-	if err != nil || math.IsNaN(approx) || len(text) > 5<<10 {
+	if err != nil || math.IsNaN(approx) {
 		return nil
 	}
 	if approx == 0 || math.IsInf(approx, 0) {

@@ -34,38 +34,59 @@ type remoteResult struct {
 	result *clients.Result
 }
 
-func (b *batch) newEvaluation(ctx context.Context, p *plan) *evaluation {
-	return &evaluation{batch: b, plan: p, view: b.newView(ctx, b.snapshot), nearest: b.newView(ctx, b.peeked)}
+func (b *batch) newEvaluation(p *plan) *evaluation {
+	return &evaluation{batch: b, plan: p, view: b.newView(b.snapshot), nearest: b.newView(b.peeked)}
 }
 
 // runJobs runs all steps. It stops at an error that concerns the whole batch, or at a job that is too expensive for a
 // shared one. If the view lacks keys or values, the outcomes and the error rest on guesses.
-func (e *evaluation) runJobs() (expensive *job, err error) {
+func (e *evaluation) runJobs(ctx context.Context) (expensive *job, err error) {
 	b := e.batch
 	for _, j := range b.jobs {
-		j.memory.Set(j.parsedBytes)
-		workBefore := e.workBytes
-		for i := range j.steps {
-			s, budget := &j.steps[i], budgetBytes
-			if b.shared {
-				budget = sharedBytesMax - (e.workBytes - workBefore)
-			}
-			if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
-				return nil, errSplit
-			}
-			switch err := e.runStep(j, s, budget); {
-			case err == nil:
-			case errors.Is(err, errOverBudget) && b.shared:
-				return j, nil
-			case errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys), errors.Is(err, errScriptTimeout):
-				return nil, err
-			default: // the step was aborted
-				e.view.undoStep()
-				e.outcomes[len(e.outcomes)-1] = stepOutcome{reply: errorReply(err)}
-			}
+		err := e.runJob(ctx, j)
+		switch slow := errors.Is(err, errScriptTimeout) || errors.Is(err, errNoInterpreter); {
+		case b.shared && (slow || errors.Is(err, errOverBudget)):
+			return j, nil
+		case slow && b.canSplit():
+			return nil, errSplit
+		case err != nil:
+			return nil, err
 		}
 	}
 	return nil, nil
+}
+
+// runJob runs the steps of a job. If other steps wait for a script, it only gets a part of the timeout: the budget does
+// not cover all work of the interpreter, nor the wait for one.
+func (e *evaluation) runJob(ctx context.Context, j *job) error {
+	b := e.batch
+	if b.canSplit() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, b.server.options.Timeout/timeSlicesPerTimeout)
+		defer cancel()
+	}
+	e.view.ctx = ctx
+	j.memory.Set(j.parsedBytes)
+	workBefore := e.workBytes
+	for i := range j.steps {
+		s, budget := &j.steps[i], budgetBytes
+		if b.shared {
+			budget = sharedBytesMax - (e.workBytes - workBefore)
+		}
+		if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
+			return errSplit
+		}
+		switch err := e.runStep(j, s, budget); {
+		case err == nil:
+		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
+			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):
+			return err
+		default: // the step was aborted
+			e.view.undoStep()
+			e.outcomes[len(e.outcomes)-1] = stepOutcome{reply: errorReply(err)}
+		}
+	}
+	return nil
 }
 
 // runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.

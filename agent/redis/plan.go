@@ -116,7 +116,7 @@ func (u *keyUse) add(o op) {
 }
 
 func isNearOverflow(value []byte) bool {
-	if len(value) < 19 || value[0] > '9' {
+	if len(value) < 19 || len(value) > intBytesMax || value[0] > '9' {
 		return false
 	}
 	n, err := strconv.ParseInt(string(value), 10, 64)
@@ -176,7 +176,7 @@ func (u *keyUse) conditions(key string) (all []clients.Compare) {
 // satisfiedBy reports whether the conditions are known to be true for a state of the key.
 func (u *keyUse) satisfiedBy(state clients.Result) bool {
 	if u.increments {
-		if n, err := state.Int(); err != nil || n >= safeNumberMax || n <= -safeNumberMax {
+		if n, err := intOf(state); err != nil || n >= safeNumberMax || n <= -safeNumberMax {
 			return false
 		}
 	}

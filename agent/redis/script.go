@@ -3,6 +3,7 @@ package redis
 import (
 	"crypto/sha1"
 	"encoding/hex"
+	"errors"
 	"math/rand/v2"
 	"strings"
 
@@ -15,6 +16,7 @@ const (
 	interpretersMax  = 16 // scripts of one user that are compiled or run at the same time
 	replyDepthMax    = 100
 	errScriptTimeout = respError("ERR the script did not finish in time; nothing was written")
+	errNoInterpreter = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
 )
 
 type script struct {
@@ -38,7 +40,7 @@ func (c *conn) compileScript(source string) (*script, error) {
 	ctx, cancel := c.server.commandContext()
 	defer cancel()
 	if !c.user.interpreterSlots.acquire(ctx) {
-		return nil, errScriptTimeout
+		return nil, errNoInterpreter
 	}
 	defer c.user.interpreterSlots.release()
 	compiled, err := newScript(source, digest)
@@ -130,7 +132,9 @@ func eval(r request) step {
 		return errorStep(respError("ERR Number of keys can't be greater than number of args"))
 	}
 	compiled, err := r.loadScript()
-	if err != nil {
+	if errors.Is(err, errNoInterpreter) {
+		return abortStep(err)
+	} else if err != nil {
 		return errorStep(err)
 	}
 	keys := make([]string, count)
@@ -142,15 +146,12 @@ func eval(r request) step {
 	// source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
 	if !r.conn.workMemory.Take(len(source)) { // the step keeps the source even if the cache drops it
-		return viewStep(func(v *view) reply {
-			v.err = errOutOfMemory // unlike an error reply, this aborts a transaction
-			return nil
-		})
+		return abortStep(errOutOfMemory)
 	}
 	seed := rand.Uint64() // the same for all attempts, so that they choose the same random keys
 	return step{keys: keys, digest: digest, run: func(v *view) reply {
 		if !r.conn.user.interpreterSlots.acquire(v.ctx) {
-			v.err = errScriptTimeout
+			v.err = errNoInterpreter
 			return nil
 		}
 		defer r.conn.user.interpreterSlots.release()
@@ -224,6 +225,7 @@ func (sr *scriptRun) defineRedisLibrary(vm *sandbox.Interpreter) {
 			if l.Get(1).Type() == lua.LTNumber {
 				return lua.LString(digestOf(sandbox.Text(l.Get(1))))
 			}
+			sr.view.chargeBudget(len(l.ToString(1)))
 			return lua.LString(digestOf(l.ToString(1)))
 		},
 		"replicate_commands": func(*lua.LState) lua.LValue { return lua.LTrue },

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -433,12 +434,24 @@ func TestLimitsAbortScripts(t *testing.T) {
 	}
 }
 
+func TestLongValuesAreNotParsedAsNumbers(t *testing.T) {
+	c := startFixture(t).dial()
+	c.expect("set k "+strings.Repeat("0", valueBytesMax), "OK")
+	for _, command := range []string{"incrbyfloat", "incrby", "epaxos.add"} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		c.expect(`eval "for i = 1, 200 do redis.pcall(ARGV[1], KEYS[1], 0) end" 1 k `+command+"; strlen k", "nil 1048576")
+		runtime.ReadMemStats(&after)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(100*valueBytesMax), command)
+	}
+}
+
 func TestCompilationNeedsAnInterpreter(t *testing.T) {
 	f := startFixtureWithProfile(t, servertest.StartCluster(t, 1), Options{Timeout: 50 * time.Millisecond})
 	for range interpretersMax {
 		f.stateOf(f.users.Default()).interpreterSlots.acquire(t.Context())
 	}
-	f.dial().expect("script load return", "ERR")
+	f.dial().expect("script load return", "NOTAPPLIED")
 }
 
 func TestRereadsAreLimited(t *testing.T) {

@@ -43,6 +43,14 @@ func errorStep(err error) step { return replyStep(errorReply(err)) }
 // what they read.
 func viewStep(run func(*view) reply, keys ...string) step { return step{keys: keys, run: run} }
 
+// abortStep returns a step that fails. Unlike errorStep, it also aborts its transaction.
+func abortStep(err error) step {
+	return viewStep(func(v *view) reply {
+		v.err = err
+		return nil
+	})
+}
+
 // combineSteps returns a step that executes several steps atomically. Its reply is a []reply.
 func combineSteps(steps []step) step {
 	var keys []string

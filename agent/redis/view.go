@@ -20,7 +20,7 @@ const (
 // needs a key or value that the snapshot lacks, the view records this and guesses that it is empty. So one evaluation
 // is often right, and otherwise usually finds everything that the batch has to read for the next one.
 type view struct {
-	ctx      context.Context
+	ctx      context.Context // ends the scripts of the current job
 	snapshot map[string]clients.Result
 	entries  map[string]*entry // the keys that steps have used
 	declared keySet
@@ -49,9 +49,9 @@ type entry struct {
 	written bool
 }
 
-func (b *batch) newView(ctx context.Context, snapshot map[string]clients.Result) *view {
+func (b *batch) newView(snapshot map[string]clients.Result) *view {
 	return &view{
-		ctx: ctx, snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact,
+		snapshot: snapshot, declared: b.declared, keyBytes: b.declaredCost, exact: b.exact,
 		entries: map[string]*entry{}, before: map[string]entry{},
 	}
 }
@@ -200,7 +200,7 @@ func (v *view) apply(o op) clients.Result {
 			v.change(o.key).expiry = o.expiry
 		}
 	case opIncrement, opAdd:
-		n, err := result.Int()
+		n, err := intOf(result)
 		if overflows := (n+o.delta < n) != (o.delta < 0); err != nil || overflows && o.kind == opIncrement {
 			result.Succeeded = false
 			break

@@ -2,7 +2,8 @@
 //
 // The interpreter, gopher-lua, has no limit on memory. So we charge a script's budget for each instruction, and for all
 // strings and tables that it creates. Compile turns concatenations and changes of tables into calls, and we wrap or
-// replace the library functions that allocate. The prices are estimates, and nothing is refunded.
+// replace the library functions that allocate. The prices are estimates, and nothing is refunded. Some work
+// that allocates nothing is only limited by the context, such as comparing long strings or using them as keys.
 //
 // We also replace the parts of gopher-lua that compute other results than the Lua of Redis. TestRedisLua in
 // verification/compat compares the two.

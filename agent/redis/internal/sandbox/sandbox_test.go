@@ -92,6 +92,8 @@ func TestHostilePrograms(t *testing.T) {
 		`for i = 1, 60 do t = {t, t} end cjson.encode(t)`,
 		`t[1] = t cjson.encode(t)`,
 		`unpack(t, 1, 1e9)`,
+		`for i = 1, 999 do tonumber(s) end`, `for i = 1, 999 do s:find('y') end`,
+		`for i = 1, 4000 do t[i] = table.maxn(t) end`,
 		`rawset(_G, '(key)', type)`, `getmetatable(_G).__index = nil`, `setmetatable('', {})`,
 		`local g, m = _G, getmetatable(_G) function m.__index() return function(x) return x end end t = {[6e7] = 1}`,
 		`local m = getmetatable(_G) function m:__index() return function(x) return x end end t = {[6e7] = 1}`,

@@ -105,7 +105,10 @@ func (vm *Interpreter) find(l *lua.LState) int {
 			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.captureValues()[:len(m.captures)]...)
 		}
 	} else if i := strings.Index(subject[start:], pattern); i >= 0 {
+		vm.charge(l, i+len(pattern))
 		return push(l, lua.LNumber(start+i+1), lua.LNumber(start+i+len(pattern)))
+	} else {
+		vm.charge(l, len(subject)-start)
 	}
 	return push(l, lua.LNil)
 }

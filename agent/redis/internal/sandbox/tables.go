@@ -44,6 +44,7 @@ func (vm *Interpreter) patchTables(library *lua.LTable) {
 		"maxn": func(l *lua.LState) lua.LValue {
 			var largest lua.LNumber
 			l.CheckTable(1).ForEach(func(key, _ lua.LValue) {
+				vm.charge(l, 1)
 				n, _ := key.(lua.LNumber)
 				largest = max(largest, n)
 			})
