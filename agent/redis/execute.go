@@ -52,7 +52,7 @@ func isRefusal(err error) bool {
 	return false
 }
 
-// commandContext returns a context for one command, which ends after Options.Timeout or when the server is closed.
+// commandContext returns a context for one stage of a command. It ends after Options.Timeout, or with the server.
 func (s *Server) commandContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.ctx, s.options.Timeout)
 }

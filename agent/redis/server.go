@@ -45,8 +45,9 @@ var ErrServerClosed = errors.New("redis: server closed")
 type Options struct {
 	// Prefix is the start of all keys in the cluster. The key K of database 0 is stored as Prefix + "0/K".
 	Prefix string
-	// Timeout limits how long a command waits for the cluster. It also limits how long a client can take to send the
-	// rest of a command or of a large transaction. Idle connections stay open. The default is 10 s.
+	// Timeout limits each stage of a command: the wait in a queue, the attempts of a batch, and a commit. So a reply can
+	// take several times as long. It also limits how long a client can take to send the rest of a command or of a large
+	// transaction. Idle connections stay open. The default is 10 s.
 	Timeout time.Duration
 	// MaxConnections limits the open connections. A user may have three quarters of what the others have left. The
 	// default is 16,384.
