@@ -142,7 +142,8 @@ func (b *batch) steps() iter.Seq[*step] {
 func (b *batch) canSplit() bool { return b.shared || b.stepCount > 1 }
 
 // execute sets the replies of all jobs, or returns an error for all of them. If the error is a respError, nothing was
-// written. A job that is too expensive for a shared batch is ended with errSplit, and removed from b.jobs.
+// written. A job that is too expensive for a shared batch is ended with errSplit, and removed from b.jobs. The job of
+// a batch that is not shared may lose its last steps, which are then not executed.
 func (b *batch) execute() error {
 	if b.declaredCost > txnKeyBytesMax {
 		return errTooManyKeys
@@ -162,8 +163,6 @@ func (b *batch) execute() error {
 		switch {
 		case done:
 			return nil
-		case err == nil && b.discoveries >= discoveriesMax && b.canSplit():
-			return errSplit
 		case err == nil:
 		case speculated && !b.exact && !b.canSplit() && isRefusal(err) && !errors.As(err, new(respError)):
 			b.exact, b.undeclared = true, nil
@@ -191,6 +190,10 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 		b.jobs = slices.DeleteFunc(b.jobs, func(j *job) bool { return j == expensive })
 		expensive.done <- errSplit
 		return false, nil
+	case err != nil && ctx.Err() != nil:
+		return false, err
+	case e.view.hasMissingKeys && b.discoveries >= discoveriesMax && b.canSplit():
+		return false, b.keepPrefix(max(e.settledCount, 1))
 	case b.noteUsedKeys(e), e.view.hasMissingKeys && (b.exact || err != nil || len(e.view.omittedKeys) > 0):
 		b.discoveries++
 		return false, nil
@@ -208,6 +211,17 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 	}
 	e.setReplies()
 	return true, nil
+}
+
+// keepPrefix removes all but the first steps from the only job. Its connection executes the others afterwards.
+func (b *batch) keepPrefix(length int) error {
+	if b.shared {
+		return errSplit
+	}
+	j := b.jobs[0]
+	j.steps = j.steps[:length]
+	_, b.stepCount = prefixLength(j.steps, length)
+	return nil
 }
 
 // noteUsedKeys makes the keys local that scripts have used without declaring them. It reports whether another step has

@@ -278,6 +278,7 @@ func TestChainOfScriptsCommitsInParts(t *testing.T) {
 		require.Equal(t, strconv.Itoa(i+1), c.readReply())
 		replied.Store(true)
 	}
+	require.Less(t, f.requestCount.Load(), int64(2*length), "this is slower than one script at a time")
 }
 
 // The script cannot finish until the commands before it and those of another connection have their replies.

@@ -17,6 +17,7 @@ type evaluation struct {
 	workBytes int   // the budget that all steps have used
 
 	outcomes      []stepOutcome // one for each step
+	settledCount  int           // steps before the first one that has needed a missing key
 	remoteOps     []op
 	remoteResults []remoteResult // one for each of remoteOps
 }
@@ -110,6 +111,9 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 		}
 	}
 	e.outcomes, e.workBytes = append(e.outcomes, outcome), e.workBytes+v.chargedBytes
+	if !v.hasMissingKeys {
+		e.settledCount++
+	}
 	if j.memory.Set(held); v.err == nil && !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
 		return errOutOfMemory
 	}

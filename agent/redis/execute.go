@@ -64,8 +64,9 @@ func (c *conn) executePending() {
 	c.pendingSteps, c.pendingBytes = nil, 0
 	defer c.workMemory.Set(0)
 	for limit := len(steps); len(steps) > 0; c.workMemory.Set(parsedBytes) {
-		length, count := prefixLength(steps, limit)
-		replies, err := c.execute(steps[:length])
+		length, _ := prefixLength(steps, limit)
+		j, err := c.execute(steps[:length])
+		length, count := prefixLength(j.steps, limit)
 		if isRefusal(err) && count > 1 {
 			limit = count / 2
 			continue
@@ -73,7 +74,7 @@ func (c *conn) executePending() {
 		for i, s := range steps[:length] {
 			switch {
 			case err == nil:
-				c.out.encode(replies[i])
+				c.out.encode(j.replies[i])
 			case s.usesCluster():
 				c.out.encode(errorReply(err))
 			default:
@@ -103,27 +104,26 @@ func prefixLength(steps []step, limit int) (length, count int) {
 	return len(steps), count
 }
 
-// execute executes steps atomically and in order, and returns a reply for each. Steps that need a view share a batch
-// with those of other connections. If that is refused, the connection runs its own batches for some time, so that it
-// does not delay the others again.
-func (c *conn) execute(steps []step) ([]reply, error) {
+// execute executes steps, or at least the first one, atomically and in order. It returns a job with the steps that the
+// replies or the error are for. Steps that need a view share a batch with those of other connections. If that is
+// refused, the connection runs its own batches for some time, so that it does not delay the others again.
+func (c *conn) execute(steps []step) (*job, error) {
 	j := &job{steps: steps, memory: c.workMemory, parsedBytes: c.workMemory.Held(), arrivedAt: time.Now()}
 	small := j.parsedBytes+c.inputMemory.Held() < sharedInputBytesMax
 	if names := j.queueNames(); len(names) > 0 && small && j.arrivedAt.After(c.aloneUntil) {
 		if err := c.user.queues.execute(j, names); !isRefusal(err) {
-			return j.replies, err
+			return j, err
 		}
 		c.aloneUntil = time.Now().Add(c.server.options.Timeout)
 	}
-	err := newBatch(c.server, c.user.User, []*job{j}, false).execute()
-	return j.replies, err
+	return j, newBatch(c.server, c.user.User, []*job{j}, false).execute()
 }
 
 // executeStep executes one step at once. No steps must be pending.
 func (c *conn) executeStep(s step) (reply, error) {
-	replies, err := c.execute([]step{s})
+	j, err := c.execute([]step{s})
 	if err != nil {
 		return nil, err
 	}
-	return replies[0], nil
+	return j.replies[0], nil
 }
