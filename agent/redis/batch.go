@@ -55,8 +55,8 @@ func (s keySet) addAll(keys iter.Seq[string]) {
 // changes of the view, and executes these operations. If it fails, it returns a new snapshot for the next attempt. A
 // batch that writes nothing needs no transaction: it takes effect at the moment of its snapshot.
 //
-// The view guesses that an undeclared key does not exist, unless it is in the snapshot. The transaction checks this like
-// any other version. So a wrong guess costs no more than a read, and a script whose keys depend on a busy key claims it.
+// The view guesses that an undeclared key does not exist, unless it is in the snapshot. The transaction checks this
+// like any version. So a wrong guess replaces a read, and a script whose keys depend on a busy key gets to claim it.
 //
 // A key is remote as long as possible, because this needs no read and cannot conflict.
 type batch struct {

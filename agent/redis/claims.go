@@ -11,8 +11,8 @@ import (
 const ignoredClaimsMax = 5
 
 // claims makes the batches of all agents take turns on busy keys, oldest first (clients.OpClaim). Without it, the batch
-// with the shortest round trip would always win. Claims only affect who commits next. So a wrong clock can keep an agent
-// from getting its turn, but cannot cause a wrong result.
+// with the shortest round trip would always win. Claims only affect who commits next. So a wrong clock can keep an
+// agent from getting its turn, but cannot cause a wrong result.
 type claims struct {
 	rank     uint64        // when the batch has arrived, in Unix microseconds
 	patience time.Duration // how long a claim may block an unchanged key before we assume that its owner has crashed
