@@ -10,7 +10,7 @@ var kindNames = map[wire.OpKind]string{
 	wire.OpGet: "get", wire.OpPut: "put", wire.OpDelete: "delete",
 	wire.OpCompareAndSet: "compare-and-set", wire.OpIncrement: "increment", wire.OpTxn: "transaction",
 	wire.OpAppend: "append", wire.OpAdd: "add", wire.OpSwap: "swap", wire.OpTake: "take",
-	wire.OpRange: "range", wire.OpDeleteRange: "delete range",
+	wire.OpRange: "range", wire.OpDeleteRange: "delete range", wire.OpClaim: "claim", wire.OpRelease: "release",
 }
 
 // describe formats an operation on one line: client, times, request and result.
@@ -33,6 +33,8 @@ func formatOp(op *wire.Op) string {
 		text += fmt.Sprintf(" %.24q", op.Value)
 	case wire.OpIncrement, wire.OpAdd:
 		text += fmt.Sprintf(" by %d", op.Delta)
+	case wire.OpClaim, wire.OpRelease:
+		text += fmt.Sprintf(" with rank %d", op.Rank)
 	case wire.OpRange, wire.OpDeleteRange:
 		text += fmt.Sprintf(" up to %.24q, limit %d, options %d", op.End, op.Limit, op.Options)
 	case wire.OpCompareAndSet:
@@ -64,16 +66,20 @@ var relationNames = map[wire.CompareRelation]string{
 
 func formatCompare(c *wire.Compare) string {
 	relation := relationNames[c.Relation]
-	if c.Target == wire.CompareCount {
+	switch c.Target {
+	case wire.CompareCount:
 		return fmt.Sprintf("count up to %.24q %s %d", c.End, relation, c.Version)
-	}
-	if c.Target == wire.CompareVersion {
+	case wire.CompareVersion:
 		return fmt.Sprintf("version %s %d", relation, c.Version)
-	}
-	if c.Target == wire.CompareNumber {
+	case wire.CompareSize:
+		return fmt.Sprintf("size %s %d", relation, c.Version)
+	case wire.CompareClaim:
+		return fmt.Sprintf("claim %s %d", relation, c.Version)
+	case wire.CompareNumber:
 		return fmt.Sprintf("number %s %d", relation, c.Number)
+	default:
+		return fmt.Sprintf("value %s %.24q", relation, c.Value)
 	}
-	return fmt.Sprintf("value %s %.24q", relation, c.Value)
 }
 
 func formatResult(op *wire.Op, r *wire.Result) string {

@@ -11,10 +11,10 @@ func (o *precedenceGraph) addConditions(node int, compares []wire.Compare) {
 	for i := range compares {
 		c := &compares[i]
 		switch {
-		case c.Relation != wire.Equal || c.Target == wire.CompareValue || c.Target == wire.CompareNumber:
+		case c.Relation != wire.Equal:
 		case c.Target == wire.CompareVersion:
 			o.timeline(c.Key).addVersionRead(node, c.Version)
-		case c.Version == 0: // the range was empty
+		case c.Target == wire.CompareCount && c.Version == 0: // the range was empty
 			o.spans = append(o.spans, span{node: node, from: c.Key, end: c.End})
 		}
 	}
@@ -57,6 +57,8 @@ func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 		t.writes = append(t.writes, versionAccess{
 			node: node, version: r.Version, value: string(r.Value), hasValue: true, delta: op.Delta, isIncrement: true,
 		})
+	case op.Kind == wire.OpClaim || op.Kind == wire.OpRelease: // the result does not say whether it wrote its version
+		t.unknownWriteCount++
 	case op.Kind == wire.OpAdd && ok:
 		t.unknownWriteCount++
 	case op.Kind == wire.OpAdd: // the add failed because the value is not a number; its result has no version

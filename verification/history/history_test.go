@@ -133,7 +133,7 @@ func randomOp(random *rand.Rand, _ int) wire.Op {
 	value := fmt.Appendf(nil, "%d", random.IntN(3))
 	kinds := []wire.OpKind{
 		wire.OpGet, wire.OpPut, wire.OpDelete, wire.OpCompareAndSet, wire.OpIncrement,
-		wire.OpAppend, wire.OpAdd, wire.OpSwap, wire.OpTake,
+		wire.OpAppend, wire.OpAdd, wire.OpSwap, wire.OpTake, wire.OpClaim, wire.OpRelease,
 	}
 	op := wire.Op{Kind: kinds[random.IntN(len(kinds))], Key: []byte{'a' + byte(random.IntN(2))}}
 	switch op.Kind {
@@ -141,6 +141,8 @@ func randomOp(random *rand.Rand, _ int) wire.Op {
 		op.Value = value
 	case wire.OpIncrement, wire.OpAdd:
 		op.Delta = 1 - int64(random.IntN(3))
+	case wire.OpClaim, wire.OpRelease:
+		op.Rank = uint64(1 + random.IntN(2))
 	case wire.OpCompareAndSet:
 		op.Value = []byte("word")
 		op.Compares = []wire.Compare{{
@@ -162,12 +164,14 @@ func randomRangeOp(random *rand.Rand, i int) wire.Op {
 	case 1, 2:
 		op.Kind, op.Options = wire.OpRange, wire.RangeOptions(random.IntN(3))
 	case 3:
+		condition := []wire.Compare{
+			{Key: op.Key, End: op.End, Target: wire.CompareCount},
+			{Key: []byte("a"), Target: wire.CompareSize},
+			{Key: []byte("a"), Target: wire.CompareClaim},
+		}[random.IntN(3)]
+		condition.Version, condition.Relation = op.Limit, wire.CompareRelation(1+random.IntN(4))
 		return wire.Op{
-			Kind: wire.OpTxn,
-			Compares: []wire.Compare{{
-				Key: op.Key, End: op.End, Target: wire.CompareCount, Version: op.Limit,
-				Relation: wire.CompareRelation(1 + random.IntN(4)),
-			}},
+			Kind: wire.OpTxn, Compares: []wire.Compare{condition},
 			Then: []wire.Op{{Kind: wire.OpRange, Key: op.Key, End: op.End}, randomOp(random, i)},
 			Else: []wire.Op{randomOp(random, i), {Kind: wire.OpDeleteRange, Key: op.Key, End: op.End}},
 		}
@@ -202,7 +206,7 @@ func TestCorrectRangesAreLinearizable(t *testing.T) {
 
 // TestPlantedViolationsOfRanges corrupts a correct history of ranges in one place each.
 func TestPlantedViolationsOfRanges(t *testing.T) {
-	good := generateHistory(t, 7, 4, 100, randomRangeOp)
+	good := generateHistory(t, 7, 4, 300, randomRangeOp)
 	page := func(from int, pairs int) int {
 		return findOperation(good, from, func(o *Operation) bool { return o.Op.Kind == wire.OpRange && len(o.Result.Pairs) >= pairs })
 	}

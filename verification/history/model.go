@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 
@@ -16,7 +17,8 @@ import (
 type keyState struct {
 	version uint64 // version of the last change
 	value   string
-	deleted bool // whether the last change was a delete
+	deleted bool   // whether the last change was a delete
+	claim   uint64 // 0 if there is none
 }
 
 func (s keyState) exists() bool { return s.version > 0 && !s.deleted }
@@ -96,13 +98,17 @@ func (s keyState) apply(op *wire.Op) (wire.Result, keyState) {
 			return s.readResult(wire.OpCompareFailed), s
 		}
 		return s.write(string(op.Value))
+	case wire.OpClaim, wire.OpRelease:
+		return s.changeClaim(op)
 	default: // increment and add; transactions never get here, because keyGroup.apply splits them
 		return s.increment(op)
 	}
 }
 
 func (s keyState) readResult(status wire.OpStatus) wire.Result {
-	return wire.Result{Status: status, Found: s.exists(), Value: []byte(s.value), Version: s.visibleVersion()}
+	return wire.Result{
+		Status: status, Found: s.exists(), Value: []byte(s.value), Version: s.visibleVersion(), Claim: s.claim,
+	}
 }
 
 func (s keyState) write(value string) (wire.Result, keyState) {
@@ -124,6 +130,16 @@ func (s keyState) replace(op *wire.Op) (wire.Result, keyState) {
 		result.Value = []byte(s.value)
 	}
 	return result, after
+}
+
+func (s keyState) changeClaim(op *wire.Op) (wire.Result, keyState) {
+	switch {
+	case op.Kind == wire.OpClaim && s.exists() && (s.claim == 0 || op.Rank < s.claim):
+		s.version, s.claim = s.version+1, op.Rank
+	case op.Kind == wire.OpRelease && s.claim == op.Rank:
+		s.version, s.claim = s.version+1, 0
+	}
+	return wire.Result{Status: wire.OpOK, Found: s.exists(), Version: s.visibleVersion()}, s
 }
 
 func (s keyState) increment(op *wire.Op) (wire.Result, keyState) {
@@ -156,6 +172,10 @@ func (s keyState) satisfies(c *wire.Compare) bool {
 			return c.Relation == wire.NotEqual
 		}
 		order = cmp.Compare(s.value, string(c.Value))
+	case wire.CompareSize:
+		order = cmp.Compare(uint64(len(s.value)), c.Version)
+	case wire.CompareClaim:
+		order = cmp.Compare(cmp.Or(s.claim, math.MaxUint64), c.Version)
 	case wire.CompareNumber:
 		number, err := int64(0), error(nil)
 		if s.exists() {
@@ -169,9 +189,11 @@ func (s keyState) satisfies(c *wire.Compare) bool {
 	return c.Relation.Holds(order)
 }
 
-// equalResults compares the parts of two results that are visible to clients.
+// equalResults compares the parts of two results that are visible to clients. The observed result b may lack the claim,
+// because the gets of splitRange do not know it.
 func equalResults(a, b *wire.Result) bool {
 	return a.Status == b.Status && a.Found == b.Found && a.Version == b.Version && bytes.Equal(a.Value, b.Value) &&
+		(b.Claim == 0 || a.Claim == b.Claim) &&
 		a.Count == b.Count && bytes.Equal(a.NextKey, b.NextKey) && slices.EqualFunc(a.Pairs, b.Pairs, equalPairs)
 }
 

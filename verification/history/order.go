@@ -16,8 +16,9 @@ import (
 // serializable. The time is linear in the length of the history, regardless of how many operations are concurrent.
 //
 // If there is no cycle, this proves less than Check would. CheckOrder ignores failed conditions of transactions, reads
-// of absent keys if the key may have been deleted, and the position of adds (since there is no version in their
-// results). Unless the values of puts are unique, writes of unknown outcome are ignored as well.
+// of absent keys if the key may have been deleted, and the position of adds, claims and releases (since their
+// results do not say which version they wrote). Unless the values of puts are unique, writes of unknown outcome are
+// ignored as well.
 func CheckOrder(operations []Operation) (Report, error) {
 	return checkOrder(precedenceGraph{keys: map[string]*timeline{}}, operations)
 }

@@ -41,6 +41,7 @@ const (
 	actionSwapOrTake
 	actionReadRange
 	actionDeleteRange // sometimes with a condition on the number of keys
+	actionTakeTurn    // a claim, a release, or a transaction that respects claims
 	actionCount
 )
 
@@ -53,7 +54,7 @@ func drawMix(r *rand.Rand, s *setup) workloadMix {
 	if s.profile == profileRecovery {
 		m.sharedKeyCount = min(m.sharedKeyCount, 2)
 	}
-	m.weights = [actionCount]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
+	m.weights = [actionCount]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
 	for range 3 { // favour some actions, so that runs differ
 		m.weights[r.IntN(int(actionCount))] += r.IntN(8)
 	}
@@ -174,6 +175,8 @@ func (c *client) newOp(a action) wire.Op {
 		return c.readRange()
 	case actionDeleteRange:
 		return c.deleteRange()
+	case actionTakeTurn:
+		return c.takeTurn()
 	default:
 		return c.transaction(a)
 	}
@@ -216,6 +219,26 @@ func (c *client) swapOrTake() wire.Op {
 		return wire.Op{Kind: wire.OpTake, Key: op.Key}
 	}
 	return op
+}
+
+// takeTurn returns a request of an optimistic writer. It has a key of its own, because a claim repeats a value in the
+// next version, so that history.CheckOrder could not tell which version an unknown transaction has written.
+func (c *client) takeTurn() wire.Op {
+	key, rank := []byte("claimed"), uint64(1+c.rand.IntN(3))
+	claim := wire.Op{Kind: wire.OpClaim, Key: key, Rank: rank}
+	switch c.rand.IntN(4) {
+	case 0:
+		return claim
+	case 1:
+		return wire.Op{Kind: wire.OpRelease, Key: key, Rank: rank}
+	}
+	return wire.Op{
+		Kind: wire.OpTxn, Then: []wire.Op{c.put(key)}, Else: []wire.Op{claim, getOp(key)},
+		Compares: []wire.Compare{
+			{Key: key, Target: wire.CompareClaim, Relation: wire.GreaterOrEqual, Version: rank},
+			{Key: key, Target: wire.CompareSize, Relation: wire.LessOrEqual, Version: uint64(4 + c.rand.IntN(4))},
+		},
+	}
 }
 
 // readRange returns a read of all keys, or of those with a prefix.
