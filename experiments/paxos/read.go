@@ -95,10 +95,11 @@ func (m *multiPaxos) sendQuery(q *readQuery) {
 	}
 }
 
-// resendQueries repeats the queries that have waited for their index for at least this time.
+// resendQueries repeats the queries that have waited for at least this time. This includes those with an index: if the
+// leader has failed before it decided that slot, the log of the next one may stay shorter.
 func (m *multiPaxos) resendQueries(waited time.Duration) {
 	for _, q := range m.reads.queries {
-		if !q.hasIndex && m.now-q.sentAt >= waited {
+		if !m.canServe(q) && m.now-q.sentAt >= waited {
 			m.sendQuery(q)
 		}
 	}
@@ -127,9 +128,11 @@ func (m *multiPaxos) answerQuery(q receivedQuery) {
 	}
 }
 
+// onReadIndexReply keeps the lowest index. Each reply covers all that was executed before the reads began, so any of
+// them is safe.
 func (m *multiPaxos) onReadIndexReply(msg ReadIndexReply) {
 	for _, q := range m.reads.queries {
-		if q.id == msg.ID && !q.hasIndex {
+		if q.id == msg.ID && (!q.hasIndex || msg.Slot < q.index) {
 			q.hasIndex, q.index = true, msg.Slot
 		}
 	}

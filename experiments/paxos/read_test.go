@@ -1,6 +1,7 @@
 package paxos
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -71,4 +72,43 @@ func TestDeposedLeaderServesNoRead(t *testing.T) {
 		require.True(t, c.answered[2])
 		require.Equal(t, []string{"new"}, c.executed[0])
 	}
+}
+
+// TestReadSurvivesLossOfItsIndex lets a new leader reply with a slot that only it knows, and then fail.
+func TestReadSurvivesLossOfItsIndex(t *testing.T) {
+	c := newReadCluster(t, 0)
+	deliverAllButAccepts := func() {
+		for len(c.undelivered) > 0 {
+			c.undelivered = slices.DeleteFunc(c.undelivered, func(e Envelope) bool {
+				_, isAccept := e.Message.(Accept)
+				return isAccept
+			})
+			c.deliverRound()
+		}
+	}
+	c.propose(0, 1, "inherited")
+	c.flush(0)
+	c.deliverRound()
+	c.down[0] = true
+	for i := 1; i < 3; i++ {
+		c.cores[i].Suspect(c.now, 1, true)
+		c.flush(i)
+	}
+	deliverAllButAccepts()
+	require.True(t, c.cores[1].IsLeader())
+	c.propose(1, 2, "lost")
+	c.flush(1)
+	c.read(2, 3)
+	deliverAllButAccepts()
+	require.False(t, c.answered[3])
+
+	c.down[0], c.down[1] = false, true
+	c.cores[2].Suspect(c.now, 2, true)
+	c.flush(2)
+	for range 3 {
+		c.deliverAll()
+		c.tick(time.Second)
+	}
+	require.Equal(t, []string{"inherited"}, c.executed[2])
+	require.True(t, c.answered[3])
 }
