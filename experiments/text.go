@@ -25,7 +25,7 @@ func millis(v float64) string {
 // percent rounds a percentage, but never to none or all.
 func percent(v float64) string {
 	if v > 0 && v < 1 || v > 99 && v < 100 {
-		return fmt.Sprintf("%.1f %%", v)
+		return fmt.Sprintf("%.1f %%", min(max(v, 0.1), 99.9))
 	}
 	return fmt.Sprintf("%.0f %%", v)
 }
