@@ -96,18 +96,20 @@ func (s *sweep) findings() []report.Finding {
 			mentioned = append(mentioned, runs.first().Title, leader.first().Title)
 		}
 	}
-	others := report.Finding{Claim: "Medians at " + s.phrase(s.first()) + ":"}
+	ends := slices.Compact([]int{0, len(s.numbers()) - 1})
+	others := report.Finding{Claim: "Medians:"}
 	if len(findings) > 0 {
-		others.Claim = "The other protocols, at " + s.phrase(s.first()) + ":"
+		others.Claim = "Medians of the other protocols:"
 	}
-	var medians []string
 	for _, runs := range s.split(protocolTitle) {
 		if r := runs.first(); !slices.Contains(mentioned, r.Title) {
-			medians = append(medians, fmt.Sprintf("%s has a median of %s, and %s.", r.Title,
-				millis(runs.groups[0].mean(execP50)), toleranceText(r)))
+			medians := mapSlice(ends, func(i int) string {
+				return millis(runs.groups[i].mean(execP50)) + " at " + s.phrase(&runs.groups[i][0])
+			})
+			others.Items = append(others.Items, fmt.Sprintf("%s (%s): %s.", r.Title, toleranceText(r), enumerate(medians)))
 		}
 	}
-	if others.Evidence = strings.Join(medians, " "); len(medians) > 0 {
+	if len(others.Items) > 0 {
 		findings = append(findings, others)
 	}
 	return findings
@@ -129,31 +131,37 @@ func losesFrom(at []int, runs comparison) bool {
 	return len(at) > 0 && at[0] > 0 && at[0]+len(at) == len(runs.groups)
 }
 
-// lossText says where a protocol loses to a leader.
-func (s *sweep) lossText(at []int, runs comparison) string {
-	where := "at " + enumerate(mapSlice(at, func(i int) string { return s.phrase(&runs.groups[i][0]) }))
+// lossText says at which of the values that were run a protocol loses to a leader.
+func (s *sweep) lossText(runs, leader comparison, m metric) string {
+	at, last, name := losses(runs, leader, m), len(runs.groups)-1, leader.first().Title
+	phrase := func(i int) string { return s.phrase(&runs.groups[i][0]) }
+	where := "at " + enumerate(mapSlice(at, phrase))
 	switch {
+	case len(at) == 0 && last == 0:
+		return fmt.Sprintf("is at most %d %% slower than %s at %s", marginPercent, name, phrase(0))
 	case len(at) == 0:
-		return "never loses to a leader"
-	case losesFrom(at, runs) && len(at) > 1:
-		where = "from " + s.phrase(&runs.groups[at[0]][0]) + " upwards"
+		return fmt.Sprintf("is never more than %d %% slower than %s, up to %s", marginPercent, name, phrase(last))
+	case losesFrom(at, runs):
+		if len(at) > 1 {
+			where = "at " + phrase(at[0]) + " and above"
+		}
+		where += ", but not yet at " + phrase(at[0]-1)
 	case len(at) == len(runs.groups) && len(at) > 1:
-		where = "at every " + s.parameter
+		where = "at every " + s.parameter + " that was run"
 	}
-	return "loses to a leader " + where
+	return "loses to " + name + " " + where
 }
 
 // verdict says where a variant of EPaxos loses to a leader, and why.
 func (s *sweep) verdict(runs, leader comparison) report.Finding {
-	tail, last := losses(runs, leader, execP99), len(runs.groups)-1
+	last := len(runs.groups) - 1
 	f := report.Finding{
-		Claim: fmt.Sprintf("%s %s, judged by the median. By the 99th percentile, it %s.", runs.first().Title,
-			s.lossText(losses(runs, leader, execP50), runs), strings.Replace(s.lossText(tail, runs), " to a leader", "", 1)),
+		Claim: fmt.Sprintf("By the median, %s %s. By the 99th percentile, it %s.", runs.first().Title,
+			s.lossText(runs, leader, execP50), s.lossText(runs, leader, execP99)),
 		Evidence: s.cause(runs.groups[last]),
 	}
-	if len(tail) > 0 && runs.groups[last].mean(forwardedPercent) > 0 {
-		f.Evidence += " Forwarded writes can still wait for commands that other replicas lead, such as the checkpoints " +
-			"of client sessions."
+	if slices.Contains(losses(runs, leader, execP99), last) && runs.groups[last].mean(forwardedPercent) > 0 {
+		f.Evidence += " Forwarded writes can still wait for commands that other replicas lead."
 	}
 	for _, i := range slices.Compact([]int{0, last}) {
 		ours, theirs := runs.groups[i], leader.groups[i]

@@ -6,33 +6,60 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// TestVerdictFollowsResults gives plain EPaxos made-up medians against a leader's 100 ms. 0 means no response.
-func TestVerdictFollowsResults(t *testing.T) {
-	for want, medians := range map[string][]float64{
-		"never loses to a leader,":              {50, 100, 105},
-		"from 10 % conflicts upwards,":          {50, 106, 300},
-		"leader at 100 % conflicts,":            {50, 50, 0},
-		"at 0 % conflicts and 10 % conflicts,":  {200, 200, 50},
-		"at 0 % conflicts and 100 % conflicts,": {200, 50, 200},
-		"at every conflict rate,":               {200, 200, 200},
-	} {
-		o, err := Defaults("conflict-rate")
-		require.NoError(t, err)
-		o.Protocols, o.ConflictPercents = "epaxos-plain,multipaxos", []float64{100, 0, 10}
-		points, err := o.points()
-		require.NoError(t, err)
-		var results []measure.Result
-		for i, median := range append(medians, 100, 100, 100) {
-			r := measure.NewMeter(&points[i]).Result()
-			r.Answered, r.ExecLatency = int(median), measure.Latency{P50: median, P99: 400}
-			results = append(results, r)
-		}
-		page := o.report(results)
-		require.Contains(t, page.Findings[0].Claim, want)
-		checkPage(t, page.HTML())
+// madeUpReport returns the report on runs with these medians, in the order of the points. 0 means no response.
+func madeUpReport(t *testing.T, o Options, medians ...float64) report.Report {
+	t.Helper()
+	points, err := o.points()
+	require.NoError(t, err)
+	require.Len(t, points, len(medians))
+	var results []measure.Result
+	for i, median := range medians {
+		r := measure.NewMeter(&points[i]).Result()
+		r.Answered, r.ExecLatency = int(median), measure.Latency{P50: median, P99: 400}
+		r.WriteLatency = r.ExecLatency
+		results = append(results, r)
 	}
+	page := o.report(results)
+	checkPage(t, page.HTML())
+	return page
+}
+
+func conflictOptions(t *testing.T, protocols string, percents ...float64) Options {
+	t.Helper()
+	o, err := Defaults("conflict-rate")
+	require.NoError(t, err)
+	o.Protocols, o.ConflictPercents = protocols, percents
+	return o
+}
+
+// TestVerdictFollowsResults gives plain EPaxos made-up medians against a leader's 100 ms.
+func TestVerdictFollowsResults(t *testing.T) {
+	o := conflictOptions(t, "epaxos-plain,multipaxos", 100, 0, 10)
+	for want, medians := range map[string][]float64{
+		"never more than 5 % slower than Multi-Paxos, up to 100 % conflicts.": {50, 100, 105},
+		"at 10 % conflicts and above, but not yet at 0 % conflicts.":          {50, 106, 300},
+		"at 100 % conflicts, but not yet at 10 % conflicts.":                  {50, 50, 0},
+		"at 0 % conflicts and 10 % conflicts.":                                {200, 200, 50},
+		"at 0 % conflicts and 100 % conflicts.":                               {200, 50, 200},
+		"at every conflict rate that was run.":                                {200, 200, 200},
+	} {
+		page := madeUpReport(t, o, append(medians, 100, 100, 100)...)
+		require.Contains(t, page.Findings[0].Claim, want+" By the 99th")
+	}
+}
+
+func TestVerdictOnOneRateNamesIt(t *testing.T) {
+	claim := madeUpReport(t, conflictOptions(t, "epaxos,multipaxos", 0), 50, 100).Findings[0].Claim
+	require.Contains(t, claim, "at most 5 % slower than Multi-Paxos at 0 % conflicts")
+	require.NotContains(t, claim, "never")
+}
+
+func TestReportWithoutLeaderHasFirstAndLastRate(t *testing.T) {
+	page := madeUpReport(t, conflictOptions(t, "epaxos", 0, 10, 100), 50, 60, 70)
+	require.Contains(t, page.Findings[0].Items[0], "50 ms at 0 % conflicts and 70 ms at 100 % conflicts")
 }
 
 // TestReadsTakeTheirRoundTrips checks the read path of each protocol, for clients in Europe and a leader in California.
