@@ -2,7 +2,6 @@ package experiments
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -99,8 +98,8 @@ func workloadsVerdict(runs, leader comparison) report.Finding {
 		var lost []string
 		for _, kind := range requestKinds {
 			for _, q := range []column{{name: "median", metric: kind.of.p50}, {name: "p99", metric: kind.of.p99}} {
-				if a, b := ours.mean(q.metric), theirs.mean(q.metric); loses(a, b) && !math.IsNaN(a) {
-					lost = append(lost, fmt.Sprintf("%s of %s %.0f against %s", q.name, kind.name, a, millis(b)))
+				if a, b := ours.mean(q.metric), theirs.mean(q.metric); loses(a, b) {
+					lost = append(lost, fmt.Sprintf("%s of %s %s against %s", q.name, kind.name, millis(a), millis(b)))
 				}
 			}
 		}
@@ -110,7 +109,7 @@ func workloadsVerdict(runs, leader comparison) report.Finding {
 	}
 	f.Claim = fmt.Sprintf("On average, %s is faster than %s in %d of %s.", runs.first().Title, leaderText(leader.first()),
 		wins, countOf(len(runs.groups), "workload"))
-	f.Evidence = "It never loses at the median or at the 99th percentile."
+	f.Evidence = fmt.Sprintf("Its median and its 99th percentile are never more than %d %% higher.", marginPercent)
 	if len(f.Items) > 0 {
 		f.Evidence = "This is where it loses:"
 	}
