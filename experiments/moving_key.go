@@ -36,7 +36,7 @@ func movingKeyPoints(o *Options) ([]measure.Point, error) {
 type demandMove struct {
 	site            string
 	medianMillis    float64
-	settlingSeconds float64 // time until the first second in which no median is 10 % above the overall one
+	settlingSeconds float64 // time until the first second in which no median is 10 % above the overall one, or +Inf
 }
 
 // These count the intervals of a time line.
@@ -50,13 +50,36 @@ func demandMoves(r *measure.Result) []demandMove {
 	for i := 1; len(r.TimeLine) == r.ReplicaCount && (i+1)*stepsPerMove <= len(r.TimeLine[0].P50); i++ {
 		line := r.TimeLine[i%r.ReplicaCount]
 		times := line.P50[i*stepsPerMove : (i+1)*stepsPerMove]
-		m := demandMove{site: line.Site, medianMillis: slices.Sorted(slices.Values(times))[stepsPerMove/2]}
-		for len(times) >= stepsPerSecond && slices.Max(times[:stepsPerSecond]) > 1.1*m.medianMillis {
-			times, m.settlingSeconds = times[1:], m.settlingSeconds+measure.TimeLineStepSeconds
-		}
-		moves = append(moves, m)
+		moves = append(moves, newDemandMove(line.Site, times))
 	}
 	return moves
+}
+
+// newDemandMove evaluates the medians of the intervals after a move, which are negative if there was no response.
+func newDemandMove(site string, times []float64) demandMove {
+	m := demandMove{site: site, medianMillis: math.NaN(), settlingSeconds: math.Inf(1)}
+	if answered := slices.DeleteFunc(slices.Clone(times), func(t float64) bool { return t < 0 }); len(answered) > 0 {
+		slices.Sort(answered)
+		m.medianMillis = answered[len(answered)/2]
+	}
+	for i := 0; i+stepsPerSecond <= len(times); i++ {
+		if highest := slices.Max(times[i : i+stepsPerSecond]); highest >= 0 && highest <= 1.1*m.medianMillis {
+			m.settlingSeconds = float64(i) * measure.TimeLineStepSeconds
+			break
+		}
+	}
+	return m
+}
+
+func (m demandMove) cells() []string {
+	median, settling := "–", "never"
+	if !math.IsNaN(m.medianMillis) {
+		median = fmt.Sprintf("%.0f", m.medianMillis)
+	}
+	if !math.IsInf(m.settlingSeconds, 1) {
+		settling = report.FormatNumber(m.settlingSeconds)
+	}
+	return []string{m.site, median, settling}
 }
 
 func movingKeyReport(c comparison) report.Report {
@@ -68,14 +91,15 @@ func movingKeyReport(c comparison) report.Report {
 		var medians []string
 		settling := 0.0
 		for _, m := range demandMoves(r) {
-			t.Rows = append(t.Rows, []string{
-				r.Title, m.site, fmt.Sprintf("%.0f", m.medianMillis), report.FormatNumber(m.settlingSeconds),
-			})
+			t.Rows = append(t.Rows, append([]string{r.Title}, m.cells()...))
 			medians, settling = append(medians, millis(m.medianMillis)+" in "+siteName(m.site)), max(settling, m.settlingSeconds)
 		}
 		f := report.Finding{Claim: r.Title + " was not run long enough to show a move."}
 		if len(medians) > 0 {
 			f.Claim = fmt.Sprintf("%s settles within %g s after a move.", r.Title, settling)
+			if math.IsInf(settling, 1) {
+				f.Claim = r.Title + " does not always settle before the next move."
+			}
 			f.Evidence = "The median of the region with the demand is " + enumerate(medians) + "."
 		}
 		findings, lines.Series = append(findings, f), append(lines.Series, demandSeries(r, styleOf(keys, r)))
