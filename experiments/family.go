@@ -40,7 +40,11 @@ func familyReport(c comparison) report.Report {
 	cases := c.split(familyCase)
 	quiet, failure := cases[0], cases[2]
 	page := c.casesReport("family", "Response times of each protocol", familyCase)
-	page.Findings[2] = failure.gapFinding("A site fails")
+	quietGap := func(r *measure.Result) float64 {
+		at := slices.IndexFunc(quiet.groups, func(g repetitions) bool { return g[0].Title == r.Title })
+		return worstGap(&quiet.groups[at][r.Repetition])
+	}
+	page.Findings[2] = failure.gapFinding("A site fails", quietGap)
 	quorums := func(r *measure.Result) string {
 		if r.FastQuorum == 0 {
 			return fmt.Sprintf("%d/%d/–", r.PrepareQuorum, r.AcceptQuorum)
@@ -52,7 +56,7 @@ func familyReport(c comparison) report.Report {
 		append([]column{tolerated}, costColumns...))
 	costs.Note = "Messages do not include heartbeats. Those of the busiest replica include the ones that it receives."
 	page.Tables = append(page.Tables, costs, quiet.regionTable("Median without conflicts in ms", "leader", leaderSite,
-		regionP50), failure.gapTable(), familyProperties(c))
+		regionP50), failure.gapTable(column{"without a failure", quietGap, "%.0f"}), familyProperties(c))
 	return page
 }
 

@@ -50,7 +50,7 @@ func failoverReport(c comparison) report.Report {
 		}
 		slowest.Marks = []report.Mark{{X: part.first().CrashAtS, Text: "a site stops"}}
 		rate.Marks = []report.Mark{{X: part.first().CrashAtS}}
-		page.Findings = append(page.Findings, part.gapFinding("At "+name))
+		page.Findings = append(page.Findings, part.gapFinding("At "+name, nil))
 		page.Figures = append(page.Figures, report.Figure{
 			Name: fmt.Sprintf("failover-%g", part.first().ConflictPercent), Subtitle: part.subtitle(""), Legend: keys,
 			Title: "What the other regions see when a site fails, at " + name, Panels: []report.Panel{slowest, rate},
@@ -59,25 +59,32 @@ func failoverReport(c comparison) report.Report {
 	return page
 }
 
-// gapFinding states how long the surviving regions wait with each protocol.
-func (c comparison) gapFinding(name string) report.Finding {
+// gapFinding states how long the surviving regions wait with each protocol. withoutFailure returns the gap that the
+// same run has anyway, and is nil if that is unknown.
+func (c comparison) gapFinding(name string, withoutFailure metric) report.Finding {
+	gap := func(g repetitions) string {
+		if withoutFailure == nil {
+			return millis(g.mean(worstGap))
+		}
+		return fmt.Sprintf("%s (%s without a failure)", millis(g.mean(worstGap)), millis(g.mean(withoutFailure)))
+	}
 	g := c.groups[0]
 	f := report.Finding{Claim: fmt.Sprintf("%s: with %s, the other regions are without a response for at most %s.", name,
-		g[0].Title, millis(g.mean(worstGap)))}
+		g[0].Title, gap(g))}
 	if others := c.groups[1:]; len(others) > 0 {
 		f.Evidence = "It is " + enumerate(mapSlice(others, func(g repetitions) string {
-			return millis(g.mean(worstGap)) + " with " + g[0].Title
+			return gap(g) + " with " + g[0].Title
 		})) + "."
 	}
 	return f
 }
 
-func (c comparison) gapTable() report.Table {
+func (c comparison) gapTable(more ...column) report.Table {
 	caseOf := func(r *measure.Result) string { return strings.TrimPrefix(r.Fault, "site ") + ", " + conflictText(r) }
-	return c.table("When a site fails, in ms", "case", caseOf, []column{
-		{"longest gap elsewhere", worstGap, "%.0f"}, {"p50", execP50, "%.0f"}, {"p99", execP99, "%.0f"},
-		{"slowest response", allRequests.max, "%.0f"},
-	})
+	return c.table("When a site fails, in ms", "case", caseOf, append([]column{
+		{"p50", execP50, "%.0f"}, {"p99", execP99, "%.0f"}, {"slowest response", allRequests.max, "%.0f"},
+		{"longest gap elsewhere", worstGap, "%.0f"},
+	}, more...))
 }
 
 // survivorSeries returns the slowest response and the responses per second over time, of all regions whose site has not
