@@ -34,6 +34,7 @@ func (o *Options) report(results []measure.Result) report.Report {
 		}
 		appendReport(&page, part)
 	}
+	page.Definitions = all.sourceText() + "." + definitionsText(page.Findings)
 	return page
 }
 

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -86,17 +88,48 @@ func (o *Options) mixText() string {
 	return enumerate(parts)
 }
 
+// definitions explains the terms that findings use.
+var definitions = []struct{ term, text string }{
+	{"conflicts", "Conflicts are requests for one key that all regions share."},
+	{"Plain EPaxos", "Plain EPaxos is the published protocol."},
+	{"as shipped", "EPaxos as shipped forwards conflicting writes to one replica."},
+	{"Multi-Paxos", "Multi-Paxos has a leader, and the round trips of Raft."},
+	{"loses", fmt.Sprintf("A protocol loses if it is more than %d %% slower.", marginPercent)},
+}
+
+// definitionsText returns the definitions that the findings need, each after a space.
+func definitionsText(findings []report.Finding) string {
+	var b strings.Builder
+	for _, d := range definitions {
+		if slices.ContainsFunc(findings, func(f report.Finding) bool {
+			return strings.Contains(f.Claim+f.Evidence+strings.Join(f.Items, " "), d.term)
+		}) {
+			b.WriteString(" " + d.text)
+		}
+	}
+	return b.String()
+}
+
+var profileTexts = map[string]string{
+	"sosp13": "between the sites of the EPaxos paper", "nsdi21": "between the sites of the paper EPaxos Revisited",
+}
+
 // setupText describes the parameters that all runs share.
 func (o *Options) setupText() string {
 	e := &o.Emulation
-	text := fmt.Sprintf("The numbers are simulated: the replicas run their real code in virtual time. A sync takes %v, "+
-		"and a message %v of processor time.", e.SyncTime, e.CPUPerMessage)
+	processor := "processors are infinitely fast"
+	if e.CPUPerMessage > 0 {
+		processor = fmt.Sprintf("a processor needs %v for each message", e.CPUPerMessage)
+	}
+	text := fmt.Sprintf("The numbers are simulated: the replicas run their real code in virtual time. A sync to disk "+
+		"takes %v, and %s.", e.SyncTime, processor)
 	if o.RealRunner != nil {
 		text = "The numbers are measured on real replicas, with real sockets and disks."
 	}
-	text += fmt.Sprintf(" The network is emulated, with the round trips of %s, %g %% jitter and %g %% loss. Clients are "+
+	profile := fmt.Sprintf("%s (--rtt %s)", cmp.Or(profileTexts[o.RTTProfile], "of a profile"), o.RTTProfile)
+	text += fmt.Sprintf(" The network is emulated, with the round trips %s, %g %% jitter and %g %% loss. Clients are "+
 		"next to the replica of their region, and values have %d bytes. Each run has %v of warm-up, and measures %v. "+
-		"The seed is %d, with %s.", o.RTTProfile, e.JitterPercent, e.LossPercent, max(o.ValueBytes, 16), o.Warmup,
+		"The seed is %d, with %s.", profile, e.JitterPercent, e.LossPercent, max(o.ValueBytes, 16), o.Warmup,
 		o.Duration, o.Seed, countOf(max(o.RepeatCount, 1), "repetition"))
 	if o.Tuning != (measure.Tuning{}) {
 		text += fmt.Sprintf(" EPaxos does not have its default settings: %+v.", o.Tuning)

@@ -12,11 +12,12 @@ import (
 
 // Report is the result of an experiment. It begins with the answer, and ends with the details.
 type Report struct {
-	Title    string
-	Findings []Finding
-	Figures  []Figure
-	Method   []string // paragraphs
-	Tables   []Table
+	Title       string
+	Definitions string // of the terms in the findings; may be empty
+	Findings    []Finding
+	Figures     []Figure
+	Method      []string // paragraphs
+	Tables      []Table
 }
 
 // Finding is a statement that was computed from the results.
@@ -59,6 +60,10 @@ func (r *Report) Print(out io.Writer) {
 		}
 		table.Flush()
 		paragraph("", t.Note)
+	}
+	if r.Definitions != "" {
+		fmt.Fprintln(out)
+		paragraph("", r.Definitions)
 	}
 	for _, f := range r.Findings {
 		fmt.Fprintln(out)
