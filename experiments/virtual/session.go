@@ -24,6 +24,9 @@ const clientsPerSession = wire.SessionWindow / 8
 // session numbers the writes of some clients and sends keep-alives and checkpoints, as the Go client does. These
 // commands matter for the tail: they conflict with the writes of the session that a home leads.
 //
+// It is simpler than the Go client in two ways. It sets no timer for checkpointAt, so that checkpoint waits for the
+// next response or keep-alive. And neither a full window nor 256 KiB of recorded results make a checkpoint due.
+//
 // Invariant: floor <= firstUnanswered <= next, and next-floor <= wire.SessionWindow.
 type session struct {
 	load   *load
