@@ -98,7 +98,11 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	}
 	s.outbox.send(messages)
 	answers, err := s.execute(start, saved)
+	// The windows must see the time for executing a command before they get its answer (rule U8).
+	executed := s.now()
+	s.scheduler.busyTime += executed - saved
 	s.respond(answers) // they are valid even if a later command has failed
+	s.scheduler.busyTime += s.now() - executed
 	if err != nil {
 		return err
 	}
@@ -176,7 +180,6 @@ func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 	}
 	s.lastTurnEnd = s.now()
 	s.lastExecuteTime = s.lastTurnEnd - saved
-	s.scheduler.busyTime += s.lastExecuteTime
 }
 
 // now returns the time for the node: monotonic, since the start of the replica.

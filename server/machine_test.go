@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -49,5 +50,36 @@ func TestErrorsOfAStateMachine(t *testing.T) {
 	<-replica.Done()
 	if err := c.TryStart(0); err == nil || !strings.HasSuffix(err.Error(), failed) {
 		t.Errorf("after a restart: %v", err)
+	}
+}
+
+// slowMachine takes a long time for each request, which has the load of a whole window.
+type slowMachine struct{ executed chan time.Time }
+
+const slowMachineTime = 150 * time.Millisecond
+
+func (slowMachine) Footprint([]byte) (epaxos.Footprint, error) {
+	return epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}, nil
+}
+
+func (m slowMachine) Apply(execution.View, []byte) ([]byte, error) {
+	time.Sleep(slowMachineTime)
+	m.executed <- time.Now()
+	return nil, nil
+}
+
+// The turn that answers a command must count for its window (rule U8). A slow machine can only lengthen the gap.
+func TestWindowPausesAfterASlowExecution(t *testing.T) {
+	t.Parallel()
+	ctx, c, machine := testContext(t), newCluster(t, 1), slowMachine{make(chan time.Time, 2)}
+	c.Machine = machine
+	c.Start(0)
+	client := c.Dial(ctx)
+	for range 2 {
+		must(client.Raw().Do(ctx, make([]byte, 1<<20)))(t)
+	}
+	first, second := <-machine.executed, <-machine.executed
+	if gap := second.Sub(first); gap < 3*slowMachineTime {
+		t.Errorf("the second command ended %v after the first, so there was no pause", gap)
 	}
 }

@@ -101,11 +101,14 @@ type window struct {
 // because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
 //
 // If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
-// other without a gap, and another user would wait for one of them in each of the turns that a write takes.
-func (w *window) adjust(now time.Duration, load int, busyTime time.Duration) {
+// other without a gap, and another user would wait for one of them in each of the turns that a write takes. After a
+// single call, the pause is multiplied by the voters, because the user can fill it with such calls at the other ones.
+func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Duration) {
 	switch {
-	case busyTime > delayTarget && (load >= w.size || w.size == windowMin && w.load >= w.size):
-		w.size, w.pausedUntil = windowMin, now+min(2*busyTime, windowPauseMax)
+	case busyTime > delayTarget && load >= w.size:
+		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, windowPauseMax)
+	case busyTime > delayTarget && w.size == windowMin && w.load >= w.size:
+		w.pausedUntil = now + min(2*busyTime, windowPauseMax)
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:

@@ -76,7 +76,7 @@ func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 	}{{time.Microsecond, windowMax}, {delayTarget / 500, 500}, {time.Second, windowMin}, {time.Microsecond, windowMax}} {
 		for range 2 * windowMax {
 			w.load = w.size
-			w.adjust(0, 1, time.Duration(w.load)*test.each)
+			w.adjust(0, 1, 1, time.Duration(w.load)*test.each)
 		}
 		if w.size != test.want {
 			t.Errorf("at %v for each call, the window has %d, want %d", test.each, w.size, test.want)
@@ -90,12 +90,13 @@ func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
 	s.send(2, "greedy", classCommand, cost{keyCount: windowMax})
 	s.send(1, "modest", classCommand, cost{})
 	for _, c := range s.wantStarts(0, map[string]int{"greedy": 1, "modest": 1}) {
-		c.window.adjust(busy, c.load, busy)
+		c.window.adjust(busy, 2, c.load, busy)
 		c.window.load -= c.load
 	}
 	s.send(1, "modest", classCommand, cost{})
 	s.wantStarts(busy, map[string]int{"modest": 1})
-	s.wantStarts(3*busy, map[string]int{"greedy": 1})
+	s.wantStarts(3*busy, map[string]int{})
+	s.wantStarts(5*busy, map[string]int{"greedy": 1})
 }
 
 // commandCost returns what the scheduler charges for an operation.

@@ -292,7 +292,7 @@ const callExpiryInterval = 100 * time.Millisecond
 // answer with a pinned state goes to startQuery.
 func (s *Server) respond(answers []replica.Answer) {
 	var token []byte
-	executed := s.now()
+	executed, voters := s.now(), len(s.publishedMembers.members.Voters)
 	for i := range answers {
 		a := &answers[i]
 		c := s.calls.open[a.Proposal]
@@ -302,7 +302,7 @@ func (s *Server) respond(answers []replica.Answer) {
 			}
 			continue
 		}
-		c.window.adjust(executed, c.load, s.scheduler.busyTime-c.startBusyTime)
+		c.window.adjust(executed, voters, c.load, s.scheduler.busyTime-c.startBusyTime)
 		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}

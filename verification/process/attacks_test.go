@@ -35,6 +35,7 @@ var attacks = []attack{
 	{"short-cyclic-scans", deleteKeys(14_336, 57), []flood{shortCyclicCounts}},
 	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
 	{"large-txns", nil, []flood{largeTxns}},
+	{"many-keys", nil, []flood{manyKeys}},
 	{"long-keys", nil, []flood{longKeys}},
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
@@ -91,6 +92,9 @@ var (
 	longKeys  = commands(256, func(*rawConn) wire.Op { return put(randomKey(wire.KeyMax), 1) })
 	largeTxns = commands(2, func(*rawConn) wire.Op {
 		return txn(4, func(int) wire.Op { return put(randomKey(16), wire.ValueMax-1024) })
+	})
+	manyKeys = commands(4, func(*rawConn) wire.Op { // as many as a request may have
+		return txn(4000, func(int) wire.Op { return put(randomKey(16), 1) })
 	})
 	hotKey = commands(1024, func(*rawConn) wire.Op { // each copies a large value
 		return wire.Op{Kind: wire.OpAppend, Key: []byte("a/large")}
