@@ -56,11 +56,18 @@ func startRedis(t *testing.T) string {
 
 // TestRedisDifferential sends the same pipelines, transactions and scripts to the agent and to Redis.
 func TestRedisDifferential(t *testing.T) {
+	t.Run("near", func(t *testing.T) { comparePipelines(t, serveRedis(t, startCluster(t)), *runs) })
+	t.Run("regions", func(t *testing.T) {
+		skipUnlessLong(t)
+		comparePipelines(t, startRedisRegions(t, startRegions(t))[0].addr, *runs/75)
+	})
+}
+
+func comparePipelines(t *testing.T, ours string, count int) {
 	theirs := startRedis(t)
-	ours := serveRedis(t, startCluster(t))
 	pairs := [][2]*goredis.Client{{dialRedis(t, ours, 2), dialRedis(t, theirs, 2)}, {dialRedis(t, ours, 3), dialRedis(t, theirs, 3)}}
 	random := rand.New(rand.NewPCG(*seed, 1))
-	for i := range *runs {
+	for i := range count {
 		var commands [][]any
 		add := func(n int) {
 			for range n {

@@ -59,6 +59,12 @@ func randomHistoryCommand(random *rand.Rand) historyCommand {
 			args:   []any{"eval", "return redis.call('incrby', KEYS[1], redis.call('get', ARGV[1]) % 1000)", 1, a, b},
 			apply:  func(c *counters) any { c[a] += c[b] % 1000; return c[a] },
 		},
+		{ // The agent guesses that the undeclared keys do not exist, which is wrong for the first and right for the second.
+			writes: true,
+			args: []any{"eval", "local n = redis.call('incr', ARGV[1]) redis.call('set', ARGV[2] .. ':' .. n, 1) return n",
+				0, a, n},
+			apply: func(c *counters) any { c[a]++; return c[a] },
+		},
 		{
 			writes: true,
 			args:   []any{"eval", "return {redis.call('incr', KEYS[1]), redis.call('incrby', KEYS[2], ARGV[1])}", 2, a, b, n},
@@ -153,8 +159,8 @@ func (h *history) check(t *testing.T, client *goredis.Client) {
 	t.Logf("%d commands are linearizable, and %d writes were refused", len(operations), len(h.refused))
 }
 
-// awaitProgress waits until each connection has received more replies.
-func (h *history) awaitProgress(t *testing.T) {
+// awaitProgress waits until each connection has received count more replies.
+func (h *history) awaitProgress(t *testing.T, count int) {
 	var before [historyConnections]int64
 	for i := range before {
 		before[i] = h.replies[i].Load()
@@ -162,7 +168,7 @@ func (h *history) awaitProgress(t *testing.T) {
 	for i := range before {
 		poll.Until(t, fmt.Sprint("connection ", i, " to make progress"), func() (any, bool) {
 			n := h.replies[i].Load() - before[i]
-			return n, n >= int64(*runs/30)
+			return n, n >= int64(count)
 		})
 	}
 }
@@ -170,8 +176,18 @@ func (h *history) awaitProgress(t *testing.T) {
 // TestRedisHistory checks that pipelines and scripts through three agents are linearizable, and that no connection
 // starves, while each agent and one replica are killed.
 func TestRedisHistory(t *testing.T) {
-	world := wan.Uniform(3, 4)
-	cluster := startClusterWith(t, loopback.Options{ReplicaCount: 3, Profile: &world})
+	t.Run("near", func(t *testing.T) {
+		world := wan.Uniform(3, 4)
+		checkHistory(t, startClusterWith(t, loopback.Options{ReplicaCount: 3, Profile: &world}), *runs/30)
+	})
+	t.Run("regions", func(t *testing.T) {
+		skipUnlessLong(t)
+		checkHistory(t, startRegions(t), max(*runs/1000, 1))
+	})
+}
+
+// checkHistory kills the next process whenever each connection has received replyCount more replies.
+func checkHistory(t *testing.T, cluster *loopback.Cluster, replyCount int) {
 	h := &history{began: time.Now()}
 	var workers sync.WaitGroup
 	var agents [historyAgents]process
@@ -191,13 +207,13 @@ func TestRedisHistory(t *testing.T) {
 		start(i, 0)
 	}
 	for i := range agents {
-		if h.awaitProgress(t); i == 1 {
+		if h.awaitProgress(t, replyCount); i == 1 {
 			check(t, cluster.Kill(epaxos.ReplicaID(1+*seed%3)))
 		}
 		agents[i].kill()
 		start(i, 1)
 	}
-	h.awaitProgress(t)
+	h.awaitProgress(t, replyCount)
 	for _, agent := range agents {
 		agent.kill()
 	}
