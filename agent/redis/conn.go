@@ -30,6 +30,14 @@ const (
 	unauthenticatedCommandsMax = 32 // a command of two bytes takes far more memory for its step and its reply
 )
 
+const (
+	// pollTime is how long we wait for input that is probably there already.
+	pollTime = time.Millisecond
+	// After a batch of at least gatherStepsMin commands, the next one may wait up to gatherTimeMax, see executeAndPoll.
+	gatherStepsMin = 4
+	gatherTimeMax  = 100 * time.Millisecond
+)
+
 const errNoAuth = respError("NOAUTH Authentication required.")
 
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
@@ -59,6 +67,8 @@ type conn struct {
 	commandBytesRead int           // received bytes of that command
 	commandWaitTime  time.Duration // time spent waiting for the rest of that command
 	bufferFilled     bool          // whether the last read filled the buffer
+	gatherCount      int           // fewer pending commands wait for further ones, until gatherUntil
+	gatherUntil      time.Time
 
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
@@ -123,12 +133,15 @@ func (c *conn) serve() {
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a
 // pipeline are executed together, and a single command is not delayed.
 func (c *conn) Read(p []byte) (int, error) {
-	if c.bufferFilled && len(c.pendingSteps) > 0 && c.reserveInput() {
-		if n, err := c.receive(p, time.Now().Add(time.Millisecond)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+	if deadline, waits := c.gatherDeadline(); waits && c.reserveInput() {
+		if n, err := c.receive(p, deadline); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
-	if c.executePending(); !c.reserveInput() {
+	if n := c.executeAndPoll(p); n > 0 {
+		return n, nil
+	}
+	if !c.reserveInput() {
 		return 0, errOutOfMemory
 	}
 	if !c.midCommand {
@@ -141,6 +154,31 @@ func (c *conn) Read(p []byte) (int, error) {
 		err = respError("ERR Protocol error: the rest of the command or transaction did not arrive in time")
 	}
 	return n, err
+}
+
+// gatherDeadline reports whether the pending commands wait for further ones, and until when.
+func (c *conn) gatherDeadline() (deadline time.Time, waits bool) {
+	now := time.Now()
+	if len(c.pendingSteps) < c.gatherCount && now.Before(c.gatherUntil) {
+		return c.gatherUntil, len(c.pendingSteps) > 0
+	}
+	return now.Add(pollTime), len(c.pendingSteps) > 0 && c.bufferFilled
+}
+
+// executeAndPoll is like executePending. If the client has sent more without waiting for the replies, it reads that
+// into p. Such a client serves many tasks, whose next commands arrive just after the replies. They would miss the next
+// batch and wait twice as long. So that batch waits until it is nearly as large as this one, for a part of its time.
+func (c *conn) executeAndPoll(p []byte) (n int) {
+	began, stepCount := time.Now(), len(c.pendingSteps)
+	c.encodePending()
+	c.gatherCount = 0
+	if wait := min(time.Since(began)/3, gatherTimeMax); stepCount >= gatherStepsMin && wait > 4*pollTime && !c.closing {
+		if n, _ = c.receive(p, time.Now().Add(pollTime)); n > 0 { // the next read repeats an error
+			c.gatherCount, c.gatherUntil = stepCount*3/4, time.Now().Add(wait)
+		}
+	}
+	c.flush()
+	return n
 }
 
 // reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.

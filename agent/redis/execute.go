@@ -57,9 +57,22 @@ func (s *Server) commandContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.ctx, s.options.Timeout)
 }
 
-// executePending executes the pending commands and sends their replies. It tries all of them at once. After a refusal,
-// it tries half as many, so that only the command that is the cause fails.
+// executePending executes the pending commands and sends their replies.
 func (c *conn) executePending() {
+	c.encodePending()
+	c.flush()
+}
+
+// flush sends the encoded replies. If that fails, the connection ends.
+func (c *conn) flush() (ok bool) {
+	ok = c.out.Flush() == nil
+	c.closing = c.closing || !ok
+	return ok
+}
+
+// encodePending executes the pending commands, and leaves it to the caller to flush the last replies. It tries all of
+// them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
+func (c *conn) encodePending() {
 	steps, parsedBytes := c.pendingSteps, c.workMemory.Held()
 	c.pendingSteps, c.pendingBytes = nil, 0
 	defer c.workMemory.Set(0)
@@ -81,11 +94,10 @@ func (c *conn) executePending() {
 				c.out.encode(s.makeReply(nil))
 			}
 		}
-		if c.out.Flush() != nil {
-			c.closing = true
+		if steps = steps[length:]; len(steps) == 0 || !c.flush() {
 			return
 		}
-		if steps = steps[length:]; err == nil {
+		if err == nil {
 			limit = 2 * max(count, 1)
 		}
 	}
