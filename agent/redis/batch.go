@@ -221,6 +221,12 @@ func (b *batch) keepPrefix(length int) error {
 	j := b.jobs[0]
 	j.steps = j.steps[:length]
 	_, b.stepCount = prefixLength(j.steps, length)
+	b.declared = keySet{}
+	for s := range b.steps() {
+		b.declared.addAll(slices.Values(s.keys))
+	}
+	b.declaredCost = costOfKeys(maps.Keys(b.declared))
+	maps.DeleteFunc(b.local, func(key string, _ bool) bool { return !b.declared[key] })
 	return nil
 }
 

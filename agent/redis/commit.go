@@ -51,7 +51,8 @@ func (b *batch) commit(ctx context.Context, e *evaluation) (committed bool, err 
 	}
 	if !result.Succeeded {
 		b.setSnapshot(keys, result.Results[len(result.Results)-len(keys):])
-		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil {
+		// Jobs that join a batch with undeclared keys would probably bring further ones, and fail its next guess.
+		if err = b.prepareRetry(ctx, e); err == nil && b.offerWaitingJobs != nil && len(b.undeclared) == 0 {
 			b.offerWaitingJobs(func(j *job) bool { return b.join(j, sentAt) })
 		}
 		return false, err
