@@ -108,7 +108,7 @@ func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Durat
 	case busyTime > delayTarget && load >= w.size:
 		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, windowPauseMax)
 	case busyTime > delayTarget && w.size == windowMin && w.load >= w.size:
-		w.pausedUntil = now + min(2*busyTime, windowPauseMax)
+		w.pausedUntil = max(w.pausedUntil, now+min(2*busyTime, windowPauseMax))
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:
