@@ -83,11 +83,10 @@ func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
 // noteAgreement records the first agreement of the wall clocks, and has all timers loaded again with it.
 func (ts *Timers) noteAgreement(now time.Duration) {
 	switch {
-	case ts.hasAgreed && ts.loaded:
-	case !ts.clock.isFresh(now):
-		ts.hasAgreed = false // the agreement has ended before we have loaded all timers
-	case !ts.hasAgreed:
+	case !ts.hasAgreed && ts.clock.isFresh(now):
 		ts.hasAgreed, ts.loadCursor, ts.loaded = true, "", false
+	case ts.hasAgreed && !ts.loaded: // if the agreement ends now, the rest of the timers needs the next one
+		_, _, ts.hasAgreed = ts.clock.Bounds(now)
 	}
 }
 
