@@ -251,7 +251,7 @@ func TestOverdueKeyIsDeletedFirst(t *testing.T) {
 					c.restartAll(0)
 				}
 				result := c.awaitResult(c.submitOp(2, request.op, request.consistency))
-				require.False(t, result.Found || len(result.Pairs) > 0, "violation of expiry: the request has seen the key")
+				require.False(t, result.Found || len(result.Pairs) > 0, "violation of linearizability: the request has seen an expired key")
 				require.NotZero(t, c.nodes[2].Status().ExpiringKeys, "the request has waited for the backlog")
 			})
 		}
