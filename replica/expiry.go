@@ -130,6 +130,15 @@ func (n *Node) mustHold(r *heldRequest) bool {
 	return n.awaitsExpiry(r.request.User, r.footprint, &r.wait)
 }
 
+// hold keeps a request for releaseHeld, unless its user has no room for it even now.
+func (n *Node) hold(r heldRequest) error {
+	err := cmp.Or(n.admitRequest(&r.request, r.footprint), n.sessions.AdmitRecord(&r.request))
+	if err == nil {
+		n.held = append(n.held, new(r))
+	}
+	return err
+}
+
 // releaseHeld proposes the held requests that need not wait any more, and the deletes that others wait for. It aborts
 // the requests that this replica cannot propose.
 func (n *Node) releaseHeld(answers []Answer) []Answer {

@@ -90,8 +90,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 		return err
 	}
 	if r := (heldRequest{id, request, f, expiryWait{arrivedAt: n.now}}); n.mustHold(&r) {
-		n.held = append(n.held, new(r))
-		return nil
+		return n.hold(r)
 	}
 	return n.proposeNow(id, request, f)
 }
