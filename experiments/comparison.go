@@ -134,30 +134,30 @@ func loses(latency, other float64) bool {
 
 // keys returns the legend, with one entry for each protocol. A protocol has the same style in all reports, unless a
 // variant of it comes first.
-func (c comparison) keys() []report.Key {
-	var keys []report.Key
+func (c comparison) keys() []report.LegendEntry {
+	var keys []report.LegendEntry
 	for _, runs := range c.split(protocolTitle) {
 		p := runs.protocol()
 		style := report.Style(slices.IndexFunc(measure.Protocols, func(base measure.Protocol) bool {
 			return base.Family == p.Family && base.NoHomes == p.NoHomes && base.LocalReads == p.LocalReads
 		}))
-		for slices.ContainsFunc(keys, func(k report.Key) bool { return k.Style == style }) {
+		for slices.ContainsFunc(keys, func(k report.LegendEntry) bool { return k.Style == style }) {
 			style++
 		}
-		keys = append(keys, report.Key{Name: p.Title, Note: toleranceText(runs.first()), Style: style})
+		keys = append(keys, report.LegendEntry{Name: p.Title, Note: toleranceText(runs.first()), Style: style})
 	}
 	return keys
 }
 
-func styleOf(keys []report.Key, r *measure.Result) report.Style {
-	return keys[slices.IndexFunc(keys, func(k report.Key) bool { return k.Name == r.Title })].Style
+func styleOf(keys []report.LegendEntry, r *measure.Result) report.Style {
+	return keys[slices.IndexFunc(keys, func(k report.LegendEntry) bool { return k.Name == r.Title })].Style
 }
 
 // barsCaption explains the bars of latencyBars.
 const barsCaption = "A bar is solid up to the median, pale up to the 90th percentile, and ends at the 99th."
 
 // latencyBars returns one bar for each run.
-func (c comparison) latencyBars(keys []report.Key, of latencyOf) []report.Bar {
+func (c comparison) latencyBars(keys []report.LegendEntry, of latencyOf) []report.Bar {
 	var bars []report.Bar
 	for _, g := range c.groups {
 		bars = append(bars, report.Bar{

@@ -192,7 +192,7 @@ func (s *sweep) cause(g repetitions) string {
 const offScaleFactor = 5
 
 // drawable returns the runs that plots show, and the legend, which also names a protocol that is left out.
-func (s *sweep) drawable() (comparison, []report.Key) {
+func (s *sweep) drawable() (comparison, []report.LegendEntry) {
 	keys, protocols := s.keys(), s.split(protocolTitle)
 	highest := mapSlice(protocols, func(runs comparison) float64 {
 		return slices.Max(mapSlice(runs.groups, func(g repetitions) float64 { return g.mean(execP99) }))
@@ -255,7 +255,7 @@ func (s *sweep) pathFigure() report.Figure {
 		Name: s.fileName + "-paths", Title: "Which path the writes take, in percent", Subtitle: s.mixSubtitle(""),
 		Caption: "The fast path is one round trip from the client's replica to its nearest quorum. A forwarded write costs " +
 			"as much as with a leader: a round trip to the home of its key, and one from there to a quorum.",
-		Legend: []report.Key{
+		Legend: []report.LegendEntry{
 			{Name: "fast", Note: "one round trip", Style: 0}, {Name: "slow", Note: "two round trips", Style: 1},
 			{Name: "forwarded", Note: "to the home of the key", Style: 7},
 		},

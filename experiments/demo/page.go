@@ -45,10 +45,10 @@ type pageState struct {
 }
 
 type regionState struct {
-	Name    string   `json:"name"`
-	Crashed bool     `json:"crashed"`
-	CutOff  bool     `json:"cut_off"`
-	Seconds []second `json:"seconds"`
+	Name    string          `json:"name"`
+	Crashed bool            `json:"crashed"`
+	CutOff  bool            `json:"cut_off"`
+	Seconds []secondSummary `json:"seconds"`
 }
 
 func newPage(cluster *loopback.Cluster, o *Options, clock func() time.Duration) *page {

@@ -129,7 +129,7 @@ func TestTimelineKeepsTheLastSeconds(t *testing.T) {
 		line.record(&a, time.Duration(i+1)*time.Millisecond)
 	}
 	now += timelineSeconds * time.Second
-	require.Equal(t, second{Answers: 4, Errors: 1, Replica: 2, Fast: 1, Slow: 1, Forwarded: 1, MedianMS: 2, MaxMS: 3}, line.seconds()[0])
+	require.Equal(t, secondSummary{Answers: 4, Errors: 1, Replica: 2, Fast: 1, Slow: 1, Forwarded: 1, MedianMS: 2, MaxMS: 3}, line.seconds()[0])
 	now += time.Second
-	require.Equal(t, make([]second, timelineSeconds), line.seconds())
+	require.Equal(t, make([]secondSummary, timelineSeconds), line.seconds())
 }

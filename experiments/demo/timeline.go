@@ -15,8 +15,8 @@ import (
 // timelineSeconds is the number of seconds that the page shows.
 const timelineSeconds = 30
 
-// second describes the operations of one region's clients that have ended in one second.
-type second struct {
+// secondSummary describes the operations of one region's clients that have ended in one second.
+type secondSummary struct {
 	Answers int `json:"answers"`
 	Errors  int `json:"errors"`
 	// Replica has served the last answer.
@@ -35,18 +35,18 @@ type timeline struct {
 	clock func() time.Duration
 
 	mu         sync.Mutex
-	past       []second // the oldest is the first
-	current    second
+	past       []secondSummary // the oldest is the first
+	current    secondSummary
 	currentEnd time.Duration   // 0 until the first operation has ended
 	writeTimes []time.Duration // latencies of the writes in current
 }
 
 // seconds returns the last complete seconds.
-func (t *timeline) seconds() []second {
+func (t *timeline) seconds() []secondSummary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.advance()
-	return append([]second{}, t.past...)
+	return append([]secondSummary{}, t.past...)
 }
 
 func (t *timeline) record(a *bench.Answer, took time.Duration) {
@@ -81,7 +81,7 @@ func (t *timeline) advance() {
 			t.current.MedianMS, t.current.MaxMS = millis(t.writeTimes[n/2]), millis(t.writeTimes[n-1])
 		}
 		t.past = append(t.past[max(0, len(t.past)+1-timelineSeconds):], t.current)
-		t.current, t.writeTimes = second{}, t.writeTimes[:0]
+		t.current, t.writeTimes = secondSummary{}, t.writeTimes[:0]
 	}
 }
 

@@ -19,7 +19,7 @@ type Figure struct {
 	Title    string
 	Subtitle string // where the numbers come from
 	Caption  string // how to read it; only on the page
-	Legend   []Key
+	Legend   []LegendEntry
 	Panels   []Panel
 }
 
@@ -29,8 +29,8 @@ type Style int
 // StyleCount is the number of different styles.
 const StyleCount = 8
 
-// Key is an entry of a legend.
-type Key struct {
+// LegendEntry explains one style of a figure.
+type LegendEntry struct {
 	Name, Note string
 	Style      Style
 }

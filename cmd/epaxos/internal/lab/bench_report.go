@@ -296,7 +296,7 @@ func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Repor
 	tail := &report.Lines{
 		Title: "Response time", XLabel: "ms", YLabel: "percentage that takes longer", LogX: true, LogY: true,
 	}
-	var legend []report.Key
+	var legend []report.LegendEntry
 	for i, p := range append([]bench.Stats{o.Total}, o.Regions...) {
 		l := p.Summary()
 		row := []string{p.Name, strconv.Itoa(p.Answered), fmt.Sprintf("%.1f", o.Rate(&p))}
@@ -305,7 +305,7 @@ func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Repor
 		}
 		regions.Rows = append(regions.Rows, append(row, strconv.Itoa(p.Errors())))
 		tail.Series = append(tail.Series, p.TailSeries(report.Style(i)))
-		legend = append(legend, report.Key{Name: p.Name, Style: report.Style(i)})
+		legend = append(legend, report.LegendEntry{Name: p.Name, Style: report.Style(i)})
 	}
 	seconds := report.Table{
 		Title: "Second by second", Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
