@@ -59,7 +59,8 @@ type cost struct{ keyCount, rangeCount, bytes int }
 
 func (c cost) load() int { return max(1, c.keyCount+c.rangeCount*rangeLoad, c.bytes/bytesPerLoadUnit) }
 
-// costOf returns the cost of a payload and its footprint.
+// costOf returns the cost of a payload and its footprint. The budget of a request grows with its payload (rule X12), so
+// one with a range also counts the keys that this lets it scan.
 func costOf(payload []byte, f epaxos.Footprint) cost {
 	c := cost{bytes: len(payload)}
 	for i := range f {
@@ -74,6 +75,9 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 			c.keyCount++
 		}
 		c.bytes += max(accessBytes, keyCopies*(len(f[i].Key)+len(f[i].End)))
+	}
+	if c.rangeCount > 0 {
+		c.keyCount += state.ScanKeysPaidBy(len(payload))
 	}
 	return c
 }

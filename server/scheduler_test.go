@@ -114,6 +114,21 @@ func TestRepeatedKeysCount(t *testing.T) {
 	}
 }
 
+// The budget that a large value gives a request also pays for its scans, which can take a seek for each key.
+func TestScansThatAPayloadPaysForCount(t *testing.T) {
+	op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		{Kind: wire.OpRange, Key: []byte("a"), End: []byte("b")},
+		{Kind: wire.OpPut, Key: []byte("k")},
+	}}
+	if load := commandCost(t, &op).load(); load > 2*rangeLoad {
+		t.Errorf("a short transaction with a range has a load of %d", load)
+	}
+	op.Then[1].Value = make([]byte, 6<<10)
+	if load := commandCost(t, &op).load(); load < windowMin {
+		t.Errorf("a transaction that may scan 256 keys has a load of %d", load)
+	}
+}
+
 func TestLongKeysCostMoreThanValues(t *testing.T) {
 	long := make([]byte, wire.KeyMax)
 	key := commandCost(t, &wire.Op{Kind: wire.OpPut, Key: long})

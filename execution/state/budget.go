@@ -19,7 +19,14 @@ const (
 	// smallScanKeysMax is the number of keys that a request may scan without the largest budget. Each of them can cost a
 	// seek past deleted keys, which takes much longer than its bytes show.
 	smallScanKeysMax = 256
+
+	budgetPerPayloadByte = 4 // bytes that a request may use at its first attempt, for each byte of its payload
 )
+
+// ScanKeysPaidBy returns how many more keys a request may scan at its first attempt because of the size of its payload.
+func ScanKeysPaidBy(payloadBytes int) int {
+	return min(budgetPerPayloadByte*payloadBytes/scanKeyCost, smallScanKeysMax)
+}
 
 // Budgets determines how many bytes a request may use. It must be the same on all replicas.
 type Budgets struct {
@@ -40,7 +47,7 @@ func (b Budgets) Of(c *epaxos.Command, i int) int {
 	if r.BudgetBytes > 0 {
 		return int(min(r.BudgetBytes, uint64(b.Max)))
 	}
-	return min(b.PerCommand/len(c.Requests)+b.PerRequest+4*len(r.Payload), b.Max-1)
+	return min(b.PerCommand/len(c.Requests)+b.PerRequest+budgetPerPayloadByte*len(r.Payload), b.Max-1)
 }
 
 // exceededResult returns the result of a request that needs more than its budget: Deferred with the budget of the next
