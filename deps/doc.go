@@ -19,14 +19,15 @@
 // of the size of the index. The last entry is cached, because an Insert of the same command usually follows a Raise.
 //
 // Ranges use the same kind of entry. Keys and ranges are also stored in sorted chunks that contain the maximum slots of
-// their entries. A query for a range can thus use the maximums of the chunks within the range, and only needs to check
-// single entries at both ends. The keys are not sorted until the first range is inserted or queried, so that programs
-// without ranges do not pay for it. There is a single entry for commands that interfere with all others, and runs of
-// consecutive slots list all instances.
+// their entries, for ranges also by their ends. A query can thus use the maximums of most chunks, and only needs to
+// check single entries where an access begins or ends. The keys are not sorted until the first range is inserted or
+// queried, so that programs without ranges do not pay for it. There is a single entry for commands that interfere with
+// all others, and runs of consecutive slots list all instances.
 //
-// With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key, and O(c + log k + r/256 +
-// matches) if there are ranges. Raise takes at most O(c * k/256) for a range. Above takes the same time plus the size
-// of its result. It does not depend on the history below the floor.
+// With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key if there are no ranges. Otherwise,
+// Raise visits O(r/256) chunks once for each footprint, and the entries of one chunk for each access, however the
+// ranges overlap. For a range, it also visits O(k/256) chunks of keys. Above visits the entries of all these chunks
+// that have instances above the floor, so it does not depend on the history below the floor.
 //
 // # Guarantees
 //

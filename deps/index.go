@@ -2,6 +2,7 @@ package deps
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -52,8 +53,8 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 		return
 	}
 	x.globalInstances.raise(epaxos.Everything, into)
-	for i := range footprint {
-		access := &footprint[i]
+	for group := range x.groups(footprint) {
+		access := &group[0]
 		if access.Mode == epaxos.Everything {
 			for column := range x.allSlots {
 				into[column] = max(into[column], x.allSlots[column].highest())
@@ -61,9 +62,33 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 			return
 		}
 		if int(access.Space) < len(x.spaces) {
-			x.spaces[access.Space].raise(access, into)
+			x.spaces[access.Space].raise(group, into)
 		}
 	}
+}
+
+// groups returns the accesses of a footprint in groups. Unless sorting them pays, each access is a group of its own.
+func (x *Index) groups(footprint epaxos.Footprint) iter.Seq[accessGroup] {
+	return func(yield func(accessGroup) bool) {
+		if len(footprint) > ungroupedAccessesMax && x.hasRanges() {
+			slices.Values(groupAccesses(footprint))(yield)
+			return
+		}
+		for i := range footprint {
+			if !yield(accessGroup(footprint[i : i+1])) {
+				return
+			}
+		}
+	}
+}
+
+func (x *Index) hasRanges() bool {
+	for i := range x.spaces {
+		if len(x.spaces[i].ranges) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Above returns the instances above floor that interfere with the footprint, ordered by column and slot, without
@@ -73,13 +98,13 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 		return nil
 	}
 	found := x.globalInstances.above(epaxos.Everything, floor, nil)
-	for i := range footprint {
-		access := &footprint[i]
+	for _, group := range groupAccesses(footprint) {
+		access := &group[0]
 		if access.Mode == epaxos.Everything {
 			return x.allAbove(floor)
 		}
 		if int(access.Space) < len(x.spaces) {
-			found = x.spaces[access.Space].above(access, floor, found)
+			found = x.spaces[access.Space].above(group, floor, found)
 		}
 	}
 	slices.SortFunc(found, func(a, b epaxos.ColumnSlot) int {

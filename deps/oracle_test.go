@@ -79,7 +79,7 @@ func (g footprintGenerator) key(t *rapid.T) string {
 }
 
 func (g footprintGenerator) footprint(t *rapid.T) epaxos.Footprint {
-	return rapid.SliceOfN(rapid.Custom(g.access), 0, 4).Draw(t, "footprint")
+	return rapid.SliceOfN(rapid.Custom(g.access), 0, 2*ungroupedAccessesMax).Draw(t, "footprint")
 }
 
 func drawVector(t *rapid.T, highest int) epaxos.Dependencies {

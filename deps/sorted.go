@@ -18,14 +18,12 @@ type sortedEntries struct {
 
 // chunk contains neighbouring entries.
 //
-// Invariants: entries is sorted and not empty. highestSlots and maxEnd are at least as high as in all entries. They may
-// be higher, since they are not updated when an entry is removed. A query then checks more entries than required, but
-// the results above the floor are the same.
+// Invariants: entries is sorted and not empty. highestSlots and highestByEnd are exact above the floor. At or below
+// it, they may have slots that Truncate has removed, and highestByEnd may lack slots that it has not removed yet.
 type chunk struct {
 	entries      []*entry
-	highestSlots []epaxos.Slot // highest slot by mode and column
-	maxEnd       string        // the highest end of an entry
-	unbounded    bool          // whether some entry is a range without an upper bound
+	highestSlots []epaxos.Slot  // highest slot by mode and column
+	highestByEnd []highestByEnd // by mode and column; nil if the entries are single keys
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
@@ -50,7 +48,7 @@ func (s *sortedEntries) add(e *entry) {
 	c := s.chunks[at]
 	position, _ := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
 	c.entries = slices.Insert(c.entries, position, e)
-	c.extendBounds(e)
+	c.noteEntry(e)
 	if len(c.entries) < chunkEntriesMax {
 		return
 	}
@@ -68,6 +66,9 @@ func (s *sortedEntries) remove(e *entry) {
 		panic("deps: an indexed entry is missing from its chunk")
 	}
 	c.entries = slices.Delete(c.entries, position, position+1)
+	for i := range c.highestByEnd {
+		c.highestByEnd[i].remove(e)
+	}
 	if len(c.entries) == 0 {
 		s.chunks = slices.Delete(s.chunks, at, at+1)
 	}
@@ -75,45 +76,47 @@ func (s *sortedEntries) remove(e *entry) {
 
 // noteInstance updates the maximums of the chunk that contains e.
 func (s *sortedEntries) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
-	highest := &s.chunks[s.chunkOf(e)].highestSlots[modeIndex(mode)*s.columnCount+column]
-	*highest = max(*highest, slot)
+	s.chunks[s.chunkOf(e)].noteInstance(e, column, slot, mode)
 }
 
-// raise raises into to the highest instances of all entries that overlap the access.
-func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
-	for _, c := range s.chunks[s.firstChunk(access):] {
-		if endsBefore(access, c.entries[0].key) {
+// raise raises into to the highest instances of all entries that overlap the group. It only visits the entries of a
+// chunk if an access ends within the chunk, or, for single keys, begins there.
+func (s *sortedEntries) raise(group accessGroup, into epaxos.Dependencies) {
+	mode := group[0].Mode
+	for _, c := range s.chunks[s.firstChunk(&group[0]):] {
+		if group = group.from(c.entries[0].key); len(group) == 0 {
 			return
 		}
-		if !c.mayReachKey(access.Key) || !c.mayHaveAbove(access.Mode, into) {
-			continue
-		}
-		if c.within(access) {
-			c.raise(access.Mode, into)
-			continue
-		}
-		for _, e := range c.entries {
-			if e.overlaps(access) {
-				e.raise(access.Mode, into)
+		first := &group[0]
+		switch {
+		case !c.mayHaveAbove(mode, into):
+		case endsBefore(first, c.entries[len(c.entries)-1].key) || s.pointsOnly && first.Key > c.entries[0].key:
+			for _, e := range c.entries {
+				if group.overlaps(e) {
+					e.raise(mode, into)
+				}
 			}
+		default:
+			c.raiseAfter(first.Key, mode, into)
 		}
 	}
 }
 
-// above appends the instances above floor of all entries that overlap the access.
+// above appends the instances above floor of all entries that overlap the group.
 func (s *sortedEntries) above(
-	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+	group accessGroup, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
-	for _, c := range s.chunks[s.firstChunk(access):] {
-		if endsBefore(access, c.entries[0].key) {
+	mode := group[0].Mode
+	for _, c := range s.chunks[s.firstChunk(&group[0]):] {
+		if group = group.from(c.entries[0].key); len(group) == 0 {
 			break
 		}
-		if !c.mayReachKey(access.Key) || !c.mayHaveAbove(access.Mode, floor) {
+		if !c.mayHaveAbove(mode, floor) {
 			continue
 		}
 		for _, e := range c.entries {
-			if e.overlaps(access) {
-				found = e.keyInstances.above(access.Mode, floor, found)
+			if group.overlaps(e) {
+				found = e.keyInstances.above(mode, floor, found)
 			}
 		}
 	}
@@ -148,32 +151,30 @@ func (s *sortedEntries) chunkOf(e *entry) int {
 
 func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columnCount)}
+	if !s.pointsOnly {
+		c.highestByEnd = make([]highestByEnd, len(c.highestSlots))
+	}
 	for _, e := range entries {
-		c.extendBounds(e)
+		c.noteEntry(e)
 	}
 	return c
 }
 
-// extendBounds updates maxEnd and highestSlots for a new entry.
-func (c *chunk) extendBounds(e *entry) {
-	switch {
-	case e.end == nil:
-		c.maxEnd = max(c.maxEnd, e.key)
-	case *e.end == "":
-		c.unbounded = true
-	default:
-		c.maxEnd = max(c.maxEnd, *e.end)
+// noteEntry updates the maximums for a new entry.
+func (c *chunk) noteEntry(e *entry) {
+	if l := &e.firstList; l.last > 0 {
+		c.noteInstance(e, int(l.column), l.last, l.mode)
 	}
-	c.raiseHighestSlots(&e.firstList)
-	for i := range e.otherLists {
-		c.raiseHighestSlots(&e.otherLists[i])
+	for _, l := range e.otherLists {
+		c.noteInstance(e, int(l.column), l.last, l.mode)
 	}
 }
 
-func (c *chunk) raiseHighestSlots(t *slotList) {
-	if t.last > 0 {
-		highest := &c.highestSlots[modeIndex(t.mode)*(len(c.highestSlots)/modesMax)+int(t.column)]
-		*highest = max(*highest, t.last)
+func (c *chunk) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
+	i := modeIndex(mode)*(len(c.highestSlots)/modesMax) + column
+	c.highestSlots[i] = max(c.highestSlots[i], slot)
+	if c.highestByEnd != nil {
+		c.highestByEnd[i].add(e, slot)
 	}
 }
 
@@ -184,14 +185,6 @@ func modeIndex(mode epaxos.Mode) int {
 		return int(epaxos.Write)
 	}
 	return int(mode)
-}
-
-// mayReachKey reports whether the chunk may have an entry that contains key or ends after it.
-func (c *chunk) mayReachKey(key string) bool { return c.unbounded || c.maxEnd >= key }
-
-// within reports whether all entries begin within the access, and thus overlap it.
-func (c *chunk) within(access *epaxos.Access) bool {
-	return access.Range && c.entries[0].key >= access.Key && !endsBefore(access, c.entries[len(c.entries)-1].key)
 }
 
 // mayHaveAbove reports whether there may be an instance above floor that does not commute with mode.
@@ -205,11 +198,17 @@ func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 	return false
 }
 
-func (c *chunk) raise(mode epaxos.Mode, into epaxos.Dependencies) {
+// raiseAfter raises into to the highest instances of the entries that end after a key. Single keys must not be before
+// that key.
+func (c *chunk) raiseAfter(key string, mode epaxos.Mode, into epaxos.Dependencies) {
 	columns := len(c.highestSlots) / modesMax
 	for i, highest := range c.highestSlots {
-		if highest > into[i%columns] && !epaxos.Mode(i/columns).CommutesWith(mode) {
-			into[i%columns] = highest
+		if highest <= into[i%columns] || epaxos.Mode(i/columns).CommutesWith(mode) {
+			continue
 		}
+		if c.highestByEnd != nil {
+			highest = c.highestByEnd[i].after(key)
+		}
+		into[i%columns] = max(into[i%columns], highest)
 	}
 }

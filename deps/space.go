@@ -61,35 +61,36 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 	}
 }
 
-func (s *spaceIndex) raise(access *epaxos.Access, into epaxos.Dependencies) {
-	if !access.Range {
-		if e := s.lookupKey(access.Key); e != nil {
-			e.raise(access.Mode, into)
-		}
-		s.sortedRanges.raise(access, into)
+func (s *spaceIndex) raise(group accessGroup, into epaxos.Dependencies) {
+	if isEmptyRange(&group[0]) {
 		return
 	}
-	if !isEmptyRange(access) {
-		s.sortEntries()
-		s.sortedKeys.raise(access, into)
-		s.sortedRanges.raise(access, into)
+	for i := range group {
+		if group[i].Range {
+			s.sortEntries()
+			s.sortedKeys.raise(group[i:i+1], into)
+		} else if e := s.lookupKey(group[i].Key); e != nil {
+			e.raise(group[i].Mode, into)
+		}
 	}
+	s.sortedRanges.raise(group, into)
 }
 
 func (s *spaceIndex) above(
-	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
+	group accessGroup, floor epaxos.Dependencies, found []epaxos.ColumnSlot,
 ) []epaxos.ColumnSlot {
-	if !access.Range {
-		if e := s.lookupKey(access.Key); e != nil {
-			found = e.above(access.Mode, floor, found)
-		}
-		return s.sortedRanges.above(access, floor, found)
-	}
-	if isEmptyRange(access) {
+	if isEmptyRange(&group[0]) {
 		return found
 	}
-	s.sortEntries()
-	return s.sortedRanges.above(access, floor, s.sortedKeys.above(access, floor, found))
+	for i := range group {
+		if group[i].Range {
+			s.sortEntries()
+			found = s.sortedKeys.above(group[i:i+1], floor, found)
+		} else if e := s.lookupKey(group[i].Key); e != nil {
+			found = e.above(group[i].Mode, floor, found)
+		}
+	}
+	return s.sortedRanges.above(group, floor, found)
 }
 
 // lookupKey returns the entry of a key, or nil.
@@ -230,12 +231,13 @@ func (e *entry) overlaps(access *epaxos.Access) bool {
 		return e.key == access.Key
 	case e.end == nil:
 		return access.Key <= e.key && !endsBefore(access, e.key)
-	case !access.Range:
-		return e.key <= access.Key && (*e.end == "" || access.Key < *e.end)
 	default:
-		return !endsBefore(access, e.key) && (*e.end == "" || access.Key < *e.end)
+		return !endsBefore(access, e.key) && e.endsAfter(access.Key)
 	}
 }
+
+// endsAfter reports whether a range ends after a key.
+func (e *entry) endsAfter(key string) bool { return *e.end == "" || key < *e.end }
 
 // endsBefore reports whether key is after the end of the access.
 func endsBefore(access *epaxos.Access, key string) bool {
