@@ -122,10 +122,6 @@ func (n *Node) handleSaveError(err error) error {
 	if errors.Is(err, storage.ErrNoSpace) {
 		n.diskFullErr = err
 		n.snapshots.DropAll(snapshots.ErrDiskFull) // the snapshots may be what fills the disk
-		p := &n.pendingReady
-		p.Messages, p.Led = slices.Clone(p.Messages), slices.Clone(p.Led)
-		p.Learned, p.Committed = slices.Clone(p.Learned), slices.Clone(p.Committed)
-		p.Proposed = slices.Clone(p.Proposed)
 		return nil
 	}
 	n.fatalErr = err
@@ -143,6 +139,10 @@ func (n *Node) takeReady() {
 	if !n.core.HasReady() {
 		return
 	}
+	// The core's slices are only valid until the next Ready, so we copy what is left of them. Usually, nothing is.
+	p := &n.pendingReady
+	p.Messages, p.Proposed, p.Led = slices.Clone(p.Messages), slices.Clone(p.Proposed), slices.Clone(p.Led)
+	p.Learned, p.Committed = slices.Clone(p.Learned), slices.Clone(p.Committed)
 	ready := n.core.Ready()
 	for i := range ready.Records {
 		if n.config.Trace != nil {
@@ -153,7 +153,6 @@ func (n *Node) takeReady() {
 		n.compactor.addRecord(ready.Records[i].ID)
 		n.unsaved.markDirty(n.now)
 	}
-	p := &n.pendingReady
 	p.MustSync = p.MustSync || ready.MustSync
 	p.Messages, p.EarlySlot = concat(p.Messages, ready.Messages), ready.EarlySlot
 	p.Learned = concat(p.Learned, ready.Learned)
@@ -163,17 +162,12 @@ func (n *Node) takeReady() {
 	n.setReadPoints(ready.Reads)
 }
 
-// concat appends b to a. In most cases, a is empty and the core's own slice can be used. If a turn is kept for later,
-// the slice must be copied.
+// concat appends b to a. In most cases, a is empty and the core's own slice can be used.
 func concat[T any](a, b []T) []T {
-	switch {
-	case len(a) == 0:
+	if len(a) == 0 {
 		return b
-	case len(b) == 0:
-		return a
-	default:
-		return append(slices.Clip(a), b...)
 	}
+	return append(a, b...)
 }
 
 // flush saves all records. The applied state is saved as well if withState is set, or if too much of it is pending.
