@@ -64,6 +64,30 @@ func (b *admissionFixture) execute() {
 	b.processReady()
 }
 
+// A command with one key and many leases is wide, and can be combined while it already has its place at the key.
+func TestCombinedWideCommandsReleaseTheirWindows(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	b := newAdmissionFixtureWith(t, limits)
+	key := epaxos.Access{Mode: epaxos.Write, Key: "k"}
+	wide := epaxos.Footprint{key}
+	for i := range 255 {
+		wide = append(wide, epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: fmt.Sprintf("%016d", i)})
+	}
+	for range limits.InFlightPerKey {
+		b.propose(epaxos.Access{Mode: epaxos.Write, Range: true, Key: "r", End: "s"})
+	}
+	for range limits.InFlightPerKey {
+		b.propose(wide...)
+	}
+	for len(b.inFlight) > 0 {
+		b.execute()
+	}
+	for i := range limits.InFlightPerKey {
+		b.propose(key, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(i)})
+	}
+	require.Len(t, b.inFlight, limits.InFlightPerKey, "the window of the key has shrunk")
+}
+
 // Rule L5: waiting commands must get their keys in the order of arrival, even if new commands keep arriving.
 func TestL5NoCommandStarves(t *testing.T) {
 	access := func(mode epaxos.Mode, key string) epaxos.Access { return epaxos.Access{Mode: mode, Key: key} }
