@@ -217,6 +217,23 @@ func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
 	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersMax)
 }
 
+// Rule U2.
+func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.setUser(wire.User{Name: "eve", Read: []string{"other/"}})
+	c.putExpiring(40*wire.TimersMax, time.Second)
+	c.execute(0, withTTL(wire.OpPut, "p/a", time.Second))
+	c.now += 2 * time.Second
+	list := c.list(2, "eve")
+	for range 10 {
+		for i := range c.nodes {
+			c.turn(i)
+		}
+	}
+	require.Equal(t, state.Forbidden, c.mustAnswer(list).Status)
+	require.Equal(t, 40*wire.TimersMax+1, c.nodes[2].Status().ExpiringKeys, "a forbidden read has caused a command")
+}
+
 // putExpiring writes the keys "0", "1" and so on with a TTL.
 func (c *testCluster) putExpiring(keys int, ttl time.Duration) {
 	const keysPerTxn = 128

@@ -327,6 +327,12 @@ func (n *Node) isDenied(r *pendingRead) bool {
 	return denied
 }
 
+// hasForbiddenKeys reports whether a read is denied because of its footprint. Unlike isDenied, it does not decode the
+// payload of other reads.
+func (n *Node) hasForbiddenKeys(r *pendingRead) bool {
+	return n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r)
+}
+
 // attemptRead requests a read point for a linearizable read, and returns true. If that has failed too often or cannot
 // succeed, it proposes the read as a command instead, and returns the error of Propose.
 func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
@@ -364,8 +370,7 @@ func (n *Node) noteStart(r *pendingRead) {
 	if !r.showsOneMoment() {
 		return
 	}
-	// Forbids comes first, because it need not decode the payload.
-	if r.denied = n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r); r.denied {
+	if r.denied = n.hasForbiddenKeys(r); r.denied {
 		return
 	}
 	if known := n.epaxos.Conflicts(r.Footprint); n.graph.ConflictsExecuted(r.Footprint, known) {
@@ -396,9 +401,9 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 }
 
 // readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied
-// shows no keys.
+// shows no keys, and must cause no command (rule U2).
 func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
-	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly &&
+	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly && !n.hasForbiddenKeys(r) &&
 		n.awaitsExpiry(r.User, r.Footprint, &r.expiry) && !n.isDenied(r)
 }
 
@@ -470,6 +475,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		}
 	}
+	clear(n.reads.waiting[len(waiting):])
 	n.reads.waiting = waiting
 	return aborted
 }
