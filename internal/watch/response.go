@@ -40,7 +40,7 @@ type responseBuilder struct {
 	rangeEnd          string // end of the range whose changes we return
 	bytes             int
 	scannedKeys       int                 // number of keys read
-	visitCount        int                 // number of entries and changes of the journal that were visited
+	visitCount        int                 // entries and changes of the journal, and runs of tokens, that were visited
 	completeInstances []epaxos.InstanceID // instances of which the response contains all changes
 }
 
@@ -63,6 +63,7 @@ func (b *responseBuilder) build() pollOutcome {
 	}
 	token := p.Token
 	b.rangeEnd = p.End
+	b.visitCount += token.Delivered.RunCount()
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
 		// changes, because the token says that it already has them. So we wait until this replica has executed them.
@@ -199,7 +200,6 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	token.Delivered.Merge(&executed)
 	if index > 0 {
 		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
-
 			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: uint32(index)}
 			return false
 		})
@@ -234,11 +234,13 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 		shorter := delivered.Clone()
 		shorter.Merge(&s.executedBefore)
+		b.visitCount += shorter.RunCount()
 		if !b.journal.fitsInToken(&shorter) {
 			continue
 		}
 		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
+		b.visitCount += retry.visitCount
 		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
 			return outcomeStall // all changes that the client needs come after the gap
 		}

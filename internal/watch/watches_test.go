@@ -201,6 +201,29 @@ func TestScansWithoutResultsCount(t *testing.T) {
 	}
 }
 
+// pollWithGaps returns a poll whose token has gaps that never close. It is too large for a response.
+func pollWithGaps(id epaxos.ProposalID, gaps int) Poll {
+	p := pollOf(id, "k", "")
+	for i := range epaxos.Slot(gaps) {
+		p.Token.Delivered.Add(2, 2+2*i)
+	}
+	return p
+}
+
+func TestLargeTokensCountAsWork(t *testing.T) {
+	const polls, gaps, segments = 8, 6000, 20
+	w := newTestWatches(polls)
+	for slot := range epaxos.Slot(segments * segmentEntriesMax) {
+		w.Executed(1, slot+1, nil)
+	}
+	w.Executed(1, segments*segmentEntriesMax+1, putOf("k", 1))
+	for id := range epaxos.ProposalID(polls) {
+		require.NoError(t, w.Open(pollWithGaps(id, gaps)))
+	}
+	require.Empty(t, serve(t, w))
+	require.True(t, w.HasWork(), "one turn has copied %d runs", polls*gaps*segments)
+}
+
 func TestStalledPollsRarelyAllocate(t *testing.T) {
 	const polls = 1000
 	w := newTestWatches(polls)
