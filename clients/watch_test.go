@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -92,7 +91,7 @@ func (wr *watchReplica) propose(request gateway.Request, done func(gateway.Answe
 	case request.Kind != wire.RequestWatch:
 		answer := wc.machine.execute(&request)
 		for len(wc.changesBySlot) < int(wc.machine.slot) {
-			wc.changesBySlot = append(wc.changesBySlot, slices.Clone(wc.machine.state.TakeChanges()))
+			wc.changesBySlot = append(wc.changesBySlot, wc.machine.state.TakeChanges())
 			for _, one := range wc.watchReplicas {
 				one.execute()
 			}

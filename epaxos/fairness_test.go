@@ -88,6 +88,17 @@ func TestCombinedWideCommandsReleaseTheirWindows(t *testing.T) {
 	require.Len(t, b.inFlight, limits.InFlightPerKey, "the window of the key has shrunk")
 }
 
+func TestReadyKeepsNoOldCommands(t *testing.T) {
+	b := newAdmissionFixture(t)
+	b.propose(epaxos.Access{Mode: epaxos.Write, Key: "k"})
+	for range 2 { // there are two sets of buffers
+		ready := b.replica.Ready()
+		for _, old := range ready.Records[:cap(ready.Records)] {
+			require.Zero(t, old)
+		}
+	}
+}
+
 // Rule L5: waiting commands must get their keys in the order of arrival, even if new commands keep arriving.
 func TestL5NoCommandStarves(t *testing.T) {
 	access := func(mode epaxos.Mode, key string) epaxos.Access { return epaxos.Access{Mode: mode, Key: key} }

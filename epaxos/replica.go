@@ -360,13 +360,19 @@ func (r *Replica) Ready() Ready {
 	}
 	ready, spare := r.ready, r.spareReady
 	r.ready = Ready{
-		Records: spare.Records[:0], Messages: spare.Messages[:0],
-		Learned: spare.Learned[:0], Committed: spare.Committed[:0], Proposed: spare.Proposed[:0], Led: spare.Led[:0],
-		Reads: spare.Reads[:0],
+		Records: emptied(spare.Records), Messages: emptied(spare.Messages), Learned: emptied(spare.Learned),
+		Committed: emptied(spare.Committed), Proposed: emptied(spare.Proposed), Led: emptied(spare.Led),
+		Reads: emptied(spare.Reads),
 	}
 	r.spareReady = ready
 	r.turnNumber++
 	return ready
+}
+
+// emptied returns a buffer for reuse, which no longer keeps the commands of its elements in memory.
+func emptied[T any](buffer []T) []T {
+	clear(buffer)
+	return buffer[:0]
 }
 
 // HasReady reports whether Ready would return any work.

@@ -84,7 +84,7 @@ func (t *keyTable) allocate() *keyEntry {
 			k.lists[i].slotList = slotList{}
 		}
 	}
-	// Truncate the slice, but keep the memory of the lists in it.
+	//lint:retained listFor reuses the memory of the lists, which are empty and small
 	k.lists = k.lists[:0]
 	return k
 }
@@ -157,7 +157,7 @@ func (l *slotList) remove(v *vertex) bool {
 			l.visitedEnd--
 		}
 	case len(l.vertices) == l.head+1:
-		l.vertices[l.head] = nil
+		clear(l.vertices[l.head:])
 		l.vertices, l.head = l.vertices[:0], 0
 		l.startSearch(l.searchID)
 	default:

@@ -38,6 +38,7 @@ func (g *Graph) search(root *vertex) {
 			stopped = g.visit(next)
 		}
 	}
+	clear(g.path)
 	g.path = g.path[:0]
 }
 
@@ -65,7 +66,7 @@ func (g *Graph) visit(v *vertex) (stopped bool) {
 		if c := &g.columns[i]; slotAt(v.deps, i) > c.knownUpTo {
 			c.gapWaiters.push(v.deps[i], v)
 			v.awaitsUnknownSlot, v.state = true, waiting
-			g.stack = g.stack[:len(g.stack)-1]
+			g.stack = slices.Delete(g.stack, len(g.stack)-1, len(g.stack))
 			v.delay = v.delay.beginWait(g.membership.ID(i, c.knownUpTo+1), g.now)
 			g.blockStackOn(v)
 			return true
@@ -168,7 +169,7 @@ func (g *Graph) nextWideCandidate(f *searchFrame) *vertex {
 // together with the vertices above it on the stack.
 func (g *Graph) finishVisit() {
 	v := g.path[len(g.path)-1].vertex
-	g.path = g.path[:len(g.path)-1]
+	g.path = slices.Delete(g.path, len(g.path)-1, len(g.path))
 	if v.lowLink == v.index {
 		g.orderComponent(int(v.index))
 		return
@@ -217,12 +218,12 @@ func (g *Graph) blockStackOn(dependency *vertex) {
 	if end.vertex.awaitsUnknownSlot {
 		missing = end.vertex.delay.CurrentBlocker
 	}
-	for i, v := range g.stack {
+	for _, v := range g.stack {
 		v.state, v.waitsFor, v.root = waiting, dependency, end
 		v.delay = v.delay.beginWait(missing, g.now)
 		dependency.waiters = append(dependency.waiters, v)
-		g.stack[i] = nil
 	}
+	clear(g.stack)
 	g.stack = g.stack[:0]
 }
 
@@ -262,7 +263,6 @@ func (v *vertex) isMissing() bool { return v.state == undecided || v.awaitsUnkno
 // The loop ends because waiting vertices form trees: a vertex only starts to wait for a blocked one, and the chain of a
 // blocked vertex never contains a vertex of the current search.
 func (g *Graph) isBlocked(v *vertex) bool {
-	g.chainBuffer = g.chainBuffer[:0]
 	for v.unblockedInSearch != g.searchID {
 		switch {
 		case v.isMissing():
@@ -283,13 +283,14 @@ func (g *Graph) isBlocked(v *vertex) bool {
 }
 
 // compressChain sets the root of all vertices in chainBuffer to end, so that the chain is not followed again. A zero
-// end marks them as not blocked in this search.
+// end marks them as not blocked in this search. It empties chainBuffer.
 func (g *Graph) compressChain(end waitRoot) {
-	for i, v := range g.chainBuffer {
+	for _, v := range g.chainBuffer {
 		v.root = end
 		if end.vertex == nil {
 			v.unblockedInSearch = g.searchID
 		}
-		g.chainBuffer[i] = nil
 	}
+	clear(g.chainBuffer)
+	g.chainBuffer = g.chainBuffer[:0]
 }

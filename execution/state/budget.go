@@ -198,5 +198,7 @@ func (s *State) rollBack() {
 
 func (u *undoLog) reset() {
 	clear(u.writes)
+	clear(u.usageChanges)
+	clear(u.timers)
 	u.active, u.writes, u.usageChanges, u.timers = false, u.writes[:0], u.usageChanges[:0], u.timers[:0]
 }

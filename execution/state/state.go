@@ -222,6 +222,7 @@ func (s *State) TakeWrites() []Write {
 		writes[i] = Write{Key: []byte(c.key), Value: c.value, Delete: !c.found}
 		c.dirty, c.saving = false, true
 	}
+	clear(s.saving)
 	s.saving, s.dirty = s.dirty, s.saving[:0]
 	s.pendingBytes = 0
 	return writes
@@ -232,13 +233,13 @@ func (s *State) MarkSaved() {
 	if len(s.saving) > 0 {
 		s.unsavedCopy = nil
 	}
-	for i, c := range s.saving {
+	for _, c := range s.saving {
 		c.saving = false
 		if !c.dirty {
 			s.addToLRU(c)
 		}
-		s.saving[i] = nil
 	}
+	clear(s.saving)
 	s.saving = s.saving[:0]
 	s.evict()
 }
@@ -328,11 +329,10 @@ func (s *State) evict() {
 // RecordChanges starts to record changes. From now on, the caller must call TakeChanges regularly.
 func (s *State) RecordChanges() { s.tracksChanges = true }
 
-// TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas
-// the keys and values can be kept.
+// TakeChanges returns the changes since the last call, in order. The caller owns the slice.
 func (s *State) TakeChanges() []execution.Change {
 	changes := s.changes
-	s.changes = s.changes[:0]
+	s.changes = nil
 	return changes
 }
 

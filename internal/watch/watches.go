@@ -162,7 +162,7 @@ const (
 	servePollsMax  = 1024
 	serveBytesMax  = 2 << 20
 	serveScanMax   = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
-	serveVisitsMax = 1 << 18     // entries and changes of the journal
+	serveVisitsMax = 1 << 18     // entries and changes of the journal, and runs of tokens
 )
 
 // Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
@@ -176,6 +176,8 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 	var budget share.Budget
 	var b responseBuilder // reused, because it escapes to the heap and stalled polls come back in every turn
 	due := slices.Concat(w.runnable, w.stalledPolls)
+	clear(w.runnable)
+	clear(w.stalledPolls)
 	w.runnable, w.stalledPolls = w.runnable[:0], w.stalledPolls[:0]
 	for _, p := range due {
 		if w.open[p.ID] != p {

@@ -224,6 +224,14 @@ func TestLargeTokensCountAsWork(t *testing.T) {
 	require.True(t, w.HasWork(), "one turn has copied %d runs", polls*gaps*segments)
 }
 
+func TestEndedPollsAreNotKept(t *testing.T) {
+	w := newTestWatches(1)
+	w.Executed(1, 1, putOf("k", 1))
+	require.NoError(t, w.Open(pollOf(1, "k", "")))
+	require.Len(t, serve(t, w), 1)
+	require.Nil(t, w.stalledPolls[:1][0])
+}
+
 func TestStalledPollsRarelyAllocate(t *testing.T) {
 	const polls = 1000
 	w := newTestWatches(polls)

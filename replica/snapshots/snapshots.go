@@ -158,7 +158,7 @@ func (r *Registry) DropPending(reason error) {
 	for _, s := range r.pending {
 		r.recordDrop(s.id, reason)
 	}
-	r.pending = r.pending[:0]
+	r.pending = nil
 }
 
 // drop drops all snapshots that match a condition.
@@ -229,7 +229,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
-	r.pending = r.pending[:0]
+	r.pending = nil
 }
 
 // Status describes a snapshot for operators.

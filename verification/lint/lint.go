@@ -89,7 +89,7 @@ func Check(sources []Source, resolve Resolver) []Finding {
 			c.checkGoFile(source)
 		}
 	}
-	c.checkMapOrder(resolve)
+	c.checkWithTypes(resolve)
 	slices.SortStableFunc(c.findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
 	})

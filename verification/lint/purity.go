@@ -130,8 +130,8 @@ func (c *checker) checkSelector(f goFile, n *ast.SelectorExpr, aliases map[strin
 // orderedDirective marks a range over a map if the result does not depend on the order. The reason must follow it.
 const orderedDirective = "//lint:ordered "
 
-// checkMapOrder reports ranges over maps in the pure packages. We need type information for this.
-func (c *checker) checkMapOrder(resolve Resolver) {
+// checkWithTypes applies the rules for the pure packages that need type information.
+func (c *checker) checkWithTypes(resolve Resolver) {
 	for _, dir := range purePackages {
 		var files []*ast.File
 		var sources []goFile
@@ -149,10 +149,12 @@ func (c *checker) checkMapOrder(resolve Resolver) {
 		_, _ = conf.Check(Module+"/"+dir, c.fset, files, info)
 		for _, f := range sources {
 			c.checkRangeLoops(f, info)
+			c.checkReusedSlices(f, info)
 		}
 	}
 }
 
+// checkRangeLoops reports ranges over maps.
 func (c *checker) checkRangeLoops(f goFile, info *types.Info) {
 	ast.Inspect(f.syntax, func(node ast.Node) bool {
 		n, ok := node.(*ast.RangeStmt)
@@ -164,7 +166,7 @@ func (c *checker) checkRangeLoops(f goFile, info *types.Info) {
 			c.addFindingAt(f, n, "map order", "the type of the range expression is unknown: check that the package compiles")
 			return true
 		}
-		if !isMapType(typ) || c.hasOrderedDirective(f, n) {
+		if !isMapType(typ) || c.hasDirective(f, n, orderedDirective) {
 			return true
 		}
 		c.addFindingAt(f, n, "map order", "the order of a map is random: use a sorted slice, or put %q "+
@@ -194,11 +196,11 @@ func isMapType(typ types.Type) bool {
 	return isMap
 }
 
-// hasOrderedDirective reports whether the line before a loop contains orderedDirective and a reason.
-func (c *checker) hasOrderedDirective(f goFile, n *ast.RangeStmt) bool {
+// hasDirective reports whether the line before a node contains a directive and a reason.
+func (c *checker) hasDirective(f goFile, n ast.Node, directive string) bool {
 	for _, group := range f.syntax.Comments {
 		for _, comment := range group.List {
-			reason, marked := strings.CutPrefix(comment.Text, orderedDirective)
+			reason, marked := strings.CutPrefix(comment.Text, directive)
 			if marked && strings.TrimSpace(reason) != "" && c.line(comment.Pos()) == c.line(n.Pos())-1 {
 				return true
 			}
