@@ -40,6 +40,9 @@ var attacks = []attack{
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
 	{"nested-ranges", nil, []flood{nestedRanges, writes}},
+	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
+	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
+	{"large-tokens", fillJournal, []flood{largeTokens}},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"hot-key", putLargeValue, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
@@ -215,6 +218,57 @@ func deleteKeys(count, keepEvery int) func(*rawConn) {
 			}
 		}
 	}
+}
+
+// broadRanges fills the conflict index with short ranges that it does not execute, and a few broad ones between them.
+var broadRanges = commands(4, func(*rawConn) wire.Op {
+	op := txn(wire.RangesMax, func(int) wire.Op {
+		key := randomKey(16)
+		return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(key), End: []byte(key + "0")}
+	})
+	op.Compares = []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal, Version: 9, Key: []byte("a/none")}}
+	for range 4 {
+		op.Compares = append(op.Compares,
+			wire.Compare{Target: wire.CompareCount, Relation: wire.Less, Key: []byte(randomKey(16)), End: []byte("a0")})
+	}
+	return op
+})
+
+var (
+	manyGets = flood{conns: 1, depth: 1, request: func(*rawConn) wire.ClientRequest {
+		return read(wire.Linearizable, txn(4000, func(int) wire.Op { return get(randomKey(17)) }))
+	}}
+	singleGets = flood{conns: 1, depth: 1024, request: always(read(wire.Linearizable, get("a/z")))}
+)
+
+// shrinkingTxns sends transactions that get shorter, and end with a large value. A reused buffer would keep them all.
+func shrinkingTxns() flood {
+	var sent atomic.Int64
+	return commands(1, func(*rawConn) wire.Op {
+		op := txn(700-int(sent.Add(1)%700), func(int) wire.Op { return put("a/small", 0) })
+		op.Then = append(op.Then, put("a/large", wire.ValueMax))
+		return op
+	})
+}
+
+// largeTokens sends polls whose tokens are too large for a response, so that they stall.
+var largeTokens = flood{conns: 1, depth: 150, request: func(c *rawConn) wire.ClientRequest {
+	poll := wire.WatchRequest{From: []byte("a/"), End: []byte("a0")}
+	token := wire.WatchToken{HistoryID: c.hello.HistoryID, RangeHash: wire.RangeHash(poll.From, poll.End)}
+	token.Delivered.Epoch = c.hello.Epoch
+	for i := range epaxos.Slot(6000) {
+		token.Delivered.Add(1, 1<<40+2*i)
+	}
+	poll.Token = wire.AppendWatchToken(nil, &token)
+	return wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)}
+}}
+
+// fillJournal executes 20,000 commands without changes, and then changes a key.
+func fillJournal(c *rawConn) {
+	for range 40 {
+		mustDo(c, slices.Repeat([]wire.ClientRequest{command(txn(0, nil))}, 500)...)
+	}
+	mustDo(c, command(put("a/watched", 1)))
 }
 
 // deleteLongKeys leaves 250 short keys, each followed by 31 long deleted ones.
