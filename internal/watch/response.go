@@ -40,7 +40,7 @@ type responseBuilder struct {
 	rangeEnd          string // end of the range whose changes we return
 	bytes             int
 	scannedKeys       int                 // number of keys read
-	visitCount        int                 // entries and changes of the journal, and runs of tokens, that were visited
+	visitCount        int                 // entries and changes of the journal, and gaps in tokens, that were visited
 	completeInstances []epaxos.InstanceID // instances of which the response contains all changes
 }
 

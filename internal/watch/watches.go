@@ -55,6 +55,7 @@ type Watches struct {
 	waiting      pollIndex // polls that wait for a change
 	runnable     []*poll   // Serve checks them again, because there may be changes
 	stalledPolls []*poll   // polls that wait until other commands are executed
+	progress     uint64    // grows whenever something is executed or an epoch begins
 }
 
 // poll is an open poll.
@@ -66,8 +67,9 @@ type poll struct {
 	wrongHistory     bool // whether the token belongs to another history
 	deliveredOmitted bool // whether Token.Delivered was cleared; it stands for all before journalPosition
 	state            pollState
-	falseMatches     int // number of changes that wakePolls has compared it with since it began to wait
-	listIndex        int // index in its list of pollIndex.byPrefix, while it waits
+	stalledAt        uint64 // Watches.progress when it last stalled, or 0; it stalls again unless this has grown
+	falseMatches     int    // number of changes that wakePolls has compared it with since it began to wait
+	listIndex        int    // index in its list of pollIndex.byPrefix, while it waits
 }
 
 type pollState uint8
@@ -82,7 +84,7 @@ const (
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, waiting: newPollIndex(),
+		open: map[epaxos.ProposalID]*poll{}, waiting: newPollIndex(), progress: 1,
 	}
 }
 
@@ -94,11 +96,15 @@ func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalI
 }
 
 // BeginEpoch continues the journal in the next epoch. Open polls stay open.
-func (w *Watches) BeginEpoch(epoch epaxos.Epoch) { w.journal.beginEpoch(epoch) }
+func (w *Watches) BeginEpoch(epoch epaxos.Epoch) {
+	w.journal.beginEpoch(epoch)
+	w.progress++
+}
 
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
 // calls for the same instance have no effect.
 func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) {
+	w.progress++
 	if !w.journal.add(replica, slot, changes) || len(w.open) == 0 {
 		return
 	}
@@ -162,7 +168,7 @@ const (
 	servePollsMax  = 1024
 	serveBytesMax  = 2 << 20
 	serveScanMax   = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
-	serveVisitsMax = 1 << 18     // entries and changes of the journal, and runs of tokens
+	serveVisitsMax = 1 << 18     // entries and changes of the journal, and gaps in tokens
 )
 
 // Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
@@ -183,6 +189,10 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 		if w.open[p.ID] != p {
 			continue
 		}
+		if p.stalledAt == w.progress && p.CanBegin == nil {
+			w.stalledPolls = append(w.stalledPolls, p)
+			continue
+		}
 		if !budget.Allows(p.User) {
 			w.runnable = append(w.runnable, p)
 			continue
@@ -197,7 +207,7 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 		case outcome == outcomeWait:
 			w.wait(p)
 		case outcome == outcomeStall:
-			p.state = pollStalled
+			p.state, p.stalledAt = pollStalled, w.progress
 			w.stalledPolls = append(w.stalledPolls, p)
 		default:
 			delete(w.open, p.ID)

@@ -222,6 +222,10 @@ func TestLargeTokensCountAsWork(t *testing.T) {
 	}
 	require.Empty(t, serve(t, w))
 	require.True(t, w.HasWork(), "one turn has copied %d runs", polls*gaps*segments)
+	for range polls {
+		serve(t, w)
+	}
+	require.False(t, w.HasWork(), "stalled polls are checked again although nothing was executed")
 }
 
 func TestEndedPollsAreNotKept(t *testing.T) {
