@@ -31,9 +31,9 @@
 //
 // # Guarantees
 //
-//	I1  Raise and Above agree with epaxos.Footprint.Interferes for all inserted instances that were
-//	    not removed: they return exactly the interfering instances.
-//	I2  The results do not depend on the order of Insert or on how often an instance is inserted.
+//	I1  Raise and Above agree with epaxos.Footprint.Interferes for all instances above the floor
+//	    of Truncate: they return exactly the interfering instances.
+//	I2  These results do not depend on the order of Insert or on how often an instance is inserted.
 //	I3  Only Truncate removes instances.
 //
 // # What the index does not know

@@ -13,6 +13,7 @@ import (
 // Invariant: the ends ascend strictly, and the slots descend strictly.
 type highestByEnd []rangeSlot
 
+// rangeSlot is a range and the slot of an instance that uses it.
 type rangeSlot struct {
 	entry *entry
 	slot  epaxos.Slot

@@ -98,7 +98,7 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 		return nil
 	}
 	found := x.globalInstances.above(epaxos.Everything, floor, nil)
-	for _, group := range groupAccesses(footprint) {
+	for _, group := range groupAccesses(footprint) { // always, or ranges that overlap would find each key many times
 		access := &group[0]
 		if access.Mode == epaxos.Everything {
 			return x.allAbove(floor)

@@ -18,12 +18,12 @@ type sortedEntries struct {
 
 // chunk contains neighbouring entries.
 //
-// Invariants: entries is sorted and not empty. highestSlots and highestByEnd are exact above the floor. At or below
-// it, they may have slots that Truncate has removed, and highestByEnd may lack slots that it has not removed yet.
+// Invariants: entries is sorted and not empty. highestSlots and rangeSlots are exact above the floor. At or below
+// it, they may have slots that Truncate has removed, and rangeSlots may lack slots that it has not removed yet.
 type chunk struct {
 	entries      []*entry
 	highestSlots []epaxos.Slot  // highest slot by mode and column
-	highestByEnd []highestByEnd // by mode and column; nil if the entries are single keys
+	rangeSlots   []highestByEnd // by mode and column; nil if the entries are single keys
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
@@ -66,8 +66,8 @@ func (s *sortedEntries) remove(e *entry) {
 		panic("deps: an indexed entry is missing from its chunk")
 	}
 	c.entries = slices.Delete(c.entries, position, position+1)
-	for i := range c.highestByEnd {
-		c.highestByEnd[i].remove(e)
+	for i := range c.rangeSlots {
+		c.rangeSlots[i].remove(e)
 	}
 	if len(c.entries) == 0 {
 		s.chunks = slices.Delete(s.chunks, at, at+1)
@@ -87,17 +87,17 @@ func (s *sortedEntries) raise(group accessGroup, into epaxos.Dependencies) {
 		if group = group.from(c.entries[0].key); len(group) == 0 {
 			return
 		}
-		first := &group[0]
-		switch {
-		case !c.mayHaveAbove(mode, into):
-		case endsBefore(first, c.entries[len(c.entries)-1].key) || s.pointsOnly && first.Key > c.entries[0].key:
-			for _, e := range c.entries {
-				if group.overlaps(e) {
-					e.raise(mode, into)
-				}
+		if !c.mayHaveAbove(mode, into) {
+			continue
+		}
+		if c.hasMaximumsFor(&group[0]) {
+			c.raise(&group[0], into) // an entry that overlaps a later access also overlaps this one
+			continue
+		}
+		for _, e := range c.entries {
+			if group.overlaps(e) {
+				e.raise(mode, into)
 			}
-		default:
-			c.raiseAfter(first.Key, mode, into)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func (s *sortedEntries) chunkOf(e *entry) int {
 func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columnCount)}
 	if !s.pointsOnly {
-		c.highestByEnd = make([]highestByEnd, len(c.highestSlots))
+		c.rangeSlots = make([]highestByEnd, len(c.highestSlots))
 	}
 	for _, e := range entries {
 		c.noteEntry(e)
@@ -173,8 +173,8 @@ func (c *chunk) noteEntry(e *entry) {
 func (c *chunk) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
 	i := modeIndex(mode)*(len(c.highestSlots)/modesMax) + column
 	c.highestSlots[i] = max(c.highestSlots[i], slot)
-	if c.highestByEnd != nil {
-		c.highestByEnd[i].add(e, slot)
+	if c.rangeSlots != nil {
+		c.rangeSlots[i].add(e, slot)
 	}
 }
 
@@ -198,16 +198,22 @@ func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 	return false
 }
 
-// raiseAfter raises into to the highest instances of the entries that end after a key. Single keys must not be before
-// that key.
-func (c *chunk) raiseAfter(key string, mode epaxos.Mode, into epaxos.Dependencies) {
+// hasMaximumsFor reports whether the maximums are sufficient for an access. All entries must begin before it ends.
+// Ranges then overlap it if they end after its key. Single keys have no such list, so they must all be within it.
+func (c *chunk) hasMaximumsFor(access *epaxos.Access) bool {
+	first, last := c.entries[0], c.entries[len(c.entries)-1]
+	return !endsBefore(access, last.key) && (c.rangeSlots != nil || access.Key <= first.key)
+}
+
+// raise raises into to the highest instances that interfere with an access, for which hasMaximumsFor must be true.
+func (c *chunk) raise(access *epaxos.Access, into epaxos.Dependencies) {
 	columns := len(c.highestSlots) / modesMax
 	for i, highest := range c.highestSlots {
-		if highest <= into[i%columns] || epaxos.Mode(i/columns).CommutesWith(mode) {
+		if highest <= into[i%columns] || epaxos.Mode(i/columns).CommutesWith(access.Mode) {
 			continue
 		}
-		if c.highestByEnd != nil {
-			highest = c.highestByEnd[i].after(key)
+		if c.rangeSlots != nil {
+			highest = c.rangeSlots[i].after(access.Key)
 		}
 		into[i%columns] = max(into[i%columns], highest)
 	}

@@ -145,7 +145,7 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 			break
 		}
 		key.queue.pop()
-		for _, w := range next.windows[next.windowsAcquired:] {
+		for _, w := range next.windows[next.windowsAcquired:] { // it already holds the earlier ones
 			r.admission.enterWindow(w) // leadGroup replaces the windows of all commands by those of the combined one
 		}
 		r.admission.markAdmitted(next)

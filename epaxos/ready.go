@@ -14,7 +14,7 @@ type ConflictIndex interface {
 	Above(footprint Footprint, floor Dependencies) []ColumnSlot
 	// Truncate removes instances up to floor, which must never decrease. One call only looks at the given number of keys
 	// and ranges, and the next call continues there. It returns true when it has reached the end of a pass through the
-	// index. For removed instances, Raise may return any value up to the floor.
+	// index. Raise and Above are only exact above the floor; below it, Raise may return any value up to the floor.
 	Truncate(floor Dependencies, entries int) (done bool)
 	// Len returns the number of distinct keys and ranges.
 	Len() int
