@@ -328,7 +328,7 @@ func (n *Node) isDenied(r *pendingRead) bool {
 }
 
 // hasForbiddenKeys reports whether a read is denied because of its footprint. Unlike isDenied, it does not decode the
-// payload of other reads.
+// payload if the footprint is allowed. So it is cheaper, but misses a read that is denied for another reason.
 func (n *Node) hasForbiddenKeys(r *pendingRead) bool {
 	return n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r)
 }

@@ -64,10 +64,11 @@ func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 }
 
 // Save persists the records that the messages and decisions of this turn rely on. It returns the messages that can be
-// sent now, which are valid until the next call. While the disk is full, no messages are returned, and the turn is
+// sent now, which are valid until Execute is called. While the disk is full, no messages are returned, and the turn is
 // kept for the next call. An error is final.
 func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 	n.advanceClock(now)
+	n.proposedInstances = nil
 	n.takeReady()
 	if n.fatalErr != nil {
 		return nil, n.fatalErr

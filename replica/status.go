@@ -132,5 +132,5 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 }
 
 // Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is
-// valid until the next Save.
+// valid until Execute is called.
 func (n *Node) Proposed() []epaxos.Proposed { return n.proposedInstances }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -130,6 +131,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 		sim.markTriggered(fault)
 		return
 	}
+	unsent := slices.Clone(messages[sent:]) // messages is only valid until Execute
 	answers, err := h.node.Execute(sim.localTime(i))
 	if fault := h.crashFault; err == nil && fault != nil && fault.Kind == CrashAfterAnswer &&
 		sim.shouldTrigger(fault, anyFast(answers)) {
@@ -138,7 +140,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 		sim.markTriggered(fault)
 		return
 	}
-	sim.network.send(i, header, messages[sent:])
+	sim.network.send(i, header, unsent)
 	sim.handleAnswers(i, answers)
 	if err != nil {
 		sim.onNodeError(i, err)
