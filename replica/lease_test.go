@@ -41,6 +41,49 @@ func (c *testCluster) exists(i int, key string) bool {
 	return c.execute(i, wire.Op{Kind: wire.OpGet, Key: []byte(key)}).Found
 }
 
+// grantFullLeases returns leases that are granted at the same time, each with as many keys as it may have.
+func (c *testCluster) grantFullLeases(count int, ttl time.Duration) (leases []epaxos.SessionID) {
+	for range count {
+		lease := sessionOf(c.lastProposal + 1)
+		c.proposeSessionOp(0, lease, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())})
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range wire.LeaseKeysMax {
+			txn.Then = append(txn.Then, putWithLease(fmt.Sprint(len(leases), "/", i), lease))
+		}
+		require.Equal(c.t, wire.OpOK, c.execute(0, txn).Status)
+		leases = append(leases, lease)
+	}
+	return leases
+}
+
+func TestFullLeasesExpireInParts(t *testing.T) {
+	const leases = 10
+	c := newTestCluster(t, 1)
+	c.grantFullLeases(leases, time.Second)
+	for c.nodes[0].Status().Leases == leases {
+		c.runFor(10 * time.Millisecond)
+	}
+	require.Equal(t, leases-2, c.nodes[0].Status().Leases, "violation of boundedness: too many keys expire at once")
+	c.runFor(time.Second)
+	require.Zero(t, c.nodes[0].Status().Leases, "violation of progress: leases are left")
+}
+
+// A transaction that names many leases must not make one turn read the keys of all of them.
+func TestCleanUpOfLeasesIsPaced(t *testing.T) {
+	const leases = 40
+	c := newTestCluster(t, 1)
+	txn := wire.Op{Kind: wire.OpTxn}
+	for _, lease := range c.grantFullLeases(leases, time.Hour) {
+		txn.Else = append(txn.Else, putWithLease("unused", lease))
+	}
+	for range wire.LeaseKeysMax / 8 {
+		before := c.nodes[0].State().Work()
+		c.submitOp(0, txn, wire.Linearizable)
+		c.turn(0)
+		require.Less(t, c.nodes[0].State().Work()-before, uint64(leases*wire.LeaseKeysMax/2))
+	}
+}
+
 // A lease must not become full if keys are attached to it and deleted all the time.
 func TestLeaseDoesNotBecomeFull(t *testing.T) {
 	c := newTestCluster(t, 3)

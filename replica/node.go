@@ -260,7 +260,9 @@ func (n *Node) Tick(now time.Duration) {
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again
-		n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.proposeSessionOp)
+		if err := n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.proposeSessionOp); err != nil {
+			n.fatalErr = fmt.Errorf("end silent sessions: %w", err)
+		}
 		if err := n.compareStates(); err != nil {
 			n.fatalErr = err
 		}

@@ -50,13 +50,18 @@ const (
 	expiryRetryDelay = 5 * time.Second
 	// takeoverDelayMax limits the delay per rank before a voter proposes to end a session.
 	takeoverDelayMax = time.Second
-	// expiriesInFlightMax limits the sessions of one user whose end we have proposed. If thousands expire at once, they
-	// must neither fill the queue nor delay the end of other users' leases.
-	expiriesInFlightMax = 256
+	// expiringKeysMax limits the keys of the sessions of one user whose end we have proposed. If thousands expire at once,
+	// they must neither keep the replicas busy nor delay the end of other users' leases. A session counts as at least
+	// keysPerSession keys, and as one for every bytesPerKey bytes of their names.
+	expiringKeysMax = 1024
+	keysPerSession  = 4
+	bytesPerKey     = wire.LeaseBytesMax / wire.LeaseKeysMax
 	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease is cleaned up. It
 	// must be half full and contain at least detachedKeysMin keys that are no longer attached.
 	cleanUpKeysMin  = wire.LeaseKeysMax / 2
 	detachedKeysMin = wire.LeaseKeysMax / 16
+	// cleanUpScansMax limits the lists that one turn reads for this. A single command can name thousands of leases.
+	cleanUpScansMax = 4
 )
 
 // Tracker keeps track of when each session was last active on this replica. If a client has been silent for too
@@ -88,6 +93,9 @@ type sessionTimer struct {
 	version  uint64
 	activeAt time.Duration
 	retryAt  time.Duration // we do not propose to end the session again before this time
+
+	proposedAt   time.Duration // when we last proposed to end the session
+	expiringKeys int           // what this proposal counts towards expiringKeysMax
 
 	recordedBytes      int // bytes of its records
 	newlyAttachedCount int // keys that we have attached since we last examined the list
@@ -250,9 +258,9 @@ func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
 
 // ProposeExpiry proposes to end the sessions that have been silent for too long. Replicas do this in the order of their
 // rank, so that usually only one of them has to.
-func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) {
+func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) error {
 	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
-		return
+		return nil
 	}
 	if t.scannedAt == 0 {
 		//lint:ordered each entry is handled independently
@@ -262,11 +270,11 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 	}
 	t.scannedAt, t.expiryNear = now, false
 	var silent []epaxos.SessionID
-	proposed := map[string]int{}
+	expiringKeys := map[string]int{} // by user
 	//lint:ordered the results are sorted below
 	for id, timer := range t.open {
-		if timer.retryAt > now {
-			proposed[timer.user]++
+		if timer.retryAt > now && now-timer.proposedAt < expiryRetryDelay { // an older proposal may be lost
+			expiringKeys[timer.user] += timer.expiringKeys
 		}
 		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
 		if now > ends {
@@ -278,15 +286,23 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 	slices.SortFunc(silent, epaxos.SessionID.Compare)
 	for _, id := range silent {
 		timer := t.open[id]
-		if proposed[timer.user]++; proposed[timer.user] > expiriesInFlightMax {
+		if expiringKeys[timer.user] >= expiringKeysMax {
 			t.expiryNear = true
 			continue
 		}
-		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
-			return // we try again in the next interval
+		session, _, err := t.state.Session(id)
+		if err != nil {
+			return err
 		}
+		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
+			break // we try again in the next interval
+		}
+		timer.proposedAt = now
+		timer.expiringKeys = int(max(keysPerSession, session.KeyCount, session.KeyBytes/bytesPerKey))
+		expiringKeys[timer.user] += timer.expiringKeys
 		timer.retryAt = now + max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
 	}
+	return nil
 }
 
 // countAttached counts the keys that a command of this replica attaches to leases.
@@ -301,19 +317,22 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 		if timer == nil {
 			continue
 		}
-		if timer.newlyAttachedCount++; timer.newlyAttachedCount >= detachedKeysMin {
-			timer.newlyAttachedCount = 0
+		if timer.newlyAttachedCount++; timer.newlyAttachedCount == detachedKeysMin {
 			t.leasesToCheck = append(t.leasesToCheck, id)
 		}
 	}
 }
 
 // CleanUpLeases removes keys that are no longer attached from the lists of the leases in leasesToCheck. Otherwise, a
-// lease would become full if its keys are created and deleted all the time.
+// lease would become full if its keys are created and deleted all the time. It leaves some for later calls if there are
+// many.
 func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
-	crowded := t.leasesToCheck
-	t.leasesToCheck = crowded[:0]
-	for _, id := range crowded {
+	for scans := 0; scans < cleanUpScansMax && len(t.leasesToCheck) > 0; {
+		id := t.leasesToCheck[0]
+		t.leasesToCheck = t.leasesToCheck[1:]
+		if timer := t.open[id]; timer != nil {
+			timer.newlyAttachedCount = 0
+		}
 		session, _, err := t.state.Session(id)
 		if err != nil {
 			return err
@@ -321,6 +340,7 @@ func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 		if session.KeyCount < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
 			continue
 		}
+		scans++
 		detached, err := t.state.CountDetached(t.machine, id)
 		if err != nil {
 			return err
