@@ -222,6 +222,10 @@ func mergeAccesses(all epaxos.Footprint) epaxos.Footprint {
 			kept[n-1].Mode = epaxos.Write
 		}
 	}
+	if 2*len(kept) < len(all) {
+		return slices.Clone(kept) // limits count the length of a footprint, so it must not keep a much larger array
+	}
+	clear(all[len(kept):])
 	return kept
 }
 

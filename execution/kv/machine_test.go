@@ -520,3 +520,10 @@ func accesses(mode epaxos.Mode, keys ...string) (f epaxos.Footprint) {
 	}
 	return f
 }
+
+func TestFootprintOfRepeatedKeysIsSmall(t *testing.T) {
+	op := wire.Op{Kind: wire.OpTxn, Then: slices.Repeat([]wire.Op{{Kind: wire.OpGet, Key: []byte("k")}}, wire.OpsMax)}
+	footprint, err := Machine{}.Footprint(wire.AppendOp(nil, &op))
+	require.NoError(t, err)
+	require.Less(t, cap(footprint), 4)
+}
