@@ -82,7 +82,7 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 	case n.watchedMachine == nil:
 		return poll, fmt.Errorf("%w: the state machine does not report changes", ErrInvalidWatch)
 	case poll.End != "" && poll.End <= poll.From:
-		return poll, fmt.Errorf("%w: no key is between %q and %q", ErrInvalidWatch, poll.From, poll.End)
+		return poll, fmt.Errorf("%w: no key is between %.64q and %.64q", ErrInvalidWatch, poll.From, poll.End)
 	case len(r.Token) > 0:
 		token, err := wire.DecodeWatchToken(r.Token)
 		if err != nil {

@@ -45,7 +45,8 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		Home: answer.Home, Local: answer.Local, Token: answer.Token, AgeMicros: answer.Age,
 	}
 	if len(response.Detail) > wire.DetailMax {
-		response.Detail = strings.ToValidUTF8(response.Detail[:wire.DetailMax], "")
+		// The copy frees the rest of the text, which the size of the frame does not count.
+		response.Detail = strings.ToValidUTF8(strings.Clone(response.Detail[:wire.DetailMax]), "")
 	}
 	if len(response.Result) > wire.ClientFrameMax-wire.DetailMax-frameOverheadBytes {
 		// The request took effect, but its result cannot be returned.
