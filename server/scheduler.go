@@ -62,7 +62,7 @@ func (c cost) load() int { return max(1, c.keyCount+c.rangeCount*rangeLoad, c.by
 // costOf returns the cost of a payload and its footprint. The budget of a request grows with its payload (rule X12), so
 // one with a range also counts the keys that this lets it scan.
 func costOf(payload []byte, f epaxos.Footprint) cost {
-	c := cost{bytes: len(payload)}
+	c := cost{bytes: len(payload) + leaseBytes(f)}
 	for i := range f {
 		switch a := &f[i]; {
 		case a.Space == epaxos.SpaceSession:
@@ -89,7 +89,20 @@ func footprintBytes(f epaxos.Footprint) (bytes int) {
 			bytes += accessBytes + len(a.Key) + len(a.End)
 		}
 	}
-	return bytes
+	return bytes + leaseBytes(f)
+}
+
+// leaseBytes returns the memory for the leases in a footprint. A few accesses to sessions are part of every request,
+// and do not count.
+func leaseBytes(f epaxos.Footprint) int {
+	const usualAccesses = 3 // the session, the record of the request, and one lease
+	count := 0
+	for i := range f {
+		if f[i].Space == epaxos.SpaceSession {
+			count++
+		}
+	}
+	return max(count-usualAccesses, 0) * accessBytes
 }
 
 // window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues

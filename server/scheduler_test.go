@@ -129,6 +129,13 @@ func TestScansThatAPayloadPaysForCount(t *testing.T) {
 	}
 }
 
+func TestLeasesOfARequestCountAsMemory(t *testing.T) {
+	leases := slices.Repeat(epaxos.Footprint{{Space: epaxos.SpaceSession}}, 1000)
+	if bytes := min(costOf(nil, leases).bytes, footprintBytes(leases)); bytes < 900*accessBytes {
+		t.Errorf("%d leases count as %d bytes", len(leases), bytes)
+	}
+}
+
 func TestLongKeysCostMoreThanValues(t *testing.T) {
 	long := make([]byte, wire.KeyMax)
 	key := commandCost(t, &wire.Op{Kind: wire.OpPut, Key: long})
