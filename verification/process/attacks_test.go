@@ -43,6 +43,9 @@ var attacks = []attack{
 	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
 	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
 	{"large-tokens", fillJournal, []flood{largeTokens}},
+	{"repeated-keys", nil, []flood{repeatedKeys}},
+	{"long-errors", nil, []flood{longErrors}},
+	{"full-leases", fillLeases, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"hot-key", putLargeValue, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
@@ -262,6 +265,43 @@ var largeTokens = flood{conns: 1, depth: 150, request: func(c *rawConn) wire.Cli
 	poll.Token = wire.AppendWatchToken(nil, &token)
 	return wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)}
 }}
+
+// repeatedKeys sends reads that wait for ever, and whose footprint is one access that they repeat 8,192 times.
+var repeatedKeys = flood{conns: 1, depth: 760, request: func(c *rawConn) wire.ClientRequest {
+	op := txn(wire.OpsMax, func(int) wire.Op { return get("a/") })
+	op.Else = op.Then
+	request := read(wire.SessionConsistency, op)
+	request.Token = wire.AppendReadToken(nil, &wire.ReadToken{
+		HistoryID: c.hello.HistoryID, Epoch: c.hello.Epoch, Deps: epaxos.Dependencies{1 << 30, 0, 0},
+	})
+	return request
+}}
+
+// longErrors never reads the errors for its watches, whose bounds take four times their size if they are quoted.
+var longErrors = flood{conns: 8, depth: 100, unread: true, firstOnly: true, request: always(wire.ClientRequest{
+	Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &wire.WatchRequest{
+		From: make([]byte, wire.KeyMax), End: make([]byte, wire.KeyMax),
+	}),
+})}
+
+// fillLeases attaches as many keys as it can to leases that all expire two seconds after it returns.
+func fillLeases(c *rawConn) {
+	const leases, ttl = 800, 12 * time.Second
+	until := time.Now().Add(ttl - 2*time.Second)
+	c.send(slices.Repeat([]wire.ClientRequest{sessionOp(epaxos.SessionID{}, wire.SessionGrantLease, ttl)}, leases)...)
+	var ids []epaxos.SessionID
+	for range leases {
+		ids = append(ids, orExit(wire.DecodeSessionResult(orExit(c.receive()).Result)).ID)
+	}
+	for ; len(ids) > 0 && time.Now().Before(until); ids = ids[1:] {
+		mustDo(c, command(txn(wire.LeaseKeysMax, func(int) wire.Op {
+			op := put(randomKey(24), 1)
+			op.Lease = ids[0]
+			return op
+		})))
+	}
+	time.Sleep(time.Until(until))
+}
 
 // fillJournal executes 20,000 commands without changes, and then changes a key.
 func fillJournal(c *rawConn) {
