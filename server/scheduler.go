@@ -15,9 +15,10 @@ import (
 type callClass uint8
 
 const (
-	classCommand   callClass = iota
-	classContended           // commands that wait for others on the same keys, perhaps for many round trips
-	classSession             // operations that keep sessions and leases alive, and others without keys
+	classCommand    callClass = iota
+	classContended            // commands that wait for others on the same keys, perhaps for many round trips
+	classSession              // operations that keep sessions and leases alive, and others without keys
+	classCheckpoint           // checkpoints of sessions, which can take long and must not delay keep-alives
 	classRead
 	classMultiRead // linearizable reads of several keys, which become commands while these keys are being written
 	classStale     // stale reads, which must work while other reads wait for a quorum
@@ -266,18 +267,23 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 // operationCounter is a state machine whose requests can use the same key many times.
 type operationCounter interface{ Operations(payload []byte) int }
 
-// callCost is like costOf, but also counts repeated operations on one key, and the keys of a lease that the call closes
-// or inspects.
+// callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
+// inspects, and the records that it deletes.
 func (s *Server) callCost(c *call) cost {
 	if c.read != nil {
 		return costOf(c.read.Payload, c.read.Footprint)
 	}
 	size := costOf(c.request.Payload, c.footprint)
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
-	if c.class == classCommand && c.request.Number == 0 && !c.request.Session.IsZero() {
+	if c.request.Number != 0 || c.request.Session.IsZero() {
+		return size
+	}
+	if c.class == classCommand {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
 		size = cost{keyCount: keys, bytes: size.bytes + keys*accessBytes + bytes}
 	}
+	// A single checkpoint must not fill the smallest window. The pause after it would stop the writes of its client.
+	size.keyCount += min(s.node.RecordsDeletedBy(&c.request), windowMin/2)
 	return size
 }
 

@@ -462,6 +462,8 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		c.done, c.class = s.retrySessionClose(c, done), classCommand
 	case wire.SessionInspect:
 		c.class = classCommand
+	case wire.SessionCheckpoint:
+		c.class = classCheckpoint
 	default:
 	}
 	c.request.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size

@@ -205,27 +205,36 @@ func (s *State) checkRecordBudget(request attempt, number uint64) (Result, error
 // returns, or for those that it deletes. Deleting a pack (see pack.go) costs no budget, because a session has few of
 // them.
 func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Result, error) {
+	if op.Kind == wire.SessionSettle {
+		return s.checkRecordBudget(request, op.Number)
+	}
+	records, err := s.RecordsDeletedBy(request.Session, op)
+	if err != nil {
+		return Result{}, err
+	}
+	return s.checkBudget(request, records*recordDeleteCost), nil
+}
+
+// RecordsDeletedBy returns how many records with their own key an operation on a session would delete now.
+func (s *State) RecordsDeletedBy(id epaxos.SessionID, op *wire.SessionOp) (records int, err error) {
 	below := uint64(math.MaxUint64)
 	switch op.Kind {
-	case wire.SessionSettle:
-		return s.checkRecordBudget(request, op.Number)
 	case wire.SessionCheckpoint:
 		below = op.Number
 	case wire.SessionClose, wire.SessionExpire:
 	default:
-		return Result{}, nil
+		return 0, nil
 	}
-	w, err := s.window(request.Session)
+	w, err := s.window(id)
 	if err != nil || w == nil {
-		return Result{}, err
+		return 0, err
 	}
-	needs := 0
 	for number := w.session.Floor; number < below && w.covers(number); number++ {
 		if w.standalone.has(number) {
-			needs += recordDeleteCost
+			records++
 		}
 	}
-	return s.checkBudget(request, needs), nil
+	return records, nil
 }
 
 // dropRecords deletes a key that holds a record or a pack.

@@ -46,6 +46,7 @@ var attacks = []attack{
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
+	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"hot-key", putLargeValue, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
@@ -288,12 +289,7 @@ var longErrors = flood{conns: 8, depth: 100, unread: true, firstOnly: true, requ
 func fillLeases(c *rawConn) {
 	const leases, ttl = 800, 12 * time.Second
 	until := time.Now().Add(ttl - 2*time.Second)
-	c.send(slices.Repeat([]wire.ClientRequest{sessionOp(epaxos.SessionID{}, wire.SessionGrantLease, ttl)}, leases)...)
-	var ids []epaxos.SessionID
-	for range leases {
-		ids = append(ids, orExit(wire.DecodeSessionResult(orExit(c.receive()).Result)).ID)
-	}
-	for ; len(ids) > 0 && time.Now().Before(until); ids = ids[1:] {
+	for ids := openSessions(c, wire.SessionGrantLease, leases, ttl); len(ids) > 0 && time.Now().Before(until); ids = ids[1:] {
 		mustDo(c, command(txn(wire.LeaseKeysMax, func(int) wire.Op {
 			op := put(randomKey(24), 1)
 			op.Lease = ids[0]
@@ -301,6 +297,32 @@ func fillLeases(c *rawConn) {
 		})))
 	}
 	time.Sleep(time.Until(until))
+}
+
+// closeFullSessions closes 256 sessions at once. Each has 500 results that are large enough for a key of their own.
+func closeFullSessions(c *rawConn) {
+	mustDo(c, command(put("a/result", 70)))
+	var closes []wire.ClientRequest
+	for _, id := range openSessions(c, wire.SessionOpen, 256, time.Hour) {
+		requests := make([]wire.ClientRequest, 500)
+		for i := range requests {
+			requests[i] = command(wire.Op{
+				Kind: wire.OpTxn, Then: []wire.Op{get("a/result")}, Else: []wire.Op{put(randomKey(16), 1)},
+			})
+			requests[i].Session, requests[i].Number = id, uint64(1+i)
+		}
+		mustDo(c, requests...)
+		closes = append(closes, sessionOp(id, wire.SessionClose, 0))
+	}
+	mustDo(c, closes...)
+}
+
+func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Duration) (ids []epaxos.SessionID) {
+	c.send(slices.Repeat([]wire.ClientRequest{sessionOp(epaxos.SessionID{}, kind, ttl)}, count)...)
+	for range count {
+		ids = append(ids, orExit(wire.DecodeSessionResult(orExit(c.receive()).Result)).ID)
+	}
+	return ids
 }
 
 // fillJournal executes 20,000 commands without changes, and then changes a key.
