@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -66,6 +67,54 @@ func TestFullLeasesExpireInParts(t *testing.T) {
 	require.Equal(t, leases-2, c.nodes[0].Status().Leases, "violation of boundedness: too many keys expire at once")
 	c.runFor(time.Second)
 	require.Zero(t, c.nodes[0].Status().Leases, "violation of progress: leases are left")
+}
+
+func TestSmallLeaseDoesNotWaitForFullOnes(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.grantFullLeases(10, time.Second)
+	lock := sessionOf(c.lastProposal + 1)
+	c.proposeSessionOp(0, lock, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
+	c.execute(0, putWithLease("lock", lock))
+	for c.nodes[0].Status().Leases == 11 {
+		c.runFor(10 * time.Millisecond)
+	}
+	require.False(t, c.exists(0, "lock"), "violation of progress: the lock waits for other leases")
+}
+
+func TestSessionsWithManyRecordsExpireInParts(t *testing.T) {
+	const sessions, records = 4, 512
+	c := newTestCluster(t, 1)
+	c.execute(0, wire.Op{Kind: wire.OpPut, Key: []byte("large"), Value: make([]byte, 100)})
+	op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpGet, Key: []byte("large")}, {Kind: wire.OpPut, Key: []byte("k")}}}
+	payload := wire.AppendOp(nil, &op)
+	footprint, err := kv.Machine{}.Footprint(payload)
+	require.NoError(t, err)
+	for range sessions {
+		request := epaxos.Request{Session: sessionOf(c.lastProposal + 1), Payload: payload}
+		c.proposeSessionOp(0, request.Session, wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 1000})
+		for request.Number = 1; request.Number <= records; request.Number++ {
+			c.propose(0, request, state.SessionFootprint(&request, footprint))
+			c.runFor(0)
+		}
+	}
+	for c.nodes[0].Status().Sessions == sessions {
+		c.runFor(10 * time.Millisecond)
+	}
+	require.Equal(t, sessions-2, c.nodes[0].Status().Sessions, "violation of boundedness: too many records go at once")
+}
+
+// Each key counts towards the next clean-up, also if one command attaches many.
+func TestLeaseDoesNotBecomeFullWithTransactions(t *testing.T) {
+	c := newTestCluster(t, 1)
+	lease := c.grantLease(0, time.Hour)
+	for round := range 100 {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range 32 {
+			txn.Then = append(txn.Then, putWithLease(fmt.Sprint("k", round, "/", i), lease))
+		}
+		require.Equal(t, wire.OpOK, c.execute(0, txn).Status, "violation of boundedness: the lease is full")
+		c.execute(0, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("k"), End: []byte("l")})
+	}
 }
 
 // A transaction that names many leases must not make one turn read the keys of all of them.

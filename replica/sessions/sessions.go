@@ -50,12 +50,6 @@ const (
 	expiryRetryDelay = 5 * time.Second
 	// takeoverDelayMax limits the delay per rank before a voter proposes to end a session.
 	takeoverDelayMax = time.Second
-	// expiringKeysMax limits the keys of the sessions of one user whose end we have proposed. If thousands expire at once,
-	// they must neither keep the replicas busy nor delay the end of other users' leases. A session counts as at least
-	// keysPerSession keys, and as one for every bytesPerKey bytes of their names.
-	expiringKeysMax = 1024
-	keysPerSession  = 4
-	bytesPerKey     = wire.LeaseBytesMax / wire.LeaseKeysMax
 	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease is cleaned up. It
 	// must be half full and contain at least detachedKeysMin keys that are no longer attached.
 	cleanUpKeysMin  = wire.LeaseKeysMax / 2
@@ -94,8 +88,8 @@ type sessionTimer struct {
 	activeAt time.Duration
 	retryAt  time.Duration // we do not propose to end the session again before this time
 
-	proposedAt   time.Duration // when we last proposed to end the session
-	expiringKeys int           // what this proposal counts towards expiringKeysMax
+	proposedAt time.Duration // when we last proposed to end the session
+	expiryLoad int           // see Tracker.expiryLoad; 0 if it was not computed since the session was active
 
 	recordedBytes      int // bytes of its records
 	newlyAttachedCount int // keys that we have attached since we last examined the list
@@ -253,71 +247,28 @@ func (t *Tracker) addToPool(timer *sessionTimer, more int) {
 
 // renew postpones the end of a session.
 func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
-	timer.activeAt, timer.retryAt = now, now
+	timer.activeAt, timer.retryAt, timer.expiryLoad = now, now, 0
 }
 
-// ProposeExpiry proposes to end the sessions that have been silent for too long. Replicas do this in the order of their
-// rank, so that usually only one of them has to.
-func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) error {
-	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
-		return nil
-	}
-	if t.scannedAt == 0 {
-		//lint:ordered each entry is handled independently
-		for _, timer := range t.open {
-			t.renew(now, timer)
-		}
-	}
-	t.scannedAt, t.expiryNear = now, false
-	var silent []epaxos.SessionID
-	expiringKeys := map[string]int{} // by user
-	//lint:ordered the results are sorted below
-	for id, timer := range t.open {
-		if timer.retryAt > now && now-timer.proposedAt < expiryRetryDelay { // an older proposal may be lost
-			expiringKeys[timer.user] += timer.expiringKeys
-		}
-		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
-		if now > ends {
-			silent = append(silent, id)
-		} else if ends-now < 2*scanInterval {
-			t.expiryNear = true
-		}
-	}
-	slices.SortFunc(silent, epaxos.SessionID.Compare)
-	for _, id := range silent {
-		timer := t.open[id]
-		if expiringKeys[timer.user] >= expiringKeysMax {
-			t.expiryNear = true
-			continue
-		}
-		session, _, err := t.state.Session(id)
-		if err != nil {
-			return err
-		}
-		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
-			break // we try again in the next interval
-		}
-		timer.proposedAt = now
-		timer.expiringKeys = int(max(keysPerSession, session.KeyCount, session.KeyBytes/bytesPerKey))
-		expiringKeys[timer.user] += timer.expiringKeys
-		timer.retryAt = now + max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
-	}
-	return nil
-}
-
-// countAttached counts the keys that a command of this replica attaches to leases.
+// countAttached estimates the keys that a command of this replica attaches to leases. It divides them evenly.
 func (t *Tracker) countAttached(footprint epaxos.Footprint) {
+	var leases []epaxos.SessionID
+	keys := 0
 	for i := range footprint {
-		a := &footprint[i]
-		if a.Space != epaxos.SpaceSession || a.Mode != epaxos.Write {
-			continue
+		switch a := &footprint[i]; {
+		case a.Mode != epaxos.Write:
+		case a.Space != epaxos.SpaceSession:
+			keys++
+		default:
+			if id, _ := epaxos.ParseSessionKey(a.Key); t.open[id] != nil { // zero for the record of a request
+				leases = append(leases, id)
+			}
 		}
-		id, _ := epaxos.ParseSessionKey(a.Key) // zero for the record of a request
+	}
+	for _, id := range leases {
 		timer := t.open[id]
-		if timer == nil {
-			continue
-		}
-		if timer.newlyAttachedCount++; timer.newlyAttachedCount == detachedKeysMin {
+		queued := timer.newlyAttachedCount >= detachedKeysMin
+		if timer.newlyAttachedCount += max(1, keys/len(leases)); !queued && timer.newlyAttachedCount >= detachedKeysMin {
 			t.leasesToCheck = append(t.leasesToCheck, id)
 		}
 	}

@@ -1,0 +1,102 @@
+package sessions
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// If thousands of sessions expire at once, they must neither keep the replicas busy nor delay the end of other users'
+// leases. So we limit the load of the expiries that we have proposed. A unit is one key to delete.
+const (
+	expiryLoadMax    = 1024 // for one expiryQueue
+	expiryLoadMin    = 4    // a session counts as at least this much, and is small if it needs no more
+	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
+)
+
+// expiryQueue identifies the sessions that share a limit. The small ones of a user have their own, so that a lock does
+// not wait for large leases.
+type expiryQueue struct {
+	user  string
+	small bool
+}
+
+func (t *sessionTimer) queue() expiryQueue { return expiryQueue{t.user, t.expiryLoad == expiryLoadMin} }
+
+// ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest first. Replicas do this in
+// the order of their rank, so that usually only one of them has to.
+func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) (err error) {
+	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
+		return nil
+	}
+	silent, inFlight := t.scan(now, rank)
+	for _, id := range silent {
+		timer := t.open[id]
+		isFull := func(small bool) bool { return inFlight[expiryQueue{timer.user, small}] >= expiryLoadMax }
+		if timer.expiryLoad > 0 && isFull(timer.queue().small) || isFull(true) && isFull(false) {
+			t.expiryNear = true
+			continue
+		}
+		// Keys can be attached to a silent lease, so an earlier result may be too low.
+		if timer.expiryLoad, err = t.expiryLoad(id); err != nil {
+			return err
+		}
+		if isFull(timer.queue().small) {
+			t.expiryNear = true
+			continue
+		}
+		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
+			break // we try again in the next interval
+		}
+		inFlight[timer.queue()] += timer.expiryLoad
+		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
+	}
+	return nil
+}
+
+// scan returns the sessions whose end this replica is to propose, and the load of those for which it has done so.
+func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, inFlight map[expiryQueue]int) {
+	if t.scannedAt == 0 {
+		//lint:ordered each entry is handled independently
+		for _, timer := range t.open {
+			t.renew(now, timer)
+		}
+	}
+	t.scannedAt, t.expiryNear = now, false
+	type deadline struct {
+		id epaxos.SessionID
+		at time.Duration
+	}
+	var passed []deadline
+	inFlight = map[expiryQueue]int{}
+	//lint:ordered the results are sorted below
+	for id, timer := range t.open {
+		if timer.retryAt > now && now-timer.proposedAt < expiryRetryDelay { // an older proposal may be lost
+			inFlight[timer.queue()] += timer.expiryLoad
+		}
+		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
+		if now > ends {
+			passed = append(passed, deadline{id, ends})
+		} else if ends-now < 2*scanInterval {
+			t.expiryNear = true
+		}
+	}
+	slices.SortFunc(passed, func(a, b deadline) int { return cmp.Or(cmp.Compare(a.at, b.at), a.id.Compare(b.id)) })
+	for _, d := range passed {
+		silent = append(silent, d.id)
+	}
+	return silent, inFlight
+}
+
+// expiryLoad returns the number of keys and records that the end of a session deletes. Long keys count more.
+func (t *Tracker) expiryLoad(id epaxos.SessionID) (int, error) {
+	session, _, err := t.state.Session(id)
+	if err != nil {
+		return 0, err
+	}
+	records, err := t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
+	return max(expiryLoadMin, records+int(max(session.KeyCount, session.KeyBytes/bytesPerLoadUnit))), err
+}
