@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // execute executes an operation on a replica without advancing the time.
@@ -79,6 +80,21 @@ func TestSmallLeaseDoesNotWaitForFullOnes(t *testing.T) {
 		c.runFor(10 * time.Millisecond)
 	}
 	require.False(t, c.exists(0, "lock"), "violation of progress: the lock waits for other leases")
+}
+
+func TestOneTickReadsFewSilentLeases(t *testing.T) {
+	const leases = 5000
+	c := newTestCluster(t, 1)
+	for range leases {
+		c.proposeSessionOp(0, sessionOf(c.lastProposal+1), wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
+		c.runFor(0)
+	}
+	c.runFor(100 * time.Millisecond)
+	before := c.nodes[0].State().Work()
+	c.nodes[0].Tick(c.now + 5*time.Second)
+	work := c.nodes[0].State().Work() - before
+	require.NotZero(t, work)
+	require.Less(t, work, uint64(10*replica.TurnWork))
 }
 
 func TestSessionsWithManyRecordsExpireInParts(t *testing.T) {

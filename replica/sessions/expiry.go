@@ -17,6 +17,9 @@ const (
 	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
 )
 
+// expiryLookupsMax limits the sessions of one user that a scan reads from the state to find their load.
+const expiryLookupsMax = 2 * expiryLoadMax / expiryLoadMin
+
 // expiryQueue identifies the sessions that share a limit. The small ones of a user have their own, so that a lock does
 // not wait for large leases.
 type expiryQueue struct {
@@ -33,18 +36,19 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		return nil
 	}
 	silent, inFlight := t.scan(now, rank)
+	lookups := map[string]int{} // by user
 	for _, id := range silent {
 		timer := t.open[id]
-		isFull := func(small bool) bool { return inFlight[expiryQueue{timer.user, small}] >= expiryLoadMax }
-		if timer.expiryLoad > 0 && isFull(timer.queue().small) || isFull(true) && isFull(false) {
+		if timer.expiryLoad > 0 && inFlight[timer.queue()] >= expiryLoadMax || lookups[timer.user] == expiryLookupsMax {
 			t.expiryNear = true
 			continue
 		}
+		lookups[timer.user]++
 		// Keys can be attached to a silent lease, so an earlier result may be too low.
 		if timer.expiryLoad, err = t.expiryLoad(id); err != nil {
 			return err
 		}
-		if isFull(timer.queue().small) {
+		if inFlight[timer.queue()] >= expiryLoadMax {
 			t.expiryNear = true
 			continue
 		}
