@@ -115,6 +115,9 @@ func TestListBecomesCommandIfWriteArrivesDuringQuery(t *testing.T) {
 func TestForbiddenListIsNotReplicated(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.setUser(wire.User{Name: "eve", Read: []string{"other/"}})
+	before := c.list(0, "eve")
+	c.runFor(time.Second)
+	require.Zero(t, c.mustAnswer(before).Led.ID, "violation of rights: a forbidden list is replicated")
 	hidden := c.hideCommits()
 	during := c.delayReadReplies("eve", func() { c.complete(c.put(1, "p/a", "v")) })
 	after := c.list(0, "eve")
