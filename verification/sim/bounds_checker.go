@@ -17,6 +17,7 @@ type hostBounds struct {
 	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
 	writerCounts    map[pointKey]int                      // commands of inFlight that write a key, not counting adds
 	multiReadCounts map[string]int                        // by user: commands of inFlight for which isMultiRead holds
+	deferredCount   int                                   // deferred requests that were proposed since the queue was last within its limit
 	lastStats       epaxos.Stats
 	highestSlots    epaxos.Dependencies
 }
@@ -120,8 +121,12 @@ func (b *boundsChecker) checkComponent(size int) *Violation {
 func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, highestSlots epaxos.Dependencies) *Violation {
 	h, id := b.hosts[host], replicaOf(host)
 	l := h.limits
-	// Requests are returned to the queue if their instance becomes a no-op, even if the queue is full.
-	queue := l.Queue + l.InFlight*max(l.Gather, l.Pack)
+	// Requests are returned to the queue if their instance becomes a no-op, even if the queue is full. So are deferred
+	// ones, which checkBudgets limits (rule X12).
+	if s.Queued <= l.Queue {
+		h.deferredCount = 0
+	}
+	queue := l.Queue + l.InFlight*max(l.Gather, l.Pack) + h.deferredCount
 	before := h.lastStats
 	h.lastStats = s
 	switch {

@@ -47,6 +47,13 @@ func (c *checkedCore) Suspect(now time.Duration, id epaxos.ReplicaID, suspected 
 	c.Replica.Suspect(now, id, suspected)
 }
 
+func (c *checkedCore) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
+	if r.BudgetBytes > 0 {
+		c.sim.checker.bounds.hosts[c.host].deferredCount++
+	}
+	return c.Replica.Propose(now, id, r, f)
+}
+
 func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
 	c.lastHeardAt[e.From] = now
 	c.noteReceived(e)
