@@ -17,7 +17,7 @@ type hostBounds struct {
 	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
 	writerCounts    map[pointKey]int                      // commands of inFlight that write a key, not counting adds
 	multiReadCounts map[string]int                        // by user: commands of inFlight for which isMultiRead holds
-	deferredCount   int                                   // deferred requests that were proposed since the queue was last within its limit
+	deferredCount   int                                   // deferred requests since the queue last had room
 	lastStats       epaxos.Stats
 	highestSlots    epaxos.Dependencies
 }
