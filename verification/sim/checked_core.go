@@ -141,8 +141,12 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 // replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
-	// A late copy of a PreAcceptReply does not answer the request of a later stage.
-	if _, vote := e.Message.(epaxos.PreAcceptReply); !vote || !c.pastPreAccept[id] {
+	switch e.Message.(type) {
+	case epaxos.PreAccept, epaxos.PreAcceptReply: // a late copy does not answer the request of a later stage
+		if !c.pastPreAccept[id] {
+			delete(c.unanswered[id], e.From)
+		}
+	default:
 		delete(c.unanswered[id], e.From)
 	}
 	switch m := e.Message.(type) {
