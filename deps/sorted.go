@@ -22,8 +22,8 @@ type sortedEntries struct {
 // it, they may have slots that Truncate has removed, and rangeSlots may lack slots that it has not removed yet.
 type chunk struct {
 	entries      []*entry
-	highestSlots []epaxos.Slot  // highest slot by mode and column
-	rangeSlots   []highestByEnd // by mode and column; nil if the entries are single keys
+	highestSlots []epaxos.Slot       // highest slot by mode and column
+	rangeSlots   []highestSlotsByEnd // by mode and column; nil if the entries are single keys
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
@@ -152,7 +152,7 @@ func (s *sortedEntries) chunkOf(e *entry) int {
 func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columnCount)}
 	if !s.pointsOnly {
-		c.rangeSlots = make([]highestByEnd, len(c.highestSlots))
+		c.rangeSlots = make([]highestSlotsByEnd, len(c.highestSlots))
 	}
 	for _, e := range entries {
 		c.noteEntry(e)

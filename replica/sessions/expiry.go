@@ -12,7 +12,7 @@ import (
 // If thousands of sessions expire at once, they must neither keep the replicas busy nor delay the end of other users'
 // leases. So we limit the load of the expiries that we have proposed. A unit is one key to delete.
 const (
-	expiryLoadMax    = 1024 // for one expiryQueue
+	expiryLoadMax    = 1024 // for one expiryLimitKey
 	expiryLoadMin    = 4    // a session counts as at least this much, and is small if it needs no more
 	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
 )
@@ -20,14 +20,16 @@ const (
 // expiryLookupsMax limits the sessions of one user that a scan reads from the state to find their load.
 const expiryLookupsMax = 2 * expiryLoadMax / expiryLoadMin
 
-// expiryQueue identifies the sessions that share a limit. The small ones of a user have their own, so that a lock does
-// not wait for large leases.
-type expiryQueue struct {
+// expiryLimitKey identifies the sessions that share a limit. The small ones of a user have their own, so that a lock
+// does not wait for large leases.
+type expiryLimitKey struct {
 	user  string
 	small bool
 }
 
-func (t *sessionTimer) queue() expiryQueue { return expiryQueue{t.user, t.expiryLoad == expiryLoadMin} }
+func (t *sessionTimer) limitKey() expiryLimitKey {
+	return expiryLimitKey{t.user, t.expiryLoad == expiryLoadMin}
+}
 
 // ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest first. Replicas do this in
 // the order of their rank, so that usually only one of them has to.
@@ -39,7 +41,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 	lookups := map[string]int{} // by user
 	for _, id := range silent {
 		timer := t.open[id]
-		if timer.expiryLoad > 0 && inFlight[timer.queue()] >= expiryLoadMax || lookups[timer.user] == expiryLookupsMax {
+		if timer.expiryLoad > 0 && inFlight[timer.limitKey()] >= expiryLoadMax || lookups[timer.user] == expiryLookupsMax {
 			t.expiryNear = true
 			continue
 		}
@@ -48,21 +50,21 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		if timer.expiryLoad, err = t.expiryLoad(id); err != nil {
 			return err
 		}
-		if inFlight[timer.queue()] >= expiryLoadMax {
+		if inFlight[timer.limitKey()] >= expiryLoadMax {
 			t.expiryNear = true
 			continue
 		}
 		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
 			break // we try again in the next interval
 		}
-		inFlight[timer.queue()] += timer.expiryLoad
+		inFlight[timer.limitKey()] += timer.expiryLoad
 		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
 	}
 	return nil
 }
 
 // scan returns the sessions whose end this replica is to propose, and the load of those for which it has done so.
-func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, inFlight map[expiryQueue]int) {
+func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, inFlight map[expiryLimitKey]int) {
 	if t.scannedAt == 0 {
 		//lint:ordered each entry is handled independently
 		for _, timer := range t.open {
@@ -75,11 +77,11 @@ func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, 
 		at time.Duration
 	}
 	var passed []deadline
-	inFlight = map[expiryQueue]int{}
+	inFlight = map[expiryLimitKey]int{}
 	//lint:ordered the results are sorted below
 	for id, timer := range t.open {
 		if timer.retryAt > now && now-timer.proposedAt < expiryRetryDelay { // an older proposal may be lost
-			inFlight[timer.queue()] += timer.expiryLoad
+			inFlight[timer.limitKey()] += timer.expiryLoad
 		}
 		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
 		if now > ends {
