@@ -82,6 +82,28 @@ func TestSmallLeaseDoesNotWaitForFullOnes(t *testing.T) {
 	require.False(t, c.exists(0, "lock"), "violation of progress: the lock waits for other leases")
 }
 
+func TestSmallLeaseDoesNotWaitForManyLargerOnes(t *testing.T) {
+	const leases = 2000
+	c := newTestCluster(t, 1)
+	for range leases {
+		lease, txn := sessionOf(c.lastProposal+1), wire.Op{Kind: wire.OpTxn}
+		c.proposeSessionOp(0, lease, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
+		for i := range 5 {
+			txn.Then = append(txn.Then, putWithLease(fmt.Sprint(c.lastProposal, "/", i), lease))
+		}
+		c.execute(0, txn)
+	}
+	c.runFor(10 * time.Millisecond)
+	lock := sessionOf(c.lastProposal + 1)
+	c.proposeSessionOp(0, lock, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
+	c.execute(0, putWithLease("lock", lock))
+	c.runFor(1300 * time.Millisecond)
+	require.NotZero(t, c.nodes[0].Status().Leases)
+	_, found, err := c.nodes[0].State().Session(lock)
+	require.NoError(t, err)
+	require.False(t, found, "violation of progress: the lock waits for other leases")
+}
+
 func TestOneTickReadsFewSilentLeases(t *testing.T) {
 	const leases = 5000
 	c := newTestCluster(t, 1)
@@ -94,7 +116,7 @@ func TestOneTickReadsFewSilentLeases(t *testing.T) {
 	c.nodes[0].Tick(c.now + 5*time.Second)
 	work := c.nodes[0].State().Work() - before
 	require.NotZero(t, work)
-	require.Less(t, work, uint64(10*replica.TurnWork))
+	require.Less(t, work, uint64(3*replica.TurnWork))
 }
 
 func TestSessionsWithManyRecordsExpireInParts(t *testing.T) {

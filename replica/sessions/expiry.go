@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -17,8 +18,8 @@ const (
 	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
 )
 
-// expiryLookupsMax limits the sessions of one user that a scan reads from the state to find their load.
-const expiryLookupsMax = 2 * expiryLoadMax / expiryLoadMin
+// scanWorkMax limits what a scan reads from the state to find the load of sessions, in units of State.Work.
+const scanWorkMax = 32 << 10
 
 // expiryLimitKey identifies the sessions that share a limit. The small ones of a user have their own, so that a lock
 // does not wait for large leases.
@@ -38,18 +39,18 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		return nil
 	}
 	silent, inFlight := t.scan(now, rank)
-	lookups := map[string]int{} // by user
+	var budget share.Budget
 	for _, id := range silent {
 		timer := t.open[id]
-		if timer.expiryLoad > 0 && inFlight[timer.limitKey()] >= expiryLoadMax || lookups[timer.user] == expiryLookupsMax {
+		if inFlight[timer.limitKey()] >= expiryLoadMax || !budget.Allows(timer.user) {
 			t.expiryNear = true
 			continue
 		}
-		lookups[timer.user]++
-		// Keys can be attached to a silent lease, so an earlier result may be too low.
-		if timer.expiryLoad, err = t.expiryLoad(id); err != nil {
+		before := t.state.Work()
+		if timer.expiryLoad, err = t.readExpiryLoad(id); err != nil {
 			return err
 		}
+		budget.Spend(timer.user, float64(t.state.Work()-before)/scanWorkMax)
 		if inFlight[timer.limitKey()] >= expiryLoadMax {
 			t.expiryNear = true
 			continue
@@ -97,12 +98,17 @@ func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, 
 	return silent, inFlight
 }
 
-// expiryLoad returns the number of keys and records that the end of a session deletes. Long keys count more.
-func (t *Tracker) expiryLoad(id epaxos.SessionID) (int, error) {
+// readExpiryLoad returns the current load of ending a session.
+func (t *Tracker) readExpiryLoad(id epaxos.SessionID) (int, error) {
 	session, _, err := t.state.Session(id)
-	if err != nil {
-		return 0, err
+	records := 0
+	if err == nil && t.open[id].recordedBytes > 0 { // counting them takes two scans of the store
+		records, err = t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
 	}
-	records, err := t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
-	return max(expiryLoadMin, records+int(max(session.KeyCount, session.KeyBytes/bytesPerLoadUnit))), err
+	return expiryLoad(&session, records), err
+}
+
+// expiryLoad returns the number of keys and records that the end of a session deletes. Long keys count more.
+func expiryLoad(session *wire.Session, records int) int {
+	return max(expiryLoadMin, records+int(max(session.KeyCount, session.KeyBytes/bytesPerLoadUnit)))
 }

@@ -89,7 +89,7 @@ type sessionTimer struct {
 	retryAt  time.Duration // we do not propose to end the session again before this time
 
 	proposedAt time.Duration // when we last proposed to end the session
-	expiryLoad int           // see Tracker.expiryLoad; 0 if it was not computed since the session was active
+	expiryLoad int           // an estimate, because keys and records may have been added since; see expiryLoad
 
 	recordedBytes      int // bytes of its records
 	newlyAttachedCount int // keys that we have attached since we last examined the list
@@ -223,6 +223,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	case !usable && known:
 	default:
 		t.renew(now, timer)
+		timer.expiryLoad = expiryLoad(&session, 0)
 	}
 	return nil
 }
@@ -247,7 +248,7 @@ func (t *Tracker) addToPool(timer *sessionTimer, more int) {
 
 // renew postpones the end of a session.
 func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
-	timer.activeAt, timer.retryAt, timer.expiryLoad = now, now, 0
+	timer.activeAt, timer.retryAt = now, now
 }
 
 // countAttached estimates the keys that a command of this replica attaches to leases. It divides them evenly.
