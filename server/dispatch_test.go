@@ -91,3 +91,25 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordsOfAClosingSessionCount(t *testing.T) {
+	t.Parallel()
+	const records = 100
+	s, opened := startCluster(t, 1).Servers[0], make(chan gateway.Answer, 1)
+	s.Proposer().Propose(gateway.Request{
+		Kind: wire.RequestSession, User: wire.FirstUser,
+		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionOpen, TTLMillis: 3_600_000}),
+	}, func(a gateway.Answer) { opened <- a })
+	session := must(wire.DecodeSessionResult((<-opened).Result))(t).ID
+	key := []byte("k")
+	op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		{Kind: wire.OpPut, Key: key, Value: make([]byte, 100)}, {Kind: wire.OpGet, Key: key},
+	}}
+	for i := range uint64(records) {
+		<-propose(s, gateway.Request{Kind: wire.RequestCommand, Session: session, Number: i + 1}, op)
+	}
+	closing := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})}
+	if load := s.LoadOf(closing); load < records {
+		t.Errorf("violation of boundedness: closing a session with %d large results has a load of %d", records, load)
+	}
+}

@@ -1,8 +1,17 @@
 package server
 
-import "github.com/epaxos/epaxos/internal/gateway"
+import (
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/gateway"
+)
 
 // InjectDataLoss stops the replica as if a peer had seen data that is missing on its disk.
 func (s *Server) InjectDataLoss() { s.inbox.runOnLoop(func() { s.backgroundErr = ErrDataLost }) }
 
 func (s *Server) Proposer() gateway.Proposer { return proposer{s} }
+
+// LoadOf returns how much of a window a request without a footprint takes.
+func (s *Server) LoadOf(request epaxos.Request) (load int) {
+	s.inbox.runOnLoop(func() { load = s.callCost(&call{request: request}).load() })
+	return load
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/hostile"
 )
 
 // TestUnreadAnswersHaveAGlobalLimit checks that the clients with the most unread responses are disconnected if the
@@ -78,6 +79,25 @@ func TestRequestsAreLimitedByTheirBytes(t *testing.T) {
 			for id := range uint64(3) {
 				p.wantResponse(id+1, wire.CodeOK, wire.OutcomeApplied, false)
 			}
+		}
+	})
+}
+
+// TestUnreadErrorsKeepOnlyWhatIsSent checks that the truncated text of an error does not keep the rest in memory.
+func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const requests, textBytes = 2000, 32 << 10
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(_ gateway.Request, done func(gateway.Answer)) {
+			done(gateway.Answer{Code: wire.CodeInvalid, Detail: strings.Repeat("x", textBytes)})
+		})})
+		p := r.handshake()
+		before := hostile.LiveHeapBytes()
+		for id := range uint64(requests) {
+			p.sendRequest(command(id + 1))
+		}
+		synctest.Wait()
+		if grown := hostile.LiveHeapBytes() - before; grown > requests*textBytes/4 {
+			t.Errorf("violation of boundedness: %d unread errors hold %d bytes", requests, grown)
 		}
 	})
 }
