@@ -193,6 +193,7 @@ func (s *State) rollBack() {
 	clear(s.changes[u.changeCountBefore:])
 	s.dirty, s.changes = s.dirty[:u.dirtyCountBefore], s.changes[:u.changeCountBefore]
 	s.pendingBytes = u.pendingBytesBefore
+	s.index.truncate(len(s.dirty))
 	u.reset()
 }
 

@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"container/heap"
 	"errors"
 	"fmt"
 
@@ -21,6 +20,9 @@ type entryCounter interface{ ScannedEntries() uint64 }
 
 // errStopScan stops a scan of the store early.
 var errStopScan = errors.New("enough was read")
+
+// errLongRun stops a scan of the store at a run of unsaved writes, so that it can continue after them.
+var errLongRun = errors.New("the next keys have unsaved writes")
 
 // Scan calls visit for each key of a space in [from, to) in ascending order, until visit returns false. If to is
 // empty, there is no upper bound. Values are only valid during the call and must not be modified. visit must not
@@ -53,82 +55,88 @@ func (s *State) loadEntry(e scanEntry) ([]byte, error) {
 
 // scanHeads is like Scan, but leaves it to visit whether a large value is read.
 //
-// The saved keys are merged with the unsaved writes. There are only a few of these and they are not sorted, so each
-// scan looks at all of them, and uses a heap to sort as many as required. The cache isn't used, because a long range
-// would evict frequently used keys.
+// The saved keys are merged with the unsaved writes. The cache isn't used, because a long range would evict frequently
+// used keys.
 func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEntry) bool) error {
 	first, last := string([]byte{byte(space)})+from, string([]byte{byte(space)})+to
 	if to == "" {
 		last = string([]byte{byte(space) + 1})
 	}
-	unsaved := s.unsavedInRange(first, last)
-	s.work += scanWork + uint64(len(s.dirty))/32
-	// before visits the unsaved writes below a key. It returns false if the scan must stop.
-	before := func(key string) bool {
-		for len(unsaved) > 0 && unsaved[0].key < key {
-			c := heap.Pop(&unsaved).(*cacheEntry)
-			s.work++
-			if c.found && !visit(scanEntry{c.key[1:], c.value, c.valueSize, nil}) {
-				return false
-			}
-		}
-		return true
-	}
-	merge := func(saved, head []byte, length int, load func() ([]byte, error)) error {
-		key := string(saved)
-		s.work++
-		if !before(key) {
-			return errStopScan
-		}
-		if len(unsaved) > 0 && unsaved[0].key == key {
-			return nil // the key has an unsaved write, which the next call to before visits instead
-		}
-		if !visit(scanEntry{key[1:], head, length, load}) {
-			return errStopScan
-		}
-		return nil
-	}
 	if c, ok := s.reader.(entryCounter); ok {
 		defer func(before uint64) { s.work += c.ScannedEntries() - before }(c.ScannedEntries())
 	}
-	switch err := s.reader.ScanHeads([]byte(first), []byte(last), merge); {
-	case errors.Is(err, errStopScan):
-		return nil
-	case err != nil:
-		return fmt.Errorf("read the keys from %q on: %w", from, err)
+	m := merger{state: s, unsaved: s.unsavedInRange(first, last), visit: visit}
+	for {
+		s.work += scanWork
+		switch err := s.reader.ScanHeads([]byte(first), []byte(last), m.visitSaved); {
+		case err == nil:
+			m.visitUnsavedBelow(last)
+			return nil
+		case errors.Is(err, errStopScan):
+			return nil
+		case !errors.Is(err, errLongRun):
+			return fmt.Errorf("read the keys from %q on: %w", from, err)
+		}
+		if !m.visitRun() {
+			return nil
+		}
+		first = m.previous.key + "\x00"
 	}
-	before(last)
+}
+
+// merger merges the keys of a scan of the store with the unsaved writes in its range.
+type merger struct {
+	state    *State
+	visit    func(scanEntry) bool
+	unsaved  []indexEntry // the writes that the scan has not passed yet
+	previous *indexEntry  // the last write that it has passed; nil if it has visited a saved key since
+}
+
+// visitSaved visits the unsaved writes below a saved key, and then the key, unless it has an unsaved write.
+func (m *merger) visitSaved(saved, head []byte, size int, load func() ([]byte, error)) error {
+	key := string(saved)
+	m.state.work++
+	switch {
+	case !m.visitUnsavedBelow(key):
+		return errStopScan
+	case len(m.unsaved) == 0 || m.unsaved[0].key != key:
+		if m.previous = nil; !m.visit(scanEntry{key[1:], head, size, load}) {
+			return errStopScan
+		}
+	case beginsLongRun(m.unsaved):
+		return errLongRun
+	}
 	return nil
 }
 
-// unsavedInRange returns the entries in [first, last) whose current value has not been saved.
-func (s *State) unsavedInRange(first, last string) entryHeap {
-	var unsaved entryHeap
-	for _, c := range s.dirty {
-		if first <= c.key && c.key < last {
-			unsaved = append(unsaved, c)
+// visitUnsavedBelow visits the unsaved writes below a key. It returns false if the scan must stop.
+func (m *merger) visitUnsavedBelow(key string) bool {
+	for len(m.unsaved) > 0 && m.unsaved[0].key < key {
+		if !m.visitNextUnsaved() {
+			return false
 		}
 	}
-	for _, c := range s.saving {
-		if !c.dirty && first <= c.key && c.key < last { // dirty entries are already in the list
-			unsaved = append(unsaved, c)
-		}
-	}
-	heap.Init(&unsaved)
-	return unsaved
+	return true
 }
 
-// entryHeap is a heap for container/heap, with the lowest key first.
-type entryHeap []*cacheEntry
+// visitRun visits the run of unsaved writes that begins with the next one. It returns false if the scan must stop.
+func (m *merger) visitRun() bool {
+	for m.visitNextUnsaved() {
+		if !m.previous.adjoinsNext || len(m.unsaved) == 0 {
+			return true
+		}
+	}
+	return false
+}
 
-func (h entryHeap) Len() int           { return len(h) }
-func (h entryHeap) Less(i, j int) bool { return h[i].key < h[j].key }
-func (h entryHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *entryHeap) Push(c any)        { *h = append(*h, c.(*cacheEntry)) }
-
-func (h *entryHeap) Pop() any {
-	last := len(*h) - 1
-	c := (*h)[last]
-	*h = (*h)[:last]
-	return c
+func (m *merger) visitNextUnsaved() bool {
+	if m.previous != nil {
+		m.previous.adjoinsNext = true
+	}
+	next := &m.unsaved[0]
+	m.previous, m.unsaved = next, m.unsaved[1:]
+	if next.found || len(m.unsaved)%indexEntriesPerWork == 0 {
+		m.state.work++
+	}
+	return !next.found || m.visit(scanEntry{next.key[1:], next.value, next.valueSize, nil})
 }

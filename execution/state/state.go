@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -80,6 +79,7 @@ type State struct {
 	pendingBytes int
 	saving       []*cacheEntry // entries that TakeWrites has returned, until MarkSaved
 	unsavedCopy  Unsaved       // copies of dirty and saving; nil after a change
+	index        unsavedIndex
 
 	lru           cacheEntry // ring of clean entries, most recently used first
 	cacheBytes    int
@@ -216,7 +216,8 @@ func (s *State) TakeWrites() []Write {
 	if len(s.dirty) == 0 {
 		return nil
 	}
-	slices.SortFunc(s.dirty, func(a, b *cacheEntry) int { return strings.Compare(a.key, b.key) })
+	s.index.reset()
+	slices.SortFunc(s.dirty, compareEntries)
 	writes := make([]Write, len(s.dirty))
 	for i, c := range s.dirty {
 		writes[i] = Write{Key: []byte(c.key), Value: c.value, Delete: !c.found}
@@ -232,6 +233,7 @@ func (s *State) TakeWrites() []Write {
 func (s *State) MarkSaved() {
 	if len(s.saving) > 0 {
 		s.unsavedCopy = nil
+		s.index.reset()
 	}
 	for _, c := range s.saving {
 		c.saving = false

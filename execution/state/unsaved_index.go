@@ -1,0 +1,103 @@
+package state
+
+import (
+	"slices"
+	"sort"
+	"strings"
+)
+
+// unsavedIndex contains the unsaved writes in the order of their keys. Scans build it when they need it.
+//
+// No budget can count unsaved deletes, because each replica saves at other times (rule X11). So they must be cheap to
+// pass: a scan notes which writes form a run without other saved keys between them, and later scans skip the saved
+// versions of a long run with one seek.
+type unsavedIndex struct {
+	entries    []indexEntry
+	hasSaving  bool // whether entries contains State.saving
+	dirtyCount int  // how many of State.dirty it contains
+}
+
+type indexEntry struct {
+	*cacheEntry
+	adjoinsNext bool // whether the store is known to have no key between this one and that of the next entry
+}
+
+const (
+	// indexEntriesPerWork is the number of entries that can be passed or moved in one unit of State.Work.
+	indexEntriesPerWork = 32
+	// longRunBytes is the size of a run from which a seek is faster. An entry counts as its key and runEntryBytes.
+	longRunBytes  = 32 * runEntryBytes
+	runEntryBytes = 128
+)
+
+// beginsLongRun reports whether it pays to skip the run that begins with the first entry.
+func beginsLongRun(entries []indexEntry) bool {
+	bytes := 0
+	for i := 1; i < len(entries) && entries[i-1].adjoinsNext && bytes < longRunBytes; i++ {
+		bytes += runEntryBytes + len(entries[i].key)
+	}
+	return bytes >= longRunBytes
+}
+
+// searchIndex returns the position of the first entry that is not below a key.
+func searchIndex(entries []indexEntry, key string) int {
+	return sort.Search(len(entries), func(i int) bool { return entries[i].key >= key })
+}
+
+// unsavedInRange returns the part of the index in [first, last). It is valid until the state changes.
+func (s *State) unsavedInRange(first, last string) []indexEntry {
+	x := &s.index
+	if !x.hasSaving {
+		for _, c := range s.saving { // they are sorted
+			x.entries = append(x.entries, indexEntry{cacheEntry: c})
+		}
+		x.hasSaving = true
+		s.work += uint64(len(s.saving)) / indexEntriesPerWork
+	}
+	if added := s.dirty[x.dirtyCount:]; len(added) > 0 {
+		x.dirtyCount = len(s.dirty)
+		x.insert(slices.DeleteFunc(slices.Clone(added), func(c *cacheEntry) bool { return c.saving }))
+		s.work += uint64(len(added) + len(x.entries)/indexEntriesPerWork)
+	}
+	from := x.entries[searchIndex(x.entries, first):]
+	return from[:searchIndex(from, last)]
+}
+
+// insert adds entries that the index does not contain. It reorders added.
+func (x *unsavedIndex) insert(added []*cacheEntry) {
+	slices.SortFunc(added, compareEntries)
+	end := len(x.entries) // the old entries before it have not been moved
+	x.entries = append(x.entries, make([]indexEntry, len(added))...)
+	for i, c := range slices.Backward(added) {
+		at := searchIndex(x.entries[:end], c.key)
+		copy(x.entries[at+i+1:], x.entries[at:end])
+		x.entries[at+i] = indexEntry{c, at > 0 && x.entries[at-1].adjoinsNext}
+		end = at
+	}
+}
+
+// truncate removes the entries that a rollback has taken out of State.dirty, which now has dirtyCount entries.
+func (x *unsavedIndex) truncate(dirtyCount int) {
+	if x.dirtyCount <= dirtyCount {
+		return
+	}
+	kept := 0
+	for _, e := range x.entries {
+		switch {
+		case e.dirty || e.saving:
+			x.entries[kept] = e
+			kept++
+		case kept > 0: // the store may have the removed key
+			x.entries[kept-1].adjoinsNext = false
+		}
+	}
+	x.entries, x.dirtyCount = slices.Delete(x.entries, kept, len(x.entries)), dirtyCount
+}
+
+// reset empties the index.
+func (x *unsavedIndex) reset() {
+	clear(x.entries)
+	*x = unsavedIndex{entries: x.entries[:0]}
+}
+
+func compareEntries(a, b *cacheEntry) int { return strings.Compare(a.key, b.key) }

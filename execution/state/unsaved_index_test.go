@@ -1,0 +1,90 @@
+package state
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// scanKeys returns at most limit keys of a range.
+func scanKeys(t require.TestingT, s *State, from, to string, limit int) (keys []string) {
+	require.NoError(t, s.Scan(epaxos.SpaceState, from, to, func(key string, _ []byte) bool {
+		keys = append(keys, key)
+		return len(keys) < limit
+	}))
+	return keys
+}
+
+// TestScansAgreeWithAMap mixes scans, from which the index learns runs, with everything that can end a run.
+func TestScansAgreeWithAMap(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const keys = 12
+		name := func(i int) string { return fmt.Sprintf("%02d%s", i, strings.Repeat("x", longRunBytes/2)) }
+		store, model := newFakeStore(), map[string]bool{}
+		s := New(store)
+		for i := range keys {
+			s.Put(epaxos.SpaceState, name(i), nil)
+			model[name(i)] = true
+		}
+		taken := s.TakeWrites()
+		write := func(t *rapid.T) {
+			first, put := rapid.IntRange(0, keys-1).Draw(t, "first"), rapid.Bool().Draw(t, "put")
+			for i := range rapid.IntRange(1, keys-first).Draw(t, "count") {
+				if s.write(epaxos.SpaceState, name(first+i), nil, put); put {
+					model[name(first+i)] = true
+				} else {
+					delete(model, name(first+i))
+				}
+			}
+		}
+		scan := func(t *rapid.T) {
+			bound := rapid.IntRange(0, keys)
+			from, to := name(bound.Draw(t, "from")/2), name(keys-bound.Draw(t, "to")/2)
+			limit := keys - rapid.IntRange(0, keys-1).Draw(t, "omitted")
+			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return k < from || k >= to })
+			if got := scanKeys(t, s, from, to, limit); !slices.Equal(got, want[:min(limit, len(want))]) {
+				t.Fatalf("violation of integrity: got %.2q, want %d of %.2q", got, limit, want)
+			}
+		}
+		t.Repeat(map[string]func(*rapid.T){
+			"": scan, "write": write,
+			"take": func(*rapid.T) { store.save(taken); taken = s.TakeWrites() },
+			"save": func(*rapid.T) { store.save(taken) },
+			"mark": func(*rapid.T) { store.save(taken); s.MarkSaved() },
+			"undo": func(t *rapid.T) {
+				before := maps.Clone(model)
+				s.beginUndo()
+				write(t)
+				scan(t)
+				s.rollBack()
+				model = before
+			},
+		})
+	})
+}
+
+func TestScansSkipUnsavedDeletes(t *testing.T) {
+	const keys = 4000
+	store := newFakeStore()
+	s := New(store)
+	for i := range keys + 1 {
+		s.Put(epaxos.SpaceState, fmt.Sprintf("%04d", i), nil)
+	}
+	store.save(s.TakeWrites())
+	s.MarkSaved()
+	for i := range keys {
+		s.Delete(epaxos.SpaceState, fmt.Sprintf("%04d", i))
+	}
+	scanKeys(t, s, "", "", keys)
+	before := s.Work()
+	s.Delete(epaxos.SpaceState, "2000 and a half")
+	require.Equal(t, []string{"4000"}, scanKeys(t, s, "", "", keys))
+	require.Less(t, s.Work()-before, uint64(keys/8), "violation of boundedness: the scan reads the deleted keys again")
+}
