@@ -185,9 +185,10 @@ func (g *gapCache) splitAt(puts []recentPut) {
 //
 // Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one.
 // Since Badger reads two keys ahead, it would even do this slow skipping within known gaps and beyond the end of the
-// range.
+// range. For the same reasons, it must also return the versions that are newer than the state.
 type scanner struct {
 	it        *badger.Iterator
+	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
 	knownGaps []gap
@@ -196,7 +197,7 @@ type scanner struct {
 
 	position     []byte // all keys before it are done
 	gapFrom      []byte // start of the current gap: right after the last key that exists
-	skippedCount int    // entries of deleted keys and old versions that the scan has read since gapFrom
+	skippedCount int    // entries of deleted keys and other versions that the scan has read since gapFrom
 	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
 }
 
@@ -236,6 +237,12 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		case to != nil && bytes.Compare(key, to) >= 0:
 			s.recordGap(key, false)
 			return errStop
+		case item.Version() > s.version:
+			s.skippedCount += entries
+			s.position, versions = append(s.position[:0], key...), 0
+			next, none := skipGaps(s.knownGaps, key)
+			needsSeek = none || !bytes.Equal(next, key)
+			return nil
 		}
 		s.position, versions = append(append(s.position[:0], key...), 0), 0
 		next, none := skipGaps(s.knownGaps, s.position)

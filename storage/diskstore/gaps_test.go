@@ -233,3 +233,20 @@ func TestSnapshotsYieldInGapsAndRememberThem(t *testing.T) {
 	scanAll(t, past)
 	require.Equal(t, 10, yields)
 }
+
+func TestSnapshotsSkipNewerKeysLikeDeletedOnes(t *testing.T) {
+	s := storeWithGaps(t, 1, 0)
+	past, err := s.At(s.LastGroup())
+	require.NoError(t, err)
+	defer past.Close()
+	batch := storage.Batch{Group: []byte("group")}
+	for i := range 10 * entriesPerYield {
+		batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "new%06d", i)})
+	}
+	mustSave(t, s, batch)
+	yields := 0
+	past.(*snapshot).yield = func() { yields++ }
+	scanAll(t, past)
+	scanAll(t, past)
+	require.Equal(t, 10, yields)
+}

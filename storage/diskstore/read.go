@@ -78,7 +78,10 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	}
 	defer it.Close()
 	group := s.lastGroup.Load()
-	scan := scanner{it: it, prefix: prefix, knownGaps: s.gaps.atGroup(group), values: valueReader{log: s.values.log}}
+	scan := scanner{
+		it: it, version: newestVersion, prefix: prefix, knownGaps: s.gaps.atGroup(group),
+		values: valueReader{log: s.values.log},
+	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
 	s.gaps.addFound(group, scan.foundGaps)

@@ -89,13 +89,16 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	defer s.readers.leave()
-	it, prefix, err := s.newStateIterator(snap.txn, 0, snap.group, true)
+	txn := s.db.NewTransactionAt(newestVersion, false) // see scanner
+	defer txn.Discard()
+	it, prefix, err := s.newStateIterator(txn, 0, snap.group, true)
 	if err != nil {
 		return err
 	}
 	defer it.Close()
 	scan := scanner{
-		it: it, prefix: prefix, knownGaps: snap.gaps, values: valueReader{log: s.values.log}, yield: snap.yield,
+		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
+		values: valueReader{log: s.values.log}, yield: snap.yield,
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
