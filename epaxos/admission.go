@@ -147,6 +147,7 @@ type admission struct {
 	queue         fairQueue                      // commands that wait until hasRoom is true
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
+	copyBytes     map[string]int                 // by user: the size of the queued copies of forwarded requests
 }
 
 // Limit is what a request had to wait for before it was proposed.
@@ -168,7 +169,21 @@ func delayingLimit(p *pendingCommand) Limit {
 }
 
 func newAdmission(limits Limits) admission {
-	return admission{limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{}}
+	return admission{
+		limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
+		copyBytes: map[string]int{},
+	}
+}
+
+// countCopy updates copyBytes for a command that enters the queue (sign 1) or leaves it (sign -1).
+func (a *admission) countCopy(p *pendingCommand, sign int) {
+	if !p.isCopy {
+		return
+	}
+	user := p.command.Requests[0].User
+	if a.copyBytes[user] += sign * p.command.Size(); a.copyBytes[user] == 0 {
+		delete(a.copyBytes, user)
+	}
 }
 
 func (a *admission) markCancellable(p *pendingCommand) {
@@ -267,6 +282,7 @@ func (a *Access) needsWindow() bool {
 func (a *admission) markAdmitted(p *pendingCommand) {
 	a.inFlightBytes += p.command.Size()
 	a.queuedCount -= len(p.proposals)
+	a.countCopy(p, -1)
 	if len(p.proposals) == 1 {
 		delete(a.cancellable, p.proposals[0])
 	}

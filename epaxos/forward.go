@@ -131,17 +131,23 @@ func (r *Replica) nextReadID() (SessionID, uint64) {
 	return w.readSession, w.sequence
 }
 
-// onForward leads a command for another replica. If the queue is half full, the command is dropped, and the sender
-// leads it after a timeout. The other half is for the clients of this replica.
+// onForward leads a command for another replica. If the queue is half full or has no room for copies of this user, the
+// command is dropped, and the sender leads it after a timeout. The other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
 		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
 		return false
 	}
-	if 2*r.admission.queuedCount < r.admission.limits.Queue {
+	if 2*r.admission.queuedCount < r.admission.limits.Queue && r.hasRoomForCopy(m.Command) {
 		r.leadForwarded(from, m.Command)
 	}
 	return true
+}
+
+// hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7).
+func (r *Replica) hasRoomForCopy(command *Command) bool {
+	a := &r.admission
+	return a.copyBytes[command.Requests[0].User]/len(r.members.Voters) < a.limits.InFlightBytes
 }
 
 // leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has
@@ -150,8 +156,11 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 	r.forwards.sequence++
 	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift |
 		ProposalID(r.forwards.sequence&forwardSequenceMax)
+	p := newPendingCommand(command, []ProposalID{id})
+	p.isCopy = true
 	r.admission.queuedCount++
-	r.admit(newPendingCommand(command, []ProposalID{id}))
+	r.admission.countCopy(p, 1)
+	r.admit(p)
 }
 
 // leadOverdueForwards leads the requests whose home is late (rule N4). The home gets more time as long as other
@@ -159,23 +168,19 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 // only busy, and make it even slower.
 func (r *Replica) leadOverdueForwards() {
 	w := &r.forwards
-	var late []*openForward
 	w.awaitingHome = slices.DeleteFunc(w.awaitingHome, func(f *openForward) bool {
 		if w.open[requestIDOf(&f.command.Requests[0])] != f {
 			return true
 		}
 		waits := r.now-max(f.sentAt, w.progressAt[f.homeColumn]) < r.timing.Resend &&
 			r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
-		if waits && r.isAlive(f.homeColumn) {
+		if waits && r.isAlive(f.homeColumn) || !r.hasRoomForCopy(f.command) {
 			return false
 		}
-		late = append(late, f)
-		return true
-	})
-	for _, f := range late {
 		r.stats.ForwardTimeouts++
 		r.leadForwarded(r.column, f.command)
-	}
+		return true
+	})
 }
 
 // ForwardedRequest is a request that was executed, and that this replica had forwarded for a client.

@@ -292,6 +292,31 @@ func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
 	}
 }
 
+// Rule N7.
+func TestForwardedRequestsAreLimitedInBytes(t *testing.T) {
+	r, payload := newContendedWAN(t).replicas[1], make([]byte, 32<<10)
+	number := uint64(0)
+	forward := func(user string) (queued int) {
+		number++
+		command := &epaxos.Command{
+			Requests:  []epaxos.Request{{Session: epaxos.SessionID{2}, Number: number, User: user, Payload: payload}},
+			Footprint: writeFootprint("x"),
+		}
+		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
+		return r.Stats().Queued
+	}
+	queued := 0
+	for range 1000 {
+		queued = forward("greedy")
+	}
+	if queued*len(payload) > 5*epaxos.DefaultLimits().InFlightBytes {
+		t.Errorf("violation of boundedness: %d forwarded requests wait", queued)
+	}
+	if forward("modest") != queued+1 {
+		t.Error("violation of progress: the request of another user is dropped")
+	}
+}
+
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.
 func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 	limits := epaxos.DefaultLimits()

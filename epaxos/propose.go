@@ -29,6 +29,7 @@ type pendingCommand struct {
 	command         *Command
 	proposals       []ProposalID
 	cancelled       bool
+	isCopy          bool       // whether it is a copy of a forwarded request
 	queue           *userQueue // the queue that contains the command
 	windows         []keyWindow
 	windowsAcquired int // number of windows that it has taken, from the first one on
@@ -78,6 +79,7 @@ func (r *Replica) Cancel(id ProposalID) bool {
 		return false
 	}
 	delete(r.admission.cancellable, id)
+	r.admission.countCopy(p, -1)
 	p.command = nil
 	p.queue.cancel(p)
 	r.admission.queuedCount--

@@ -15,6 +15,9 @@ import (
 // of the largest budget. Users share it, but each of them may always have one request in flight.
 const DeferredBudgetFactor = 4
 
+// deferredOverheadBytes is the approximate memory for a deferred request, besides its payload and keys.
+const deferredOverheadBytes = 512
+
 // The pause after an expensive request is deferredPauseFactor times as long as its execution takes on an idle machine.
 const (
 	deferredPauseFactor = 6
@@ -30,6 +33,7 @@ type deferredRequests struct {
 	byProposal      map[epaxos.ProposalID]*deferredRequest
 	waiting         []*deferredRequest       // oldest first; some may have been removed from byProposal
 	budgetsInFlight *share.Pool              // the sum of the budgets of proposed requests, in bytes, by user
+	copyBytes       map[string]int           // by user: the size of the copies of forwarded requests in byProposal
 	pausedUntil     map[string]time.Duration // by user: none of its requests is proposed before this time
 	needsCheck      bool                     // whether something has changed since we last looked at waiting
 }
@@ -39,6 +43,7 @@ type deferredRequest struct {
 	request   epaxos.Request
 	footprint epaxos.Footprint
 	weight    int  // the bytes that it takes from budgetsInFlight
+	copyBytes int  // its part of deferredRequests.copyBytes
 	proposed  bool // whether it was passed to the core again
 }
 
@@ -46,7 +51,7 @@ func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferr
 	return deferredRequests{
 		machine: machine, budgetMax: b.Max,
 		byProposal: map[epaxos.ProposalID]*deferredRequest{}, budgetsInFlight: share.NewPool(DeferredBudgetFactor * b.Max),
-		pausedUntil: map[string]time.Duration{},
+		copyBytes: map[string]int{}, pausedUntil: map[string]time.Duration{},
 	}
 }
 
@@ -63,6 +68,9 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 		return
 	}
 	delete(d.byProposal, id)
+	if d.copyBytes[r.request.User] -= r.copyBytes; d.copyBytes[r.request.User] == 0 {
+		delete(d.copyBytes, r.request.User)
+	}
 	if d.needsCheck = true; r.proposed {
 		d.budgetsInFlight.Add(r.request.User, -r.weight)
 	}
@@ -93,11 +101,19 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 	return answers
 }
 
-// add queues the i-th request of an executed command for another attempt.
-func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
+// add queues the i-th request of an executed command for another attempt. It returns false for a copy of a forwarded
+// request whose user has too many of them here (rule N7).
+func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) bool {
 	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
 	if len(c.Requests) > 1 { // the retry must not interfere with the keys of the other requests
 		r.footprint = d.footprintOf(&r.request)
+	}
+	if user := r.request.User; id&internalProposal != 0 && r.request.Number != 0 {
+		if d.copyBytes[user] >= d.budgetMax {
+			return false
+		}
+		r.copyBytes = deferredOverheadBytes + len(r.request.Payload) + r.footprint.Size()
+		d.copyBytes[user] += r.copyBytes
 	}
 	// A scan also spends time on deleted keys, which no budget can count. So it takes most of the pool, which leaves its
 	// user no room for a second one. It gets the largest budget at once, because another attempt would repeat the scan.
@@ -107,6 +123,7 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 	}
 	r.request.BudgetBytes = uint64(budget)
 	d.byProposal[id], d.waiting, d.needsCheck = r, append(d.waiting, r), true
+	return true
 }
 
 // pause delays the next request of a user if one has needed more work than a turn allows, whichever replica has led it.
@@ -165,7 +182,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			return false
 		}
 		if err := n.sessions.AdmitRecord(&r.request); err != nil {
-			answers = n.refuseDeferred(r, err, answers)
+			answers = n.refuseDeferred(r.proposal, &r.request, err, answers)
 			return true
 		}
 		if r.proposed = n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil; r.proposed {
@@ -178,13 +195,13 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 
 // refuseDeferred removes a deferred request and appends an answer with the reason. A home drops a forwarded request
 // silently. Its sender then leads a copy (rule N4), and answers the client when it refuses that copy.
-func (n *Node) refuseDeferred(r *deferredRequest, reason error, answers []Answer) []Answer {
-	n.deferred.remove(r.proposal)
-	if r.proposal&internalProposal == 0 {
-		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: reason})
+func (n *Node) refuseDeferred(id epaxos.ProposalID, r *epaxos.Request, reason error, answers []Answer) []Answer {
+	n.deferred.remove(id)
+	if id&internalProposal == 0 {
+		return append(answers, Answer{Proposal: id, Aborted: true, Cause: reason})
 	}
-	if id, forwarded := n.epaxos.AbandonForwarded(&r.request); forwarded {
-		return append(answers, Answer{Proposal: id, Unknown: true, Cause: reason})
+	if original, forwarded := n.epaxos.AbandonForwarded(r); forwarded {
+		return append(answers, Answer{Proposal: original, Unknown: true, Cause: reason})
 	}
 	return answers
 }

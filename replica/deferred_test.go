@@ -230,6 +230,41 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 	}
 }
 
+// Rule N7: few copies of forwarded requests wait for a larger budget, and the others still get an answer.
+func TestDeferredCopiesAreLimited(t *testing.T) {
+	const requests = 200
+	c := newSmallBatchCluster(t, smallBudgets, 0)
+	session := c.openSession(0, time.Hour)
+	c.drop = func(epaxos.Envelope) bool { return false }
+	for range 20 {
+		c.put(0, "0", "0")
+		c.put(1, "0", "0")
+		c.proposeConcurrently(0, 1)
+		c.runFor(100 * time.Millisecond)
+	}
+	first := c.lastProposal + 1
+	for n := range requests {
+		request := epaxos.Request{Session: session, Number: uint64(n + 2), Payload: wire.AppendOp(nil, &wire.Op{
+			Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte("0")}, {Kind: wire.OpGet, Key: []byte("document")}},
+		})}
+		f, _ := kv.Machine{}.Footprint(request.Payload)
+		c.propose(n%3, request, state.SessionFootprint(&request, f))
+	}
+	c.runFor(10 * time.Second)
+	for id := first; id <= c.lastProposal; id++ {
+		if a := c.mustAnswer(id); a.Aborted {
+			t.Errorf("violation of honesty: proposal %d is aborted: %v", id, a.Cause)
+		}
+	}
+	dropped := uint64(0)
+	for _, n := range c.nodes {
+		dropped += n.Status().Stats.ForwardTimeouts
+	}
+	if dropped == 0 {
+		t.Error("violation of boundedness: the home has kept all copies")
+	}
+}
+
 // A deferred request that waits can be cancelled, and is aborted if its leader stops voting.
 func TestDeferredRequestsEnd(t *testing.T) {
 	c := newSmallBatchCluster(t, smallBudgets, 0)

@@ -210,7 +210,9 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 			n.deferred.remove(proposal)
 		}
 		if deferred(i) {
-			n.deferred.add(proposal, v.Command, i, results[i].NextBudget)
+			if !n.deferred.add(proposal, v.Command, i, results[i].NextBudget) {
+				answers = n.refuseDeferred(proposal, &v.Command.Requests[i], epaxos.ErrOverloaded, answers)
+			}
 			continue
 		}
 		if proposal&internalProposal != 0 {
