@@ -39,7 +39,7 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 // be able to find the client.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c := newTestCluster(t, 1)
-	leaked := storeSessions(t, c.stores[0], sessions.LeasesMax,
+	leaked := storeSessions(t, c.stores[0], sessions.Max,
 		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, Holder: "leaky"})
 	c.crash(0)
 	propose := func(kind wire.SessionOpKind) error {
@@ -85,7 +85,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 // No user can take the last quarter of the leases, or of the sessions.
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
-	storeSessions(t, c.stores[0], sessions.LeasesMax*3/4,
+	storeSessions(t, c.stores[0], sessions.Max*3/4,
 		wire.Session{Floor: 1, TTLMillis: 3_600_000, IsLease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {

@@ -23,7 +23,7 @@ func New(config Config) (*Node, error) {
 	n.config.UnsavedBytesMax = cmp.Or(config.UnsavedBytesMax, UnsavedBytesMax)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
 	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
-	n.sessions = sessions.NewTracker(config.Machine, config.RecordedResultBytesMax)
+	n.sessions = sessions.NewTracker(config.Machine, config.SessionsMax, config.RecordedResultBytesMax)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.tombstoneCollector.due = true
 	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
 	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
@@ -129,6 +130,7 @@ func (c *Config) nodeSettings() replica.Config {
 		Expiry:   ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainBytes,
+		SessionsMax:  memory.sessionBytes / sessions.BytesEach,
 		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 
 		IsolationTimeout: isolationFactor * c.Timing.Suspect,
@@ -185,12 +187,13 @@ func (c *Config) listen() (net.PacketConn, error) {
 }
 
 // memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
-// Config.MemoryBytes with them. The rest is for Badger, sessions and garbage (docs/performance.md).
+// Config.MemoryBytes with them. The rest is for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
 	cacheBytes, journalBytes, timerBytes int
 	// clientBytes applies once each to open requests, unread responses and the states of long reads.
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
+	sessionBytes                 int // applies once each to sessions and leases
 	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }
@@ -216,6 +219,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
+		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
 		windowBytes:     share(2*clientBytesMax, 32),
 	}
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Max and LeasesMax limit the number of sessions and leases. They are counted separately, so that clients can still
-// write if leases are never revoked. Since a replica can only count what it has executed, there may be a few more in
-// the cluster.
-const (
-	Max       = 1 << 16
-	LeasesMax = 1 << 16
-)
+// Max is the default limit for the number of sessions, and for that of leases. They are counted separately, so that
+// clients can still write if leases are never revoked. Since a replica can only count what it has executed, there may
+// be a few more in the cluster.
+const Max = 1 << 16
+
+// BytesEach is the approximate memory for a session or a lease.
+const BytesEach = 512
 
 var (
 	// ErrTooMany means that the cluster has the maximum number of sessions.
@@ -68,6 +68,7 @@ type Tracker struct {
 	historyID  epaxos.HistoryID // the history of the current epoch
 	voterCount int              // number of voters in the current epoch
 
+	countMax       int            // limit for the number of sessions, and for that of leases
 	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
 
@@ -98,10 +99,13 @@ type sessionTimer struct {
 // ProposeFunc proposes an operation on a session. It returns false if the replica is overloaded.
 type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
 
-// NewTracker returns a tracker that limits the recorded results of each user to recordBytes, or to
-// RecordedResultBytesMax if that is 0. The caller must call SetState, BeginEpoch and Load before any other method.
-func NewTracker(machine execution.StateMachine, recordBytes int) *Tracker {
-	return &Tracker{machine: machine, recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax)}
+// NewTracker returns a tracker that limits sessions and leases to count each, and the recorded results of each user to
+// recordBytes. Zero stands for Max and RecordedResultBytesMax. The caller must call SetState, BeginEpoch and Load
+// before any other method.
+func NewTracker(machine execution.StateMachine, count, recordBytes int) *Tracker {
+	return &Tracker{
+		machine: machine, countMax: cmp.Or(count, Max), recordBytesMax: cmp.Or(recordBytes, RecordedResultBytesMax),
+	}
 }
 
 // SetState sets the applied state that contains the sessions.
@@ -121,7 +125,7 @@ func (t *Tracker) Quiet() bool { return !t.expiryNear }
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
-	t.sessionPool, t.leasePool = share.NewPool(Max), share.NewPool(LeasesMax)
+	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	t.recordedBytes = map[string]int{}
 	var last *sessionTimer // the records of a session follow its key
