@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/server"
@@ -110,11 +111,17 @@ func (c *Cluster) converged(all []ReplicaStatus) bool {
 	return true
 }
 
+// usedAddrs contains the addresses that freeAddr has tried. Their replicas may not be listening yet.
+var usedAddrs sync.Map
+
 // freeAddr returns an unused UDP port. It is below the range of ephemeral ports, so that it is still free when a
 // replica is restarted.
 func freeAddr() (string, error) {
 	for range 1000 {
 		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))
+		if _, used := usedAddrs.LoadOrStore(addr, true); used {
+			continue
+		}
 		conn, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			continue
