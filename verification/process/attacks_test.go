@@ -24,6 +24,9 @@ type attack struct {
 	floods  []flood
 }
 
+// oneDown begins the names of the attacks on a cluster whose third replica was killed.
+const oneDown = "down-"
+
 var attacks = []attack{
 	{"none", nil, nil},
 	{"writes", nil, []flood{writes}},
@@ -34,6 +37,9 @@ var attacks = []attack{
 	{"cyclic-scans", deleteKeys(120_000, 60), []flood{cyclicCounts}},
 	{"short-cyclic-scans", deleteKeys(14_336, 57), []flood{shortCyclicCounts}},
 	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
+	{"unsaved-deletes", nil, []flood{{conns: 1, run: (*attacker).scanUnsavedDeletes}}},
+	{"newer-keys", snapshotThenDeleteKeys, []flood{snapshotCounts}},
+	{"tombstones", nil, []flood{tombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
 	{"long-keys", nil, []flood{longKeys}},
@@ -59,6 +65,8 @@ var attacks = []attack{
 	{"stalled-chains", nil, []flood{stalledChains}},
 	{"calls", nil, []flood{longCalls}},
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
+	{oneDown + "large-txns", nil, []flood{largeTxns}},
+	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
 		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
 	}},
@@ -352,6 +360,79 @@ func deleteLongKeys(c *rawConn) {
 			}
 			mustDo(c, batch...)
 		}
+	}
+}
+
+// scanUnsavedDeletes deletes keys and scans their range in one transaction, and then in some small ones.
+func (a *attacker) scanUnsavedDeletes(addr string) {
+	const keys = wire.OpsMax - wire.RangesMax
+	c, prefix := orExit(dialRaw(&a.profile, addr, attackerIP)), randomKey(100)
+	puts := txn(keys, func(i int) wire.Op { return put(fmt.Sprint(prefix, i), 1) })
+	deletes := txn(keys, func(i int) wire.Op { return wire.Op{Kind: wire.OpDelete, Key: puts.Then[i].Key} })
+	scans := slices.Repeat([]wire.Op{
+		{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(prefix + "z"), Options: wire.RangeCount},
+	}, wire.RangesMax)
+	deletes.Then = append(deletes.Then, scans...)
+	small := wire.Op{Kind: wire.OpTxn, Then: append(scans[:15], put(prefix[:16], 1))}
+	for {
+		mustDo(c, command(puts))
+		time.Sleep(time.Until(time.Now().Add(1500 * time.Millisecond).Truncate(time.Second))) // all leaders at once
+		mustDo(c, append([]wire.ClientRequest{command(deletes)}, slices.Repeat([]wire.ClientRequest{command(small)}, 12)...)...)
+	}
+}
+
+var snapshotID []byte // set by snapshotThenDeleteKeys
+
+func snapshotThenDeleteKeys(c *rawConn) {
+	snapshotID = orExit(c.call(wire.ClientRequest{
+		Kind: wire.RequestControl, Payload: wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 600_000}),
+	}))
+	deleteKeys(60_000, 60_000)(c)
+}
+
+var (
+	// snapshotCounts scans keys that are newer than its snapshot.
+	snapshotCounts = flood{conns: 1, depth: 16, request: func(c *rawConn) wire.ClientRequest {
+		r := countingReads.request(c)
+		r.Consistency, r.Token = wire.SnapshotConsistency, snapshotID
+		return r
+	}}
+	tombstones = commands(4, func(*rawConn) wire.Op {
+		prefix := randomKey(40)
+		op := txn(250, func(i int) wire.Op { return put(fmt.Sprint(prefix, i), 1) })
+		op.Then = append(op.Then, wire.Op{Kind: wire.OpDeleteRange, Key: []byte(prefix), End: []byte(prefix + "z")})
+		return op
+	})
+	longTTLs = commands(4, func(*rawConn) wire.Op {
+		return txn(16, func(int) wire.Op {
+			op := put(randomKey(wire.KeyMax), 1)
+			op.Expiry.TTLMillis = 3_600_000
+			return op
+		})
+	})
+)
+
+// holdSessions opens sessions and leases, and makes the replicas load their windows.
+func (a *attacker) holdSessions(addr string) {
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		time.Sleep(probeInterval)
+		return
+	}
+	defer c.close()
+	const count = 1024
+	kind := []wire.SessionOpKind{wire.SessionOpen, wire.SessionGrantLease}[rand.IntN(2)]
+	c.send(slices.Repeat([]wire.ClientRequest{sessionOp(epaxos.SessionID{}, kind, time.Hour)}, count)...)
+	var checkpoints []wire.ClientRequest
+	for range count {
+		if response, err := c.receive(); err == nil && response.Code == wire.CodeOK {
+			id := orExit(wire.DecodeSessionResult(response.Result)).ID
+			checkpoints = append(checkpoints, sessionOp(id, wire.SessionCheckpoint, 0))
+		}
+	}
+	c.send(checkpoints...)
+	for range checkpoints {
+		c.receive()
 	}
 }
 

@@ -62,12 +62,18 @@ func measureAttack(t *testing.T, name string) {
 	victim, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
 	require.NoError(t, err)
 
+	replicas := c.Replicas
+	if strings.HasPrefix(name, oneDown) {
+		require.NoError(t, replicas[2].Kill())
+		replicas = replicas[:2]
+	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
 	worst := worstCase{startedAt: time.Now()}
-	for _, r := range c.Replicas {
+	for _, r := range replicas {
 		for kind, probe := range probes {
 			conn, err := dialRaw(&victim, r.Addr, victimIP)
 			require.NoError(t, err)
