@@ -12,15 +12,10 @@ type Unsaved []cacheEntry
 // another goroutine read the current state, see Query.
 func (s *State) Unsaved() Unsaved {
 	if s.unsavedCopy == nil {
-		s.unsavedCopy = make(Unsaved, 0, len(s.dirty)+len(s.saving))
-		for _, c := range s.dirty {
-			s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
-		}
-		for _, c := range s.saving {
-			if !c.dirty {
-				s.unsavedCopy = append(s.unsavedCopy,
-					cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found})
-			}
+		entries := s.sortedUnsaved() // so that not every query has to sort them
+		s.unsavedCopy = make(Unsaved, len(entries))
+		for i, c := range entries {
+			s.unsavedCopy[i] = cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found}
 		}
 	}
 	return s.unsavedCopy

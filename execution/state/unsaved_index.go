@@ -46,6 +46,13 @@ func searchIndex(entries []indexEntry, key string) int {
 
 // unsavedInRange returns the part of the index in [first, last). It is valid until the state changes.
 func (s *State) unsavedInRange(first, last string) []indexEntry {
+	entries := s.sortedUnsaved()
+	entries = entries[searchIndex(entries, first):]
+	return entries[:searchIndex(entries, last)]
+}
+
+// sortedUnsaved updates the index and returns its entries. They are valid until the state changes.
+func (s *State) sortedUnsaved() []indexEntry {
 	x := &s.index
 	if !x.hasSaving {
 		for _, c := range s.saving { // they are sorted
@@ -59,8 +66,7 @@ func (s *State) unsavedInRange(first, last string) []indexEntry {
 		x.insert(slices.DeleteFunc(slices.Clone(added), func(c *cacheEntry) bool { return c.saving }))
 		s.work += uint64(len(added) + len(x.entries)/indexEntriesPerWork)
 	}
-	from := x.entries[searchIndex(x.entries, first):]
-	return from[:searchIndex(from, last)]
+	return x.entries
 }
 
 // insert adds entries that the index does not contain. It reorders added.
