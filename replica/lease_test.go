@@ -116,7 +116,7 @@ func TestOneTickReadsFewSilentLeases(t *testing.T) {
 	c.nodes[0].Tick(c.now + 5*time.Second)
 	work := c.nodes[0].State().Work() - before
 	require.NotZero(t, work)
-	require.Less(t, work, uint64(3*replica.TurnWork))
+	require.Less(t, work, uint64(4*replica.TurnWork))
 }
 
 func TestSessionsWithManyRecordsExpireInParts(t *testing.T) {

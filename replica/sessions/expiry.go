@@ -18,8 +18,11 @@ const (
 	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
 )
 
-// scanWorkMax limits what a scan reads from the state to find the load of sessions, in units of State.Work.
-const scanWorkMax = 32 << 10
+// The work of a scan, in units of State.Work.
+const (
+	scanBudget = 64 << 10 // users share it, see share.Budget
+	lookupWork = 16       // for each session, even if it is cached
+)
 
 // expiryLimitKey identifies the sessions that share a limit. The small ones of a user have their own, so that a lock
 // does not wait for large leases.
@@ -50,13 +53,14 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		if timer.expiryLoad, err = t.readExpiryLoad(id); err != nil {
 			return err
 		}
-		budget.Spend(timer.user, float64(t.state.Work()-before)/scanWorkMax)
-		if inFlight[timer.limitKey()] >= expiryLoadMax {
+		fits := inFlight[timer.limitKey()] < expiryLoadMax
+		if fits && !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
+			break // we try again in the next interval
+		}
+		budget.Spend(timer.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys
+		if !fits {
 			t.expiryNear = true
 			continue
-		}
-		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
-			break // we try again in the next interval
 		}
 		inFlight[timer.limitKey()] += timer.expiryLoad
 		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
