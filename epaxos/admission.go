@@ -180,8 +180,9 @@ func (a *admission) countCopy(p *pendingCommand, sign int) {
 	if !p.isCopy {
 		return
 	}
-	user := p.command.Requests[0].User
-	if a.copyBytes[user] += sign * p.command.Size(); a.copyBytes[user] == 0 {
+	const accessBytes = 128 // an Access and its window, besides the key
+	user, bytes := p.command.Requests[0].User, p.command.Size()+len(p.command.Footprint)*accessBytes
+	if a.copyBytes[user] += sign * bytes; a.copyBytes[user] == 0 {
 		delete(a.copyBytes, user)
 	}
 }

@@ -15,8 +15,8 @@ import (
 // of the largest budget. Users share it, but each of them may always have one request in flight.
 const DeferredBudgetFactor = 4
 
-// deferredOverheadBytes is the approximate memory for a deferred request, besides its payload and keys.
-const deferredOverheadBytes = 512
+// accessOverheadBytes is the approximate memory for a deferred request per access, besides its payload and keys.
+const accessOverheadBytes = 128
 
 // The pause after an expensive request is deferredPauseFactor times as long as its execution takes on an idle machine.
 const (
@@ -112,7 +112,7 @@ func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budge
 		if d.copyBytes[user] >= d.budgetMax {
 			return false
 		}
-		r.copyBytes = deferredOverheadBytes + len(r.request.Payload) + r.footprint.Size()
+		r.copyBytes = len(r.request.Payload) + r.footprint.Size() + len(r.footprint)*accessOverheadBytes
 		d.copyBytes[user] += r.copyBytes
 	}
 	// A scan also spends time on deleted keys, which no budget can count. So it takes most of the pool, which leaves its
