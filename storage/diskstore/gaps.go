@@ -197,7 +197,8 @@ type scanner struct {
 
 	position     []byte // all keys before it are done
 	gapFrom      []byte // start of the current gap: right after the last key that exists
-	skippedCount int    // entries of deleted keys and other versions that the scan has read since gapFrom
+	skippedCount int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
+	seekCount    int    // seeks since gapFrom
 	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
 }
 
@@ -215,6 +216,10 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 		needsSeek, err := s.visitUntilSeek(to, visit)
 		if err != nil || !needsSeek {
 			return err
+		}
+		// One seek is the price of a known gap. More mean that puts have split it, and that their keys are deleted again.
+		if s.seekCount++; s.seekCount > 1 {
+			s.skippedCount += entriesPerSeek
 		}
 	}
 }
@@ -252,7 +257,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 			return nil
 		}
 		s.recordGap(key, false)
-		s.gapFrom, s.skippedCount = append(s.gapFrom[:0], s.position...), 0
+		s.gapFrom, s.skippedCount, s.seekCount = append(s.gapFrom[:0], s.position...), 0, 0
 		storedKey, storedValue = item.Key(), stored
 		head, size, err := s.values.valuePrefix(storedKey, stored, storage.HeadBytes)
 		if err != nil {

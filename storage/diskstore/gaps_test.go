@@ -250,3 +250,22 @@ func TestSnapshotsSkipNewerKeysLikeDeletedOnes(t *testing.T) {
 	scanAll(t, past)
 	require.Equal(t, 10, yields)
 }
+
+func TestSplitGapsAreJoined(t *testing.T) {
+	defer func(before int) { gapSkippedMin = before }(gapSkippedMin)
+	gapSkippedMin = entriesPerSeek
+	s := storeWithGaps(t, 1, 2*entriesPerSeek)
+	scanAll(t, s)
+	for _, deleting := range []bool{false, true} {
+		batch := storage.Batch{Group: []byte("group")}
+		for i := range 10 {
+			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Append(nil, "key", i), Delete: deleting})
+		}
+		mustSave(t, s, batch)
+	}
+	scanAll(t, s)
+	before, known := s.ScannedEntries(), s.gaps.known
+	scanAll(t, s)
+	require.Less(t, s.ScannedEntries()-before, uint64(2*entriesPerSeek))
+	require.Same(t, &known[0], &s.gaps.known[0], "the scan has found a known gap again")
+}
