@@ -10,7 +10,7 @@ import (
 //
 // No budget can count unsaved deletes, because each replica saves at other times (rule X11). So they must be cheap to
 // pass: a scan notes which writes form a run without other saved keys between them, and later scans skip the saved
-// versions of a long run with one seek.
+// versions of a run with one seek.
 type unsavedIndex struct {
 	entries    []indexEntry
 	hasSaving  bool // whether entries contains State.saving
@@ -25,18 +25,22 @@ type indexEntry struct {
 const (
 	// indexEntriesPerWork is the number of entries that can be passed or moved in one unit of State.Work.
 	indexEntriesPerWork = 32
-	// longRunBytes is the size of a run from which a seek is faster. An entry counts as its key and runEntryBytes.
-	longRunBytes  = 32 * runEntryBytes
-	runEntryBytes = 128
+	// longRunDeletes is the number of deletes from which a scan skips a run. It is small, because the store may have to
+	// read dozens of its own deleted keys between any two of them.
+	longRunDeletes = 3
 )
 
-// beginsLongRun reports whether it pays to skip the run that begins with the first entry.
+// beginsLongRun reports whether the first entries are longRunDeletes deletes of one run.
 func beginsLongRun(entries []indexEntry) bool {
-	bytes := 0
-	for i := 1; i < len(entries) && entries[i-1].adjoinsNext && bytes < longRunBytes; i++ {
-		bytes += runEntryBytes + len(entries[i].key)
+	if len(entries) < longRunDeletes {
+		return false
 	}
-	return bytes >= longRunBytes
+	for i, e := range entries[:longRunDeletes] {
+		if e.found || i > 0 && !entries[i-1].adjoinsNext {
+			return false
+		}
+	}
+	return true
 }
 
 // searchIndex returns the position of the first entry that is not below a key.

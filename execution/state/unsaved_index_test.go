@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -26,7 +25,7 @@ func scanKeys(t require.TestingT, s *State, from, to string, limit int) (keys []
 func TestScansAgreeWithAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const keys = 12
-		name := func(i int) string { return fmt.Sprintf("%02d%s", i, strings.Repeat("x", longRunBytes/2)) }
+		name := func(i int) string { return fmt.Sprintf("%02d", i) }
 		store, model := newFakeStore(), map[string]bool{}
 		s := New(store)
 		for i := range keys {
@@ -50,7 +49,7 @@ func TestScansAgreeWithAMap(t *testing.T) {
 			limit := keys - rapid.IntRange(0, keys-1).Draw(t, "omitted")
 			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return k < from || k >= to })
 			if got := scanKeys(t, s, from, to, limit); !slices.Equal(got, want[:min(limit, len(want))]) {
-				t.Fatalf("violation of integrity: got %.2q, want %d of %.2q", got, limit, want)
+				t.Fatalf("violation of integrity: got %q, want %d of %q", got, limit, want)
 			}
 		}
 		t.Repeat(map[string]func(*rapid.T){
@@ -87,4 +86,38 @@ func TestScansSkipUnsavedDeletes(t *testing.T) {
 	s.Delete(epaxos.SpaceState, "2000 and a half")
 	require.Equal(t, []string{"4000"}, scanKeys(t, s, "", "", keys))
 	require.Less(t, s.Work()-before, uint64(keys/8), "violation of boundedness: the scan reads the deleted keys again")
+}
+
+// Each saved key that a scan passes can cost the store a run of its own deleted keys.
+func TestScansSkipShortRunsOfUnsavedDeletes(t *testing.T) {
+	const runs, runKeys = 10, 8
+	store := &countingStore{Reader: newFakeStore()}
+	s := New(store)
+	for i := range runs * runKeys {
+		s.Put(epaxos.SpaceState, fmt.Sprintf("%04d", i), nil)
+	}
+	store.Reader.(*fakeStore).save(s.TakeWrites())
+	s.MarkSaved()
+	for i := range runs * runKeys {
+		if i%runKeys != 0 {
+			s.Delete(epaxos.SpaceState, fmt.Sprintf("%04d", i))
+		}
+	}
+	scanKeys(t, s, "", "", runs+1)
+	store.visited = 0
+	require.Len(t, scanKeys(t, s, "", "", runs+1), runs)
+	require.Equal(t, 2*runs, store.visited)
+}
+
+// countingStore counts the keys that its scans visit.
+type countingStore struct {
+	Reader
+	visited int
+}
+
+func (s *countingStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return s.Reader.Scan(from, to, func(key, value []byte) error {
+		s.visited++
+		return visit(key, value)
+	})
 }
