@@ -1,11 +1,13 @@
 package state
 
 import (
+	"sort"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 )
 
-// Unsaved contains the writes that had not been saved at a certain time. It is immutable.
+// Unsaved contains the writes that had not been saved at a certain time, sorted by key. It is immutable.
 type Unsaved []cacheEntry
 
 // Unsaved returns the writes that have not been saved yet. Together with the state that is currently saved, they let
@@ -40,9 +42,9 @@ func Query(
 ) (result []byte, err error) {
 	s := New(saved)
 	s.LimitCache(0) // several queries run at a time
-	for i := range unsaved {
-		c := unsaved[i]
-		if inFootprint(footprint, epaxos.Space(c.key[0]), c.key[1:]) {
+	for i, used := range unsaved.usedBy(footprint) {
+		if used {
+			c := unsaved[i]
 			c.dirty = true
 			s.entries[c.key] = &c
 			s.dirty = append(s.dirty, &c)
@@ -51,18 +53,25 @@ func Query(
 	return s.Run(m, footprint, payload)
 }
 
-// inFootprint reports whether a key is included in a footprint. A tombstone counts as its key, and the tombstone floor
-// is in every footprint.
-func inFootprint(footprint epaxos.Footprint, space epaxos.Space, key string) bool {
-	if space == epaxos.SpaceTombstones {
-		if space = epaxos.SpaceState; key == floorKey {
-			return true
+// usedBy reports for each write whether its key is included in a footprint. A tombstone counts as its key, and the
+// tombstone floor is in every footprint.
+func (u Unsaved) usedBy(footprint epaxos.Footprint) []bool {
+	used := make([]bool, len(u))
+	mark := func(a epaxos.Access) {
+		first := sort.Search(len(u), func(i int) bool {
+			space := epaxos.Space(u[i].key[0])
+			return a.Mode == epaxos.Everything || space > a.Space || space == a.Space && u[i].key[1:] >= a.Key
+		})
+		for i := first; i < len(u) && covers(&a, epaxos.Space(u[i].key[0]), u[i].key[1:]); i++ {
+			used[i] = true
 		}
 	}
-	for i := range footprint {
-		if covers(&footprint[i], space, key) {
-			return true
+	mark(epaxos.Access{Space: epaxos.SpaceTombstones, Key: floorKey})
+	for _, a := range footprint {
+		if mark(a); a.Space == epaxos.SpaceState {
+			a.Space = epaxos.SpaceTombstones
+			mark(a)
 		}
 	}
-	return false
+	return used
 }
