@@ -3,6 +3,7 @@ package replica_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
+	"github.com/epaxos/epaxos/verification/hostile"
 )
 
 func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
@@ -232,6 +234,24 @@ func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
 	}
 	require.Equal(t, state.Forbidden, c.mustAnswer(list).Status)
 	require.Equal(t, 40*wire.TimersMax+1, c.nodes[2].Status().ExpiringKeys, "a forbidden read has caused a command")
+}
+
+func TestWaitingReadIsNotDecodedAgain(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{})
+	c.setUser(wire.User{Name: "eve", Read: []string{"p/"}})
+	c.execute(0, withTTL(wire.OpPut, "p/a", time.Second))
+	c.now += 2 * time.Second
+	const gets = 1000
+	op := wire.Op{Kind: wire.OpTxn, Then: slices.Repeat([]wire.Op{{Kind: wire.OpGet, Key: []byte("p/a")}}, gets)}
+	read := replica.Read{Proposal: 1000, User: "eve", Payload: wire.AppendOp(nil, &op), Consistency: wire.SessionConsistency}
+	read.Footprint, _ = kv.Machine{}.Footprint(read.Payload)
+	require.NoError(t, c.nodes[2].Read(c.now, read))
+	c.drop = func(epaxos.Envelope) bool { return true }
+	for range 2 { // they propose the delete
+		c.turn(2)
+	}
+	require.Less(t, hostile.AllocatedBytes(func() { c.turn(2) }), 32*gets)
+	require.NotContains(t, c.answers, read.Proposal)
 }
 
 // putExpiring writes the keys "0", "1" and so on with a TTL.

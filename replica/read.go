@@ -49,6 +49,9 @@ const (
 // reads of each of them.
 const turnReadBytesMax = 2 << 20
 
+// payloadBytesPerWork is how much of a payload can be decoded in one unit of State.Work.
+const payloadBytesPerWork = 32
+
 // readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a
 // command.
 const readAttemptsMax = 3
@@ -275,7 +278,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			return answers, err
 		}
 		answers = append(answers, answer)
-		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
+		work := float64(n.state.Work()-before+uint64(len(r.Payload))/payloadBytesPerWork) / float64(n.config.TurnWork)
 		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnReadBytesMax))
 	}
 	clear(n.reads.waiting[len(waiting):])
@@ -403,8 +406,9 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 // readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied
 // shows no keys, and must cause no command (rule U2).
 func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
+	waited := r.expiry.waits // isDenied is too slow to repeat it in each turn
 	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly && !n.hasForbiddenKeys(r) &&
-		n.awaitsExpiry(r.User, r.Footprint, &r.expiry) && !n.isDenied(r)
+		n.awaitsExpiry(r.User, r.Footprint, &r.expiry) && (waited || !n.isDenied(r))
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added

@@ -29,6 +29,7 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 	}
 	s.enqueue(&call{
 		read: read, deadline: r.Deadline, clientNotReading: r.ClientNotReading, reserve: r.Reserve, done: done,
+		opCount: s.operationCount(r.Payload),
 	})
 }
 

@@ -267,13 +267,22 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 // operationCounter is a state machine whose requests can use the same key many times.
 type operationCounter interface{ Operations(payload []byte) int }
 
+// operationCount returns the number of operations in a payload, or 0 if the state machine does not tell.
+func (s *Server) operationCount(payload []byte) int {
+	if m, ok := s.machine.(operationCounter); ok {
+		return m.Operations(payload)
+	}
+	return 0
+}
+
 // callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
 // inspects, and the records that it deletes.
 func (s *Server) callCost(c *call) cost {
+	payload, footprint := c.request.Payload, c.footprint
 	if c.read != nil {
-		return costOf(c.read.Payload, c.read.Footprint)
+		payload, footprint = c.read.Payload, c.read.Footprint
 	}
-	size := costOf(c.request.Payload, c.footprint)
+	size := costOf(payload, footprint)
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
 	if c.request.Number != 0 || c.request.Session.IsZero() {
 		return size

@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -142,5 +143,16 @@ func TestLongKeysCostMoreThanValues(t *testing.T) {
 	value := commandCost(t, &wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: long})
 	if key.bytes < keyCopies*value.bytes {
 		t.Errorf("a key costs %d bytes, and a value of the same size %d", key.bytes, value.bytes)
+	}
+}
+
+func TestRepeatedKeysOfAReadCount(t *testing.T) {
+	s := &Server{machine: kv.Machine{}, inbox: newInbox()}
+	gets := slices.Repeat([]wire.Op{{Kind: wire.OpGet, Key: []byte("k")}}, wire.OpsMax)
+	s.submitRead(&gateway.Request{
+		Consistency: wire.Stale, Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: gets}),
+	}, func(_ Reply, err error) { t.Fatal(err) })
+	if load := s.callCost(s.inbox.waiting.calls[0]).load(); load != len(gets) {
+		t.Errorf("%d gets of one key have a load of %d", len(gets), load)
 	}
 }

@@ -92,9 +92,7 @@ func (s *Server) submit(c *call) {
 		c.refuse(wrapInvalid(err))
 		return
 	}
-	if m, ok := s.machine.(operationCounter); ok {
-		c.opCount = m.Operations(c.request.Payload)
-	}
+	c.opCount = s.operationCount(c.request.Payload)
 	if c.footprint.ReadsOnly() { // it may be executed any number of times, so it needs no record (rule O10)
 		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
 	}
