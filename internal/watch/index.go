@@ -17,6 +17,9 @@ func newPollIndex() pollIndex {
 	return pollIndex{byPrefix: map[string][]*poll{}, countByLength: map[int]int{}}
 }
 
+// prefixBytesMax limits the prefixes in the index, because each change is looked up once for each of their lengths.
+const prefixBytesMax = 512
+
 // commonPrefix returns a prefix of all keys in [from, end).
 func commonPrefix(from, end string) string {
 	n := 0
@@ -26,7 +29,7 @@ func commonPrefix(from, end string) string {
 	if n < len(from) && n == len(end)-1 && from[n]+1 == end[n] { // end is the first key after a prefix
 		n++
 	}
-	return from[:n]
+	return from[:min(n, prefixBytesMax)]
 }
 
 func (x *pollIndex) add(p *poll) {

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -40,5 +41,16 @@ func TestIndexSkipsUnrelatedPolls(t *testing.T) {
 	}
 	for p := range x.candidates("a/2") {
 		t.Errorf("[%q, %q) is a candidate", p.From, p.End)
+	}
+}
+
+func TestIndexHasFewPrefixLengths(t *testing.T) {
+	x := newPollIndex()
+	for n := range 4 * prefixBytesMax {
+		prefix := strings.Repeat("a", n+1)
+		x.add(&poll{Poll: Poll{From: prefix, End: prefix + "z"}})
+	}
+	if len(x.prefixLengths) > prefixBytesMax {
+		t.Errorf("violation of boundedness: each change takes %d lookups", len(x.prefixLengths))
 	}
 }
