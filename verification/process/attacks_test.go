@@ -38,6 +38,7 @@ var attacks = []attack{
 	{"short-cyclic-scans", deleteKeys(14_336, 57), []flood{shortCyclicCounts}},
 	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
 	{"unsaved-deletes", nil, []flood{{conns: 1, run: (*attacker).scanUnsavedDeletes}}},
+	{"split-gaps", splitGaps, []flood{nestedDeletes}},
 	{"newer-keys", snapshotThenDeleteKeys, []flood{snapshotCounts}},
 	{"tombstones", nil, []flood{tombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
@@ -54,7 +55,7 @@ var attacks = []attack{
 	{"full-leases", fillLeases, nil},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
-	{"hot-key", putLargeValue, []flood{hotKey, leasedKeys}},
+	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
@@ -380,6 +381,42 @@ func (a *attacker) scanUnsavedDeletes(addr string) {
 		mustDo(c, append([]wire.ClientRequest{command(deletes)}, slices.Repeat([]wire.ClientRequest{command(small)}, 12)...)...)
 	}
 }
+
+// Of the gapKeys keys, one in storedRun is stored, and one in unsavedRun of these survives nestedDeletes.
+const storedRun, unsavedRun, gapKeys = 31, 29, 12 * 29 * 31
+
+func gapKey(i int) []byte { return []byte{'a', '/', byte(i >> 8), byte(i)} }
+
+var countGapKeys = wire.Op{Kind: wire.OpRange, Key: gapKey(0), End: gapKey(gapKeys), Options: wire.RangeCount}
+
+// splitGaps makes the store remember a range without keys, splits it with new keys, and deletes most of them.
+func splitGaps(c *rawConn) {
+	var puts, deletes, mostDeletes []wire.Op
+	for i := range gapKeys {
+		puts, deletes = append(puts, put(string(gapKey(i)), 1)), append(deletes, wire.Op{Kind: wire.OpDelete, Key: gapKey(i)})
+		if i%storedRun != 0 {
+			mostDeletes = append(mostDeletes, deletes[i])
+		}
+	}
+	for _, ops := range [][]wire.Op{slices.Concat(puts[:64], deletes[:64]), {countGapKeys, put("a/z", 1)}, puts, mostDeletes} {
+		for part := range slices.Chunk(ops, 2000) {
+			mustDo(c, command(wire.Op{Kind: wire.OpTxn, Then: part}))
+		}
+		time.Sleep(400 * time.Millisecond) // until it is saved
+	}
+}
+
+// nestedDeletes deletes most keys that splitGaps has left, counts the rest many times, and puts them back.
+var nestedDeletes = commands(2, func(*rawConn) wire.Op {
+	var deletes, puts []wire.Op
+	for i := 0; i < gapKeys; i += storedRun {
+		if i/storedRun%unsavedRun != 0 {
+			deletes, puts = append(deletes, wire.Op{Kind: wire.OpDelete, Key: gapKey(i)}), append(puts, put(string(gapKey(i)), 1))
+		}
+	}
+	counts := slices.Repeat([]wire.Op{countGapKeys}, wire.RangesMax)
+	return wire.Op{Kind: wire.OpTxn, Then: slices.Concat(deletes, counts, puts)}
+})
 
 var snapshotID []byte // set by snapshotThenDeleteKeys
 
