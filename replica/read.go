@@ -406,9 +406,8 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 // readAwaitsExpiry reports whether a read must wait for overdue keys to be deleted (rule E8). A read that is denied
 // shows no keys, and must cause no command (rule U2).
 func (n *Node) readAwaitsExpiry(r *pendingRead) bool {
-	waited := r.expiry.waits // isDenied is too slow to repeat it in each turn
 	return r.Consistency != wire.Stale && !r.isStalenessProbe && !r.CheckAdminOnly && !n.hasForbiddenKeys(r) &&
-		n.awaitsExpiry(r.User, r.Footprint, &r.expiry) && (waited || !n.isDenied(r))
+		n.awaitsExpiry(r.User, r.Footprint, &r.expiry)
 }
 
 // executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added
