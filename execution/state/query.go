@@ -14,7 +14,7 @@ type Unsaved []cacheEntry
 // another goroutine read the current state, see Query.
 func (s *State) Unsaved() Unsaved {
 	if s.unsavedCopy == nil {
-		entries := s.sortedUnsaved() // so that not every query has to sort them
+		entries := s.sortedUnsaved() // usedBy needs them sorted
 		s.unsavedCopy = make(Unsaved, len(entries))
 		for i, c := range entries {
 			s.unsavedCopy[i] = cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// unsavedIndex contains the unsaved writes in the order of their keys. Scans build it when they need it.
+// unsavedIndex contains the unsaved writes in the order of their keys. It is only built when a read needs it.
 //
 // No budget can count unsaved deletes, because each replica saves at other times (rule X11). So they must be cheap to
 // pass: a scan notes which writes form a run without other saved keys between them, and later scans skip the saved
@@ -25,8 +25,8 @@ type indexEntry struct {
 const (
 	// indexEntriesPerWork is the number of entries that can be passed or moved in one unit of State.Work.
 	indexEntriesPerWork = 32
-	// longRunDeletes is the number of deletes from which a scan skips a run. It is small, because the store may have to
-	// read dozens of its own deleted keys between any two of them.
+	// longRunDeletes is the number of deletes from which a scan skips a run. Reading so few is usually faster
+	// than a seek, but the store may have to pass dozens of its own deleted keys between any two of them.
 	longRunDeletes = 3
 )
 

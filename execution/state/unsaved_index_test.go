@@ -69,6 +69,28 @@ func TestScansAgreeWithAMap(t *testing.T) {
 	})
 }
 
+func TestQueriesUseTheWritesInTheirFootprint(t *testing.T) {
+	key := rapid.SampledFrom([]string{"", "a", "ab", "b", "\xff"})
+	rapid.Check(t, func(t *rapid.T) {
+		s := New(newFakeStore())
+		for range rapid.IntRange(0, 12).Draw(t, "writes") {
+			space := rapid.SampledFrom([]epaxos.Space{epaxos.SpaceState, epaxos.SpaceTombstones}).Draw(t, "space")
+			s.write(space, key.Draw(t, "key"), nil, true)
+		}
+		f := make(epaxos.Footprint, rapid.IntRange(0, 3).Draw(t, "accesses"))
+		for i := range f {
+			f[i] = epaxos.Access{Key: key.Draw(t, "from"), End: key.Draw(t, "end"), Range: rapid.Bool().Draw(t, "range")}
+		}
+		unsaved := s.Unsaved()
+		for i, used := range unsaved.usedBy(f) {
+			space, name := epaxos.Space(unsaved[i].key[0]), unsaved[i].key[1:]
+			want := space == epaxos.SpaceTombstones && name == floorKey ||
+				slices.ContainsFunc(f, func(a epaxos.Access) bool { return covers(&a, epaxos.SpaceState, name) })
+			require.Equal(t, want, used, "key %q", unsaved[i].key)
+		}
+	})
+}
+
 func TestScansSkipUnsavedDeletes(t *testing.T) {
 	const keys = 4000
 	store := newFakeStore()

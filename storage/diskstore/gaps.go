@@ -50,7 +50,7 @@ const keyBytesPerEntry = 128
 // entriesPerYield is the number of entries between two calls of scanner.yield, about 100 µs.
 const entriesPerYield = 256
 
-// gapSkippedMin is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
+// gapSkippedMin is the value of scanner.skippedCount from which a scan remembers a gap.
 var gapSkippedMin = entriesPerSeek
 
 // seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
@@ -217,7 +217,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 		if err != nil || !needsSeek {
 			return err
 		}
-		// One seek is the price of a known gap. More mean that puts have split it, and that their keys are deleted again.
+		// One seek is the price of a known gap. More are needed if, for example, puts have split it and were deleted.
 		if s.seekCount++; s.seekCount > 1 {
 			s.skippedCount += entriesPerSeek
 		}
