@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/watch"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -136,7 +137,7 @@ func (wr *watchReplica) poll(request gateway.Request, done func(gateway.Answer))
 }
 
 func (wr *watchReplica) servePolls() {
-	answers, err := wr.watches.Serve(wr)
+	answers, err := wr.watches.Serve(wr, share.Budget{})
 	if err != nil {
 		panic(err)
 	}

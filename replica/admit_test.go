@@ -30,6 +30,30 @@ func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 	c.mustAnswer(read.Proposal)
 }
 
+// Reads that take long to check must neither make the turn long, nor keep later reads from being checked.
+func TestTimeOfWaitingReadsCounts(t *testing.T) {
+	const reads = 100
+	c, checks := newTestCluster(t, 1), 0
+	c.configs[0].Stopwatch = func() time.Duration { checks++; return time.Duration(checks) * time.Millisecond }
+	c.crash(0)
+	c.put(0, "k", "v")
+	read := replica.Read{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})}
+	read.Footprint, _ = kv.Machine{}.Footprint(read.Payload)
+	read.Consistency, read.Token = wire.SessionConsistency, wire.ReadToken{Epoch: 1, Deps: epaxos.Dependencies{1 << 30}}
+	for read.Proposal = 1000; read.Proposal < 1000+reads; read.Proposal++ {
+		require.NoError(t, c.nodes[0].Read(c.now, read))
+	}
+	read.Token.Deps = epaxos.Dependencies{0}
+	require.NoError(t, c.nodes[0].Read(c.now, read))
+	checks = 0
+	c.turn(0)
+	require.Less(t, checks, reads/4, "violation of boundedness: the turn is too long")
+	for range reads / 4 {
+		c.turn(0)
+	}
+	c.mustAnswer(read.Proposal)
+}
+
 // executeAs executes an operation of a user at the first replica, or returns why it was not proposed.
 func (c *testCluster) executeAs(user string, op wire.Op) error {
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}

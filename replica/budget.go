@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/share"
 )
 
 // TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about turnTime. The
@@ -37,6 +38,11 @@ func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 
 func (n *Node) newBudget() turnBudget {
 	return turnBudget{n.state, n.state.Work() + max(n.workFactor, 1)*n.config.TurnWork, turnResultBytesMax}
+}
+
+// newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
+func (n *Node) newSharedBudget() share.Budget {
+	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime}
 }
 
 func (b *turnBudget) exhausted() bool { return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 }

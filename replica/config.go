@@ -55,6 +55,9 @@ type Config struct {
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.
 	IsAwaited func(epaxos.ProposalID) bool
+	// Stopwatch returns a monotonic time, by which a turn limits the reads and polls of each user. If it is nil, only
+	// estimates of their work count, and the node is deterministic.
+	Stopwatch func() time.Duration
 	Trace     func(line string) // receives one line for each message and record; may be nil
 	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes

@@ -9,7 +9,6 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
-	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -49,9 +48,6 @@ const (
 // reads of each of them.
 const turnReadBytesMax = 2 << 20
 
-// payloadBytesPerWork is how much of a payload can be decoded in one unit of State.Work.
-const payloadBytesPerWork = 32
-
 // readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a
 // command.
 const readAttemptsMax = 3
@@ -65,7 +61,7 @@ var ErrTooManyReads = errors.New("too many reads are under way; try again later"
 
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
-	waiting          []pendingRead                  // reads in order of arrival
+	waiting          []pendingRead                  // reads in the order in which they are checked
 	cancelled        map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
 	proposed         map[epaxos.ProposalID]struct{} // reads that have become commands, and have no answer yet
 	executedAdds     []epaxos.Access                // additions executed since we last served reads
@@ -241,49 +237,80 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 	}
 	n.reads.dropCancelled()
 	n.reads.markInvalidated()
-	waiting := n.reads.waiting[:0]
-	var budget share.Budget
+	waiting, budget := n.reads.waiting[:0], n.newSharedBudget()
+	firstUnchecked := -1 // in waiting
 	for _, r := range n.reads.waiting {
 		if !budget.Allows(r.User) {
+			if firstUnchecked < 0 {
+				firstUnchecked = len(waiting)
+			}
 			n.workLeft, waiting = true, append(waiting, r)
 			continue
 		}
-		answer, ready := n.prepareRead(&r)
-		if !ready && n.isolation.isolated && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency {
-			n.CancelRead(r.Proposal) // the next turn ends its query
-			answers = append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: ErrIsolated})
-			continue
-		}
-		if n.mustRepeat(&r, ready) {
-			if waits, err := n.attemptRead(&r); waits {
-				waiting = append(waiting, r)
-			} else if err != nil {
-				answers = append(answers, Answer{Proposal: r.Proposal, Aborted: true, Cause: err})
-			}
-			continue
-		}
-		if !ready {
+		before, resultBytes := n.state.Work(), 0
+		switch answer, next := n.checkRead(&r); next {
+		case readWaits:
 			waiting = append(waiting, r)
-			continue
+		case readAborted:
+			answers = append(answers, answer)
+		case readReady:
+			if err := n.executeRead(&r.Read, &answer); err != nil {
+				return answers, err
+			}
+			answers, resultBytes = append(answers, answer), len(answer.Result)
+		case readEnded:
 		}
-		if r.isStalenessProbe {
-			n.reads.probingStaleness, n.reads.freshAsOf = false, max(r.startedAt, 1)
-			continue
-		}
-		if r.Consistency == wire.Stale {
-			answer.AsOf = n.reads.freshAsOf
-		}
-		before := n.state.Work()
-		if err := n.executeRead(&r.Read, &answer); err != nil {
-			return answers, err
-		}
-		answers = append(answers, answer)
-		work := float64(n.state.Work()-before+uint64(len(r.Payload))/payloadBytesPerWork) / float64(n.config.TurnWork)
-		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnReadBytesMax))
+		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
+		budget.Spend(r.User, max(work, float64(resultBytes)/turnReadBytesMax))
 	}
 	clear(n.reads.waiting[len(waiting):])
+	if firstUnchecked > 0 { // the next turn begins there, because checking the reads before it may take a whole one
+		rotate(waiting, firstUnchecked)
+	}
 	n.reads.waiting = waiting
 	return answers, n.fatalErr
+}
+
+// rotate moves the first n elements of s to its end.
+func rotate[T any](s []T, n int) {
+	slices.Reverse(s[:n])
+	slices.Reverse(s[n:])
+	slices.Reverse(s)
+}
+
+// readStep is what happens to a waiting read next.
+type readStep uint8
+
+const (
+	readWaits   readStep = iota
+	readReady            // it is executed, which completes its answer
+	readAborted          // its answer is complete
+	readEnded            // it needs no answer here, because it has become a command or was a probe
+)
+
+// checkRead finds out whether a read must still wait. It starts another attempt if one has failed.
+func (n *Node) checkRead(r *pendingRead) (Answer, readStep) {
+	answer, ready := n.prepareRead(r)
+	switch {
+	case !ready && n.isolation.isolated && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency:
+		n.CancelRead(r.Proposal) // the next turn ends its query
+		return Answer{Proposal: r.Proposal, Aborted: true, Cause: ErrIsolated}, readAborted
+	case n.mustRepeat(r, ready):
+		if waits, err := n.attemptRead(r); waits {
+			return Answer{}, readWaits
+		} else if err != nil {
+			return Answer{Proposal: r.Proposal, Aborted: true, Cause: err}, readAborted
+		}
+		return Answer{}, readEnded
+	case !ready:
+		return Answer{}, readWaits
+	case r.isStalenessProbe:
+		n.reads.probingStaleness, n.reads.freshAsOf = false, max(r.startedAt, 1)
+		return Answer{}, readEnded
+	case r.Consistency == wire.Stale:
+		answer.AsOf = n.reads.freshAsOf
+	}
+	return answer, readReady
 }
 
 // noteExecuted records the keys that were added to by a command, if there are reads that are waiting.

@@ -128,7 +128,7 @@ func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 		n.mustAbortWatches = false
 		answers = append(answers, n.AbortWatches()...)
 	}
-	responses, err := n.watches.Serve(watchSource{n})
+	responses, err := n.watches.Serve(watchSource{n}, n.newSharedBudget())
 	if err != nil {
 		n.fatalErr = fmt.Errorf("watch: %w", err)
 	}

@@ -183,6 +183,7 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	c.SigningKey, c.Members = store.Secret("log positions"), s.dir.Record.Plan.Members.Members
 	c.NewCore, c.Store, c.Machine = s.newCore, store, s.machine
 	c.Transfer.IsQueued, c.IsAwaited = s.outbox.hasChunksFor, s.calls.isAwaited
+	c.Stopwatch = s.now
 	c.Expiry.WallClock = s.wallClock
 	if s.config.adaptNodeConfig != nil {
 		s.config.adaptNodeConfig(&c)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -43,7 +44,7 @@ func BenchmarkExecuted(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
-				if _, err := w.Serve(emptyState{}); err != nil {
+				if _, err := w.Serve(emptyState{}, share.Budget{}); err != nil {
 					b.Fatal(err)
 				}
 				slot := epaxos.Slot(0)
@@ -51,7 +52,7 @@ func BenchmarkExecuted(b *testing.B) {
 					slot++
 					changes := []execution.Change{{Key: "key", Kind: execution.ChangePut, Value: value}}
 					w.Executed(epaxos.ReplicaID(1+slot%3), slot/3+1, changes)
-					if responses, err := w.Serve(emptyState{}); err != nil || len(responses) > 0 {
+					if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
 						b.Fatal(err)
 					}
 				}
@@ -83,12 +84,12 @@ func BenchmarkPoll(b *testing.B) {
 		if err := w.Open(Poll{ID: id, From: "k", End: "k\x00", Token: &token}); err != nil {
 			b.Fatal(err)
 		}
-		if responses, err := w.Serve(emptyState{}); err != nil || len(responses) > 0 {
+		if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
 			b.Fatal(err)
 		}
 		executes("other")
 		executes("k")
-		responses, err := w.Serve(emptyState{})
+		responses, err := w.Serve(emptyState{}, share.Budget{})
 		if err != nil || len(responses) != 1 {
 			b.Fatal(err, len(responses))
 		}

@@ -8,7 +8,7 @@
 //
 //	watches.Executed(replica, slot, changes)    // for each instance, in execution order
 //	watches.Open(watch.Poll{...})               // for each request of a client
-//	responses, err := watches.Serve(state)      // after executing commands
+//	responses, err := watches.Serve(state, b)   // after executing commands
 //
 // This package does not use clocks, I/O or goroutines. It is not safe for concurrent use.
 package watch

@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -300,7 +301,7 @@ func (r *modelReplica) install(from *modelReplica) {
 }
 
 func (r *modelReplica) serve() {
-	responses, err := r.watches.Serve(r)
+	responses, err := r.watches.Serve(r, share.Budget{})
 	require.NoError(r.model.t, err)
 	for _, a := range responses {
 		result, err := wire.DecodeWatchResult(a.Result)

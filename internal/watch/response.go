@@ -40,7 +40,6 @@ type responseBuilder struct {
 	rangeEnd          string // end of the range whose changes we return
 	bytes             int
 	scannedKeys       int                 // number of keys read
-	visitCount        int                 // entries and changes of the journal, and gaps in tokens, that were visited
 	completeInstances []epaxos.InstanceID // instances of which the response contains all changes
 }
 
@@ -63,7 +62,6 @@ func (b *responseBuilder) build() pollOutcome {
 	}
 	token := p.Token
 	b.rangeEnd = p.End
-	b.visitCount += token.Delivered.RunCount()
 	if token.Cursor != nil {
 		// The current values must include all changes that the token covers. Otherwise, the client would never receive these
 		// changes, because the token says that it already has them. So we wait until this replica has executed them.
@@ -134,7 +132,6 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	}
 	stopped, index := to, 0
 	j.visit(p.journalPosition, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
-		b.visitCount += 1 + len(changes)
 		if delivered.Has(id) {
 			return true
 		}
@@ -172,7 +169,6 @@ func (b *responseBuilder) resumePartial(
 	next, full := 0, false
 	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
 		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
-			b.visitCount++
 			if found = at == id; found {
 				next, full = b.addInstance(id, changes, int(part.NextChange))
 			}
@@ -234,13 +230,11 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 		shorter := delivered.Clone()
 		shorter.Merge(&s.executedBefore)
-		b.visitCount += shorter.RunCount()
 		if !b.journal.fitsInToken(&shorter) {
 			continue
 		}
 		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
-		b.visitCount += retry.visitCount
 		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
 			return outcomeStall // all changes that the client needs come after the gap
 		}

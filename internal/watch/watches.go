@@ -165,22 +165,20 @@ func (p *Poll) cursorInRange() bool {
 // These limit the work of a single call to Serve. Otherwise, the replica would be blocked if there is a change of a
 // key with thousands of watches, or if there are thousands of new watches.
 const (
-	servePollsMax  = 1024
-	serveBytesMax  = 2 << 20
-	serveScanMax   = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
-	serveVisitsMax = 1 << 18     // entries and changes of the journal, and gaps in tokens
+	servePollsMax = 1024
+	serveBytesMax = 2 << 20
+	serveScanMax  = scanKeysMax // units of StateReader.Work, because a scan takes time even if it finds no key
 )
 
-// Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
-// returns true.
-func (w *Watches) Serve(state StateReader) ([]Response, error) {
+// Serve returns the responses to the polls for which there are changes, within a budget. Only its stopwatch limits the
+// time for searching the journal. The caller must call Serve again while HasWork returns true.
+func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, error) {
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
 	}
 	var responses []Response
 	var events []wire.WatchEvent // the events of the previous response, whose memory is reused
-	var budget share.Budget
-	var b responseBuilder // reused, because it escapes to the heap and stalled polls come back in every turn
+	var b responseBuilder        // reused, because it escapes to the heap and stalled polls come back in every turn
 	due := slices.Concat(w.runnable, w.stalledPolls)
 	clear(w.runnable)
 	clear(w.stalledPolls)
@@ -189,18 +187,20 @@ func (w *Watches) Serve(state StateReader) ([]Response, error) {
 		if w.open[p.ID] != p {
 			continue
 		}
-		if p.stalledAt == w.progress && p.CanBegin == nil {
+		// CanBegin may change without an execution. But one follows, so asking it again is not worth another turn.
+		allowed := budget.Allows(p.User)
+		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
 		}
-		if !budget.Allows(p.User) {
+		if !allowed {
 			w.runnable = append(w.runnable, p)
 			continue
 		}
 		b = responseBuilder{journal: &w.journal, state: state, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := state.Work()
 		outcome := b.build()
-		work := float64(state.Work()-before)/serveScanMax + float64(b.visitCount)/serveVisitsMax
+		work := float64(state.Work()-before) / serveScanMax
 		switch {
 		case b.err != nil:
 			return responses, b.err

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -31,7 +33,7 @@ func putOf(key string, bytes int) []execution.Change {
 
 func serve(t *testing.T, w *Watches) []Response {
 	t.Helper()
-	responses, err := w.Serve(emptyState{})
+	responses, err := w.Serve(emptyState{}, share.Budget{})
 	require.NoError(t, err)
 	return responses
 }
@@ -196,35 +198,33 @@ func TestScansWithoutResultsCount(t *testing.T) {
 	for id := range epaxos.ProposalID(10) {
 		require.NoError(t, w.Open(Poll{ID: id, From: "k", WithState: true}))
 	}
-	if responses, err := w.Serve(&tombstoneState{}); err != nil || len(responses) != 1 || !w.HasWork() {
+	if responses, err := w.Serve(&tombstoneState{}, share.Budget{}); err != nil || len(responses) != 1 || !w.HasWork() {
 		t.Errorf("%d scans in one turn, want 1: %v", len(responses), err)
 	}
 }
 
-// pollWithGaps returns a poll whose token has gaps that never close. It is too large for a response.
-func pollWithGaps(id epaxos.ProposalID, gaps int) Poll {
-	p := pollOf(id, "k", "")
-	for i := range epaxos.Slot(gaps) {
-		p.Token.Delivered.Add(2, 2+2*i)
-	}
-	return p
-}
-
-func TestLargeTokensCountAsWork(t *testing.T) {
-	const polls, gaps, segments = 8, 6000, 20
-	w := newTestWatches(polls)
-	for slot := range epaxos.Slot(segments * segmentEntriesMax) {
-		w.Executed(1, slot+1, nil)
-	}
-	w.Executed(1, segments*segmentEntriesMax+1, putOf("k", 1))
+// Whatever makes a poll slow, and even if it gets no response, its time counts for its user.
+func TestTimeOfStalledPollsCounts(t *testing.T) {
+	const polls, pollsPerTurn = 20, 4
+	w, now, checked := newTestWatches(polls+1), time.Duration(0), map[epaxos.ProposalID]bool{}
 	for id := range epaxos.ProposalID(polls) {
-		require.NoError(t, w.Open(pollWithGaps(id, gaps)))
+		require.NoError(t, w.Open(Poll{ID: id, User: "greedy", CanBegin: func() bool {
+			now, checked[id] = now+time.Second, true
+			return false
+		}}))
 	}
-	require.Empty(t, serve(t, w))
-	require.True(t, w.HasWork(), "one turn has copied %d runs", polls*gaps*segments)
-	for range polls {
-		serve(t, w)
+	require.NoError(t, w.Open(Poll{ID: polls, User: "modest"}))
+	budget := share.Budget{Stopwatch: func() time.Duration { return now }, Time: pollsPerTurn * time.Second}
+	responses, err := w.Serve(emptyState{}, budget)
+	require.NoError(t, err)
+	require.Len(t, responses, 1, "violation of progress: a poll waits behind those of another user")
+	require.Len(t, checked, pollsPerTurn, "violation of boundedness: the turn is too long")
+	for range polls/pollsPerTurn - 1 {
+		require.True(t, w.HasWork())
+		_, err = w.Serve(emptyState{}, budget)
+		require.NoError(t, err)
 	}
+	require.Len(t, checked, polls)
 	require.False(t, w.HasWork(), "stalled polls are checked again although nothing was executed")
 }
 

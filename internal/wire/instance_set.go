@@ -85,14 +85,6 @@ func (s *InstanceSet) Clone() InstanceSet {
 	return clone
 }
 
-// RunCount returns the number of runs above the prefixes. The time to copy or encode the set grows with it.
-func (s *InstanceSet) RunCount() (n int) {
-	for i := range s.Columns {
-		n += len(s.Columns[i].Above)
-	}
-	return n
-}
-
 // Covers reports whether the set contains all instances of another one.
 func (s *InstanceSet) Covers(other *InstanceSet) bool {
 	if other.Epoch != s.Epoch {

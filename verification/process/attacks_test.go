@@ -50,6 +50,7 @@ var attacks = []attack{
 	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
 	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
 	{"large-tokens", fillJournal, []flood{largeTokens}},
+	{"long-journal", fillJournalWithLongKeys, []flood{longKeyPolls}},
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
@@ -341,6 +342,23 @@ func fillJournal(c *rawConn) {
 	}
 	mustDo(c, command(put("a/watched", 1)))
 }
+
+var longPrefix = "a/" + strings.Repeat("p", wire.KeyMax-3)
+
+func fillJournalWithLongKeys(c *rawConn) {
+	for range 30 {
+		mustDo(c, command(txn(100, func(int) wire.Op { return put(longPrefix+"z", 0) })))
+	}
+}
+
+// longKeyPolls sends polls that compare their bounds with all keys in the journal, and match none.
+var longKeyPolls = flood{conns: 1, depth: 240, request: func(c *rawConn) wire.ClientRequest {
+	poll := wire.WatchRequest{From: []byte(longPrefix + "a"), End: []byte(longPrefix + "b"), WaitMillis: 100}
+	token := wire.WatchToken{HistoryID: c.hello.HistoryID, RangeHash: wire.RangeHash(poll.From, poll.End)}
+	token.Delivered.Epoch = c.hello.Epoch
+	poll.Token = wire.AppendWatchToken(nil, &token)
+	return wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)}
+}}
 
 // deleteLongKeys leaves 250 short keys, each followed by 31 long deleted ones.
 func deleteLongKeys(c *rawConn) {
