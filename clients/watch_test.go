@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/gateway"
-	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/share"
+	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 

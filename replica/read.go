@@ -247,6 +247,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			n.workLeft, waiting = true, append(waiting, r)
 			continue
 		}
+		budget.Begin()
 		before, resultBytes := n.state.Work(), 0
 		switch answer, next := n.checkRead(&r); next {
 		case readWaits:
@@ -358,7 +359,7 @@ func (n *Node) isDenied(r *pendingRead) bool {
 }
 
 // hasForbiddenKeys reports whether a read is denied because of its footprint. Unlike isDenied, it does not decode the
-// payload if the footprint is allowed. So it is cheaper, but misses a read that is denied for another reason.
+// payload if the footprint is allowed. So it is cheaper, but misses reads without keys and CheckAdminOnly.
 func (n *Node) hasForbiddenKeys(r *pendingRead) bool {
 	return n.Forbids(&epaxos.Request{User: r.User}, r.Footprint) && n.isDenied(r)
 }

@@ -2,9 +2,8 @@ package share
 
 import "time"
 
-// Budget divides the work of one turn between users whose requests are served in the order of their arrival. When the
-// budget is spent, a user who has spent less than a sixteenth of it is still served, so nobody waits behind the backlog
-// of another user.
+// Budget divides the work of one turn between users whose requests wait in one queue. When the budget is spent, a user
+// who has spent less than a sixteenth of it is still served, so nobody waits behind the backlog of another user.
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {
@@ -15,23 +14,23 @@ type Budget struct {
 
 	totalSpent float64
 	spent      map[string]float64
-	started    bool
-	countedTo  time.Duration // the time before it has been spent
+	beganAt    time.Duration
 }
 
-// Allows reports whether another request of a user may be served in this turn. The first call starts the stopwatch.
-func (b *Budget) Allows(user string) bool {
-	if b.Stopwatch != nil && !b.started {
-		b.started, b.countedTo = true, b.Stopwatch()
+// Allows reports whether another request of a user may be served in this turn.
+func (b *Budget) Allows(user string) bool { return b.totalSpent < 1 || b.spent[user] < 1./16 }
+
+// Begin starts the stopwatch for the next call to Spend. It must be called if there is a stopwatch.
+func (b *Budget) Begin() {
+	if b.Stopwatch != nil {
+		b.beganAt = b.Stopwatch()
 	}
-	return b.totalSpent < 1 || b.spent[user] < 1./16
 }
 
-// Spend records the work that was done for a user since the last call.
+// Spend records work that was done for a user.
 func (b *Budget) Spend(user string, fraction float64) {
-	if b.started {
-		now := b.Stopwatch()
-		fraction, b.countedTo = max(fraction, float64(now-b.countedTo)/float64(b.Time)), now
+	if b.Stopwatch != nil {
+		fraction = max(fraction, float64(b.Stopwatch()-b.beganAt)/float64(b.Time))
 	}
 	if b.spent == nil {
 		b.spent = map[string]float64{}

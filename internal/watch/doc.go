@@ -10,5 +10,6 @@
 //	watches.Open(watch.Poll{...})               // for each request of a client
 //	responses, err := watches.Serve(state, b)   // after executing commands
 //
-// This package does not use clocks, I/O or goroutines. It is not safe for concurrent use.
+// This package does not use I/O, goroutines, or a clock other than the stopwatch of the budget b. It is not safe for
+// concurrent use.
 package watch

@@ -187,8 +187,9 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 		if w.open[p.ID] != p {
 			continue
 		}
-		// CanBegin may change without an execution. But one follows, so asking it again is not worth another turn.
 		allowed := budget.Allows(p.User)
+		// CanBegin can become true when an instance commits, so we ask again if the budget allows. Otherwise, the poll waits
+		// until that instance is executed.
 		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
@@ -197,6 +198,7 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 			w.runnable = append(w.runnable, p)
 			continue
 		}
+		budget.Begin()
 		b = responseBuilder{journal: &w.journal, state: state, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := state.Work()
 		outcome := b.build()
