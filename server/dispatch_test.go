@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
@@ -111,5 +112,28 @@ func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	closing := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})}
 	if load := s.LoadOf(closing); load < records {
 		t.Errorf("violation of boundedness: closing a session with %d large results has a load of %d", records, load)
+	}
+}
+
+// Rule T3: the inspection is proposed while the lease is empty, and executed after the puts.
+func TestInspectionIsRepeatedIfTheListHasGrown(t *testing.T) {
+	t.Parallel()
+	const keys = 10
+	ctx, c := testContext(t), startCluster(t, 3)
+	lease := epaxos.SessionID(must(c.Dial(ctx).GrantLease(ctx, time.Minute))(t).ID())
+	for round := range 5 {
+		puts := wire.Op{Kind: wire.OpTxn}
+		for i := range keys << round {
+			puts.Then = append(puts.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, round, "/", i), Lease: lease})
+		}
+		written, inspected := propose(c.Servers[0], gateway.Request{Kind: wire.RequestCommand}, puts), make(chan gateway.Answer, 1)
+		c.Servers[0].Proposer().Propose(gateway.Request{
+			Kind: wire.RequestSession, User: wire.FirstUser, Session: lease,
+			Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionInspect}),
+		}, func(a gateway.Answer) { inspected <- a })
+		<-written
+		if r := must(wire.DecodeSessionResult((<-inspected).Result))(t); r.Outcome != 0 || round > 0 && len(r.Keys) == 0 {
+			t.Errorf("violation of linearizability: an inspection returns %+v", r)
+		}
 	}
 }

@@ -20,7 +20,7 @@ const (
 	classSession              // operations that keep sessions and leases alive, and others without keys
 	classCheckpoint           // checkpoints of sessions, which can take long and must not delay keep-alives
 	classRead
-	classMultiRead // linearizable reads of several keys, which become commands while these keys are being written
+	classMultiRead // large linearizable reads and those of several keys, which become commands if keys are being written
 	classStale     // stale reads, which must work while other reads wait for a quorum
 	classLocal     // polls and inspections, which cause no messages
 	classCount
@@ -39,6 +39,7 @@ const (
 	windowMax        = 4096
 	bytesPerLoadUnit = 512
 	rangeLoad        = 16
+	leaseScanLoad    = 4 // for beginning to read the keys of a lease
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
 	// windowPauseMax limits the pause of a window, which is derived from the busy time during a call. That time can be
@@ -290,6 +291,9 @@ func (s *Server) callCost(c *call) cost {
 	if c.class == classCommand {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
 		size = cost{keyCount: keys, bytes: size.bytes + keys*accessBytes + bytes}
+		if keys > 0 {
+			size.keyCount += leaseScanLoad
+		}
 	}
 	// A single checkpoint must not fill the smallest window. The pause after it would stop the writes of its client.
 	size.keyCount += min(s.node.RecordsDeletedBy(&c.request), windowMin/2)

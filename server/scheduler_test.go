@@ -146,6 +146,17 @@ func TestLongKeysCostMoreThanValues(t *testing.T) {
 	}
 }
 
+func TestLargeReadOfOneKeyCountsAsACommand(t *testing.T) {
+	s := &Server{machine: kv.Machine{}, inbox: newInbox()}
+	compare := wire.Compare{Key: []byte("k"), Target: wire.CompareValue, Relation: wire.Equal, Value: make([]byte, 1<<20)}
+	s.submitRead(&gateway.Request{
+		Consistency: wire.Linearizable, Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{compare}}),
+	}, func(_ Reply, err error) { t.Fatal(err) })
+	if !s.inbox.waiting.calls[0].class.countsAsRecent() {
+		t.Error("violation of boundedness: its bytes do not count")
+	}
+}
+
 func TestRepeatedKeysOfAReadCount(t *testing.T) {
 	s := &Server{machine: kv.Machine{}, inbox: newInbox()}
 	gets := slices.Repeat([]wire.Op{{Kind: wire.OpGet, Key: []byte("k")}}, wire.OpsMax)

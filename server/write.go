@@ -189,6 +189,10 @@ func (s *Server) enqueueCommand(c *call) {
 	s.enqueue(c)
 }
 
+// smallReadBytesMax is the payload up to which the read of one key does not count as a command. It can become one, too
+// (rule Q2).
+const smallReadBytesMax = 2 * wire.KeyMax
+
 // enqueue sets the class and the ID of a call, reserves memory for its footprint, and passes it to the event loop. It
 // refuses the call if the user's share of memory is used up or the replica has stopped.
 func (s *Server) enqueue(c *call) {
@@ -196,7 +200,8 @@ func (s *Server) enqueue(c *call) {
 	switch {
 	case c.read != nil && c.read.Consistency == wire.Stale:
 		c.class, footprint = classStale, c.read.Footprint
-	case c.read != nil && c.read.Consistency == wire.Linearizable && !c.read.Footprint.IsSingleKey():
+	case c.read != nil && c.read.Consistency == wire.Linearizable &&
+		(!c.read.Footprint.IsSingleKey() || len(c.read.Payload) > smallReadBytesMax):
 		c.class, footprint = classMultiRead, c.read.Footprint
 	case c.read != nil:
 		c.class, footprint = classRead, c.read.Footprint
@@ -423,7 +428,7 @@ func (c *callTable) failAll(err error) {
 
 // Requests that belong to sessions (docs/protocol.md, section O).
 
-var errBusyLease = errors.New("the session is still open, because clients keep attaching keys to it: try again")
+var errBusyLease = errors.New("the request had no effect, because clients keep attaching keys to the lease: try again")
 
 // newSessionID returns a random session ID. If it were possible to guess it, a client could use the sessions of other
 // clients.
@@ -456,10 +461,8 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 	case wire.SessionOpen, wire.SessionGrantLease:
 		op.Holder = holder
 		c.request.Session = s.newSessionID()
-	case wire.SessionClose:
-		c.done, c.class = s.retrySessionClose(c, done), classCommand
-	case wire.SessionInspect:
-		c.class = classCommand
+	case wire.SessionClose, wire.SessionInspect:
+		c.done, c.class = s.retryIfKeysAttached(c, done), classCommand
 	case wire.SessionCheckpoint:
 		c.class = classCheckpoint
 	default:
@@ -484,12 +487,12 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 	})
 }
 
-// sessionCloseAttemptsMax limits the number of attempts to close a session while keys are being attached to it.
-const sessionCloseAttemptsMax = 10
+// leaseAttemptsMax limits the number of attempts to close or inspect a lease while keys are being attached to it.
+const leaseAttemptsMax = 10
 
-// retrySessionClose returns the done function for a call that closes a session. It proposes the call again if keys were
-// attached in the meantime, because they were not in its footprint.
-func (s *Server) retrySessionClose(c *call, done func(Reply, error)) func(Reply, error) {
+// retryIfKeysAttached returns the done function for a call that closes or inspects a session. It proposes the call
+// again if it had no effect because of keys that were not in its footprint (rule T3).
+func (s *Server) retryIfKeysAttached(c *call, done func(Reply, error)) func(Reply, error) {
 	attempts := 0
 	return func(reply Reply, err error) {
 		if err != nil {
@@ -497,8 +500,8 @@ func (s *Server) retrySessionClose(c *call, done func(Reply, error)) func(Reply,
 			return
 		}
 		result, err := wire.DecodeSessionResult(reply.Result)
-		if attempts++; err == nil && !result.NotFound {
-			if attempts < sessionCloseAttemptsMax {
+		if attempts++; err == nil && result.Outcome == wire.OutcomeNotApplied {
+			if attempts < leaseAttemptsMax {
 				s.enqueueCommand(c)
 				return
 			}

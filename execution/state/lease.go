@@ -143,6 +143,9 @@ type sessionOperation struct {
 // end ends the session and deletes the attached keys. If the list contains a key that isn't in the footprint, it must
 // have been attached after the operation was proposed. In this case, end has no effect (rule T3).
 func (o *sessionOperation) end() (ended bool, err error) {
+	if o.listHasDoubled() {
+		return false, nil
+	}
 	keys, err := o.keys()
 	if err != nil {
 		return false, err
@@ -196,6 +199,21 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 		o.putSession(o.id, o.session)
 	}
 	return attached, o.view.close()
+}
+
+// listHasDoubled reports whether the list has more than twice as many keys as the proposer has found. Reading it would
+// take much more time than the proposer has counted for the user (rule U8).
+func (o *sessionOperation) listHasDoubled() bool {
+	var found uint64
+	for i := range o.footprint {
+		switch a := &o.footprint[i]; {
+		case a.Range || a.Mode == epaxos.Everything:
+			return false
+		case a.Space == epaxos.SpaceState:
+			found++
+		}
+	}
+	return o.session.KeyCount > 2*found
 }
 
 // keys returns the keys in the list of the session. Most sessions have none, and then it skips the scan.

@@ -332,3 +332,21 @@ func TestLeaseFootprint(t *testing.T) {
 		t.Errorf("footprint %+v, %v, want %+v", got, err, want)
 	}
 }
+
+// Rule T3.
+func TestOperationsDoNotReadAListThatHasDoubled(t *testing.T) {
+	s := newSessionTest(t)
+	lease := s.grantLease()
+	for i := range wire.LeaseKeysMax {
+		s.put(fmt.Sprint(i), lease)
+	}
+	keys, before := s.attachedKeys(lease), s.state.Work()
+	for _, kind := range []wire.SessionOpKind{wire.SessionInspect, wire.SessionClose} {
+		r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, keys[:len(keys)/2-1])
+		require.False(t, r.NotFound)
+		require.Empty(t, r.Keys)
+		require.Equal(t, wire.OutcomeNotApplied, r.Outcome)
+	}
+	require.Less(t, s.state.Work()-before, uint64(len(keys)), "violation of boundedness: the list was read")
+	require.Equal(t, keys, s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, keys[:len(keys)/2]).Keys)
+}

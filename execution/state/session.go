@@ -311,8 +311,13 @@ func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, er
 			r.NotFound, err = o.end()
 		}
 	case wire.SessionClose:
-		r.NotFound, err = o.end()
+		if r.NotFound, err = o.end(); !r.NotFound {
+			r.Outcome = wire.OutcomeNotApplied
+		}
 	case wire.SessionInspect:
+		if o.listHasDoubled() {
+			return wire.SessionResult{Outcome: wire.OutcomeNotApplied}, nil
+		}
 		r.Keys, err = o.inspect()
 	default:
 	}

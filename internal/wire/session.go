@@ -63,6 +63,7 @@ type Session struct {
 }
 
 // SessionResult is the result of an operation on a session.
+// If a close or an inspection must be proposed again (rule T3), its Outcome is OutcomeNotApplied.
 type SessionResult struct {
 	NotFound   bool             // whether the session does not exist
 	ID         epaxos.SessionID // the new session, for SessionOpen

@@ -54,6 +54,7 @@ var attacks = []attack{
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
+	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
@@ -307,6 +308,31 @@ func fillLeases(c *rawConn) {
 		})))
 	}
 	time.Sleep(time.Until(until))
+}
+
+// inspectLate sends inspections of an empty lease right behind the transaction that fills it.
+func (a *attacker) inspectLate(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	defer c.close()
+	c.openLease()
+	exchange := func(requests []wire.ClientRequest) {
+		go c.send(requests...)
+		for range requests {
+			c.receive()
+		}
+	}
+	inspections := slices.Repeat([]wire.ClientRequest{sessionOp(c.lease, wire.SessionInspect, 0)}, 3500)
+	for range 10 { // they make the window grow
+		exchange(inspections)
+	}
+	fill := command(txn(wire.LeaseKeysMax, func(int) wire.Op {
+		op := put(randomKey(128), 0)
+		op.Lease = c.lease
+		return op
+	}))
+	// These use up the share of recent commands, so that the rest queues up and starts in one turn.
+	large := slices.Repeat([]wire.ClientRequest{command(put(randomKey(16), 400<<10))}, 20)
+	exchange(slices.Concat(large, []wire.ClientRequest{fill}, inspections))
 }
 
 // closeFullSessions closes 256 sessions at once. Each has 500 results that are large enough for a key of their own.

@@ -223,7 +223,11 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 		o.renewedAt = m.sim.now
 	case op.Kind == wire.SessionInspect &&
 		(tenantOf(request.User) < 0 || o.revocationsAtOpen == m.revocationCount(o.user)):
-		// An inspection removes the keys that are detached and in its footprint.
+		// An inspection removes the keys that are detached and in its footprint, unless the list has doubled (rule T3).
+		others := func(a epaxos.Access) bool { return a.Space != epaxos.SpaceState }
+		if len(o.attachedKeys) > 2*len(slices.DeleteFunc(slices.Clone(v.Command.Footprint), others)) {
+			break
+		}
 		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool {
 			return m.keys[key].lease != id && v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}})
 		})
