@@ -115,7 +115,7 @@ func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	}
 }
 
-// Rule T3: the inspection is proposed while the lease is empty, and executed after the puts.
+// Rule T3: each inspection is proposed before the puts that double the list, and executed after them.
 func TestInspectionIsRepeatedIfTheListHasGrown(t *testing.T) {
 	t.Parallel()
 	const keys = 10

@@ -327,8 +327,9 @@ func (s *Server) respond(answers []replica.Answer) {
 		if a.Snapshot != nil {
 			s.startQuery(c, a, reply)
 		} else {
-			c.done(reply, err)
-			s.recordWriteMetrics(c, a, executed)
+			if c.done(reply, err); c.id == a.Proposal { // otherwise, done has submitted it again
+				s.recordWriteMetrics(c, a, executed)
+			}
 		}
 	}
 }

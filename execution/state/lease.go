@@ -201,7 +201,7 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 	return attached, o.view.close()
 }
 
-// listHasDoubled reports whether the list has more than twice as many keys as the proposer has found. Reading it would
+// listHasDoubled reports whether the list has more than twice as many keys as the footprint. Reading it would
 // take much more time than the proposer has counted for the user (rule U8).
 func (o *sessionOperation) listHasDoubled() bool {
 	var found uint64
