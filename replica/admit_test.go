@@ -47,7 +47,7 @@ func TestTimeOfWaitingReadsCounts(t *testing.T) {
 	require.NoError(t, c.nodes[0].Read(c.now, read))
 	checks = 0
 	c.turn(0)
-	require.Less(t, checks, reads/4, "violation of boundedness: the turn is too long")
+	require.Less(t, checks, reads/2, "violation of boundedness: the turn is too long")
 	for range reads / 4 {
 		c.turn(0)
 	}

@@ -16,11 +16,22 @@ const (
 	turnResultBytesMax = 8 << 20
 )
 
+const (
+	// overrunFactor is how much longer than estimated the commands of a turn may take. It catches work that State.Work
+	// does not count, and is high enough for a busy machine.
+	overrunFactor = 4
+	// unsavedEntryBytes is the size of an entry of state.Unsaved, which shares its key and its value.
+	unsavedEntryBytes = 72
+)
+
 // turnBudget contains the work that can still be done in a turn.
 type turnBudget struct {
-	state     *state.State
-	workLimit uint64
-	bytesLeft int
+	state       *state.State
+	workLimit   uint64
+	bytesLeft   int
+	lastUnsaved state.Unsaved        // the copy that was last subtracted from bytesLeft
+	stopwatch   func() time.Duration // may be nil
+	endsAt      time.Duration
 }
 
 // NoteTurnTimes tells the node how long the last call to Execute took, and how much time has passed since (pause). If
@@ -37,7 +48,15 @@ func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 }
 
 func (n *Node) newBudget() turnBudget {
-	return turnBudget{n.state, n.state.Work() + max(n.workFactor, 1)*n.config.TurnWork, turnResultBytesMax}
+	factor := max(n.workFactor, 1)
+	b := turnBudget{
+		state: n.state, workLimit: n.state.Work() + factor*n.config.TurnWork, bytesLeft: turnResultBytesMax,
+		stopwatch: n.config.Stopwatch,
+	}
+	if b.stopwatch != nil {
+		b.endsAt = b.stopwatch() + time.Duration(factor)*overrunFactor*turnTime
+	}
+	return b
 }
 
 // newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
@@ -45,11 +64,17 @@ func (n *Node) newSharedBudget() share.Budget {
 	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime}
 }
 
-func (b *turnBudget) exhausted() bool { return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 }
+func (b *turnBudget) exhausted() bool {
+	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.stopwatch != nil && b.stopwatch() >= b.endsAt
+}
 
-// charge subtracts the size of the results from bytesLeft.
+// charge subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.
 func (b *turnBudget) charge(answers []Answer) {
 	for i := range answers {
-		b.bytesLeft -= len(answers[i].Result)
+		a := &answers[i]
+		b.bytesLeft -= len(a.Result)
+		if len(a.Unsaved) > 0 && !a.Unsaved.Same(b.lastUnsaved) {
+			b.bytesLeft, b.lastUnsaved = b.bytesLeft-len(a.Unsaved)*unsavedEntryBytes, a.Unsaved
+		}
 	}
 }

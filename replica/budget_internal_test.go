@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/execution/state"
 )
@@ -26,4 +29,25 @@ func TestBacklogGetsHalfOfTheTime(t *testing.T) {
 			t.Errorf("%+v: the budget is %d", test, work)
 		}
 	}
+}
+
+func TestSlowCommandsEndTheTurn(t *testing.T) {
+	var now time.Duration
+	n := &Node{config: Config{TurnWork: TurnWork, Stopwatch: func() time.Duration { return now }}}
+	n.state = state.New(nil)
+	b := n.newBudget()
+	now = overrunFactor*turnTime - 1
+	require.False(t, b.exhausted())
+	now++
+	require.True(t, b.exhausted())
+}
+
+func TestCopiesOfUnsavedWritesEndTheTurn(t *testing.T) {
+	n := &Node{config: Config{TurnWork: TurnWork}}
+	n.state = state.New(nil)
+	b, half := n.newBudget(), make(state.Unsaved, turnResultBytesMax/unsavedEntryBytes/2+1)
+	b.charge([]Answer{{Unsaved: half}, {}, {Unsaved: half}})
+	require.False(t, b.exhausted(), "a shared copy counts twice")
+	b.charge([]Answer{{Unsaved: slices.Clone(half)}})
+	require.True(t, b.exhausted())
 }

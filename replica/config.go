@@ -55,7 +55,7 @@ type Config struct {
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.
 	IsAwaited func(epaxos.ProposalID) bool
-	// Stopwatch returns a monotonic time, by which a turn limits the reads and polls of each user. If it is nil, only
+	// Stopwatch returns a monotonic time, by which a turn limits its commands, reads and polls. If it is nil, only
 	// estimates of their work count, and the node is deterministic.
 	Stopwatch func() time.Duration
 	Trace     func(line string) // receives one line for each message and record; may be nil
