@@ -135,6 +135,14 @@ func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Durat
 	}
 }
 
+// pauseAfter pauses the window if a call has kept the event loop busy for more than a turn.
+func (w *window) pauseAfter(began, ended time.Duration) {
+	const factor = 8 // the write of another user takes several turns, and should not meet a second such call
+	if took := ended - began; took > longTurnThreshold {
+		w.pausedUntil = ended + min(factor*took, windowPauseMax)
+	}
+}
+
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
 // full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
 // uses it.
@@ -310,9 +318,11 @@ func (s *Server) propose(now time.Duration, c *call) {
 		s.startPoll(now, c)
 	case c.inspect != nil:
 		var result []byte
+		began := s.now()
 		if result, err = c.inspect(); err == nil {
 			s.calls.remove(c.id).done(Reply{Outcome: Applied, Result: result}, nil)
 		}
+		c.window.pauseAfter(began, s.now())
 	case !s.node.Forbids(&c.request, c.footprint):
 		err = s.node.Propose(now, c.id, c.request, c.footprint)
 	case c.rightsConfirmed:

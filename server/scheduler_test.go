@@ -3,6 +3,7 @@ package server
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -98,6 +99,29 @@ func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
 	s.wantStarts(busy, map[string]int{"modest": 1})
 	s.wantStarts(3*busy, map[string]int{})
 	s.wantStarts(5*busy, map[string]int{"greedy": 1})
+}
+
+func TestSlowInspectionsLeaveTimeForOthers(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(1, "greedy", classLocal, cost{})
+	s.wantStarts(0, map[string]int{"greedy": 1})[0].window.pauseAfter(0, 2*longTurnThreshold)
+	s.send(1, "greedy", classLocal, cost{})
+	s.send(1, "modest", classLocal, cost{})
+	s.wantStarts(4*longTurnThreshold, map[string]int{"modest": 1})
+	s.wantStarts(windowPauseMax, map[string]int{"greedy": 1})
+}
+
+func TestShortenKey(t *testing.T) {
+	for key, want := range map[string]string{
+		"short":                           "short",
+		"a" + strings.Repeat("é", 1000):   "a" + strings.Repeat("é", 23) + "…",
+		strings.Repeat("\xff", 1000):      strings.Repeat(`\xff`, 12) + "…",
+		strings.Repeat("é", 100) + "\xff": strings.Repeat("é", 24) + "…",
+	} {
+		if got := shortenKey(key); got != want {
+			t.Errorf("%.20q becomes %q, want %q", key, got, want)
+		}
+	}
 }
 
 // commandCost returns what the scheduler charges for an operation.

@@ -279,6 +279,13 @@ func (v *viewer) visibleKeys(footprint epaxos.Footprint) (shown []string, more i
 
 // shortenKey returns the beginning of a key as valid UTF-8.
 func shortenKey(key string) string {
+	if len(key) > 2*keyShownBytes { // quoting all of it would take long
+		end := 2 * keyShownBytes
+		for !utf8.RuneStart(key[end]) && end > 2*keyShownBytes-utf8.UTFMax {
+			end--
+		}
+		key = key[:end]
+	}
 	if !utf8.ValidString(key) {
 		key = strings.Trim(strconv.Quote(key), `"`)
 	}
