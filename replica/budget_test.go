@@ -122,3 +122,18 @@ func TestUnawaitedReadsAreSkipped(t *testing.T) {
 		}
 	}
 }
+
+func TestManySmallWritesAreSavedInParts(t *testing.T) {
+	const txnKeys = 1000
+	c := newTestCluster(t, 1)
+	for txn := range 3 * replica.UnsavedWritesMax / txnKeys {
+		op := wire.Op{Kind: wire.OpTxn}
+		for i := range txnKeys {
+			op.Then = append(op.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, txn, "/", i)})
+		}
+		c.execute(0, op)
+		if unsaved := c.nodes[0].State().PendingCount(); unsaved >= replica.UnsavedWritesMax {
+			t.Fatalf("violation of boundedness: %d writes are unsaved", unsaved)
+		}
+	}
+}

@@ -38,6 +38,7 @@ type Config struct {
 	TombstonesMax          int              // tombstones at which a collection begins; 0 is TombstonesMax
 	TurnWork               uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
 	UnsavedBytesMax        int              // unsaved writes at which execution stops for a save; 0 is UnsavedBytesMax
+	UnsavedWritesMax       int              // the same limit for their number; 0 is UnsavedWritesMax
 	SessionsMax            int              // limits the number of sessions, and that of leases; 0 is sessions.Max
 	RecordedResultBytesMax int              // recorded results of one user; 0 is sessions.RecordedResultBytesMax
 	// RetainBytes limits the memory for commands that some voter has not executed (rule M16). 0 is RetainBytes.

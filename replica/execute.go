@@ -106,7 +106,7 @@ func (n *Node) execute() ([]Answer, error) {
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
-		if n.state.PendingBytes() >= n.config.UnsavedBytesMax {
+		if n.state.PendingBytes() >= n.config.UnsavedBytesMax || n.state.PendingCount() >= n.config.UnsavedWritesMax {
 			if !n.probationOver { // nothing may be saved on probation (rule S8)
 				break
 			}

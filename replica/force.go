@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -34,7 +35,8 @@ var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory"
 
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
-	config.UnsavedBytesMax = storage.SaveBytesMax / 2 // ForceNewEpoch saves everything at once
+	// ForceNewEpoch saves everything at once.
+	config.UnsavedBytesMax, config.UnsavedWritesMax = storage.SaveBytesMax/2, math.MaxInt
 	n, err := New(config)
 	if err != nil {
 		return nil, err

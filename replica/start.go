@@ -21,6 +21,7 @@ func New(config Config) (*Node, error) {
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)
 	n.config.UnsavedBytesMax = cmp.Or(config.UnsavedBytesMax, UnsavedBytesMax)
+	n.config.UnsavedWritesMax = cmp.Or(config.UnsavedWritesMax, UnsavedWritesMax)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
 	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
 	n.sessions = sessions.NewTracker(config.Machine, config.SessionsMax, config.RecordedResultBytesMax)

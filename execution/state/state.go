@@ -208,6 +208,9 @@ func (s *State) Delete(space epaxos.Space, key string) {
 // PendingBytes returns the size of the writes that TakeWrites would return now.
 func (s *State) PendingBytes() int { return s.pendingBytes }
 
+// PendingCount returns the number of writes that TakeWrites would return now.
+func (s *State) PendingCount() int { return len(s.dirty) }
+
 // TakeWrites returns the writes since the last call, sorted by key, with at most one write per key. The caller must not
 // modify them. It must save them with the next group, and then call MarkSaved. The next call to TakeWrites implies
 // MarkSaved.

@@ -59,6 +59,7 @@ var attacks = []attack{
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
+	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
 	{"refusals", nil, []flood{forbidden, malformed}},
@@ -308,6 +309,26 @@ func fillLeases(c *rawConn) {
 		})))
 	}
 	time.Sleep(time.Until(until))
+}
+
+// putAndDeleteExpiring writes keys with a TTL and deletes them, which changes up to three entries of the store for each.
+func (a *attacker) putAndDeleteExpiring(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	var puts, deletes []wire.ClientRequest
+	for range 12 {
+		op := txn(1000, func(int) wire.Op {
+			op := put(randomKey(16), 0)
+			op.Expiry.TTLMillis = 3_600_000
+			return op
+		})
+		puts = append(puts, command(op))
+		deletes = append(deletes, command(txn(1000, func(i int) wire.Op { return wire.Op{Kind: wire.OpDelete, Key: op.Then[i].Key} })))
+	}
+	for requests := slices.Concat(puts, deletes); c.send(requests...) == nil; {
+		for range requests {
+			c.receive()
+		}
+	}
 }
 
 // inspectLate sends inspections of an empty lease right behind the transaction that fills it.
