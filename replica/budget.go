@@ -31,7 +31,8 @@ type turnBudget struct {
 	bytesLeft   int
 	lastUnsaved state.Unsaved        // the copy that was last subtracted from bytesLeft
 	stopwatch   func() time.Duration // may be nil
-	endsAt      time.Duration
+	beganAt     time.Duration
+	timeLimit   time.Duration
 }
 
 // NoteTurnTimes tells the node how long the last call to Execute took, and how much time has passed since (pause). If
@@ -54,7 +55,7 @@ func (n *Node) newBudget() turnBudget {
 		stopwatch: n.config.Stopwatch,
 	}
 	if b.stopwatch != nil {
-		b.endsAt = b.stopwatch() + time.Duration(factor)*overrunFactor*turnTime
+		b.beganAt, b.timeLimit = b.stopwatch(), time.Duration(factor)*overrunFactor*turnTime
 	}
 	return b
 }
@@ -65,7 +66,7 @@ func (n *Node) newSharedBudget() share.Budget {
 }
 
 func (b *turnBudget) exhausted() bool {
-	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.stopwatch != nil && b.stopwatch() >= b.endsAt
+	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.stopwatch != nil && b.stopwatch()-b.beganAt >= b.timeLimit
 }
 
 // charge subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.

@@ -74,7 +74,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.stores[0] = c.stores[0].Crash(false)
-	c.configs[0].Store, c.configs[0].TurnWork = c.stores[0], 1
+	c.configs[0].Store, c.configs[0].TurnWork, c.configs[0].UnsavedWritesMax = c.stores[0], 1, 1
 	s, err := replica.OpenSurvivor(c.configs[0])
 	require.NoError(t, err)
 	if s.Losses[0].Missing != 0 {

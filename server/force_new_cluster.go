@@ -39,7 +39,7 @@ var ErrNoSurvivor = replica.ErrNoSurvivor
 // OpenSurvivor reads the directory of a replica that is not running, without changing it. The caller must call Close.
 func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, error) {
 	config.setDefaults()
-	s := &Server{config: config, machine: machine}
+	s := &Server{startedAt: time.Now(), config: config, machine: machine}
 	if err := s.loadIdentity(); err != nil {
 		return nil, err
 	}
