@@ -16,8 +16,8 @@ import (
 // by at most those of one command.
 const UnsavedBytesMax = 4 << 20
 
-// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is. A
-// save during the execution counts for the windows of the users (rule U8), whereas the other ones must be short.
+// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is. The
+// windows of users (rule U8) only see the time of a save during the execution, so this limit keeps the others short.
 const UnsavedWritesMax = 4096
 
 // unsavedChanges contains the records and changes that have not been saved yet.

@@ -20,9 +20,10 @@ const (
 	classSession              // operations that keep sessions and leases alive, and others without keys
 	classCheckpoint           // checkpoints of sessions, which can take long and must not delay keep-alives
 	classRead
-	classMultiRead // large linearizable reads and those of several keys, which become commands if keys are being written
-	classStale     // stale reads, which must work while other reads wait for a quorum
-	classLocal     // polls and inspections, which cause no messages
+	classMultiRead  // large linearizable reads and those of several keys, which become commands if keys are being written
+	classStale      // stale reads, which must work while other reads wait for a quorum
+	classPoll       // polls of watches, which cause no messages
+	classInspection // lists and other calls that are answered at once
 	classCount
 )
 
@@ -116,8 +117,9 @@ type window struct {
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
-// time for which the event loop has computed since the call started. Waiting for peers or the disk does not count,
-// because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
+// time for which the event loop has computed since the call started. Waiting for peers or the log does not count,
+// because a smaller window would not shorten it. A save of many writes does (rule X10). As in TCP, the size at most
+// doubles or halves in a round trip.
 //
 // If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
 // other without a gap, and another user would wait for one of them in each of the turns that a write takes. After a
@@ -150,7 +152,7 @@ type scheduler struct {
 	costOf       func(*call) cost // the result may change while the call waits
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
-	busyTime     time.Duration // total duration of all turns, without their saves
+	busyTime     time.Duration // total duration of all turns, without the saves before their messages
 	lastClass    callClass     // the class that was served last
 	windows      map[string]*[classCount]window
 
@@ -213,7 +215,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 // markStarted adds the load of a call to its window, and the bytes of a command to recentBytes. The call must come from
 // pop, and the node must have accepted it.
 func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
-	if c.class == classLocal {
+	if c.class == classPoll || c.class == classInspection {
 		return
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime

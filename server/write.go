@@ -205,8 +205,10 @@ func (s *Server) enqueue(c *call) {
 		c.class, footprint = classMultiRead, c.read.Footprint
 	case c.read != nil:
 		c.class, footprint = classRead, c.read.Footprint
-	case c.poll != nil || c.inspect != nil:
-		c.class = classLocal
+	case c.poll != nil:
+		c.class = classPoll
+	case c.inspect != nil:
+		c.class = classInspection
 	}
 	if reserve := c.reserve; reserve != nil { // a footprint can be much larger than its payload
 		c.reserve = nil
