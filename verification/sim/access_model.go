@@ -194,7 +194,9 @@ func (m *accessModel) applyPut(at requestPosition, op *wire.Op) {
 		if check.sessions.byID[op.Lease].ended || o.revocationsAtOpen != m.revocationCount(o.user) {
 			return
 		}
-		o.attachedKeys = append(o.attachedKeys, key)
+		if !slices.Contains(o.attachedKeys, key) {
+			o.attachedKeys = append(o.attachedKeys, key)
+		}
 	}
 	version := m.keys[key].version + 1
 	m.keys[key], m.putVersions[at] = leasedKey{version, op.Lease}, version
