@@ -66,7 +66,8 @@ func (n *Node) newSharedBudget() share.Budget {
 }
 
 func (b *turnBudget) exhausted() bool {
-	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.stopwatch != nil && b.stopwatch()-b.beganAt >= b.timeLimit
+	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 ||
+		b.stopwatch != nil && b.stopwatch()-b.beganAt >= b.timeLimit
 }
 
 // charge subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.

@@ -288,12 +288,12 @@ func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	return int(session.KeyCount), int(session.KeyBytes)
 }
 
-// RecordsDeletedBy returns how many records with their own key an operation on a session would delete now.
+// RecordsDeletedBy returns how many keys with records an operation on a session would delete now.
 func (n *Node) RecordsDeletedBy(request *epaxos.Request) int {
 	op, _ := wire.DecodeSessionOp(request.Payload) // Propose refuses a malformed one
-	records, err := n.state.RecordsDeletedBy(request.Session, &op)
+	records, packs, err := n.state.RecordsDeletedBy(request.Session, &op)
 	n.fatalErr = cmp.Or(n.fatalErr, err)
-	return records
+	return records + packs
 }
 
 // Peers returns the replicas that this one communicates with.

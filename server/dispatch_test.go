@@ -109,9 +109,13 @@ func TestRecordsOfAClosingSessionCount(t *testing.T) {
 	for i := range uint64(records) {
 		<-propose(s, gateway.Request{Kind: wire.RequestCommand, Session: session, Number: i + 1}, op)
 	}
+	const packs = 20
+	for i := range uint64(packs) {
+		<-propose(s, gateway.Request{Kind: wire.RequestCommand, Session: session, Number: 2*records + 16*i}, op.Then[0])
+	}
 	closing := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionClose})}
-	if load := s.LoadOf(closing); load < records {
-		t.Errorf("violation of boundedness: closing a session with %d large results has a load of %d", records, load)
+	if load := s.LoadOf(closing); load < records+packs {
+		t.Errorf("violation of boundedness: closing a session with %d keys of records has a load of %d", records+packs, load)
 	}
 }
 

@@ -208,33 +208,38 @@ func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Resul
 	if op.Kind == wire.SessionSettle {
 		return s.checkRecordBudget(request, op.Number)
 	}
-	records, err := s.RecordsDeletedBy(request.Session, op)
+	records, _, err := s.RecordsDeletedBy(request.Session, op)
 	if err != nil {
 		return Result{}, err
 	}
 	return s.checkBudget(request, records*recordDeleteCost), nil
 }
 
-// RecordsDeletedBy returns how many records with their own key an operation on a session would delete now.
-func (s *State) RecordsDeletedBy(id epaxos.SessionID, op *wire.SessionOp) (records int, err error) {
+// RecordsDeletedBy returns how many records with their own key an operation on a session would delete now, and about
+// how many packs.
+func (s *State) RecordsDeletedBy(id epaxos.SessionID, op *wire.SessionOp) (records, packs int, err error) {
 	below := uint64(math.MaxUint64)
 	switch op.Kind {
 	case wire.SessionCheckpoint:
 		below = op.Number
 	case wire.SessionClose, wire.SessionExpire:
 	default:
-		return 0, nil
+		return 0, 0, nil
 	}
 	w, err := s.window(id)
 	if err != nil || w == nil {
-		return 0, err
+		return 0, 0, err
 	}
+	var nextPack uint64 // the packs before it are counted
 	for number := w.session.Floor; number < below && w.covers(number); number++ {
 		if w.standalone.has(number) {
 			records++
 		}
+		if pack := number / recordsPerPack; pack >= nextPack && w.packedNumbers.has(number) {
+			packs, nextPack = packs+1, pack+1
+		}
 	}
-	return records, nil
+	return records, packs, nil
 }
 
 // dropRecords deletes a key that holds a record or a pack.

@@ -105,11 +105,11 @@ func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, 
 // readExpiryLoad returns the current load of ending a session.
 func (t *Tracker) readExpiryLoad(id epaxos.SessionID) (int, error) {
 	session, _, err := t.state.Session(id)
-	records := 0
+	records, packs := 0, 0
 	if err == nil && t.open[id].recordedBytes > 0 { // counting them takes two scans of the store
-		records, err = t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
+		records, packs, err = t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
 	}
-	return expiryLoad(&session, records), err
+	return expiryLoad(&session, records+packs), err
 }
 
 // expiryLoad returns the number of keys and records that the end of a session deletes. Long keys count more.
