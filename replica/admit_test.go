@@ -121,6 +121,24 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 	t.Error("violation of boundedness: the snapshot is still kept")
 }
 
+func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Snapshots.VersionBytesMax = 10 << 10
+	c.crash(0)
+	c.setUser(wire.User{Name: "reader", Read: []string{"r"}})
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
+	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "reader"}, control.Footprint())
+	write := func(key func(int) string) error {
+		for i := range 20 {
+			c.put(0, key(i), string(make([]byte, 1<<10)))
+			c.runFor(200 * time.Millisecond)
+		}
+		return c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute)
+	}
+	require.NoError(t, write(func(i int) string { return fmt.Sprint(i) }))
+	require.ErrorIs(t, write(func(int) string { return "k" }), snapshots.ErrGone, "violation of boundedness")
+}
+
 func TestCancelledReadsAreNotRepeated(t *testing.T) {
 	c := newTestCluster(t, 3)
 	var asked epaxos.Footprint

@@ -228,7 +228,7 @@ func (n *Node) saveBatch() error {
 		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.pendingBatch.Group), u.pendingBatch.DropGroups)
-	n.snapshots.NoteSaved(u.pendingBatch.Bytes())
+	n.snapshots.NoteSaved(u.pendingBatch)
 	u.buffer, u.pendingBatch, u.releaseStates = u.pendingBatch.Group, nil, false
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()

@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
@@ -130,6 +131,7 @@ func (c *Config) nodeSettings() replica.Config {
 		Expiry:   ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainBytes,
+		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes},
 		SessionsMax:  memory.sessionBytes / sessions.BytesEach,
 		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 
@@ -194,6 +196,7 @@ type memoryLimits struct {
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases
+	versionBytes                 int // versions of one key that a snapshot keeps
 	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }
@@ -220,6 +223,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		commandBytes:    share(math.MaxInt32, 8),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
+		versionBytes:    share(snapshots.DefaultVersionBytes, 16),
 		windowBytes:     share(2*clientBytesMax, 32),
 	}
 }

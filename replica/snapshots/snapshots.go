@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"time"
 
@@ -23,6 +24,9 @@ type Config struct {
 	// extended. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of
 	// any data written since, even if it was overwritten. The default is DefaultBytes.
 	SavedBytesMax uint64
+	// VersionBytesMax limits the later versions of one key, unless the snapshot is an administrator's. Badger keeps them
+	// all in one table, which it builds in memory. The default is DefaultVersionBytes.
+	VersionBytesMax int
 }
 
 const (
@@ -30,6 +34,12 @@ const (
 	DefaultMax = 16
 	// DefaultBytes is how much can be saved before a snapshot is dropped: 1 GiB.
 	DefaultBytes = 1 << 30
+	// DefaultVersionBytes is the default for Config.VersionBytesMax.
+	DefaultVersionBytes = 256 << 20
+	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
+	versionCounters = 1024
+	// versionValueBytesMax is the most that a value adds to a table. Larger ones are stored elsewhere.
+	versionValueBytesMax = 2 << 10
 	// droppedMax is the number of dropped snapshots for which the reason is remembered.
 	droppedMax = 64
 )
@@ -74,13 +84,15 @@ type Registry struct {
 }
 
 type snapshot struct {
-	id              epaxos.InstanceID
-	user            *wire.User // who created it, with the rights at that time
-	logGroup        uint64
-	ttl             time.Duration
-	expiresAt       time.Duration
-	savedBytesAtPin uint64 // Registry.savedBytes when the snapshot was made
-	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
+	id               epaxos.InstanceID
+	user             *wire.User // who created it, with the rights at that time
+	logGroup         uint64
+	ttl              time.Duration
+	expiresAt        time.Duration
+	savedBytesAtPin  uint64                // Registry.savedBytes when the snapshot was made
+	savedBytesLimit  uint64                // value of Registry.savedBytes at which we drop it
+	versionBytes     *[versionCounters]int // saved since, by the hash of the key; nil for an administrator
+	overVersionLimit bool
 }
 
 type droppedSnapshot struct {
@@ -91,6 +103,7 @@ type droppedSnapshot struct {
 // NewRegistry returns an empty registry that pins states in store.
 func NewRegistry(store storage.Store, c Config) *Registry {
 	c.CountMax, c.SavedBytesMax = cmp.Or(c.CountMax, DefaultMax), cmp.Or(c.SavedBytesMax, DefaultBytes)
+	c.VersionBytesMax = cmp.Or(c.VersionBytesMax, DefaultVersionBytes)
 	return &Registry{config: c, store: store}
 }
 
@@ -106,8 +119,21 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 // Checksum returns the checksum of the state at the last snapshot of an administrator.
 func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 
-// NoteSaved counts saved bytes towards Config.SavedBytesMax.
-func (r *Registry) NoteSaved(bytes int) { r.savedBytes += uint64(bytes) }
+// NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
+func (r *Registry) NoteSaved(batch *storage.Batch) {
+	r.savedBytes += uint64(batch.Bytes())
+	for i := range r.pinnedSnapshots {
+		s := &r.pinnedSnapshots[i]
+		if s.versionBytes == nil {
+			continue
+		}
+		for _, w := range batch.Writes {
+			counter := &s.versionBytes[crc32.ChecksumIEEE(w.Key)%versionCounters]
+			*counter += storage.WriteBytesOverhead + len(w.Key) + min(len(w.Value), versionValueBytesMax)
+			s.overVersionLimit = s.overVersionLimit || *counter > r.config.VersionBytesMax
+		}
+	}
+}
 
 // HasPending reports whether an executed snapshot waits for PinPending.
 func (r *Registry) HasPending() bool { return len(r.pending) > 0 }
@@ -193,7 +219,7 @@ func (r *Registry) Revoke(user string) {
 // Expire drops the snapshots whose time or space is used up.
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
-	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
+	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit || s.overVersionLimit })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
@@ -227,6 +253,9 @@ func (r *Registry) PinPending(now time.Duration) {
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
+		if !s.user.Admin {
+			s.versionBytes = new([versionCounters]int)
+		}
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
 	r.pending = nil

@@ -57,6 +57,7 @@ var attacks = []attack{
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
+	{"pinned-versions", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
 	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
@@ -103,9 +104,7 @@ var (
 		Kind: wire.RequestCommand, Payload: make([]byte, 4<<20),
 	})}
 	newSessions = flood{conns: 2, depth: 1024, request: always(sessionOp(epaxos.SessionID{}, wire.SessionOpen, time.Second))}
-	snapshots   = flood{conns: 1, depth: 16, request: always(wire.ClientRequest{
-		Kind: wire.RequestControl, Payload: wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1}),
-	})}
+	snapshots   = flood{conns: 1, depth: 16, request: always(snapshotRequest(time.Millisecond))}
 
 	writes    = commands(1024, func(*rawConn) wire.Op { return put(randomKey(16), 64) })
 	longKeys  = commands(256, func(*rawConn) wire.Op { return put(randomKey(wire.KeyMax), 1) })
@@ -483,12 +482,25 @@ var nestedDeletes = commands(2, func(*rawConn) wire.Op {
 	return wire.Op{Kind: wire.OpTxn, Then: slices.Concat(deletes, counts, puts)}
 })
 
+func snapshotRequest(ttl time.Duration) wire.ClientRequest {
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: uint64(ttl.Milliseconds())}
+	return wire.ClientRequest{Kind: wire.RequestControl, Payload: wire.AppendControl(nil, &control)}
+}
+
+// addVersions overwrites a long key, and makes the replicas save each version with a snapshot.
+func (a *attacker) addVersions(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	defer c.close()
+	write := command(put("a/"+string(randomValue()[:wire.KeyMax-2]), 2000))
+	for c.do(write) == nil {
+		c.do(snapshotRequest(time.Millisecond))
+	}
+}
+
 var snapshotID []byte // set by snapshotThenDeleteKeys
 
 func snapshotThenDeleteKeys(c *rawConn) {
-	snapshotID = orExit(c.call(wire.ClientRequest{
-		Kind: wire.RequestControl, Payload: wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 600_000}),
-	}))
+	snapshotID = orExit(c.call(snapshotRequest(time.Hour)))
 	deleteKeys(60_000, 60_000)(c)
 }
 
