@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"math"
 	"net"
@@ -131,7 +132,7 @@ func (c *Config) nodeSettings() replica.Config {
 		Expiry:   ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainBytes,
-		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes},
+		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes, HashKey: newSecretHash()},
 		SessionsMax:  memory.sessionBytes / sessions.BytesEach,
 		ReserveBytes: cmp.Or(c.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 
@@ -188,6 +189,12 @@ func (c *Config) listen() (net.PacketConn, error) {
 	return conn, nil
 }
 
+// newSecretHash returns a hash function that clients cannot predict.
+func newSecretHash() func([]byte) uint64 {
+	seed := maphash.MakeSeed()
+	return func(b []byte) uint64 { return maphash.Bytes(seed, b) }
+}
+
 // memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
 // Config.MemoryBytes with them. The rest is for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
@@ -196,7 +203,7 @@ type memoryLimits struct {
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases
-	versionBytes                 int // versions of one key that a snapshot keeps
+	versionBytes                 int // versions of one key that the snapshot of a non-administrator may keep
 	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }

@@ -27,6 +27,9 @@ type Config struct {
 	// VersionBytesMax limits the later versions of one key, unless the snapshot is an administrator's. Badger keeps them
 	// all in one table, which it builds in memory. The default is DefaultVersionBytes.
 	VersionBytesMax int
+	// HashKey chooses the counter for the versions of a key. Users must not be able to predict it, or they could end the
+	// snapshots of others with a few keys that share one. The default, CRC-32, is for tests.
+	HashKey func(key []byte) uint64
 }
 
 const (
@@ -38,8 +41,6 @@ const (
 	DefaultVersionBytes = 256 << 20
 	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
 	versionCounters = 1024
-	// versionValueBytesMax is the most that a value adds to a table. Larger ones are stored elsewhere.
-	versionValueBytesMax = 2 << 10
 	// droppedMax is the number of dropped snapshots for which the reason is remembered.
 	droppedMax = 64
 )
@@ -61,12 +62,13 @@ var (
 )
 
 var (
-	errUnknown    = fmt.Errorf("%w: it does not exist, or the replica has restarted since", ErrGone)
-	errExpired    = fmt.Errorf("%w: it has expired", ErrGone)
-	errReleased   = fmt.Errorf("%w: it was released", ErrGone)
-	errRevoked    = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
-	errWriteLimit = fmt.Errorf("%w: too much has been written since", ErrGone)
-	errCountLimit = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
+	errUnknown      = fmt.Errorf("%w: it does not exist, or the replica has restarted since", ErrGone)
+	errExpired      = fmt.Errorf("%w: it has expired", ErrGone)
+	errReleased     = fmt.Errorf("%w: it was released", ErrGone)
+	errRevoked      = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
+	errWriteLimit   = fmt.Errorf("%w: too much has been written since", ErrGone)
+	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often since", ErrGone)
+	errCountLimit   = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
 )
 
 // Registry contains the snapshots that this replica keeps.
@@ -104,6 +106,9 @@ type droppedSnapshot struct {
 func NewRegistry(store storage.Store, c Config) *Registry {
 	c.CountMax, c.SavedBytesMax = cmp.Or(c.CountMax, DefaultMax), cmp.Or(c.SavedBytesMax, DefaultBytes)
 	c.VersionBytesMax = cmp.Or(c.VersionBytesMax, DefaultVersionBytes)
+	if c.HashKey == nil {
+		c.HashKey = func(key []byte) uint64 { return uint64(crc32.ChecksumIEEE(key)) }
+	}
 	return &Registry{config: c, store: store}
 }
 
@@ -122,15 +127,19 @@ func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 // NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
 func (r *Registry) NoteSaved(batch *storage.Batch) {
 	r.savedBytes += uint64(batch.Bytes())
-	for i := range r.pinnedSnapshots {
-		s := &r.pinnedSnapshots[i]
-		if s.versionBytes == nil {
-			continue
+	if !slices.ContainsFunc(r.pinnedSnapshots, func(s snapshot) bool { return s.versionBytes != nil }) {
+		return
+	}
+	for _, w := range batch.Writes {
+		if len(w.Value) >= storage.LargeValueBytesMin { // the rest is not in the table
+			w.Value = w.Value[:storage.HeadBytes]
 		}
-		for _, w := range batch.Writes {
-			counter := &s.versionBytes[crc32.ChecksumIEEE(w.Key)%versionCounters]
-			*counter += storage.WriteBytesOverhead + len(w.Key) + min(len(w.Value), versionValueBytesMax)
-			s.overVersionLimit = s.overVersionLimit || *counter > r.config.VersionBytesMax
+		counter := r.config.HashKey(w.Key) % versionCounters
+		for i := range r.pinnedSnapshots {
+			if s := &r.pinnedSnapshots[i]; s.versionBytes != nil {
+				s.versionBytes[counter] += w.Bytes()
+				s.overVersionLimit = s.overVersionLimit || s.versionBytes[counter] > r.config.VersionBytesMax
+			}
 		}
 	}
 }
@@ -219,7 +228,8 @@ func (r *Registry) Revoke(user string) {
 // Expire drops the snapshots whose time or space is used up.
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
-	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit || s.overVersionLimit })
+	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
+	r.drop(errVersionLimit, func(s *snapshot) bool { return s.overVersionLimit })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.

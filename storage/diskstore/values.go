@@ -17,7 +17,7 @@ import (
 const valuesDirName = "values"
 
 // largeValueBytesMin is the size from which a value is stored in the value log.
-const largeValueBytesMin = 2 << 10
+const largeValueBytesMin = storage.LargeValueBytesMin
 
 // valueLog is the value log. It contains the large values of the state, to avoid that they are copied again and again
 // by Badger, which just contains pointers to them. A record of the value log consists of several values and their
