@@ -47,8 +47,8 @@ const SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
 //
 // A replica drops the snapshot when its TTL has passed, when the replica is restarted or installs a state transfer,
 // when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. Unless the user is an
-// administrator, it also drops it when the later versions of one key take a sixteenth of its memory. Reads succeed as
-// long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
+// administrator, it also drops it when the later versions of one key take 256 MiB or a sixteenth of its memory. Reads
+// succeed as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
 //
 // A Snapshot can be used as a ReadOption.
 type Snapshot struct {
@@ -194,8 +194,9 @@ func (s *Snapshot) extendLoop(ctx context.Context) {
 	}
 }
 
-// Extend makes all replicas that still have the snapshot keep it for at least ttl from now, and for another 1 GiB of
-// new data. If no replica confirms this within 2 s, an error is returned.
+// Extend makes all replicas that still have the snapshot keep it for at least ttl from now. That of an
+// administrator is also kept for another 1 GiB of new data. If no replica confirms this within 2 s, an error is
+// returned.
 func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
 	if err := checkSnapshotTTL(ttl); err != nil {
 		return err

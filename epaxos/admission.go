@@ -180,8 +180,8 @@ func (a *admission) countCopy(p *pendingCommand, sign int) {
 	if !p.isCopy {
 		return
 	}
-	const accessBytes = 128 // an Access and its window, besides the key
-	user, bytes := p.command.Requests[0].User, p.command.Size()+len(p.command.Footprint)*accessBytes
+	const queuedAccessBytes = 128 // an Access and its window, besides the key
+	user, bytes := p.command.Requests[0].User, p.command.Size()+len(p.command.Footprint)*queuedAccessBytes
 	if a.copyBytes[user] += sign * bytes; a.copyBytes[user] == 0 {
 		delete(a.copyBytes, user)
 	}

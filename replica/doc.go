@@ -1,6 +1,7 @@
 // Package replica implements a replica without goroutines, sockets or clocks. A Node connects the protocol (epaxos),
 // the execution order and the state machine (execution) and the disk (storage). In production, a single goroutine
-// runs it. The simulator runs many nodes in one thread, using virtual time. This package is not a stable API.
+// runs it. The simulator runs many nodes in one thread, using virtual time. Config.Stopwatch, which limits the length
+// of turns, is the only time that is not an argument. This package is not a stable API.
 //
 // # A turn
 //

@@ -288,7 +288,7 @@ func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	return int(session.KeyCount), int(session.KeyBytes)
 }
 
-// RecordsDeletedBy returns how many keys with records an operation on a session would delete now.
+// RecordsDeletedBy returns how many records and packs an operation on a session would delete now.
 func (n *Node) RecordsDeletedBy(request *epaxos.Request) int {
 	op, _ := wire.DecodeSessionOp(request.Payload) // Propose refuses a malformed one
 	records, packs, err := n.state.RecordsDeletedBy(request.Session, &op)

@@ -20,10 +20,10 @@ const (
 	classSession              // operations that keep sessions and leases alive, and others without keys
 	classCheckpoint           // checkpoints of sessions, which can take long and must not delay keep-alives
 	classRead
-	classMultiRead  // large linearizable reads and those of several keys, which become commands if keys are being written
-	classStale      // stale reads, which must work while other reads wait for a quorum
-	classPoll       // polls of watches, which cause no messages
-	classInspection // lists and other calls that are answered at once
+	classMultiRead // large linearizable reads and those of several keys, which become commands if keys are being written
+	classStale     // stale reads, which must work while other reads wait for a quorum
+	classPoll      // polls of watches, which cause no messages
+	classImmediate // lists and other calls that are answered at once
 	classCount
 )
 
@@ -215,7 +215,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 // markStarted adds the load of a call to its window, and the bytes of a command to recentBytes. The call must come from
 // pop, and the node must have accepted it.
 func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
-	if c.class == classPoll || c.class == classInspection {
+	if c.class == classPoll || c.class == classImmediate {
 		return
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime

@@ -103,10 +103,10 @@ func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
 
 func TestSlowInspectionsLeaveTimeForOthers(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
-	s.send(1, "greedy", classInspection, cost{})
+	s.send(1, "greedy", classImmediate, cost{})
 	s.wantStarts(0, map[string]int{"greedy": 1})[0].window.pauseAfter(0, 2*longTurnThreshold)
-	s.send(1, "greedy", classInspection, cost{})
-	s.send(1, "modest", classInspection, cost{})
+	s.send(1, "greedy", classImmediate, cost{})
+	s.send(1, "modest", classImmediate, cost{})
 	s.wantStarts(4*longTurnThreshold, map[string]int{"modest": 1})
 	s.wantStarts(windowPauseMax, map[string]int{"greedy": 1})
 }

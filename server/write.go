@@ -208,7 +208,7 @@ func (s *Server) enqueue(c *call) {
 	case c.poll != nil:
 		c.class = classPoll
 	case c.inspect != nil:
-		c.class = classInspection
+		c.class = classImmediate
 	}
 	if reserve := c.reserve; reserve != nil { // a footprint can be much larger than its payload
 		c.reserve = nil

@@ -68,7 +68,7 @@ type SessionResult struct {
 	NotFound   bool             // whether the session does not exist
 	ID         epaxos.SessionID // the new session, for SessionOpen
 	Session    Session          // the session after the operation, if it exists
-	Outcome    Outcome          // see above; for SessionSettle, it is final unless the number is out of range
+	Outcome    Outcome          // also for a close or inspection; for a settle, final unless the number is out of range
 	Result     []byte           // the result of the settled request, if Outcome is OutcomeApplied
 	NotApplied []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
 	Keys       []string         // for SessionInspect: the attached keys in ascending order

@@ -109,10 +109,10 @@ func (t *Tracker) readExpiryLoad(id epaxos.SessionID) (int, error) {
 	if err == nil && t.open[id].recordedBytes > 0 { // counting them takes two scans of the store
 		records, packs, err = t.state.RecordsDeletedBy(id, &wire.SessionOp{Kind: wire.SessionExpire})
 	}
-	return expiryLoad(&session, records+packs), err
+	return loadOfEnding(&session, records+packs), err
 }
 
-// expiryLoad returns the number of keys and records that the end of a session deletes. Long keys count more.
-func expiryLoad(session *wire.Session, records int) int {
-	return max(expiryLoadMin, records+int(max(session.KeyCount, session.KeyBytes/bytesPerLoadUnit)))
+// loadOfEnding returns the number of keys, records and packs that the end of a session deletes. Long keys count more.
+func loadOfEnding(session *wire.Session, recordsAndPacks int) int {
+	return max(expiryLoadMin, recordsAndPacks+int(max(session.KeyCount, session.KeyBytes/bytesPerLoadUnit)))
 }

@@ -90,7 +90,7 @@ type sessionTimer struct {
 	retryAt  time.Duration // we do not propose to end the session again before this time
 
 	proposedAt time.Duration // when we last proposed to end the session
-	expiryLoad int           // an estimate, because keys and records may have changed since; see expiryLoad
+	expiryLoad int           // an estimate, because keys and records may have changed since; see loadOfEnding
 
 	recordedBytes      int // bytes of its records
 	newlyAttachedCount int // keys that we have attached since we last examined the list
@@ -227,7 +227,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	case !usable && known:
 	default:
 		t.renew(now, timer)
-		timer.expiryLoad = expiryLoad(&session, 0)
+		timer.expiryLoad = loadOfEnding(&session, 0)
 	}
 	return nil
 }
