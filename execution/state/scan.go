@@ -65,7 +65,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	if c, ok := s.reader.(entryCounter); ok {
 		defer func(before uint64) { s.work += c.ScannedEntries() - before }(c.ScannedEntries())
 	}
-	m := merger{state: s, unsaved: s.unsavedInRange(first, last), visit: visit}
+	m := scanMerger{state: s, unsaved: s.unsavedInRange(first, last), visit: visit}
 	for {
 		s.work += scanWork
 		switch err := s.reader.ScanHeads([]byte(first), []byte(last), m.visitSaved); {
@@ -84,8 +84,8 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	}
 }
 
-// merger merges the keys of a scan of the store with the unsaved writes in its range.
-type merger struct {
+// scanMerger merges the keys of a scan of the store with the unsaved writes in its range.
+type scanMerger struct {
 	state    *State
 	visit    func(scanEntry) bool
 	unsaved  []indexEntry // the writes that the scan has not passed yet
@@ -93,7 +93,7 @@ type merger struct {
 }
 
 // visitSaved visits the unsaved writes below a saved key, and then the key, unless it has an unsaved write.
-func (m *merger) visitSaved(saved, head []byte, size int, load func() ([]byte, error)) error {
+func (m *scanMerger) visitSaved(saved, head []byte, size int, load func() ([]byte, error)) error {
 	key := string(saved)
 	m.state.work++
 	switch {
@@ -110,7 +110,7 @@ func (m *merger) visitSaved(saved, head []byte, size int, load func() ([]byte, e
 }
 
 // visitUnsavedBelow visits the unsaved writes below a key. It returns false if the scan must stop.
-func (m *merger) visitUnsavedBelow(key string) bool {
+func (m *scanMerger) visitUnsavedBelow(key string) bool {
 	for len(m.unsaved) > 0 && m.unsaved[0].key < key {
 		if !m.visitNextUnsaved() {
 			return false
@@ -120,7 +120,7 @@ func (m *merger) visitUnsavedBelow(key string) bool {
 }
 
 // visitRun visits the run of unsaved writes that begins with the next one. It returns false if the scan must stop.
-func (m *merger) visitRun() bool {
+func (m *scanMerger) visitRun() bool {
 	for m.visitNextUnsaved() {
 		if !m.previous.adjoinsNext || len(m.unsaved) == 0 {
 			return true
@@ -129,7 +129,7 @@ func (m *merger) visitRun() bool {
 	return false
 }
 
-func (m *merger) visitNextUnsaved() bool {
+func (m *scanMerger) visitNextUnsaved() bool {
 	if m.previous != nil {
 		m.previous.adjoinsNext = true
 	}
