@@ -25,6 +25,7 @@ type clientSession struct {
 	ttlMillis       uint64
 	windowSize      uint64 // how many numbers may be in use at the same time
 	nextNumber      uint64
+	highNumber      uint64 // the last number above the window; two requests must not share it
 	floor           uint64
 	keptAliveAt     time.Duration
 	opening         bool
@@ -91,8 +92,9 @@ func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footp
 		return false
 	}
 	number := s.nextNumber
-	if s.rand.IntN(200) == 0 && !s.needsEveryOutcome() {
+	if s.rand.IntN(200) == 0 && !s.needsEveryOutcome() && number+wire.SessionWindow != s.highNumber {
 		number += wire.SessionWindow // above the window, so that the session rejects it
+		s.highNumber = number
 	}
 	o.id = &requestID{session: s.id, number: number, footprint: footprint}
 	if !s.send(i, &sessionRequest{owner: s, session: s.id, operation: o}) {
