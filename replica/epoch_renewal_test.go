@@ -101,6 +101,25 @@ func TestOldStatesCauseARenewal(t *testing.T) {
 	c.awaitReturn()
 }
 
+// The state is much larger than the garbage, so only the limit for the versions of one key applies.
+func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
+	for keys, kept := range map[int]bool{1: false, 50: true} {
+		c := newRenewingCluster(t, 3)
+		for i := range c.nodes {
+			c.configs[i].Snapshots.VersionBytesMax = 10 * valueBytes
+			c.crash(i)
+		}
+		c.exchangeHellos()
+		c.overwrite(200, 200)
+		c.runFor(3 * time.Second)
+		c.isolate(3)
+		c.overwrite(100, keys)
+		old := c.nodes[0].Status().OldStateBytes
+		require.Equal(t, kept, old > 20*valueBytes, "violation of boundedness: %d keys keep %d bytes", keys, old)
+		c.awaitReturn()
+	}
+}
+
 // The outage includes several renewals, deletions, and a restart of all replicas.
 func TestShortOutageOnlyCostsTheChanges(t *testing.T) {
 	for _, changed := range []int{5, 60} { // few changes stay in the receiver's memory; many are staged in its store

@@ -33,7 +33,10 @@ func New(config Config) (*Node, error) {
 	n.compactor = newCompactor(config.Store, config.Compaction)
 	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
 	n.config.RetainBytes = cmp.Or(config.RetainBytes, RetainBytes)
-	n.bases = baseTracker{store: config.Store, epoch: &n.epoch, peers: &n.peers, retainBytes: uint64(n.config.RetainBytes)}
+	n.bases = baseTracker{
+		store: config.Store, epoch: &n.epoch, peers: &n.peers, versions: n.snapshots.Versions(),
+		retainBytes: uint64(n.config.RetainBytes),
+	}
 	n.stateSender = stateSender{
 		config: config.Transfer.withDefaults(), store: config.Store, epoch: &n.epoch, peers: &n.peers, bases: &n.bases,
 		send: n.send, creditBytes: 1,

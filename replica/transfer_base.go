@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -19,6 +20,7 @@ type savedState struct {
 	epoch        epaxos.Epoch
 	stateBytes   uint64 // its size
 	writtenBytes uint64 // baseTracker.writtenBytes at that time
+	versions     uint64 // the reading of baseTracker.versions at that time
 }
 
 // baseTracker decides which earlier states the store keeps.
@@ -26,6 +28,7 @@ type baseTracker struct {
 	store       storage.Store
 	epoch       *epoch
 	peers       *peerSet
+	versions    *snapshots.VersionMeter
 	retainBytes uint64 // see Config.RetainBytes
 
 	writtenBytes uint64     // size of all saved writes, since an arbitrary time
@@ -44,7 +47,10 @@ const followerTimeout = 10 * time.Minute
 
 // newest returns the current state of the store.
 func (b *baseTracker) newest() savedState {
-	return savedState{b.store.LastGroup(), b.epoch.members.Epoch, b.store.StateBytes(), b.writtenBytes}
+	return savedState{
+		group: b.store.LastGroup(), epoch: b.epoch.members.Epoch, stateBytes: b.store.StateBytes(),
+		writtenBytes: b.writtenBytes, versions: b.versions.Reading(),
+	}
 }
 
 // restore sets the bases after a start. It is unknown whose base the kept state was, so it becomes that of all members.
@@ -119,7 +125,12 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 	return 2*b.store.StateBytes() + b.retainBytes
 }
 
-// update advances the bases of the voters that keep up, and drops the bases that cost too much disk space.
+// costsTooMuch reports whether keeping a state takes too much disk space, or too much memory in compactions.
+func (b *baseTracker) costsTooMuch(s savedState, space diskSpace) bool {
+	return s.group != 0 && (b.garbageSince(s) > b.garbageMax(space) || b.versions.ExceededSince(s.versions))
+}
+
+// update advances the bases of the voters that keep up, and drops the bases that cost too much.
 func (b *baseTracker) update(now time.Duration, space diskSpace) {
 	if e := b.epoch; e.core != nil && b.store.Kept() > 0 {
 		if b.candidate.group != 0 && e.epaxos.Stable().CoversAll(b.candidateSlots) {
@@ -144,16 +155,16 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(space),
+		case b.costsTooMuch(p.base, space),
 			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
 			p.base = savedState{}
 		}
 	}
 }
 
-// needsRenewal reports whether a voter that is behind keeps more garbage on the disk than we allow.
+// needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
-	return b.garbageSince(cmp.Or(b.sharedBase, b.candidate)) > b.garbageMax(space)
+	return b.costsTooMuch(cmp.Or(b.sharedBase, b.candidate), space)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -203,7 +203,7 @@ type memoryLimits struct {
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases
-	versionBytes                 int // versions of one key that the snapshot of a non-administrator may keep
+	versionBytes                 int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
 	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
 }

@@ -24,8 +24,8 @@ type Config struct {
 	// extended. If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of
 	// any data written since, even if it was overwritten. The default is DefaultBytes.
 	SavedBytesMax uint64
-	// VersionBytesMax limits the later versions of one key, unless the snapshot is an administrator's. Badger keeps them
-	// all in one table, which it builds in memory. The default is DefaultVersionBytes.
+	// VersionBytesMax limits the later versions of one key, unless the snapshot is an administrator's. It also applies
+	// to the states that are kept for other members (rule M17). See VersionMeter. The default is DefaultVersionBytes.
 	VersionBytesMax int
 	// HashKey chooses the counter for the versions of a key. Users must not be able to predict it, or they could end the
 	// snapshots of others with a few keys that share one. The default, CRC-32, is for tests.
@@ -39,8 +39,6 @@ const (
 	DefaultBytes = 1 << 30
 	// DefaultVersionBytes is the default for Config.VersionBytesMax.
 	DefaultVersionBytes = 256 << 20
-	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
-	versionCounters = 1024
 	// droppedMax is the number of dropped snapshots for which the reason is remembered.
 	droppedMax = 64
 )
@@ -81,20 +79,20 @@ type Registry struct {
 	pending          []snapshot // created by the last command; they are pinned once its writes are saved
 	droppedSnapshots []droppedSnapshot
 	savedBytes       uint64 // total bytes saved since the start
+	versions         VersionMeter
 
 	checksum epaxos.Checksum // checksum of the state at the last snapshot that the voters compare
 }
 
 type snapshot struct {
-	id               epaxos.InstanceID
-	user             *wire.User // who created it, with the rights at that time
-	logGroup         uint64
-	ttl              time.Duration
-	expiresAt        time.Duration
-	savedBytesAtPin  uint64                // Registry.savedBytes when the snapshot was made
-	savedBytesLimit  uint64                // value of Registry.savedBytes at which we drop it
-	versionBytes     *[versionCounters]int // saved since, by the hash of the key; nil for an administrator
-	overVersionLimit bool
+	id              epaxos.InstanceID
+	user            *wire.User // who created it, with the rights at that time
+	logGroup        uint64
+	ttl             time.Duration
+	expiresAt       time.Duration
+	savedBytesAtPin uint64 // Registry.savedBytes when the snapshot was made
+	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
+	versionsAtPin   uint64 // the reading of Registry.versions when the snapshot was made
 }
 
 type droppedSnapshot struct {
@@ -109,7 +107,7 @@ func NewRegistry(store storage.Store, c Config) *Registry {
 	if c.HashKey == nil {
 		c.HashKey = func(key []byte) uint64 { return uint64(crc32.ChecksumIEEE(key)) }
 	}
-	return &Registry{config: c, store: store}
+	return &Registry{config: c, store: store, versions: VersionMeter{bytesMax: c.VersionBytesMax, hashKey: c.HashKey}}
 }
 
 // Lookup returns the log group whose state a snapshot pins, and the user who created the snapshot.
@@ -127,22 +125,11 @@ func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 // NoteSaved counts a saved batch towards Config.SavedBytesMax and Config.VersionBytesMax.
 func (r *Registry) NoteSaved(batch *storage.Batch) {
 	r.savedBytes += uint64(batch.Bytes())
-	if !slices.ContainsFunc(r.pinnedSnapshots, func(s snapshot) bool { return s.versionBytes != nil }) {
-		return
-	}
-	for _, w := range batch.Writes {
-		if len(w.Value) >= storage.LargeValueBytesMin { // the rest is not in the table
-			w.Value = w.Value[:storage.HeadBytes]
-		}
-		counter := r.config.HashKey(w.Key) % versionCounters
-		for i := range r.pinnedSnapshots {
-			if s := &r.pinnedSnapshots[i]; s.versionBytes != nil {
-				s.versionBytes[counter] += w.Bytes()
-				s.overVersionLimit = s.overVersionLimit || s.versionBytes[counter] > r.config.VersionBytesMax
-			}
-		}
-	}
+	r.versions.noteSaved(batch.Writes)
 }
+
+// Versions returns the meter that NoteSaved updates.
+func (r *Registry) Versions() *VersionMeter { return &r.versions }
 
 // HasPending reports whether an executed snapshot waits for PinPending.
 func (r *Registry) HasPending() bool { return len(r.pending) > 0 }
@@ -229,7 +216,7 @@ func (r *Registry) Revoke(user string) {
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
 	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
-	r.drop(errVersionLimit, func(s *snapshot) bool { return s.overVersionLimit })
+	r.drop(errVersionLimit, func(s *snapshot) bool { return !s.user.Admin && r.versions.ExceededSince(s.versionsAtPin) })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
@@ -263,9 +250,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
-		if !s.user.Admin {
-			s.versionBytes = new([versionCounters]int)
-		}
+		s.versionsAtPin = r.versions.Reading()
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
 	r.pending = nil
