@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 )
@@ -31,8 +32,9 @@ type turnBudget struct {
 	bytesLeft   int
 	lastUnsaved state.Unsaved        // the copy that was last subtracted from bytesLeft
 	stopwatch   func() time.Duration // may be nil
-	beganAt     time.Duration
-	timeLimit   time.Duration
+	throttle    share.Throttle       // may be nil
+	chargedAt   time.Duration        // the time of the last call to charge
+	timeLeft    time.Duration
 }
 
 // NoteTurnTimes tells the node how long the last call to Execute took, and how much time has passed since (pause). If
@@ -52,22 +54,37 @@ func (n *Node) newBudget() turnBudget {
 	factor := max(n.workFactor, 1)
 	b := turnBudget{
 		state: n.state, workLimit: n.state.Work() + factor*n.config.TurnWork, bytesLeft: turnResultBytesMax,
-		stopwatch: n.config.Stopwatch,
+		stopwatch: n.config.Stopwatch, throttle: n.config.Throttle,
+		timeLeft: time.Duration(factor) * overrunFactor * turnTime,
 	}
 	if b.stopwatch != nil {
-		b.beganAt, b.timeLimit = b.stopwatch(), time.Duration(factor)*overrunFactor*turnTime
+		b.chargedAt = b.stopwatch()
 	}
 	return b
 }
 
 // newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
 func (n *Node) newSharedBudget() share.Budget {
-	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime}
+	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime, Throttle: n.config.Throttle}
 }
 
 func (b *turnBudget) exhausted() bool {
-	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 ||
-		b.stopwatch != nil && b.stopwatch()-b.beganAt >= b.timeLimit
+	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.timeLeft <= 0
+}
+
+// chargeTime subtracts the time since the last command from timeLeft, and divides it between the users of c.
+func (b *turnBudget) chargeTime(c *epaxos.Command) {
+	if b.stopwatch == nil {
+		return
+	}
+	took := b.stopwatch() - b.chargedAt
+	b.chargedAt, b.timeLeft = b.chargedAt+took, b.timeLeft-took
+	if b.throttle == nil {
+		return
+	}
+	for i := range c.Requests {
+		b.throttle.Charge(c.Requests[i].User, took/time.Duration(len(c.Requests)))
+	}
 }
 
 // charge subtracts the size of the results from bytesLeft, and that of each new copy of the unsaved writes.

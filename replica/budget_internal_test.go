@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 )
 
@@ -37,8 +38,10 @@ func TestSlowCommandsEndTheTurn(t *testing.T) {
 	n.state = state.New(nil)
 	b := n.newBudget()
 	now = overrunFactor*turnTime - 1
+	b.chargeTime(&epaxos.Command{})
 	require.False(t, b.exhausted())
 	now++
+	b.chargeTime(&epaxos.Command{})
 	require.True(t, b.exhausted())
 }
 

@@ -177,6 +177,10 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 		if _, paused := d.pausedUntil[user]; paused {
 			return false
 		}
+		if t := n.config.Throttle; t != nil && t.Paused(user) {
+			d.needsCheck = true
+			return false
+		}
 		if full[user] || d.budgetsInFlight.Held(user) > 0 && d.budgetsInFlight.Room(user, false) < budget {
 			full[user] = true
 			return false

@@ -144,6 +144,38 @@ func TestExpensiveScansLeaveTimeForOthers(t *testing.T) {
 	}
 }
 
+// switchedThrottle pauses all users or none.
+type switchedThrottle struct {
+	paused  bool
+	charged time.Duration
+}
+
+func (s *switchedThrottle) Charge(_ string, took time.Duration) { s.charged += took }
+func (s *switchedThrottle) Paused(string) bool                  { return s.paused }
+
+// Rule U14: all replicas count the time of a command, and its leader holds back the next attempt during a pause.
+func TestPausedUserIsChargedAndNotRetried(t *testing.T) {
+	c, throttles, clock := newTestCluster(t, 3), [3]switchedThrottle{{paused: true}}, time.Duration(0)
+	for i := range c.nodes {
+		c.configs[i].Budgets = state.Budgets{PerCommand: 1 << 10, Max: execution.RequestBytesMax}
+		c.configs[i].Store = &slowScanStore{Store: c.stores[i]}
+		c.configs[i].Throttle, c.configs[i].Stopwatch = &throttles[i], func() time.Duration { clock++; return clock }
+		c.start(i)
+	}
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{0}, End: []byte{0, 1}})
+	f, _ := kv.Machine{}.Footprint(payload)
+	c.lastProposal++
+	require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
+	c.runFor(2 * time.Second)
+	require.NotContains(t, c.answers, c.lastProposal, "violation of boundedness: the second attempt did not wait")
+	require.Positive(t, throttles[2].charged)
+	throttles[0].paused = false
+	c.runFor(time.Second)
+	c.mustAnswer(c.lastProposal)
+}
+
 // Rule O10: the results that the sessions of a user record must be limited.
 func TestRecordedResultsAreLimited(t *testing.T) {
 	const limit, burst = 5, 30 // documents

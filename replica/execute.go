@@ -127,6 +127,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			return answers, err
 		}
 		b.charge(answers[first:])
+		b.chargeTime(v.Command)
 	}
 	return answers, nil
 }

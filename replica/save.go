@@ -16,8 +16,7 @@ import (
 // by at most those of one command.
 const UnsavedBytesMax = 4 << 20
 
-// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is. The
-// windows of users (rule U8) only see the time of a save during the execution, so this limit keeps the others short.
+// UnsavedWritesMax is the same limit for the number of writes. Each takes about 10 µs to save, however small it is.
 const UnsavedWritesMax = 4096
 
 // unsavedChanges contains the records and changes that have not been saved yet.
@@ -32,6 +31,7 @@ type unsavedChanges struct {
 	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
 	holdAction     storage.HoldAction  // what the next group with applied state does with the held state
 	releaseStates  bool                // whether to save the state just so that the store can delete old states
+	largeSaveCount int                 // see LargeSaveCount
 }
 
 func (u *unsavedChanges) markDirty(now time.Duration) {
@@ -118,6 +118,9 @@ func (n *Node) Flush() error {
 	}
 	return n.flush(true)
 }
+
+// LargeSaveCount returns the number of saves so far whose time depends on their size more than on the sync.
+func (n *Node) LargeSaveCount() int { return n.unsaved.largeSaveCount }
 
 // DiskFull returns an error if requests are not being accepted because the disk is full.
 func (n *Node) DiskFull() error { return n.diskFullErr }
@@ -229,6 +232,9 @@ func (n *Node) saveBatch() error {
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.pendingBatch.Group), u.pendingBatch.DropGroups)
 	n.snapshots.NoteSaved(u.pendingBatch)
+	if u.pendingBatch.Bytes() >= UnsavedBytesMax/4 || len(u.pendingBatch.Writes) >= UnsavedWritesMax/4 {
+		u.largeSaveCount++
+	}
 	u.buffer, u.pendingBatch, u.releaseStates = u.pendingBatch.Group, nil, false
 	if u.executedPrefix != nil {
 		n.state.MarkSaved()

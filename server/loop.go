@@ -42,7 +42,7 @@ func (s *Server) eventLoop() {
 			s.endLoop(err, stopAbrupt)
 			return
 		}
-		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0
+		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0 && !s.scheduler.throttle.anyPaused()
 		switch {
 		case ticked && quiet:
 			timer.Reset(s.idleTickInterval())
@@ -88,7 +88,8 @@ const longTurnThreshold = 10 * time.Millisecond
 //
 // After an error, the replica must stop without writing anything more.
 func (s *Server) turn(in inputs, ticked bool) error {
-	start := s.now()
+	start, busyBefore := s.now(), s.scheduler.busyTime
+	s.scheduler.throttle.beginTurn(start)
 	if err := s.step(start, in, ticked); err != nil {
 		return err
 	}
@@ -106,6 +107,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	if err != nil {
 		return err
 	}
+	s.throttleUsers(executed, s.scheduler.busyTime-busyBefore)
 	s.endTurn(start, saved, len(answers) > 0)
 	return nil
 }
@@ -152,11 +154,15 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 		s.outbox.send(early)
 		runtime.Gosched() // let the transport send first; its goroutines may need this thread, which the sync blocks
 	}
-	s.scheduler.busyTime += s.now() - start
+	began, largeSaves := s.now(), s.node.LargeSaveCount()
 	if messages, err = s.node.Save(start); err != nil {
 		return nil, 0, err
 	}
-	saved = s.now()
+	if saved = s.now(); s.node.LargeSaveCount() > largeSaves {
+		s.scheduler.busyTime += saved - start
+	} else {
+		s.scheduler.busyTime += began - start
+	}
 	s.noteStall(start, saved, 0)
 	s.reportStall(start, saved)
 	s.noteProposed(start, saved)

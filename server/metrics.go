@@ -22,6 +22,7 @@ func (c collector) Describe(to chan<- *prometheus.Desc) {
 	c.server.latency.vec.Describe(to)
 	c.server.phaseHistograms.vec.Describe(to)
 	c.server.failureCounter.Describe(to)
+	c.server.throttleCounter.Describe(to)
 	for i := range metrics {
 		to <- metrics[i].desc
 	}
@@ -32,6 +33,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	c.server.latency.vec.Collect(to)
 	c.server.phaseHistograms.vec.Collect(to)
 	c.server.failureCounter.Collect(to)
+	c.server.throttleCounter.Collect(to)
 	status := c.server.Status()
 	for i := range metrics {
 		m := &metrics[i]
@@ -238,6 +240,13 @@ func newFailureCounter() *prometheus.CounterVec {
 		Name: "epaxos_request_failures_total",
 		Help: "Requests of clients that returned an error, by code.",
 	}, []string{"code"})
+}
+
+func newThrottleCounter() prometheus.Counter {
+	return prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "epaxos_user_throttles_total",
+		Help: "How often this replica has begun to slow down a user who made it slow for others. The log names the user.",
+	})
 }
 
 // withMetrics wraps done so that it also records the latency of the request, counts a failure and calls audit.

@@ -159,7 +159,7 @@ func (q *queryPool) startWaiting() {
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	snapshot, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
-		result, err := s.readFrom(&yieldingReader{snapshot, c, 0}, unsaved, c)
+		result, err := s.readFrom(&yieldingReader{Snapshot: snapshot, call: c, throttle: s.scheduler.throttle}, unsaved, c)
 		snapshot.Close()
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
@@ -185,11 +185,14 @@ func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([
 	}
 }
 
-// yieldingReader reads a state. It regularly yields to other goroutines, and stops if the client is no longer waiting.
+// yieldingReader reads a state. It regularly yields to other goroutines, sleeps if its user is throttled, and stops if
+// the client is no longer waiting.
 type yieldingReader struct {
 	storage.Snapshot
-	call     *call
-	keysRead int
+	call      *call
+	throttle  *throttle
+	keysRead  int
+	resumedAt time.Time // the end of the last yield
 }
 
 // keysPerYield is the number of keys between two yields, about 30 µs.
@@ -199,7 +202,11 @@ func (r *yieldingReader) yield() error {
 	if r.keysRead++; r.keysRead%keysPerYield != 1 {
 		return nil
 	}
+	if !r.resumedAt.IsZero() {
+		time.Sleep(r.throttle.pace(r.call.user(), time.Since(r.resumedAt)))
+	}
 	runtime.Gosched()
+	r.resumedAt = time.Now()
 	if r.call.abandoned() {
 		return errClientNotReading
 	}

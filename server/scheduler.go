@@ -43,9 +43,9 @@ const (
 	leaseScanLoad    = 4 // for beginning to read the keys of a lease
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
-	// windowPauseMax limits the pause of a window, which is derived from the busy time during a call. That time can be
-	// very long if the call has waited for a quorum.
-	windowPauseMax = time.Second
+	// pauseMax limits the pause of a window or a user. That of a window is derived from the busy time during a call,
+	// which can be very long if the call has waited for a quorum.
+	pauseMax = time.Second
 	// commandLifetime is about the time for which all replicas keep a command in memory (rules K). If a voter lags, they
 	// keep it until a renewal (rule M16).
 	commandLifetime = time.Second
@@ -118,7 +118,7 @@ type window struct {
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
 // time for which the event loop has computed since the call started. Waiting for peers or the log does not count,
-// because a smaller window would not shorten it. A save of many writes does (rule X10). As in TCP, the size at most
+// because a smaller window would not shorten it. A save of many writes does. As in TCP, the size at most
 // doubles or halves in a round trip.
 //
 // If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
@@ -127,9 +127,9 @@ type window struct {
 func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Duration) {
 	switch {
 	case busyTime > delayTarget && load >= w.size:
-		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, windowPauseMax)
+		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, pauseMax)
 	case busyTime > delayTarget && w.size == windowMin && w.load >= w.size:
-		w.pausedUntil = max(w.pausedUntil, now+min(2*busyTime, windowPauseMax))
+		w.pausedUntil = max(w.pausedUntil, now+min(2*busyTime, pauseMax))
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:
@@ -141,20 +141,21 @@ func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Durat
 func (w *window) pauseAfter(began, ended time.Duration) {
 	const factor = 8 // the write of another user takes several turns, and should not meet a second such call
 	if took := ended - began; took > longTurnThreshold {
-		w.pausedUntil = ended + min(factor*took, windowPauseMax)
+		w.pausedUntil = ended + min(factor*took, pauseMax)
 	}
 }
 
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
-// full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
-// uses it.
+// full or the user is throttled, and a command also while the recent commands of its user fill their share of the
+// memory. Only the event loop uses it, except for the throttle.
 type scheduler struct {
 	costOf       func(*call) cost // the result may change while the call waits
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
-	busyTime     time.Duration // total duration of all turns, without the saves before their messages
+	busyTime     time.Duration // total duration of all turns, without small saves before their messages
 	lastClass    callClass     // the class that was served last
 	windows      map[string]*[classCount]window
+	throttle     *throttle
 
 	recentBytes *share.Pool    // bytes of the commands within commandLifetime
 	charges     []memoryCharge // the commands that count in recentBytes, oldest first
@@ -166,9 +167,10 @@ type memoryCharge struct {
 	at    time.Duration
 }
 
-func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
+func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
+		throttle: newThrottle(isAdmin),
 	}
 }
 
@@ -195,7 +197,8 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	}
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
-		if c.window.load >= c.window.size || now < c.window.pausedUntil {
+		if c.window.load >= c.window.size || now < c.window.pausedUntil ||
+			c.class != classSession && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
 		c.cost = s.costOf(c)
@@ -258,7 +261,8 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 		return
 	}
 	voters := len(s.publishedMembers.members.Voters)
-	for until := s.now() + longTurnThreshold; s.now() < until; {
+	began := s.now()
+	for until := began + longTurnThreshold; began < until; {
 		c := s.scheduler.pop(now, voters)
 		if c == nil {
 			return
@@ -266,11 +270,12 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 		if c.class == classCommand && s.node.Contended(&c.request, c.footprint) {
 			c.class = classContended
 			s.scheduler.push(c)
-			continue
-		}
-		if s.propose(now, c); s.calls.open[c.id] == c {
+		} else if s.propose(now, c); s.calls.open[c.id] == c {
 			s.scheduler.markStarted(now, voters, c)
 		}
+		ended := s.now()
+		s.scheduler.throttle.Charge(c.user(), ended-began)
+		began = ended
 	}
 	s.inbox.wake()
 }

@@ -20,7 +20,7 @@ type schedulerTest struct {
 }
 
 func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
-	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }), t}
+	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }, isRoot), t}
 }
 
 func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
@@ -108,7 +108,7 @@ func TestSlowInspectionsLeaveTimeForOthers(t *testing.T) {
 	s.send(1, "greedy", classImmediate, cost{})
 	s.send(1, "modest", classImmediate, cost{})
 	s.wantStarts(4*longTurnThreshold, map[string]int{"modest": 1})
-	s.wantStarts(windowPauseMax, map[string]int{"greedy": 1})
+	s.wantStarts(pauseMax, map[string]int{"greedy": 1})
 }
 
 func TestShortenKey(t *testing.T) {
@@ -191,3 +191,5 @@ func TestRepeatedKeysOfAReadCount(t *testing.T) {
 		t.Errorf("%d gets of one key have a load of %d", len(gets), load)
 	}
 }
+
+func isRoot(user string) bool { return user == "root" }

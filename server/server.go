@@ -74,6 +74,7 @@ type Server struct {
 	stallMeter      stallMeter
 	lastStall       stall // owned by the event loop
 	failureCounter  *prometheus.CounterVec
+	throttleCounter prometheus.Counter
 	cancel          context.CancelFunc
 	tasks           sync.WaitGroup // goroutines that serve clients, heal or scrub
 	stop            chan stopMode
@@ -103,14 +104,14 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	s := &Server{
 		config: config, machine: machine,
 		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
-		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
+		throttleCounter: newThrottleCounter(), inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
 		stop: make(chan stopMode, 1), done: make(chan struct{}), hostCreated: make(chan struct{}),
 	}
 	if err := s.loadIdentity(); err != nil {
 		return nil, err
 	}
 	s.log = loglimit.New(config.Logger).With("replica", s.id)
-	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
+	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost, s.isAdmin)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }
@@ -183,7 +184,7 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	c.SigningKey, c.Members = store.Secret("log positions"), s.dir.Record.Plan.Members.Members
 	c.NewCore, c.Store, c.Machine = s.newCore, store, s.machine
 	c.Transfer.IsQueued, c.IsAwaited = s.outbox.hasChunksFor, s.calls.isAwaited
-	c.Stopwatch = s.now
+	c.Stopwatch, c.Throttle = s.now, s.scheduler.throttle
 	c.Expiry.WallClock = s.wallClock
 	if s.config.adaptNodeConfig != nil {
 		s.config.adaptNodeConfig(&c)
@@ -219,7 +220,7 @@ func (s *Server) openNetwork() error {
 		HistoryID: s.status.Load().Members.HistoryID,
 		Status:    s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		IsAdmin: s.isAdmin, OpenRequestsMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
-		Congested: s.congested.Load, OnRefused: s.countFailure,
+		Congested: s.congested.Load, Pace: s.scheduler.throttle.pace, OnRefused: s.countFailure,
 		RequestBytesMax: memory.clientBytes, UnsentBytesMax: memory.clientBytes,
 		ConnsMax: memory.connectionBytes / gateway.ConnBytes, WindowBytesMax: memory.windowBytes,
 	})

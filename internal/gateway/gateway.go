@@ -82,6 +82,9 @@ type Config struct {
 	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other
 	// replicas. Nil means never.
 	Congested func() bool
+	// Pace receives the time that the gateway has spent on the requests of a user, about once per millisecond of it. It
+	// returns how long the gateway must wait before it continues with them. Nil means no wait.
+	Pace func(user string, took time.Duration) time.Duration
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
 	Log       *slog.Logger
@@ -125,6 +128,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Congested == nil {
 		c.Congested = func() bool { return false }
+	}
+	if c.Pace == nil {
+		c.Pace = func(string, time.Duration) time.Duration { return 0 }
 	}
 	if c.OnRefused == nil {
 		c.OnRefused = func(wire.Code) {}

@@ -5,12 +5,16 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // readBufferBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
 const readBufferBytes = 32 << 10
+
+// paceInterval is the time that we work for a user between two calls of Config.Pace.
+const paceInterval = time.Millisecond
 
 // readLoop handles requests until the stream ends, and returns the reason. input must have a size of readBufferBytes.
 func (c *conn) readLoop(input *bufio.Reader) error {
@@ -75,7 +79,7 @@ func (c *conn) refuseFrame(start []byte, reason error) error {
 // handleFrame handles the request in the body of a frame, and releases the requestBytes that were taken for the frame.
 func (c *conn) handleFrame(body []byte, taken int) error {
 	c.user.decodeSlots <- struct{}{}
-	defer func() { <-c.user.decodeSlots }()
+	defer c.releaseSlot(time.Now())
 	r, err := wire.DecodeClientRequest(body)
 	if taken > 0 {
 		c.gateway.shares.release(c.user.name, requestBytes, taken)
@@ -84,4 +88,14 @@ func (c *conn) handleFrame(body []byte, taken int) error {
 		return err
 	}
 	return c.handleRequest(&r)
+}
+
+// releaseSlot frees the decoding slot that was taken at a time. After each paceInterval of work, it first sleeps as
+// long as Config.Pace demands. The requests of the user then wait in its streams, where they cost us nothing.
+func (c *conn) releaseSlot(takenAt time.Time) {
+	u := c.user
+	if u.unpacedTime.Add(int64(time.Since(takenAt))) >= int64(paceInterval) {
+		time.Sleep(c.gateway.config.Pace(u.name, time.Duration(u.unpacedTime.Swap(0))))
+	}
+	<-u.decodeSlots
 }

@@ -28,6 +28,7 @@ type user struct {
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots chan struct{}
+	unpacedTime atomic.Int64 // nanoseconds for which slots were held since the last call of Config.Pace
 	unsentBytes atomic.Int64 // bytes of responses that the user's clients have not read
 
 	mu          sync.Mutex

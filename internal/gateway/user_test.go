@@ -168,3 +168,23 @@ func TestDecodingIsLimitedForEachUser(t *testing.T) {
 		}
 	})
 }
+
+func TestDecodingIsPaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reported []time.Duration
+		c := &conn{user: newUser("greedy"), gateway: &Gateway{config: Config{
+			Pace: func(_ string, took time.Duration) time.Duration {
+				reported = append(reported, took)
+				return time.Second
+			},
+		}}}
+		began := time.Now()
+		for range 4 {
+			c.user.decodeSlots <- struct{}{}
+			c.releaseSlot(time.Now().Add(-paceInterval / 2))
+		}
+		if slept := time.Since(began); slept != 2*time.Second || len(reported) != 2 || reported[1] != paceInterval {
+			t.Errorf("the gateway has reported %v and slept for %v", reported, slept)
+		}
+	})
+}

@@ -2,6 +2,14 @@ package share
 
 import "time"
 
+// Throttle learns how much time each user takes, and pauses those who make the replica slow (rule U14).
+type Throttle interface {
+	// Charge records time that was spent for a user.
+	Charge(user string, took time.Duration)
+	// Paused reports whether the work of a user must wait.
+	Paused(user string) bool
+}
+
 // Budget divides the work of one turn between users whose requests wait in one queue. When the budget is spent, a user
 // who has spent less than a sixteenth of it is still served, so nobody waits behind the backlog of another user.
 //
@@ -11,6 +19,7 @@ type Budget struct {
 	// the whole budget. This catches the work that the caller's estimates miss.
 	Stopwatch func() time.Duration
 	Time      time.Duration
+	Throttle  Throttle // receives the measured times; may be nil
 
 	totalSpent float64
 	spent      map[string]float64
@@ -19,6 +28,9 @@ type Budget struct {
 
 // Allows reports whether another request of a user may be served in this turn.
 func (b *Budget) Allows(user string) bool { return b.totalSpent < 1 || b.spent[user] < 1./16 }
+
+// Paused reports whether the throttle has paused a user.
+func (b *Budget) Paused(user string) bool { return b.Throttle != nil && b.Throttle.Paused(user) }
 
 // Begin starts the stopwatch for the next call to Spend. It must be called if there is a stopwatch.
 func (b *Budget) Begin() {
@@ -30,7 +42,10 @@ func (b *Budget) Begin() {
 // Spend records work that was done for a user.
 func (b *Budget) Spend(user string, fraction float64) {
 	if b.Stopwatch != nil {
-		fraction = max(fraction, float64(b.Stopwatch()-b.beganAt)/float64(b.Time))
+		took := b.Stopwatch() - b.beganAt
+		if fraction = max(fraction, float64(took)/float64(b.Time)); b.Throttle != nil {
+			b.Throttle.Charge(user, took)
+		}
 	}
 	if b.spent == nil {
 		b.spent = map[string]float64{}

@@ -54,7 +54,7 @@ type Watches struct {
 	open         map[epaxos.ProposalID]*poll
 	waiting      pollIndex // polls that wait for a change
 	runnable     []*poll   // Serve checks them again, because there may be changes
-	stalledPolls []*poll   // polls that wait until other commands are executed
+	stalledPolls []*poll   // polls that wait until other commands are executed, or until the pause of their user ends
 	progress     uint64    // grows whenever something is executed or an epoch begins
 }
 
@@ -190,7 +190,7 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 		allowed := budget.Allows(p.User)
 		// CanBegin can become true when an instance commits, so we ask again if the budget allows. Otherwise, the poll waits
 		// until that instance is executed.
-		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) {
+		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) || budget.Paused(p.User) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
 		}

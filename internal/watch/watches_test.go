@@ -228,6 +228,29 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 	require.False(t, w.HasWork(), "stalled polls are checked again although nothing was executed")
 }
 
+// pausedUser is a throttle that pauses one user.
+type pausedUser string
+
+func (pausedUser) Charge(string, time.Duration) {}
+func (p pausedUser) Paused(user string) bool    { return user == string(p) }
+
+func TestPollsOfPausedUsersWait(t *testing.T) {
+	w := newTestWatches(2)
+	for id, user := range []string{"greedy", "modest"} {
+		require.NoError(t, w.Open(Poll{ID: epaxos.ProposalID(id), User: user}))
+	}
+	for _, want := range []struct {
+		paused pausedUser
+		served epaxos.ProposalID
+	}{{"greedy", 1}, {"nobody", 0}} {
+		responses, err := w.Serve(emptyState{}, share.Budget{Throttle: want.paused})
+		require.NoError(t, err)
+		require.Len(t, responses, 1)
+		require.Equal(t, want.served, responses[0].ID)
+		require.False(t, w.HasWork(), "the event loop would spin during the pause")
+	}
+}
+
 func TestEndedPollsAreNotKept(t *testing.T) {
 	w := newTestWatches(1)
 	w.Executed(1, 1, putOf("k", 1))

@@ -59,6 +59,7 @@ var attacks = []attack{
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"pinned-versions", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
+	{"rewrites", putSmallValues, []flood{rewrites}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
 	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
@@ -71,6 +72,7 @@ var attacks = []attack{
 	{"calls", nil, []flood{longCalls}},
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
 	{oneDown + "large-txns", nil, []flood{largeTxns}},
+	{oneDown + "versions", nil, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
 		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
@@ -212,6 +214,24 @@ func randomKey(bytes int) string {
 }
 
 func putLargeValue(c *rawConn) { mustDo(c, command(put("a/large", wire.ValueMax))) }
+
+const smallValues = 8192
+
+func smallValueKey(i int) string { return fmt.Sprintf("a/w/%05d", i) }
+
+// putSmallValues writes values that are just small enough to be stored in Badger.
+func putSmallValues(c *rawConn) {
+	for first := 0; first < smallValues; first += 128 {
+		mustDo(c, command(txn(128, func(i int) wire.Op { return put(smallValueKey(first+i), 2000) })))
+	}
+}
+
+// rewrites appends nothing to these values, so that tiny requests write much.
+var rewrites = commands(512, func(*rawConn) wire.Op {
+	return txn(8, func(int) wire.Op {
+		return wire.Op{Kind: wire.OpAppend, Key: []byte(smallValueKey(rand.IntN(smallValues)))}
+	})
+})
 
 // deleteKeys writes keys under "a/d/", and deletes all but one in keepEvery.
 func deleteKeys(count, keepEvery int) func(*rawConn) {

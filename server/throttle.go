@@ -1,0 +1,150 @@
+package server
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// turnTarget is the longest turn that pauses nobody. A write takes about six turns at its leader and a voter.
+	turnTarget = 30 * time.Millisecond
+	// pauseFactor is the pause for each unit of time by which a turn exceeds turnTarget.
+	pauseFactor = 6
+	// pauseTolerance is the sum of pauses that a user is spared, so that occasional long turns have no effect.
+	pauseTolerance = 250 * time.Millisecond
+	// windowLimitMin is the smallest limit for the windows of a user who has been paused.
+	windowLimitMin = 8
+	// sleepMax limits the result of throttle.pace.
+	sleepMax = 50 * time.Millisecond
+	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
+	usageHalfLife = 250 * time.Millisecond
+	// usageMin is the least usage that explains a long turn. If all users together have less, the turn has another
+	// cause, such as a pause of the machine, and they are only charged their part of usageMin.
+	usageMin = 50 * time.Millisecond
+)
+
+// throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
+// of calls at one replica. The throttle limits the sum, by its measured effect. Since it also sees the commands that
+// other replicas lead, all replicas slow down a user at about the same time. It is safe for concurrent use.
+type throttle struct {
+	isAdmin func(user string) bool
+
+	mu          sync.Mutex
+	users       map[string]*usage // without those who have been idle for some time
+	now         time.Duration     // the start of the current turn
+	halvedAt    time.Duration     // when usage was last halved
+	pausedUntil time.Duration     // the end of the last pause of any user
+}
+
+// usage is the time that the replica has recently spent for one user, and the limits that have resulted from it.
+type usage struct {
+	recent                time.Duration
+	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
+	windowLimit           int           // limits the size of each window of the user
+}
+
+func newThrottle(isAdmin func(user string) bool) *throttle {
+	return &throttle{isAdmin: isAdmin, users: map[string]*usage{}}
+}
+
+// Charge implements share.Throttle.
+func (t *throttle) Charge(user string, took time.Duration) { t.pace(user, took) }
+
+// pace records time that was spent for a user. A goroutine other than the event loop must then sleep for the returned
+// time, which slows it down as much as the windows of the user have shrunk.
+func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.users[user]
+	if u == nil {
+		u = &usage{windowLimit: windowMax}
+		t.users[user] = u
+	}
+	u.recent += took
+	return min(took*time.Duration(windowMax/u.windowLimit-1), sleepMax)
+}
+
+// Paused implements share.Throttle.
+func (t *throttle) Paused(user string) bool { return !t.allows(user, 0) }
+
+// allows reports whether a user may start a call in a window that has this load.
+func (t *throttle) allows(user string, load int) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.users[user]
+	return u == nil || t.now >= u.pausedUntil && load < u.windowLimit
+}
+
+// anyPaused reports whether a user is paused, whose work a later turn must resume.
+func (t *throttle) anyPaused() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.now < t.pausedUntil
+}
+
+// beginTurn sets the time, lets usage decay, and raises the limits of the users who are not paused.
+func (t *throttle) beginTurn(now time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.now = now
+	halvings := (now - t.halvedAt) / usageHalfLife
+	if halvings == 0 {
+		return
+	}
+	t.halvedAt += halvings * usageHalfLife
+	for name, u := range t.users {
+		if u.recent >>= halvings; now < u.pausedUntil {
+			continue
+		}
+		if u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax); u.recent == 0 && u.windowLimit == windowMax {
+			delete(t.users, name)
+		}
+	}
+}
+
+// endTurn divides the pause for a long turn between the users, in proportion to their usage. The service itself and
+// administrators have their part, but are not paused. It returns the users who are paused and had no limit before.
+func (t *throttle) endTurn(now, busyTime time.Duration) (throttled []string) {
+	if busyTime <= turnTarget {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var total time.Duration
+	for _, u := range t.users {
+		total += u.recent
+	}
+	pausePerUsage := float64(pauseFactor*(busyTime-turnTarget)) / float64(max(total, usageMin))
+	for name, u := range t.users {
+		if name == "" || t.isAdmin(name) {
+			continue
+		}
+		if t.now >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
+			u.pausedAt = now
+		}
+		before := u.windowLimit
+		u.addPause(now, time.Duration(pausePerUsage*float64(u.recent)))
+		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
+		if before == windowMax && u.windowLimit < before {
+			throttled = append(throttled, name)
+		}
+	}
+	return throttled
+}
+
+// addPause begins or extends a pause, and shrinks windowLimit. The pause ends after pauseMax even if long turns
+// continue. They may come from the user's commands at other replicas, and the clients of this one must not starve.
+func (u *usage) addPause(now, pause time.Duration) {
+	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, u.pausedAt+pauseMax)
+	if now < u.pausedUntil {
+		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
+	}
+}
+
+// throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.
+func (s *Server) throttleUsers(now, busyTime time.Duration) {
+	for _, user := range s.scheduler.throttle.endTurn(now, busyTime) {
+		s.throttleCounter.Inc()
+		s.log.Warn("a user is throttled, because its requests make the replica slow for others", "user", user)
+	}
+}
