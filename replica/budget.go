@@ -21,6 +21,9 @@ const (
 	// overrunFactor is how much longer than estimated the commands of a turn may take. It catches work that State.Work
 	// does not count, and is high enough for a busy machine.
 	overrunFactor = 4
+	// A save serves many commands, so they are charged for it with these estimates.
+	saveTimePerWrite = 10 * time.Microsecond
+	saveTimePerByte  = 10 * time.Nanosecond
 	// unsavedEntryBytes is the size of an entry of state.Unsaved, which shares its key and its value.
 	unsavedEntryBytes = 72
 )
@@ -32,8 +35,7 @@ type turnBudget struct {
 	bytesLeft   int
 	lastUnsaved state.Unsaved        // the copy that was last subtracted from bytesLeft
 	stopwatch   func() time.Duration // may be nil
-	throttle    share.Throttle       // may be nil
-	chargedAt   time.Duration        // the time of the last call to charge
+	lapAt       time.Duration        // the time of the last call to lap
 	timeLeft    time.Duration
 }
 
@@ -54,11 +56,10 @@ func (n *Node) newBudget() turnBudget {
 	factor := max(n.workFactor, 1)
 	b := turnBudget{
 		state: n.state, workLimit: n.state.Work() + factor*n.config.TurnWork, bytesLeft: turnResultBytesMax,
-		stopwatch: n.config.Stopwatch, throttle: n.config.Throttle,
-		timeLeft: time.Duration(factor) * overrunFactor * turnTime,
+		stopwatch: n.config.Stopwatch, timeLeft: time.Duration(factor) * overrunFactor * turnTime,
 	}
 	if b.stopwatch != nil {
-		b.chargedAt = b.stopwatch()
+		b.lapAt = b.stopwatch()
 	}
 	return b
 }
@@ -72,18 +73,28 @@ func (b *turnBudget) exhausted() bool {
 	return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 || b.timeLeft <= 0
 }
 
-// chargeTime subtracts the time since the last command from timeLeft, and divides it between the users of c.
-func (b *turnBudget) chargeTime(c *epaxos.Command) {
+// lap subtracts the time since the last call from timeLeft, and returns it.
+func (b *turnBudget) lap() time.Duration {
 	if b.stopwatch == nil {
-		return
+		return 0
 	}
-	took := b.stopwatch() - b.chargedAt
-	b.chargedAt, b.timeLeft = b.chargedAt+took, b.timeLeft-took
-	if b.throttle == nil {
+	took := b.stopwatch() - b.lapAt
+	b.lapAt, b.timeLeft = b.lapAt+took, b.timeLeft-took
+	return took
+}
+
+// saveTime estimates how long it takes to save the pending writes.
+func (n *Node) saveTime() time.Duration {
+	return time.Duration(n.state.PendingCount())*saveTimePerWrite + time.Duration(n.state.PendingBytes())*saveTimePerByte
+}
+
+// chargeUsers divides the time for a command between the users of its requests (rule U14).
+func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
+	if n.config.Throttle == nil {
 		return
 	}
 	for i := range c.Requests {
-		b.throttle.Charge(c.Requests[i].User, took/time.Duration(len(c.Requests)))
+		n.config.Throttle.Charge(c.Requests[i].User, took/time.Duration(len(c.Requests)))
 	}
 }
 

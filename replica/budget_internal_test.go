@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 )
 
@@ -38,10 +37,10 @@ func TestSlowCommandsEndTheTurn(t *testing.T) {
 	n.state = state.New(nil)
 	b := n.newBudget()
 	now = overrunFactor*turnTime - 1
-	b.chargeTime(&epaxos.Command{})
+	b.lap()
 	require.False(t, b.exhausted())
 	now++
-	b.chargeTime(&epaxos.Command{})
+	b.lap()
 	require.True(t, b.exhausted())
 }
 

@@ -103,7 +103,10 @@ func TestOldStatesCauseARenewal(t *testing.T) {
 
 // The state is much larger than the garbage, so only the limit for the versions of one key applies.
 func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
-	for keys, kept := range map[int]bool{1: false, 50: true} {
+	for _, test := range []struct {
+		keys       int
+		down, kept bool
+	}{{1, true, false}, {50, true, true}, {1, false, true}} {
 		c := newRenewingCluster(t, 3)
 		for i := range c.nodes {
 			c.configs[i].Snapshots.VersionBytesMax = 10 * valueBytes
@@ -113,9 +116,11 @@ func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		c.overwrite(200, 200)
 		c.runFor(3 * time.Second)
 		c.isolate(3)
-		c.overwrite(100, keys)
+		c.nodes[0].Suspect(c.now, 3, test.down)
+		c.overwrite(100, test.keys)
 		old := c.nodes[0].Status().OldStateBytes
-		require.Equal(t, kept, old > 20*valueBytes, "violation of boundedness: %d keys keep %d bytes", keys, old)
+		require.Equal(t, test.kept, old > 20*valueBytes, "violation of boundedness: %+v keeps %d bytes", test, old)
+		c.nodes[0].Suspect(c.now, 3, false)
 		c.awaitReturn()
 	}
 }

@@ -114,6 +114,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			if err := n.flush(true); err != nil {
 				return answers, n.handleSaveError(err)
 			}
+			b.lap() // the save does not count for the user of the next command
 		}
 		if n.workLeft = b.exhausted(); n.workLeft {
 			break
@@ -122,12 +123,12 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
-		first := len(answers)
+		first, saveTimeBefore := len(answers), n.saveTime()
 		if answers, err = n.executeCommand(v, answers); err != nil {
 			return answers, err
 		}
 		b.charge(answers[first:])
-		b.chargeTime(v.Command)
+		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
 	}
 	return answers, nil
 }

@@ -125,9 +125,9 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 	return 2*b.store.StateBytes() + b.retainBytes
 }
 
-// costsTooMuch reports whether keeping a state takes too much disk space, or too much memory in compactions.
-func (b *baseTracker) costsTooMuch(s savedState, space diskSpace) bool {
-	return s.group != 0 && (b.garbageSince(s) > b.garbageMax(space) || b.versions.ExceededSince(s.versions))
+// hasTooManyVersions reports whether keeping a state can take too much memory in a compaction.
+func (b *baseTracker) hasTooManyVersions(s savedState) bool {
+	return s.group != 0 && b.versions.ExceededSince(s.versions)
 }
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
@@ -155,7 +155,8 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
-		case b.costsTooMuch(p.base, space),
+		case b.garbageSince(p.base) > b.garbageMax(space),
+			p.suspected && b.hasTooManyVersions(p.base), // a running member may need its base for a long transfer
 			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
 			p.base = savedState{}
 		}
@@ -164,7 +165,8 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 
 // needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
-	return b.costsTooMuch(cmp.Or(b.sharedBase, b.candidate), space)
+	base := cmp.Or(b.sharedBase, b.candidate)
+	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -154,14 +154,16 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 		s.outbox.send(early)
 		runtime.Gosched() // let the transport send first; its goroutines may need this thread, which the sync blocks
 	}
-	began, largeSaves := s.now(), s.node.LargeSaveCount()
+	began, group, largeSaves := s.now(), s.store.LastGroup(), s.node.LargeSaveCount()
+	s.scheduler.busyTime += began - start
 	if messages, err = s.node.Save(start); err != nil {
 		return nil, 0, err
 	}
-	if saved = s.now(); s.node.LargeSaveCount() > largeSaves {
-		s.scheduler.busyTime += saved - start
-	} else {
-		s.scheduler.busyTime += began - start
+	switch saved = s.now(); {
+	case s.node.LargeSaveCount() > largeSaves: // it syncs both our log and that of Badger
+		s.scheduler.busyTime += max(saved-began-2*s.scheduler.syncTime, 0)
+	case s.store.LastGroup() > group:
+		s.scheduler.syncTime = saved - began
 	}
 	s.noteStall(start, saved, 0)
 	s.reportStall(start, saved)

@@ -51,6 +51,9 @@ const (
 	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
+	// snapshotBytes is what the snapshot of a restricted user counts. It stops all other commands and forces a save, which
+	// adds a version of each changed key to the states that are kept.
+	snapshotBytes = 1 << 20
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
 	// unsaved writes, and Badger's tables and their indexes. Large values are not copied as often, because they are not
 	// stored in Badger.
@@ -152,7 +155,8 @@ type scheduler struct {
 	costOf       func(*call) cost // the result may change while the call waits
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
-	busyTime     time.Duration // total duration of all turns, without small saves before their messages
+	busyTime     time.Duration // total duration of all turns, without the syncs before their messages
+	syncTime     time.Duration // duration of the last small save
 	lastClass    callClass     // the class that was served last
 	windows      map[string]*[classCount]window
 	throttle     *throttle
@@ -167,10 +171,10 @@ type memoryCharge struct {
 	at    time.Duration
 }
 
-func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
+func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
-		throttle: newThrottle(isAdmin),
+		throttle: newThrottle(),
 	}
 }
 
@@ -300,6 +304,9 @@ func (s *Server) callCost(c *call) cost {
 	}
 	size := costOf(payload, footprint)
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
+	if footprint.IsControl() && c.user() != "" && !s.isAdmin(c.user()) {
+		size.bytes += snapshotBytes
+	}
 	if c.request.Number != 0 || c.request.Session.IsZero() {
 		return size
 	}

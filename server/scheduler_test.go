@@ -20,7 +20,7 @@ type schedulerTest struct {
 }
 
 func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
-	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }, isRoot), t}
+	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }), t}
 }
 
 func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
@@ -191,5 +191,3 @@ func TestRepeatedKeysOfAReadCount(t *testing.T) {
 		t.Errorf("%d gets of one key have a load of %d", len(gets), load)
 	}
 }
-
-func isRoot(user string) bool { return user == "root" }

@@ -14,8 +14,12 @@ const (
 	pauseTolerance = 250 * time.Millisecond
 	// windowLimitMin is the smallest limit for the windows of a user who has been paused.
 	windowLimitMin = 8
-	// sleepMax limits the result of throttle.pace.
-	sleepMax = 50 * time.Millisecond
+	// These limit a sleep outside the event loop, as a multiple of the work before it and as a time. Keep-alives wait
+	// behind the sleeps of the gateway, and long reads keep their place in the queryPool.
+	sleepFactorMax = 8
+	sleepMax       = 50 * time.Millisecond
+	// outsideDivisor reduces the weight of time outside the event loop, of which a user can take several times as much.
+	outsideDivisor = 4
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
 	usageHalfLife = 250 * time.Millisecond
 	// usageMin is the least usage that explains a long turn. If all users together have less, the turn has another
@@ -27,8 +31,6 @@ const (
 // of calls at one replica. The throttle limits the sum, by its measured effect. Since it also sees the commands that
 // other replicas lead, all replicas slow down a user at about the same time. It is safe for concurrent use.
 type throttle struct {
-	isAdmin func(user string) bool
-
 	mu          sync.Mutex
 	users       map[string]*usage // without those who have been idle for some time
 	now         time.Duration     // the start of the current turn
@@ -43,25 +45,29 @@ type usage struct {
 	windowLimit           int           // limits the size of each window of the user
 }
 
-func newThrottle(isAdmin func(user string) bool) *throttle {
-	return &throttle{isAdmin: isAdmin, users: map[string]*usage{}}
-}
+func newThrottle() *throttle { return &throttle{users: map[string]*usage{}} }
 
 // Charge implements share.Throttle.
-func (t *throttle) Charge(user string, took time.Duration) { t.pace(user, took) }
+func (t *throttle) Charge(user string, took time.Duration) { t.addUsage(user, took) }
 
-// pace records time that was spent for a user. A goroutine other than the event loop must then sleep for the returned
-// time, which slows it down as much as the windows of the user have shrunk.
+// pace records time that a goroutine other than the event loop has spent for a user. The goroutine must then sleep for
+// the returned time, which grows as the windows of the user shrink.
 func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
+	factor := min(windowMax/t.addUsage(user, took/outsideDivisor)-1, sleepFactorMax)
+	return min(took*time.Duration(factor), sleepMax)
+}
+
+// addUsage adds to the usage of a user, and returns the limit for its windows.
+func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
 	if u == nil {
-		u = &usage{windowLimit: windowMax}
+		u = &usage{windowLimit: windowMax, pausedUntil: -time.Hour}
 		t.users[user] = u
 	}
 	u.recent += took
-	return min(took*time.Duration(windowMax/u.windowLimit-1), sleepMax)
+	return u.windowLimit
 }
 
 // Paused implements share.Throttle.
@@ -102,9 +108,10 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 }
 
-// endTurn divides the pause for a long turn between the users, in proportion to their usage. The service itself and
-// administrators have their part, but are not paused. It returns the users who are paused and had no limit before.
-func (t *throttle) endTurn(now, busyTime time.Duration) (throttled []string) {
+// endTurn divides the pause for a long turn between the users, in proportion to their usage. It returns the users who
+// are paused and had no limit before. The service itself and administrators have their part, but are not paused. Nor is
+// the only restricted user of a cluster, unless an administrator is active.
+func (t *throttle) endTurn(now, busyTime time.Duration, users userTable) (throttled []string) {
 	if busyTime <= turnTarget {
 		return nil
 	}
@@ -116,14 +123,11 @@ func (t *throttle) endTurn(now, busyTime time.Duration) (throttled []string) {
 	}
 	pausePerUsage := float64(pauseFactor*(busyTime-turnTarget)) / float64(max(total, usageMin))
 	for name, u := range t.users {
-		if name == "" || t.isAdmin(name) {
+		if user := users[name]; user == nil || user.Admin || !t.hasOtherUser(name, users) {
 			continue
 		}
-		if t.now >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
-			u.pausedAt = now
-		}
 		before := u.windowLimit
-		u.addPause(now, time.Duration(pausePerUsage*float64(u.recent)))
+		u.addPause(t.now, now, time.Duration(pausePerUsage*float64(u.recent)))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
 		if before == windowMax && u.windowLimit < before {
 			throttled = append(throttled, name)
@@ -132,9 +136,25 @@ func (t *throttle) endTurn(now, busyTime time.Duration) (throttled []string) {
 	return throttled
 }
 
-// addPause begins or extends a pause, and shrinks windowLimit. The pause ends after pauseMax even if long turns
-// continue. They may come from the user's commands at other replicas, and the clients of this one must not starve.
-func (u *usage) addPause(now, pause time.Duration) {
+// hasOtherUser reports whether there is another restricted user, or an active administrator. mu must be held.
+func (t *throttle) hasOtherUser(user string, users userTable) bool {
+	for name, u := range users {
+		if name != user && (t.users[name] != nil || !u.Admin && !u.HasNoRights()) {
+			return true
+		}
+	}
+	return false
+}
+
+// addPause begins or extends a pause after a turn, and shrinks windowLimit. The pause ends after pauseMax even if long
+// turns continue. They may come from the user's commands at other replicas, and the clients of this one must not starve.
+func (u *usage) addPause(turnBegan, now, pause time.Duration) {
+	if turnBegan-u.pausedUntil > pauseMax { // a single long turn may be a stall of the machine or the disk
+		pause = min(pause, pauseTolerance)
+	}
+	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
+		u.pausedAt = now
+	}
 	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, u.pausedAt+pauseMax)
 	if now < u.pausedUntil {
 		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
@@ -143,7 +163,7 @@ func (u *usage) addPause(now, pause time.Duration) {
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.
 func (s *Server) throttleUsers(now, busyTime time.Duration) {
-	for _, user := range s.scheduler.throttle.endTurn(now, busyTime) {
+	for _, user := range s.scheduler.throttle.endTurn(now, busyTime, *s.users.Load()) {
 		s.throttleCounter.Inc()
 		s.log.Warn("a user is throttled, because its requests make the replica slow for others", "user", user)
 	}

@@ -5,11 +5,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // throttleTest is a throttle with a virtual clock.
 type throttleTest struct {
 	*throttle
+	users userTable
 	clock time.Duration
 }
 
@@ -20,7 +23,7 @@ func (t *throttleTest) turn(busyTime time.Duration, used map[string]time.Duratio
 		t.Charge(user, took)
 	}
 	t.clock += busyTime
-	return t.endTurn(t.clock, busyTime)
+	return t.endTurn(t.clock, busyTime, t.users)
 }
 
 func (t *throttleTest) idle(d time.Duration) {
@@ -29,10 +32,12 @@ func (t *throttleTest) idle(d time.Duration) {
 	}
 }
 
+var twoUsers = userTable{"root": {Admin: true}, "greedy": {Write: []string{"g"}}, "modest": {Write: []string{"m"}}}
+
 const longTurn = 100 * time.Millisecond
 
 func TestLongTurnsThrottleTheirUser(t *testing.T) {
-	th := throttleTest{throttle: newThrottle(isRoot)}
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	var throttled []string
 	for range 8 {
 		throttled = append(throttled, th.turn(2*longTurn, map[string]time.Duration{
@@ -40,7 +45,7 @@ func TestLongTurnsThrottleTheirUser(t *testing.T) {
 		})...)
 	}
 	require.Equal(t, []string{"greedy"}, throttled)
-	require.Equal(t, sleepMax, th.pace("greedy", time.Millisecond))
+	require.Equal(t, sleepFactorMax*time.Millisecond, th.pace("greedy", time.Millisecond))
 	require.Zero(t, th.pace("modest", time.Millisecond))
 	require.True(t, th.allows("modest", windowMax-1))
 
@@ -51,22 +56,43 @@ func TestLongTurnsThrottleTheirUser(t *testing.T) {
 	require.True(t, th.allows("greedy", 0))
 	require.False(t, th.allows("greedy", windowMin), "violation of boundedness: the windows are full again at once")
 	th.idle(10 * time.Second)
-	require.Empty(t, th.users)
+	require.Empty(t, th.throttle.users)
 }
 
 func TestOccasionalLongTurnsThrottleNobody(t *testing.T) {
-	th := throttleTest{throttle: newThrottle(isRoot)}
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 10 {
-		th.idle(time.Second)
-		require.Empty(t, th.turn(2*turnTarget, map[string]time.Duration{"busy": 2 * turnTarget}))
+		th.idle(2 * time.Second)
+		require.Empty(t, th.turn(time.Second, map[string]time.Duration{"greedy": time.Second}))
 	}
-	th.idle(5 * time.Second)
-	require.Empty(t, th.turn(time.Second, map[string]time.Duration{"modest": time.Millisecond}), "a pause of the machine")
+	th.idle(10 * time.Second)
+	for range 10 {
+		require.Empty(t, th.turn(longTurn, map[string]time.Duration{"modest": time.Millisecond}), "the machine is slow")
+	}
+}
+
+func TestOnlyUserIsThrottledForAdministrators(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: userTable{"root": {Admin: true}, "greedy": twoUsers["greedy"]}}
+	for range 10 {
+		require.Empty(t, th.turn(longTurn, map[string]time.Duration{"greedy": longTurn}))
+	}
+	th.turn(longTurn, map[string]time.Duration{"root": time.Microsecond})
+	require.NotEmpty(t, th.turn(longTurn, map[string]time.Duration{"greedy": longTurn}))
+}
+
+func TestSnapshotsOfRestrictedUsersCountAsMemory(t *testing.T) {
+	s, control := &Server{}, wire.Control{Kind: wire.ControlSnapshot}
+	s.users.Store(&twoUsers)
+	for user, counts := range map[string]bool{"greedy": true, "root": false, "": false} {
+		c := &call{footprint: control.Footprint()}
+		c.request.User = user
+		require.Equal(t, counts, s.callCost(c).bytes >= snapshotBytes, user)
+	}
 }
 
 // The long turns may come from commands that other replicas lead.
 func TestThrottledUserDoesNotStarve(t *testing.T) {
-	th, servedAt := throttleTest{throttle: newThrottle(isRoot)}, time.Duration(0)
+	th, servedAt := throttleTest{throttle: newThrottle(), users: twoUsers}, time.Duration(0)
 	for range 100 {
 		if th.beginTurn(th.clock); !th.Paused("greedy") {
 			servedAt = th.clock
@@ -79,7 +105,8 @@ func TestThrottledUserDoesNotStarve(t *testing.T) {
 func TestThrottleSparesKeepAlives(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
 	s.throttle.Charge("greedy", time.Second)
-	s.throttle.endTurn(0, time.Second)
+	s.throttle.endTurn(0, time.Second, twoUsers)
+	s.throttle.endTurn(0, time.Second, twoUsers)
 	for class := range classCount {
 		s.send(1, "greedy", class, cost{})
 	}

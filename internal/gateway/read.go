@@ -94,7 +94,7 @@ func (c *conn) handleFrame(body []byte, taken int) error {
 // long as Config.Pace demands. The requests of the user then wait in its streams, where they cost us nothing.
 func (c *conn) releaseSlot(takenAt time.Time) {
 	u := c.user
-	if u.unpacedTime.Add(int64(time.Since(takenAt))) >= int64(paceInterval) {
+	if u.unpacedTime.Add(int64(time.Since(takenAt))) >= int64(paceInterval) && !c.discarding.Load() {
 		time.Sleep(c.gateway.config.Pace(u.name, time.Duration(u.unpacedTime.Swap(0))))
 	}
 	<-u.decodeSlots

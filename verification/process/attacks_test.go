@@ -509,11 +509,15 @@ func snapshotRequest(ttl time.Duration) wire.ClientRequest {
 
 // addVersions overwrites a long key, and makes the replicas save each version with a snapshot.
 func (a *attacker) addVersions(addr string) {
-	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil { // the replica is down
+		return
+	}
 	defer c.close()
 	write := command(put("a/"+string(randomValue()[:wire.KeyMax-2]), 2000))
 	for c.do(write) == nil {
 		c.do(snapshotRequest(time.Millisecond))
+		a.applied.Add(1)
 	}
 }
 
