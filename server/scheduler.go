@@ -17,8 +17,9 @@ type callClass uint8
 const (
 	classCommand    callClass = iota
 	classContended            // commands that wait for others on the same keys, perhaps for many round trips
-	classSession              // operations that keep sessions and leases alive, and others without keys
-	classCheckpoint           // checkpoints of sessions, which can take long and must not delay keep-alives
+	classKeepAlive            // keep-alives of sessions and leases, which are never throttled
+	classSession              // other operations on sessions without keys
+	classCheckpoint           // checkpoints of sessions, which can take long
 	classRead
 	classMultiRead // large linearizable reads and those of several keys, which become commands if keys are being written
 	classStale     // stale reads, which must work while other reads wait for a quorum
@@ -202,7 +203,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
 		if c.window.load >= c.window.size || now < c.window.pausedUntil ||
-			c.class != classSession && !s.throttle.allows(c.user(), c.window.load) {
+			c.class != classKeepAlive && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
 		c.cost = s.costOf(c)

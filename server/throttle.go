@@ -139,7 +139,7 @@ func (t *throttle) endTurn(now, busyTime time.Duration, users userTable) (thrott
 // hasOtherUser reports whether there is another restricted user, or an active administrator. mu must be held.
 func (t *throttle) hasOtherUser(user string, users userTable) bool {
 	for name, u := range users {
-		if name != user && (t.users[name] != nil || !u.Admin && !u.HasNoRights()) {
+		if name != user && (t.users[name] != nil || !u.Admin) {
 			return true
 		}
 	}

@@ -110,7 +110,7 @@ func TestThrottleSparesKeepAlives(t *testing.T) {
 	for class := range classCount {
 		s.send(1, "greedy", class, cost{})
 	}
-	require.Equal(t, classSession, s.wantStarts(0, map[string]int{"greedy": 1})[0].class)
+	require.Equal(t, classKeepAlive, s.wantStarts(0, map[string]int{"greedy": 1})[0].class)
 	s.throttle.beginTurn(pauseMax)
 	s.wantStarts(pauseMax, map[string]int{"greedy": int(classCount) - 1})
 }

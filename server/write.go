@@ -466,6 +466,8 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		c.request.Session = s.newSessionID()
 	case wire.SessionClose, wire.SessionInspect:
 		c.done, c.class = s.retryIfKeysAttached(c, done), classCommand
+	case wire.SessionKeepAlive:
+		c.class = classKeepAlive
 	case wire.SessionCheckpoint:
 		c.class = classCheckpoint
 	default:
