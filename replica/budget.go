@@ -88,13 +88,19 @@ func (n *Node) saveTime() time.Duration {
 	return time.Duration(n.state.PendingCount())*saveTimePerWrite + time.Duration(n.state.PendingBytes())*saveTimePerByte
 }
 
-// chargeUsers divides the time for a command between the users of its requests (rule U14).
+// chargeUsers divides the time for a command between the users of its requests, by their size (rule U14).
 func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
 	if n.config.Throttle == nil {
 		return
 	}
+	const requestBytes = 128 // what a request weighs besides its payload
+	total := 0
 	for i := range c.Requests {
-		n.config.Throttle.Charge(c.Requests[i].User, took/time.Duration(len(c.Requests)))
+		total += requestBytes + len(c.Requests[i].Payload)
+	}
+	for i := range c.Requests {
+		r := &c.Requests[i]
+		n.config.Throttle.Charge(r.User, took*time.Duration(requestBytes+len(r.Payload))/time.Duration(total))
 	}
 }
 

@@ -114,7 +114,7 @@ func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		}
 		c.exchangeHellos()
 		c.overwrite(200, 200)
-		c.runFor(3 * time.Second)
+		c.runFor(time.Minute)
 		c.isolate(3)
 		c.nodes[0].Suspect(c.now, 3, test.down)
 		c.overwrite(100, test.keys)

@@ -129,6 +129,10 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		}
 		b.charge(answers[first:])
 		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
+		if err := n.pinSnapshot(); err != nil {
+			return answers, err
+		}
+		b.lap() // its save is mainly for the writes of others
 	}
 	return answers, nil
 }
@@ -159,7 +163,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		return answers, nil
 	}
 	n.markExecuted()
-	return answers, n.pinSnapshot()
+	return answers, nil
 }
 
 // apply executes the requests of one command. It returns nil for a command that only reads. Only the replica that has

@@ -73,7 +73,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 // pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).
 func (n *Node) pinSnapshot() error {
 	switch {
-	case !n.snapshots.HasPending():
+	case !n.snapshots.HasPending(), n.nextMembers != nil:
 	case !n.probationOver:
 		n.snapshots.DropPending(snapshots.ErrProbation) // we cannot save on probation
 	default:

@@ -45,6 +45,10 @@ type baseTracker struct {
 // copies from another member.
 const followerTimeout = 10 * time.Minute
 
+// transferBreakMax is how long a suspected member may request nothing before the limit for versions applies to its
+// base. Otherwise, a user who overwrites a key could keep every long transfer from ending.
+const transferBreakMax = time.Minute
+
 // newest returns the current state of the store.
 func (b *baseTracker) newest() savedState {
 	return savedState{
@@ -156,7 +160,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(space),
-			p.suspected && b.hasTooManyVersions(p.base), // a running member may need its base for a long transfer
+			p.suspected && now-p.outgoing.requestedAt > transferBreakMax && b.hasTooManyVersions(p.base),
 			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
 			p.base = savedState{}
 		}

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 )
@@ -14,4 +16,12 @@ func (s *Server) Proposer() gateway.Proposer { return proposer{s} }
 func (s *Server) LoadOf(request epaxos.Request) (load int) {
 	s.inbox.runOnLoop(func() { load = s.callCost(&call{request: request}).load() })
 	return load
+}
+
+// ThrottleCount returns the value of epaxos_user_throttles_total.
+func (s *Server) ThrottleCount() float64 {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(s.throttleCounter)
+	families, _ := registry.Gather()
+	return families[0].GetMetric()[0].GetCounter().GetValue()
 }

@@ -98,10 +98,11 @@ func (s *Server) turn(in inputs, ticked bool) error {
 		return err
 	}
 	s.outbox.send(messages)
+	group := s.store.LastGroup()
 	answers, err := s.execute(start, saved)
 	// The windows must see the time for executing a command before they get its answer (rule U8).
 	executed := s.now()
-	s.scheduler.busyTime += executed - saved
+	s.scheduler.addBusyTime(executed-saved, s.store.LastGroup()-group)
 	s.respond(answers) // they are valid even if a later command has failed
 	s.scheduler.busyTime += s.now() - executed
 	if err != nil {
@@ -160,8 +161,8 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 		return nil, 0, err
 	}
 	switch saved = s.now(); {
-	case s.node.LargeSaveCount() > largeSaves: // it syncs both our log and that of Badger
-		s.scheduler.busyTime += max(saved-began-2*s.scheduler.syncTime, 0)
+	case s.node.LargeSaveCount() > largeSaves:
+		s.scheduler.addBusyTime(saved-began, 1)
 	case s.store.LastGroup() > group:
 		s.scheduler.syncTime = saved - began
 	}

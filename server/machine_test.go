@@ -6,8 +6,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -82,4 +89,34 @@ func TestWindowPausesAfterASlowExecution(t *testing.T) {
 	if gap := second.Sub(first); gap < 3*slowMachineTime {
 		t.Errorf("the second command ended %v after the first, so there was no pause", gap)
 	}
+}
+
+// Rule U14, from the execution of a command to the metric. The requests are too small for the windows to matter.
+func TestUserOfSlowCommandsIsThrottled(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), newCluster(t, 1)
+	c.Machine = slowMachine{make(chan time.Time, 100)}
+	s := c.Start(0)
+	file, _, err := bootstrap.NewUser(c.Dir, "greedy")
+	require.NoError(t, err)
+	for _, name := range []string{"greedy", "modest"} {
+		require.NoError(t, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: name, Write: []string{""}}))
+	}
+	greedy := must(profile.Dial(ctx, file))(t)
+	defer greedy.Close()
+	for s.ThrottleCount() == 0 {
+		must(greedy.Raw().Do(ctx, []byte("slow")))(t)
+	}
+	must(greedy.Raw().Do(ctx, []byte("after the pause")))(t)
+}
+
+// After a crash, the survivor must execute the commands whose writes were not saved.
+func TestCrashedReplicaCanSurvive(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	must(c.Servers[0].Execute(ctx, wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("k")})))(t)
+	c.Crash(0)
+	survivor := must(server.OpenSurvivor(c.Config(0), kv.Machine{}))(t)
+	defer survivor.Close()
+	require.Zero(t, survivor.Losses[0].Missing)
 }

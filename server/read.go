@@ -189,10 +189,11 @@ func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([
 // the client is no longer waiting.
 type yieldingReader struct {
 	storage.Snapshot
-	call      *call
-	throttle  *throttle
-	keysRead  int
-	resumedAt time.Time // the end of the last yield
+	call        *call
+	throttle    *throttle
+	keysRead    int
+	resumedAt   time.Time     // the end of the last yield
+	unpacedTime time.Duration // work that the throttle has not seen yet
 }
 
 // keysPerYield is the number of keys between two yields, about 30 µs.
@@ -203,7 +204,11 @@ func (r *yieldingReader) yield() error {
 		return nil
 	}
 	if !r.resumedAt.IsZero() {
-		time.Sleep(r.throttle.pace(r.call.user(), time.Since(r.resumedAt)))
+		r.unpacedTime += time.Since(r.resumedAt)
+	}
+	if r.unpacedTime >= time.Millisecond { // shorter sleeps are not exact
+		time.Sleep(r.throttle.pace(r.call.user(), r.unpacedTime))
+		r.unpacedTime = 0
 	}
 	runtime.Gosched()
 	r.resumedAt = time.Now()

@@ -20,6 +20,7 @@ const (
 	classKeepAlive            // keep-alives of sessions and leases, which are never throttled
 	classSession              // other operations on sessions without keys
 	classCheckpoint           // checkpoints of sessions, which can take long
+	classSnapshot             // snapshots of restricted users
 	classRead
 	classMultiRead // large linearizable reads and those of several keys, which become commands if keys are being written
 	classStale     // stale reads, which must work while other reads wait for a quorum
@@ -52,9 +53,9 @@ const (
 	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
-	// snapshotBytes is what the snapshot of a restricted user counts. It stops all other commands and forces a save, which
-	// adds a version of each changed key to the states that are kept.
-	snapshotBytes = 1 << 20
+	// snapshotInterval is the time between two snapshots of a restricted user. Each stops all other commands and forces a
+	// save, which adds a version of each changed key to the states that are kept.
+	snapshotInterval = 100 * time.Millisecond
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
 	// unsaved writes, and Badger's tables and their indexes. Large values are not copied as often, because they are not
 	// stored in Badger.
@@ -156,7 +157,7 @@ type scheduler struct {
 	costOf       func(*call) cost // the result may change while the call waits
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
-	busyTime     time.Duration // total duration of all turns, without the syncs before their messages
+	busyTime     time.Duration // total duration of all turns, without their syncs
 	syncTime     time.Duration // duration of the last small save
 	lastClass    callClass     // the class that was served last
 	windows      map[string]*[classCount]window
@@ -177,6 +178,11 @@ func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
 		throttle: newThrottle(),
 	}
+}
+
+// addBusyTime adds the duration of work that includes some saves. Each may have synced both our log and that of Badger.
+func (s *scheduler) addBusyTime(took time.Duration, saves uint64) {
+	s.busyTime += max(took-2*time.Duration(saves)*s.syncTime, 0)
 }
 
 // push queues a call behind the others of its user and class, and sets c.window.
@@ -228,6 +234,9 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	}
 	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
+	if c.class == classSnapshot {
+		c.window.pausedUntil = now + snapshotInterval
+	}
 	if !c.class.countsAsRecent() {
 		return
 	}
@@ -305,9 +314,6 @@ func (s *Server) callCost(c *call) cost {
 	}
 	size := costOf(payload, footprint)
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
-	if footprint.IsControl() && c.user() != "" && !s.isAdmin(c.user()) {
-		size.bytes += snapshotBytes
-	}
 	if c.request.Number != 0 || c.request.Session.IsZero() {
 		return size
 	}

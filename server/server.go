@@ -162,7 +162,9 @@ func (s *Server) openNode() error {
 	// The clock starts only now. We hold the lock of the directory, so the previous process gives no more grants (rule
 	// B7).
 	s.store, s.startedAt = store, time.Now()
-	s.node, err = replica.New(s.nodeConfig(store))
+	config := s.nodeConfig(store)
+	config.Throttle = s.scheduler.throttle
+	s.node, err = replica.New(config)
 	if err != nil {
 		return s.config.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
 	}
@@ -184,7 +186,7 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	c.SigningKey, c.Members = store.Secret("log positions"), s.dir.Record.Plan.Members.Members
 	c.NewCore, c.Store, c.Machine = s.newCore, store, s.machine
 	c.Transfer.IsQueued, c.IsAwaited = s.outbox.hasChunksFor, s.calls.isAwaited
-	c.Stopwatch, c.Throttle = s.now, s.scheduler.throttle
+	c.Stopwatch = s.now
 	c.Expiry.WallClock = s.wallClock
 	if s.config.adaptNodeConfig != nil {
 		s.config.adaptNodeConfig(&c)

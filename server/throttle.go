@@ -9,7 +9,7 @@ const (
 	// turnTarget is the longest turn that pauses nobody. A write takes about six turns at its leader and a voter.
 	turnTarget = 30 * time.Millisecond
 	// pauseFactor is the pause for each unit of time by which a turn exceeds turnTarget.
-	pauseFactor = 6
+	pauseFactor = 8
 	// pauseTolerance is the sum of pauses that a user is spared, so that occasional long turns have no effect.
 	pauseTolerance = 250 * time.Millisecond
 	// windowLimitMin is the smallest limit for the windows of a user who has been paused.
@@ -19,29 +19,30 @@ const (
 	sleepFactorMax = 8
 	sleepMax       = 50 * time.Millisecond
 	// outsideDivisor reduces the weight of time outside the event loop, of which a user can take several times as much.
-	outsideDivisor = 4
+	outsideDivisor = runningQueriesMax
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
 	usageHalfLife = 250 * time.Millisecond
-	// usageMin is the least usage that explains a long turn. If all users together have less, the turn has another
-	// cause, such as a pause of the machine, and they are only charged their part of usageMin.
-	usageMin = 50 * time.Millisecond
+	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
+	stallInterval = 2 * time.Second
 )
 
 // throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
 // of calls at one replica. The throttle limits the sum, by its measured effect. Since it also sees the commands that
 // other replicas lead, all replicas slow down a user at about the same time. It is safe for concurrent use.
 type throttle struct {
-	mu          sync.Mutex
-	users       map[string]*usage // without those who have been idle for some time
-	now         time.Duration     // the start of the current turn
-	halvedAt    time.Duration     // when usage was last halved
-	pausedUntil time.Duration     // the end of the last pause of any user
+	mu             sync.Mutex
+	users          map[string]*usage // without those who have been idle for some time
+	now            time.Duration     // the start of the current turn
+	recentBusyTime time.Duration     // decays like usage, and includes the work that counts for no user
+	halvedAt       time.Duration     // when usage was last halved
+	pausedUntil    time.Duration     // the end of the last pause of any user
 }
 
 // usage is the time that the replica has recently spent for one user, and the limits that have resulted from it.
 type usage struct {
 	recent                time.Duration
 	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
+	forgivenAt            time.Duration // see stallInterval
 	windowLimit           int           // limits the size of each window of the user
 }
 
@@ -63,7 +64,7 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	defer t.mu.Unlock()
 	u := t.users[user]
 	if u == nil {
-		u = &usage{windowLimit: windowMax, pausedUntil: -time.Hour}
+		u = &usage{windowLimit: windowMax, pausedUntil: -pauseTolerance, forgivenAt: -stallInterval}
 		t.users[user] = u
 	}
 	u.recent += took
@@ -98,6 +99,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 		return
 	}
 	t.halvedAt += halvings * usageHalfLife
+	t.recentBusyTime >>= halvings
 	for name, u := range t.users {
 		if u.recent >>= halvings; now < u.pausedUntil {
 			continue
@@ -112,16 +114,16 @@ func (t *throttle) beginTurn(now time.Duration) {
 // are paused and had no limit before. The service itself and administrators have their part, but are not paused. Nor is
 // the only restricted user of a cluster, unless an administrator is active.
 func (t *throttle) endTurn(now, busyTime time.Duration, users userTable) (throttled []string) {
-	if busyTime <= turnTarget {
-		return nil
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.recentBusyTime += busyTime; busyTime <= turnTarget {
+		return nil
+	}
 	var total time.Duration
 	for _, u := range t.users {
 		total += u.recent
 	}
-	pausePerUsage := float64(pauseFactor*(busyTime-turnTarget)) / float64(max(total, usageMin))
+	pausePerUsage := float64(pauseFactor*(busyTime-turnTarget)) / float64(max(total, t.recentBusyTime))
 	for name, u := range t.users {
 		if user := users[name]; user == nil || user.Admin || !t.hasOtherUser(name, users) {
 			continue
@@ -149,8 +151,8 @@ func (t *throttle) hasOtherUser(user string, users userTable) bool {
 // addPause begins or extends a pause after a turn, and shrinks windowLimit. The pause ends after pauseMax even if long
 // turns continue. They may come from the user's commands at other replicas, and the clients of this one must not starve.
 func (u *usage) addPause(turnBegan, now, pause time.Duration) {
-	if turnBegan-u.pausedUntil > pauseMax { // a single long turn may be a stall of the machine or the disk
-		pause = min(pause, pauseTolerance)
+	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
+		pause, u.forgivenAt = pauseTolerance/2, now
 	}
 	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
 		u.pausedAt = now

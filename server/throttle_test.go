@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -62,12 +63,14 @@ func TestLongTurnsThrottleTheirUser(t *testing.T) {
 func TestOccasionalLongTurnsThrottleNobody(t *testing.T) {
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 10 {
-		th.idle(2 * time.Second)
-		require.Empty(t, th.turn(time.Second, map[string]time.Duration{"greedy": time.Second}))
+		th.idle(stallInterval)
+		for _, took := range []time.Duration{turnTarget + time.Millisecond, time.Second, turnTarget * 4 / 3} {
+			require.Empty(t, th.turn(took, map[string]time.Duration{"greedy": took}))
+		}
 	}
 	th.idle(10 * time.Second)
 	for range 10 {
-		require.Empty(t, th.turn(longTurn, map[string]time.Duration{"modest": time.Millisecond}), "the machine is slow")
+		require.Empty(t, th.turn(longTurn, map[string]time.Duration{"modest": longTurn / 10}), "others are the cause")
 	}
 }
 
@@ -80,14 +83,19 @@ func TestOnlyUserIsThrottledForAdministrators(t *testing.T) {
 	require.NotEmpty(t, th.turn(longTurn, map[string]time.Duration{"greedy": longTurn}))
 }
 
-func TestSnapshotsOfRestrictedUsersCountAsMemory(t *testing.T) {
-	s, control := &Server{}, wire.Control{Kind: wire.ControlSnapshot}
+func TestSnapshotsOfAUserArePaced(t *testing.T) {
+	s, scheduler := &Server{inbox: newInbox()}, newSchedulerTest(t, 1<<30)
 	s.users.Store(&twoUsers)
-	for user, counts := range map[string]bool{"greedy": true, "root": false, "": false} {
-		c := &call{footprint: control.Footprint()}
-		c.request.User = user
-		require.Equal(t, counts, s.callCost(c).bytes >= snapshotBytes, user)
+	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1})
+	for _, user := range []string{"greedy", "greedy", "root", "root"} {
+		c := &call{request: epaxos.Request{User: user, Payload: payload}, done: func(_ Reply, err error) { t.Fatal(err) }}
+		s.submitControl(c)
+		scheduler.push(c)
 	}
+	scheduler.wantStarts(0, map[string]int{"greedy": 1, "root": 2})
+	scheduler.send(1, "greedy", classCommand, cost{})
+	require.Equal(t, classCommand, scheduler.wantStarts(1, map[string]int{"greedy": 1})[0].class)
+	scheduler.wantStarts(snapshotInterval, map[string]int{"greedy": 1})
 }
 
 // The long turns may come from commands that other replicas lead.
@@ -104,13 +112,22 @@ func TestThrottledUserDoesNotStarve(t *testing.T) {
 
 func TestThrottleSparesKeepAlives(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
-	s.throttle.Charge("greedy", time.Second)
+	s.throttle.Charge("greedy", 2*time.Second)
 	s.throttle.endTurn(0, time.Second, twoUsers)
 	s.throttle.endTurn(0, time.Second, twoUsers)
 	for class := range classCount {
-		s.send(1, "greedy", class, cost{})
+		if class != classKeepAlive {
+			s.send(1, "greedy", class, cost{})
+		}
 	}
-	require.Equal(t, classKeepAlive, s.wantStarts(0, map[string]int{"greedy": 1})[0].class)
+	keepAlive := epaxos.Request{
+		User: "greedy", Session: epaxos.SessionID{1},
+		Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive}),
+	}
+	server := &Server{inbox: newInbox()}
+	server.submitSession(keepAlive, "", time.Time{}, func(_ Reply, err error) { t.Fatal(err) })
+	s.push(server.inbox.waiting.calls[0])
+	require.Equal(t, keepAlive, s.wantStarts(0, map[string]int{"greedy": 1})[0].request)
 	s.throttle.beginTurn(pauseMax)
 	s.wantStarts(pauseMax, map[string]int{"greedy": int(classCount) - 1})
 }

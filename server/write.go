@@ -169,6 +169,10 @@ func (s *Server) submitControl(c *call) {
 		return
 	}
 	c.footprint = control.Footprint()
+	if control.Kind == wire.ControlSnapshot && c.request.User != "" && !s.isAdmin(c.request.User) {
+		c.class = classSnapshot // its bytes do not count, so drop the fields that we do not know
+		c.request.Payload = wire.AppendControl(nil, &wire.Control{Kind: control.Kind, TTLMillis: control.TTLMillis})
+	}
 	if c.request.User == "" || control.Kind == wire.ControlSnapshot {
 		s.enqueueCommand(c)
 		return

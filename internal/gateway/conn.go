@@ -260,7 +260,7 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 		c.mu.Unlock()
 		return malformed(fmt.Errorf("request ID %d is already in use", r.ID))
 	}
-	if err := c.admitRequest(opened); err != nil {
+	if err := c.admitRequest(opened, r.Kind); err != nil {
 		c.mu.Unlock()
 		c.refuse(r.ID, err)
 		return nil
@@ -305,7 +305,7 @@ func (r *request) reserve(bytes int) error {
 var errDraining = errors.New("the replica is shutting down: use another one")
 
 // admitRequest takes the user's shares for a request, or returns the reason to refuse it. mu must be held.
-func (c *conn) admitRequest(r *request) error {
+func (c *conn) admitRequest(r *request, kind wire.RequestKind) error {
 	g, user := c.gateway, c.user.name
 	switch {
 	case c.state != connOpen || g.draining.Load():
@@ -316,7 +316,8 @@ func (c *conn) admitRequest(r *request) error {
 		return fmt.Errorf("the client has not read %d bytes of responses", c.unsentBytes.Load())
 	case r.resource == requests:
 		r.aheadCount = g.shares.held(user, requests)
-		if err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt)); err != nil {
+		err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt))
+		if err != nil && kind != wire.RequestSession { // keep-alives do not wait behind the other requests
 			return err
 		}
 	}
