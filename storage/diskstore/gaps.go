@@ -2,9 +2,11 @@ package diskstore
 
 import (
 	"bytes"
+	"math/bits"
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -14,7 +16,12 @@ import (
 // gapCache remembers ranges of the state that don't contain any key. Badger keeps deleted keys until they are
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without this cache.
+//
+// If there are too many gaps, it keeps those that save the most entries for their size. Thus a user cannot displace a
+// long run of deleted keys with short ones, and then make one request scan it hundreds of times.
 type gapCache struct {
+	published atomic.Pointer[groupGaps] // known and newestGroup, so that a scan does not wait for mu
+
 	mu              sync.Mutex
 	known           []gap       // gaps in the newest group, ascending and disjoint; copied on write
 	newestGroup     uint64      // the group that is saved, or is being saved
@@ -24,7 +31,20 @@ type gapCache struct {
 }
 
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
-type gap struct{ from, to string }
+type gap struct {
+	from, to string
+	saving   int // roughly how many entries it saves a scan; 0 if probably none
+}
+
+func (g gap) bytes() int { return gapBytes + len(g.from) + len(g.to) }
+
+// rank is the logarithm of what a gap saves for each of its bytes. It is at most 64.
+func (g gap) rank() int { return bits.Len64(uint64(g.saving) * gapsBytesMax / uint64(g.bytes())) }
+
+type groupGaps struct {
+	group uint64
+	gaps  []gap
+}
 
 type recentPut struct {
 	group uint64
@@ -35,7 +55,9 @@ const (
 	// gapsBytesMax limits the memory for a list of gaps, each of which takes gapBytes and its bounds. With short keys, it
 	// has room for the gaps between all keys that a request may scan.
 	gapsBytesMax = 1 << 20
-	gapBytes     = 32
+	gapBytes     = 40
+	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
+	agingGroups = 1024
 	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
@@ -74,7 +96,10 @@ func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.newestGroup = group
+	defer g.publish()
+	if g.newestGroup = group; group%agingGroups == 0 {
+		g.known = agedGaps(g.known)
+	}
 	if batch.Adopt || batch.Merge {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
@@ -97,31 +122,46 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Clone(g.recentPuts)
 }
 
+// agedGaps returns a list with half the savings, and without the gaps that save nothing.
+func agedGaps(gaps []gap) (aged []gap) {
+	for _, g := range gaps {
+		if g.saving > 0 {
+			aged = append(aged, gap{g.from, g.to, (g.saving + 1) / 2})
+		}
+	}
+	return aged
+}
+
+// publish makes the changes visible to atGroup. mu must be held.
+func (g *gapCache) publish() { g.published.Store(&groupGaps{g.newestGroup, g.known}) }
+
 // atGroup returns the gaps if group is the newest one.
 func (g *gapCache) atGroup(group uint64) []gap {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if group != g.newestGroup {
-		return nil
+	if p := g.published.Load(); p != nil && p.group == group {
+		return p.gaps
 	}
-	return g.known
+	return nil
 }
 
 // addFound adds gaps that a scan found in the state at a group, without the keys that were put since. It ignores the
 // gaps if recentPuts does not reach back to that group.
 func (g *gapCache) addFound(group uint64, found []gap) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(found) == 0 || group < g.putsSinceGroup {
+	if len(found) == 0 {
 		return
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if group < g.putsSinceGroup {
+		return
+	}
+	defer g.publish()
 	g.known = mergeGaps(g.known, found)
 	later := sort.Search(len(g.recentPuts), func(i int) bool { return g.recentPuts[i].group > group })
 	g.splitAt(g.recentPuts[later:])
 }
 
-// mergeGaps returns the union of two ascending lists of gaps, without changing them. If the union exceeds gapsBytesMax,
-// the result only contains gaps from found. Scans find those of known again if necessary.
+// mergeGaps returns the union of two ascending lists of gaps, without changing them, as far as it fits into
+// gapsBytesMax. Savings are not added up, because many scans may have found the same gap.
 func mergeGaps(known, found []gap) []gap {
 	merged := make([]gap, 0, len(known)+len(found))
 	for a, b := known, found; len(a)+len(b) > 0; a = a[1:] {
@@ -132,29 +172,48 @@ func mergeGaps(known, found []gap) []gap {
 		case next.from == next.to && next.to != "": // empty
 		case last < 0 || merged[last].to != "" && merged[last].to < next.from:
 			merged = append(merged, next)
-		case merged[last].to != "" && (next.to == "" || next.to > merged[last].to):
-			merged[last].to = next.to
+		default:
+			joined := &merged[last]
+			if joined.to != "" && (next.to == "" || next.to > joined.to) {
+				joined.to = next.to
+			}
+			joined.saving = max(joined.saving, next.saving)
 		}
 	}
-	kept := firstGaps(merged, gapsBytesMax)
-	if len(kept) < len(merged) && len(known) > 0 {
-		return mergeGaps(nil, found)
-	}
-	return kept
+	return bestGaps(merged)
 }
 
-// firstGaps returns as many gaps from the beginning of a list as fit into a number of bytes.
-func firstGaps(gaps []gap, bytes int) []gap {
+// bestGaps returns the gaps of the highest ranks that fit into gapsBytesMax. Scans find the others again if necessary.
+func bestGaps(gaps []gap) []gap {
+	total := 0
 	for i := range gaps {
-		if bytes -= gapBytes + len(gaps[i].from) + len(gaps[i].to); bytes < 0 {
-			return slices.Clone(gaps[:i]) // a copy, so that the memory of the other gaps can be freed
+		total += gaps[i].bytes()
+	}
+	if total <= gapsBytesMax {
+		return gaps
+	}
+	var bytesByRank [65]int
+	for i := range gaps {
+		bytesByRank[gaps[i].rank()] += gaps[i].bytes()
+	}
+	lowest, room := len(bytesByRank)-1, gapsBytesMax // room is for the gaps of the lowest rank that we keep
+	for ; bytesByRank[lowest] <= room; lowest-- {
+		room -= bytesByRank[lowest]
+	}
+	var best []gap // a copy, so that the memory of the other gaps can be freed
+	for _, g := range gaps {
+		rank := g.rank()
+		if rank == lowest {
+			room -= g.bytes()
+		}
+		if rank > lowest || rank == lowest && room >= 0 {
+			best = append(best, g)
 		}
 	}
-	return gaps
+	return best
 }
 
-// splitAt splits each gap at the keys of puts that it contains. If the gaps already take more than half of
-// gapsBytesMax, it only keeps the part of a gap after the last such key. Scans find the other parts again if necessary.
+// splitAt splits each gap at the keys of puts that it contains. The parts share its saving.
 func (g *gapCache) splitAt(puts []recentPut) {
 	if len(puts) == 0 || len(g.known) == 0 {
 		return
@@ -164,21 +223,24 @@ func (g *gapCache) splitAt(puts []recentPut) {
 		keys[i] = puts[i].key
 	}
 	slices.Sort(keys)
-	full := len(firstGaps(g.known, gapsBytesMax/2)) < len(g.known)
 	known := make([]gap, 0, len(g.known)+len(keys))
 	for _, entry := range g.known {
+		first := len(known)
 		at, _ := slices.BinarySearch(keys, entry.from)
 		for keys = keys[at:]; len(keys) > 0 && (entry.to == "" || keys[0] < entry.to); keys = keys[1:] {
-			if entry.from < keys[0] && !full {
-				known = append(known, gap{entry.from, keys[0]})
+			if entry.from < keys[0] {
+				known = append(known, gap{from: entry.from, to: keys[0]})
 			}
 			entry.from = keys[0] + "\x00"
 		}
 		if entry.to == "" || entry.from < entry.to {
 			known = append(known, entry)
 		}
+		for i := first; i < len(known); i++ {
+			known[i].saving = entry.saving / (len(known) - first)
+		}
 	}
-	g.known = firstGaps(known, gapsBytesMax)
+	g.known = bestGaps(known)
 }
 
 // scanner visits the keys of a state.
@@ -289,6 +351,6 @@ func (s *scanner) countEntries(n int) {
 func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
 	if s.skippedCount >= gapSkippedMin && (ended || len(key) > 0) {
-		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key)})
+		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key), s.skippedCount})
 	}
 }

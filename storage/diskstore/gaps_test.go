@@ -59,7 +59,7 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	b, err := Open(b.opts)
 	require.NoError(t, err)
 	defer b.Close()
-	b.gaps.addFound(held, []gap{{"", ""}}) // like a slow scan of this state
+	b.gaps.addFound(held, []gap{{}}) // like a slow scan of this state
 	keys := 0
 	err = b.Scan(nil, nil, func([]byte, []byte) error {
 		keys++
@@ -74,21 +74,21 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 func gapAt(state map[string]bool, pos string) gap {
 	for _, key := range slices.Sorted(maps.Keys(state)) {
 		if key >= pos {
-			return gap{pos, key}
+			return gap{from: pos, to: key}
 		}
 	}
-	return gap{pos, ""}
+	return gap{from: pos}
 }
 
 func checkGapsHaveNoKeys(t *rapid.T, g *gapCache, state map[string]bool) {
 	for key := range state {
 		if next, ended := skipGaps(g.known, []byte(key)); ended || string(next) != key {
-			t.Fatalf("violation of integrity: key %q is in a gap: %q", key, g.known)
+			t.Fatalf("violation of integrity: key %q is in a gap: %#v", key, g.known)
 		}
 	}
 	for i, entry := range g.known {
 		if entry.to != "" && entry.from >= entry.to || i > 0 && (g.known[i-1].to == "" || g.known[i-1].to > entry.from) {
-			t.Fatalf("violation of integrity: gaps %q", g.known)
+			t.Fatalf("violation of integrity: gaps %#v", g.known)
 		}
 	}
 }
@@ -213,13 +213,42 @@ func TestGapsAreLimitedInBytes(t *testing.T) {
 	long := func(i int) string { return fmt.Sprintf("%04d%04092d", i, 0) }
 	var batch storage.Batch
 	for i := range 1000 {
-		g.addFound(0, []gap{{long(2 * i), long(2*i + 1)}})
+		g.addFound(0, []gap{{long(2 * i), long(2*i + 1), 1}})
 		require.LessOrEqual(t, len(g.known)*2*4096, gapsBytesMax)
 		batch.Writes = append(batch.Writes, storage.Write{Key: []byte(long(i))})
 	}
 	g.known = []gap{{}}
 	g.applyBatch(1, &batch)
 	require.LessOrEqual(t, len(g.known)*4096, gapsBytesMax)
+}
+
+// Otherwise, reads could displace a gap between the scans of one write, which would then read it hundreds of times.
+func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
+	s := storeWithGaps(t, 1, 5000)
+	scanAll(t, s)
+	for i := range 1000 {
+		key := fmt.Sprintf("z%04d%04000d", i, 0)
+		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", 64}})
+	}
+	before := s.ScannedEntries()
+	scanAll(t, s)
+	require.Less(t, s.ScannedEntries()-before, uint64(100), "violation of boundedness")
+}
+
+func TestOldGapsMakeRoom(t *testing.T) {
+	var g gapCache
+	fill := func(prefix string, saving int) {
+		for i := range 200 {
+			key := fmt.Sprintf("%s%04d%04000d", prefix, i, 0)
+			g.addFound(g.newestGroup, []gap{{key, key + "z", saving}})
+		}
+	}
+	fill("a", 1000)
+	for group := range uint64(6 * agingGroups) {
+		g.applyBatch(group+1, &storage.Batch{})
+	}
+	fill("b", 100)
+	require.Equal(t, "b", g.known[0].from[:1])
 }
 
 func TestSnapshotsYieldInGapsAndRememberThem(t *testing.T) {

@@ -39,6 +39,7 @@ var attacks = []attack{
 	{"deleted-reads", deleteKeys(60_000, 60_000), []flood{countingReads, writes}},
 	{"unsaved-deletes", nil, []flood{{conns: 1, run: (*attacker).scanUnsavedDeletes}}},
 	{"split-gaps", splitGaps, []flood{nestedDeletes}},
+	{"displaced-gaps", deleteShortAndLongKeys, []flood{longGapReads, rotatingCounts.atFirst()}},
 	{"newer-keys", snapshotThenDeleteKeys, []flood{snapshotCounts}},
 	{"tombstones", nil, []flood{tombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
@@ -501,6 +502,31 @@ var nestedDeletes = commands(2, func(*rawConn) wire.Op {
 	counts := slices.Repeat([]wire.Op{countGapKeys}, wire.RangesMax)
 	return wire.Op{Kind: wire.OpTxn, Then: slices.Concat(deletes, counts, puts)}
 })
+
+// deleteShortAndLongKeys leaves one long run of deleted keys, and more gaps between long keys than the store remembers.
+func deleteShortAndLongKeys(c *rawConn) {
+	key := func(i int) string { return fmt.Sprintf("a/e/%04d%s", i, randomValue()[:wire.KeyMax-8]) }
+	for first := 0; first < 280; first += 40 {
+		mustDo(c, command(txn(40, func(i int) wire.Op { return put(key(first+i), 1) })))
+		mustDo(c, command(txn(20, func(i int) wire.Op { return wire.Op{Kind: wire.OpDelete, Key: []byte(key(first + 2*i))} })))
+	}
+	deleteKeys(60_000, 60_000)(c)
+}
+
+var (
+	longGapReads = flood{conns: 1, depth: 600, request: always(read(wire.Stale, txn(6, func(int) wire.Op {
+		return wire.Op{Kind: wire.OpRange, Key: []byte("a/e/"), End: []byte("a/e0"), Options: wire.RangeCount}
+	})))}
+	// rotatingCounts counts the thirds of the long run in turn. Its value pays for the scans.
+	rotatingCounts = commands(1, func(*rawConn) wire.Op {
+		op := txn(wire.RangesMax, func(i int) wire.Op {
+			from, end := fmt.Appendf(nil, "a/d/%08d", i%3*20_000+10), fmt.Appendf(nil, "a/d/%08d", i%3*20_000+19_990)
+			return wire.Op{Kind: wire.OpRange, Key: from, End: end, Options: wire.RangeCount}
+		})
+		op.Then = append(op.Then, put(randomKey(16), 140<<10))
+		return op
+	})
+)
 
 func snapshotRequest(ttl time.Duration) wire.ClientRequest {
 	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: uint64(ttl.Milliseconds())}
