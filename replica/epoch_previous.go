@@ -128,21 +128,18 @@ func (n *Node) NoteRemovalReportedBy(now time.Duration, by epaxos.ReplicaID) {
 // the others may still need its vote to finish the epoch. It may then only retire when too few voters still accept it
 // to form a quorum with it.
 func (n *Node) MayRetire() bool {
-	begun, left, rejected := 0, 0, false
+	if n.role == Removed {
+		return n.peers.quorumHasBegun()
+	}
+	left, rejected := 0, false
 	for _, p := range n.peers.all {
 		if !p.isVoter {
 			continue
 		}
 		rejected = rejected || p.reportsUsRemoved
-		if p.epoch >= n.members.Epoch {
-			begun++
-		}
 		if p.Replica == n.config.ID || !p.reportsUsRemoved && !p.suspected {
 			left++
 		}
-	}
-	if n.role == Removed {
-		return begun >= n.membership.SlowQuorum()
 	}
 	return rejected && left < n.membership.SlowQuorum()
 }

@@ -217,6 +217,41 @@ func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 	}
 }
 
+// Only one voter of the next epoch has begun it, and is then lost. A demoted voter must not have copied its state,
+// whether or not it has executed the end itself, because the other voters need it to begin (rule M11).
+func TestDemotedVoterDoesNotFollowTooEarly(t *testing.T) {
+	for _, executesEnd := range []bool{true, false} {
+		c := newTestCluster(t, 3)
+		c.put(0, "a", "1")
+		c.runFor(time.Second)
+		fresh := c.addReplica()
+		c.drop = func(e epaxos.Envelope) bool {
+			_, commit := e.Message.(epaxos.Commit)
+			return e.From == 1 || e.To == 1 || e.From == 4 || e.To == 4 || commit && !executesEnd
+		}
+		c.reconfigure(2, func(m *wire.Members) {
+			m.Voters, m.Learners, m.NextReplica = []wire.Member{m.Voters[0], m.Voters[2], fresh}, m.Voters[1:2], 5
+		})
+		c.runFor(10 * time.Second)
+		require.EqualValues(t, 2, c.epochs()[2], "the test shows nothing")
+		c.crash(1) // it forgets the decisions of the previous epoch
+		c.exchangeHellosBetween(1, 2)
+		c.runFor(10 * time.Second)
+		c.isolate(3)
+		for range 30 {
+			c.exchangeHellosBetween(0, 1)
+			if c.nodes[1].Status().Members.Epoch == 2 {
+				c.exchangeHellosBetween(1, 3)
+			}
+			if c.nodes[0].Status().Members.Epoch == 2 {
+				c.exchangeHellosBetween(0, 3)
+			}
+			c.runFor(time.Second)
+		}
+		require.Equal(t, []epaxos.Epoch{2, 2, 2, 2}, c.epochs(), "violation of progress, executesEnd=%v", executesEnd)
+	}
+}
+
 // A replica that leaves a cluster of four commits the end of the epoch with two other replicas, but is disconnected
 // from them before they learn of the decision. The fourth replica has crashed. Without the removed replica, the two
 // don't have a quorum.

@@ -125,6 +125,17 @@ func (ps *peerSet) newestEpoch() epaxos.Epoch {
 	return e
 }
 
+// quorumHasBegun reports whether a slow quorum is known to have begun the epoch of this replica.
+func (ps *peerSet) quorumHasBegun() bool {
+	begun := 0
+	for _, p := range ps.all {
+		if p.isVoter && (p.Replica == ps.self || p.epoch >= ps.epoch) {
+			begun++
+		}
+	}
+	return begun >= ps.quorumSize
+}
+
 // epochSuperseded reports whether so many peers have reported a later epoch that the rest is unable to commit commands
 // in this one. Until then we continue to work, so that a single faulty peer cannot stop this replica (rule M8).
 func (ps *peerSet) epochSuperseded() bool {

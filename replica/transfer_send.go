@@ -54,6 +54,7 @@ func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.State
 	o.requestedAt = now
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
+	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
 	case m.Repeat:
@@ -61,6 +62,12 @@ func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.State
 	case m.SinceGroup == o.next.SinceGroup && m.AtGroup == o.next.AtGroup:
 		o.acknowledge(m.AfterKey)
 	}
+}
+
+// mustWait reports whether a learner may not get a state yet (rule M11). It may have been a voter, and by installing
+// the state it would give up the votes or the initial state that the voters of this epoch need to begin it.
+func (s *stateSender) mustWait(p *peer, m *epaxos.StateRequest) bool {
+	return !p.isVoter && m.Epoch > 0 && m.SinceGroup == 0 && !s.peers.quorumHasBegun()
 }
 
 func (o *outgoing) continueWith(next epaxos.StateChunk) {
