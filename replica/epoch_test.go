@@ -223,7 +223,7 @@ func TestDemotedVoterDoesNotFollowTooEarly(t *testing.T) {
 	for _, executesEnd := range []bool{true, false} {
 		c := newTestCluster(t, 3)
 		c.put(0, "a", "1")
-		c.runFor(time.Second)
+		c.installAtSecondReplica()
 		fresh := c.addReplica()
 		c.drop = func(e epaxos.Envelope) bool {
 			_, commit := e.Message.(epaxos.Commit)
@@ -233,23 +233,35 @@ func TestDemotedVoterDoesNotFollowTooEarly(t *testing.T) {
 			m.Voters, m.Learners, m.NextReplica = []wire.Member{m.Voters[0], m.Voters[2], fresh}, m.Voters[1:2], 5
 		})
 		c.runFor(10 * time.Second)
-		require.EqualValues(t, 2, c.epochs()[2], "the test shows nothing")
-		c.crash(1) // it forgets the decisions of the previous epoch
+		require.EqualValues(t, 4, c.epochs()[2], "the test shows nothing")
+		c.crash(1) // it forgets the decisions of the previous epoch, and finds an old origin in its log
 		c.exchangeHellosBetween(1, 2)
 		c.runFor(10 * time.Second)
 		c.isolate(3)
 		for range 30 {
 			c.exchangeHellosBetween(0, 1)
-			if c.nodes[1].Status().Members.Epoch == 2 {
+			if c.nodes[1].Status().Members.Epoch == 4 {
 				c.exchangeHellosBetween(1, 3)
 			}
-			if c.nodes[0].Status().Members.Epoch == 2 {
+			if c.nodes[0].Status().Members.Epoch == 4 {
 				c.exchangeHellosBetween(0, 3)
 			}
 			c.runFor(time.Second)
 		}
-		require.Equal(t, []epaxos.Epoch{2, 2, 2, 2}, c.epochs(), "violation of progress, executesEnd=%v", executesEnd)
+		require.Equal(t, []epaxos.Epoch{4, 4, 4, 4}, c.epochs(), "violation of progress, executesEnd=%v", executesEnd)
 	}
+}
+
+// installAtSecondReplica makes replica 2 miss two epochs, and install a state of replica 3.
+func (c *testCluster) installAtSecondReplica() {
+	c.isolate(2)
+	for range 2 {
+		c.awaitReconfigure(c.reconfigure(0, func(*wire.Members) {}))
+	}
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(10 * time.Second)
+	require.Positive(c.t, c.nodes[2].Status().Transfer.SentBytes, "the test shows nothing")
 }
 
 // A replica that leaves a cluster of four commits the end of the epoch with two other replicas, but is disconnected

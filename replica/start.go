@@ -139,7 +139,8 @@ func (n *Node) replayRecords() error {
 		for _, h := range g.PeerPositions {
 			n.peers.notePosition(h.Replica, h.Incarnation, h.LogPosition)
 		}
-		if g.Origin != nil {
+		// The state is no longer a copy if this replica has executed commands since, or is about to.
+		if n.core == nil && (g.Origin != nil || len(g.Executed) > 0) {
 			n.stateReceiver.origin = g.Origin
 		}
 		n.stateReceiver.installedOnProbation = g.Origin != nil && g.Origin.OnProbation

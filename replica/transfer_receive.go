@@ -273,6 +273,8 @@ func (r *stateReceiver) retryChunk(now time.Duration) {
 		limit = activeSourceTimeout
 	}
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
+		// It may be on probation, and wait for a state that it only gets after we have begun a later epoch (rule M11).
+		p.lacksState = p.lacksState || p.epoch > r.epoch.members.Epoch && !r.stateChosen()
 		p.epoch = min(p.epoch, r.epoch.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
 		avoid := r.failedSource
 		r.failedSource = r.source
