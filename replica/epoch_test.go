@@ -236,6 +236,7 @@ func TestDemotedVoterDoesNotFollowTooEarly(t *testing.T) {
 		require.EqualValues(t, 4, c.epochs()[2], "the test shows nothing")
 		c.crash(1) // it forgets the decisions of the previous epoch, and finds an old origin in its log
 		c.exchangeHellosBetween(1, 2)
+		c.exchangeHellosBetween(1, 0) // ends its probation
 		c.runFor(10 * time.Second)
 		c.isolate(3)
 		for range 30 {
