@@ -151,7 +151,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		}
 	}
 	for _, p := range b.peers.all {
-		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
+		if p.epoch == 0 && !p.suspected { // it is still copying its first state, so followerTimeout has not begun
 			p.outgoing.requestedAt = now
 		}
 		switch {
