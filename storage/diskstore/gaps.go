@@ -17,8 +17,8 @@ import (
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without this cache.
 //
-// If there are too many gaps, it keeps those that save the most entries for their size. Thus a user cannot displace a
-// long run of deleted keys with short ones, and then make one request scan it hundreds of times.
+// If there are too many gaps, it keeps those that save the most entries for their size. Thus a user cannot keep
+// displacing a long run of deleted keys with short ones, while one request scans it hundreds of times.
 type gapCache struct {
 	published atomic.Pointer[groupGaps] // known and newestGroup, so that a scan does not wait for mu
 
@@ -122,10 +122,12 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Clone(g.recentPuts)
 }
 
-// agedGaps returns a list with half the savings, and without the gaps that save nothing.
+// agedGaps returns a list with half the savings. If the list is long enough to slow down saves, it drops the gaps that
+// seem to save nothing. A short one keeps them, because the saving of a queue's gap also shrinks with each split.
 func agedGaps(gaps []gap) (aged []gap) {
+	const shortListMax = 2048
 	for _, g := range gaps {
-		if g.saving > 0 {
+		if g.saving > 0 || len(gaps) <= shortListMax {
 			aged = append(aged, gap{g.from, g.to, (g.saving + 1) / 2})
 		}
 	}

@@ -235,6 +235,14 @@ func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 	require.Less(t, s.ScannedEntries()-before, uint64(100), "violation of boundedness")
 }
 
+func TestGapsOfAQueueSurviveSplitsAndAge(t *testing.T) {
+	var g gapCache
+	g.addFound(0, []gap{{"a", "z", 1}})
+	g.applyBatch(1, &storage.Batch{Writes: []storage.Write{{Key: []byte("m")}}})
+	g.applyBatch(agingGroups, &storage.Batch{})
+	require.Len(t, g.atGroup(agingGroups), 2)
+}
+
 func TestOldGapsMakeRoom(t *testing.T) {
 	var g gapCache
 	fill := func(prefix string, saving int) {
