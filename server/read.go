@@ -159,8 +159,10 @@ func (q *queryPool) startWaiting() {
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	snapshot, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
-		result, err := s.readFrom(&yieldingReader{Snapshot: snapshot, call: c, throttle: s.scheduler.throttle}, unsaved, c)
+		reader := &yieldingReader{Snapshot: snapshot, call: c, throttle: s.scheduler.throttle, resumedAt: time.Now()}
+		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
+		reader.pace(0)
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
@@ -203,19 +205,22 @@ func (r *yieldingReader) yield() error {
 	if r.keysRead++; r.keysRead%keysPerYield != 1 {
 		return nil
 	}
-	if !r.resumedAt.IsZero() {
-		r.unpacedTime += time.Since(r.resumedAt)
-	}
-	if r.unpacedTime >= time.Millisecond { // shorter sleeps are not exact
-		time.Sleep(r.throttle.pace(r.call.user(), r.unpacedTime))
-		r.unpacedTime = 0
-	}
+	r.pace(time.Millisecond) // shorter sleeps are not exact
 	runtime.Gosched()
 	r.resumedAt = time.Now()
 	if r.call.abandoned() {
 		return errClientNotReading
 	}
 	return nil
+}
+
+// pace reports the work since its last report to the throttle if it is at least workMin, and sleeps as long as the
+// throttle demands.
+func (r *yieldingReader) pace(workMin time.Duration) {
+	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
+		time.Sleep(r.throttle.pace(r.call.user(), r.unpacedTime))
+		r.unpacedTime = 0
+	}
 }
 
 // Head implements storage.HeadReader. Every read of a key begins with it.

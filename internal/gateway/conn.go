@@ -260,7 +260,7 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 		c.mu.Unlock()
 		return malformed(fmt.Errorf("request ID %d is already in use", r.ID))
 	}
-	if err := c.admitRequest(opened, r.Kind); err != nil {
+	if err := c.admitRequest(opened, r); err != nil {
 		c.mu.Unlock()
 		c.refuse(r.ID, err)
 		return nil
@@ -305,7 +305,7 @@ func (r *request) reserve(bytes int) error {
 var errDraining = errors.New("the replica is shutting down: use another one")
 
 // admitRequest takes the user's shares for a request, or returns the reason to refuse it. mu must be held.
-func (c *conn) admitRequest(r *request, kind wire.RequestKind) error {
+func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	g, user := c.gateway, c.user.name
 	switch {
 	case c.state != connOpen || g.draining.Load():
@@ -317,7 +317,7 @@ func (c *conn) admitRequest(r *request, kind wire.RequestKind) error {
 	case r.resource == requests:
 		r.aheadCount = g.shares.held(user, requests)
 		err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt))
-		if err != nil && kind != wire.RequestSession { // keep-alives do not wait behind the other requests
+		if err != nil && !isKeepAlive(sent) { // keep-alives do not wait behind the other requests
 			return err
 		}
 	}
@@ -331,6 +331,14 @@ func (c *conn) admitRequest(r *request, kind wire.RequestKind) error {
 	g.openRequestCount.Add(1)
 	g.wakeTimer()
 	return nil
+}
+
+func isKeepAlive(r *wire.ClientRequest) bool {
+	if r.Kind != wire.RequestSession {
+		return false
+	}
+	op, err := wire.DecodeSessionOp(r.Payload)
+	return err == nil && op.Kind == wire.SessionKeepAlive
 }
 
 // refuse rejects a request without passing it to the proposer: as unavailable while draining, and otherwise as

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 const ms = time.Millisecond
@@ -187,4 +189,20 @@ func TestDecodingIsPaced(t *testing.T) {
 			t.Errorf("the gateway has reported %v and slept for %v", reported, slept)
 		}
 	})
+}
+
+func TestKeepAlivesPassABacklog(t *testing.T) {
+	g := New(Config{})
+	defer g.Close()
+	c := &conn{gateway: g, user: newUser("greedy"), state: connOpen}
+	c.user.serviceTime = time.Second
+	if err := g.shares.take("greedy", requests, openRequestsMin); err != nil {
+		t.Fatal(err)
+	}
+	for kind, admitted := range map[wire.SessionOpKind]bool{wire.SessionKeepAlive: true, wire.SessionClose: false} {
+		sent := &wire.ClientRequest{Kind: wire.RequestSession, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kind})}
+		if err := c.admitRequest(&request{resource: requests}, sent); (err == nil) != admitted {
+			t.Errorf("operation %v: %v", kind, err)
+		}
+	}
 }
