@@ -159,7 +159,7 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 // requires messages, votes and records. Commands with a single key can be combined if their keys are cold, i.e. all
 // known interfering commands have been executed. Commands on the same hot key share a separate instance. They are not
 // combined with other commands, which would then have to wait for the same conflicts. For the same reason, commands
-// only share an instance if they wait for the same local readers.
+// only share an instance if they wait for the same local readers, and those on cold keys if they have the same user.
 func (r *Replica) leadBatch() {
 	batch := r.admission.batch
 	if len(batch) == 0 {
@@ -167,7 +167,11 @@ func (r *Replica) leadBatch() {
 	}
 	r.admission.batch = nil
 	var groups []*commandGroup
-	packed := map[columnSet]*commandGroup{}
+	type packKey struct {
+		readers columnSet
+		user    string // a request must not wait for the dependencies or the backlog of another user (rule X13)
+	}
+	packed := map[packKey]*commandGroup{}
 	type hotKey struct {
 		pointKey
 		first Access // for multi-reads, so that the conflicts of one range do not reach the writes of another
@@ -180,12 +184,12 @@ func (r *Replica) leadBatch() {
 		// Reads of different keys would form a multi-read, which has another window. We ignore the key of the session, since
 		// it doesn't delay other commands.
 		case !p.command.Footprint.ReadsOnly() && r.isUncontended(p.command.Footprint[:1]):
-			readers := r.grants.ranges.affectedReaders(p.command.Footprint)
-			if packed[readers].add(p, r.admission.limits.Pack) {
+			key := packKey{r.grants.ranges.affectedReaders(p.command.Footprint), p.command.Requests[0].User}
+			if packed[key].add(p, r.admission.limits.Pack) {
 				continue
 			}
-			packed[readers] = newCommandGroup(p)
-			groups = append(groups, packed[readers])
+			packed[key] = newCommandGroup(p)
+			groups = append(groups, packed[key])
 		default:
 			key := hotKey{pointKey: p.command.key()}
 			if key.space == multiReadSpace {

@@ -79,6 +79,16 @@ func TestL5ReadsOfDifferentKeysAreNotPacked(t *testing.T) {
 	require.Len(t, b.inFlight, 2, "violation of boundedness: the reads form a multi-read outside its window")
 }
 
+func TestUsersAreNotPackedTogether(t *testing.T) {
+	c := newClusterWithReader(t)
+	for i, user := range []string{"a", "b", "a"} {
+		request, key := epaxos.Request{User: user}, fmt.Sprint("k", i)
+		require.NoError(t, c.replicas[0].Propose(c.now, epaxos.ProposalID(i+1), request, writeFootprint(key)))
+	}
+	c.turn(0)
+	require.EqualValues(t, 2, c.replicas[0].HighestSlots()[0])
+}
+
 func TestL5MultiReadsOfOneKeyWakeWaitingReads(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.InFlightPerKey, limits.Gather = 1, 2

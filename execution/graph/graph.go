@@ -30,6 +30,7 @@ type Graph struct {
 	searchQueue  share.Queue[*vertex] // committed vertices from which a search has yet to start
 	blockers     []*vertex            // undecided vertices that others wait for; may also contain committed ones
 	pendingCount int
+	extraTurns   *share.Pool // the turns that users have got since pendingCount has exceeded fairBacklogMax
 
 	currentComponent []Vertex // the rest of the component that is being executed
 	ready            []Vertex // the ordered components after it
@@ -153,22 +154,36 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 }
 
 const (
-	// severalUsers names the search queue for commands without a single user, and for all commands while more than
-	// fairBacklogMax are pending. It is not a valid user name.
+	// severalUsers names the search queue for commands without a single user, and for those that may not overtake.
+	// It is not a valid user name.
 	severalUsers = "*"
 	// fairBacklogMax is the number of pending commands up to which users take turns. Each command that is overtaken is a
-	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them.
+	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them. Above
+	// it, the users share as many further turns, so that a burst of one does not end those of the others.
 	fairBacklogMax = 1024
 )
 
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
 	user := severalUsers
-	if requests := v.command.Requests; len(requests) > 0 && g.pendingCount <= fairBacklogMax &&
-		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) {
+	if requests := v.command.Requests; len(requests) > 0 &&
+		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) &&
+		g.takeTurn(requests[0].User) {
 		user = requests[0].User
 	}
 	g.searchQueue.Push(user, v)
+}
+
+// takeTurn reports whether the next command of a user may overtake those of others.
+func (g *Graph) takeTurn(user string) bool {
+	if g.pendingCount <= fairBacklogMax {
+		g.extraTurns = nil
+		return true
+	}
+	if g.extraTurns == nil {
+		g.extraTurns = share.NewPool(fairBacklogMax)
+	}
+	return g.extraTurns.Take(user, false, 1)
 }
 
 // Pop returns the next command to execute and marks it as executed. It returns nil if no command can be executed now.

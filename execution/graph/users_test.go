@@ -46,3 +46,18 @@ func TestLargeBacklogLeavesFewGaps(t *testing.T) {
 		t.Errorf("%d instances are executed above a gap", above)
 	}
 }
+
+func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
+	const backlog = 3 * fairBacklogMax
+	g := New(threeVoters())
+	for slot := 1; slot <= backlog; slot++ {
+		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{{User: "greedy"}}}, nil)
+	}
+	g.Commit(id(2, 1), &epaxos.Command{Requests: []epaxos.Request{{User: "modest"}}}, nil)
+	for range 3 {
+		if g.Pop().ID == id(2, 1) {
+			return
+		}
+	}
+	t.Error("violation of progress: a command waits behind the backlog of another user")
+}
