@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -53,6 +54,9 @@ func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 		response.Code, response.Retryable, response.Result = wire.CodeInvalid, false, nil
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
 			len(answer.Result))
+	}
+	if n := len(response.Result); cap(response.Result) > n+n/4+outgoingOverheadBytes {
+		response.Result = bytes.Clone(response.Result) // frees the spare capacity, which does not count either
 	}
 	c.enqueueFrame(outgoingFrame{response: response})
 }

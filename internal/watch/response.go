@@ -235,7 +235,7 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, rangeEnd: b.rangeEnd}
 		v := retry.addChanges(s.firstPosition)
-		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
+		if b.result, b.bytes, b.err = retry.result, retry.bytes, retry.err; len(b.result.Events) == 0 {
 			return outcomeStall // all changes that the client needs come after the gap
 		}
 		return v
