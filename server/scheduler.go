@@ -42,7 +42,9 @@ const (
 	windowMax        = 4096
 	bytesPerLoadUnit = 512
 	rangeLoad        = 16
-	leaseScanLoad    = 4 // for beginning to read the keys of a lease
+	leaseScanLoad    = 4  // for beginning to read the keys of a lease
+	checkpointLoad   = 8  // the least for a checkpoint, which can return a whole window of missing numbers
+	instanceLoad     = 16 // the least for a restricted user's command of several keys, which has its own budget (X12)
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
 	// pauseMax limits the pause of a window or a user. That of a window is derived from the busy time during a call,
@@ -314,6 +316,9 @@ func (s *Server) callCost(c *call) cost {
 	}
 	size := costOf(payload, footprint)
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
+	if c.read == nil && size.keyCount > 1 && size.load() < instanceLoad && c.user() != "" && !s.isAdmin(c.user()) {
+		size.keyCount = instanceLoad
+	}
 	if c.request.Number != 0 || c.request.Session.IsZero() {
 		return size
 	}
@@ -326,6 +331,9 @@ func (s *Server) callCost(c *call) cost {
 	}
 	// A single checkpoint must not fill the smallest window. The pause after it would stop the writes of its client.
 	size.keyCount += min(s.node.RecordsDeletedBy(&c.request), windowMin/2)
+	if c.class == classCheckpoint {
+		size.keyCount = max(size.keyCount, checkpointLoad)
+	}
 	return size
 }
 

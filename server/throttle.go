@@ -17,7 +17,7 @@ const (
 	// These limit a sleep outside the event loop, as a multiple of the work before it and as a time. Keep-alives wait
 	// behind the sleeps of the gateway, and long reads keep their place in the queryPool.
 	sleepFactorMax = 8
-	sleepMax       = 50 * time.Millisecond
+	sleepMax       = 250 * time.Millisecond
 	// outsideDivisor reduces the weight of time outside the event loop, of which a user can take several times as much.
 	outsideDivisor = runningQueriesMax
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
@@ -153,6 +153,9 @@ func (t *throttle) hasOtherUser(user string, users userTable) bool {
 func (u *usage) addPause(turnBegan, now, pause time.Duration) {
 	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
 		pause, u.forgivenAt = pauseTolerance/2, now
+	}
+	if u.windowLimit == windowLimitMin { // smaller windows cannot help any more
+		pause *= 3
 	}
 	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
 		u.pausedAt = now

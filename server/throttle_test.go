@@ -98,6 +98,15 @@ func TestSnapshotsOfAUserArePaced(t *testing.T) {
 	scheduler.wantStarts(snapshotInterval, map[string]int{"greedy": 1})
 }
 
+func TestSmallTransactionsOfRestrictedUsersCountAsInstances(t *testing.T) {
+	s := &Server{}
+	s.users.Store(&twoUsers)
+	for user, want := range map[string]int{"greedy": instanceLoad, "root": 2} {
+		c := &call{request: epaxos.Request{User: user}, footprint: epaxos.Footprint{{Key: "a"}, {Key: "b"}}}
+		require.Equal(t, want, s.callCost(c).load(), user)
+	}
+}
+
 // The long turns may come from commands that other replicas lead.
 func TestThrottledUserDoesNotStarve(t *testing.T) {
 	th, servedAt := throttleTest{throttle: newThrottle(), users: twoUsers}, time.Duration(0)

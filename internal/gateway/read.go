@@ -43,6 +43,9 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	}
 	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. If we waited for
 	// room instead, we would also delay the keep-alives that follow on the stream.
+	if size > readBufferBytes {
+		c.paceLargeFrame(size)
+	}
 	if size <= readBufferBytes {
 		err = c.handleFrame(frame[wire.FrameLengthBytes:], 0)
 	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {
@@ -54,6 +57,17 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 		_, err = input.Discard(size)
 	}
 	return err
+}
+
+// paceLargeFrame reports the time for receiving a large frame to Config.Pace, and sleeps as long as that demands. Flow
+// control then stops the client. Small frames on the other connections of the user do not wait.
+func (c *conn) paceLargeFrame(size int) {
+	const receiveTimePerByte = 8 * time.Nanosecond
+	c.user.largeFrameTurn <- struct{}{}
+	defer func() { <-c.user.largeFrameTurn }()
+	if !c.discarding.Load() {
+		time.Sleep(c.gateway.config.Pace(c.user.name, time.Duration(size)*receiveTimePerByte))
+	}
 }
 
 // readLargeFrame reads and handles a frame that exceeds the read buffer. The caller must have taken size bytes of the

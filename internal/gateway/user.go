@@ -27,16 +27,20 @@ type user struct {
 	name string
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
-	decodeSlots chan struct{}
-	unpacedTime atomic.Int64 // nanoseconds for which slots were held since the last call of Config.Pace
-	unsentBytes atomic.Int64 // bytes of responses that the user's clients have not read
+	decodeSlots    chan struct{}
+	largeFrameTurn chan struct{} // a semaphore, see conn.paceLargeFrame
+	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
+	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
 
 	mu          sync.Mutex
 	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
 func newUser(name string) *user {
-	return &user{name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
+	return &user{
+		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
+		largeFrameTurn: make(chan struct{}, 1),
+	}
 }
 
 // checkQueueDelay returns an error if a request would probably be late because of the open requests ahead of it.

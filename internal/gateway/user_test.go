@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -204,5 +205,27 @@ func TestKeepAlivesPassABacklog(t *testing.T) {
 		if err := c.admitRequest(&request{resource: requests}, sent); (err == nil) != admitted {
 			t.Errorf("operation %v: %v", kind, err)
 		}
+	}
+}
+
+func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &Gateway{config: Config{Pace: func(string, time.Duration) time.Duration { return time.Second }}}
+		greedy, began := newUser("greedy"), time.Now()
+		var readers sync.WaitGroup
+		for _, u := range []*user{greedy, greedy, greedy, newUser("modest")} {
+			readers.Go(func() { (&conn{gateway: g, user: u}).paceLargeFrame(1 << 20) })
+		}
+		if readers.Wait(); time.Since(began) != 3*time.Second {
+			t.Errorf("three frames of one user have taken %v", time.Since(began))
+		}
+	})
+}
+
+func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
+	c := &conn{gateway: &Gateway{config: Config{}.withDefaults()}, user: newUser("greedy")}
+	c.enqueueResponse(1, &Answer{Result: make([]byte, 10, 1<<20)})
+	if held := cap(c.outbox[0].response.Result); held > c.outbox[0].size() {
+		t.Errorf("violation of boundedness: a response holds %d bytes and counts %d", held, c.outbox[0].size())
 	}
 }
