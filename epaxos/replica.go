@@ -24,7 +24,7 @@ type Limits struct {
 	InFlightPerKey int // limit of instances in flight for each key
 	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
-	Pack           int // requests on different cold keys that are combined in one instance; 1 disables this
+	Pack           int // requests of a user on different cold keys that are combined in one instance; 1 disables this
 	Homes          int // contended keys that can have a home; 0 disables this
 }
 

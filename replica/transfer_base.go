@@ -151,8 +151,8 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		}
 	}
 	for _, p := range b.peers.all {
-		if p.epoch == 0 && !p.suspected { // it is still copying its first state, so followerTimeout has not begun
-			p.outgoing.requestedAt = now
+		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
+			p.outgoing.followedAt = now
 		}
 		switch {
 		case p.Replica == b.peers.self || !p.isMember:
@@ -161,7 +161,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(space),
 			p.suspected && now-p.outgoing.requestedAt > transferBreakMax && b.hasTooManyVersions(p.base),
-			!p.isVoter && !p.suspected && now-p.outgoing.requestedAt > followerTimeout:
+			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
 	}

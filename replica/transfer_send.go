@@ -31,6 +31,7 @@ type outgoing struct {
 	target       savedState // the state that we have last chosen for the peer
 	isEpochStart bool       // whether target is the first state of its epoch
 	requestedAt  time.Duration
+	followedAt   time.Duration // like requestedAt, but also advances while the peer has no state; see followerTimeout
 
 	next         epaxos.StateChunk // the next chunk, without its writes
 	active       bool              // whether the last chunk has yet to be sent
@@ -51,7 +52,7 @@ const (
 // onStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
 func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.StateRequest) {
 	o := &p.outgoing
-	o.requestedAt = now
+	o.requestedAt, o.followedAt = now, now
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
 	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
