@@ -315,10 +315,10 @@ func (s *Server) callCost(c *call) cost {
 		payload, footprint = c.read.Payload, c.read.Footprint
 	}
 	size := costOf(payload, footprint)
-	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
 	if c.read == nil && size.keyCount > 1 && size.load() < instanceLoad && c.user() != "" && !s.isAdmin(c.user()) {
 		size.keyCount = instanceLoad
 	}
+	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
 	if c.request.Number != 0 || c.request.Session.IsZero() {
 		return size
 	}

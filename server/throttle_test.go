@@ -104,6 +104,8 @@ func TestSmallTransactionsOfRestrictedUsersCountAsInstances(t *testing.T) {
 	for user, want := range map[string]int{"greedy": instanceLoad, "root": 2} {
 		c := &call{request: epaxos.Request{User: user}, footprint: epaxos.Footprint{{Key: "a"}, {Key: "b"}}}
 		require.Equal(t, want, s.callCost(c).load(), user)
+		c.footprint, c.opCount = c.footprint[:1], 2
+		require.Equal(t, 2, s.callCost(c).load(), "a compare-and-set is packed like a put")
 	}
 }
 

@@ -317,7 +317,7 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	case r.resource == requests:
 		r.aheadCount = g.shares.held(user, requests)
 		err := c.user.checkQueueDelay(r.aheadCount, r.deadline.Sub(r.arrivedAt))
-		if err != nil && !isKeepAlive(sent) { // keep-alives do not wait behind the other requests
+		if err != nil && !maintainsSession(sent) {
 			return err
 		}
 	}
@@ -333,12 +333,13 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	return nil
 }
 
-func isKeepAlive(r *wire.ClientRequest) bool {
+// maintainsSession reports whether a request is a keep-alive or a checkpoint. These do not wait behind other requests.
+func maintainsSession(r *wire.ClientRequest) bool {
 	if r.Kind != wire.RequestSession {
 		return false
 	}
 	op, err := wire.DecodeSessionOp(r.Payload)
-	return err == nil && op.Kind == wire.SessionKeepAlive
+	return err == nil && (op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint)
 }
 
 // refuse rejects a request without passing it to the proposer: as unavailable while draining, and otherwise as

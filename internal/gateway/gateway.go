@@ -82,8 +82,8 @@ type Config struct {
 	// Congested reports whether requests are waiting because this replica is busy, and not only for replies of other
 	// replicas. Nil means never.
 	Congested func() bool
-	// Pace receives the time that the gateway has spent on the requests of a user, about once per millisecond of it. It
-	// returns how long the gateway must wait before it continues with them. Nil means no wait.
+	// Pace receives the time that the gateway has spent on the requests of a user, about once per millisecond of it,
+	// and an estimate before each large frame. It returns how long the gateway must wait. Nil means no wait.
 	Pace func(user string, took time.Duration) time.Duration
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)

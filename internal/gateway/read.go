@@ -16,6 +16,9 @@ const readBufferBytes = 32 << 10
 // paceInterval is the time that we work for a user between two calls of Config.Pace.
 const paceInterval = time.Millisecond
 
+// largeFrameWaitMax limits how long a large frame waits for those of other connections. Keep-alives may be behind it.
+const largeFrameWaitMax = 500 * time.Millisecond
+
 // readLoop handles requests until the stream ends, and returns the reason. input must have a size of readBufferBytes.
 func (c *conn) readLoop(input *bufio.Reader) error {
 	for {
@@ -41,11 +44,11 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. If we waited for
-	// room instead, we would also delay the keep-alives that follow on the stream.
 	if size > readBufferBytes {
 		c.paceLargeFrame(size)
 	}
+	// If a large frame exceeds the user's share of requestBytes, refuse the request and skip the frame. If we waited for
+	// room instead, we would also delay the keep-alives that follow on the stream.
 	if size <= readBufferBytes {
 		err = c.handleFrame(frame[wire.FrameLengthBytes:], 0)
 	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {
@@ -63,8 +66,11 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 // control then stops the client. Small frames on the other connections of the user do not wait.
 func (c *conn) paceLargeFrame(size int) {
 	const receiveTimePerByte = 8 * time.Nanosecond
-	c.user.largeFrameTurn <- struct{}{}
-	defer func() { <-c.user.largeFrameTurn }()
+	select {
+	case c.user.largeFrameTurn <- struct{}{}:
+		defer func() { <-c.user.largeFrameTurn }()
+	case <-time.After(largeFrameWaitMax):
+	}
 	if !c.discarding.Load() {
 		time.Sleep(c.gateway.config.Pace(c.user.name, time.Duration(size)*receiveTimePerByte))
 	}

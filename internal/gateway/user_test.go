@@ -210,15 +210,18 @@ func TestKeepAlivesPassABacklog(t *testing.T) {
 
 func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &Gateway{config: Config{Pace: func(string, time.Duration) time.Duration { return time.Second }}}
+		const sleep = largeFrameWaitMax / 3
+		g := &Gateway{config: Config{Pace: func(string, time.Duration) time.Duration { return sleep }}}
 		greedy, began := newUser("greedy"), time.Now()
 		var readers sync.WaitGroup
 		for _, u := range []*user{greedy, greedy, greedy, newUser("modest")} {
 			readers.Go(func() { (&conn{gateway: g, user: u}).paceLargeFrame(1 << 20) })
 		}
-		if readers.Wait(); time.Since(began) != 3*time.Second {
+		if readers.Wait(); time.Since(began) != 3*sleep {
 			t.Errorf("three frames of one user have taken %v", time.Since(began))
 		}
+		greedy.largeFrameTurn <- struct{}{}
+		(&conn{gateway: g, user: greedy}).paceLargeFrame(1 << 20) // must not wait for ever
 	})
 }
 
