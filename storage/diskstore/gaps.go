@@ -2,7 +2,6 @@ package diskstore
 
 import (
 	"bytes"
-	"math/bits"
 	"slices"
 	"sort"
 	"sync"
@@ -16,34 +15,20 @@ import (
 // gapCache remembers ranges of the state that don't contain any key. Badger keeps deleted keys until they are
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without this cache.
-//
-// If there are too many gaps, it keeps those that save the most entries for their size. Thus a user cannot keep
-// displacing a long run of deleted keys with short ones, while one request scans it hundreds of times.
 type gapCache struct {
 	published atomic.Pointer[groupGaps] // known and newestGroup, so that a scan does not wait for mu
 
 	mu              sync.Mutex
-	known           []gap       // gaps in the newest group, ascending and disjoint; copied on write
+	known           *gapSet     // gaps in the newest group
 	newestGroup     uint64      // the group that is saved, or is being saved
 	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
 	recentPutsBytes int         // size of recentPuts
 	putsSinceGroup  uint64      // recentPuts contains all keys that were put after this group
 }
 
-// gap is a range [from, to) without keys. If to is empty, there is no upper bound.
-type gap struct {
-	from, to string
-	saving   int // roughly how many entries it saves a scan; 0 if probably none
-}
-
-func (g gap) bytes() int { return gapBytes + len(g.from) + len(g.to) }
-
-// rank is the logarithm of what a gap saves for each of its bytes. It is at most 64.
-func (g gap) rank() int { return bits.Len64(uint64(g.saving) * gapsBytesMax / uint64(g.bytes())) }
-
 type groupGaps struct {
 	group uint64
-	gaps  []gap
+	gaps  *gapSet
 }
 
 type recentPut struct {
@@ -52,15 +37,11 @@ type recentPut struct {
 }
 
 const (
-	// gapsBytesMax limits the memory for a list of gaps, each of which takes gapBytes and its bounds. With short keys, it
-	// has room for the gaps between all keys that a request may scan.
-	gapsBytesMax = 1 << 20
-	gapBytes     = 40
-	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
-	agingGroups = 1024
 	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
+	// sharedGapsMax limits the gaps that one scan of a snapshot adds to the cache, because saves wait meanwhile.
+	sharedGapsMax = 128
 )
 
 // entriesPerSeek is about how many entries a scan can read in the time of one seek.
@@ -78,28 +59,13 @@ var gapSkippedMin = entriesPerSeek
 // seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
 const seekVersionsMin = 8
 
-// skipGaps returns the first possible key at or after pos that is not in a gap. If ended is true, no key follows.
-func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
-	at := sort.Search(len(known), func(i int) bool { return known[i].from > string(pos) }) - 1
-	switch {
-	case at < 0 || known[at].to != "" && known[at].to <= string(pos):
-		return pos, false
-	case known[at].to == "":
-		return nil, true
-	default:
-		return []byte(known[at].to), false
-	}
-}
-
 // applyBatch removes the keys that a batch puts from the gaps, and adds them to recentPuts. If the batch uses staged
 // writes, all gaps are dropped. It must be called before the group becomes readable.
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer g.publish()
-	if g.newestGroup = group; group%agingGroups == 0 {
-		g.known = agedGaps(g.known)
-	}
+	g.newestGroup = group
 	if batch.Adopt || batch.Merge {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
@@ -122,23 +88,11 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Clone(g.recentPuts)
 }
 
-// agedGaps returns a list with half the savings. If the list is long enough to slow down saves, it drops the gaps that
-// seem to save nothing. A short one keeps them, because the saving of a queue's gap also shrinks with each split.
-func agedGaps(gaps []gap) (aged []gap) {
-	const shortListMax = 2048
-	for _, g := range gaps {
-		if g.saving > 0 || len(gaps) <= shortListMax {
-			aged = append(aged, gap{g.from, g.to, (g.saving + 1) / 2})
-		}
-	}
-	return aged
-}
-
 // publish makes the changes visible to atGroup. mu must be held.
 func (g *gapCache) publish() { g.published.Store(&groupGaps{g.newestGroup, g.known}) }
 
 // atGroup returns the gaps if group is the newest one.
-func (g *gapCache) atGroup(group uint64) []gap {
+func (g *gapCache) atGroup(group uint64) *gapSet {
 	if p := g.published.Load(); p != nil && p.group == group {
 		return p.gaps
 	}
@@ -146,103 +100,35 @@ func (g *gapCache) atGroup(group uint64) []gap {
 }
 
 // addFound adds gaps that a scan found in the state at a group, without the keys that were put since. It ignores the
-// gaps if recentPuts does not reach back to that group.
-func (g *gapCache) addFound(group uint64, found []gap) {
+// gaps if recentPuts does not reach back to that group, or has more of these keys than the scan has read entries.
+func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 	if len(found) == 0 {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if group < g.putsSinceGroup {
+	later := g.recentPuts[sort.Search(len(g.recentPuts), func(i int) bool { return g.recentPuts[i].group > group }):]
+	if group < g.putsSinceGroup || len(later) > entryCount {
 		return
 	}
-	defer g.publish()
-	g.known = mergeGaps(g.known, found)
-	later := sort.Search(len(g.recentPuts), func(i int) bool { return g.recentPuts[i].group > group })
-	g.splitAt(g.recentPuts[later:])
+	for _, next := range found {
+		g.known = g.known.add(next)
+	}
+	g.splitAt(later)
+	g.publish()
 }
 
-// mergeGaps returns the union of two ascending lists of gaps, without changing them, as far as it fits into
-// gapsBytesMax. Savings are not added up, because many scans may have found the same gap.
-func mergeGaps(known, found []gap) []gap {
-	merged := make([]gap, 0, len(known)+len(found))
-	for a, b := known, found; len(a)+len(b) > 0; a = a[1:] {
-		if len(a) == 0 || len(b) > 0 && b[0].from < a[0].from {
-			a, b = b, a
-		}
-		switch next, last := a[0], len(merged)-1; {
-		case next.from == next.to && next.to != "": // empty
-		case last < 0 || merged[last].to != "" && merged[last].to < next.from:
-			merged = append(merged, next)
-		default:
-			joined := &merged[last]
-			if joined.to != "" && (next.to == "" || next.to > joined.to) {
-				joined.to = next.to
-			}
-			joined.saving = max(joined.saving, next.saving)
-		}
-	}
-	return bestGaps(merged)
+// bestGaps returns the sharedGapsMax gaps of the highest ranks. It reorders found.
+func bestGaps(found []gap) []gap {
+	slices.SortFunc(found, func(a, b gap) int { return b.rank() - a.rank() })
+	return found[:min(len(found), sharedGapsMax)]
 }
 
-// bestGaps returns the gaps of the highest ranks that fit into gapsBytesMax. Scans find the others again if necessary.
-func bestGaps(gaps []gap) []gap {
-	total := 0
-	for i := range gaps {
-		total += gaps[i].bytes()
-	}
-	if total <= gapsBytesMax {
-		return gaps
-	}
-	var bytesByRank [65]int
-	for i := range gaps {
-		bytesByRank[gaps[i].rank()] += gaps[i].bytes()
-	}
-	lowest, room := len(bytesByRank)-1, gapsBytesMax // room is for the gaps of the lowest rank that we keep
-	for ; bytesByRank[lowest] <= room; lowest-- {
-		room -= bytesByRank[lowest]
-	}
-	var best []gap // a copy, so that the memory of the other gaps can be freed
-	for _, g := range gaps {
-		rank := g.rank()
-		if rank == lowest {
-			room -= g.bytes()
-		}
-		if rank > lowest || rank == lowest && room >= 0 {
-			best = append(best, g)
-		}
-	}
-	return best
-}
-
-// splitAt splits each gap at the keys of puts that it contains. The parts share its saving.
+// splitAt splits the gaps at the keys of puts.
 func (g *gapCache) splitAt(puts []recentPut) {
-	if len(puts) == 0 || len(g.known) == 0 {
-		return
-	}
-	keys := make([]string, len(puts))
 	for i := range puts {
-		keys[i] = puts[i].key
+		g.known = g.known.splitAt(puts[i].key)
 	}
-	slices.Sort(keys)
-	known := make([]gap, 0, len(g.known)+len(keys))
-	for _, entry := range g.known {
-		first := len(known)
-		at, _ := slices.BinarySearch(keys, entry.from)
-		for keys = keys[at:]; len(keys) > 0 && (entry.to == "" || keys[0] < entry.to); keys = keys[1:] {
-			if entry.from < keys[0] {
-				known = append(known, gap{from: entry.from, to: keys[0]})
-			}
-			entry.from = keys[0] + "\x00"
-		}
-		if entry.to == "" || entry.from < entry.to {
-			known = append(known, entry)
-		}
-		for i := first; i < len(known); i++ {
-			known[i].saving = entry.saving / (len(known) - first)
-		}
-	}
-	g.known = bestGaps(known)
 }
 
 // scanner visits the keys of a state.
@@ -255,7 +141,8 @@ type scanner struct {
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader
-	knownGaps []gap
+	group     uint64 // the group of the state
+	knownGaps *gapSet
 	foundGaps []gap  // gaps that this scan has found
 	yield     func() // lets other goroutines run; may be nil
 
@@ -270,7 +157,7 @@ type scanner struct {
 func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 	s.position, s.gapFrom = slices.Clone(from), slices.Clone(from)
 	for {
-		next, ended := skipGaps(s.knownGaps, s.position)
+		next, ended := s.knownGaps.skip(s.position)
 		if ended || to != nil && bytes.Compare(next, to) >= 0 {
 			s.recordGap(next, ended)
 			return nil
@@ -309,12 +196,12 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		case item.Version() > s.version:
 			s.skippedCount += entries
 			s.position, versions = append(s.position[:0], key...), 0
-			next, none := skipGaps(s.knownGaps, key)
+			next, none := s.knownGaps.skip(key)
 			needsSeek = none || !bytes.Equal(next, key)
 			return nil
 		}
 		s.position, versions = append(append(s.position[:0], key...), 0), 0
-		next, none := skipGaps(s.knownGaps, s.position)
+		next, none := s.knownGaps.skip(s.position)
 		needsSeek = none || !bytes.Equal(next, s.position)
 		if item.IsDeletedOrExpired() {
 			s.skippedCount += entries
@@ -353,6 +240,6 @@ func (s *scanner) countEntries(n int) {
 func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
 	if s.skippedCount >= gapSkippedMin && (ended || len(key) > 0) {
-		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key), s.skippedCount})
+		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key), gapWeight(s.skippedCount, s.group)})
 	}
 }

@@ -42,7 +42,7 @@ func TestGapsHoldNoKey(t *testing.T) {
 				group := rapid.IntRange(0, newest).Draw(t, "group")
 				places := []string{key("place"), key("other place")}
 				slices.Sort(places)
-				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])})
+				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])}, 1000)
 			}
 			checkGapsHaveNoKeys(t, &g, states[len(states)-1])
 		}
@@ -59,7 +59,7 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	b, err := Open(b.opts)
 	require.NoError(t, err)
 	defer b.Close()
-	b.gaps.addFound(held, []gap{{}}) // like a slow scan of this state
+	b.gaps.addFound(held, []gap{{}}, 1000) // like a slow scan of this state
 	keys := 0
 	err = b.Scan(nil, nil, func([]byte, []byte) error {
 		keys++
@@ -67,6 +67,54 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	})
 	if err != nil || keys != 1 {
 		t.Errorf("violation of durability: %d keys, %v", keys, err)
+	}
+}
+
+func (s *gapSet) list() []gap {
+	if s == nil {
+		return nil
+	}
+	return slices.Concat(s.left.list(), []gap{s.gap}, s.right.list())
+}
+
+// TestGapSetMatchesAModel compares the keys in the gaps with a table.
+func TestGapSetMatchesAModel(t *testing.T) {
+	var keys []string
+	for _, letter := range []string{"", "a", "b", "c", "d", "e", "f", "g"} {
+		keys = append(keys, letter, letter+"\x00", letter+"0")
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		var s *gapSet
+		inGap, key := map[string]bool{}, rapid.SampledFrom(keys)
+		for range 20 {
+			if from := key.Draw(t, "key"); rapid.Bool().Draw(t, "split") {
+				s, inGap[from] = s.splitAt(from), false
+			} else {
+				to := key.Draw(t, "to")
+				s = s.add(gap{from: from, to: to})
+				for _, k := range keys {
+					inGap[k] = inGap[k] || from <= k && (to == "" || k < to)
+				}
+			}
+			for _, k := range keys {
+				next, ended := s.skip([]byte(k))
+				require.Equal(t, inGap[k], ended || string(next) != k, "violation of integrity: %q in %#v", k, s.list())
+			}
+		}
+	})
+}
+
+// A write can find thousands of gaps in separate scans. Each once copied the whole cache, for half a minute in all.
+func TestFullGapCacheIsNotCopied(t *testing.T) {
+	var s *gapSet
+	for i := range 30_000 {
+		key := fmt.Sprintf("%05d", i)
+		s = s.add(gap{key, key + "z", 10})
+	}
+	require.InDelta(t, gapsBytesMax, s.totalBytes, 2*gapBytes)
+	for _, weight := range []int{1, 20} { // the gap is dropped, or displaces another one
+		allocations := testing.AllocsPerRun(10, func() { s.add(gap{"12345~", "12345~~", weight}) })
+		require.Less(t, allocations, 300., "violation of boundedness")
 	}
 }
 
@@ -82,13 +130,14 @@ func gapAt(state map[string]bool, pos string) gap {
 
 func checkGapsHaveNoKeys(t *rapid.T, g *gapCache, state map[string]bool) {
 	for key := range state {
-		if next, ended := skipGaps(g.known, []byte(key)); ended || string(next) != key {
-			t.Fatalf("violation of integrity: key %q is in a gap: %#v", key, g.known)
+		if next, ended := g.known.skip([]byte(key)); ended || string(next) != key {
+			t.Fatalf("violation of integrity: key %q is in a gap: %#v", key, g.known.list())
 		}
 	}
-	for i, entry := range g.known {
-		if entry.to != "" && entry.from >= entry.to || i > 0 && (g.known[i-1].to == "" || g.known[i-1].to > entry.from) {
-			t.Fatalf("violation of integrity: gaps %#v", g.known)
+	all := g.known.list()
+	for i, entry := range all {
+		if entry.to != "" && entry.from >= entry.to || i > 0 && all[i-1].reaches(entry.from) {
+			t.Fatalf("violation of integrity: gaps %#v", all)
 		}
 	}
 }
@@ -133,7 +182,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 	}
 	// The gaps show how far a scan has looked.
 	require.NoError(t, s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }))
-	if next, _ := skipGaps(s.gaps.known, []byte("c")); string(next) > "k00000" {
+	if next, _ := s.gaps.known.skip([]byte("c")); string(next) > "k00000" {
 		t.Errorf("a scan has skipped the deleted keys behind its range, up to %q", next)
 	}
 	for range 2 {
@@ -205,7 +254,7 @@ func TestGapsBetweenAllKeysOfAScanAreKept(t *testing.T) {
 	const gaps = 4096
 	s := storeWithGaps(t, gaps, 1)
 	scanAll(t, s)
-	require.GreaterOrEqual(t, len(s.gaps.known), gaps)
+	require.GreaterOrEqual(t, len(s.gaps.known.list()), gaps)
 }
 
 func TestGapsAreLimitedInBytes(t *testing.T) {
@@ -213,13 +262,13 @@ func TestGapsAreLimitedInBytes(t *testing.T) {
 	long := func(i int) string { return fmt.Sprintf("%04d%04092d", i, 0) }
 	var batch storage.Batch
 	for i := range 1000 {
-		g.addFound(0, []gap{{long(2 * i), long(2*i + 1), 1}})
-		require.LessOrEqual(t, len(g.known)*2*4096, gapsBytesMax)
+		g.addFound(0, []gap{{long(2 * i), long(2*i + 1), 1}}, 1)
+		require.LessOrEqual(t, len(g.known.list())*2*4096, gapsBytesMax)
 		batch.Writes = append(batch.Writes, storage.Write{Key: []byte(long(i))})
 	}
-	g.known = []gap{{}}
+	g.known = singleGap(gap{})
 	g.applyBatch(1, &batch)
-	require.LessOrEqual(t, len(g.known)*4096, gapsBytesMax)
+	require.LessOrEqual(t, len(g.known.list())*4096, gapsBytesMax)
 }
 
 // Otherwise, reads could displace a gap between the scans of one write, which would then read it hundreds of times.
@@ -228,7 +277,7 @@ func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 	scanAll(t, s)
 	for i := range 1000 {
 		key := fmt.Sprintf("z%04d%04000d", i, 0)
-		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", 64}})
+		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", gapWeight(64, 0)}}, 64)
 	}
 	before := s.ScannedEntries()
 	scanAll(t, s)
@@ -237,18 +286,18 @@ func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 
 func TestGapsOfAQueueSurviveSplitsAndAge(t *testing.T) {
 	var g gapCache
-	g.addFound(0, []gap{{"a", "z", 1}})
+	g.addFound(0, []gap{{"a", "z", 1}}, 1)
 	g.applyBatch(1, &storage.Batch{Writes: []storage.Write{{Key: []byte("m")}}})
 	g.applyBatch(agingGroups, &storage.Batch{})
-	require.Len(t, g.atGroup(agingGroups), 2)
+	require.Len(t, g.atGroup(agingGroups).list(), 2)
 }
 
 func TestOldGapsMakeRoom(t *testing.T) {
 	var g gapCache
 	fill := func(prefix string, saving int) {
-		for i := range 200 {
+		for i := range 400 {
 			key := fmt.Sprintf("%s%04d%04000d", prefix, i, 0)
-			g.addFound(g.newestGroup, []gap{{key, key + "z", saving}})
+			g.addFound(g.newestGroup, []gap{{key, key + "z", gapWeight(saving, g.newestGroup)}}, saving)
 		}
 	}
 	fill("a", 1000)
@@ -256,7 +305,7 @@ func TestOldGapsMakeRoom(t *testing.T) {
 		g.applyBatch(group+1, &storage.Batch{})
 	}
 	fill("b", 100)
-	require.Equal(t, "b", g.known[0].from[:1])
+	require.Equal(t, "b", g.known.list()[0].from[:1])
 }
 
 func TestSnapshotsYieldInGapsAndRememberThem(t *testing.T) {
@@ -304,5 +353,5 @@ func TestSplitGapsAreJoined(t *testing.T) {
 	before, known := s.ScannedEntries(), s.gaps.known
 	scanAll(t, s)
 	require.Less(t, s.ScannedEntries()-before, uint64(2*entriesPerSeek))
-	require.Same(t, &known[0], &s.gaps.known[0], "the scan has found a known gap again")
+	require.Same(t, known, s.gaps.known, "the scan has found a known gap again")
 }

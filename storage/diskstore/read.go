@@ -80,11 +80,11 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	group := s.lastGroup.Load()
 	scan := scanner{
 		it: it, version: newestVersion, prefix: prefix, knownGaps: s.gaps.atGroup(group),
-		values: valueReader{log: s.values.log},
+		group: group, values: valueReader{log: s.values.log},
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
-	s.gaps.addFound(group, scan.foundGaps)
+	s.gaps.addFound(group, scan.foundGaps, scan.entryCount)
 	s.scannedEntries += uint64(scan.entryCount)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"runtime"
+	"weak"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -15,8 +16,11 @@ type snapshot struct {
 	store      *Store
 	group      uint64
 	generation byte // generation of the state keys at this group
-	gaps       []gap
-	txn        *badger.Txn
+	// firstGaps are the gaps at this group, until the first scan moves them to gaps. The pointer is weak, or hundreds of
+	// reads that wait could each keep another set in memory.
+	firstGaps weak.Pointer[gapSet]
+	gaps      *gapSet
+	txn       *badger.Txn
 	// yield is runtime.Gosched. A scan calls it regularly, because its caller gets no chance to yield while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func()
@@ -32,8 +36,8 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 		return nil, err
 	}
 	p := &snapshot{
-		store: s, group: group, gaps: s.gaps.atGroup(group), txn: s.db.NewTransactionAt(lastVersion(group), false),
-		yield: runtime.Gosched,
+		store: s, group: group, firstGaps: weak.Make(s.gaps.atGroup(group)),
+		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: runtime.Gosched,
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
@@ -96,9 +100,12 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	defer it.Close()
+	if snap.gaps == nil {
+		snap.gaps = snap.firstGaps.Value()
+	}
 	scan := scanner{
 		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
-		values: valueReader{log: s.values.log}, yield: snap.yield,
+		group: snap.group, values: valueReader{log: s.values.log}, yield: snap.yield,
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
@@ -113,10 +120,10 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
-	if len(scan.foundGaps) > 0 { // a transaction can scan the same range many times
-		snap.gaps = mergeGaps(snap.gaps, scan.foundGaps)
+	for _, found := range scan.foundGaps { // a transaction can scan the same range many times
+		snap.gaps = snap.gaps.add(found)
 	}
-	s.gaps.addFound(snap.group, scan.foundGaps)
+	s.gaps.addFound(snap.group, bestGaps(scan.foundGaps), scan.entryCount)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
