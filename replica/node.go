@@ -220,7 +220,9 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		if e == n.members.Epoch {
 			n.peers.noteEpoch(p, e)
 			n.noteReply(p, m)
-			p.lacksState = p.lacksState && p.epoch > e // otherwise, its claim of a later epoch was wrong
+			if _, votes := m.(epaxos.PreAcceptReply); votes && p.epoch == e { // its claim of a later epoch was wrong
+				p.lacksState = false
+			}
 		}
 		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
 	}

@@ -153,6 +153,9 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 	for _, p := range b.peers.all {
 		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
 			p.outgoing.followedAt = now
+			if !p.suspected {
+				p.outgoing.requestedAt = now
+			}
 		}
 		switch {
 		case p.Replica == b.peers.self || !p.isMember:

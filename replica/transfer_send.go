@@ -28,10 +28,10 @@ type stateSender struct {
 
 // outgoing is the current or last transfer to a peer.
 type outgoing struct {
-	target       savedState // the state that we have last chosen for the peer
-	isEpochStart bool       // whether target is the first state of its epoch
-	requestedAt  time.Duration
-	followedAt   time.Duration // like requestedAt, but also advances while the peer has no state; see followerTimeout
+	target       savedState    // the state that we have last chosen for the peer
+	isEpochStart bool          // whether target is the first state of its epoch
+	requestedAt  time.Duration // also advances while the peer runs and has no state; see transferBreakMax
+	followedAt   time.Duration // like requestedAt, but also advances while such a peer is down; see followerTimeout
 
 	next         epaxos.StateChunk // the next chunk, without its writes
 	active       bool              // whether the last chunk has yet to be sent
