@@ -14,7 +14,7 @@ type gap struct {
 const (
 	// gapsBytesMax limits the memory for a gapSet. Each gap takes gapBytes and its bounds.
 	gapsBytesMax = 2 << 20
-	gapBytes     = 80
+	gapBytes     = 96
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )
@@ -40,10 +40,11 @@ func (g gap) reaches(key string) bool { return g.to == "" || g.to >= key }
 // deleted keys with short ones, while one request scans it hundreds of times.
 type gapSet struct {
 	gap
-	left, right *gapSet // the gaps before and after this one; their priorities are not higher
-	priority    uint64
-	totalBytes  int // of all gaps in the set
-	lowestRank  int // of all gaps in the set
+	left, right   *gapSet // the gaps before and after this one; their priorities are not higher
+	priority      uint64
+	totalBytes    int // of all gaps in the set
+	lowestRank    int // of all gaps in the set
+	highestWeight int // of all gaps in the set
 }
 
 // gapSeed is secret, so that users cannot choose keys that unbalance a gapSet.
@@ -54,15 +55,18 @@ func singleGap(g gap) *gapSet {
 	if g.to != "" && g.from >= g.to {
 		return nil
 	}
-	return &gapSet{gap: g, priority: maphash.String(gapSeed, g.from), totalBytes: g.bytes(), lowestRank: g.rank()}
+	root := gapSet{gap: g, priority: maphash.String(gapSeed, g.from)}
+	return root.withChildren(nil, nil)
 }
 
 // withChildren returns a copy of the root with other children.
 func (s *gapSet) withChildren(left, right *gapSet) *gapSet {
-	root := &gapSet{gap: s.gap, left: left, right: right, priority: s.priority, totalBytes: s.bytes(), lowestRank: s.rank()}
+	root := &gapSet{gap: s.gap, left: left, right: right, priority: s.priority}
+	root.totalBytes, root.lowestRank, root.highestWeight = s.bytes(), s.rank(), s.weight
 	for _, child := range [...]*gapSet{left, right} {
 		if child != nil {
 			root.totalBytes, root.lowestRank = root.totalBytes+child.totalBytes, min(root.lowestRank, child.lowestRank)
+			root.highestWeight = max(root.highestWeight, child.highestWeight)
 		}
 	}
 	return root
@@ -140,11 +144,15 @@ func (s *gapSet) add(g gap) *gapSet {
 		g.from, g.weight = first.from, max(g.weight, first.weight)
 	}
 	var rest *gapSet
+	covered := s.after(g.from)
 	if g.to != "" {
-		rest = s.after(g.to)
+		covered, rest = covered.before(g.to), s.after(g.to)
 		if last := floor(s, g.to); last != nil && last.reaches(g.to) {
 			g.to, g.weight = last.to, max(g.weight, last.weight)
 		}
+	}
+	if covered != nil {
+		g.weight = max(g.weight, covered.highestWeight)
 	}
 	return s.before(g.from).concat(singleGap(g)).concat(rest).trim()
 }

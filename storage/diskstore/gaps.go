@@ -20,6 +20,7 @@ type gapCache struct {
 
 	mu              sync.Mutex
 	known           *gapSet     // gaps in the newest group
+	recentSets      [8]*gapSet  // the last values of known, which snapshot.firstGaps would not keep in memory
 	newestGroup     uint64      // the group that is saved, or is being saved
 	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
 	recentPutsBytes int         // size of recentPuts
@@ -40,8 +41,9 @@ const (
 	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
-	// sharedGapsMax limits the gaps that one scan of a snapshot adds to the cache, because saves wait meanwhile.
+	// These limit the gaps that one scan of a snapshot adds to the cache, and the later puts in them. Saves wait meanwhile.
 	sharedGapsMax = 128
+	lateSplitsMax = 512
 )
 
 // entriesPerSeek is about how many entries a scan can read in the time of one seek.
@@ -70,14 +72,13 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
 	}
-	before := len(g.recentPuts)
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; !w.Delete {
-			g.recentPuts = append(g.recentPuts, recentPut{group, string(w.Key)})
+			key := string(w.Key)
+			g.known, g.recentPuts = g.known.splitAt(key), append(g.recentPuts, recentPut{group, key})
 			g.recentPutsBytes += recentPutBytes + len(w.Key)
 		}
 	}
-	g.splitAt(g.recentPuts[before:])
 	if g.recentPutsBytes <= recentPutsBytesMax {
 		return
 	}
@@ -89,7 +90,13 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 }
 
 // publish makes the changes visible to atGroup. mu must be held.
-func (g *gapCache) publish() { g.published.Store(&groupGaps{g.newestGroup, g.known}) }
+func (g *gapCache) publish() {
+	if g.recentSets[0] != g.known {
+		copy(g.recentSets[1:], g.recentSets[:])
+		g.recentSets[0] = g.known
+	}
+	g.published.Store(&groupGaps{g.newestGroup, g.known})
+}
 
 // atGroup returns the gaps if group is the newest one.
 func (g *gapCache) atGroup(group uint64) *gapSet {
@@ -100,7 +107,7 @@ func (g *gapCache) atGroup(group uint64) *gapSet {
 }
 
 // addFound adds gaps that a scan found in the state at a group, without the keys that were put since. It ignores the
-// gaps if recentPuts does not reach back to that group, or has more of these keys than the scan has read entries.
+// gaps if recentPuts does not reach back to that group, or if correcting them takes too long.
 func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 	if len(found) == 0 {
 		return
@@ -111,10 +118,20 @@ func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 	if group < g.putsSinceGroup || len(later) > entryCount {
 		return
 	}
+	known, splits := g.known, 0
 	for _, next := range found {
-		g.known = g.known.add(next)
+		known = known.add(next)
 	}
-	g.splitAt(later)
+	for i := range later {
+		before := known
+		if known = known.splitAt(later[i].key); known != before {
+			splits++
+		}
+		if splits > lateSplitsMax {
+			return
+		}
+	}
+	g.known = known
 	g.publish()
 }
 
@@ -122,13 +139,6 @@ func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 func bestGaps(found []gap) []gap {
 	slices.SortFunc(found, func(a, b gap) int { return b.rank() - a.rank() })
 	return found[:min(len(found), sharedGapsMax)]
-}
-
-// splitAt splits the gaps at the keys of puts.
-func (g *gapCache) splitAt(puts []recentPut) {
-	for i := range puts {
-		g.known = g.known.splitAt(puts[i].key)
-	}
 }
 
 // scanner visits the keys of a state.
@@ -201,10 +211,10 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 			return nil
 		}
 		s.position, versions = append(append(s.position[:0], key...), 0), 0
-		next, none := s.knownGaps.skip(s.position)
-		needsSeek = none || !bytes.Equal(next, s.position)
-		if item.IsDeletedOrExpired() {
+		if item.IsDeletedOrExpired() { // do not seek earlier, because a gap between two puts may have no entry at all
 			s.skippedCount += entries
+			next, none := s.knownGaps.skip(s.position)
+			needsSeek = none || !bytes.Equal(next, s.position)
 			return nil
 		}
 		s.recordGap(key, false)

@@ -3,6 +3,7 @@ package diskstore
 import (
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -290,6 +291,38 @@ func TestGapsOfAQueueSurviveSplitsAndAge(t *testing.T) {
 	g.applyBatch(1, &storage.Batch{Writes: []storage.Write{{Key: []byte("m")}}})
 	g.applyBatch(agingGroups, &storage.Batch{})
 	require.Len(t, g.atGroup(agingGroups).list(), 2)
+}
+
+// Otherwise, a request could make a long gap light by scanning a little beyond both ends, and then read it again.
+func TestJoinedGapKeepsTheHighestWeight(t *testing.T) {
+	for _, wider := range []gap{{"a", "z", 1}, {"a", "", 1}, {"a", "m", 1}, {"n", "z", 1}} {
+		require.Equal(t, 20, singleGap(gap{"m", "n", 20}).add(wider).weight, wider)
+	}
+}
+
+func TestScansDoNotSeekBetweenLoadedKeys(t *testing.T) {
+	s := storeWithGaps(t, 1, 100)
+	scanAll(t, s)
+	batch := storage.Batch{Group: []byte("group")}
+	for i := range 1000 {
+		batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "new%06d", i)})
+	}
+	mustSave(t, s, batch)
+	before := s.ScannedEntries()
+	scanAll(t, s)
+	require.Less(t, s.ScannedEntries()-before, uint64(1200))
+}
+
+func TestWaitingSnapshotKeepsRecentGaps(t *testing.T) {
+	s := storeWithGaps(t, 1, 10*entriesPerYield)
+	scanAll(t, s)
+	past, err := s.At(s.LastGroup())
+	require.NoError(t, err)
+	defer past.Close()
+	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: []byte("new")}}})
+	runtime.GC()
+	past.(*snapshot).yield = func() { t.Error("it reads the deleted keys again") }
+	scanAll(t, past)
 }
 
 func TestOldGapsMakeRoom(t *testing.T) {
