@@ -15,6 +15,8 @@ const (
 	// gapsBytesMax limits the memory for a gapSet. Each gap takes gapBytes and its bounds.
 	gapsBytesMax = 2 << 20
 	gapBytes     = 96
+	// ownGapsBytesMax is the limit for Store.ownGaps. It has room for the bounds of all keys that a request may scan.
+	ownGapsBytesMax = 16 << 20
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )
@@ -36,8 +38,8 @@ func (g gap) reaches(key string) bool { return g.to == "" || g.to >= key }
 // gapSet is an immutable set of disjoint gaps. Nil is the empty set. A change takes logarithmic time, and returns a set
 // that shares most of its memory with this one. It is a treap (Seidel and Aragon, Algorithmica, 1996).
 //
-// If there are too many gaps, it keeps those of the highest ranks. Thus a user cannot keep displacing a long run of
-// deleted keys with short ones, while one request scans it hundreds of times.
+// If there are too many gaps, it keeps those of the highest ranks, so that short runs of deleted keys do not
+// displace long ones.
 type gapSet struct {
 	gap
 	left, right   *gapSet // the gaps before and after this one; their priorities are not higher
@@ -154,7 +156,15 @@ func (s *gapSet) add(g gap) *gapSet {
 	if covered != nil {
 		g.weight = max(g.weight, covered.highestWeight)
 	}
-	return s.before(g.from).concat(singleGap(g)).concat(rest).trim()
+	return s.before(g.from).concat(singleGap(g)).concat(rest)
+}
+
+// addAll adds gaps, and keeps the set within bytesMax.
+func (s *gapSet) addAll(gaps []gap, bytesMax int) *gapSet {
+	for _, g := range gaps {
+		s = s.add(g).trim(bytesMax)
+	}
+	return s
 }
 
 // splitAt returns the set without a key. Each part of its gap gets half of the saving.
@@ -167,12 +177,12 @@ func (s *gapSet) splitAt(key string) *gapSet {
 	if g.from < key {
 		parts = singleGap(gap{g.from, key, g.weight - 1}).concat(parts)
 	}
-	return s.before(g.from).concat(parts).concat(s.after(g.from)).trim()
+	return s.before(g.from).concat(parts).concat(s.after(g.from)).trim(gapsBytesMax)
 }
 
-// trim drops the gaps of the lowest ranks until the set fits into gapsBytesMax. Scans find them again if necessary.
-func (s *gapSet) trim() *gapSet {
-	for s != nil && s.totalBytes > gapsBytesMax {
+// trim drops the gaps of the lowest ranks until the set fits into bytesMax. Scans find them again if necessary.
+func (s *gapSet) trim(bytesMax int) *gapSet {
+	for s != nil && s.totalBytes > bytesMax {
 		s = s.dropLowest()
 	}
 	return s

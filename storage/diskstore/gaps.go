@@ -118,10 +118,7 @@ func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 	if group < g.putsSinceGroup || len(later) > entryCount {
 		return
 	}
-	known, splits := g.known, 0
-	for _, next := range found {
-		known = known.add(next)
-	}
+	known, splits := g.known.addAll(found, gapsBytesMax), 0
 	for i := range later {
 		before := known
 		if known = known.splitAt(later[i].key); known != before {

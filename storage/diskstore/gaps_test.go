@@ -110,11 +110,11 @@ func TestFullGapCacheIsNotCopied(t *testing.T) {
 	var s *gapSet
 	for i := range 30_000 {
 		key := fmt.Sprintf("%05d", i)
-		s = s.add(gap{key, key + "z", 10})
+		s = s.addAll([]gap{{key, key + "z", 10}}, gapsBytesMax)
 	}
 	require.InDelta(t, gapsBytesMax, s.totalBytes, 2*gapBytes)
 	for _, weight := range []int{1, 20} { // the gap is dropped, or displaces another one
-		allocations := testing.AllocsPerRun(10, func() { s.add(gap{"12345~", "12345~~", weight}) })
+		allocations := testing.AllocsPerRun(10, func() { s.addAll([]gap{{"12345~", "12345~~", weight}}, gapsBytesMax) })
 		require.Less(t, allocations, 300., "violation of boundedness")
 	}
 }
@@ -276,6 +276,7 @@ func TestGapsAreLimitedInBytes(t *testing.T) {
 func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 	s := storeWithGaps(t, 1, 5000)
 	scanAll(t, s)
+	s.ownGaps = nil
 	for i := range 1000 {
 		key := fmt.Sprintf("z%04d%04000d", i, 0)
 		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", gapWeight(64, 0)}}, 64)
@@ -323,6 +324,18 @@ func TestWaitingSnapshotKeepsRecentGaps(t *testing.T) {
 	runtime.GC()
 	past.(*snapshot).yield = func() { t.Error("it reads the deleted keys again") }
 	scanAll(t, past)
+}
+
+func TestGapThatTheCacheDropsIsReadOnce(t *testing.T) {
+	s := storeWithGaps(t, 1, 5000)
+	for i := range gapsBytesMax / gapBytes {
+		key := fmt.Sprintf("z%05d", i)
+		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", 50}}, 1)
+	}
+	for range 100 {
+		require.NoError(t, s.Scan(fmt.Appendf(nil, "%0100d", 0), []byte("y"), func(_, _ []byte) error { return nil }))
+	}
+	require.Less(t, s.ScannedEntries(), uint64(3*5000), "violation of boundedness")
 }
 
 func TestOldGapsMakeRoom(t *testing.T) {

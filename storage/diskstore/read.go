@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -79,11 +80,14 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	defer it.Close()
 	group := s.lastGroup.Load()
 	scan := scanner{
-		it: it, version: newestVersion, prefix: prefix, knownGaps: s.gaps.atGroup(group),
+		it: it, version: newestVersion, prefix: prefix, knownGaps: cmp.Or(s.ownGaps, s.gaps.atGroup(group)),
 		group: group, values: valueReader{log: s.values.log},
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
+	if len(scan.foundGaps) > 0 {
+		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps, ownGapsBytesMax)
+	}
 	s.gaps.addFound(group, scan.foundGaps, scan.entryCount)
 	s.scannedEntries += uint64(scan.entryCount)
 	return err

@@ -42,6 +42,7 @@ func (s *Store) Save(batch storage.Batch) error {
 	}
 	s.gaps.applyBatch(number, &batch)
 	if changes {
+		s.ownGaps = nil
 		before := s.tableBytes()
 		err := s.applyBatch(number, &batch, c)
 		if err == nil {

@@ -57,8 +57,11 @@ type Store struct {
 	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
 	retention        retention.Tracker
 	gaps             gapCache
-	scannedEntries   uint64
-	readers          readerGate // admits the goroutines that do not save
+	// ownGaps replaces gaps for ScanHeads from when it has found one until the state changes; otherwise it is nil. It has
+	// more room, so a command reads each run of deleted keys once, even if gaps does not keep it.
+	ownGaps        *gapSet
+	scannedEntries uint64
+	readers        readerGate // admits the goroutines that do not save
 
 	freeBytes    func() (uint64, error) // tests replace it to simulate a full disk
 	buffer       []byte                 // keys and values of one Save
