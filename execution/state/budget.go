@@ -19,6 +19,10 @@ const (
 	// smallScanKeysMax is the number of keys that a request may scan without the largest budget. Each of them can cost a
 	// seek past deleted keys, which takes much longer than its bytes show.
 	smallScanKeysMax = 256
+	// For this limit, each scan after the first counts as keysPerScan keys, and a key counts once more for each
+	// longKeyBytes. The store remembers fewer runs of deleted keys if their bounds are long.
+	keysPerScan  = 16
+	longKeyBytes = 128
 
 	budgetPerPayloadByte = 4 // bytes that a request may use at its first attempt, for each byte of its payload
 )
@@ -129,7 +133,21 @@ func (v *view) charge(bytes int) {
 // chargeScannedKey is like charge for a key that a scan visits, but returns even if the budget is exceeded.
 func (v *view) chargeScannedKey(key string) {
 	v.usedBytes += scanKeyCost + len(key)
-	if v.scannedKeys++; v.scannedKeys > smallScanKeysMax && v.budgetBytes < v.state.budgets.Max {
+	v.countScannedKeys(1 + len(key)/longKeyBytes)
+}
+
+// chargeScan is like charge for the start of a scan.
+func (v *view) chargeScan() {
+	if v.hasScanned {
+		v.countScannedKeys(keysPerScan)
+	}
+	v.hasScanned = true
+	v.charge(scanCost)
+}
+
+// countScannedKeys uses up any budget but the largest one if the request exceeds smallScanKeysMax.
+func (v *view) countScannedKeys(n int) {
+	if v.scannedKeys += n; v.scannedKeys > smallScanKeysMax && v.budgetBytes < v.state.budgets.Max {
 		v.usedBytes = max(v.usedBytes, v.budgetBytes+1)
 	}
 }

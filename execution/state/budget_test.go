@@ -189,6 +189,27 @@ func TestLongScansNeedTheLargestBudget(t *testing.T) {
 	}
 }
 
+func TestManyScansAndLongKeysNeedTheLargestBudget(t *testing.T) {
+	b := newBudgetTest(t)
+	for i := range 10 {
+		b.do(0, 0, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "long%04000d", i)})
+	}
+	count := func(prefix string) wire.Op {
+		return wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(prefix + "z"), Options: wire.RangeCount}
+	}
+	padding := wire.Op{Kind: wire.OpPut, Key: []byte("padding"), Value: make([]byte, wire.ValueMax)}
+	for _, test := range []struct {
+		prefix string
+		scans  int
+		want   state.Status
+	}{{"none", 17, state.Executed}, {"none", 18, state.Deferred}, {"long", 1, state.Deferred}} {
+		txn := wire.Op{Kind: wire.OpTxn, Then: append(slices.Repeat([]wire.Op{count(test.prefix)}, test.scans), padding)}
+		if r := b.do(0, 0, txn); r.Status != test.want {
+			t.Errorf("violation of boundedness: %+v: %v", test, r.Status)
+		}
+	}
+}
+
 func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	b := newBudgetTest(t)
 	take := wire.Op{Kind: wire.OpTake, Key: []byte("big0")}

@@ -23,7 +23,8 @@ type view struct {
 	footprint              epaxos.Footprint
 	sortedKeys, ranges     epaxos.Footprint // the two results of SortedKeys, if the footprint is large
 	budgetBytes, usedBytes int
-	scannedKeys            int   // keys that the scans of this request have visited
+	scannedKeys            int // keys that the scans of this request have visited, see smallScanKeysMax
+	hasScanned             bool
 	err                    error // the first error; all later accesses are ignored
 }
 
@@ -33,7 +34,7 @@ var _ execution.View = (*view)(nil)
 const linearSearchMax = 16
 
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
-	v.machine, v.budgetBytes, v.usedBytes, v.scannedKeys = m, math.MaxInt, 0, 0
+	v.machine, v.budgetBytes, v.usedBytes, v.scannedKeys, v.hasScanned = m, math.MaxInt, 0, 0, false
 	v.expirer, _ = m.(execution.Expirer)
 	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
@@ -173,7 +174,7 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 		v.err = fmt.Errorf("scan from key %q to %q: %w", from, to, ErrFootprint)
 		return
 	}
-	v.charge(scanCost)
+	v.chargeScan()
 	err := v.state.scanHeads(epaxos.SpaceState, from, to, func(e scanEntry) bool {
 		v.chargeScannedKey(e.key)
 		return v.Remaining() >= 0 && visit(e)
