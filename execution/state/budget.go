@@ -138,11 +138,12 @@ func (v *view) chargeScannedKey(key string) {
 
 // chargeScan is like charge for the start of a scan.
 func (v *view) chargeScan() {
+	v.charge(scanCost)
 	if v.hasScanned {
 		v.countScannedKeys(keysPerScan)
+		v.charge(0) // any more could exceed the largest budget, which is final
 	}
 	v.hasScanned = true
-	v.charge(scanCost)
 }
 
 // countScannedKeys uses up any budget but the largest one if the request exceeds smallScanKeysMax.

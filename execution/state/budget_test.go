@@ -203,7 +203,7 @@ func TestManyScansAndLongKeysNeedTheLargestBudget(t *testing.T) {
 		scans  int
 		want   state.Status
 	}{{"none", 17, state.Executed}, {"none", 18, state.Deferred}, {"long", 1, state.Deferred}} {
-		txn := wire.Op{Kind: wire.OpTxn, Then: append(slices.Repeat([]wire.Op{count(test.prefix)}, test.scans), padding)}
+		txn := wire.Op{Kind: wire.OpTxn, Then: append(slices.Repeat([]wire.Op{count(test.prefix)}, test.scans), padding, padding)}
 		if r := b.do(0, 0, txn); r.Status != test.want {
 			t.Errorf("violation of boundedness: %+v: %v", test, r.Status)
 		}
