@@ -220,11 +220,21 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		if e == n.members.Epoch {
 			n.peers.noteEpoch(p, e)
 			n.noteReply(p, m)
-			if _, votes := m.(epaxos.PreAcceptReply); votes && p.epoch == e { // its claim of a later epoch was wrong
+			if p.lacksState && p.epoch == e && isOfRunningEpoch(m) { // its claim of a later epoch was wrong
 				p.lacksState = false
 			}
 		}
 		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+	}
+}
+
+// isOfRunningEpoch reports whether m is one of the usual messages that no replica sends in an epoch that it has left.
+func isOfRunningEpoch(m epaxos.Message) bool {
+	switch m.(type) {
+	case epaxos.PreAccept, epaxos.PreAcceptReply, epaxos.AcceptReply, epaxos.ReadReply:
+		return true
+	default:
+		return false
 	}
 }
 
