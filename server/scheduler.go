@@ -72,7 +72,7 @@ func (c cost) load() int { return max(1, c.keyCount+c.rangeCount*rangeLoad, c.by
 // costOf returns the cost of a payload and its footprint. The budget of a request grows with its payload (rule X12), so
 // one with a range also counts the keys that this lets it scan.
 func costOf(payload []byte, f epaxos.Footprint) cost {
-	c, longestKey := cost{bytes: len(payload) + leaseBytes(f)}, 0
+	c, keyBytes := cost{bytes: len(payload) + leaseBytes(f)}, 0
 	for i := range f {
 		switch a := &f[i]; {
 		case a.Space == epaxos.SpaceSession:
@@ -85,9 +85,9 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 			c.keyCount++
 		}
 		c.bytes += max(accessBytes, keyCopies*(len(f[i].Key)+len(f[i].End)))
-		longestKey = max(longestKey, len(f[i].Key))
+		keyBytes += len(f[i].Key)
 	}
-	c.bytes += leaseBytes(f) / accessBytes * keyCopies * longestKey // the list of each lease can get this key
+	c.bytes += keyCopies * min(len(payload), leaseBytes(f)/accessBytes*keyBytes) // each lease can list each key
 	if c.rangeCount > 0 {
 		c.keyCount += state.ScanKeysPaidBy(len(payload))
 	}

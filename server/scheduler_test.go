@@ -163,7 +163,7 @@ func TestLeasesOfARequestCountAsMemory(t *testing.T) {
 
 func TestLongKeyCountsForEachOfItsLeases(t *testing.T) {
 	f := append(slices.Repeat(epaxos.Footprint{{Space: epaxos.SpaceSession}}, 200), epaxos.Access{Key: string(make([]byte, 4096))})
-	if bytes := costOf(nil, f).bytes; bytes < 190*keyCopies*4096 {
+	if bytes := costOf(make([]byte, 200*4096), f).bytes; bytes < 190*keyCopies*4096 {
 		t.Errorf("it counts as %d bytes", bytes)
 	}
 }

@@ -149,7 +149,7 @@ func (t *throttle) hasOtherUser(user string, users userTable) bool {
 }
 
 // addPause begins or extends a pause after a turn, and shrinks windowLimit. The pause ends after pauseMax even if long
-// turns continue. They may come from the user's commands at other replicas, and the clients of this one must not starve.
+// turns continue. They may come from the user's commands at other replicas, and its clients here must not starve.
 func (u *usage) addPause(turnBegan, now, pause time.Duration) {
 	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
 		pause, u.forgivenAt = pauseTolerance/2, now
