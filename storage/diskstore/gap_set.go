@@ -15,7 +15,7 @@ const (
 	// gapsBytesMax limits the memory for a gapSet. Each gap takes gapBytes and its bounds.
 	gapsBytesMax = 2 << 20
 	gapBytes     = 96
-	// ownGapsBytesMax is the limit for Store.ownGaps. It has room for the bounds of all keys that a request may scan.
+	// ownGapsBytesMax is the limit for Store.ownGaps. It has room for all that one request to kv.Machine can find.
 	ownGapsBytesMax = 16 << 20
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024

@@ -41,7 +41,7 @@ const (
 	// recentPutsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	recentPutsBytesMax = 1 << 20
 	recentPutBytes     = 32
-	// These limit the gaps that one scan of a snapshot adds to the cache, and the later puts in them. Saves wait meanwhile.
+	// These limit the gaps that one scan of a snapshot adds, and the later puts in them. Saves wait meanwhile.
 	sharedGapsMax = 128
 	lateSplitsMax = 512
 )

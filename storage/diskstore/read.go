@@ -85,7 +85,7 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
-	if len(scan.foundGaps) > 0 {
+	if len(scan.foundGaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
 		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps, ownGapsBytesMax)
 	}
 	s.gaps.addFound(group, scan.foundGaps, scan.entryCount)

@@ -120,7 +120,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
-	snap.gaps = snap.gaps.addAll(scan.foundGaps, gapsBytesMax) // a transaction can scan the same range many times
+	snap.gaps = snap.gaps.addAll(scan.foundGaps, 2*gapsBytesMax) // a transaction can scan the same range many times
 	s.gaps.addFound(snap.group, bestGaps(scan.foundGaps), scan.entryCount)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
