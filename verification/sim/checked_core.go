@@ -23,9 +23,9 @@ type checkedCore struct {
 	suspected         map[epaxos.ReplicaID]bool
 	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
 
-	unanswered    map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
-	drainedUpTo   map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
-	pastPreAccept map[epaxos.InstanceID]bool                               // whether the last request was of a later stage
+	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
+	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
+	lastStage   map[epaxos.InstanceID]int                                // of the last request, see stageOf
 
 	reported       epaxos.Dependencies // the union of what grants have reported
 	checkedCommits int                 // how much of the commitLog checkAwareOfCommits has checked
@@ -37,7 +37,7 @@ func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *grap
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
 		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
 		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
-		reported:   make(epaxos.Dependencies, core.Membership().N()), pastPreAccept: map[epaxos.InstanceID]bool{},
+		reported:   make(epaxos.Dependencies, core.Membership().N()), lastStage: map[epaxos.InstanceID]int{},
 	}
 }
 
@@ -130,10 +130,23 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 		if c.unanswered[id] == nil {
 			c.unanswered[id] = map[epaxos.ReplicaID]time.Duration{}
 		}
-		_, preAccept := m.(epaxos.PreAccept)
-		c.unanswered[id][e.To], c.pastPreAccept[id] = c.sim.localTime(c.host), !preAccept
+		c.unanswered[id][e.To], c.lastStage[id] = c.sim.localTime(c.host), stageOf(m)
 	case epaxos.Commit:
 		delete(c.unanswered, id)
+	}
+}
+
+// stageOf numbers the stages of an attempt in their order. Messages that belong to none count as the last one.
+func stageOf(m epaxos.Message) int {
+	switch m.(type) {
+	case epaxos.PreAccept, epaxos.PreAcceptReply:
+		return 0
+	case epaxos.Recover, epaxos.RecoverReply:
+		return 1
+	case epaxos.Validate, epaxos.ValidateReply:
+		return 2
+	default:
+		return 3
 	}
 }
 
@@ -141,12 +154,7 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 // replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
-	switch e.Message.(type) {
-	case epaxos.PreAccept, epaxos.PreAcceptReply: // a late copy does not answer the request of a later stage
-		if !c.pastPreAccept[id] {
-			delete(c.unanswered[id], e.From)
-		}
-	default:
+	if stageOf(e.Message) >= c.lastStage[id] { // a late reply does not answer the request of a later stage
 		delete(c.unanswered[id], e.From)
 	}
 	switch m := e.Message.(type) {
