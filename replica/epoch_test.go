@@ -249,7 +249,7 @@ func TestDemotedVoterDoesNotFollowTooEarly(t *testing.T) {
 			}
 			c.runFor(time.Second)
 		}
-		require.Equal(t, []epaxos.Epoch{4, 4, 4, 4}, c.epochs(), "violation of progress, executesEnd=%v", executesEnd)
+		require.Equal(t, []epaxos.Epoch{4, 4, 4, 4}, c.epochs(), "violation of progress: executesEnd is %v", executesEnd)
 	}
 }
 
