@@ -31,22 +31,22 @@ const (
 // other replicas lead, all replicas slow down a user at about the same time. It is safe for concurrent use.
 type throttle struct {
 	mu             sync.Mutex
-	users          map[string]*usage // without those who have been idle for some time
-	now            time.Duration     // the start of the current turn
-	recentBusyTime time.Duration     // decays like usage, and includes the work that counts for no user
-	halvedAt       time.Duration     // when usage was last halved
-	pausedUntil    time.Duration     // the end of the last pause of any user
+	users          map[string]*userThrottle // without those who have been idle for some time
+	now            time.Duration            // the start of the current turn
+	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
+	halvedAt       time.Duration            // when usage was last halved
+	pausedUntil    time.Duration            // the end of the last pause of any user
 }
 
-// usage is the time that the replica has recently spent for one user, and the limits that have resulted from it.
-type usage struct {
+// userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
+type userThrottle struct {
 	recent                time.Duration
 	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
 	forgivenAt            time.Duration // see stallInterval
 	windowLimit           int           // limits the size of each window of the user
 }
 
-func newThrottle() *throttle { return &throttle{users: map[string]*usage{}} }
+func newThrottle() *throttle { return &throttle{users: map[string]*userThrottle{}} }
 
 // Charge implements share.Throttle.
 func (t *throttle) Charge(user string, took time.Duration) { t.addUsage(user, took) }
@@ -64,7 +64,7 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	defer t.mu.Unlock()
 	u := t.users[user]
 	if u == nil {
-		u = &usage{windowLimit: windowMax, pausedUntil: -pauseTolerance, forgivenAt: -stallInterval}
+		u = &userThrottle{windowLimit: windowMax, pausedUntil: -pauseTolerance, forgivenAt: -stallInterval}
 		t.users[user] = u
 	}
 	u.recent += took
@@ -150,7 +150,7 @@ func (t *throttle) hasOtherUser(user string, users userTable) bool {
 
 // addPause begins or extends a pause after a turn, and shrinks windowLimit. The pause ends after pauseMax even if long
 // turns continue. They may come from the user's commands at other replicas, and its clients here must not starve.
-func (u *usage) addPause(turnBegan, now, pause time.Duration) {
+func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
 	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
 		pause, u.forgivenAt = pauseTolerance/2, now
 	}

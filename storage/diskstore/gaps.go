@@ -16,7 +16,7 @@ import (
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without this cache.
 type gapCache struct {
-	published atomic.Pointer[groupGaps] // known and newestGroup, so that a scan does not wait for mu
+	published atomic.Pointer[gapsAtGroup] // known and newestGroup, so that a scan does not wait for mu
 
 	mu              sync.Mutex
 	known           *gapSet     // gaps in the newest group
@@ -27,7 +27,8 @@ type gapCache struct {
 	putsSinceGroup  uint64      // recentPuts contains all keys that were put after this group
 }
 
-type groupGaps struct {
+// gapsAtGroup holds the gaps of the state at one log group.
+type gapsAtGroup struct {
 	group uint64
 	gaps  *gapSet
 }
@@ -95,7 +96,7 @@ func (g *gapCache) publish() {
 		copy(g.recentSets[1:], g.recentSets[:])
 		g.recentSets[0] = g.known
 	}
-	g.published.Store(&groupGaps{g.newestGroup, g.known})
+	g.published.Store(&gapsAtGroup{g.newestGroup, g.known})
 }
 
 // atGroup returns the gaps if group is the newest one.
