@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
 	"hash/maphash"
 	"log/slog"
 	"net"
@@ -34,6 +35,26 @@ func TestHandshakeBytesAreCountedByConnectionID(t *testing.T) {
 	require.Zero(t, admitted(long), "a handshake may span two periods")
 	now = now.Add(handshakeSlotTimeout)
 	require.Equal(t, handshakeBytesMax, admitted(long))
+}
+
+// With a single counter for each ID, this flood blocked one handshake in 260 for five seconds.
+func TestOversizedHandshakesDoNotBlockOthers(t *testing.T) {
+	c, now := &handshakeByteCounter{seed: maphash.MakeSeed()}, time.Now()
+	admit := func(id, bytes int) bool {
+		datagram := binary.BigEndian.AppendUint32([]byte("\xe0\x00\x00\x00\x01\x04"), uint32(id))
+		return c.admit(append(datagram, make([]byte, bytes-len(datagram))...), func() time.Time { return now })
+	}
+	const attackers, others = 1000, 10_000
+	for id := range attackers {
+		admit(id, handshakeBytesMax)
+	}
+	blocked := 0
+	for id := range others {
+		if !admit(attackers+id, 1200) {
+			blocked++
+		}
+	}
+	require.LessOrEqual(t, blocked, 2) // we expect 0.0005
 }
 
 func TestHugeCertificateIsNeverParsed(t *testing.T) {
