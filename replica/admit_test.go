@@ -122,21 +122,25 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 }
 
 func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
-	c := newTestCluster(t, 1)
-	c.configs[0].Snapshots.VersionBytesMax = 10 << 10
-	c.crash(0)
-	c.setUser(wire.User{Name: "reader", Read: []string{"r"}})
-	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
-	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "reader"}, control.Footprint())
-	write := func(key func(int) string) error {
-		for i := range 20 {
-			c.put(0, key(i), string(make([]byte, 1<<10)))
-			c.runFor(200 * time.Millisecond)
+	for user, kept := range map[string]int{"reader": 5, "root": 30} {
+		c := newTestCluster(t, 1)
+		c.configs[0].Snapshots.VersionBytesMax = 10 << 10
+		c.crash(0)
+		c.setUser(wire.User{Name: user, Read: []string{"r"}, Admin: user == "root"})
+		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
+		id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: user}, control.Footprint())
+		write := func(count int, key func(int) string) error {
+			for i := range count {
+				c.put(0, key(i), string(make([]byte, 1<<10)))
+				c.runFor(200 * time.Millisecond)
+			}
+			return c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute)
 		}
-		return c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute)
+		sameKey := func(int) string { return "k" }
+		require.NoError(t, write(50, func(i int) string { return fmt.Sprint(i) }))
+		require.NoError(t, write(kept, sameKey))
+		require.ErrorIs(t, write(15, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
 	}
-	require.NoError(t, write(func(i int) string { return fmt.Sprint(i) }))
-	require.ErrorIs(t, write(func(int) string { return "k" }), snapshots.ErrGone, "violation of boundedness")
 }
 
 func TestCancelledReadsAreNotRepeated(t *testing.T) {

@@ -104,12 +104,12 @@ func TestOldStatesCauseARenewal(t *testing.T) {
 // The state is much larger than the garbage, so only the limit for the versions of one key applies.
 func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 	for _, test := range []struct {
-		keys       int
-		down, kept bool
-	}{{1, true, false}, {50, true, true}, {1, false, true}} {
+		keys, versionsMax int
+		down, kept        bool
+	}{{1, 40, true, false}, {50, 40, true, true}, {1, 40, false, true}, {1, 10, false, false}} {
 		c := newRenewingCluster(t, 3)
 		for i := range c.nodes {
-			c.configs[i].Snapshots.VersionBytesMax = 10 * valueBytes
+			c.configs[i].Snapshots.VersionBytesMax = test.versionsMax * valueBytes
 			c.crash(i)
 		}
 		c.exchangeHellos()

@@ -45,8 +45,7 @@ type baseTracker struct {
 // copies from another member.
 const followerTimeout = 10 * time.Minute
 
-// transferBreakMax is how long a suspected member may request nothing before the limit for versions applies to its
-// base. Otherwise, a user who overwrites a key could keep every long transfer from ending.
+// transferBreakMax is how long a suspected member may request nothing before its transfer no longer counts as running.
 const transferBreakMax = time.Minute
 
 // newest returns the current state of the store.
@@ -130,8 +129,8 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 }
 
 // hasTooManyVersions reports whether keeping a state can take too much memory in a compaction.
-func (b *baseTracker) hasTooManyVersions(s savedState) bool {
-	return s.group != 0 && b.versions.ExceededSince(s.versions)
+func (b *baseTracker) hasTooManyVersions(s savedState, inTransfer bool) bool {
+	return s.group != 0 && b.versions.ExceededSince(s.versions, inTransfer)
 }
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
@@ -163,7 +162,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
 		case b.garbageSince(p.base) > b.garbageMax(space),
-			p.suspected && now-p.outgoing.requestedAt > transferBreakMax && b.hasTooManyVersions(p.base),
+			b.hasTooManyVersions(p.base, !p.suspected || now-p.outgoing.requestedAt <= transferBreakMax),
 			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
@@ -173,7 +172,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 // needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base)
+	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base, false)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -220,6 +220,10 @@ func (c *Config) memoryLimits() memoryLimits {
 		}
 		return int(min(int64(wanted), c.MemoryBytes/parts))
 	}
+	versionBytes := snapshots.DefaultVersionBytes
+	if c.MemoryBytes > 0 { // it has no upper bound, so that more memory allows longer backups and transfers
+		versionBytes = share(math.MaxInt, 16)
+	}
 	return memoryLimits{
 		cacheBytes:   share(state.CacheBytesDefault, 16),
 		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
@@ -230,7 +234,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		commandBytes:    share(math.MaxInt32, 8),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
-		versionBytes:    share(snapshots.DefaultVersionBytes, 16),
+		versionBytes:    versionBytes,
 		windowBytes:     share(2*clientBytesMax, 32),
 	}
 }

@@ -7,6 +7,8 @@ const (
 	versionCounters = 1024
 	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of Config.VersionBytesMax.
 	periodsPerLimit = 4
+	// essentialFactor raises the limit for states that we only give up before the replica would run out of memory.
+	essentialFactor = 4
 )
 
 // VersionMeter measures how much the key that is overwritten most often adds to an earlier state. Badger keeps all
@@ -42,7 +44,12 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 // Reading returns a number of bytes that never decreases.
 func (m *VersionMeter) Reading() uint64 { return m.earlierPeaks + uint64(m.largest) }
 
-// ExceededSince reports whether one key may have got more than Config.VersionBytesMax of versions since a reading.
-func (m *VersionMeter) ExceededSince(reading uint64) bool {
-	return m.Reading()-reading > uint64(m.bytesMax)
+// ExceededSince reports whether one key may have got more than Config.VersionBytesMax of versions since a reading. If
+// the state is essential, because a backup or a transfer needs it, the limit is higher.
+func (m *VersionMeter) ExceededSince(reading uint64, essential bool) bool {
+	limit := uint64(m.bytesMax)
+	if essential {
+		limit *= essentialFactor
+	}
+	return m.Reading()-reading > limit
 }
