@@ -1,11 +1,5 @@
 package epaxos
 
-import (
-	"cmp"
-	"slices"
-	"strings"
-)
-
 // Mode specifies how a command uses a key or range.
 type Mode uint8
 
@@ -110,62 +104,9 @@ func (f Footprint) Size() int {
 	return size
 }
 
-// pairwiseAccessesMax is the size of a footprint up to which it is cheaper to compare all pairs than to sort.
-const pairwiseAccessesMax = 32
-
-// Interferes reports whether two commands with these footprints do not commute. It is symmetric. Its cost is quadratic
-// only in the number of ranges.
+// Interferes reports whether two commands with these footprints do not commute. It is symmetric. It compares all pairs
+// of accesses, so use a FootprintIndex if both can be large.
 func (f Footprint) Interferes(other Footprint) bool {
-	if min(len(f), len(other)) <= pairwiseAccessesMax {
-		return f.interferesPairwise(other)
-	}
-	keys, ranges := f.SortedKeys()
-	otherKeys, otherRanges := other.SortedKeys()
-	return keys.interferesSorted(other) || otherKeys.interferesSorted(ranges) || ranges.interferesPairwise(otherRanges)
-}
-
-// SortedKeys returns the accesses to single keys, in the order that SearchKey needs, and all other accesses.
-func (f Footprint) SortedKeys() (keys, others Footprint) {
-	keys = make(Footprint, 0, len(f))
-	for _, a := range f {
-		if a.Range || a.Mode == Everything {
-			others = append(others, a)
-		} else {
-			keys = append(keys, a)
-		}
-	}
-	slices.SortFunc(keys, compareKeys)
-	return keys, others
-}
-
-// SearchKey returns the index of the first access that is not before a key. The footprint must be the first result of
-// SortedKeys.
-func (f Footprint) SearchKey(space Space, key string) int {
-	at, _ := slices.BinarySearchFunc(f, Access{Space: space, Key: key}, compareKeys)
-	return at
-}
-
-func compareKeys(a, b Access) int {
-	return cmp.Or(cmp.Compare(a.Space, b.Space), strings.Compare(a.Key, b.Key))
-}
-
-// interferesSorted is Interferes for the first result of SortedKeys.
-func (f Footprint) interferesSorted(other Footprint) bool {
-	for i := range other {
-		a := &other[i]
-		if a.Mode == Everything && len(f) > 0 {
-			return true
-		}
-		for at := f.SearchKey(a.Space, a.Key); at < len(f) && f[at].Space == a.Space && f[at].overlaps(a); at++ {
-			if !f[at].Mode.CommutesWith(a.Mode) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func (f Footprint) interferesPairwise(other Footprint) bool {
 	for i := range other {
 		if f.interferesWith(&other[i]) {
 			return true

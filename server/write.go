@@ -129,17 +129,20 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	if len(footprint) > footprintKeysMax {
 		return nil, fmt.Errorf("it has %d different keys, and the limit is %d: split it", len(footprint), footprintKeysMax)
 	}
-	if err := checkKeySpaces(footprint); err != nil {
+	if err := checkAccesses(footprint); err != nil {
 		return nil, err
 	}
 	return footprint, nil
 }
 
-// checkKeySpaces returns an error if a state machine accesses keys of the service itself. It is only allowed to write
-// the leases of its keys.
-func checkKeySpaces(footprint epaxos.Footprint) error {
+// checkAccesses returns an error if a state machine uses an invalid mode, or keys of the service itself. It is only
+// allowed to write the leases of its keys.
+func checkAccesses(footprint epaxos.Footprint) error {
 	for i := range footprint {
 		a := &footprint[i]
+		if a.Mode < epaxos.Read || a.Mode > epaxos.Everything {
+			return fmt.Errorf("the state machine returned an access with the invalid mode %d", a.Mode)
+		}
 		_, named := epaxos.ParseSessionKey(a.Key)
 		lease := a.Space == epaxos.SpaceSession && a.Mode == epaxos.Write && !a.Range && named
 		if a.Space != epaxos.SpaceState && !lease {

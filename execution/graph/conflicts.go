@@ -13,7 +13,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 			return false // an unknown command may interfere
 		}
 	}
-	behind := false
+	behind, index := false, footprint.Index()
 	for i := range g.columns {
 		c, limit := &g.columns[i], slotAt(upTo, i)
 		behind = behind || limit > c.executedUpTo
@@ -21,7 +21,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 			continue
 		}
 		for _, v := range c.wideVertices.vertices[c.wideVertices.head:] {
-			if v.id.Slot <= limit && v.command.Footprint.Interferes(footprint) {
+			if v.id.Slot <= limit && v.footprint.Interferes(&index) {
 				return false
 			}
 		}
@@ -30,7 +30,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 		return true
 	}
 	if isWide(footprint) {
-		return g.wideConflictsExecuted(footprint, upTo)
+		return g.wideConflictsExecuted(&index, upTo)
 	}
 	// Commands that are ordered but not executed may interfere, and cannot be found by key any more.
 	if len(g.componentSizes)+len(g.currentComponent) > 0 {
@@ -56,11 +56,11 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 
 // wideConflictsExecuted is ConflictsExecuted for a footprint with a range or everything. It checks all pending commands
 // up to the vector, because those that interfere cannot be found by key.
-func (g *Graph) wideConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+func (g *Graph) wideConflictsExecuted(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		c := &g.columns[i]
 		for slot := c.executedUpTo + 1; slot <= slotAt(upTo, i); slot++ {
-			if v := c.vertexAt(slot); v.state < done && v.command.Footprint.Interferes(footprint) {
+			if v := c.vertexAt(slot); v.state < done && v.footprint.Interferes(footprint) {
 				return false
 			}
 		}

@@ -50,6 +50,7 @@ type vertex struct {
 	id                epaxos.InstanceID
 	column            int
 	command           *epaxos.Command
+	footprint         epaxos.FootprintIndex // of command
 	deps              epaxos.Dependencies
 	keys              []*keyEntry  // one entry for each access; nil if wide
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
@@ -125,7 +126,7 @@ func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
 	if g.columns[column].vertexAt(id.Slot) != nil {
 		return
 	}
-	g.addVertex(&vertex{id: id, column: column, command: cmd, state: undecided})
+	g.addVertex(&vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided})
 }
 
 // Commit adds the decision of an instance. A nil command is a no-op. Repeated calls have no effect.
@@ -143,7 +144,7 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 		return
 	}
 	if v == nil {
-		v = &vertex{id: id, column: column, command: cmd, state: undecided}
+		v = &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided}
 		g.addVertex(v)
 	}
 	v.deps, v.state = deps, queued

@@ -133,7 +133,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				break
 			}
 			f.slot = w.id.Slot
-			if w == v || !v.command.Footprint.Interferes(w.command.Footprint) {
+			if w == v || !v.footprint.Interferes(&w.footprint) {
 				continue
 			}
 			if w.state != visiting {

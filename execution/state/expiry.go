@@ -103,7 +103,7 @@ func (s *State) Expire(m execution.StateMachine, footprint epaxos.Footprint, tim
 }
 
 func (v *view) expire(t *wire.Timer) error {
-	if v.expirer == nil || !v.checkAccess(t.Key, accessWrite) {
+	if v.expirer == nil || !v.checkAccess(t.Key, epaxos.Write) {
 		return nil
 	}
 	c, err := v.state.load(epaxos.SpaceState, t.Key)

@@ -23,14 +23,14 @@ func attachedKey(lease epaxos.SessionID, key string) string {
 
 // Attach implements execution.View.
 func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
-	if !v.checkAccess(key, accessWrite) {
+	if !v.checkAccess(key, epaxos.Write) {
 		return execution.LeaseGone
 	}
 	if _, implements := v.machine.(execution.Leaser); !implements {
 		v.err = fmt.Errorf("attach key %q: the state machine cannot end a lease", key)
 		return execution.LeaseGone
 	}
-	if !v.permits(epaxos.SpaceSession, lease.Key(), accessWrite) {
+	if !v.index.Allows(epaxos.Write, epaxos.SpaceSession, lease.Key()) {
 		v.err = fmt.Errorf("attach key %q to lease %v: %w", key, lease, ErrFootprint)
 		return execution.LeaseGone
 	}
@@ -152,7 +152,7 @@ func (o *sessionOperation) end() (ended bool, err error) {
 	}
 	o.view.open(o.machine, o.footprint)
 	for _, key := range keys {
-		if !o.view.permits(epaxos.SpaceState, key, accessWrite) {
+		if !o.view.index.Allows(epaxos.Write, epaxos.SpaceState, key) {
 			return false, o.view.close()
 		}
 	}
@@ -181,7 +181,7 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 	}
 	o.view.open(o.machine, o.footprint)
 	for _, key := range keys {
-		if o.view.permits(epaxos.SpaceState, key, accessRead) {
+		if o.view.index.Allows(epaxos.Read, epaxos.SpaceState, key) {
 			_, isAttached, err := o.checkAttached(key)
 			if err != nil {
 				return nil, err

@@ -75,3 +75,16 @@ func (u Unsaved) usedBy(footprint epaxos.Footprint) []bool {
 	}
 	return used
 }
+
+func covers(a *epaxos.Access, space epaxos.Space, key string) bool {
+	switch {
+	case a.Mode == epaxos.Everything:
+		return true
+	case a.Space != space:
+		return false
+	case !a.Range:
+		return a.Key == key
+	default:
+		return a.Key <= key && (a.End == "" || key < a.End)
+	}
+}

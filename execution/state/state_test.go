@@ -172,7 +172,7 @@ func TestQueryReturnsTombstones(t *testing.T) {
 func TestFootprintIsEnforced(t *testing.T) {
 	const write, read = epaxos.Write, epaxos.Read
 	many := accesses(write, "k")
-	for i := range 2 * linearSearchMax {
+	for i := range 100 { // enough for a binary search
 		many = append(many, epaxos.Access{Mode: read, Key: fmt.Sprintf("many-%d", i)})
 	}
 	ranged := append(many[:len(many):len(many)], epaxos.Access{Mode: write, Range: true, Key: "r", End: "s"})

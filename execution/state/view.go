@@ -21,7 +21,7 @@ type view struct {
 	machine                execution.StateMachine
 	expirer                execution.Expirer // machine as an Expirer; nil if its keys cannot expire
 	footprint              epaxos.Footprint
-	sortedKeys, ranges     epaxos.Footprint // the two results of SortedKeys, if the footprint is large
+	index                  epaxos.FootprintIndex // of footprint
 	budgetBytes, usedBytes int
 	scannedKeys            int // keys that the scans of this request have visited, see smallScanKeysMax
 	hasScanned             bool
@@ -30,17 +30,14 @@ type view struct {
 
 var _ execution.View = (*view)(nil)
 
-// linearSearchMax is the size up to which a linear search through the footprint is faster than sorting it.
-const linearSearchMax = 16
-
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
 	v.machine, v.budgetBytes, v.usedBytes, v.scannedKeys, v.hasScanned = m, math.MaxInt, 0, 0, false
 	v.expirer, _ = m.(execution.Expirer)
 	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
 	v.footprint, v.err = footprint, nil
-	if !same && len(footprint) > linearSearchMax {
-		v.sortedKeys, v.ranges = footprint.SortedKeys()
+	if !same {
+		v.index = footprint.Index()
 	}
 }
 
@@ -53,7 +50,7 @@ func (v *view) close() error {
 var errViewClosed = errors.New("execution: view used after Apply returned")
 
 func (v *view) Get(key string) (value []byte, found bool) {
-	c := v.load(key, accessRead)
+	c := v.load(key, epaxos.Read)
 	if c == nil {
 		return nil, false
 	}
@@ -62,7 +59,7 @@ func (v *view) Get(key string) (value []byte, found bool) {
 }
 
 func (v *view) Head(key string) (head []byte, size int, found bool) {
-	switch c := v.load(key, accessRead); {
+	switch c := v.load(key, epaxos.Read); {
 	case c == nil:
 		return nil, 0, false
 	case c.found:
@@ -74,8 +71,8 @@ func (v *view) Head(key string) (head []byte, size int, found bool) {
 }
 
 // load checks and charges an access to a key, and returns its entry. It returns nil after an error.
-func (v *view) load(key string, a accessKind) (c *cacheEntry) {
-	if v.checkAccess(key, a) {
+func (v *view) load(key string, mode epaxos.Mode) (c *cacheEntry) {
+	if v.checkAccess(key, mode) {
 		v.charge(len(key))
 		v.state.work++
 		c, v.err = v.state.load(epaxos.SpaceState, key)
@@ -94,7 +91,7 @@ func (v *view) valueOf(key string, c *cacheEntry) (value []byte, found bool) {
 }
 
 func (v *view) Put(key string, value []byte) {
-	if v.checkAccess(key, accessWrite) {
+	if v.checkAccess(key, epaxos.Write) {
 		v.chargeOutput(key, value)
 		v.state.recordChange(key, execution.ChangePut, value)
 		v.err = cmp.Or(v.updateTimer(key, value), v.state.setValue(key, value))
@@ -102,7 +99,7 @@ func (v *view) Put(key string, value []byte) {
 }
 
 func (v *view) Delete(key string) {
-	if v.checkAccess(key, accessWrite) {
+	if v.checkAccess(key, epaxos.Write) {
 		v.chargeOutput(key, nil)
 		v.err = cmp.Or(v.updateTimer(key, nil), v.state.removeTombstone(key))
 		v.state.Delete(epaxos.SpaceState, key)
@@ -110,7 +107,7 @@ func (v *view) Delete(key string) {
 }
 
 func (v *view) DeleteWithTombstone(key string, tombstone []byte) {
-	if v.checkAccess(key, accessWrite) {
+	if v.checkAccess(key, epaxos.Write) {
 		v.chargeOutput(key, tombstone)
 		v.state.recordChange(key, execution.ChangePut, tombstone)
 		v.err = cmp.Or(v.updateTimer(key, nil), v.state.deleteWithTombstone(key, tombstone))
@@ -120,7 +117,7 @@ func (v *view) DeleteWithTombstone(key string, tombstone []byte) {
 // Merge implements execution.View. Only the key and the operand count towards the budget. The size of the value depends
 // on the order of the merges, so replicas would count it differently (rule X7).
 func (v *view) Merge(key string, operand []byte) (ok bool) {
-	c := v.load(key, accessMerge)
+	c := v.load(key, epaxos.Add)
 	if c == nil {
 		return false
 	}
@@ -189,7 +186,7 @@ func (v *view) permitsScan(from, to string) bool {
 		switch a := &v.footprint[i]; {
 		case a.Mode == epaxos.Everything:
 			return true
-		case !a.Range || a.Space != epaxos.SpaceState || !accessRead.allowedBy(a.Mode):
+		case !a.Range || a.Space != epaxos.SpaceState || a.Mode == epaxos.Add:
 		case a.Key <= from && (a.End == "" || to != "" && to <= a.End):
 			return true
 		}
@@ -197,69 +194,16 @@ func (v *view) permitsScan(from, to string) bool {
 	return false
 }
 
-// accessKind says whether a request reads a key, writes it or merges into it.
-type accessKind uint8
-
-const (
-	accessRead accessKind = iota
-	accessWrite
-	accessMerge
-)
-
-var accessKindNames = [...]string{accessRead: "read of", accessWrite: "write to", accessMerge: "merge into"}
-
-// allowedBy reports whether a mode allows an access. A request must not read a key that other requests may be adding
-// to, because additions are executed in different orders.
-func (a accessKind) allowedBy(mode epaxos.Mode) bool {
-	switch mode {
-	case epaxos.Read:
-		return a == accessRead
-	case epaxos.Add:
-		return a == accessMerge
-	default:
-		return true
-	}
-}
+var accessNames = [...]string{epaxos.Read: "read of", epaxos.Write: "write to", epaxos.Add: "merge into"}
 
 // checkAccess reports whether the footprint allows an access. If not, it sets v.err.
-func (v *view) checkAccess(key string, a accessKind) bool {
+func (v *view) checkAccess(key string, mode epaxos.Mode) bool {
 	if v.err != nil {
 		return false
 	}
-	if v.permits(epaxos.SpaceState, key, a) {
+	if v.index.Allows(mode, epaxos.SpaceState, key) {
 		return true
 	}
-	v.err = fmt.Errorf("%s key %q: %w", accessKindNames[a], key, ErrFootprint)
+	v.err = fmt.Errorf("%s key %q: %w", accessNames[mode], key, ErrFootprint)
 	return false
-}
-
-func (v *view) permits(space epaxos.Space, key string, kind accessKind) bool {
-	candidates := v.footprint
-	if len(v.footprint) > linearSearchMax {
-		for at := v.sortedKeys.SearchKey(space, key); at < len(v.sortedKeys) && covers(&v.sortedKeys[at], space, key); at++ {
-			if kind.allowedBy(v.sortedKeys[at].Mode) {
-				return true
-			}
-		}
-		candidates = v.ranges
-	}
-	for i := range candidates {
-		if a := &candidates[i]; covers(a, space, key) && kind.allowedBy(a.Mode) {
-			return true
-		}
-	}
-	return false
-}
-
-func covers(a *epaxos.Access, space epaxos.Space, key string) bool {
-	switch {
-	case a.Mode == epaxos.Everything:
-		return true
-	case a.Space != space:
-		return false
-	case !a.Range:
-		return a.Key == key
-	default:
-		return a.Key <= key && (a.End == "" || key < a.End)
-	}
 }

@@ -1,0 +1,118 @@
+package epaxos
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"strings"
+)
+
+// linearSearchMax is the size of a footprint up to which a linear search is faster than a binary one.
+const linearSearchMax = 16
+
+// FootprintIndex searches a footprint in logarithmic time for each access, however its keys and ranges overlap. It
+// sorts a large footprint when it is first searched. It is not safe for concurrent use.
+type FootprintIndex struct {
+	footprint Footprint
+	// sorted is ordered by compareAccesses, and lacks the accesses that another one of their mode includes. So the ends
+	// ascend like the keys, and only the last access that begins before a key can reach it. It is nil until it is needed.
+	sorted        []*Access
+	hasEverything bool // valid once sorted is set
+}
+
+// Index returns an index of the footprint. It takes constant time.
+func (f Footprint) Index() FootprintIndex { return FootprintIndex{footprint: f} }
+
+// Interferes is Footprint.Interferes for repeated comparisons.
+func (x *FootprintIndex) Interferes(other *FootprintIndex) bool {
+	if len(x.footprint) < len(other.footprint) {
+		x, other = other, x
+	}
+	for i := range other.footprint {
+		if x.interferesWith(&other.footprint[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+func (x *FootprintIndex) interferesWith(a *Access) bool {
+	if len(x.footprint) <= linearSearchMax {
+		return x.footprint.interferesWith(a)
+	}
+	if x.build(); x.hasEverything || a.Mode == Everything {
+		return true
+	}
+	for mode := Read; mode < Everything; mode++ {
+		if !mode.CommutesWith(a.Mode) && x.overlaps(mode, a) {
+			return true
+		}
+	}
+	return false
+}
+
+// Allows reports whether the footprint lets a command use a key in a mode. Write and Everything allow all modes. Add
+// does not allow Read, because replicas execute additions in different orders.
+func (x *FootprintIndex) Allows(mode Mode, space Space, key string) bool {
+	a := &Access{Space: space, Key: key}
+	if len(x.footprint) > linearSearchMax {
+		x.build()
+		return x.hasEverything || x.overlaps(Write, a) || mode != Write && x.overlaps(mode, a)
+	}
+	for i := range x.footprint {
+		b := &x.footprint[i]
+		if b.Mode == Everything || (b.Mode == mode || b.Mode == Write) && b.Space == space && b.overlaps(a) {
+			return true
+		}
+	}
+	return false
+}
+
+// overlaps reports whether an access of the given mode has a key in common with a. The index must be built.
+func (x *FootprintIndex) overlaps(mode Mode, a *Access) bool {
+	after := sort.Search(len(x.sorted), func(i int) bool {
+		switch b := x.sorted[i]; {
+		case b.Space != a.Space:
+			return b.Space > a.Space
+		case b.Mode != mode:
+			return b.Mode > mode
+		case a.Range:
+			return a.End != "" && b.Key >= a.End
+		default:
+			return b.Key > a.Key
+		}
+	})
+	if after == 0 {
+		return false
+	}
+	last := x.sorted[after-1]
+	return last.Space == a.Space && last.Mode == mode && last.overlaps(a)
+}
+
+func (x *FootprintIndex) build() {
+	if x.sorted != nil {
+		return
+	}
+	all := make([]*Access, 0, len(x.footprint))
+	for i := range x.footprint {
+		switch a := &x.footprint[i]; {
+		case a.Mode == Everything:
+			x.hasEverything = true
+		case !a.Range || !a.isEmpty():
+			all = append(all, a)
+		}
+	}
+	slices.SortFunc(all, compareAccesses)
+	var last *Access
+	x.sorted = slices.DeleteFunc(all, func(a *Access) bool {
+		if last != nil && last.Space == a.Space && last.Mode == a.Mode && last.Range && last.includes(a) {
+			return true
+		}
+		last = a
+		return false
+	})
+}
+
+func compareAccesses(a, b *Access) int {
+	return cmp.Or(cmp.Compare(a.Space, b.Space), cmp.Compare(a.Mode, b.Mode), strings.Compare(a.Key, b.Key))
+}
