@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -166,6 +167,7 @@ type undoLog struct {
 	active       bool
 	writes       []undoEntry
 	usageChanges []usageChange
+	leases       []leaseChange
 	timers       []wire.Timer // changed timers, which are reported if the request is not undone
 
 	dirtyCountBefore, pendingBytesBefore, changeCountBefore int
@@ -176,6 +178,13 @@ type undoEntry struct {
 	entry        *cacheEntry
 	value        []byte
 	found, dirty bool
+}
+
+// leaseChange holds a cached lease from before a key was attached to it. A request changes nothing else in a window.
+// Dropping the window instead would let a user make each request read a thousand records that no budget counts.
+type leaseChange struct {
+	window  *recordWindow
+	session wire.Session
 }
 
 func (s *State) beginUndo() {
@@ -200,10 +209,9 @@ func (s *State) rollBack() {
 		if !c.dirty && !c.saving { // the store has the old value of the key, so the entry can go
 			delete(s.entries, c.key)
 		}
-		if epaxos.Space(c.key[0]) == epaxos.SpaceSession {
-			id, _ := epaxos.ParseSessionKey(c.key[1:])
-			delete(s.windows, id)
-		}
+	}
+	for _, l := range slices.Backward(u.leases) {
+		l.window.session = l.session
 	}
 	for _, c := range u.usageChanges {
 		c.counter.bytes -= c.bytes
@@ -220,5 +228,7 @@ func (u *undoLog) reset() {
 	clear(u.writes)
 	clear(u.usageChanges)
 	clear(u.timers)
+	clear(u.leases)
+	u.leases = u.leases[:0]
 	u.active, u.writes, u.usageChanges, u.timers = false, u.writes[:0], u.usageChanges[:0], u.timers[:0]
 }

@@ -148,6 +148,21 @@ func TestRequestOverBudgetIsUndone(t *testing.T) {
 	}
 }
 
+// Loading a window reads all records of the session, and no budget pays for that.
+func TestUndoneRequestKeepsTheWindowOfItsLease(t *testing.T) {
+	b := newBudgetTest(t)
+	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
+	r := b.do(0, 0, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		{Kind: wire.OpPut, Key: []byte("new"), Lease: budgetLease}, {Kind: wire.OpGet, Key: []byte("big0")},
+	}})
+	require.Equal(t, state.Deferred, r.Status)
+	before := b.Work()
+	_, err := b.IsRecorded(&epaxos.Request{Session: budgetLease, Number: 1})
+	require.NoError(t, err)
+	require.Equal(t, before, b.Work(), "violation of boundedness: the window was loaded again")
+	require.NoError(t, b.CheckWindows([]epaxos.SessionID{budgetLease}))
+}
+
 // Rules X12 and O2: the third attempt is the last, and its failure is final for all copies.
 func TestBudgetGrowsUntilTheRequestFails(t *testing.T) {
 	b := newBudgetTest(t)

@@ -55,6 +55,9 @@ func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, e
 	if lease.KeyCount > wire.LeaseKeysMax || lease.KeyBytes > wire.LeaseBytesMax {
 		return execution.LeaseFull, nil
 	}
+	if w := s.windows[id]; w != nil && s.undo.active {
+		s.undo.leases = append(s.undo.leases, leaseChange{w, w.session})
+	}
 	s.Put(epaxos.SpaceSession, attachedKey(id, key), nil)
 	s.putSession(id, &lease)
 	return execution.Attached, nil
