@@ -46,8 +46,8 @@ const SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
 // at every replica and for every page, and do not wait for other commands. It is safe for concurrent use.
 //
 // A replica drops the snapshot when its TTL has passed, when the replica is restarted or installs a state transfer,
-// when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. Unless the user is an
-// administrator, it also drops it when the later versions of one key take 256 MiB or a sixteenth of its memory. Reads
+// when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. It also drops it when
+// the later versions of one key take a sixteenth of its memory, or a quarter if the user is an administrator. Reads
 // succeed as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
 //
 // A Snapshot can be used as a ReadOption.
