@@ -228,7 +228,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		cacheBytes:   share(state.CacheBytesDefault, 16),
 		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
 		timerBytes:   share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
-		clientBytes:  max(share(clientBytesMax, 8), 2*PayloadBytesMax),
+		clientBytes:  max(share(clientBytesMax, 16), 2*PayloadBytesMax),
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
