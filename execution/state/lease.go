@@ -172,7 +172,7 @@ func (o *sessionOperation) end() (ended bool, err error) {
 	if err := o.view.close(); err != nil {
 		return false, err
 	}
-	return true, o.dropSession(o.id)
+	return true, o.dropSession(o.id, o.session.Floor)
 }
 
 // inspect returns the attached keys. Keys that are no longer attached are removed from the list, provided that they

@@ -378,15 +378,19 @@ func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64
 	}
 }
 
-// dropSession deletes a session and all its records. Since their keys are adjacent, a single scan is cheaper than a
-// thousand reads.
-func (s *State) dropSession(id epaxos.SessionID) error {
-	var keys []string
-	end := recordKey(id, math.MaxUint64) + "\x00"
-	err := s.scanHeads(epaxos.SpaceSession, id.Key(), end, func(e scanEntry) bool {
+// dropSession deletes a session and all its records. Scanning them is cheaper than a thousand reads. The scans begin at
+// the floor, because the store may still have to skip millions of deleted records below it.
+func (s *State) dropSession(id epaxos.SessionID, floor uint64) error {
+	keys := []string{id.Key()}
+	collect := func(e scanEntry) bool {
 		keys = append(keys, e.key)
 		return true
-	})
+	}
+	end := floor + SessionWindow
+	err := errors.Join(
+		s.scanHeads(epaxos.SpaceSession, recordKey(id, floor), recordKey(id, end), collect),
+		s.scanHeads(epaxos.SpaceSession, packKey(id, floor), packKey(id, end+recordsPerPack-1), collect),
+	)
 	for _, key := range keys {
 		s.Delete(epaxos.SpaceSession, key)
 	}
