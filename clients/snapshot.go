@@ -59,7 +59,10 @@ type Snapshot struct {
 // CreateSnapshot creates a snapshot that each replica keeps for ttl, from 1 ms to SnapshotTTLMax. A replica can have at
 // most 16 snapshots, and old values stay on its disk as long as a snapshot needs them.
 //
-// It takes as long to create a snapshot as to execute a command that interferes with all commands in flight, and
+// Unless the user is an administrator, the snapshot only contains the keys that the user may read at that moment.
+// Reading other keys from it returns ErrSnapshotGone, even for those who have the right to.
+//
+// It takes as long to create a snapshot as to execute a command that interferes with all writes of its keys, and
 // requires one sync on each replica. Thus, create one per report, not one per read.
 func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapshot, error) {
 	if err := checkSnapshotTTL(ttl); err != nil {

@@ -1,5 +1,7 @@
 package epaxos
 
+import "slices"
+
 // Mode specifies how a command uses a key or range.
 type Mode uint8
 
@@ -113,6 +115,17 @@ func (f Footprint) Interferes(other Footprint) bool {
 		}
 	}
 	return false
+}
+
+// Includes reports whether each access of another footprint is within one range of this one, whatever their modes.
+func (f Footprint) Includes(other Footprint) bool {
+	for i := range other {
+		b := &other[i]
+		if !slices.ContainsFunc(f, func(a Access) bool { return a.Range && a.Space == b.Space && a.includes(b) }) {
+			return false
+		}
+	}
+	return true
 }
 
 func (f Footprint) interferesWith(a *Access) bool {

@@ -191,7 +191,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.HasNoRights()):
 		return state.Result{Status: state.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
-		n.snapshots.AddPending(v.ID, user, c.TTLMillis)
+		n.snapshots.AddPending(v.ID, user, v.Command.Footprint, c.TTLMillis)
 		return state.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{HistoryID: n.members.HistoryID, Instance: v.ID}),
 		}

@@ -100,18 +100,32 @@ func (n *Node) proposeNow(id epaxos.ProposalID, request epaxos.Request, f epaxos
 	if err := n.admitRequest(&request, f); err != nil {
 		return err
 	}
-	if request.Number == 0 && !request.Session.IsZero() {
-		var err error
-		if f, err = n.state.OperationFootprint(&request); err != nil {
-			n.fatalErr = err
-			return err
-		}
+	f, err := n.currentFootprint(&request, f)
+	if err != nil {
+		n.fatalErr = err
+		return err
 	}
 	if err := n.sessions.AdmitRecord(&request); err != nil {
 		return err
 	}
 	request.UnixMillis = n.agreedUnixMillis()
 	return n.core.Propose(n.now, id, request, f)
+}
+
+// currentFootprint returns f, unless the footprint of the request depends on the state.
+func (n *Node) currentFootprint(request *epaxos.Request, f epaxos.Footprint) (epaxos.Footprint, error) {
+	switch {
+	case request.Number == 0 && !request.Session.IsZero():
+		return n.state.OperationFootprint(request)
+	case createsSnapshot(request, f):
+		u, err := n.state.User(request.User)
+		if err != nil || u.Admin {
+			return f, err
+		}
+		return snapshotFootprint(u), nil
+	default:
+		return f, nil
+	}
 }
 
 // internalProposal marks proposals that are made by the node itself. There is no client that is waiting for their

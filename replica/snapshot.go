@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -21,6 +22,16 @@ func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 	}
 	c, err := wire.DecodeControl(request.Payload)
 	return err == nil && c.Kind == wire.ControlSnapshot
+}
+
+// snapshotFootprint returns the footprint of a restricted user's snapshot: a read of the user's prefixes. If it
+// interfered with everything, all other users would wait for the commands of this one (rule Q5).
+func snapshotFootprint(u *wire.User) epaxos.Footprint {
+	f := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceControl}}
+	for _, prefix := range slices.Concat(u.Read, u.Write) {
+		f = append(f, epaxos.Access{Mode: epaxos.Read, Range: true, Key: prefix, End: wire.PrefixEnd(prefix)})
+	}
+	return f
 }
 
 // ExtendSnapshot keeps a snapshot for at least ttl from now, or drops it if ttl is 0. It returns an error if this
@@ -54,6 +65,9 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 	group, _, pinned := n.snapshots.Lookup(r.Snapshot)
 	switch {
 	case pinned:
+		if answer.SnapshotErr = n.snapshots.CheckContains(r.Snapshot, r.Footprint); answer.SnapshotErr != nil {
+			break
+		}
 		if answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group); answer.SnapshotErr != nil {
 			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
 				n.fatalErr = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)

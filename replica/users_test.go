@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/snapshots"
 )
 
@@ -183,4 +184,36 @@ func TestRevokedCertificate(t *testing.T) {
 			t.Errorf("certificate of second %d: statuses %d and %d, want %d", issued, a, b, want)
 		}
 	}
+}
+
+// Rule Q5: the snapshot of a restricted user does not interfere with other keys, so it must not show them.
+func TestSnapshotOfAUserOnlyCoversItsPrefixes(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.setUser(wire.User{Name: "shop", Read: []string{"r/"}, Write: []string{"w/"}})
+	var proposed epaxos.Footprint
+	c.drop = func(e epaxos.Envelope) bool {
+		if m, ok := e.Message.(epaxos.PreAccept); ok {
+			proposed = m.Command.Footprint
+		}
+		return false
+	}
+	control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 60_000}
+	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "shop"}, control.Footprint())
+	c.runFor(100 * time.Millisecond)
+	for key, covered := range map[string]bool{"r/1": true, "w/1": true, "other": false} {
+		require.Equal(t, covered, proposed.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}}),
+			"violation of order: %s", key)
+		c.lastProposal++
+		require.NoError(t, c.nodes[1].Read(c.now, replica.Read{
+			Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: c.snapshotID(id),
+			Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: key}},
+		}))
+		c.runFor(0)
+		answer := c.mustAnswer(c.lastProposal)
+		if require.Equal(t, covered, answer.SnapshotErr == nil, "violation of order: %s", key); covered {
+			answer.Snapshot.Close()
+		}
+	}
+	_, err := c.stateAtSnapshot(0, c.snapshotID(id))
+	require.ErrorIs(t, err, snapshots.ErrGone, "violation of order: a backup from the snapshot of a user")
 }

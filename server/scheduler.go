@@ -55,7 +55,7 @@ const (
 	commandLifetime = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
-	// snapshotInterval is the time between two snapshots of a restricted user. Each stops all other commands and forces a
+	// snapshotInterval is the time between two snapshots of a restricted user. Each forces a
 	// save, which adds a version of each changed key to the states that are kept.
 	snapshotInterval = 100 * time.Millisecond
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the

@@ -49,7 +49,8 @@ const FloorBytesMax = 1 << 10
 
 // Footprint returns the footprint of the request. It interferes with all commands, so that the request has the same
 // place in the execution order everywhere. There are two exceptions. ControlCollectTombstones just interferes with
-// other collections, because it has no visible effect. ControlExpire writes its keys.
+// other collections, because it has no visible effect. ControlExpire writes its keys. The replica that proposes the
+// snapshot of a restricted user narrows its footprint (rule Q5).
 func (c *Control) Footprint() epaxos.Footprint {
 	space := epaxos.SpaceControl
 	switch c.Kind {

@@ -1,6 +1,6 @@
 // Package snapshots keeps earlier states of a replica readable. A snapshot is a command that interferes with all
-// others, so it identifies a single state. Each replica that executes it pins this state in its store for some time
-// (rules Q5 to Q7 in docs/protocol.md).
+// writes to the keys that its user may read, so it identifies a single state of them. Each replica that executes it
+// pins this state in its store for some time (rules Q5 to Q7 in docs/protocol.md).
 package snapshots
 
 import (
@@ -67,6 +67,7 @@ var (
 	errRevoked      = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
 	errWriteLimit   = fmt.Errorf("%w: too much has been written since", ErrGone)
 	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often for limits.memory", ErrGone)
+	errOtherKeys    = fmt.Errorf("%w: it only contains the keys that its user could read when it was created", ErrGone)
 	errCountLimit   = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
 )
 
@@ -87,7 +88,8 @@ type Registry struct {
 
 type snapshot struct {
 	id              epaxos.InstanceID
-	user            *wire.User // who created it, with the rights at that time
+	user            *wire.User       // who created it, with the rights at that time
+	footprint       epaxos.Footprint // of its command; replicas may differ in all other keys
 	logGroup        uint64
 	ttl             time.Duration
 	expiresAt       time.Duration
@@ -95,6 +97,9 @@ type snapshot struct {
 	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
 	versionsAtPin   uint64 // the reading of Registry.versions when the snapshot was made
 }
+
+// isComplete reports whether the snapshot contains all keys, including those of the service.
+func (s *snapshot) isComplete() bool { return s.footprint[0].Mode == epaxos.Everything }
 
 type droppedSnapshot struct {
 	id     epaxos.InstanceID
@@ -118,6 +123,15 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 		return 0, "", false
 	}
 	return r.pinnedSnapshots[i].logGroup, r.pinnedSnapshots[i].user.Name, true
+}
+
+// CheckContains returns an error unless a pinned snapshot contains the keys of a read. An empty footprint stands for the
+// whole state.
+func (r *Registry) CheckContains(id epaxos.InstanceID, read epaxos.Footprint) error {
+	if s := &r.pinnedSnapshots[r.find(id)]; !s.isComplete() && (len(read) == 0 || !s.footprint.Includes(read)) {
+		return errOtherKeys
+	}
+	return nil
 }
 
 // Checksum returns the checksum of the state at the last snapshot of an administrator.
@@ -166,8 +180,8 @@ func (r *Registry) Admit(u *wire.User) error {
 }
 
 // AddPending records an executed snapshot. The caller must save the state and then call PinPending.
-func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, ttl uint64) {
-	s := snapshot{id: id, user: user}
+func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, footprint epaxos.Footprint, ttl uint64) {
+	s := snapshot{id: id, user: user, footprint: footprint}
 	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMillisMax)) * time.Millisecond
 	if n := len(r.pending); n > 0 && r.pending[n-1].id == id { // one command has several snapshot requests
 		r.pending[n-1].ttl = max(r.pending[n-1].ttl, s.ttl)
@@ -239,10 +253,11 @@ func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Dura
 }
 
 // PinPending keeps the state that was just saved, for the snapshot that was executed last. It is the same state on all
-// replicas, because a snapshot interferes with every other command.
+// replicas within the footprint of the snapshot.
 func (r *Registry) PinPending(now time.Duration) {
 	for _, s := range r.pending {
-		if s.user.Admin { // only for an administrator: others could keep replacing the checksum before it is compared
+		// Only for an administrator: others could keep replacing the checksum before it is compared.
+		if s.user.Admin && s.isComplete() {
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
 		if r.Admit(s.user) != nil { // check the limit again: many may have been proposed before the first was pinned
