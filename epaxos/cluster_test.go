@@ -311,15 +311,13 @@ func (c *cluster) execute(i int, ready epaxos.Ready) {
 		s.waitChecker.decided[d.ID] = d
 		s.graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	for component := s.graph.PopComponent(); component != nil; component = s.graph.PopComponent() {
-		for _, v := range component {
-			s.executionOrder = append(s.executionOrder, v.ID)
-			for _, request := range v.Command.Requests {
-				if s.applied[request.Number] {
-					c.failf("once", "r%d executes request %d again, in %v", c.members.Voters[i], request.Number, v.ID)
-				}
-				s.applied[request.Number] = true
+	for v := s.graph.Pop(); v != nil; v = s.graph.Pop() {
+		s.executionOrder = append(s.executionOrder, v.ID)
+		for _, request := range v.Command.Requests {
+			if s.applied[request.Number] {
+				c.failf("once", "r%d executes request %d again, in %v", c.members.Voters[i], request.Number, v.ID)
 			}
+			s.applied[request.Number] = true
 		}
 	}
 	executed := s.graph.TakeExecuted()

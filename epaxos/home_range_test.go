@@ -159,15 +159,13 @@ func (w *orderedWAN) executeInOrder(i int, ready epaxos.Ready) {
 	for _, d := range ready.Committed {
 		order.Commit(d.ID, d.Command, d.Deps)
 	}
-	for component := order.PopComponent(); component != nil; component = order.PopComponent() {
-		w.componentMax = max(w.componentMax, len(component))
-		for _, v := range component {
-			for _, f := range r.TakeForwarded(v.ID, v.Command, func(int) bool { return false }) {
-				w.answer(f.Proposal)
-			}
-			if int(v.ID.Replica) == i+1 {
-				w.answer(w.led[v.ID]...)
-			}
+	for v := order.Pop(); v != nil; v = order.Pop() {
+		w.componentMax = max(w.componentMax, v.ComponentSize)
+		for _, f := range r.TakeForwarded(v.ID, v.Command, func(int) bool { return false }) {
+			w.answer(f.Proposal)
+		}
+		if int(v.ID.Replica) == i+1 {
+			w.answer(w.led[v.ID]...)
 		}
 	}
 	r.Executed(w.now, order.TakeExecuted())

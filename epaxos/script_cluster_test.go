@@ -214,7 +214,11 @@ func (p *scriptedCluster) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
 		p.decided[d.ID] = d
 		a.graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	for component := a.graph.PopComponent(); component != nil; component = a.graph.PopComponent() {
+	for first := a.graph.Pop(); first != nil; first = a.graph.Pop() {
+		component := []graph.Vertex{*first}
+		for len(component) < first.ComponentSize {
+			component = append(component, *a.graph.Pop())
+		}
 		p.printf("r%d executes %s", id, formatComponent(component))
 		p.checkComponentSize(component)
 		for _, v := range component {

@@ -87,7 +87,7 @@ func (c *instantCluster) processReady(i int) {
 			c.tookFastPath[l.ID] = l.Fast
 		}
 		c.reads = append(c.reads, ready.Reads...)
-		for g.PopComponent() != nil { // nothing is applied
+		for g.Pop() != nil { // nothing is applied
 		}
 		r.Executed(c.now, g.TakeExecuted())
 		r.NoteExecutedDurably(g.Executed())

@@ -92,5 +92,6 @@ type Core interface {
 // Config.WrapCore returns something else.
 type Order interface {
 	Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies)
+	Peek() *graph.Vertex
 	Pop() *graph.Vertex
 }

@@ -3,6 +3,7 @@ package replica_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -347,4 +348,52 @@ func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
 	read := c.read(4, "k", wire.Stale, wire.ReadToken{})
 	c.runFor(0)
 	require.Equal(t, "123", c.resultValue(read), "violation of order: the rest of the component was sorted again")
+}
+
+// stuckScanStore pretends that scans skip an endless run of deleted keys, as long as stuck is set.
+type stuckScanStore struct {
+	storage.Store
+	stuck bool
+}
+
+func (s *stuckScanStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
+	if s.stuck {
+		return append(slices.Clone(from), 0), nil
+	}
+	return nil, s.ScanHeads(from, to, visit)
+}
+
+// Rule X14: while a scan takes many turns, only the commands that interfere with it wait.
+func TestLongScanOnlyDelaysItsKeys(t *testing.T) {
+	c := newTestCluster(t, 1)
+	store := &stuckScanStore{Store: c.stores[0], stuck: true}
+	c.configs[0].Store = store
+	c.start(0)
+	c.runFor(time.Second)
+	propose := func(user string, op wire.Op) epaxos.ProposalID {
+		payload := wire.AppendOp(nil, &op)
+		f, _ := kv.Machine{}.Footprint(payload)
+		c.lastProposal++
+		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload, User: user}, f))
+		for range 3 { // runFor would not return while the node is busy
+			_, err := c.nodes[0].Save(c.now)
+			require.NoError(t, err)
+			answers, err := c.nodes[0].Execute(c.now)
+			require.NoError(t, err)
+			for _, a := range answers {
+				c.answers[a.Proposal] = a
+			}
+		}
+		return c.lastProposal
+	}
+	scan := propose("", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a"), End: []byte("b")})
+	inside := propose(wire.FirstUser, wire.Op{Kind: wire.OpPut, Key: []byte("a1")})
+	outside := propose(wire.FirstUser, wire.Op{Kind: wire.OpPut, Key: []byte("b1")})
+	require.Contains(t, c.answers, outside, "violation of progress")
+	require.NotContains(t, c.answers, inside, "violation of order")
+	require.NotContains(t, c.answers, scan)
+	store.stuck = false
+	c.runFor(time.Second)
+	c.mustAnswer(scan)
+	c.mustAnswer(inside)
 }

@@ -78,15 +78,12 @@ func (e *epoch) executedPrefix() epaxos.Dependencies {
 	return e.graph.Executed()
 }
 
-// restOfComponent returns what is left of a partly executed component.
-func (e *epoch) restOfComponent() (rest []epaxos.InstanceID) {
+// restOfComponents returns what is left of the partly executed components.
+func (e *epoch) restOfComponents() []epaxos.InstanceID {
 	if e.graph == nil {
 		return nil
 	}
-	for _, v := range e.graph.RestOfComponent() {
-		rest = append(rest, v.ID)
-	}
-	return rest
+	return e.graph.RestOfComponents()
 }
 
 func (e *epoch) executedAbovePrefix() []epaxos.InstanceID {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -119,32 +120,43 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if n.workLeft = b.exhausted(); n.workLeft {
 			break
 		}
-		v := n.order.Pop()
+		v := n.order.Peek()
 		if v == nil {
 			break
 		}
 		first, saveTimeBefore := len(answers), n.saveTime()
-		if answers, err = n.executeCommand(v, answers); err != nil {
+		answers, err = n.executeCommand(v, answers)
+		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
+		if n.workLeft = errors.Is(err, state.ErrInterrupted); n.workLeft {
+			break
+		}
+		if err != nil {
 			return answers, err
 		}
 		b.charge(answers[first:])
-		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
 		}
 		b.lap() // its save is mainly for the writes of others
 	}
+	if n.workLeft {
+		n.graph.Yield()
+	}
 	return answers, nil
 }
 
-// executeCommand applies one command.
+// executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	workBefore := n.state.Work()
 	results, err := n.apply(v)
+	if errors.Is(err, state.ErrInterrupted) {
+		return answers, err
+	}
 	if err != nil {
 		n.fatalErr = fmt.Errorf("execute %v: %w", v.ID, err)
 		return nil, n.fatalErr
 	}
+	n.order.Pop()
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
 	n.reads.noteExecuted(v.Command.Footprint)
 	if r := v.Command.Requests; len(r) == 1 && r[0].BudgetBytes > 0 {

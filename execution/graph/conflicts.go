@@ -3,9 +3,8 @@ package graph
 import "github.com/epaxos/epaxos/epaxos"
 
 // ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have
-// been executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
-// the size of the footprint and the number of pending commands that access ranges or everything, but not on the number
-// of other commands.
+// been executed. The cost depends on the size of the footprint, and on the number of pending commands that are ordered
+// or access ranges or everything, but not on the number of other commands.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	// This cheap check comes first, because a read that is ahead of this replica repeats the call in every turn.
 	for i := range g.columns {
@@ -32,10 +31,6 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	if isWide(footprint) {
 		return g.wideConflictsExecuted(&index, upTo)
 	}
-	// Commands that are ordered but not executed may interfere, and cannot be found by key any more.
-	if len(g.componentSizes)+len(g.currentComponent) > 0 {
-		return false
-	}
 	for i := range footprint {
 		k := g.keys.find(&footprint[i])
 		if k == nil {
@@ -47,6 +42,19 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 				continue
 			}
 			if t.vertices[t.head].id.Slot <= slotAt(upTo, t.column) {
+				return false
+			}
+		}
+	}
+	return g.orderedConflictsExecuted(&index, upTo)
+}
+
+// orderedConflictsExecuted is ConflictsExecuted for the commands that are ordered, which cannot be found by key any more.
+func (g *Graph) orderedConflictsExecuted(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
+	for _, s := range g.sequences {
+		for i := range s.vertices {
+			v := &s.vertices[i]
+			if column, _ := g.columnOf(v.ID); v.ID.Slot <= slotAt(upTo, column) && v.footprint.Interferes(footprint) {
 				return false
 			}
 		}

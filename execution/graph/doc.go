@@ -7,10 +7,11 @@
 //	for v := g.Pop(); v != nil; v = g.Pop() {
 //		// Execute v, see package state.
 //	}
-//	// Save the writes together with g.TakeExecuted() and g.RestOfComponent().
+//	// Save the writes together with g.TakeExecuted() and g.RestOfComponents().
 //
 // The caller may pause and save between any two commands, even within a component. A command is marked as executed
-// when Pop returns it, so the marks and the writes always match.
+// when Pop returns it, so the marks and the writes always match. A caller that may have to undo a command and try it
+// again executes the result of Peek, and calls Pop afterwards. When it pauses, it calls Yield.
 //
 // # Execution order
 //
@@ -20,6 +21,9 @@
 //
 // Commands may depend on each other. Such a cycle is a strongly connected component of the dependency graph. Components
 // are executed in dependency order, and the commands of a component in the order of their instance IDs.
+//
+// Ordered components wait in sequences, usually one. Yield orders the commands of other users early, and compares their
+// footprints with those that wait. If they do not interfere, they get a sequence of their own, and sequences take turns.
 //
 // The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and mode,
 // and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's algorithm
@@ -39,6 +43,7 @@
 //	    dependencies, and each command only once.
 //	I3  As long as a committed command is pending, Blockers returns at least one instance that it waits for.
 //	I4  Waiting vertices form trees. The root is missing, or is about to be tried again.
+//	I5  Commands in different sequences do not interfere.
 //
 // This package does not use clocks, goroutines, locks or I/O. The caller must fetch or recover the missing instances
 // that Blockers returns.

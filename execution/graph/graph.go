@@ -14,6 +14,10 @@ type Vertex struct {
 	ID      epaxos.InstanceID
 	Command *epaxos.Command
 	Delay   *Delay // nil if it did not have to wait
+	// Position is the number of commands before it in its component, which has ComponentSize in all.
+	Position, ComponentSize int
+
+	footprint *epaxos.FootprintIndex
 }
 
 // Graph determines the execution order of the committed instances of one epoch. Any two interfering commands are in the
@@ -32,11 +36,9 @@ type Graph struct {
 	pendingCount int
 	extraTurns   *share.Pool // the turns that users have got since pendingCount has exceeded fairBacklogMax
 
-	currentComponent []Vertex // the rest of the component that is being executed
-	ready            []Vertex // the ordered components after it
-	componentSizes   []int    // size of each component in ready, starting at index nextComponent
-	nextComponent    int
-	newlyExecuted    []epaxos.InstanceID
+	sequences     []sequence // the ordered commands; the first sequence has its turn
+	newlyOrdered  []Vertex   // what the current search has ordered
+	newlyExecuted []epaxos.InstanceID
 
 	searchID    uint64        // number of the current search; it invalidates what earlier ones stored in vertices
 	path        []searchFrame // the depth-first path of the current search
@@ -54,6 +56,7 @@ type vertex struct {
 	deps              epaxos.Dependencies
 	keys              []*keyEntry  // one entry for each access; nil if wide
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
+	searchUser        string       // its user in Graph.searchQueue
 	state             vertexState
 	wide              bool // whether it accesses a range or everything
 	awaitsUnknownSlot bool // whether it waits for an unknown slot of some column
@@ -77,7 +80,7 @@ const (
 	queued                           // committed, and in Graph.searchQueue
 	visiting                         // on the stack of the current search
 	waiting                          // committed, but a dependency is missing
-	ordered                          // in Graph.ready or Graph.currentComponent
+	ordered                          // in Graph.newlyOrdered or Graph.sequences
 	done                             // executed, or a no-op
 )
 
@@ -166,13 +169,13 @@ const (
 
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
-	user := severalUsers
+	v.searchUser = severalUsers
 	if requests := v.command.Requests; len(requests) > 0 &&
 		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) &&
 		g.takeTurn(requests[0].User) {
-		user = requests[0].User
+		v.searchUser = requests[0].User
 	}
-	g.searchQueue.Push(user, v)
+	g.searchQueue.Push(v.searchUser, v)
 }
 
 // takeTurn reports whether the next command of a user may overtake those of others.
@@ -187,15 +190,29 @@ func (g *Graph) takeTurn(user string) bool {
 	return g.extraTurns.Take(user, false, 1)
 }
 
-// Pop returns the next command to execute and marks it as executed. It returns nil if no command can be executed now.
-// No-ops are never returned.
+// Peek returns the next command to execute, or nil if no command can be executed now. It never returns a no-op. The
+// result stays the same until Pop or Yield is called.
+func (g *Graph) Peek() *Vertex {
+	for len(g.sequences) == 0 {
+		v, ok := g.searchQueue.Pop(func(*vertex) bool { return true })
+		if !ok {
+			return nil
+		}
+		g.orderFrom(v)
+	}
+	return &g.sequences[0].vertices[0]
+}
+
+// Pop returns the result of Peek, and marks it as executed.
 func (g *Graph) Pop() *Vertex {
-	if !g.beginComponent() {
+	v := g.Peek()
+	if v == nil {
 		return nil
 	}
-	v := &g.currentComponent[0]
-	if g.currentComponent = g.currentComponent[1:]; len(g.currentComponent) == 0 {
-		g.currentComponent = nil // an empty slice would keep the commands in memory
+	if s := &g.sequences[0]; len(s.vertices) > 1 {
+		s.vertices = s.vertices[1:]
+	} else {
+		g.sequences = slices.Delete(g.sequences, 0, 1)
 	}
 	column, _ := g.columnOf(v.ID)
 	c := &g.columns[column]
@@ -207,46 +224,28 @@ func (g *Graph) Pop() *Vertex {
 	return v
 }
 
-// PopComponent pops all commands up to the end of a component. The caller owns the slice.
-func (g *Graph) PopComponent() []Vertex {
-	g.beginComponent()
-	component := g.currentComponent
-	for range component {
-		g.Pop()
-	}
-	return component
-}
-
-// beginComponent moves the next component to currentComponent, unless one is being executed. It returns false if there
-// is none.
-func (g *Graph) beginComponent() bool {
-	if len(g.currentComponent) > 0 {
-		return true
-	}
-	for g.nextComponent == len(g.componentSizes) {
-		v, ok := g.searchQueue.Pop(func(*vertex) bool { return true })
-		if !ok {
-			return false
-		}
-		if v.state == queued {
-			g.search(v)
+// RestOfComponents returns the commands that Pop has not yet returned of the components that it has begun. The caller
+// must save them with the executed marks, and pass them to Resume after a restart (rule X10).
+func (g *Graph) RestOfComponents() (rest []epaxos.InstanceID) {
+	for _, s := range g.sequences {
+		begun := false
+		for i, v := range s.vertices {
+			if i == 0 || s.vertices[i-1].endsComponent() {
+				begun = v.Position > 0
+			}
+			if begun {
+				rest = append(rest, v.ID)
+			}
 		}
 	}
-	n := g.componentSizes[g.nextComponent]
-	g.currentComponent, g.ready, g.nextComponent = g.ready[:n:n], g.ready[n:], g.nextComponent+1
-	if g.nextComponent == len(g.componentSizes) {
-		g.ready, g.componentSizes, g.nextComponent = nil, g.componentSizes[:0], 0
-	}
-	return true
+	return rest
 }
 
-// RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller
-// must save their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify
-// the slice.
-func (g *Graph) RestOfComponent() []Vertex { return g.currentComponent }
+func (v *Vertex) endsComponent() bool { return v.Position == v.ComponentSize-1 }
 
-// Resume continues a component that was partly executed before a restart: those of the given instances that are not
-// executed come first, in their old order. The caller must call it after Commit for these instances, and before Pop.
+// Resume continues the components that were partly executed before a restart: those of the given instances that are not
+// executed come first, sorted by ID. This keeps the order within each component, and different ones do not interfere.
+// The caller must call it after Commit for these instances, and before Peek or Pop.
 func (g *Graph) Resume(rest []epaxos.InstanceID) error {
 	for _, id := range rest {
 		column, ok := g.columnOf(id)
@@ -262,8 +261,12 @@ func (g *Graph) Resume(rest []epaxos.InstanceID) error {
 	}
 	if len(g.stack) > 0 {
 		g.orderComponent(0)
-		g.beginComponent()
 	}
+	for i := range g.newlyOrdered { // count one command for the executed part, so that RestOfComponents finds the rest
+		g.newlyOrdered[i].Position++
+		g.newlyOrdered[i].ComponentSize++
+	}
+	g.appendOrdered(severalUsers)
 	return nil
 }
 

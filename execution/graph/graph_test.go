@@ -101,7 +101,7 @@ func TestMemoryIsReleased(t *testing.T) {
 		t.Fatalf("%d of %d executed", n, length)
 	}
 	c := &s.graph.columns[0]
-	if c.executedUpTo != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || cap(s.graph.ready) > length {
+	if c.executedUpTo != length || len(c.pages) > 1 || len(s.graph.keys.spaces[0]) != 0 || len(s.graph.sequences) != 0 {
 		t.Errorf("executed %d, %d pages, %d keys kept", c.executedUpTo, len(c.pages), len(s.graph.keys.spaces[0]))
 	}
 	for slot := 1; slot <= length; slot++ {
@@ -172,4 +172,14 @@ func TestExecutedAboveAFarSlot(t *testing.T) {
 	if got, want := g.ExecutedAbove(), []epaxos.InstanceID{m.ID(1, 3), m.ID(1, 700), far}; !slices.Equal(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
+}
+
+// PopComponent pops all commands up to the end of a component.
+func (g *Graph) PopComponent() (component []Vertex) {
+	for v := g.Pop(); v != nil; v = g.Pop() {
+		if component = append(component, *v); v.endsComponent() {
+			break
+		}
+	}
+	return component
 }

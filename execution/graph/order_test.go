@@ -86,9 +86,11 @@ func (w workload) drawDecisions(from randomSource) *decisionSet {
 	for replica := 1; replica <= 3; replica++ {
 		for slot := range from.pick("slots", w.slotsMax/2, w.slotsMax) {
 			h.instances = append(h.instances, decision{
-				id:             id(replica, slot+1),
-				initialCommand: &epaxos.Command{Footprint: w.drawFootprint(from)},
-				noop:           w.withNoops && from.pick("noop", 0, 5) == 0,
+				id: id(replica, slot+1),
+				initialCommand: &epaxos.Command{
+					Requests: []epaxos.Request{{User: fmt.Sprint(from.pick("user", 0, 2))}}, Footprint: w.drawFootprint(from),
+				},
+				noop: w.withNoops && from.pick("noop", 0, 5) == 0,
 			})
 		}
 	}
@@ -351,7 +353,7 @@ func (r *orderChecker) checkOrder(t failer, reach [][]bool) {
 		for _, j := range r.order[a+1:] {
 			interfere := r.instances[i].initialCommand.Footprint.Interferes(r.instances[j].initialCommand.Footprint)
 			if interfere && !r.mustPrecede(reach, i, j) {
-				t.Fatalf("%v executed before %v", r.instances[i].id, r.instances[j].id)
+				t.Fatalf("violation of order: %v executed before %v", r.instances[i].id, r.instances[j].id)
 			}
 		}
 	}
@@ -398,6 +400,7 @@ func checkArrivalOrders(t failer, from randomSource, w workload) {
 	for range 3 {
 		deliverShuffled(t, from, newOrderChecker(h), reach)
 	}
+	executeWithPauses(t, from, h, reach)
 }
 
 // deliverShuffled adds all instances in a random order. Some of them are learned before they are committed, and some
@@ -418,6 +421,49 @@ func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]boo
 	}
 	r.execute(t)
 	r.checkExecutedSet(t)
+	if n := r.graph.Pending(); n != 0 {
+		t.Fatalf("%d commands never executed", n)
+	}
+	r.checkOrder(t, reach)
+	r.checkMemoryReleased(t)
+}
+
+// executeWithPauses yields and restarts between commands (rules X10 and X13).
+func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bool) {
+	r := newOrderChecker(h)
+	var committed []int
+	step := func() {
+		switch n := from.pick("step", 0, 9); {
+		case n < 5:
+			if v := r.graph.Pop(); v != nil {
+				r.order = append(r.order, r.indexOf[v.ID])
+			}
+		case n < 9:
+			r.graph.Peek()
+			r.graph.Yield()
+		default:
+			rest := r.graph.RestOfComponents()
+			r.graph = New(h.membership)
+			for _, i := range r.order {
+				r.graph.Restore(h.instances[i].id)
+			}
+			for _, i := range committed {
+				r.commit(i)
+			}
+			if err := r.graph.Resume(rest); err != nil {
+				t.Fatalf("%v", err)
+			}
+		}
+	}
+	for _, i := range permutation(from, len(h.instances)) {
+		r.commit(i)
+		committed = append(committed, i)
+		step()
+	}
+	for range 3 * len(h.instances) {
+		step()
+	}
+	r.execute(t)
 	if n := r.graph.Pending(); n != 0 {
 		t.Fatalf("%d commands never executed", n)
 	}

@@ -22,7 +22,7 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	before := New(m)
 	commitCycle(before)
 	first := before.Pop().ID
-	rest := []epaxos.InstanceID{before.RestOfComponent()[0].ID, before.RestOfComponent()[1].ID}
+	rest := before.RestOfComponents()
 	if before.IsExecuted(rest[0]) || before.ConflictsExecuted(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
 		t.Error("the rest of the component counts as executed")
 	}

@@ -178,20 +178,22 @@ func (g *Graph) finishVisit() {
 	parent.lowLink = min(parent.lowLink, v.lowLink)
 }
 
-// orderComponent removes a component from the graph and adds it to ready. The component begins at this position of the
-// stack.
+// orderComponent removes a component from the graph and adds it to newlyOrdered. The component begins at this position
+// of the stack.
 func (g *Graph) orderComponent(begin int) {
 	component := g.stack[begin:]
 	if len(component) > 1 {
 		slices.SortFunc(component, func(a, b *vertex) int { return a.id.Compare(b.id) })
 	}
-	for _, v := range component {
+	for i, v := range component {
 		v.state = ordered
-		g.ready = append(g.ready, Vertex{ID: v.id, Command: v.command, Delay: v.delay.endWait(g.now)})
+		g.newlyOrdered = append(g.newlyOrdered, Vertex{
+			ID: v.id, Command: v.command, Delay: v.delay.endWait(g.now), Position: i, ComponentSize: len(component),
+			footprint: &v.footprint,
+		})
 		g.removeFromIndex(v)
 		g.columns[v.column].advancePrefixes()
 	}
-	g.componentSizes = append(g.componentSizes, len(component))
 	for i, v := range component {
 		g.wakeWaiters(v)
 		component[i] = nil

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -60,4 +62,25 @@ func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
 		}
 	}
 	t.Error("violation of progress: a command waits behind the backlog of another user")
+}
+
+// After Yield, neither the commands nor the reads of a user wait for a component of another one (rule X13).
+func TestUsersOvertakeAComponent(t *testing.T) {
+	g := New(threeVoters())
+	write := func(user, key string) *epaxos.Command {
+		return &epaxos.Command{Requests: []epaxos.Request{{User: user}}, Footprint: epaxos.Footprint{{Key: key, Mode: epaxos.Write}}}
+	}
+	for slot := 1; slot <= 1000; slot++ {
+		g.Commit(id(1, slot), write("busy", "hot"), epaxos.Dependencies{1000})
+	}
+	g.Pop()
+	g.Commit(id(2, 1), write("quiet", "a"), nil)
+	g.Commit(id(2, 2), write("quiet", "b"), nil)
+	g.Commit(id(3, 1), write("third", "hot"), epaxos.Dependencies{1000})
+	g.Yield()
+	require.Equal(t, "2.1 2.2 1.2", fmt.Sprint(g.Pop().ID, g.Pop().ID, g.Pop().ID), "violation of progress")
+	all := epaxos.Dependencies{1000, 2, 1}
+	require.True(t, g.ConflictsExecuted(write("", "a").Footprint, all), "violation of progress")
+	require.False(t, g.ConflictsExecuted(write("", "hot").Footprint, epaxos.Dependencies{1000}))
+	require.Len(t, g.RestOfComponents(), 998)
 }

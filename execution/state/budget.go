@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -96,6 +97,9 @@ func (s *State) RunWithin(
 	s.beginUndo()
 	result, err := v.apply(payload)
 	switch accessErr := v.close(); {
+	case errors.Is(accessErr, ErrInterrupted):
+		s.rollBack()
+		return nil, accessErr
 	case accessErr != nil:
 		return nil, accessErr
 	case v.Remaining() < 0:
@@ -108,10 +112,10 @@ func (s *State) RunWithin(
 	return result, nil
 }
 
-// apply calls the state machine, and recovers if charge has ended the call.
+// apply calls the state machine, and recovers if charge or scan has ended the call.
 func (v *view) apply(payload []byte) (result []byte, err error) {
 	defer func() {
-		if v.Remaining() < 0 {
+		if v.Remaining() < 0 || errors.Is(v.err, ErrInterrupted) {
 			_ = recover()
 		}
 	}()

@@ -58,6 +58,15 @@ func (s *State) loadEntry(e scanEntry) ([]byte, error) {
 // The saved keys are merged with the unsaved writes. The cache isn't used, because a long range would evict frequently
 // used keys.
 func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEntry) bool) error {
+	_, err := s.scanPart(space, from, to, nil, visit)
+	return err
+}
+
+// scanPart is like scanHeads. If skipsLeft is not nil and the store uses it up, the error is ErrInterrupted, and the
+// scan has visited all keys before rest.
+func (s *State) scanPart(
+	space epaxos.Space, from, to string, skipsLeft *int, visit func(scanEntry) bool,
+) (rest string, err error) {
 	first, last := string([]byte{byte(space)})+from, string([]byte{byte(space)})+to
 	if to == "" {
 		last = string([]byte{byte(space) + 1})
@@ -68,20 +77,32 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	m := scanMerger{state: s, unsaved: s.unsavedInRange(first, last), visit: visit}
 	for {
 		s.work += scanWork
-		switch err := s.reader.ScanHeads([]byte(first), []byte(last), m.visitSaved); {
+		switch savedRest, err := s.scanSaved([]byte(first), []byte(last), skipsLeft, m.visitSaved); {
+		case savedRest != nil:
+			if !m.visitUnsavedBelow(string(savedRest)) {
+				return "", nil
+			}
+			return string(savedRest[1:]), ErrInterrupted
 		case err == nil:
 			m.visitUnsavedBelow(last)
-			return nil
+			return "", nil
 		case errors.Is(err, errStopScan):
-			return nil
+			return "", nil
 		case !errors.Is(err, errLongRun):
-			return fmt.Errorf("read the keys from %q on: %w", from, err)
+			return "", fmt.Errorf("read the keys from %q on: %w", from, err)
 		}
 		if !m.visitRun() {
-			return nil
+			return "", nil
 		}
 		first = m.previous.key + "\x00"
 	}
+}
+
+func (s *State) scanSaved(from, to []byte, skipsLeft *int, visit headVisitor) (rest []byte, err error) {
+	if p, ok := s.reader.(partScanner); ok && skipsLeft != nil {
+		return p.ScanHeadsPart(from, to, skipsLeft, visit)
+	}
+	return nil, s.reader.ScanHeads(from, to, visit)
 }
 
 // scanMerger merges the keys of a scan of the store with the unsaved writes in its range.

@@ -96,10 +96,15 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(session.Key()), number))
 }
 
-// Execute executes a command and returns one result for each request. If an error is returned, the replica must stop.
-func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, error) {
-	results := make([]Result, len(v.Command.Requests))
-	defer func() { s.requestUnixMillis = 0 }()
+// Execute executes a command and returns one result for each request. After any error but ErrInterrupted, the replica
+// must stop.
+func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) (results []Result, err error) {
+	results = make([]Result, len(v.Command.Requests))
+	s.scans.begin(v.ID, v.Command)
+	defer func() {
+		s.requestUnixMillis = 0
+		s.scans.end(v.ID, err)
+	}()
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
 		s.currentUser, s.requestUnixMillis = request.User, request.UnixMillis

@@ -61,12 +61,13 @@ const CacheBytesDefault = 16 << 20
 //	state.MarkSaved()
 //
 // Between TakeWrites and MarkSaved, the writes are still visible to reads. A State is not safe for concurrent use. If
-// any method returns an error, the state is undefined and the replica must stop.
+// a method returns an error other than OverBudget or ErrInterrupted, the state is undefined and the replica must stop.
 type State struct {
 	reader    headReader
 	budgets   Budgets
 	undo      undoLog
 	view      view
+	scans     resumableScans
 	entries   map[string]*cacheEntry // cached and unsaved entries, by storage key
 	keyBuffer []byte                 // the last result of storageKey, whose memory is reused
 

@@ -172,11 +172,13 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 		return
 	}
 	v.chargeScan()
-	err := v.state.scanHeads(epaxos.SpaceState, from, to, func(e scanEntry) bool {
+	err := v.state.scanForRequest(from, to, func(e scanEntry) bool {
 		v.chargeScannedKey(e.key)
 		return v.Remaining() >= 0 && visit(e)
 	})
-	v.err = cmp.Or(v.err, err)
+	if v.err = cmp.Or(v.err, err); errors.Is(v.err, ErrInterrupted) {
+		panic(ErrInterrupted) // as in charge
+	}
 	v.charge(0) // check the budget only after the scan, because the panic of charge must not pass through the store
 }
 

@@ -82,12 +82,12 @@ type probedLog struct {
 	probe *Probe
 }
 
-func (l *probedLog) Pop() *graph.Vertex {
+func (l *probedLog) Peek() *graph.Vertex {
 	for _, c := range l.probe.chosen {
 		l.probe.OnCommit(c.Proposals, Commit{})
 	}
 	l.probe.chosen = l.probe.chosen[:0]
-	return l.Order.Pop()
+	return l.Order.Peek()
 }
 
 // probedCore notes which commands this replica has led.
@@ -131,10 +131,9 @@ func (g *probedGraph) unexecutedDeps(id epaxos.InstanceID, command *epaxos.Comma
 }
 
 func (g *probedGraph) Pop() *graph.Vertex {
-	first := len(g.RestOfComponent()) == 0
 	v := g.Graph.Pop()
-	if first && v != nil {
-		g.probe.OnComponent(1 + len(g.RestOfComponent()))
+	if v != nil && v.Position == 0 {
+		g.probe.OnComponent(v.ComponentSize)
 	}
 	return v
 }

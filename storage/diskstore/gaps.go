@@ -153,7 +153,9 @@ type scanner struct {
 	knownGaps *gapSet
 	foundGaps []gap  // gaps that this scan has found
 	yield     func() // lets other goroutines run; may be nil
+	skipsLeft *int   // see Store.ScanHeadsPart; may be nil
 
+	rest         []byte // where the scan has stopped for lack of skipsLeft, or nil
 	position     []byte // all keys before it are done
 	gapFrom      []byte // start of the current gap: right after the last key that exists
 	skippedCount int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
@@ -172,7 +174,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 		}
 		s.position = slices.Clone(next)
 		s.countEntries(entriesPerSeek)
-		needsSeek, err := s.visitUntilSeek(to, visit)
+		needsSeek, err := s.visitUntilSeek(from, to, visit)
 		if err != nil || !needsSeek {
 			return err
 		}
@@ -184,7 +186,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 }
 
 // visitUntilSeek visits keys until it is faster to seek, and reports whether that is why it stopped.
-func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
+func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
 	ended, versions := true, 0
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
@@ -199,6 +201,10 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 			needsSeek = versions >= seekVersionsMin
 			return nil
 		case to != nil && bytes.Compare(key, to) >= 0:
+			s.recordGap(key, false)
+			return errStop
+		case s.skipsLeft != nil && *s.skipsLeft < 0 && bytes.Compare(key, from) > 0:
+			s.rest = slices.Clone(key)
 			s.recordGap(key, false)
 			return errStop
 		case item.Version() > s.version:
@@ -217,6 +223,7 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 		}
 		s.recordGap(key, false)
 		s.gapFrom, s.skippedCount, s.seekCount = append(s.gapFrom[:0], s.position...), 0, 0
+		s.addSkipsLeft(entries)
 		storedKey, storedValue = item.Key(), stored
 		head, size, err := s.values.valuePrefix(storedKey, stored, storage.HeadBytes)
 		if err != nil {
@@ -238,7 +245,15 @@ func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSee
 	return needsSeek, err
 }
 
+func (s *scanner) addSkipsLeft(n int) {
+	if s.skipsLeft != nil {
+		*s.skipsLeft += n
+	}
+}
+
+// countEntries counts entries as read, and as skipped until their key is visited.
 func (s *scanner) countEntries(n int) {
+	s.addSkipsLeft(-n)
 	if s.entryCount += n; s.yield != nil && s.entryCount%entriesPerYield < n {
 		s.yield()
 	}

@@ -401,3 +401,27 @@ func TestSplitGapsAreJoined(t *testing.T) {
 	require.Less(t, s.ScannedEntries()-before, uint64(2*entriesPerSeek))
 	require.Same(t, known, s.gaps.known, "the scan has found a known gap again")
 }
+
+func TestScanInPartsVisitsEachKeyOnce(t *testing.T) {
+	for _, skipsMax := range []int{0, 100, 1000} {
+		s := storeWithGaps(t, 10, 300)
+		var got, want []string
+		collect := func(keys *[]string) storage.HeadVisitor {
+			return func(key, _ []byte, _ int, _ func() ([]byte, error)) error {
+				*keys = append(*keys, string(key))
+				return nil
+			}
+		}
+		for from := []byte{}; from != nil; {
+			before, skipsLeft := s.ScannedEntries(), skipsMax
+			rest, err := s.ScanHeadsPart(from, nil, &skipsLeft, collect(&got))
+			require.NoError(t, err)
+			require.True(t, rest == nil || string(rest) > string(from), "violation of progress")
+			require.Less(t, int(s.ScannedEntries()-before), skipsMax+2*entriesPerSeek, "violation of boundedness")
+			from = rest
+		}
+		require.NoError(t, s.ScanHeads(nil, nil, collect(&want)))
+		require.Len(t, want, 10)
+		require.Equal(t, want, got, "violation of integrity")
+	}
+}

@@ -69,19 +69,27 @@ func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error
 
 // ScanHeads implements storage.HeadReader.
 func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	_, err := s.ScanHeadsPart(from, to, nil, visit)
+	return err
+}
+
+// ScanHeadsPart is like ScanHeads, but subtracts the entries that it reads without visiting them from skipsLeft, unless
+// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all keys
+// before rest, which is above from and below to. Otherwise, rest is nil.
+func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
 	if err := s.checkRunning(); err != nil {
-		return err
+		return nil, err
 	}
 	prefix := appendStateKey(nil, s.meta.generation, nil)
 	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer it.Close()
 	group := s.lastGroup.Load()
 	scan := scanner{
 		it: it, version: newestVersion, prefix: prefix, knownGaps: cmp.Or(s.ownGaps, s.gaps.atGroup(group)),
-		group: group, values: valueReader{log: s.values.log},
+		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
@@ -90,7 +98,7 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	}
 	s.gaps.addFound(group, scan.foundGaps, scan.entryCount)
 	s.scannedEntries += uint64(scan.entryCount)
-	return err
+	return scan.rest, err
 }
 
 // ScannedEntries returns how many entries Scan and ScanHeads have read, including deleted keys and old versions. A seek

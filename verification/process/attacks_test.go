@@ -41,6 +41,8 @@ var attacks = []attack{
 	{"split-gaps", splitGaps, []flood{nestedDeletes}},
 	{"displaced-gaps", deleteShortAndLongKeys, []flood{longGapReads, rotatingCounts.atFirst()}},
 	{"newer-keys", snapshotThenDeleteKeys, []flood{snapshotCounts}},
+	{"long-run", deleteKeys(600_000, 600_000), []flood{counts, snapshots}},
+	{"keys-times-ranges", nil, []flood{{conns: 1, depth: 4, request: always(command(keysUnderRanges()))}}},
 	{"tombstones", nil, []flood{tombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
@@ -684,4 +686,18 @@ func (a *attacker) runOnce(f flood, addr string) {
 			}
 		}
 	}
+}
+
+// keysUnderRanges has thousands of keys that 254 ranges cover. Only its last access conflicts with another copy.
+func keysUnderRanges() wire.Op {
+	prefix := "a/" + strings.Repeat("p", 60)
+	op := txn(3600, func(i int) wire.Op { return get(fmt.Sprintf("%s5%04d", prefix, i)) })
+	op.Compares = []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal, Version: 9, Key: []byte("a/none")}}
+	for i := range 127 {
+		from, end := fmt.Appendf(nil, "%s0%03d", prefix, i), []byte(prefix+"9")
+		op.Compares = append(op.Compares, wire.Compare{Target: wire.CompareCount, Relation: wire.Less, Key: from, End: end})
+		op.Then = append(op.Then, wire.Op{Kind: wire.OpRange, Key: slices.Concat(from, []byte("a")), End: end})
+	}
+	op.Then = append(op.Then, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a/z"), End: []byte("a/z0")})
+	return op
 }

@@ -355,9 +355,9 @@ type checkedOrder struct {
 	host            int
 	epoch           epaxos.Epoch
 	expected        []expectedRequest
-	snapshot        epaxos.InstanceID // the last command, if it was a snapshot
-	skippedPayloads [][]byte          // payloads of this command that must not be applied
-	dueTimers       []dueTimer        // timers that this command may expire
+	snapshot        *graph.Vertex // the last command, if it was a snapshot
+	skippedPayloads [][]byte      // payloads of this command that must not be applied
+	dueTimers       []dueTimer    // timers that this command may expire
 }
 
 // expectedRequest is a request that the state machine must apply next.
@@ -375,20 +375,23 @@ func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, dep
 	}
 }
 
-func (o *checkedOrder) Pop() *graph.Vertex {
+// Peek is only called once for each command, because the simulated store interrupts no scan.
+func (o *checkedOrder) Peek() *graph.Vertex {
 	if len(o.expected) > 0 {
 		at := o.expected[0].requestPosition
 		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.requestIndex, at.id)
 	}
 	o.sim.checker.checkSnapshot(o.host, o.snapshot)
-	o.snapshot = epaxos.InstanceID{}
-	v := o.Graph.Pop()
+	o.snapshot = nil
+	v := o.Graph.Peek()
 	if v == nil {
 		return nil
 	}
 	o.checkUnsavedWritesLimit()
 	o.sim.checker.bounds.onExecute(o.host, v.ID)
-	o.sim.failOn(o.sim.checker.bounds.checkComponent(1 + len(o.RestOfComponent())))
+	if v.Position == 0 {
+		o.sim.failOn(o.sim.checker.bounds.checkComponent(v.ComponentSize))
+	}
 	o.skippedPayloads, o.dueTimers = o.skippedPayloads[:0], o.dueTimers[:0]
 	if o.sim.checker.onExecute(o.host, o.epoch, v); o.sim.err == nil {
 		o.expectRequests(v)
@@ -399,10 +402,10 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 // expectRequests predicts which requests of a command must reach the state machine, and which keys may expire.
 func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	if v.Command.Footprint.IsControl() {
-		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
-			o.snapshot = v.ID
-		}
 		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
+		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything || c.Kind == wire.ControlSnapshot {
+			o.snapshot = v
+		}
 		if err == nil && c.Kind == wire.ControlRaiseFloor && o.host == 0 {
 			o.sim.report.FloorsRaised++
 		}

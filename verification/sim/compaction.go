@@ -217,7 +217,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 		graph.Learn(d.ID, d.Command)
 		graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	if graph.Pending() > 0 || graph.PopComponent() != nil || !graph.Executed().Equal(executed) {
+	if graph.Pending() > 0 || graph.Pop() != nil || !graph.Executed().Equal(executed) {
 		return violationf("boundedness", "a graph that begins after %v has something to execute", executed)
 	}
 	return nil

@@ -140,7 +140,7 @@ func (sim *simulator) start(i int) {
 		) {
 			m := core.Membership()
 			order.state = state
-			order.Graph, order.epoch, order.expected, order.snapshot = graph, m.Epoch, nil, epaxos.InstanceID{}
+			order.Graph, order.epoch, order.expected, order.snapshot = graph, m.Epoch, nil, nil
 			if other := sim.options.protocol; other != nil {
 				baselineCore, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
 				return baselineCore, order, err

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -91,17 +92,20 @@ func stateFingerprint(saved state.Reader) (state fingerprint) {
 	return state
 }
 
-// checkSnapshot compares the states of all replicas after a snapshot. It must be called before the next command is
-// executed.
-func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
+// checkSnapshot compares the states of all replicas after a snapshot. For a restricted user, it compares the keys that
+// the user may read. It must be called before the next command is executed.
+func (c *checker) checkSnapshot(host int, snapshot *graph.Vertex) {
 	h := c.sim.hosts[host]
-	if at.IsZero() || h.node == nil {
+	if snapshot == nil || h.node == nil {
 		return
 	}
+	at, f := snapshot.ID, snapshot.Command.Footprint
 	var now fingerprint
 	err := h.node.State().Scan(epaxos.SpaceState, "", "", func(key string, value []byte) bool {
-		now.addBytes([]byte(key))
-		now.addBytes(value)
+		if f[0].Mode == epaxos.Everything || f.Includes(epaxos.Footprint{{Key: key}}) {
+			now.addBytes([]byte(key))
+			now.addBytes(value)
+		}
 		return true
 	})
 	if err != nil {

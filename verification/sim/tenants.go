@@ -98,6 +98,10 @@ func (t *tenantWorkload) sendRequest() {
 	case n == 6:
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionInspect})
 		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledgedChange))
+	case n == 7:
+		control := wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 100}
+		request.Payload = wire.AppendControl(nil, &control)
+		t.propose(i, request, control.Footprint(), func(*replica.Answer) {}) // checkSnapshot compares the states
 	case n < 16:
 		t.put(i, request, lease)
 	default:

@@ -218,7 +218,7 @@ func TestRefusedInstances(t *testing.T) {
 	g.Restore(foreign)
 	g.Learn(foreign, writeCommand("k"))
 	g.Commit(foreign, writeCommand("k"), make(epaxos.Dependencies, 3))
-	if g.IsExecuted(foreign) || g.Pending() > 0 || g.PopComponent() != nil {
+	if g.IsExecuted(foreign) || g.Pending() > 0 || g.Pop() != nil {
 		t.Error("the graph accepted it")
 	}
 }

@@ -1,0 +1,110 @@
+package graph
+
+import (
+	"cmp"
+	"slices"
+)
+
+// sequence holds ordered components, which must execute one after the other. Commands in different sequences do not
+// interfere, so sequences can take turns (rule X13).
+type sequence struct {
+	user     string   // the search queue whose commands it mainly holds
+	vertices []Vertex // never empty
+}
+
+const (
+	// sequenceRefillMax is the length of a user's sequence from which Yield orders no further commands for it.
+	sequenceRefillMax = 64
+	// These limit the accesses that are compared between sequences, each of which takes up to 100 ns.
+	comparisonsPerYield     = 32 << 10
+	comparisonsPerSearchMax = 256 << 10
+)
+
+// Yield lets the commands of other users overtake those that are already ordered, unless they interfere. The caller
+// should call it whenever it pauses although Peek has more commands. Otherwise, a large component or a slow command
+// delays all others.
+func (g *Graph) Yield() {
+	if len(g.sequences) == 0 {
+		return
+	}
+	yielding := g.sequences[0].user
+	hasRoom := func(v *vertex) bool {
+		at := g.sequenceOf(v.searchUser)
+		return at < 0 || len(g.sequences[at].vertices) < sequenceRefillMax
+	}
+	for comparisons := 0; comparisons < comparisonsPerYield; comparisons++ {
+		v, ok := g.searchQueue.Pop(hasRoom)
+		if !ok {
+			break
+		}
+		comparisons += g.orderFrom(v)
+	}
+	if first := g.sequences[0]; first.user == yielding {
+		g.sequences = append(slices.Delete(g.sequences, 0, 1), first)
+	}
+}
+
+// sequenceOf returns the index of a user's sequence, or -1.
+func (g *Graph) sequenceOf(user string) int {
+	return slices.IndexFunc(g.sequences, func(s sequence) bool { return s.user == user })
+}
+
+// orderFrom searches from a vertex of the search queue, and adds what it can order to a sequence. It returns the number
+// of accesses that it has compared.
+func (g *Graph) orderFrom(v *vertex) (comparisons int) {
+	if v.state != queued {
+		return 0
+	}
+	user := v.searchUser
+	g.search(v)
+	return g.appendOrdered(user)
+}
+
+// appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they
+// interfere with, so it first joins the sequences that contain any. It returns the number of accesses compared.
+func (g *Graph) appendOrdered(user string) (comparisons int) {
+	added := g.newlyOrdered
+	if len(added) == 0 {
+		return 0
+	}
+	g.newlyOrdered = nil
+	var joined []sequence
+	at := -1 // the place of the first joined sequence
+	kept := g.sequences[:0]
+	for _, s := range g.sequences {
+		if s.user != user && !mayInterfere(s.vertices, added, &comparisons) {
+			kept = append(kept, s)
+			continue
+		}
+		if joined = append(joined, s); at < 0 {
+			at = len(kept)
+		}
+	}
+	clear(g.sequences[len(kept):])
+	if at < 0 {
+		g.sequences = append(kept, sequence{user, added})
+		return comparisons
+	}
+	slices.SortStableFunc(joined, func(a, b sequence) int { return cmp.Compare(len(a.vertices), len(b.vertices)) })
+	all := joined[0]
+	for _, longer := range joined[1:] {
+		all = sequence{longer.user, append(all.vertices, longer.vertices...)}
+	}
+	all.vertices = append(all.vertices, added...)
+	g.sequences = slices.Insert(kept, at, all)
+	return comparisons
+}
+
+// mayInterfere reports whether a command of one list interferes with one of the other, or whether it takes too many
+// comparisons to rule this out.
+func mayInterfere(earlier, later []Vertex, comparisons *int) bool {
+	for _, v := range later {
+		for _, w := range slices.Backward(earlier) {
+			*comparisons += 1 + min(len(v.Command.Footprint), len(w.Command.Footprint))
+			if *comparisons > comparisonsPerSearchMax || v.footprint.Interferes(w.footprint) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,94 @@
+package state_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
+)
+
+// interruptingStore ends most partial scans after a few possible keys, whether they exist or not.
+type interruptingStore struct {
+	*memstore.Store
+	random *rand.Rand
+}
+
+func (s *interruptingStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
+	rest := slices.Clone(from[:min(len(from), 2)])
+	rest[1] += byte(1 + s.random.IntN(6))
+	if string(rest) >= string(to) {
+		return nil, s.ScanHeads(from, to, visit)
+	}
+	if err := s.ScanHeads(from, rest, visit); err != nil {
+		return nil, err
+	}
+	return rest, nil
+}
+
+func randomScanningTxn(random *rand.Rand) wire.Op {
+	key := func() []byte { return []byte{byte('a' + random.IntN(26))} }
+	txn := wire.Op{Kind: wire.OpTxn}
+	for range 1 + random.IntN(8) {
+		op := wire.Op{Kind: wire.OpPut, Key: key(), Value: fmt.Appendf(nil, "%*d", 1+random.IntN(200), random.IntN(10))}
+		switch end := []byte{op.Key[0] + byte(1+random.IntN(20))}; random.IntN(12) {
+		case 0:
+			op = wire.Op{Kind: wire.OpDeleteRange, Key: op.Key, End: end, Limit: 2}
+		case 1, 2, 3:
+			op = wire.Op{Kind: wire.OpRange, Key: op.Key, End: end, Limit: uint64(random.IntN(10))}
+		case 4:
+			op = wire.Op{Kind: wire.OpDelete, Key: op.Key}
+		}
+		txn.Then = append(txn.Then, op)
+	}
+	return txn
+}
+
+// Rule X14: interruptions, and saves between them, change neither the results nor the writes of a command.
+func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	store := &interruptingStore{memstore.New(memstore.Options{}), random}
+	interrupted, reference := state.New(store), state.New(memstore.New(memstore.Options{}))
+	interrupted.RecordChanges()
+	reference.RecordChanges()
+	interruptions := 0
+	for slot := range epaxos.Slot(3000) {
+		txn := randomScanningTxn(random)
+		payload := wire.AppendOp(nil, &txn)
+		footprint, err := kv.Machine{}.Footprint(payload)
+		require.NoError(t, err)
+		v := &graph.Vertex{
+			ID:      epaxos.InstanceID{Slot: slot},
+			Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint},
+		}
+		want, err := reference.Execute(kv.Machine{}, v)
+		require.NoError(t, err)
+		got, err := interrupted.Execute(kv.Machine{}, v)
+		for ; errors.Is(err, state.ErrInterrupted); interruptions++ {
+			require.Empty(t, interrupted.TakeChanges(), "violation of atomicity")
+			if random.IntN(30) == 0 {
+				var batch storage.Batch
+				for _, w := range interrupted.TakeWrites() {
+					batch.Writes = append(batch.Writes, storage.Write(w))
+				}
+				require.NoError(t, store.Save(batch))
+				interrupted.MarkSaved()
+			}
+			got, err = interrupted.Execute(kv.Machine{}, v)
+		}
+		require.NoError(t, err)
+		require.Equal(t, want, got, "violation of order")
+		require.Equal(t, reference.TakeChanges(), interrupted.TakeChanges(), "violation of order")
+	}
+	require.Greater(t, interruptions, 3000)
+}
