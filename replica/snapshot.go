@@ -74,7 +74,8 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 			}
 			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", snapshots.ErrGone, answer.SnapshotErr)
 		}
-	case n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
+	case n.fromEarlierEpoch(r.Token) || n.graph.IsExecuted(r.Snapshot) ||
+		n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
 		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
 	case n.now-r.startedAt >= snapshotReadTimeout:
 		answer.SnapshotErr = snapshots.ErrNotExecuted

@@ -49,7 +49,7 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	return g.orderedConflictsExecuted(&index, upTo)
 }
 
-// orderedConflictsExecuted is ConflictsExecuted for the commands that are ordered, which cannot be found by key any more.
+// orderedConflictsExecuted is ConflictsExecuted for the ordered commands, which cannot be found by key any more.
 func (g *Graph) orderedConflictsExecuted(footprint *epaxos.FootprintIndex, upTo epaxos.Dependencies) bool {
 	for _, s := range g.sequences {
 		for i := range s.vertices {

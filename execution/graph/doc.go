@@ -23,7 +23,7 @@
 // are executed in dependency order, and the commands of a component in the order of their instance IDs.
 //
 // Ordered components wait in sequences, usually one. Yield orders the commands of other users early, and compares their
-// footprints with those that wait. If they do not interfere, they get a sequence of their own, and sequences take turns.
+// footprints with those that wait. If they do not interfere, they get their own sequence, and sequences take turns.
 //
 // The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and mode,
 // and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's algorithm

@@ -200,6 +200,7 @@ func (g *Graph) Peek() *Vertex {
 		}
 		g.orderFrom(v)
 	}
+	g.sequences[0].hadTurn = true
 	return &g.sequences[0].vertices[0]
 }
 

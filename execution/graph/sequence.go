@@ -10,6 +10,7 @@ import (
 type sequence struct {
 	user     string   // the search queue whose commands it mainly holds
 	vertices []Vertex // never empty
+	hadTurn  bool     // whether Peek has returned one of them since the sequence was last moved to the end
 }
 
 const (
@@ -27,26 +28,29 @@ func (g *Graph) Yield() {
 	if len(g.sequences) == 0 {
 		return
 	}
-	yielding := g.sequences[0].user
-	hasRoom := func(v *vertex) bool {
-		at := g.sequenceOf(v.searchUser)
-		return at < 0 || len(g.sequences[at].vertices) < sequenceRefillMax
-	}
 	for comparisons := 0; comparisons < comparisonsPerYield; comparisons++ {
-		v, ok := g.searchQueue.Pop(hasRoom)
+		v, ok := g.searchQueue.Pop(g.mayOrderEarly)
 		if !ok {
 			break
 		}
 		comparisons += g.orderFrom(v)
 	}
-	if first := g.sequences[0]; first.user == yielding {
+	if first := g.sequences[0]; first.hadTurn {
+		first.hadTurn = false
 		g.sequences = append(slices.Delete(g.sequences, 0, 1), first)
 	}
 }
 
-// sequenceOf returns the index of a user's sequence, or -1.
-func (g *Graph) sequenceOf(user string) int {
-	return slices.IndexFunc(g.sequences, func(s sequence) bool { return s.user == user })
+// mayOrderEarly reports whether Yield may search from a vertex of the search queue.
+func (g *Graph) mayOrderEarly(v *vertex) bool {
+	total := 0
+	for _, s := range g.sequences {
+		if total += len(s.vertices); s.user == v.searchUser && len(s.vertices) >= sequenceRefillMax {
+			return false
+		}
+	}
+	// Only this queue has no limit, and each of its commands that stays in a sequence can become a gap.
+	return v.searchUser != severalUsers || total < fairBacklogMax
 }
 
 // orderFrom searches from a vertex of the search queue, and adds what it can order to a sequence. It returns the number
@@ -82,17 +86,29 @@ func (g *Graph) appendOrdered(user string) (comparisons int) {
 	}
 	clear(g.sequences[len(kept):])
 	if at < 0 {
-		g.sequences = append(kept, sequence{user, added})
+		g.sequences = append(kept, sequence{user: user, vertices: added})
 		return comparisons
 	}
-	slices.SortStableFunc(joined, func(a, b sequence) int { return cmp.Compare(len(a.vertices), len(b.vertices)) })
-	all := joined[0]
-	for _, longer := range joined[1:] {
-		all = sequence{longer.user, append(all.vertices, longer.vertices...)}
-	}
-	all.vertices = append(all.vertices, added...)
-	g.sequences = slices.Insert(kept, at, all)
+	g.sequences = slices.Insert(kept, at, join(joined, sequence{user: user, vertices: added}))
 	return comparisons
+}
+
+// join concatenates independent sequences, shorter ones first, and then last. The result belongs to the user of the
+// longest part, and has the turn of the first one.
+func join(parts []sequence, last sequence) sequence {
+	all, longest := sequence{hadTurn: parts[0].hadTurn}, 0
+	slices.SortStableFunc(parts, func(a, b sequence) int { return cmp.Compare(len(a.vertices), len(b.vertices)) })
+	for _, s := range append(parts, last) {
+		if len(s.vertices) > longest {
+			all.user, longest = s.user, len(s.vertices)
+		}
+		if all.vertices == nil {
+			all.vertices = s.vertices
+		} else {
+			all.vertices = append(all.vertices, s.vertices...)
+		}
+	}
+	return all
 }
 
 // mayInterfere reports whether a command of one list interferes with one of the other, or whether it takes too many

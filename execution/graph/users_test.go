@@ -84,3 +84,38 @@ func TestUsersOvertakeAComponent(t *testing.T) {
 	require.False(t, g.ConflictsExecuted(write("", "hot").Footprint, epaxos.Dependencies{1000}))
 	require.Len(t, g.RestOfComponents(), 998)
 }
+
+func TestSequenceKeepsItsTurnUntilItHasHadOne(t *testing.T) {
+	g := New(threeVoters())
+	commit := func(replica, slot int, user string, deps epaxos.Dependencies) {
+		f := epaxos.Footprint{{Key: user, Mode: epaxos.Write}}
+		g.Commit(id(replica, slot), &epaxos.Command{Requests: []epaxos.Request{{User: user}}, Footprint: f}, deps)
+	}
+	commit(2, 1, "quiet", epaxos.Dependencies{0, 2})
+	commit(2, 2, "quiet", epaxos.Dependencies{0, 2})
+	g.Pop()
+	for slot := 1; slot <= 3; slot++ { // each turn only has time for one command
+		commit(1, slot, "busy", nil)
+		g.Yield()
+		g.Pop()
+	}
+	require.True(t, g.IsExecuted(id(2, 2)), "violation of progress")
+}
+
+// The commands on the hot key are slow, so all others would overtake more and more of them.
+func TestYieldLeavesFewGaps(t *testing.T) {
+	g := New(threeVoters())
+	for slot := 1; slot <= 20*fairBacklogMax; slot++ {
+		key := fmt.Sprint(slot % 2 * slot)
+		g.Commit(id(1, slot), &epaxos.Command{
+			Requests:  []epaxos.Request{{User: fmt.Sprint(slot % 2)}},
+			Footprint: epaxos.Footprint{{Key: key, Mode: epaxos.Write}},
+		}, epaxos.Dependencies{epaxos.Slot(slot - 1)})
+	}
+	for range 1000 {
+		for g.Pop().Command.Footprint[0].Key != "0" {
+		}
+		g.Yield()
+	}
+	require.Less(t, len(g.ExecutedAbove()), 3*fairBacklogMax, "violation of boundedness")
+}

@@ -125,8 +125,8 @@ func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, foun
 	return r.pinnedSnapshots[i].logGroup, r.pinnedSnapshots[i].user.Name, true
 }
 
-// CheckContains returns an error unless a pinned snapshot contains the keys of a read. An empty footprint stands for the
-// whole state.
+// CheckContains returns an error unless a pinned snapshot contains the keys of a read. An empty footprint stands for
+// the whole state.
 func (r *Registry) CheckContains(id epaxos.InstanceID, read epaxos.Footprint) error {
 	if s := &r.pinnedSnapshots[r.find(id)]; !s.isComplete() && (len(read) == 0 || !s.footprint.Includes(read)) {
 		return errOtherKeys

@@ -74,8 +74,8 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 }
 
 // ScanHeadsPart is like ScanHeads, but subtracts the entries that it reads without visiting them from skipsLeft, unless
-// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all keys
-// before rest, which is above from and below to. Otherwise, rest is nil.
+// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all
+// keys before rest, which is above from and below to. Otherwise, rest is nil.
 func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, err
