@@ -123,10 +123,10 @@
 //
 // # Snapshots
 //
-// Client.CreateSnapshot creates a snapshot, which is the state of the whole cluster at one moment. It contains every
-// write that was acknowledged before the call, but no write that started after the call returned. You can choose how
-// long the replicas keep it. Its reads return the same state at every replica, for every page and in every process that
-// has its ID. They do not wait for writes, and writes do not wait for them.
+// Client.CreateSnapshot creates a snapshot, which is the state of all keys that the user may read, at one moment. It
+// contains every write that was acknowledged before the call, but no write that started after the call returned. You
+// can choose how long the replicas keep it. Its reads return the same state at every replica, for every page and in
+// every process that has its ID. They do not wait for writes, and writes do not wait for them.
 //
 // To create a backup, use Snapshot.Save, which writes the whole state to a file.
 //

@@ -176,13 +176,14 @@ func (s *Server) submitControl(c *call) {
 		c.class = classSnapshot // its bytes do not count, so drop the fields that we do not know
 		c.request.Payload = wire.AppendControl(nil, &wire.Control{Kind: control.Kind, TTLMillis: control.TTLMillis})
 	}
-	if c.request.User == "" || control.Kind == wire.ControlSnapshot {
+	if c.request.User == "" || control.Kind == wire.ControlSnapshot && c.class != classSnapshot {
 		s.enqueueCommand(c)
 		return
 	}
 	// Confirm the user's rights first, even if they seem sufficient here, because this replica may not know yet that the
 	// user is no longer an administrator. Such a request delays others even if its execution is refused: it interferes
-	// with all commands, and nothing is proposed while there is a Reconfigure.
+	// with all commands, and nothing is proposed while there is a Reconfigure. The snapshot of a restricted user must
+	// contain all prefixes that have been granted (rule Q5).
 	s.confirmRights(c)
 }
 

@@ -23,7 +23,8 @@ func snapshotCommand(env *cli.Env) *cobra.Command {
 		Long: `A snapshot is the state of the cluster at one moment, the same on every replica. It contains
 every write that was acknowledged before it was created. Read from it with the flag
 --snapshot of "epaxos get" and "epaxos range", or save it to a file as a backup, for
-"epaxos form --restore".`,
+"epaxos form --restore". The snapshot of a user who is no administrator only contains the
+keys that this user may read.`,
 		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
