@@ -36,6 +36,7 @@ type tombstoneCollector struct {
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloorCount   int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
+	newFloor          []byte        // the floor that is still to be proposed, or nil
 
 	proposals []epaxos.ProposalID // proposals of the last round
 }
@@ -44,6 +45,13 @@ type tombstoneCollector struct {
 // whole round finds too many above the floor, it proposes to raise the floor.
 func (n *Node) collectTombstones() error {
 	c := &n.tombstoneCollector
+	if c.newFloor != nil {
+		if n.delaysGlobalCommand(c.nextRoundAt) {
+			return nil
+		}
+		n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.newFloor})
+		c.newFloor, c.nextRoundAt = nil, n.now+collectPause
+	}
 	if c.cursor == "" {
 		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
 		if !c.due || n.now < c.nextRoundAt || n.peers.ownRank() > 0 {
@@ -59,6 +67,11 @@ func (n *Node) collectTombstones() error {
 	if !c.beginStep(n.now, n.state.TombstonesWritten()) {
 		return nil
 	}
+	return n.collectStep()
+}
+
+func (n *Node) collectStep() error {
+	c := &n.tombstoneCollector
 	floor, err := n.state.TombstoneFloor()
 	if err != nil {
 		return err
@@ -90,8 +103,7 @@ func (n *Node) collectTombstones() error {
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
 		if c.aboveFloorCount >= n.config.TombstonesMax {
-			c.due = true
-			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.highestVersion})
+			c.due, c.newFloor = true, c.highestVersion
 		}
 	}
 	return nil
