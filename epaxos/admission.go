@@ -14,11 +14,11 @@ type pointKey struct {
 	key   string
 }
 
-// wideKey is a pseudo-key that all wide commands share.
-var wideKey = pointKey{space: math.MaxUint8}
-
-// multiReadSpace contains a pseudo-key for each user, which all multi-reads of this user share.
-const multiReadSpace Space = math.MaxUint8 - 1
+// These spaces contain a pseudo-key for each user, which all its wide commands or all its multi-reads share.
+const (
+	wideSpace      Space = math.MaxUint8
+	multiReadSpace Space = math.MaxUint8 - 1
+)
 
 // isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys
 // cannot limit the cycles that it forms with writes, because each of these may have another key (rule L5).
@@ -135,6 +135,21 @@ func (q *fairQueue) pop() {
 	q.users[len(q.users)-1] = user
 }
 
+// popFirst removes and returns the oldest command of the next user for whom it fits, or nil.
+func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
+	if q.head() == nil {
+		return nil
+	}
+	for i, user := range q.users {
+		if next := user.head(); next != nil && fits(next.command) {
+			user.pop()
+			q.users = append(slices.Delete(q.users, i, i+1), user)
+			return next
+		}
+	}
+	return nil
+}
+
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits        Limits
@@ -143,12 +158,16 @@ type admission struct {
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
+	byUser        map[string]inFlightUsage // of the users with commands in flight or in batch
 	keys          map[pointKey]*keyAdmission
 	queue         fairQueue                      // commands that wait until hasRoom is true
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
 	copyBytes     map[string]int                 // by user: the size of the queued copies of forwarded requests
 }
+
+// inFlightUsage is what the commands of one user count towards Limits.InFlight and Limits.InFlightBytes.
+type inFlightUsage struct{ commands, bytes int }
 
 // Limit is what a request had to wait for before it was proposed.
 type Limit uint8
@@ -171,7 +190,7 @@ func delayingLimit(p *pendingCommand) Limit {
 func newAdmission(limits Limits) admission {
 	return admission{
 		limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
-		copyBytes: map[string]int{},
+		copyBytes: map[string]int{}, byUser: map[string]inFlightUsage{},
 	}
 }
 
@@ -193,14 +212,44 @@ func (a *admission) markCancellable(p *pendingCommand) {
 	}
 }
 
-// hasRoom reports whether another instance can be in flight. To make progress, a single command is always admitted,
-// even if it is too large.
-func (a *admission) hasRoom() bool {
-	if a.paused || a.held {
+// hasRoom reports whether another command can be in flight. To make progress, a single command is always admitted,
+// even if it is too large. Commands can take long to execute, so one user must not use up a limit for all others.
+func (a *admission) hasRoom(c *Command) bool {
+	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].User
+	switch l := &a.limits; {
+	case a.paused || a.held:
 		return false
+	case instances == 0:
+		return true
+	case instances >= l.InFlight || a.byUser[user].commands >= l.InFlight-l.InFlight/16:
+		return false
+	case a.inFlightBytes < l.InFlightBytes:
+		return true
+	default:
+		return a.inFlightBytes-a.mostBytesOfAnother(user)+c.Size() <= l.InFlightBytes/4
 	}
-	instances := a.inFlightCount + len(a.batch)
-	return instances == 0 || instances < a.limits.InFlight && a.inFlightBytes < a.limits.InFlightBytes
+}
+
+// mostBytesOfAnother returns the bytes in flight of the user who has the most, apart from the given one.
+func (a *admission) mostBytesOfAnother(user string) (most int) {
+	//lint:ordered the maximum does not depend on the order
+	for other, usage := range a.byUser {
+		if other != user {
+			most = max(most, usage.bytes)
+		}
+	}
+	return most
+}
+
+// countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).
+func (a *admission) countInFlight(c *Command, sign int) {
+	user, bytes := c.Requests[0].User, sign*c.Size()
+	a.inFlightBytes += bytes
+	if old := a.byUser[user]; old.commands+sign == 0 {
+		delete(a.byUser, user)
+	} else {
+		a.byUser[user] = inFlightUsage{old.commands + sign, old.bytes + bytes}
+	}
 }
 
 // keyWindow is what a command needs on one key in order to be proposed: one of the Limits.InFlightPerKey places for
@@ -224,7 +273,7 @@ func (c *Command) windows() []keyWindow {
 		}
 	}
 	if f.isWide() {
-		all = append(all, keyWindow{wideKey, Write})
+		all = append(all, keyWindow{pointKey{wideSpace, c.Requests[0].User}, Write})
 	}
 	if len(all) < 2 {
 		return all
@@ -281,7 +330,7 @@ func (a *Access) needsWindow() bool {
 // markAdmitted updates the counters when a command leaves the queue and is about to be proposed. From then on, the
 // command cannot be cancelled.
 func (a *admission) markAdmitted(p *pendingCommand) {
-	a.inFlightBytes += p.command.Size()
+	a.countInFlight(p.command, 1)
 	a.queuedCount -= len(p.proposals)
 	a.countCopy(p, -1)
 	if len(p.proposals) == 1 {
@@ -291,7 +340,7 @@ func (a *admission) markAdmitted(p *pendingCommand) {
 
 // reserve marks a command and its keys as being in flight.
 func (a *admission) reserve(command *Command) {
-	a.inFlightBytes += command.Size()
+	a.countInFlight(command, 1)
 	for _, w := range command.windows() {
 		a.enterWindow(w)
 	}
@@ -308,7 +357,7 @@ func (a *admission) enterWindow(w keyWindow) {
 
 // release undoes reserve and returns the windows that are free now.
 func (a *admission) release(command *Command) []keyWindow {
-	a.inFlightBytes -= command.Size()
+	a.countInFlight(command, -1)
 	windows := command.windows()
 	for _, w := range windows {
 		a.leaveWindow(w)

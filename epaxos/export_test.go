@@ -318,6 +318,7 @@ var IgnoredFields = map[string]string{
 	"admission.held":             "the explorer never calls HoldProposals",
 	"admission.limits":           reasonConstant,
 	"admission.inFlightBytes":    reasonAdmission,
+	"admission.byUser":           reasonAdmission,
 	"admission.copyBytes":        reasonAdmission,
 	"admission.keys":             reasonAdmission,
 	"admission.queue":            reasonAdmission,

@@ -3,6 +3,7 @@ package epaxos_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -223,4 +224,25 @@ func TestHeldRequestsCanBeCancelled(t *testing.T) {
 	b.processReady()
 	require.False(t, b.led[waiting])
 	require.True(t, b.led[later])
+}
+
+// Rules L5 and L10: the commands of one user may never execute, and those of another are still proposed.
+func TestL5OneUserCannotUseUpALimit(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	for name, access := range map[string]func(i int) epaxos.Access{
+		"instances": func(i int) epaxos.Access { return epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint("a", i)} },
+		"bytes": func(i int) epaxos.Access {
+			return epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint("a", i, strings.Repeat("x", 4000))}
+		},
+		"wide": func(int) epaxos.Access { return epaxos.Access{Mode: epaxos.Write, Range: true, Key: "a", End: "b"} },
+	} {
+		b := newAdmissionFixture(t)
+		var last epaxos.ProposalID
+		for i := range limits.InFlight {
+			last = b.proposeAs("greedy", access(i))
+		}
+		modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Range: true, Key: "m", End: "n"})
+		require.False(t, b.led[last], "violation of boundedness: %s", name)
+		require.True(t, b.led[modest], "violation of progress: %s", name)
+	}
 }

@@ -116,7 +116,7 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 // limit.
 func (r *Replica) admit(p *pendingCommand) {
 	a := &r.admission
-	if !a.hasRoom() {
+	if !a.hasRoom(p.command) {
 		a.markCancellable(p)
 		a.queue.push(p, LimitInFlight)
 		return
@@ -363,7 +363,7 @@ func (r *Replica) admitFromKeyQueue(key *keyAdmission) {
 			return
 		}
 		key.queue.pop()
-		if blocking != nil || !a.hasRoom() {
+		if blocking != nil || !a.hasRoom(next.command) {
 			r.admit(next)
 		} else {
 			r.leadWaiting(next, key)
@@ -374,12 +374,7 @@ func (r *Replica) admitFromKeyQueue(key *keyAdmission) {
 // admitFromQueue proposes waiting commands until a limit is reached.
 func (r *Replica) admitFromQueue() {
 	a := &r.admission
-	for a.hasRoom() {
-		next := a.queue.head()
-		if next == nil {
-			return
-		}
-		a.queue.pop()
+	for next := a.queue.popFirst(a.hasRoom); next != nil; next = a.queue.popFirst(a.hasRoom) {
 		r.admit(next)
 	}
 }
