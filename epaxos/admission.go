@@ -226,19 +226,25 @@ func (a *admission) hasRoom(c *Command) bool {
 	case a.inFlightBytes < l.InFlightBytes:
 		return true
 	default:
-		return a.inFlightBytes-a.mostBytesOfAnother(user)+c.Size() <= l.InFlightBytes/4
+		return a.fitsReserve(user, c.Size())
 	}
 }
 
-// mostBytesOfAnother returns the bytes in flight of the user who has the most, apart from the given one.
-func (a *admission) mostBytesOfAnother(user string) (most int) {
-	//lint:ordered the maximum does not depend on the order
+// fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
+// enough for all but the largest other user, and the service, whose expiries may wait for the commands of that user.
+func (a *admission) fitsReserve(user string, size int) bool {
+	room := a.limits.InFlightBytes/4 - size
+	if a.byUser[user].bytes > room {
+		return false
+	}
+	counted, largest := 0, 0
+	//lint:ordered neither the sum nor the maximum depends on the order
 	for other, usage := range a.byUser {
-		if other != user {
-			most = max(most, usage.bytes)
+		if other != user && other != "" {
+			counted, largest = counted+usage.bytes, max(largest, usage.bytes)
 		}
 	}
-	return most
+	return a.byUser[user].bytes+counted-largest <= room
 }
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).

@@ -246,3 +246,16 @@ func TestL5OneUserCannotUseUpALimit(t *testing.T) {
 		require.True(t, b.led[modest], "violation of progress: %s", name)
 	}
 }
+
+func TestL5ReserveOfBytes(t *testing.T) {
+	b := newAdmissionFixture(t)
+	write := func(key string, kib int) epaxos.Access {
+		return epaxos.Access{Mode: epaxos.Write, Key: key + strings.Repeat("x", kib<<10)}
+	}
+	b.proposeAs("", write("expiry", 1024))
+	b.proposeAs("greedy", write("a", 4096))
+	small, large, last := b.proposeAs("modest", write("b", 300)), b.proposeAs("modest", write("c", 600)),
+		b.proposeAs("third", write("d", 300))
+	require.True(t, b.led[small], "violation of progress")
+	require.False(t, b.led[large] || b.led[last], "violation of boundedness")
+}

@@ -89,6 +89,7 @@ func (r *Replica) Cancel(id ProposalID) bool {
 	for _, w := range p.windows {
 		r.admitKeyWaiters(w.key)
 	}
+	r.admitFromQueue() // a smaller command behind it may fit
 	return true
 }
 
@@ -289,7 +290,8 @@ func (c *Command) isCombinable() bool {
 			return false
 		}
 	}
-	return len(c.Footprint) > 0 && c.Requests[0].BudgetBytes == 0
+	// A wide command holds a window of its user, which the combined command might not take over.
+	return len(c.Footprint) > 0 && len(c.Footprint) < wideAccessesMin && c.Requests[0].BudgetBytes == 0
 }
 
 // key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
