@@ -2,6 +2,7 @@ package graph
 
 import (
 	"cmp"
+	"math"
 	"slices"
 )
 
@@ -73,14 +74,14 @@ func (g *Graph) appendOrdered(user string) (comparisons int) {
 	}
 	g.newlyOrdered = nil
 	var joined []sequence
-	at := -1 // the place of the first joined sequence
+	at := -1 // the place of the first joined sequence that still waits for its turn, if there is one
 	kept := g.sequences[:0]
 	for _, s := range g.sequences {
 		if s.user != user && !mayInterfere(s.vertices, added, &comparisons) {
 			kept = append(kept, s)
 			continue
 		}
-		if joined = append(joined, s); at < 0 {
+		if joined = append(joined, s); at < 0 || len(joined) == 2 && joined[0].hadTurn {
 			at = len(kept)
 		}
 	}
@@ -93,11 +94,17 @@ func (g *Graph) appendOrdered(user string) (comparisons int) {
 	return comparisons
 }
 
-// join concatenates independent sequences, shorter ones first, and then last. The result belongs to the user of the
-// longest part, and has the turn of the first one.
+// join concatenates independent sequences, and then last. One that has just had its turn follows the others, and
+// otherwise shorter ones come first. The result belongs to the user of the longest part.
 func join(parts []sequence, last sequence) sequence {
-	all, longest := sequence{hadTurn: parts[0].hadTurn}, 0
-	slices.SortStableFunc(parts, func(a, b sequence) int { return cmp.Compare(len(a.vertices), len(b.vertices)) })
+	all, longest := sequence{hadTurn: len(parts) == 1 && parts[0].hadTurn}, 0
+	rank := func(s sequence) int {
+		if s.hadTurn {
+			return math.MaxInt
+		}
+		return len(s.vertices)
+	}
+	slices.SortStableFunc(parts, func(a, b sequence) int { return cmp.Compare(rank(a), rank(b)) })
 	for _, s := range append(parts, last) {
 		if len(s.vertices) > longest {
 			all.user, longest = s.user, len(s.vertices)
