@@ -176,7 +176,7 @@ func (s *Server) submitControl(c *call) {
 		c.class = classSnapshot // its bytes do not count, so drop the fields that we do not know
 		c.request.Payload = wire.AppendControl(nil, &wire.Control{Kind: control.Kind, TTLMillis: control.TTLMillis})
 	}
-	if c.request.User == "" || control.Kind == wire.ControlSnapshot && c.class != classSnapshot {
+	if c.request.User == "" {
 		s.enqueueCommand(c)
 		return
 	}
