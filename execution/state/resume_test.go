@@ -75,7 +75,7 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 		require.NoError(t, err)
 		got, err := interrupted.Execute(kv.Machine{}, v)
 		for ; errors.Is(err, state.ErrInterrupted); interruptions++ {
-			require.Empty(t, interrupted.TakeChanges(), "violation of atomicity")
+			require.Empty(t, interrupted.TakeChanges(), "violation of atomicity: changes")
 			if random.IntN(30) == 0 {
 				var batch storage.Batch
 				for _, w := range interrupted.TakeWrites() {
@@ -87,8 +87,8 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 			got, err = interrupted.Execute(kv.Machine{}, v)
 		}
 		require.NoError(t, err)
-		require.Equal(t, want, got, "violation of order")
-		require.Equal(t, reference.TakeChanges(), interrupted.TakeChanges(), "violation of order")
+		require.Equal(t, want, got, "violation of order: results")
+		require.Equal(t, reference.TakeChanges(), interrupted.TakeChanges(), "violation of order: changes")
 	}
 	require.Greater(t, interruptions, 3000)
 }
