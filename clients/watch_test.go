@@ -78,8 +78,8 @@ func (wr *watchReplica) Event(c *execution.Change) (execution.Event, bool, error
 	return kv.Machine{}.Event(c)
 }
 
-func (wr *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
-	return wr.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
+func (wr *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {
+	return "", wr.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
 func (wr *watchReplica) Work() uint64 { return wr.cluster.machine.state.Work() }

@@ -397,3 +397,19 @@ func TestLongScanOnlyDelaysItsKeys(t *testing.T) {
 	c.mustAnswer(scan)
 	c.mustAnswer(inside)
 }
+
+// Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.
+func TestWatchContinuesALongScanInTheNextPage(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Store = &stuckScanStore{Store: c.stores[0], stuck: true}
+	c.start(0)
+	c.runFor(time.Second)
+	c.lastProposal++
+	require.NoError(t, c.nodes[0].Watch(c.now, replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{
+		From: []byte("a"), End: []byte("b"), WithState: true,
+	}}))
+	c.runFor(0)
+	page, err := wire.DecodeWatchResult(c.mustAnswer(c.lastProposal).Result)
+	require.NoError(t, err)
+	require.True(t, page.More && !page.StateComplete, "violation of boundedness: %+v", page)
+}

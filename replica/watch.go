@@ -146,8 +146,8 @@ func (s watchSource) Event(c *execution.Change) (e execution.Event, ok bool, err
 	return s.n.watchedMachine.Event(c)
 }
 
-func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) error {
-	return s.n.state.Scan(epaxos.SpaceState, from, to, visit)
+func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) (string, error) {
+	return s.n.state.ScanPart(epaxos.SpaceState, from, to, visit)
 }
 
 func (s watchSource) Work() uint64 { return s.n.state.Work() }

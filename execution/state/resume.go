@@ -68,7 +68,7 @@ func (s *State) scanForRequest(from, to string, visit func(scanEntry) bool) erro
 		return s.scanHeads(epaxos.SpaceState, from, to, visit)
 	}
 	if !r.recording {
-		_, err := s.scanPart(epaxos.SpaceState, from, to, &r.skipsLeft, visit)
+		_, err := s.scanHeadsPart(epaxos.SpaceState, from, to, &r.skipsLeft, visit)
 		return err
 	}
 	if r.count++; r.count > len(r.records) {
@@ -78,7 +78,7 @@ func (s *State) scanForRequest(from, to string, visit func(scanEntry) bool) erro
 	if !s.replay(record, visit) || record.complete {
 		return nil
 	}
-	rest, err := s.scanPart(epaxos.SpaceState, record.rest, to, &r.skipsLeft, func(e scanEntry) bool {
+	rest, err := s.scanHeadsPart(epaxos.SpaceState, record.rest, to, &r.skipsLeft, func(e scanEntry) bool {
 		record.add(e)
 		return visit(e)
 	})

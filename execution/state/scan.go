@@ -27,13 +27,32 @@ var errLongRun = errors.New("the next keys have unsaved writes")
 // Scan calls visit for each key of a space in [from, to) in ascending order, until visit returns false. If to is
 // empty, there is no upper bound. Values are only valid during the call and must not be modified. visit must not
 // change the state.
-func (s *State) Scan(space epaxos.Space, from, to string, visit func(key string, value []byte) bool) (err error) {
-	accessErr := s.scanHeads(space, from, to, func(e scanEntry) bool {
+func (s *State) Scan(space epaxos.Space, from, to string, visit func(key string, value []byte) bool) error {
+	_, err := s.scanValues(space, from, to, nil, visit)
+	return err
+}
+
+// ScanPart is like Scan, but stops when it has skipped as many deleted keys as a turn allows (rule X14). It has then
+// visited all keys before rest, which is above from and below to. Otherwise, rest is empty.
+func (s *State) ScanPart(
+	space epaxos.Space, from, to string, visit func(key string, value []byte) bool,
+) (rest string, err error) {
+	skipsLeft := skipsPerAttempt
+	if rest, err = s.scanValues(space, from, to, &skipsLeft, visit); errors.Is(err, ErrInterrupted) {
+		return rest, nil
+	}
+	return "", err
+}
+
+func (s *State) scanValues(
+	space epaxos.Space, from, to string, skipsLeft *int, visit func(key string, value []byte) bool,
+) (rest string, err error) {
+	rest, accessErr := s.scanHeadsPart(space, from, to, skipsLeft, func(e scanEntry) bool {
 		var value []byte
 		value, err = s.loadEntry(e)
 		return err == nil && visit(e.key, value)
 	})
-	return cmp.Or(accessErr, err)
+	return rest, cmp.Or(accessErr, err)
 }
 
 // scanEntry is a key that a scan visits.
@@ -58,13 +77,13 @@ func (s *State) loadEntry(e scanEntry) ([]byte, error) {
 // The saved keys are merged with the unsaved writes. The cache isn't used, because a long range would evict frequently
 // used keys.
 func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEntry) bool) error {
-	_, err := s.scanPart(space, from, to, nil, visit)
+	_, err := s.scanHeadsPart(space, from, to, nil, visit)
 	return err
 }
 
-// scanPart is like scanHeads. If skipsLeft is not nil and the store uses it up, the error is ErrInterrupted, and the
+// scanHeadsPart is like scanHeads. If skipsLeft is not nil and the store uses it up, the error is ErrInterrupted, and the
 // scan has visited all keys before rest.
-func (s *State) scanPart(
+func (s *State) scanHeadsPart(
 	space epaxos.Space, from, to string, skipsLeft *int, visit func(scanEntry) bool,
 ) (rest string, err error) {
 	first, last := string([]byte{byte(space)})+from, string([]byte{byte(space)})+to

@@ -19,7 +19,7 @@ func (emptyState) Event(c *execution.Change) (execution.Event, bool, error) {
 
 func (emptyState) Work() uint64 { return 0 }
 
-func (emptyState) Scan(_, _ string, _ func(string, []byte) bool) error { return nil }
+func (emptyState) Scan(_, _ string, _ func(string, []byte) bool) (string, error) { return "", nil }
 
 // BenchmarkExecuted measures the cost of a put, both without polls and with polls for other keys.
 func BenchmarkExecuted(b *testing.B) {

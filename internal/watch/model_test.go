@@ -87,8 +87,19 @@ func (r *modelReplica) Event(c *execution.Change) (execution.Event, bool, error)
 
 func (r *modelReplica) Work() uint64 { return r.state.Work() }
 
-func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
-	return r.state.Scan(epaxos.SpaceState, from, to, visit)
+// Scan sometimes stops at a key, whether it exists or not.
+func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte) bool) (rest string, err error) {
+	if key := r.model.keys[r.model.IntN(len(r.model.keys))]; from < key && (to == "" || key < to) {
+		rest, to = key, key
+	}
+	err = r.state.Scan(epaxos.SpaceState, from, to, func(key string, value []byte) bool {
+		if !visit(key, value) {
+			rest = ""
+			return false
+		}
+		return true
+	})
+	return rest, err
 }
 
 func newModel(t *testing.T, seed uint64) *model {

@@ -303,7 +303,7 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 		return b.endBefore(delivered, b.journal.nextPosition, 0)
 	}
 	var cursor []byte
-	err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
+	rest, err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
 		if b.scannedKeys++; b.scannedKeys > scanKeysMax || !b.addCurrentValue(key, saved) {
 			cursor = []byte(key)
 			return false
@@ -312,6 +312,9 @@ func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutc
 	})
 	if b.err == nil {
 		b.err = err
+	}
+	if rest != "" {
+		cursor = []byte(rest)
 	}
 	b.result.StateComplete, b.result.More = cursor == nil, cursor != nil
 	return b.finish(wire.WatchToken{Delivered: *executed, Cursor: cursor})

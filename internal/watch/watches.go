@@ -40,8 +40,9 @@ type Response struct {
 type StateReader interface {
 	// Event converts a change to an event, like execution.Watchable.Event.
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
-	// Scan visits the keys of the state machine in [from, to) in order, until visit returns false.
-	Scan(from, to string, visit func(key string, value []byte) bool) error
+	// Scan visits the keys of the state machine in [from, to) in order, until visit returns false. If it
+	// stops earlier because it takes long, it has visited all keys before rest. Otherwise, rest is empty.
+	Scan(from, to string, visit func(key string, value []byte) bool) (rest string, err error)
 	// Work returns the work that the state has done so far. Serve uses it to limit scans.
 	Work() uint64
 }

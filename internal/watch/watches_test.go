@@ -188,9 +188,9 @@ type tombstoneState struct {
 
 func (s *tombstoneState) Work() uint64 { return s.work }
 
-func (s *tombstoneState) Scan(_, _ string, _ func(string, []byte) bool) error {
+func (s *tombstoneState) Scan(_, _ string, _ func(string, []byte) bool) (string, error) {
 	s.work += serveScanMax
-	return nil
+	return "", nil
 }
 
 func TestScansWithoutResultsCount(t *testing.T) {
