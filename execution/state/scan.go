@@ -81,8 +81,8 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	return err
 }
 
-// scanHeadsPart is like scanHeads. If skipsLeft is not nil and the store uses it up, the error is ErrInterrupted, and the
-// scan has visited all keys before rest.
+// scanHeadsPart is like scanHeads. If skipsLeft is not nil and the store uses it up, the error is ErrInterrupted, and
+// the scan has visited all keys before rest.
 func (s *State) scanHeadsPart(
 	space epaxos.Space, from, to string, skipsLeft *int, visit func(scanEntry) bool,
 ) (rest string, err error) {
