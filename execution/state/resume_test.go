@@ -75,7 +75,7 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 		require.NoError(t, err)
 		got, err := interrupted.Execute(kv.Machine{}, v)
 		for ; errors.Is(err, state.ErrInterrupted); interruptions++ {
-			require.Empty(t, interrupted.TakeChanges(), "violation of atomicity: changes")
+			require.Empty(t, interrupted.TakeChanges(), "violation of once: changes")
 			if random.IntN(30) == 0 {
 				var batch storage.Batch
 				for _, w := range interrupted.TakeWrites() {
