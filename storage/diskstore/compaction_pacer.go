@@ -3,7 +3,6 @@ package diskstore
 import (
 	"runtime"
 	"strings"
-	"sync"
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -13,28 +12,42 @@ import (
 // delay the compaction by as much again.
 const compactionPauseMax = 250 * time.Millisecond
 
-// compactionPacer is a logger for Badger that slows down compactions while the processors are busy. Badger builds and
-// writes more than ten tables at a time, and has no option for this. Go divides the processors evenly between
-// goroutines, so a large compaction would leave almost no time for the goroutine that saves.
+// compactionPacer is a logger for Badger that slows down compactions. Badger builds and writes more than ten tables at
+// a time, and has no option for this. Go divides the processors evenly between goroutines, so a large compaction would
+// leave almost no time for the goroutine that saves.
 type compactionPacer struct {
 	badger.Logger
-	yield func() // runtime.Gosched, except in tests
-	mu    sync.Mutex
+	yield      func() // runtime.Gosched, except in tests
+	processors int    // how many of them may build tables
+
+	resumedAt chan time.Time // holds the end of the last pause, except during a pause
 }
 
 func newCompactionPacer(next badger.Logger) *compactionPacer {
-	return &compactionPacer{Logger: next, yield: runtime.Gosched}
+	p := &compactionPacer{
+		Logger: next, yield: runtime.Gosched, processors: max(runtime.GOMAXPROCS(0)/2, 1), resumedAt: make(chan time.Time, 1),
+	}
+	p.resumedAt <- time.Time{}
+	return p
 }
 
-// Debugf implements badger.Logger. Before a table is written, it waits until the other goroutines have run, and then as
-// long again. With an idle processor, this takes no time.
+// Debugf implements badger.Logger. It pauses a goroutine that has built a table, before it writes this one and builds
+// the next.
 func (p *compactionPacer) Debugf(format string, args ...any) {
 	if strings.HasPrefix(format, tableBuiltFormat) {
-		p.mu.Lock()
-		yieldedAt := time.Now()
-		p.yield()
-		time.Sleep(min(time.Since(yieldedAt), compactionPauseMax))
-		p.mu.Unlock()
+		buildTime, _ := args[len(args)-1].(time.Duration)
+		p.pause(buildTime)
 	}
 	p.Logger.Debugf(format, args...)
+}
+
+// pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far
+// apart that only p.processors tables are built at a time. A single builder with an idle processor does not wait.
+func (p *compactionPacer) pause(buildTime time.Duration) {
+	resumedAt := <-p.resumedAt
+	yieldedAt := time.Now()
+	p.yield()
+	untilNextBuild := time.Until(resumedAt.Add(buildTime / time.Duration(p.processors)))
+	time.Sleep(min(max(time.Since(yieldedAt), untilNextBuild), compactionPauseMax))
+	p.resumedAt <- time.Now()
 }

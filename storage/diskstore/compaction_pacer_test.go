@@ -1,10 +1,14 @@
 package diskstore
 
 import (
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	badger "github.com/dgraph-io/badger/v4"
 	"github.com/stretchr/testify/require"
 )
 
@@ -24,4 +28,49 @@ func TestCompactionsYieldToOtherWork(t *testing.T) {
 			require.Equal(t, want, time.Since(began))
 		}
 	})
+}
+
+func TestCompactionsUseFewProcessors(t *testing.T) {
+	const tables, buildTime = 20, 10 * time.Millisecond
+	for _, c := range []struct{ builders, processors, speedup int }{{1, 1, 1}, {5, 1, 1}, {5, 2, 2}, {2, 8, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newCompactionPacer(&badgerLogger{})
+			p.processors = c.processors
+			began := time.Now()
+			var wg sync.WaitGroup
+			for range c.builders {
+				wg.Go(func() {
+					for range tables {
+						time.Sleep(buildTime)
+						p.Debugf(tableBuiltFormat, 0, uint64(1), uint64(0), buildTime)
+					}
+				})
+			}
+			wg.Wait()
+			require.InEpsilon(t, c.speedup, float64(c.builders*tables)*float64(buildTime)/float64(time.Since(began)), 0.05)
+		})
+	}
+}
+
+// The pacer depends on the arguments of a message of Badger.
+func TestBadgerLogsTheBuildTime(t *testing.T) {
+	log := &buildTimeLogger{}
+	db, err := badger.Open(badger.DefaultOptions(t.TempDir()).WithLogger(log).WithCompactL0OnClose(true))
+	require.NoError(t, err)
+	require.NoError(t, db.Update(func(txn *badger.Txn) error { return txn.Set([]byte("k"), nil) }))
+	require.NoError(t, db.Close())
+	require.True(t, log.found.Load())
+}
+
+type buildTimeLogger struct{ found atomic.Bool }
+
+func (*buildTimeLogger) Errorf(string, ...any)   {}
+func (*buildTimeLogger) Warningf(string, ...any) {}
+func (*buildTimeLogger) Infof(string, ...any)    {}
+
+func (l *buildTimeLogger) Debugf(format string, args ...any) {
+	if strings.HasPrefix(format, tableBuiltFormat) {
+		_, ok := args[len(args)-1].(time.Duration)
+		l.found.Store(ok)
+	}
 }

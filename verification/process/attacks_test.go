@@ -44,6 +44,7 @@ var attacks = []attack{
 	{"long-run", deleteKeys(600_000, 600_000), []flood{counts, snapshots}},
 	{"keys-times-ranges", nil, []flood{{conns: 1, depth: 4, request: always(command(keysUnderRanges()))}}},
 	{"tombstones", nil, []flood{tombstones}},
+	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
 	{"long-keys", nil, []flood{longKeys}},
@@ -568,6 +569,17 @@ var (
 		op := txn(250, func(i int) wire.Op { return put(fmt.Sprint(prefix, i), 1) })
 		op.Then = append(op.Then, wire.Op{Kind: wire.OpDeleteRange, Key: []byte(prefix), End: []byte(prefix + "z")})
 		return op
+	})
+	// After a minute, this causes compactions of millions of entries.
+	shortTombstones = commands(2, func(*rawConn) wire.Op {
+		prefix := randomKey(16)
+		return txn(1000, func(i int) wire.Op {
+			op := put(fmt.Sprint(prefix, i/2), 0)
+			if i%2 == 1 {
+				op.Kind = wire.OpDelete
+			}
+			return op
+		})
 	})
 	longTTLs = commands(4, func(*rawConn) wire.Op {
 		return txn(16, func(int) wire.Op {
