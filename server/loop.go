@@ -20,13 +20,13 @@ func (s *Server) eventLoop() {
 	var taken inputs
 	idle := false
 	for {
-		ticked := false
+		ticked, wokenAt := false, time.Duration(0)
 		select {
 		case mode := <-s.stop:
 			s.endLoop(nil, mode)
 			return
 		case due := <-timer.C:
-			ticked = true
+			ticked, wokenAt = true, s.now()
 			if !idle {
 				s.stallMeter.tickDelay = max(s.stallMeter.tickDelay, time.Since(due))
 			}
@@ -34,10 +34,11 @@ func (s *Server) eventLoop() {
 			s.outbox.sendDelayed()
 			continue
 		case <-s.inbox.signal:
+			wokenAt = s.now()
 			runtime.Gosched() // goroutines that are about to add inputs can share the sync of this turn
 		}
 		taken = s.inbox.take(taken)
-		if err := s.turn(taken, ticked); err != nil {
+		if err := s.turn(taken, wokenAt, ticked); err != nil {
 			s.log.Error("the replica stops", "error", err)
 			s.endLoop(err, stopAbrupt)
 			return
@@ -87,7 +88,7 @@ const longTurnThreshold = 10 * time.Millisecond
 //     client could see a result that a crash takes back.
 //
 // After an error, the replica must stop without writing anything more.
-func (s *Server) turn(in inputs, ticked bool) error {
+func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 	start, busyBefore := s.now(), s.scheduler.busyTime
 	s.scheduler.throttle.beginTurn(start)
 	if err := s.step(start, in, ticked); err != nil {
@@ -108,7 +109,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	if err != nil {
 		return err
 	}
-	s.throttleUsers(executed, s.scheduler.busyTime-busyBefore)
+	s.throttleUsers(executed, s.scheduler.busyTime-busyBefore, start-wokenAt)
 	s.endTurn(start, saved, len(answers) > 0)
 	return nil
 }

@@ -113,17 +113,22 @@ func (t *throttle) beginTurn(now time.Duration) {
 // endTurn divides the pause for a long turn between the users, in proportion to their usage. It returns the users who
 // are paused and had no limit before. The service itself and administrators have their part, but are not paused. Nor is
 // the only restricted user of a cluster, unless an administrator is active.
-func (t *throttle) endTurn(now, busyTime time.Duration, users userTable) (throttled []string) {
+//
+// waitTime is how long the turn has waited for a processor. It shows the work of all other goroutines, such as those
+// for packets, handshakes and garbage.
+func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.recentBusyTime += busyTime; busyTime <= turnTarget {
+	t.recentBusyTime += busyTime
+	excess := busyTime + waitTime - turnTarget
+	if excess <= 0 {
 		return nil
 	}
 	var total time.Duration
 	for _, u := range t.users {
 		total += u.recent
 	}
-	pausePerUsage := float64(pauseFactor*(busyTime-turnTarget)) / float64(max(total, t.recentBusyTime))
+	pausePerUsage := float64(pauseFactor*excess) / float64(max(total, t.recentBusyTime))
 	for name, u := range t.users {
 		if user := users[name]; user == nil || user.Admin || !t.hasOtherUser(name, users) {
 			continue
@@ -167,8 +172,8 @@ func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
 }
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.
-func (s *Server) throttleUsers(now, busyTime time.Duration) {
-	for _, user := range s.scheduler.throttle.endTurn(now, busyTime, *s.users.Load()) {
+func (s *Server) throttleUsers(now, busyTime, waitTime time.Duration) {
+	for _, user := range s.scheduler.throttle.endTurn(now, busyTime, waitTime, *s.users.Load()) {
 		s.throttleCounter.Inc()
 		s.log.Warn("a user is throttled, because its requests make the replica slow for others", "user", user)
 	}

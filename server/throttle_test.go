@@ -13,8 +13,9 @@ import (
 // throttleTest is a throttle with a virtual clock.
 type throttleTest struct {
 	*throttle
-	users userTable
-	clock time.Duration
+	users    userTable
+	clock    time.Duration
+	waitTime time.Duration // how long each turn waits for a processor
 }
 
 // turn runs a turn in which users take some time, and returns whom the throttle begins to slow down.
@@ -23,8 +24,8 @@ func (t *throttleTest) turn(busyTime time.Duration, used map[string]time.Duratio
 	for user, took := range used {
 		t.Charge(user, took)
 	}
-	t.clock += busyTime
-	return t.endTurn(t.clock, busyTime, t.users)
+	t.clock += t.waitTime + busyTime
+	return t.endTurn(t.clock, busyTime, t.waitTime, t.users)
 }
 
 func (t *throttleTest) idle(d time.Duration) {
@@ -71,6 +72,19 @@ func TestOccasionalLongTurnsThrottleNobody(t *testing.T) {
 	th.idle(10 * time.Second)
 	for range 10 {
 		require.Empty(t, th.turn(longTurn, map[string]time.Duration{"modest": longTurn / 10}), "others are the cause")
+	}
+}
+
+func TestWaitsForAProcessorThrottleTheBusiestUser(t *testing.T) {
+	for waitTime, want := range map[time.Duration][]string{0: nil, turnTarget: {"greedy"}} {
+		th := throttleTest{throttle: newThrottle(), users: twoUsers, waitTime: waitTime}
+		var throttled []string
+		for range 10 {
+			throttled = append(throttled, th.turn(turnTarget/2, map[string]time.Duration{
+				"greedy": turnTarget / 2, "modest": time.Millisecond,
+			})...)
+		}
+		require.Equal(t, want, throttled)
 	}
 }
 
@@ -124,8 +138,8 @@ func TestThrottledUserDoesNotStarve(t *testing.T) {
 func TestThrottleSparesKeepAlives(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
 	s.throttle.Charge("greedy", 2*time.Second)
-	s.throttle.endTurn(0, time.Second, twoUsers)
-	s.throttle.endTurn(0, time.Second, twoUsers)
+	s.throttle.endTurn(0, time.Second, 0, twoUsers)
+	s.throttle.endTurn(0, time.Second, 0, twoUsers)
 	for class := range classCount {
 		if class != classKeepAlive {
 			s.send(1, "greedy", class, cost{})
