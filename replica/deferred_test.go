@@ -350,14 +350,14 @@ func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
 	require.Equal(t, "123", c.resultValue(read), "violation of order: the rest of the component was sorted again")
 }
 
-// stuckScanStore pretends that scans skip an endless run of deleted keys, as long as stuck is set.
+// stuckScanStore pretends that scans of user keys skip an endless run of deleted keys, as long as stuck is set.
 type stuckScanStore struct {
 	storage.Store
 	stuck bool
 }
 
 func (s *stuckScanStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
-	if s.stuck {
+	if s.stuck && from[0] == byte(epaxos.SpaceState) {
 		return append(slices.Clone(from), 0), nil
 	}
 	return nil, s.ScanHeads(from, to, visit)
@@ -412,4 +412,44 @@ func TestWatchContinuesALongScanInTheNextPage(t *testing.T) {
 	page, err := wire.DecodeWatchResult(c.mustAnswer(c.lastProposal).Result)
 	require.NoError(t, err)
 	require.True(t, page.More && !page.StateComplete, "violation of boundedness: %+v", page)
+}
+
+// singleStepStore ends each partial scan after one key, and after an empty part before it.
+type singleStepStore struct{ storage.Store }
+
+func (s singleStepStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) (rest []byte, err error) {
+	errPartEnds := errors.New("the part ends")
+	err = s.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if string(key) == string(from) {
+			return visit(key, head, size, load)
+		}
+		rest = slices.Clone(key)
+		return errPartEnds
+	})
+	if rest != nil {
+		err = nil
+	}
+	return rest, err
+}
+
+// Rule X14: the scans of the service continue where they were interrupted.
+func TestInterruptedScansOfTheServiceMissNothing(t *testing.T) {
+	const keys = 20
+	c := newTestCluster(t, 1)
+	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}, Quota: 1 << 20})
+	for i := range keys {
+		c.execute(0, withTTL(wire.OpPut, fmt.Sprint("b/", i), 10*time.Second))
+	}
+	c.runFor(time.Second)
+	usage := c.nodes[0].State().Usage("bob")
+	require.Positive(t, usage)
+	require.NoError(t, c.nodes[0].Flush())
+	c.configs[0].Store, c.configs[0].TombstonesMax = singleStepStore{c.stores[0]}, keys/2
+	c.start(0)
+	c.runFor(3 * time.Second)
+	require.Equal(t, usage, c.nodes[0].State().Usage("bob"))
+	require.Equal(t, keys, c.nodes[0].Status().ExpiringKeys)
+	c.runFor(time.Minute)
+	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
+	require.Zero(t, c.countTombstones(0))
 }

@@ -78,7 +78,7 @@ func (n *Node) collectStep() error {
 	}
 	from, seen, size, covered := c.cursor, 0, 0, false
 	c.cursor = ""
-	err = n.state.ScanTombstones(from, "", func(key string, tombstone []byte) bool {
+	rest, err := n.state.ScanTombstones(from, func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
 		if seen++; seen > collectKeysPerStep || size > collectBytesPerStep {
 			c.cursor = key
@@ -93,6 +93,9 @@ func (n *Node) collectStep() error {
 	})
 	if err != nil {
 		return err
+	}
+	if rest != "" { // many of the tombstones that earlier rounds have deleted are not compacted yet
+		c.cursor = rest
 	}
 	if covered {
 		c.due = true // repeat the rounds until one finds nothing to collect

@@ -14,7 +14,8 @@ import (
 // countTombstones counts the tombstones in a replica's state.
 func (c *testCluster) countTombstones(i int) (count int) {
 	c.t.Helper()
-	require.NoError(c.t, c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }))
+	err := c.nodes[i].State().Scan(epaxos.SpaceTombstones, "\x00", "", func(string, []byte) bool { count++; return true })
+	require.NoError(c.t, err)
 	return count
 }
 

@@ -79,16 +79,15 @@ func (s *State) Timer(key string) (t wire.Timer, err error) {
 	return t, err
 }
 
-// Timers visits the timers of the keys in [from, end) in ascending order, until visit returns false. An empty end means
-// that there is no upper bound.
-func (s *State) Timers(from, end string, visit func(wire.Timer) bool) (err error) {
-	accessErr := s.Scan(epaxos.SpaceTimers, from, end, func(key string, body []byte) bool {
+// Timers visits the timers of the keys in [from, end), like ScanPart.
+func (s *State) Timers(from, end string, visit func(wire.Timer) bool) (rest string, err error) {
+	rest, accessErr := s.ScanPart(epaxos.SpaceTimers, from, end, func(key string, body []byte) bool {
 		var t wire.Timer
 		t, err = wire.DecodeTimer(body)
 		t.Key = key
 		return err == nil && visit(t)
 	})
-	return cmp.Or(accessErr, err)
+	return rest, cmp.Or(accessErr, err)
 }
 
 // Expire deletes the keys of timers. A timer is ignored if its key has a different expiry by now (rule E2).

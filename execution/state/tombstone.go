@@ -13,7 +13,10 @@ import (
 
 // floorKey is the key of the floor. It cannot conflict with a key of the state machine, because those are never
 // empty.
-const floorKey = ""
+const (
+	floorKey          = ""
+	firstTombstoneKey = floorKey + "\x00"
+)
 
 // tombstoneOrFloor returns what a request sees of a key without a value: its tombstone or the floor, whichever is
 // greater.
@@ -37,14 +40,16 @@ func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) 
 	return s.Get(epaxos.SpaceTombstones, key)
 }
 
-// DetectTombstones sets noTombstones if the state has none. Accesses to missing keys then skip the lookup of a
-// tombstone.
+// DetectTombstones sets noTombstones if a short scan shows that the state has none. Accesses to missing keys then skip
+// the lookup of a tombstone.
 func (s *State) DetectTombstones() error {
 	s.noTombstones = true
-	return s.ScanTombstones("", "", func(string, []byte) bool {
+	rest, err := s.ScanTombstones("", func(string, []byte) bool {
 		s.noTombstones = false
 		return false
 	})
+	s.noTombstones = s.noTombstones && rest == ""
+	return err
 }
 
 // setValue sets the value of a key, and deletes its tombstone.
@@ -102,10 +107,9 @@ func (s *State) RaiseTombstoneFloor(to []byte) error {
 	return err
 }
 
-// ScanTombstones visits the tombstones of the keys in [from, to) in ascending order, until visit returns false. If to
-// is empty, there is no upper bound.
-func (s *State) ScanTombstones(from, to string, visit func(key string, tombstone []byte) bool) error {
-	return s.Scan(epaxos.SpaceTombstones, max(from, floorKey+"\x00"), to, visit)
+// ScanTombstones visits the tombstones of the keys at or above from, like ScanPart.
+func (s *State) ScanTombstones(from string, visit func(key string, tombstone []byte) bool) (rest string, err error) {
+	return s.ScanPart(epaxos.SpaceTombstones, max(from, firstTombstoneKey), "", visit)
 }
 
 // CollectTombstones deletes the tombstones of the keys in [from, to) that are at most upTo. It returns an error if upTo
@@ -119,7 +123,7 @@ func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", upTo, floor)
 	}
 	var keys []string
-	err = s.ScanTombstones(from, to, func(key string, tombstone []byte) bool {
+	err = s.Scan(epaxos.SpaceTombstones, max(from, firstTombstoneKey), to, func(key string, tombstone []byte) bool {
 		if bytes.Compare(tombstone, upTo) <= 0 {
 			keys = append(keys, key)
 		}

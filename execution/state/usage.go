@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -66,20 +67,29 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 		*u = newUsage(users, u.byPrefix)
 	}
 	for until := s.work + work; len(u.incomplete) > 0 && s.work < until && err == nil; {
-		p := u.incomplete[0]
-		p.complete = true
-		err = s.scanHeads(epaxos.SpaceState, p.nextKey, wire.PrefixEnd(p.prefix), func(e scanEntry) bool {
-			p.bytes += storedBytes(e.key, e.valueSize, true)
-			if s.work >= until {
-				p.nextKey, p.complete = e.key+"\x00", false
-			}
-			return p.complete
-		})
-		if p.complete {
+		if err = s.measurePrefix(u.incomplete[0], until); u.incomplete[0].complete {
 			u.incomplete = u.incomplete[1:]
 		}
 	}
 	return len(u.incomplete) == 0, err
+}
+
+// measurePrefix extends a counter until it is complete, Work reaches a limit, or the scan is interrupted.
+func (s *State) measurePrefix(p *prefixUsage, workLimit uint64) error {
+	p.complete = true
+	skipsLeft := skipsPerAttempt
+	rest, err := s.scanHeadsPart(epaxos.SpaceState, p.nextKey, wire.PrefixEnd(p.prefix), &skipsLeft,
+		func(e scanEntry) bool {
+			p.bytes += storedBytes(e.key, e.valueSize, true)
+			if s.work >= workLimit {
+				p.nextKey, p.complete = e.key+"\x00", false
+			}
+			return p.complete
+		})
+	if errors.Is(err, ErrInterrupted) {
+		p.nextKey, p.complete, err = rest, false, nil
+	}
+	return err
 }
 
 // newUsage returns the counters for these users. A prefix that has a counter in old keeps it.

@@ -71,11 +71,11 @@ func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool
 		return true, err
 	}
 	loaded = true
-	err = ts.applied.Timers(max(from, ts.loadCursor), end, func(wire.Timer) bool {
+	rest, err := ts.applied.Timers(max(from, ts.loadCursor), end, func(wire.Timer) bool {
 		loaded = false
 		return false
 	})
-	return loaded, err
+	return loaded && rest == "", err
 }
 
 // Progress returns a number that changes whenever a request that waits may get further.

@@ -105,7 +105,7 @@ func (ts *Timers) load(now time.Duration) error {
 	}
 	seen := 0
 	ts.loaded = true
-	return ts.applied.Timers(ts.loadCursor, "", func(t wire.Timer) bool {
+	rest, err := ts.applied.Timers(ts.loadCursor, "", func(t wire.Timer) bool {
 		if seen++; seen > timersLoadedPerTick {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
@@ -113,6 +113,10 @@ func (ts *Timers) load(now time.Duration) error {
 		ts.set(now, ts.startOf(now, &t), "", t)
 		return true
 	})
+	if rest != "" {
+		ts.loadCursor, ts.loaded = rest, false
+	}
+	return err
 }
 
 // Update starts, changes or stops the timer of a key that a command has just written (rules E4 and E7).
