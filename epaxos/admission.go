@@ -106,7 +106,7 @@ type fairQueue struct {
 }
 
 func (q *fairQueue) push(p *pendingCommand, limit Limit) {
-	user := p.command.Requests[0].User
+	user := p.command.Requests[0].Account()
 	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user })
 	if at < 0 {
 		at = len(q.users)
@@ -200,7 +200,7 @@ func (a *admission) countCopy(p *pendingCommand, sign int) {
 		return
 	}
 	const queuedAccessBytes = 128 // an Access and its window, besides the key
-	user, bytes := p.command.Requests[0].User, p.command.Size()+len(p.command.Footprint)*queuedAccessBytes
+	user, bytes := p.command.Requests[0].Account(), p.command.Size()+len(p.command.Footprint)*queuedAccessBytes
 	if a.copyBytes[user] += sign * bytes; a.copyBytes[user] == 0 {
 		delete(a.copyBytes, user)
 	}
@@ -215,7 +215,7 @@ func (a *admission) markCancellable(p *pendingCommand) {
 // hasRoom reports whether another command can be in flight. To make progress, a single command is always admitted,
 // even if it is too large. Commands can take long to execute, so one user must not use up a limit for all others.
 func (a *admission) hasRoom(c *Command) bool {
-	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].User
+	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
 	case a.paused || a.held:
 		return false
@@ -231,7 +231,7 @@ func (a *admission) hasRoom(c *Command) bool {
 }
 
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
-// enough for all but the largest other user, and the service, whose expiries may wait for the commands of that user.
+// enough for all but the largest other user, and the service, whose commands may wait for those of that user.
 func (a *admission) fitsReserve(user string, size int) bool {
 	room := a.limits.InFlightBytes/4 - size
 	if a.byUser[user].bytes > room {
@@ -249,7 +249,7 @@ func (a *admission) fitsReserve(user string, size int) bool {
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).
 func (a *admission) countInFlight(c *Command, sign int) {
-	user, bytes := c.Requests[0].User, sign*c.Size()
+	user, bytes := c.Requests[0].Account(), sign*c.Size()
 	a.inFlightBytes += bytes
 	if old := a.byUser[user]; old.commands+sign == 0 {
 		delete(a.byUser, user)
@@ -279,7 +279,7 @@ func (c *Command) windows() []keyWindow {
 		}
 	}
 	if f.isWide() {
-		all = append(all, keyWindow{pointKey{wideSpace, c.Requests[0].User}, Write})
+		all = append(all, keyWindow{pointKey{wideSpace, c.Requests[0].Account()}, Write})
 	}
 	if len(all) < 2 {
 		return all

@@ -1,6 +1,9 @@
 package epaxos
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Mode specifies how a command uses a key or range.
 type Mode uint8
@@ -79,7 +82,11 @@ type Request struct {
 	CertIssuedAt uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
 	BudgetBytes  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
 	UnixMillis   uint64 // when a replica accepted it, by the clocks of a majority (rule E6); 0 if they disagreed
+	OnBehalfOf   string // for a request of the service: the user whose keys or session it ends. It gives no rights.
 }
+
+// Account returns the user whose limits and turns a request uses (rule U15).
+func (r *Request) Account() string { return cmp.Or(r.OnBehalfOf, r.User) }
 
 // Command is the value of an instance. It contains requests that execute one after the other, and the union of their
 // footprints. Commands are immutable, so they can be shared.

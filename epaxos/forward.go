@@ -147,7 +147,7 @@ func (r *Replica) onForward(from int, m Forward) bool {
 // hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7).
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
-	return a.copyBytes[command.Requests[0].User]/len(r.members.Voters) < a.limits.InFlightBytes
+	return a.copyBytes[command.Requests[0].Account()]/len(r.members.Voters) < a.limits.InFlightBytes
 }
 
 // leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has

@@ -185,7 +185,7 @@ func (r *Replica) leadBatch() {
 		// Reads of different keys would form a multi-read, which has another window. We ignore the key of the session, since
 		// it doesn't delay other commands.
 		case !p.command.Footprint.ReadsOnly() && r.isUncontended(p.command.Footprint[:1]):
-			key := packKey{r.grants.ranges.affectedReaders(p.command.Footprint), p.command.Requests[0].User}
+			key := packKey{r.grants.ranges.affectedReaders(p.command.Footprint), p.command.Requests[0].Account()}
 			if packed[key].add(p, r.admission.limits.Pack) {
 				continue
 			}
@@ -298,7 +298,7 @@ func (c *Command) isCombinable() bool {
 // the keys of the session.
 func (c *Command) key() pointKey {
 	if c.Footprint.isMultiRead() {
-		return pointKey{multiReadSpace, c.Requests[0].User}
+		return pointKey{multiReadSpace, c.Requests[0].Account()}
 	}
 	return pointKey{c.Footprint[0].Space, c.Footprint[0].Key}
 }

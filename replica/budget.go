@@ -100,7 +100,7 @@ func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
 	}
 	for i := range c.Requests {
 		r := &c.Requests[i]
-		n.config.Throttle.Charge(r.User, took*time.Duration(requestBytes+len(r.Payload))/time.Duration(total))
+		n.config.Throttle.Charge(r.Account(), took*time.Duration(requestBytes+len(r.Payload))/time.Duration(total))
 	}
 }
 

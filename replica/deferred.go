@@ -72,7 +72,7 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 		delete(d.copyBytes, r.request.User)
 	}
 	if d.needsCheck = true; r.proposed {
-		d.budgetsInFlight.Add(r.request.User, -r.weight)
+		d.budgetsInFlight.Add(r.request.Account(), -r.weight)
 	}
 }
 
@@ -170,7 +170,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d.needsCheck = false
 	full := map[string]bool{} // users with a request that did not fit; their later, smaller ones must not overtake it
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
-		user, budget := r.request.User, r.weight
+		user, budget := r.request.Account(), r.weight
 		if d.byProposal[r.proposal] != r {
 			return true
 		}

@@ -28,7 +28,7 @@ func (n *Node) renewIfDue() {
 	}
 	next := n.members.Clone()
 	next.Epoch++
-	_, n.renewalProposed = n.proposeControl(&wire.Control{Kind: wire.ControlReconfigure, Members: &next})
+	_, n.renewalProposed = n.proposeControl("", &wire.Control{Kind: wire.ControlReconfigure, Members: &next})
 }
 
 // retainedBytes estimates the memory of the commands of this epoch and the previous one.

@@ -160,7 +160,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
 	n.reads.noteExecuted(v.Command.Footprint)
 	if r := v.Command.Requests; len(r) == 1 && r[0].BudgetBytes > 0 {
-		n.deferred.pause(n.now, r[0].User, n.state.Work()-workBefore)
+		n.deferred.pause(n.now, r[0].Account(), n.state.Work()-workBefore)
 	}
 	_, led := n.led[v.ID]
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {

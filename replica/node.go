@@ -138,15 +138,16 @@ func (n *Node) nextInternalID() epaxos.ProposalID {
 	return internalProposal | n.internalProposalCount
 }
 
-// proposeSessionOp proposes an operation on a session without waiting for its result.
-func (n *Node) proposeSessionOp(id epaxos.SessionID, op wire.SessionOp) bool {
-	request := epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)}
+// proposeSessionOp proposes an operation on a session of a user, without waiting for its result.
+func (n *Node) proposeSessionOp(user string, id epaxos.SessionID, op wire.SessionOp) bool {
+	request := epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op), OnBehalfOf: user}
 	return n.Propose(n.now, n.nextInternalID(), request, nil) == nil
 }
 
-// proposeControl proposes a control request without waiting for its result.
-func (n *Node) proposeControl(c *wire.Control) (id epaxos.ProposalID, ok bool) {
-	id, request := n.nextInternalID(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
+// proposeControl proposes a control request without waiting for its result. user is empty unless the request is on
+// behalf of one.
+func (n *Node) proposeControl(user string, c *wire.Control) (id epaxos.ProposalID, ok bool) {
+	id, request := n.nextInternalID(), epaxos.Request{Payload: wire.AppendControl(nil, c), OnBehalfOf: user}
 	return id, n.Propose(n.now, id, request, c.Footprint()) == nil
 }
 

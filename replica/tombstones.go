@@ -127,7 +127,7 @@ func (c *tombstoneCollector) beginStep(now time.Duration, written uint64) bool {
 
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
 func (n *Node) proposeCleanup(c *wire.Control) {
-	if id, ok := n.proposeControl(c); ok {
+	if id, ok := n.proposeControl("", c); ok {
 		n.tombstoneCollector.proposals = append(n.tombstoneCollector.proposals, id)
 	}
 }

@@ -170,10 +170,12 @@ const (
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
 	v.searchUser = severalUsers
-	if requests := v.command.Requests; len(requests) > 0 &&
-		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) &&
-		g.takeTurn(requests[0].User) {
-		v.searchUser = requests[0].User
+	if requests := v.command.Requests; len(requests) > 0 {
+		user := requests[0].Account()
+		if !slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.Account() != user }) &&
+			g.takeTurn(user) {
+			v.searchUser = user
+		}
 	}
 	g.searchQueue.Push(v.searchUser, v)
 }

@@ -202,6 +202,7 @@ func (d *decoder) decodeRecord() epaxos.Record {
 const (
 	requestMinBytes = 5 // smallest encoded Request: the array, no session, a number, no payload, no user
 	accessMinBytes  = 6 // smallest encoded Access: the array, mode, space, an empty key in two bytes, no end
+	requestNumbers  = 3 // optional numbers of a Request
 )
 
 // encodeCommand encodes [[request...], [access...]], or nil if the command is unknown.
@@ -261,15 +262,25 @@ func (d *decoder) decodeCommandOrNone(field string) *epaxos.Command {
 	return d.decodeCommand(field)
 }
 
-// encodeRequest encodes [session, number, payload, user]. CertIssuedAt, BudgetBytes and UnixMillis follow, up to the
-// last one that is not 0.
+// encodeRequest encodes [session, number, payload, user]. CertIssuedAt, BudgetBytes, UnixMillis and OnBehalfOf follow,
+// up to the last one that is set.
 func (e *encoder) encodeRequest(r *epaxos.Request) {
-	e.array(4 + trailingCount(r.CertIssuedAt, r.BudgetBytes, r.UnixMillis))
+	numbers := [requestNumbers]uint64{r.CertIssuedAt, r.BudgetBytes, r.UnixMillis}
+	extra := requestNumbers + 1
+	if r.OnBehalfOf == "" {
+		extra = trailingCount(numbers[:]...)
+	}
+	e.array(4 + extra)
 	e.encodeSessionID(&r.Session)
 	e.uint(r.Number)
 	e.encodeUserData(r.Payload)
 	e.text(r.User)
-	e.encodeTrailingNumbers(r.CertIssuedAt, r.BudgetBytes, r.UnixMillis)
+	for _, n := range numbers[:min(extra, requestNumbers)] {
+		e.uint(n)
+	}
+	if r.OnBehalfOf != "" {
+		e.text(r.OnBehalfOf)
+	}
 }
 
 // decodeRequests decodes the requests of a command. Their payloads can share one allocation, because they have the same
@@ -285,7 +296,12 @@ func (d *decoder) decodeRequests(field string, requests []epaxos.Request) {
 			User:    d.decodeUserName(field),
 		}
 		r := &requests[i]
-		d.decodeTrailingNumbers(field, extra, &r.CertIssuedAt, &r.BudgetBytes, &r.UnixMillis)
+		if extra == requestNumbers+1 {
+			d.decodeTrailingNumbers(field, requestNumbers, &r.CertIssuedAt, &r.BudgetBytes, &r.UnixMillis)
+			r.OnBehalfOf = d.decodeUserName(field)
+		} else {
+			d.decodeTrailingNumbers(field, extra, &r.CertIssuedAt, &r.BudgetBytes, &r.UnixMillis)
+		}
 		size += len(requests[i].Payload)
 	}
 	if !d.ok() {

@@ -54,7 +54,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 			return err
 		}
 		fits := inFlight[timer.limitKey()] < expiryLoadMax
-		if fits && !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
+		if fits && !propose(timer.user, id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
 			break // we try again in the next interval
 		}
 		budget.Spend(timer.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys

@@ -96,8 +96,8 @@ type sessionTimer struct {
 	newlyAttachedCount int // keys that we have attached since we last examined the list
 }
 
-// ProposeFunc proposes an operation on a session. It returns false if the replica is overloaded.
-type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
+// ProposeFunc proposes an operation on a session of a user. It returns false if the replica is overloaded.
+type ProposeFunc func(user string, id epaxos.SessionID, op wire.SessionOp) bool
 
 // NewTracker returns a tracker that limits sessions and leases to count each, and the recorded results of each user to
 // recordBytes. Zero stands for Max and RecordedResultBytesMax. The caller must call SetState, BeginEpoch and Load
@@ -302,7 +302,8 @@ func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 			return err
 		}
 		if detached >= detachedKeysMin {
-			propose(id, wire.SessionOp{Kind: wire.SessionInspect}) // if this fails, the next puts trigger it again
+			// If this fails, the next puts trigger it again.
+			propose(session.User, id, wire.SessionOp{Kind: wire.SessionInspect})
 		}
 	}
 	return nil

@@ -12,11 +12,9 @@ const (
 	batchBytesMax     = 32 << 10 // size of the keys in one command
 	backlogBatchesMax = 8        // batches that no request has asked for
 	userBatchesMax    = 4        // batches for the single keys of one user, and as many for the ranges
-	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
-	takeoverDelay = time.Second
 )
 
-// expiryBatch contains the timers for one command, until this command is executed.
+// expiryBatch contains the timers for one command, until this command is executed. They have the same user.
 type expiryBatch struct {
 	owner    batchOwner
 	timers   []*timer
@@ -31,10 +29,11 @@ type batchOwner struct {
 	forRange  bool // a range can need a whole backlog deleted, so single keys must not wait behind it
 }
 
-// ProposeFunc proposes a control request. It returns false if the replica refuses it.
-type ProposeFunc func(*wire.Control) (epaxos.ProposalID, bool)
+// ProposeFunc proposes a control request on behalf of a user. It returns false if the replica refuses it.
+type ProposeFunc func(user string, c *wire.Control) (epaxos.ProposalID, bool)
 
-// addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner has no room.
+// addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner has no room. There is
+// always room for one batch of each user, because the batches of another one may wait for its slow commands.
 func (ts *Timers) addToBatch(owner batchOwner, t *timer) bool {
 	var last *expiryBatch
 	room := userBatchesMax
@@ -42,30 +41,23 @@ func (ts *Timers) addToBatch(owner batchOwner, t *timer) bool {
 		room = backlogBatchesMax
 	}
 	for _, b := range ts.batches {
-		if b.owner == owner {
-			last, room = b, room-1
+		if b.owner != owner {
+			continue
+		}
+		if room--; b.timers[0].user == t.user {
+			last = b
 		}
 	}
 	if last == nil || last.proposal != 0 || len(last.timers) == wire.TimersMax || last.keyBytes >= batchBytesMax {
-		if room == 0 {
+		if room <= 0 && last != nil {
 			return false
 		}
 		last = &expiryBatch{owner: owner}
 		ts.batches = append(ts.batches, last)
 	}
 	last.timers, last.keyBytes = append(last.timers, t), last.keyBytes+len(t.Key)
-	t.batched = true
-	ts.root = ts.root.put(t)
+	ts.setBatched(t, true)
 	return true
-}
-
-// batchBacklog adds the most overdue timers to batches. The first voter does so at once. The others only do if nobody
-// expires their most overdue key (rule E4).
-func (ts *Timers) batchBacklog(now time.Duration, rank int) {
-	dueBy := now - time.Duration(rank)*takeoverDelay
-	for ts.peerExpiredAt <= dueBy && ts.root.earliestEnd(unbatchedTimers) <= dueBy &&
-		ts.addToBatch(batchOwner{isBacklog: true}, ts.root.findEarliest(unbatchedTimers)) {
-	}
 }
 
 // ProposeBatches proposes the new batches. It ends those that the replica refuses.
@@ -78,7 +70,7 @@ func (ts *Timers) ProposeBatches(propose ProposeFunc) {
 		for _, t := range b.timers {
 			control.Timers = append(control.Timers, wire.Timer{Key: t.Key, Stamp: t.Stamp, TTLMillis: t.TTLMillis})
 		}
-		id, ok := propose(control)
+		id, ok := propose(b.timers[0].user, control)
 		if !ok {
 			break
 		}
@@ -95,8 +87,7 @@ func (ts *Timers) endBatches(matches func(*expiryBatch) bool) {
 		}
 		for _, t := range b.timers {
 			if ts.root.find(t.Key) == t {
-				t.batched = false
-				ts.root = ts.root.put(t)
+				ts.setBatched(t, false)
 			}
 		}
 		return true

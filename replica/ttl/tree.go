@@ -17,7 +17,8 @@ type timer struct {
 	wire.Timer
 	user      string // who first gave the key a TTL; empty if that was before our start
 	expiresAt time.Duration
-	batched   bool // whether it belongs to an expiryBatch
+	batched   bool  // whether it belongs to an expiryBatch
+	heapIndex int32 // its place in Timers.unbatched, unless it is batched
 
 	height      int8
 	left, right *timer

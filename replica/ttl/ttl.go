@@ -41,6 +41,7 @@ type Timers struct {
 	applied    *state.State
 	clock      *AgreedClock
 	root       *timer
+	unbatched  timersByUser
 	count      int
 	memoryPool *share.Pool
 
@@ -59,7 +60,8 @@ type Timers struct {
 // NewTimers returns an empty set of timers. Tick loads those of the state.
 func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
 	return &Timers{
-		applied: applied, clock: clock, memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)), settlesAt: never,
+		applied: applied, clock: clock, unbatched: timersByUser{}, settlesAt: never,
+		memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)),
 	}
 }
 
@@ -146,19 +148,21 @@ func (ts *Timers) set(now, start time.Duration, user string, to wire.Timer) {
 	old, end := ts.root.find(to.Key), start+time.Duration(to.TTLMillis)*time.Millisecond
 	if old != nil && old.SameExpiry(&to) {
 		if end < old.expiresAt {
+			ts.unbatched.remove(old)
 			old.expiresAt = end
-			ts.root = ts.root.put(old)
+			ts.put(old)
 		}
 		return
 	}
 	if old != nil {
+		ts.unbatched.remove(old)
 		if user = old.user; old.expiresAt <= now {
 			ts.progress++
 		}
 	}
 	switch {
 	case to.TTLMillis > 0:
-		ts.root = ts.root.put(&timer{Timer: to, user: user, expiresAt: end})
+		ts.put(&timer{Timer: to, user: user, expiresAt: end})
 		if old == nil {
 			ts.count++
 			ts.memoryPool.Add(user, timerBytes+len(to.Key))

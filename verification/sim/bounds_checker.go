@@ -56,7 +56,7 @@ func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 		}
 	}
 	if isMultiRead(r.Command) {
-		user := r.Command.Requests[0].User
+		user := r.Command.Requests[0].Account()
 		if h.multiReadCounts[user]++; h.multiReadCounts[user] > h.limits.InFlightPerKey {
 			return violationf("boundedness", "r%d leads %d reads of several keys that are not executed; at most %d",
 				r.ID.Replica, h.multiReadCounts[user], h.limits.InFlightPerKey)
@@ -81,7 +81,7 @@ func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 	}
 	delete(h.inFlight, id)
 	if isMultiRead(command) {
-		h.multiReadCounts[command.Requests[0].User]--
+		h.multiReadCounts[command.Requests[0].Account()]--
 	}
 	for key, mode := range modesOf(command) {
 		if mode == epaxos.Write {

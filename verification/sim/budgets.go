@@ -134,7 +134,7 @@ func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation
 	}
 	sum := 0
 	for _, c := range h.inFlight {
-		if c.Requests[0].User == r.Command.Requests[0].User {
+		if c.Requests[0].Account() == r.Command.Requests[0].Account() {
 			sum += int(c.Requests[0].BudgetBytes)
 		}
 	}

@@ -1,0 +1,110 @@
+package replica_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// newStuckCluster returns one replica with the users "eve" and "bob", and its store, whose scans are not stuck yet.
+func newStuckCluster(t *testing.T) (*testCluster, *stuckScanStore) {
+	c := newTestCluster(t, 1)
+	store := &stuckScanStore{Store: c.stores[0]}
+	c.configs[0].Store = store
+	c.start(0)
+	c.runFor(time.Second)
+	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
+	return c, store
+}
+
+func (c *testCluster) proposeAs(user string, op wire.Op) epaxos.ProposalID {
+	payload := wire.AppendOp(nil, &op)
+	f, err := kv.Machine{}.Footprint(payload)
+	require.NoError(c.t, err)
+	return c.propose(0, epaxos.Request{Payload: payload, User: user}, f)
+}
+
+// runBusyFor is like runFor for a single replica that never runs out of work.
+func (c *testCluster) runBusyFor(d time.Duration) {
+	for end := c.now + d; c.now < end; c.now += 10 * time.Millisecond {
+		c.nodes[0].Tick(c.now)
+		c.turn(0)
+	}
+}
+
+var scanOfEve = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/"), End: []byte("e0")}
+
+// Rule U15: the deletes of eve's keys wait for her scan, but those of bob must not, even if nobody asks for them.
+func TestExpiryDoesNotWaitForTheScanOfAnotherUser(t *testing.T) {
+	const keysOfEve = 10*wire.TimersMax + 1
+	c, store := newStuckCluster(t)
+	for i := range keysOfEve {
+		c.proposeAs("eve", withTTL(wire.OpPut, fmt.Sprint("e/", i), time.Second))
+	}
+	c.proposeAs("bob", withTTL(wire.OpPut, "b/early", time.Second/2))
+	c.proposeAs("bob", withTTL(wire.OpPut, "b/together", time.Second))
+	c.proposeAs("bob", withTTL(wire.OpPut, "b/late", 2*time.Second))
+	c.runFor(0)
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	c.runBusyFor(3 * time.Second)
+	require.Equal(t, keysOfEve, c.nodes[0].Status().ExpiringKeys, "violation of progress: keys of bob have not expired")
+	store.stuck = false
+	c.runFor(time.Second)
+	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
+}
+
+// Rule U15: the end of eve's leases must not fill the window for wide commands that bob's lease needs.
+func TestLeaseDoesNotWaitForTheScanOfAnotherUser(t *testing.T) {
+	const leasesOfEve, wideKeys = 4, 256
+	c, store := newStuckCluster(t)
+	grant := func(user string, ttl time.Duration) {
+		lease, op := sessionOf(c.lastProposal+1), wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())}
+		c.propose(0, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op), User: user}, nil)
+		c.runFor(0)
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range wideKeys {
+			txn.Then = append(txn.Then, putWithLease(fmt.Sprint(user[:1], "/", lease, i), lease))
+		}
+		c.proposeAs(user, txn)
+		c.runFor(0)
+	}
+	for range leasesOfEve {
+		grant("eve", time.Second)
+	}
+	grant("bob", 25*time.Second) // by then, the repeated expiries of eve fill a window
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	c.runBusyFor(27 * time.Second)
+	require.Equal(t, leasesOfEve, c.nodes[0].Status().Leases, "violation of progress: the lease of bob has not expired")
+}
+
+// Rule X13: the raise of the floor would wait for the scan, and everybody else for the raise.
+func TestRaiseOfTheFloorIsPostponedDuringABacklog(t *testing.T) {
+	c, store := newStuckCluster(t)
+	c.configs[0].TombstonesMax = 10
+	c.start(0)
+	c.runFor(time.Second)
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	for i := range 20 {
+		key := fmt.Append(nil, "b/", i)
+		c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: key})
+		c.proposeAs("bob", wire.Op{Kind: wire.OpDelete, Key: key})
+	}
+	c.runBusyFor(5 * time.Second)
+	put := c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")})
+	c.runBusyFor(time.Second)
+	require.Contains(t, c.answers, put, "violation of progress")
+	require.Equal(t, 20, c.countTombstones(0))
+	store.stuck = false
+	c.runFor(5 * time.Second)
+	require.Zero(t, c.countTombstones(0))
+}

@@ -1,0 +1,85 @@
+package ttl
+
+import (
+	"container/heap"
+	"maps"
+	"slices"
+	"time"
+)
+
+// takeoverDelay is the delay per rank before a voter proposes to expire a key.
+const takeoverDelay = time.Second
+
+// batchBacklog adds the most overdue timers of each user to batches. The first voter does so at once. The others only
+// do if nobody expires their most overdue key (rule E4).
+func (ts *Timers) batchBacklog(now time.Duration, rank int) {
+	dueBy := now - time.Duration(rank)*takeoverDelay
+	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
+		return
+	}
+	for _, user := range slices.Sorted(maps.Keys(ts.unbatched)) {
+		h := ts.unbatched[user]
+		for len(*h) > 0 && (*h)[0].expiresAt <= dueBy && ts.addToBatch(batchOwner{isBacklog: true}, (*h)[0]) {
+		}
+	}
+}
+
+// setBatched changes t.batched for a timer of the tree.
+func (ts *Timers) setBatched(t *timer, batched bool) {
+	ts.unbatched.remove(t)
+	t.batched = batched
+	ts.put(t)
+}
+
+// put adds a timer that is new, or that has been removed from ts.unbatched and then changed.
+func (ts *Timers) put(t *timer) {
+	ts.root = ts.root.put(t)
+	ts.unbatched.add(t)
+}
+
+// timersByUser contains the timers that are in no batch, so that the backlog of one user does not hide those of others.
+// Its methods ignore a timer that is in a batch.
+type timersByUser map[string]*timerHeap
+
+func (m timersByUser) add(t *timer) {
+	if t.batched {
+		return
+	}
+	if m[t.user] == nil {
+		m[t.user] = &timerHeap{}
+	}
+	heap.Push(m[t.user], t)
+}
+
+func (m timersByUser) remove(t *timer) {
+	if t.batched {
+		return
+	}
+	h := m[t.user]
+	if heap.Remove(h, int(t.heapIndex)); len(*h) == 0 {
+		delete(m, t.user)
+	}
+}
+
+// timerHeap implements heap.Interface. Its first timer is the one that expires first.
+type timerHeap []*timer
+
+func (h timerHeap) Len() int           { return len(h) }
+func (h timerHeap) Less(i, j int) bool { return h[i].expiresAt < h[j].expiresAt }
+
+func (h timerHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].heapIndex, h[j].heapIndex = int32(i), int32(j)
+}
+
+func (h *timerHeap) Push(x any) {
+	t, _ := x.(*timer)
+	t.heapIndex, *h = int32(len(*h)), append(*h, t)
+}
+
+func (h *timerHeap) Pop() any {
+	last := len(*h) - 1
+	t := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return t
+}
