@@ -158,7 +158,7 @@ type admission struct {
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
-	byUser        map[string]inFlightUsage // of the users with commands in flight or in batch
+	byUser        map[string]inFlightUsage // of the accounts with commands in flight or in batch
 	keys          map[pointKey]*keyAdmission
 	queue         fairQueue                      // commands that wait until hasRoom is true
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
@@ -231,7 +231,7 @@ func (a *admission) hasRoom(c *Command) bool {
 }
 
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
-// enough for all but the largest other user, and the service, whose commands may wait for those of that user.
+// enough for all but the largest other user, and the service, whose expiries may wait for the commands of that user.
 func (a *admission) fitsReserve(user string, size int) bool {
 	room := a.limits.InFlightBytes/4 - size
 	if a.byUser[user].bytes > room {
@@ -240,7 +240,7 @@ func (a *admission) fitsReserve(user string, size int) bool {
 	counted, largest := 0, 0
 	//lint:ordered neither the sum nor the maximum depends on the order
 	for other, usage := range a.byUser {
-		if other != user && other != "" {
+		if other != user && !isServiceAccount(other) {
 			counted, largest = counted+usage.bytes, max(largest, usage.bytes)
 		}
 	}

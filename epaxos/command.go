@@ -1,8 +1,8 @@
 package epaxos
 
 import (
-	"cmp"
 	"slices"
+	"strings"
 )
 
 // Mode specifies how a command uses a key or range.
@@ -85,8 +85,21 @@ type Request struct {
 	OnBehalfOf   string // for a request of the service: the user whose keys or session it ends. It gives no rights.
 }
 
-// Account returns the user whose limits and turns a request uses (rule U15).
-func (r *Request) Account() string { return cmp.Or(r.OnBehalfOf, r.User) }
+// onBehalfPrefix begins the account of the service for a user. No name of a user begins with it.
+const onBehalfPrefix = "+"
+
+// Account returns the name under which a request takes turns and counts towards limits. It is that of its user, except
+// that the service has a further account for each user (rule U15).
+func (r *Request) Account() string {
+	if r.OnBehalfOf != "" {
+		return onBehalfPrefix + r.OnBehalfOf
+	}
+	return r.User
+}
+
+func isServiceAccount(account string) bool {
+	return account == "" || strings.HasPrefix(account, onBehalfPrefix)
+}
 
 // Command is the value of an instance. It contains requests that execute one after the other, and the union of their
 // footprints. Commands are immutable, so they can be shared.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -100,7 +101,8 @@ func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
 	}
 	for i := range c.Requests {
 		r := &c.Requests[i]
-		n.config.Throttle.Charge(r.Account(), took*time.Duration(requestBytes+len(r.Payload))/time.Duration(total))
+		part := took * time.Duration(requestBytes+len(r.Payload)) / time.Duration(total)
+		n.config.Throttle.Charge(cmp.Or(r.OnBehalfOf, r.User), part)
 	}
 }
 

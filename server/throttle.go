@@ -22,6 +22,8 @@ const (
 	outsideDivisor = runningQueriesMax
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
 	usageHalfLife = 250 * time.Millisecond
+	// heavyUsageMin is the usage from which a user answers for busy processors. It is about a tenth of the event loop.
+	heavyUsageMin = usageHalfLife / 6
 	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
 	stallInterval = 2 * time.Second
 )
@@ -114,27 +116,33 @@ func (t *throttle) beginTurn(now time.Duration) {
 // are paused and had no limit before. The service itself and administrators have their part, but are not paused. Nor is
 // the only restricted user of a cluster, unless an administrator is active.
 //
-// waitTime is how long the turn has waited for a processor. It shows the work of all other goroutines, such as those
-// for packets, handshakes and garbage.
+// waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
+// garbage. It only counts for heavy users, because pausing a light one would free no processor.
 func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.recentBusyTime += busyTime
-	excess := busyTime + waitTime - turnTarget
-	if excess <= 0 {
+	if busyTime+waitTime <= turnTarget {
 		return nil
 	}
 	var total time.Duration
 	for _, u := range t.users {
 		total += u.recent
 	}
-	pausePerUsage := float64(pauseFactor*excess) / float64(max(total, t.recentBusyTime))
+	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
 		if user := users[name]; user == nil || user.Admin || !t.hasOtherUser(name, users) {
 			continue
 		}
+		excess := busyTime - turnTarget
+		if u.recent >= heavyUsageMin {
+			excess += waitTime
+		}
+		if excess <= 0 {
+			continue
+		}
 		before := u.windowLimit
-		u.addPause(t.now, now, time.Duration(pausePerUsage*float64(u.recent)))
+		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*float64(u.recent)/float64(total)))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
 		if before == windowMax && u.windowLimit < before {
 			throttled = append(throttled, name)

@@ -79,12 +79,19 @@ func TestWaitsForAProcessorThrottleTheBusiestUser(t *testing.T) {
 	for waitTime, want := range map[time.Duration][]string{0: nil, turnTarget: {"greedy"}} {
 		th := throttleTest{throttle: newThrottle(), users: twoUsers, waitTime: waitTime}
 		var throttled []string
-		for range 10 {
+		for range 20 {
 			throttled = append(throttled, th.turn(turnTarget/2, map[string]time.Duration{
 				"greedy": turnTarget / 2, "modest": time.Millisecond,
 			})...)
 		}
 		require.Equal(t, want, throttled)
+	}
+}
+
+func TestLightUserIsNotThrottledForBusyProcessors(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: twoUsers, waitTime: longTurn}
+	for range 100 {
+		require.Empty(t, th.turn(time.Millisecond, map[string]time.Duration{"modest": time.Millisecond}))
 	}
 }
 

@@ -5,23 +5,40 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // takeoverDelay is the delay per rank before a voter proposes to expire a key.
 const takeoverDelay = time.Second
 
-// batchBacklog adds the most overdue timers of each user to batches. The first voter does so at once. The others only
-// do if nobody expires their most overdue key (rule E4).
+// batchBacklog adds the most overdue timers to batches, for which users take turns. The first voter does so at once.
+// The others only do if nobody expires their most overdue key (rule E4).
 func (ts *Timers) batchBacklog(now time.Duration, rank int) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return
 	}
-	for _, user := range slices.Sorted(maps.Keys(ts.unbatched)) {
-		h := ts.unbatched[user]
-		for len(*h) > 0 && (*h)[0].expiresAt <= dueBy && ts.addToBatch(batchOwner{isBacklog: true}, (*h)[0]) {
+	users := slices.Sorted(maps.Keys(ts.unbatched))
+	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")
+	for left, idleTurns := backlogBatchesMax*wire.TimersMax, 0; left > 0 && idleTurns < len(users); next++ {
+		user := users[next%len(users)]
+		if added := ts.batchDue(user, dueBy); added > 0 {
+			left, idleTurns, ts.lastBacklogUser = left-added, 0, user
+		} else {
+			idleTurns++
 		}
 	}
+}
+
+// batchDue adds up to one command's worth of a user's most overdue timers to the backlog, and returns their number.
+func (ts *Timers) batchDue(user string, dueBy time.Duration) (added int) {
+	for h := ts.unbatched[user]; added < wire.TimersMax && h != nil && len(*h) > 0; added++ {
+		if first := (*h)[0]; first.expiresAt > dueBy || !ts.addToBatch(batchOwner{isBacklog: true}, first) {
+			break
+		}
+	}
+	return added
 }
 
 // setBatched changes t.batched for a timer of the tree.

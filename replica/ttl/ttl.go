@@ -52,9 +52,10 @@ type Timers struct {
 	settlesAt  time.Duration // until when requests wait for that; never before the first tick
 	upToDateAt time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
-	batches       []*expiryBatch
-	peerExpiredAt time.Duration // when another replica last took care of our most overdue timer
-	progress      uint64        // see Progress
+	batches         []*expiryBatch
+	lastBacklogUser string        // who had the last turn in batchBacklog
+	peerExpiredAt   time.Duration // when another replica last took care of our most overdue timer
+	progress        uint64        // see Progress
 }
 
 // NewTimers returns an empty set of timers. Tick loads those of the state.

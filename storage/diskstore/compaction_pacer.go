@@ -3,6 +3,7 @@ package diskstore
 import (
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -17,8 +18,9 @@ const compactionPauseMax = 250 * time.Millisecond
 // leave almost no time for the goroutine that saves.
 type compactionPacer struct {
 	badger.Logger
-	yield      func() // runtime.Gosched, except in tests
-	processors int    // how many of them may build tables
+	yield      func()                    // runtime.Gosched, except in tests
+	processors int                       // how many processors may build tables
+	db         atomic.Pointer[badger.DB] // nil while Badger opens
 
 	resumedAt chan time.Time // holds the end of the last pause, except during a pause
 }
@@ -36,9 +38,19 @@ func newCompactionPacer(next badger.Logger) *compactionPacer {
 func (p *compactionPacer) Debugf(format string, args ...any) {
 	if strings.HasPrefix(format, tableBuiltFormat) {
 		buildTime, _ := args[len(args)-1].(time.Duration)
+		if p.isUrgent() {
+			buildTime = 0
+		}
 		p.pause(buildTime)
 	}
 	p.Logger.Debugf(format, args...)
+}
+
+// isUrgent reports whether level 0 is close to the size at which Badger blocks writes.
+func (p *compactionPacer) isUrgent() bool {
+	const spareTables = 3
+	db := p.db.Load()
+	return db != nil && db.Levels()[0].NumTables+spareTables >= db.Opts().NumLevelZeroTablesStall
 }
 
 // pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far

@@ -218,10 +218,12 @@ func translateLogError(err error) error {
 
 func (s *Store) openBadger() error {
 	err := catchPanic("open the database", func() error {
-		db, err := badger.OpenManaged(badgerOptions(s.opts, newCompactionPacer(s.compactionGuard)))
+		pacer := newCompactionPacer(s.compactionGuard)
+		db, err := badger.OpenManaged(badgerOptions(s.opts, pacer))
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactionGuard.setDB(db)
+			pacer.db.Store(db)
 		}
 		return err
 	})
