@@ -2,7 +2,6 @@ package ttl
 
 import (
 	"container/heap"
-	"maps"
 	"slices"
 	"time"
 
@@ -19,7 +18,7 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int) {
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return
 	}
-	users := slices.Sorted(maps.Keys(ts.unbatched))
+	users := ts.unbatched.users()
 	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")
 	for left, idleTurns := backlogBatchesMax*wire.TimersMax, 0; left > 0 && idleTurns < len(users); next++ {
 		user := users[next%len(users)]
@@ -57,6 +56,17 @@ func (ts *Timers) put(t *timer) {
 // timersByUser contains the timers that are in no batch, so that the backlog of one user does not hide those of others.
 // Its methods ignore a timer that is in a batch.
 type timersByUser map[string]*timerHeap
+
+// users returns the names in ascending order.
+func (m timersByUser) users() []string {
+	names := make([]string, 0, len(m))
+	//lint:ordered the results are sorted below
+	for name := range m {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
+}
 
 func (m timersByUser) add(t *timer) {
 	if t.batched {
