@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash"
 	"slices"
 	"time"
 
@@ -80,6 +81,7 @@ type Node struct {
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
 	logPosition           wire.LogPosition    // our last signed position
+	positionMAC           hash.Hash           // see signPosition
 }
 
 // Propose submits a request with its footprint. For an operation on a session, the node itself determines the

@@ -15,17 +15,21 @@ import (
 // LogPosition returns the end of this replica's log. All peers remember it.
 func (n *Node) LogPosition() wire.LogPosition {
 	if last := n.config.Store.LastGroup(); n.logPosition.Group != last {
-		n.logPosition = wire.LogPosition{Group: last, Signature: n.config.signPosition(last)}
+		n.logPosition = wire.LogPosition{Group: last, Signature: n.signPosition(last)}
 	}
 	return n.logPosition
 }
 
 // signPosition signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
 // cannot make us stop.
-func (c *Config) signPosition(group uint64) uint64 {
-	mac := hmac.New(sha256.New, c.SigningKey[:])
-	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.Incarnation), group))
-	return binary.BigEndian.Uint64(mac.Sum(nil))
+func (n *Node) signPosition(group uint64) uint64 {
+	if n.positionMAC == nil {
+		n.positionMAC = hmac.New(sha256.New, n.config.SigningKey[:])
+	}
+	buffer := binary.BigEndian.AppendUint64(make([]byte, 0, sha256.Size), n.config.Incarnation)
+	n.positionMAC.Reset()
+	n.positionMAC.Write(binary.BigEndian.AppendUint64(buffer, group))
+	return binary.BigEndian.Uint64(n.positionMAC.Sum(buffer[:0]))
 }
 
 // Hello returns the first message to be sent on a connection to a member.
@@ -54,7 +58,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.config.signPosition(h.PeerLogPosition.Group) {
+	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.signPosition(h.PeerLogPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.PeerLogPosition.Group, last, ErrDataLost)
 	}

@@ -128,7 +128,7 @@ func (Machine) SetsTTL(payload []byte) bool {
 // request again gets other times from its clock.
 func (Machine) RequestChecksum(payload []byte) uint32 {
 	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
-		payload = wire.AppendOp(nil, &op)
+		payload = wire.AppendOp(nil, new(op)) // a copy, so that op is only allocated for a request with a TTL
 	}
 	return wire.PayloadChecksum(payload)
 }
