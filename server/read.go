@@ -69,11 +69,7 @@ func (s *Server) ageOf(a *replica.Answer) uint64 {
 // cancelCall tries to withdraw an overdue or abandoned call from the node. It reports whether the caller must now
 // refuse the call.
 func (s *Server) cancelCall(c *call) bool {
-	switch {
-	case c.poll != nil:
-		s.endWatch(c)
-		return false // endWatch has responded
-	case c.read == nil:
+	if c.read == nil {
 		return s.node.Cancel(c.id)
 	}
 	return s.node.CancelRead(c.id)

@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -422,9 +423,20 @@ func (s *Server) expireCalls(now time.Time) {
 		delete(late, c)
 		refuse(c)
 	}
+	// Thousands of polls can end at once, each with a large token.
+	budget := share.Budget{Stopwatch: s.now, Time: longTurnThreshold}
 	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
-		if s.cancelCall(c) {
-			refuse(c)
+		switch {
+		case c.poll == nil:
+			if s.cancelCall(c) {
+				refuse(c)
+			}
+		case budget.Allows(c.user()):
+			budget.Begin()
+			s.endWatch(c)
+			budget.Spend(c.user(), 0)
+		default:
+			s.calls.lastExpiryCheckAt = time.Time{} // continue at the next tick
 		}
 	}
 }
