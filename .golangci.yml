@@ -96,7 +96,8 @@ linters:
             - {pkg: github.com/epaxos/epaxos/storage, desc: "commands parse and delegate: use package server"}
         # Each library stays behind the packages that wrap it.
         quic:
-          files: [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*"]
+          files:
+            [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*", "!**/framemeter/*"]
           deny: [{pkg: github.com/quic-go/quic-go, desc: "its API changes often: use transport or clients"}]
         msgpack:
           files: [$all, "!$test", "!**/wire/*", "!**/paxos/*"]

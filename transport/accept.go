@@ -9,6 +9,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -28,13 +29,24 @@ func (h *Host) acceptLoop() {
 		h.trackConn(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
+			framemeter.Of(conn).Stop()
 			h.wg.Go(func() { h.servePeer(conn) })
 		case identity.CallProtocol:
 			h.wg.Go(func() { h.calls.serve(h.ctx, conn) })
 		default:
+			limitShortFrames(conn)
 			h.enqueueClient(conn)
 		}
 	}
+}
+
+func limitShortFrames(conn *quic.Conn) {
+	framemeter.Of(conn).SetLimit(func(bytes int) bool {
+		if bytes > shortFrameBytesMax {
+			go closeConn(conn, CloseBusy, "too many short stream frames")
+		}
+		return bytes <= shortFrameBytesMax
+	})
 }
 
 // enqueueClient passes a client's connection to AcceptClient, or closes it with CloseBusy if Config.ClientsMax clients

@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -39,13 +40,17 @@ type IncomingCall struct {
 	Certificate *x509.Certificate // of the caller; TLS has verified it
 	Addr        net.Addr          // where the call comes from
 	stream      *quic.Stream
+	frames      *framemeter.Meter
 }
 
 // Read reads from the request. It returns io.EOF at its end.
-func (c *IncomingCall) Read(p []byte) (int, error) { return c.stream.Read(p) }
+func (c *IncomingCall) Read(p []byte) (int, error) { return c.frames.Reader(c.stream).Read(p) }
 
-// RemoveDeadline allows the call to take any time, as long as the caller is connected.
-func (c *IncomingCall) RemoveDeadline() error { return c.stream.SetDeadline(time.Time{}) }
+// RemoveDeadline allows the call to take any time and any number of frames, as long as the caller is connected.
+func (c *IncomingCall) RemoveDeadline() error {
+	c.frames.Stop()
+	return c.stream.SetDeadline(time.Time{})
+}
 
 // CallHandler returns the response to a call. It does not have to read the whole request. Several calls may run at the
 // same time.
@@ -66,7 +71,10 @@ func newCallServer(handle CallHandler) *callServer {
 
 // serve serves the call on a connection, and closes it.
 func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
-	call := &IncomingCall{Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr()}
+	call := &IncomingCall{
+		Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr(), frames: framemeter.Of(conn),
+	}
+	limitShortFrames(conn)
 	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
 	if s.handle == nil || !s.acquire(call.Caller) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")

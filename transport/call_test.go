@@ -18,6 +18,11 @@ import (
 
 // openTestPort opens a port on loopback, and returns a function that calls it as a user.
 func openTestPort(t *testing.T, handle CallHandler) func(user, request string) (string, error) {
+	call := openTestPortForReaders(t, handle)
+	return func(user, request string) (string, error) { return call(user, strings.NewReader(request)) }
+}
+
+func openTestPortForReaders(t *testing.T, handle CallHandler) func(user string, request io.Reader) (string, error) {
 	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	own, err := authority.IssueReplica("a", time.Now())
@@ -30,12 +35,12 @@ func openTestPort(t *testing.T, handle CallHandler) func(user, request string) (
 		require.NoError(t, port.Close())
 		require.NoError(t, conn.Close(), "the port must leave the socket open")
 	})
-	return func(user, request string) (string, error) {
+	return func(user string, request io.Reader) (string, error) {
 		caller, err := authority.IssueClient(user, time.Now())
 		if err != nil {
 			return "", err
 		}
-		response, err := Call(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), strings.NewReader(request))
+		response, err := Call(context.Background(), caller.ClientConfig(), conn.LocalAddr().String(), request)
 		if err != nil {
 			return "", err
 		}
@@ -76,4 +81,20 @@ func TestCallsAreLimited(t *testing.T) {
 	require.Error(t, err)
 	_, err = call("other", "")
 	require.NoError(t, err)
+}
+
+// trickle is an endless reader that pauses before each byte, so that most bytes get a frame of their own.
+type trickle struct{}
+
+func (trickle) Read([]byte) (int, error) {
+	time.Sleep(100 * time.Microsecond)
+	return 1, nil
+}
+
+func TestShortFramesOfACallAreLimited(t *testing.T) {
+	ended := make(chan struct{})
+	defer close(ended)
+	call := openTestPortForReaders(t, func(*IncomingCall) []byte { <-ended; return nil })
+	_, err := call("greedy", trickle{})
+	require.ErrorContains(t, err, "too many short stream frames")
 }

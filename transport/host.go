@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -26,6 +27,8 @@ const (
 	// initialWindowBytes is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It does not slow
 	// down a new connection: the receive window starts above the congestion window, and grows at least as fast.
 	initialWindowBytes = 64 << 10
+	// shortFrameBytesMax limits the memory for short frames of a call, and of a client until the gateway serves it.
+	shortFrameBytesMax = 256 << 10
 	// extraLaneWindowBytes limits the receive windows of all lanes but the first. It costs no throughput, because such
 	// lanes only exist while packet loss keeps the congestion windows far below this size.
 	extraLaneWindowBytes = 512 << 10
@@ -90,7 +93,9 @@ func NewHost(config Config) (*Host, error) {
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
 	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
-	h.listener, err = h.quic.Listen(tlsConfig, h.acceptConfig())
+	quicConfig := acceptConfig()
+	quicConfig.AllowConnectionWindowIncrease = h.allowWindowIncrease
+	h.listener, err = h.quic.Listen(tlsConfig, quicConfig)
 	if err != nil {
 		h.cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", config.Conn.LocalAddr(), err),
@@ -112,11 +117,11 @@ func closeSocket(conn net.PacketConn) error {
 }
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func (h *Host) acceptConfig() *quic.Config {
+func acceptConfig() *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams = 1
 	config.InitialConnectionReceiveWindow = initialWindowBytes
-	config.AllowConnectionWindowIncrease = h.allowWindowIncrease
+	config.Tracer = framemeter.Trace
 	return config
 }
 

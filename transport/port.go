@@ -46,10 +46,8 @@ func OpenPort(
 	tlsConfig := credential.ServerConfig(func(remote net.Addr, err error) {
 		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))
 	})
-	config := dialConfig()
-	config.MaxIncomingStreams, config.InitialConnectionReceiveWindow = 1, initialWindowBytes
 	var err error
-	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), config); err != nil {
+	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig()); err != nil {
 		cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", conn.LocalAddr(), err), p.quic.Close())
 	}

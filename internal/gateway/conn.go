@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -36,6 +37,7 @@ const (
 type conn struct {
 	gateway      *Gateway
 	quic         *quic.Conn
+	ended        <-chan struct{} // closed when the QUIC connection has ended
 	stream       *quic.Stream
 	clientName   string // the name in the client's hello
 	clientLabel  string // name and host of the client
@@ -44,6 +46,8 @@ type conn struct {
 	format       uint32 // the highest format that both sides support
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
+
+	shortFrameBytes int // what it holds of this resource; only limitShortFrames changes it
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex
@@ -148,7 +152,7 @@ func (c *conn) exchangeHellos() (*bufio.Reader, error) {
 	if err := stream.SetReadDeadline(deadline); err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", err)
 	}
-	input := bufio.NewReaderSize(stream, readBufferBytes)
+	input := bufio.NewReaderSize(framemeter.Of(c.quic).Reader(stream), readBufferBytes)
 	body, err := wire.NewFrameReader(input, readBufferBytes).Next()
 	if err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", malformedFrame(err))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -90,11 +91,12 @@ type Config struct {
 	Log       *slog.Logger
 
 	// Users share these capacities (rule U7).
-	ConnsMax        int // client connections; default 4096
-	WindowBytesMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
-	OpenRequestsMax int // requests that the proposer has, without watches; default 65536
-	WatchesMax      int // watches that the proposer has; default 16384
-	RequestBytesMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
+	ConnsMax           int // client connections; default 4096
+	WindowBytesMax     int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
+	ShortFrameBytesMax int // memory for the short frames in these windows, see package framemeter; default 128 MiB
+	OpenRequestsMax    int // requests that the proposer has, without watches; default 65536
+	WatchesMax         int // watches that the proposer has; default 16384
+	RequestBytesMax    int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
 
 	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
 	// OutboxBytesMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
@@ -114,6 +116,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.OpenRequestsMax, 1<<16)
 	setDefault(&c.OpenPerConnMax, 1<<13)
 	setDefault(&c.WindowBytesMax, 256<<20)
+	setDefault(&c.ShortFrameBytesMax, 128<<20)
 	setDefault(&c.WatchesMax, 1<<14)
 	setDefault(&c.UnsentBytesMax, 128<<20)
 	// Keep the limit for one client within the limit for all, so that a client's requests are rejected before it has to be
@@ -187,13 +190,17 @@ func New(config Config) *Gateway {
 // connection was closed normally by the client. The connection must be authenticated.
 func (g *Gateway) Serve(qc *quic.Conn) error {
 	c := newConn(g, qc)
-	c.certIssuedAt = certIssuedAt(qc)
+	c.certIssuedAt, c.ended = certIssuedAt(qc), qc.Context().Done()
 	if code, err := g.admitConn(c); err != nil {
 		clientproto.Close(qc, code, err.Error())
 		return err
 	}
 	defer g.wg.Done()
+	frames := framemeter.Of(qc)
+	frames.SetLimit(c.limitShortFrames)
 	err := c.serve()
+	frames.Stop()
+	g.shares.release(c.user.name, shortFrameBytes, c.shortFrameBytes)
 	g.mu.Lock()
 	delete(g.conns, qc)
 	g.shares.release(c.user.name, connections, 1)

@@ -23,6 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -106,7 +107,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	transport := &quic.Transport{Conn: server}
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
-	}, nil)
+	}, &quic.Config{Tracer: framemeter.Trace})
 	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -4,7 +4,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/hostile"
@@ -98,6 +102,40 @@ func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
 		synctest.Wait()
 		if grown := hostile.LiveHeapBytes() - before; grown > requests*textBytes/4 {
 			t.Errorf("violation of boundedness: %d unread errors hold %d bytes", requests, grown)
+		}
+	})
+}
+
+// TestShortFramesAreShared checks that a user cannot fill its receive windows with frames of one byte, and that frames
+// stop counting when they are read or their connection ends.
+func TestShortFramesAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pings = 100 // about 1,000 frames, or 1.5 MiB
+		blocked := make(chan struct{})
+		r := newFixture(t, gateway.Config{ShortFrameBytesMax: 4 << 20, Status: func() []byte { <-blocked; return nil }})
+		sendBytewise := func(p *rawClient, count int) error {
+			for id := range uint64(count) {
+				for _, b := range clientproto.AppendFrame(nil, func(b []byte) []byte {
+					return wire.AppendClientRequest(b, &wire.ClientRequest{ID: 2 + id, Kind: wire.RequestPing})
+				}) {
+					if _, err := p.stream.Write([]byte{b}); err != nil {
+						return err
+					}
+					time.Sleep(ms)
+				}
+			}
+			return nil
+		}
+		modest := r.asUser("modest").handshake()
+		require.NoError(t, sendBytewise(modest, 10*pings), "frames count although they were read")
+		for range 2 {
+			greedy := r.asUser("greedy").handshake()
+			greedy.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus}) // blocks the reader
+			require.NoError(t, sendBytewise(greedy, pings), "the frames of the previous connection still count")
+			require.ErrorContains(t, sendBytewise(greedy, 10*pings), "small unread packets", "violation of boundedness")
+			require.NoError(t, sendBytewise(modest, pings))
+			blocked <- struct{}{}
+			<-r.serveErrs
 		}
 	})
 }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -70,6 +71,8 @@ func (c *conn) paceLargeFrame(size int) {
 	case c.user.largeFrameTurn <- struct{}{}:
 		defer func() { <-c.user.largeFrameTurn }()
 	case <-time.After(largeFrameWaitMax):
+	case <-c.ended:
+		return
 	}
 	if !c.discarding.Load() {
 		time.Sleep(c.gateway.config.Pace(c.user.name, time.Duration(size)*receiveTimePerByte))
@@ -98,7 +101,10 @@ func (c *conn) refuseFrame(start []byte, reason error) error {
 
 // handleFrame handles the request in the body of a frame, and releases the requestBytes that were taken for the frame.
 func (c *conn) handleFrame(body []byte, taken int) error {
-	c.user.decodeSlots <- struct{}{}
+	if err := c.acquireSlot(); err != nil {
+		c.gateway.shares.release(c.user.name, requestBytes, taken)
+		return err
+	}
 	defer c.releaseSlot(time.Now())
 	r, err := wire.DecodeClientRequest(body)
 	if taken > 0 {
@@ -110,8 +116,23 @@ func (c *conn) handleFrame(body []byte, taken int) error {
 	return c.handleRequest(&r)
 }
 
+// acquireSlot takes a decoding slot. It stops waiting if the connection ends, whose stream would keep its frames.
+func (c *conn) acquireSlot() error {
+	select {
+	case c.user.decodeSlots <- struct{}{}:
+		return nil
+	default:
+	}
+	select {
+	case c.user.decodeSlots <- struct{}{}:
+		return nil
+	case <-c.ended:
+		return context.Cause(c.quic.Context())
+	}
+}
+
 // releaseSlot frees the decoding slot that was taken at a time. After each paceInterval of work, it first sleeps as
-// long as Config.Pace demands. The requests of the user then wait in its streams, where they cost us nothing.
+// long as Config.Pace demands. The requests of the user then wait in its streams, and flow control stops it.
 func (c *conn) releaseSlot(takenAt time.Time) {
 	u := c.user
 	if u.unpacedTime.Add(int64(time.Since(takenAt))) >= int64(paceInterval) && !c.discarding.Load() {

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"log"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 )
@@ -68,6 +70,7 @@ var attacks = []attack{
 	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
+	{"short-frames", nil, []flood{invalidLargeReads, {conns: 100, firstOnly: true, run: (*attacker).pingBytewise}}},
 	{"refusals", nil, []flood{forbidden, malformed}},
 	{"large-chains", nil, []flood{largeChains}},
 	{"large-chain-calls", nil, []flood{largeChainCalls}},
@@ -712,4 +715,29 @@ func keysUnderRanges() wire.Op {
 	}
 	op.Then = append(op.Then, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a/z"), End: []byte("a/z0")})
 	return op
+}
+
+// invalidLargeReads keeps the decoding slots of the user busy, so that its other connections are hardly read.
+var invalidLargeReads = flood{conns: 8, depth: 8, firstOnly: true, request: always(read(wire.Stale, wire.Op{
+	Kind: wire.OpTxn, Else: []wire.Op{put("a/", 0)},
+	Then: txn(3999, func(i int) wire.Op { return get(string([]byte{byte(i * 7919), byte(i >> 3)})) }).Then,
+}))}
+
+// pingBytewise fills the read buffer of a connection, and then its receive window with frames of one byte.
+func (a *attacker) pingBytewise(addr string) {
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		return
+	}
+	defer c.close()
+	a.connects.Add(1)
+	go io.Copy(io.Discard, c.stream)
+	ping := clientproto.AppendFrame(nil, func(b []byte) []byte {
+		return wire.AppendClientRequest(b, &wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
+	})
+	_, err = c.stream.Write(bytes.Repeat(ping, 33<<10/len(ping)))
+	for i := 0; err == nil; i++ {
+		time.Sleep(time.Millisecond)
+		_, err = c.stream.Write(ping[i%len(ping):][:1])
+	}
 }
