@@ -195,11 +195,11 @@ func newSecretHash() func([]byte) uint64 {
 	return func(b []byte) uint64 { return maphash.Bytes(seed, b) }
 }
 
-// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
+// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about 70 % of
 // Config.MemoryBytes with them. The rest is for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
 	cacheBytes, journalBytes, timerBytes int
-	// clientBytes applies once each to open requests, unread responses and the states of long reads.
+	// clientBytes applies once each to short frames, open requests, unread responses and the states of long reads.
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases

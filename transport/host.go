@@ -93,7 +93,7 @@ func NewHost(config Config) (*Host, error) {
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
 	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
-	quicConfig := acceptConfig()
+	quicConfig := acceptConfig(h.ctx)
 	quicConfig.AllowConnectionWindowIncrease = h.allowWindowIncrease
 	h.listener, err = h.quic.Listen(tlsConfig, quicConfig)
 	if err != nil {
@@ -117,11 +117,11 @@ func closeSocket(conn net.PacketConn) error {
 }
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func acceptConfig() *quic.Config {
+func acceptConfig(ctx context.Context) *quic.Config {
 	config := dialConfig()
-	config.MaxIncomingStreams = 1
+	config.MaxIncomingStreams, config.RequireStreamCreditRelease = 1, true // so there is never a second stream
 	config.InitialConnectionReceiveWindow = initialWindowBytes
-	config.Tracer = framemeter.Trace
+	config.Tracer = framemeter.Tracer(ctx, 2*handshakeIdleTimeout)
 	return config
 }
 

@@ -47,7 +47,7 @@ func OpenPort(
 		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))
 	})
 	var err error
-	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig()); err != nil {
+	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig(ctx)); err != nil {
 		cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", conn.LocalAddr(), err), p.quic.Close())
 	}

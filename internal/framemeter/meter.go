@@ -8,6 +8,7 @@ package framemeter
 import (
 	"context"
 	"io"
+	"math"
 	"sync"
 	"time"
 
@@ -17,17 +18,21 @@ import (
 )
 
 const (
-	// frameBytes is the most memory that a frame takes.
-	frameBytes = 1536
+	// A frame takes bufferedFrameBytes if its length is at least bufferedFrameMin, and otherwise up to tinyFrameBytes.
+	bufferedFrameMin   = 128
+	bufferedFrameBytes = 1536
+	tinyFrameBytes     = 288
 	// longFrameMin is the length from which a frame does not count, because the receive window covers most of its memory.
 	// Only the bytes beyond all earlier frames count for this, because quic-go cuts off what it already has.
 	longFrameMin = 1000
-	// peakDivisor is the part of the memory for frames that stays after they were read: quic-go's map never shrinks.
-	peakDivisor = 16
-	// stepFrames is the resolution of a Meter, which rounds down.
-	stepFrames = 32
+	// entryBytes is the memory that stays for each frame that was unread at the same time: quic-go's map never shrinks.
+	entryBytes = 96
+	// stepBytes is the resolution of a Meter, which rounds down.
+	stepBytes = 48 << 10
 	// runFrames is the number of frames that share an entry of Meter.runs.
 	runFrames = 8
+	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
+	cryptoFramesMax = 128
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
@@ -37,9 +42,12 @@ const (
 // connection, and is not called again. It must neither block nor use the Meter.
 type Limit func(bytes int) bool
 
-// Meter counts the short frames of a connection with one stream. It is safe for concurrent use. The methods of a nil
-// Meter have no effect.
+// Meter counts the short frames of a connection that can only ever have one stream. It is safe for concurrent use. The
+// methods of a nil Meter have no effect.
 type Meter struct {
+	handshakeEndsAt time.Time
+	cancelled       <-chan struct{}
+
 	mu            sync.Mutex
 	limit         Limit // nil until SetLimit
 	stopped       bool
@@ -48,18 +56,26 @@ type Meter struct {
 	readOffset    int64 // how much of the stream was read
 	highestOffset int64 // the end of the highest frame
 	runs          []run // the unread short frames, in the order of their arrival
-	count         int   // their number
+	count, bytes  int   // their number and memory
 	peakCount     int
+	cryptoCount   int // all CRYPTO frames so far
 }
 
 // run contains frames that end at or before an offset.
 type run struct {
-	end   int64
-	count int
+	end          int64
+	count, bytes int
 }
 
-// Trace is a quic.Config.Tracer that gives each connection a Meter.
-func Trace(context.Context, bool, quic.ConnectionID) qlogwriter.Trace { return &Meter{} }
+// Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot abort a handshake. So if one
+// has too many frames, the Meter blocks its connection until handshakeTimeout has passed or ctx ends.
+func Tracer(
+	ctx context.Context, handshakeTimeout time.Duration,
+) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
+	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
+		return &Meter{handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done()}
+	}
+}
 
 // Of returns the Meter of a connection, or nil.
 func Of(conn *quic.Conn) *Meter {
@@ -113,7 +129,7 @@ func (m *Meter) noteRead(bytes int) {
 	m.readOffset += int64(bytes)
 	done := 0
 	for ; done < len(m.runs) && m.runs[done].end <= m.readOffset; done++ {
-		m.count -= m.runs[done].count
+		m.count, m.bytes = m.count-m.runs[done].count, m.bytes-m.runs[done].bytes
 	}
 	if done == len(m.runs) {
 		m.runs = m.runs[:0]
@@ -127,30 +143,45 @@ func (m *Meter) noteRead(bytes int) {
 func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	before := m.count
-	for _, frame := range frames {
-		f, ok := frame.Frame.(*qlog.StreamFrame)
-		if !ok || m.stopped {
-			continue
-		}
-		end := f.Offset + f.Length
-		isLong := end-max(f.Offset, m.highestOffset) >= longFrameMin
-		if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
-			continue
-		}
-		if len(m.runs) == 0 || m.runs[len(m.runs)-1].count == runFrames {
-			m.runs = append(m.runs, run{})
-		}
-		last := &m.runs[len(m.runs)-1]
-		last.end, last.count, m.count = max(last.end, end), last.count+1, m.count+1
+	if m.stopped {
+		return true
 	}
-	m.peakCount = max(m.peakCount, m.count)
-	return m.count == before || m.checkLimit()
+	before := m.count + m.cryptoCount
+	for _, frame := range frames {
+		switch f := frame.Frame.(type) {
+		case *qlog.StreamFrame:
+			m.addStreamFrame(f)
+		case *qlog.CryptoFrame:
+			m.cryptoCount++
+		}
+	}
+	return m.count+m.cryptoCount == before || m.checkLimit()
+}
+
+func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
+	end := f.Offset + f.Length
+	isLong := end-max(f.Offset, m.highestOffset) >= longFrameMin
+	if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
+		return
+	}
+	bytes := tinyFrameBytes
+	if f.Length >= bufferedFrameMin {
+		bytes = bufferedFrameBytes
+	}
+	if len(m.runs) == 0 || m.runs[len(m.runs)-1].count == runFrames {
+		m.runs = append(m.runs, run{})
+	}
+	last := &m.runs[len(m.runs)-1]
+	last.end, last.count, last.bytes = max(last.end, end), last.count+1, last.bytes+bytes
+	m.count, m.bytes, m.peakCount = m.count+1, m.bytes+bytes, max(m.peakCount, m.count+1)
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
-	bytes := max(m.count, m.peakCount/peakDivisor) / stepFrames * stepFrames * frameBytes
+	bytes := max(m.bytes, m.peakCount*entryBytes) / stepBytes * stepBytes
+	if m.cryptoCount > cryptoFramesMax {
+		bytes = math.MaxInt / 2 // above any limit
+	}
 	if bytes != m.allowed && m.limit != nil && !m.refused && !m.stopped {
 		if m.refused = !m.limit(bytes); !m.refused {
 			m.allowed = bytes
@@ -161,8 +192,15 @@ func (m *Meter) checkLimit() bool {
 
 // RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
-	if packet, ok := e.(qlog.PacketReceived); ok && !m.noteFrames(packet.Frames) {
+	switch packet, ok := e.(qlog.PacketReceived); {
+	case !ok || m.noteFrames(packet.Frames):
+	case packet.Header.PacketType == qlog.PacketType1RTT:
 		time.Sleep(refusedPacketDelay)
+	default:
+		select {
+		case <-time.After(time.Until(m.handshakeEndsAt)):
+		case <-m.cancelled:
+		}
 	}
 }
 

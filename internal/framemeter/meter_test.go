@@ -3,15 +3,21 @@ package framemeter
 import (
 	"bytes"
 	"io"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/qlog"
 	"github.com/stretchr/testify/require"
 )
 
+const stepFrames = stepBytes / bufferedFrameBytes
+
 // receive passes one packet with adjacent frames to a meter.
 func receive(m *Meter, offset, count, length int64) {
-	var packet qlog.PacketReceived
+	packet := qlog.PacketReceived{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT}}
 	for i := range count {
 		packet.Frames = append(packet.Frames, qlog.Frame{Frame: &qlog.StreamFrame{Offset: offset + i*length, Length: length}})
 	}
@@ -19,7 +25,7 @@ func receive(m *Meter, offset, count, length int64) {
 }
 
 func TestMeterCountsUnreadFrames(t *testing.T) {
-	const frames = 2 * peakDivisor * stepFrames
+	const frames = 32 * stepFrames
 	m, held := &Meter{}, 0
 	read := func(n int) {
 		_, err := io.Copy(io.Discard, m.Reader(bytes.NewReader(make([]byte, n))))
@@ -27,15 +33,15 @@ func TestMeterCountsUnreadFrames(t *testing.T) {
 	}
 	receive(m, frames, frames, 1) // behind a gap, and before there is a limit
 	m.SetLimit(func(bytes int) bool { held = bytes; return true })
-	require.Equal(t, frames*frameBytes, held)
+	require.Equal(t, frames*tinyFrameBytes, held)
 	receive(m, 0, frames, 1)
 	receive(m, 2*frames, frames, longFrameMin)
-	require.Equal(t, 2*frames*frameBytes, held)
+	require.Equal(t, 2*frames*tinyFrameBytes, held)
 	read(frames + frames/2)
-	require.GreaterOrEqual(t, held, frames/2*frameBytes)
+	require.GreaterOrEqual(t, held, frames/2*tinyFrameBytes)
 	read(frames / 2)
 	receive(m, 0, frames, 1) // retransmitted
-	require.Equal(t, 2*frames*frameBytes/peakDivisor, held)
+	require.Equal(t, 2*frames*entryBytes, held)
 	require.Empty(t, m.runs)
 }
 
@@ -46,7 +52,7 @@ func TestOverlappingFramesAreShort(t *testing.T) {
 		for i := range int64(stepFrames + 1) {
 			receive(m, longFrameMin+direction*i, 1, longFrameMin)
 		}
-		require.Equal(t, stepFrames*frameBytes, held)
+		require.Equal(t, stepBytes, held)
 	}
 }
 
@@ -54,12 +60,32 @@ func TestLimitIsNotCalledAfterItsEnd(t *testing.T) {
 	for _, stopped := range []bool{false, true} {
 		m, calls := &Meter{}, 0
 		m.SetLimit(func(int) bool { calls++; return stopped })
-		receive(m, 0, stepFrames, 1)
+		receive(m, 0, stepFrames, bufferedFrameMin)
 		if stopped {
 			m.Stop()
 		}
-		receive(m, stepFrames, stepFrames, 1)
-		m.noteRead(2 * stepFrames)
+		receive(m, 0, stepFrames, bufferedFrameMin)
+		m.noteRead(stepFrames * bufferedFrameMin)
 		require.Equal(t, 1, calls)
 	}
+}
+
+func TestCryptoFramesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for kind, delay := range map[qlog.PacketType]time.Duration{
+			qlog.PacketTypeInitial: time.Minute, qlog.PacketType1RTT: refusedPacketDelay,
+		} {
+			m, began := Tracer(t.Context(), time.Minute)(t.Context(), false, quic.ConnectionID{}).(*Meter), time.Now()
+			packet := qlog.PacketReceived{
+				Header: qlog.PacketHeader{PacketType: kind},
+				Frames: slices.Repeat([]qlog.Frame{{Frame: &qlog.CryptoFrame{Offset: 1, Length: 1}}}, cryptoFramesMax),
+			}
+			m.RecordEvent(packet)
+			require.Zero(t, time.Since(began))
+			m.RecordEvent(packet)
+			require.Equal(t, delay, time.Since(began))
+			m.SetLimit(func(bytes int) bool { return bytes < 1<<29 })
+			require.True(t, m.refused)
+		}
+	})
 }

@@ -47,7 +47,7 @@ type conn struct {
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
 
-	shortFrameBytes int // what it holds of this resource; only limitShortFrames changes it
+	evicted bool // whether it is being closed for its short frames; under shortFrames.mu
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

@@ -91,12 +91,11 @@ type Config struct {
 	Log       *slog.Logger
 
 	// Users share these capacities (rule U7).
-	ConnsMax           int // client connections; default 4096
-	WindowBytesMax     int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
-	ShortFrameBytesMax int // memory for the short frames in these windows, see package framemeter; default 128 MiB
-	OpenRequestsMax    int // requests that the proposer has, without watches; default 65536
-	WatchesMax         int // watches that the proposer has; default 16384
-	RequestBytesMax    int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
+	ConnsMax        int // client connections; default 4096
+	WindowBytesMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
+	OpenRequestsMax int // requests that the proposer has, without watches; default 65536
+	WatchesMax      int // watches that the proposer has; default 16384
+	RequestBytesMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
 
 	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
 	// OutboxBytesMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
@@ -106,9 +105,12 @@ type Config struct {
 	// clients with unread responses are rejected earlier. If all of it is exceeded, clients of the user with the most
 	// unread bytes are disconnected. The default is 128 MiB.
 	UnsentBytesMax int
-	HelloTimeout   time.Duration // time from the connection to the hello; default 5 s
-	WriteTimeout   time.Duration // a client that reads nothing for this long is disconnected; default 30 s
-	RequestTimeout time.Duration // the longest timeout, also used for requests without a deadline; default 60 s
+	// ShortFrameBytesMax limits the memory for the unread short frames of all clients, see package framemeter. If it is
+	// exceeded, clients of the user with the most are disconnected. The default is 128 MiB.
+	ShortFrameBytesMax int
+	HelloTimeout       time.Duration // time from the connection to the hello; default 5 s
+	WriteTimeout       time.Duration // a client that reads nothing for this long is disconnected; default 30 s
+	RequestTimeout     time.Duration // the longest timeout, also used for requests without a deadline; default 60 s
 }
 
 func (c Config) withDefaults() Config {
@@ -152,10 +154,11 @@ func setDefault[T int | time.Duration](field *T, value T) {
 
 // Gateway serves the clients of one replica. It is safe for concurrent use.
 type Gateway struct {
-	config Config
-	shares *shares
-	stop   chan struct{}
-	wg     sync.WaitGroup
+	config      Config
+	shares      *shares
+	shortFrames shortFrames
+	stop        chan struct{}
+	wg          sync.WaitGroup
 
 	draining         atomic.Bool
 	isolated         atomic.Bool
@@ -181,6 +184,7 @@ func New(config Config) *Gateway {
 		users: make(map[string]*user),
 	}
 	g.shares = newShares(&g.config)
+	g.shortFrames.byConn, g.shortFrames.byUser = map[*conn]int{}, map[*user]int{}
 	g.wg.Add(1)
 	go g.timerLoop()
 	return g
@@ -200,7 +204,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	frames.SetLimit(c.limitShortFrames)
 	err := c.serve()
 	frames.Stop()
-	g.shares.release(c.user.name, shortFrameBytes, c.shortFrameBytes)
+	c.limitShortFrames(0)
 	g.mu.Lock()
 	delete(g.conns, qc)
 	g.shares.release(c.user.name, connections, 1)

@@ -107,7 +107,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	transport := &quic.Transport{Conn: server}
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
-	}, &quic.Config{Tracer: framemeter.Trace})
+	}, &quic.Config{Tracer: framemeter.Tracer(t.Context(), 0)})
 	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -110,9 +110,9 @@ func TestUnreadErrorsKeepOnlyWhatIsSent(t *testing.T) {
 // stop counting when they are read or their connection ends.
 func TestShortFramesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const pings = 100 // about 1,000 frames, or 1.5 MiB
+		const pings = 100 // about 1,000 frames, or 300 KiB
 		blocked := make(chan struct{})
-		r := newFixture(t, gateway.Config{ShortFrameBytesMax: 4 << 20, Status: func() []byte { <-blocked; return nil }})
+		r := newFixture(t, gateway.Config{ShortFrameBytesMax: 1 << 20, Status: func() []byte { <-blocked; return nil }})
 		sendBytewise := func(p *rawClient, count int) error {
 			for id := range uint64(count) {
 				for _, b := range clientproto.AppendFrame(nil, func(b []byte) []byte {
@@ -137,5 +137,12 @@ func TestShortFramesAreShared(t *testing.T) {
 			blocked <- struct{}{}
 			<-r.serveErrs
 		}
+		greedy := r.asUser("greedy").handshake()
+		greedy.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
+		modest.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
+		require.NoError(t, sendBytewise(greedy, 5*pings/2))
+		require.NoError(t, sendBytewise(modest, 3*pings/2), "the user with less is disconnected")
+		require.Error(t, greedy.conn.Context().Err())
+		close(blocked)
 	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/share"
 )
 
@@ -18,18 +17,16 @@ var ErrShareExhausted = errors.New("the share of the user is used up")
 type resource int
 
 const (
-	connections     resource = iota
-	windowBytes              // bytes by which QUIC has enlarged receive windows
-	shortFrameBytes          // memory for unread short frames in receive windows, see package framemeter
-	requests                 // requests that the proposer has, without watches
+	connections resource = iota
+	windowBytes          // bytes by which QUIC has enlarged receive windows
+	requests             // requests that the proposer has, without watches
 	watches
 	requestBytes // memory for requests and watches, from their first byte until the proposer responds
 	resourceCount
 )
 
 var resourceNames = [resourceCount]string{
-	"connections", "bytes of receive windows", "bytes of small unread packets", "open requests", "watches",
-	"bytes of open requests",
+	"connections", "bytes of receive windows", "open requests", "watches", "bytes of open requests",
 }
 
 const (
@@ -53,12 +50,11 @@ type shares struct {
 
 func newShares(c *Config) *shares {
 	return &shares{isAdmin: c.IsAdmin, pools: [...]*share.Pool{
-		connections:     share.NewPool(c.ConnsMax),
-		windowBytes:     share.NewPool(c.WindowBytesMax),
-		shortFrameBytes: share.NewPool(c.ShortFrameBytesMax),
-		requests:        share.NewPool(c.OpenRequestsMax),
-		watches:         share.NewPool(c.WatchesMax),
-		requestBytes:    share.NewPool(c.RequestBytesMax),
+		connections:  share.NewPool(c.ConnsMax),
+		windowBytes:  share.NewPool(c.WindowBytesMax),
+		requests:     share.NewPool(c.OpenRequestsMax),
+		watches:      share.NewPool(c.WatchesMax),
+		requestBytes: share.NewPool(c.RequestBytesMax),
 	}}
 }
 
@@ -121,18 +117,5 @@ func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
 		return false
 	}
 	c.windowGrowth += int(bytes)
-	return true
-}
-
-// limitShortFrames implements framemeter.Limit. Flow control has already allowed the frames, so above the share of the
-// user we can only close the connection.
-func (c *conn) limitShortFrames(bytes int) bool {
-	if growth := bytes - c.shortFrameBytes; growth < 0 {
-		c.gateway.shares.release(c.user.name, shortFrameBytes, -growth)
-	} else if err := c.gateway.shares.take(c.user.name, shortFrameBytes, growth); err != nil {
-		go clientproto.Close(c.quic, clientproto.CloseTooManyConns, err.Error())
-		return false
-	}
-	c.shortFrameBytes = bytes
 	return true
 }
