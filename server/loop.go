@@ -43,7 +43,8 @@ func (s *Server) eventLoop() {
 			s.endLoop(err, stopAbrupt)
 			return
 		}
-		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0 && !s.scheduler.throttle.anyPaused()
+		quiet := s.node.Quiet() && s.scheduler.waitingCount == 0 && !s.scheduler.throttle.anyPaused() &&
+			!s.calls.latePollsLeft
 		switch {
 		case ticked && quiet:
 			timer.Reset(s.idleTickInterval())

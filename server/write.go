@@ -297,6 +297,7 @@ type callTable struct {
 	lastID            atomic.Uint64
 	open              map[epaxos.ProposalID]*call
 	lastExpiryCheckAt time.Time // last run of expireCalls
+	latePollsLeft     bool      // whether that check has left polls for the next tick
 }
 
 // callExpiryInterval is the interval at which deadlines are checked.
@@ -398,10 +399,10 @@ func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refus
 // expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left.
 // All other requests stay open until they are executed, because we don't know their outcome before that.
 func (s *Server) expireCalls(now time.Time) {
-	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval {
+	if now.Sub(s.calls.lastExpiryCheckAt) < callExpiryInterval && !s.calls.latePollsLeft {
 		return
 	}
-	s.calls.lastExpiryCheckAt = now
+	s.calls.lastExpiryCheckAt, s.calls.latePollsLeft = now, false
 	late := map[*call]bool{} // computed once, because clientNotReading can change at any time
 	for _, c := range s.calls.open {
 		if !c.deadline.IsZero() && now.After(c.deadline) ||
@@ -424,7 +425,7 @@ func (s *Server) expireCalls(now time.Time) {
 		refuse(c)
 	}
 	// Thousands of polls can end at once, each with a large token.
-	budget := share.Budget{Stopwatch: s.now, Time: longTurnThreshold}
+	budget := share.Budget{Stopwatch: s.now, Time: longTurnThreshold, Throttle: s.scheduler.throttle}
 	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
 		switch {
 		case c.poll == nil:
@@ -436,7 +437,7 @@ func (s *Server) expireCalls(now time.Time) {
 			s.endWatch(c)
 			budget.Spend(c.user(), 0)
 		default:
-			s.calls.lastExpiryCheckAt = time.Time{} // continue at the next tick
+			s.calls.latePollsLeft = true
 		}
 	}
 }
