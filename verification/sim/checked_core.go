@@ -25,7 +25,7 @@ type checkedCore struct {
 
 	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
 	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
-	lastStage   map[epaxos.InstanceID]int                                // of the last request, see stageOf
+	lastRequest map[epaxos.InstanceID]epaxos.Message
 
 	reported       epaxos.Dependencies // the union of what grants have reported
 	checkedCommits int                 // how much of the commitLog checkAwareOfCommits has checked
@@ -37,7 +37,7 @@ func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *grap
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
 		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
 		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
-		reported:   make(epaxos.Dependencies, core.Membership().N()), lastStage: map[epaxos.InstanceID]int{},
+		reported:   make(epaxos.Dependencies, core.Membership().N()), lastRequest: map[epaxos.InstanceID]epaxos.Message{},
 	}
 }
 
@@ -130,23 +130,45 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 		if c.unanswered[id] == nil {
 			c.unanswered[id] = map[epaxos.ReplicaID]time.Duration{}
 		}
-		c.unanswered[id][e.To], c.lastStage[id] = c.sim.localTime(c.host), stageOf(m)
+		c.unanswered[id][e.To], c.lastRequest[id] = c.sim.localTime(c.host), m
 	case epaxos.Commit:
 		delete(c.unanswered, id)
 	}
 }
 
-// stageOf numbers the stages of an attempt in their order. Messages that belong to none count as the last one.
-func stageOf(m epaxos.Message) int {
-	switch m.(type) {
-	case epaxos.PreAccept, epaxos.PreAcceptReply:
-		return 0
-	case epaxos.Recover, epaxos.RecoverReply:
-		return 1
-	case epaxos.Validate, epaxos.ValidateReply:
-		return 2
+// answers reports whether a message answers a request about the same instance, and not an earlier one.
+func answers(m, request epaxos.Message) bool {
+	stage, ballot := stageOf(request)
+	switch m := m.(type) {
+	case epaxos.PreAcceptReply, epaxos.RecoverReply, epaxos.ValidateReply, epaxos.AcceptReply:
+		replyStage, replyBallot := stageOf(m)
+		return replyStage == stage && replyBallot == ballot
+	case epaxos.Refusal:
+		return ballot.Less(m.Promised)
+	case epaxos.Commit:
+		return true
 	default:
-		return 3
+		return false
+	}
+}
+
+// stageOf returns the stage of an attempt that a request or a reply belongs to, and the ballot of the attempt.
+func stageOf(m epaxos.Message) (stage string, ballot epaxos.Ballot) {
+	switch m := m.(type) {
+	case epaxos.Recover:
+		return "recover", m.Ballot
+	case epaxos.RecoverReply:
+		return "recover", m.Ballot
+	case epaxos.Validate:
+		return "validate", m.Ballot
+	case epaxos.ValidateReply:
+		return "validate", m.Ballot
+	case epaxos.Accept:
+		return "accept", m.Ballot
+	case epaxos.AcceptReply:
+		return "accept", m.Ballot
+	default:
+		return "pre-accept", epaxos.Ballot{}
 	}
 }
 
@@ -154,7 +176,7 @@ func stageOf(m epaxos.Message) int {
 // replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
-	if stageOf(e.Message) >= c.lastStage[id] { // a late reply does not answer the request of a later stage
+	if answers(e.Message, c.lastRequest[id]) {
 		delete(c.unanswered[id], e.From)
 	}
 	switch m := e.Message.(type) {
