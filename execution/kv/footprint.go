@@ -87,6 +87,25 @@ func validate(op *wire.Op) error {
 			}
 		}
 	}
+	return cmp.Or(validateLeases(op.Then), validateLeases(op.Else))
+}
+
+// validateLeases limits what a branch adds to the lists of leases. The size of its footprint does not limit this,
+// because each lease can list each key.
+func validateLeases(branch []wire.Op) error {
+	leases, keyBytes := map[epaxos.SessionID]bool{}, 0
+	for i := range branch {
+		if op := &branch[i]; !op.Lease.IsZero() {
+			leases[op.Lease], keyBytes = true, keyBytes+len(op.Key)
+		}
+	}
+	switch {
+	case len(leases) > wire.TxnLeasesMax:
+		return fmt.Errorf("transaction: %d leases in one branch: the limit is %d", len(leases), wire.TxnLeasesMax)
+	case keyBytes > wire.TxnLeaseBytesMax:
+		return fmt.Errorf("transaction: one branch attaches keys of %d bytes to leases: the limit is %d", keyBytes,
+			wire.TxnLeaseBytesMax)
+	}
 	return nil
 }
 

@@ -60,6 +60,7 @@ var attacks = []attack{
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
+	{"many-leases", openManyLeases, []flood{putsInManyLeases(wire.KeyMax-8, 1), putsInManyLeases(100, 30)}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
@@ -406,6 +407,27 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 		ids = append(ids, orExit(wire.DecodeSessionResult(orExit(c.receive()).Result)).ID)
 	}
 	return ids
+}
+
+// manyLeases contains the leases of openManyLeases.
+var manyLeases []epaxos.SessionID
+
+func openManyLeases(c *rawConn) {
+	for range 11 {
+		manyLeases = append(manyLeases, openSessions(c, wire.SessionGrantLease, 1000, time.Hour)...)
+	}
+}
+
+// putsInManyLeases attaches the same keys to as many leases as a transaction may use.
+func putsInManyLeases(keyBytes, keyCount int) flood {
+	return commands(2, func(*rawConn) wire.Op {
+		prefix, leases := randomKey(keyBytes), manyLeases[rand.IntN(len(manyLeases)-wire.TxnLeasesMax):]
+		return txn(keyCount*wire.TxnLeasesMax, func(i int) wire.Op {
+			op := put(prefix+string(rune('A'+i/wire.TxnLeasesMax)), 0)
+			op.Lease = leases[i%wire.TxnLeasesMax]
+			return op
+		})
+	})
 }
 
 // fillJournal executes 20,000 commands without changes, and then changes a key.
