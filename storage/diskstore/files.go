@@ -101,11 +101,17 @@ func checkBadgerStopped(dir string) error {
 	return nil
 }
 
-// freeBytes returns the space that is available to unprivileged processes on the file system of dir.
-func freeBytes(dir string) (uint64, error) {
+// freeBytes returns the space that is available to unprivileged processes on the file system of an open file.
+// Each save needs it, and resolving a path would take longer than the query.
+func freeBytes(file *os.File) (uint64, error) {
 	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, fmt.Errorf("storage: measure the free space of %s: %w", dir, err)
+	var statErr error
+	raw, err := file.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) { statErr = unix.Fstatfs(int(fd), &st) })
+	}
+	if err = errors.Join(err, statErr); err != nil {
+		return 0, fmt.Errorf("storage: measure the free space of %s: %w", filepath.Dir(file.Name()), err)
 	}
 	return st.Bavail * uint64(st.Bsize), nil
 }

@@ -106,7 +106,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, lock: lock, badgerLogger: newBadgerLogger(o.Logger), wal: walSyncer{dir: o.Dir},
 		scrubRetries: scrubRetriesDefault,
 	}
-	s.freeBytes = func() (uint64, error) { return freeBytes(o.Dir) }
+	s.freeBytes = func() (uint64, error) { return freeBytes(lock) }
 	s.compactionGuard = newCompactionGuard(o.Dir, s.badgerLogger)
 	s.flattener = flattener{log: s.badgerLogger, memTableBytes: o.MemTableBytes, quietPeriod: quietPeriodDefault}
 	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
