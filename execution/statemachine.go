@@ -25,7 +25,8 @@ import (
 type StateMachine interface {
 	// Footprint returns the keys that the request may access, and how. If it returns an error, the request is rejected
 	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger than
-	// necessary. If Apply accesses other keys, the replica stops.
+	// necessary. If Apply accesses other keys, the replica stops. Replicas also call it when they execute a request, so
+	// all of them must accept the same payloads, including those that an earlier version has committed.
 	Footprint(payload []byte) (epaxos.Footprint, error)
 	// Apply executes a request. It must only return an error for a problem with this replica, never for one with the
 	// request. An error stops the replica, so that its state does not diverge, and a restart executes the same request

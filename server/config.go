@@ -206,6 +206,7 @@ type memoryLimits struct {
 	versionBytes                 int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
 	retainBytes                  int // commands that some voter has not executed (rule M16)
 	connectionBytes, windowBytes int // client connections, and the growth of their receive windows
+	handshakeBytes               int // only a modified caller gets near it
 }
 
 const (
@@ -232,6 +233,7 @@ func (c *Config) memoryLimits() memoryLimits {
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
+		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 2), 16<<20),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
 		versionBytes:    versionBytes,

@@ -14,11 +14,14 @@ import (
 )
 
 const (
-	// handshakesMax limits the handshakes of callers whose address has been verified.
-	handshakesMax = 1024
-	// unverifiedHandshakesMax limits the other handshakes. If it is exceeded, callers must verify their address first,
-	// which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
-	unverifiedHandshakesMax = 256
+	// DefaultHandshakesMax is the default for Config.HandshakesMax.
+	DefaultHandshakesMax = 1280
+	// HandshakeBytes is about the most memory that a caller can make a handshake hold. While one waits, quic-go queues
+	// 256 packets for it, even if they are invalid.
+	HandshakeBytes = 400 << 10
+)
+
+const (
 	// handshakeSlotTimeout is longer than the longest handshake in QUIC (twice handshakeIdleTimeout).
 	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the shortest time between two key exchanges. Each takes about a millisecond of processor time.
@@ -72,14 +75,17 @@ type handshakeSlot struct {
 
 type slotKey struct{}
 
-func newAdmission() *admission {
+// newAdmission gives a fifth of the handshakes to callers whose address has not been verified. Further ones must verify
+// it first, which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
+func newAdmission(handshakesMax int) *admission {
+	unverified := handshakesMax / 5
 	return &admission{
-		verifiedHandshakes: handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
-		unverifiedHandshakes: handshakeCounter{
-			limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes),
+		verifiedHandshakes: handshakeCounter{
+			limit: handshakesMax - unverified, bySource: make(map[netip.Addr]sourceHandshakes),
 		},
-		turn:  make(chan struct{}, 1),
-		yield: runtime.Gosched,
+		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
+		turn:                 make(chan struct{}, 1),
+		yield:                runtime.Gosched,
 	}
 }
 

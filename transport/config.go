@@ -77,6 +77,7 @@ type Config struct {
 	HeartbeatInterval time.Duration // 0 means DefaultHeartbeatInterval
 	SuspectAfter      time.Duration // time without a frame after which a peer is suspected; 0 means DefaultSuspectAfter
 	ClientsMax        int           // limit for client connections; 0 means DefaultClientsMax
+	HandshakesMax     int           // limit for handshakes in progress; 0 means DefaultHandshakesMax
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
 	Rand   func() float64 // in [0,1), for the jitter of redials; nil means math/rand
@@ -89,6 +90,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.HeartbeatInterval = orDefault(c.HeartbeatInterval, DefaultHeartbeatInterval)
 	c.SuspectAfter = orDefault(c.SuspectAfter, DefaultSuspectAfter)
 	c.ClientsMax = orDefault(c.ClientsMax, DefaultClientsMax)
+	c.HandshakesMax = orDefault(c.HandshakesMax, DefaultHandshakesMax)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
@@ -114,8 +116,8 @@ func (c Config) validate() error {
 	case c.FrameBytesMax < 1 || c.FrameBytesMax > frameBytesLimit:
 		return fmt.Errorf("transport: frames of %d bytes: must be between 1 and %d",
 			c.FrameBytesMax, frameBytesLimit)
-	case c.QueueBytes < 1 || c.ClientsMax < 1:
-		return errors.New("transport: QueueBytes and ClientsMax must be positive")
+	case c.QueueBytes < 1 || c.ClientsMax < 1 || c.HandshakesMax < 1:
+		return errors.New("transport: QueueBytes, ClientsMax and HandshakesMax must be positive")
 	case c.HeartbeatInterval < time.Millisecond || c.SuspectAfter < c.HeartbeatInterval:
 		return fmt.Errorf("transport: heartbeat every %v, suspicion after %v: need 1ms <= heartbeat <= suspicion",
 			c.HeartbeatInterval, c.SuspectAfter)

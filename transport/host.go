@@ -79,7 +79,7 @@ func NewHost(config Config) (*Host, error) {
 		compressor:      compressor,
 		config:          config,
 		calls:           newCallServer(config.HandleCall),
-		admission:       newAdmission(),
+		admission:       newAdmission(config.HandshakesMax),
 		startedAt:       time.Now(),
 		acceptedClients: make(chan *quic.Conn, config.ClientsMax),
 	}

@@ -214,7 +214,8 @@ func (a *admission) openHandshakes() int {
 }
 
 func TestHandshakesAreBounded(t *testing.T) {
-	a := newAdmission()
+	const handshakesMax = DefaultHandshakesMax * 4 / 5 // of verified callers
+	a := newAdmission(DefaultHandshakesMax)
 	ctx, end := context.WithCancel(context.Background())
 	var slots []*handshakeSlot
 	admit := func(ip string, verified bool) bool {
@@ -333,7 +334,7 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		"of the caller": func(int) string { return "192.0.2.1" },
 		"of any source": func(i int) string { return fmt.Sprintf("198.51.%d.%d", i/256, i%256) },
 	} {
-		a := newAdmission()
+		a := newAdmission(DefaultHandshakesMax)
 		ctx, end := context.WithCancel(context.Background())
 		addr := func(ip string) net.Addr { return &net.UDPAddr{IP: net.ParseIP(ip), Port: 1} }
 		for i := range 10_000 {
@@ -349,7 +350,7 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		if _, err := a.admit(ctx, &quic.ClientInfo{RemoteAddr: addr("192.0.2.1"), AddrVerified: true}); err != nil {
 			t.Errorf("%s: the caller is locked out: %v", name, err)
 		}
-		if open := a.openHandshakes(); open > unverifiedHandshakesMax+1 {
+		if open := a.openHandshakes(); open > a.unverifiedHandshakes.limit+1 {
 			t.Errorf("%s: %d handshakes are open", name, open)
 		}
 		end()

@@ -28,15 +28,19 @@ type Port struct {
 	wg     sync.WaitGroup
 }
 
-// portCloseTimeout is how long Port.Close waits for calls.
-const portCloseTimeout = time.Second
+const (
+	// portCloseTimeout is how long Port.Close waits for calls and handshakes.
+	portCloseTimeout = time.Second
+	// portHandshakesMax is low, because only a few replicas and administrators have a reason to call.
+	portHandshakesMax = 160
+)
 
 // OpenPort serves calls on a socket. The port never closes the socket, so that a Host can use it afterwards.
 func OpenPort(
 	conn net.PacketConn, credential *identity.Credential, handle CallHandler, log *slog.Logger,
 ) (*Port, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	admission := newAdmission()
+	admission := newAdmission(portHandshakesMax)
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
@@ -82,8 +86,8 @@ func (p *Port) Call(ctx context.Context, addr string, request io.Reader) (*CallR
 
 // Close gives the calls that the port serves a second to finish, and ends them. It waits for their handlers.
 func (p *Port) Close() error {
-	err := p.listener.Close()
 	timer := time.AfterFunc(portCloseTimeout, func() { p.cancel(errClosed) })
+	err := p.listener.Close() // it waits for handshakes, which the timer unblocks
 	p.wg.Wait()
 	timer.Stop()
 	p.cancel(errClosed)
