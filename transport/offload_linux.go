@@ -14,9 +14,13 @@ const (
 	datagramsMax        = 8 // datagrams for one system call, as in quic-go
 	datagramBytes       = 64 << 10
 	controlMessageBytes = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
+
+	packetBytesMin = 21   // shorter packets are never valid (RFC 9000, section 10.3)
+	quicBits       = 0xc0 // in the first byte of a packet, one of them is set
 )
 
-// datagramSplitter splits the datagrams that the kernel has combined. It also drops those of oversized handshakes.
+// datagramSplitter splits the datagrams that the kernel has combined. It drops the packets of oversized handshakes, and
+// those that cannot be QUIC, for each of which quic-go would allocate a new buffer.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
@@ -53,20 +57,23 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 // ReadBatch stores one packet in the first buffer of each message, and returns their number. It truncates packets
 // that are too long. quic-go reads with this method if a connection has it. It is not safe for concurrent use.
 func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, err error) {
-	if len(s.unread) == 0 {
-		count, err := s.batchReader.ReadBatch(s.buffers, flags)
-		if err != nil {
-			return 0, err
+	for n == 0 || n < len(packets) && len(s.unread) > 0 {
+		if len(s.unread) == 0 {
+			count, err := s.batchReader.ReadBatch(s.buffers, flags)
+			if err != nil || count == 0 {
+				return 0, err
+			}
+			s.unread = s.buffers[:count]
 		}
-		s.unread = s.buffers[:count]
-	}
-	for ; n < len(packets) && len(s.unread) > 0; n++ {
 		from, to := &s.unread[0], &packets[n]
 		control := from.OOB[:from.NN]
 		end := min(s.offset+packetBytes(control), from.N)
-		to.N, to.NN, to.Addr = copy(to.Buffers[0], from.Buffers[0][s.offset:end]), copy(to.OOB, control), from.Addr
-		if !s.handshakes.admit(to.Buffers[0][:to.N], time.Now) {
-			to.N = 0 // quic-go ignores empty packets
+		switch packet := from.Buffers[0][s.offset:end]; {
+		case len(packet) < packetBytesMin:
+			end = from.N // no later packet of the datagram is longer
+		case packet[0]&quicBits != 0 && s.handshakes.admit(packet, time.Now):
+			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
+			n++
 		}
 		if s.offset = end; end == from.N {
 			s.unread, s.offset = s.unread[1:], 0

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,7 +26,20 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	check(err)
 	packets := make([]ipv4.Message, 2)
 	for i := range packets {
-		packets[i] = ipv4.Message{Buffers: [][]byte{make([]byte, 4)}, OOB: make([]byte, controlMessageBytes)}
+		packets[i] = ipv4.Message{Buffers: [][]byte{make([]byte, 4*packetBytesMin)}, OOB: make([]byte, controlMessageBytes)}
+	}
+	send := func(datagram string, packetBytes int) {
+		check(raw.Control(func(fd uintptr) {
+			check(unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, packetBytes))
+		}))
+		_, err := sender.Write([]byte(datagram))
+		check(err)
+	}
+	stretch := func(s string) (long string) { // a letter stands for the shortest packet
+		for _, letter := range s {
+			long += strings.Repeat(string(letter), packetBytesMin)
+		}
+		return long
 	}
 	for _, c := range []struct {
 		sent string
@@ -33,21 +47,19 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 		want []string
 	}{
 		{"aaabbbcccddde", 3, []string{"aaa", "bbb", "ccc", "ddd", "e"}},
-		{"", 0, []string{""}},
+		{"", 0, nil},
 		{"too long", 0, []string{"too "}},
-		{"1234567890", 5, []string{"1234", "6789"}},
+		{"abcdefghij", 5, []string{"abcd", "fghi"}},
+		{"a1b", 1, []string{"a", "b"}}, // "1" lacks quicBits
 	} {
-		check(raw.Control(func(fd uintptr) {
-			check(unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, c.size))
-		}))
-		_, err := sender.Write([]byte(c.sent))
-		check(err)
+		send(stretch("short"), packetBytesMin-1)
+		send(stretch(c.sent), c.size*packetBytesMin)
 		for want := c.want; len(want) > 0; {
 			n, err := receiver.ReadBatch(packets, 0)
 			check(err)
 			for _, p := range packets[:n] {
 				got := string(p.Buffers[0][:p.N])
-				if len(want) == 0 || got != want[0] || p.Addr.String() != sender.LocalAddr().String() {
+				if len(want) == 0 || got != stretch(want[0]) || p.Addr.String() != sender.LocalAddr().String() {
 					t.Fatalf("got %q from %v, want the first of %q", got, p.Addr, want)
 				}
 				want = want[1:]
