@@ -1,72 +1,113 @@
 package watch
 
 import (
+	"bytes"
 	"iter"
 	"slices"
+	"strings"
 )
 
-// pollIndex finds the waiting polls whose ranges may contain a key. It groups them by the common prefix of their range,
-// so a write does not look at the watches of unrelated keys and prefixes.
+// pollIndex finds the waiting polls whose ranges may contain a key. It is a radix tree of the common prefixes of their
+// ranges, so a write does not look at the watches of unrelated keys and prefixes. The zero value is empty.
 type pollIndex struct {
-	byPrefix      map[string][]*poll
-	prefixLengths []int       // distinct lengths of the prefixes, ascending
-	countByLength map[int]int // number of polls by prefix length
+	prefix   string
+	polls    []*poll      // those with exactly this prefix; except at the root, it has one or there are two children
+	branches []byte       // for each child, the byte after prefix
+	children []*pollIndex // in no particular order
 }
 
-func newPollIndex() pollIndex {
-	return pollIndex{byPrefix: map[string][]*poll{}, countByLength: map[int]int{}}
-}
-
-// prefixBytesMax limits the prefixes in the index, because each change is looked up once for each of their lengths.
+// prefixBytesMax limits the prefixes in the index, and thus its memory and depth.
 const prefixBytesMax = 512
 
 // commonPrefix returns a prefix of all keys in [from, end).
 func commonPrefix(from, end string) string {
-	n := 0
-	for n < len(from) && n < len(end) && from[n] == end[n] {
-		n++
-	}
+	n := equalBytes(from, end)
 	if n < len(from) && n == len(end)-1 && from[n]+1 == end[n] { // end is the first key after a prefix
 		n++
 	}
 	return from[:min(n, prefixBytesMax)]
 }
 
+// equalBytes returns the length of the longest common prefix of two strings.
+func equalBytes(a, b string) (n int) {
+	for n < len(a) && n < len(b) && a[n] == b[n] {
+		n++
+	}
+	return n
+}
+
+// branchOf returns the index of the only child that can have a prefix of s, or -1. s must begin with x.prefix.
+func (x *pollIndex) branchOf(s string) int {
+	if len(s) == len(x.prefix) {
+		return -1
+	}
+	return bytes.IndexByte(x.branches, s[len(x.prefix)])
+}
+
+func (x *pollIndex) addChild(child *pollIndex) {
+	x.branches, x.children = append(x.branches, child.prefix[len(x.prefix)]), append(x.children, child)
+}
+
 func (x *pollIndex) add(p *poll) {
 	s := commonPrefix(p.From, p.End)
-	p.listIndex, x.byPrefix[s] = len(x.byPrefix[s]), append(x.byPrefix[s], p)
-	if x.countByLength[len(s)]++; x.countByLength[len(s)] == 1 {
-		x.prefixLengths = append(x.prefixLengths, len(s))
-		slices.Sort(x.prefixLengths)
+	for len(x.prefix) < len(s) {
+		i := x.branchOf(s)
+		if i < 0 {
+			i = len(x.children)
+			x.addChild(&pollIndex{prefix: strings.Clone(s)})
+		}
+		if child := x.children[i]; !strings.HasPrefix(s, child.prefix) {
+			x.children[i] = &pollIndex{prefix: child.prefix[:equalBytes(s, child.prefix)]}
+			x.children[i].addChild(child)
+		}
+		x = x.children[i]
+	}
+	p.listIndex, x.polls = len(x.polls), append(x.polls, p)
+}
+
+func (x *pollIndex) remove(p *poll) { x.removeAt(commonPrefix(p.From, p.End), p) }
+
+func (x *pollIndex) removeAt(s string, p *poll) {
+	i := x.branchOf(s)
+	if i < 0 {
+		last := len(x.polls) - 1
+		x.polls[p.listIndex] = x.polls[last]
+		x.polls[p.listIndex].listIndex = p.listIndex
+		if x.polls = slices.Delete(x.polls, last, last+1); last == 0 {
+			x.polls = nil
+		}
+		return
+	}
+	child := x.children[i]
+	switch child.removeAt(s, p); {
+	case len(child.polls) > 0:
+	case len(child.children) == 0:
+		x.branches, x.children = slices.Delete(x.branches, i, i+1), slices.Delete(x.children, i, i+1)
+	case len(child.children) == 1:
+		x.children[i] = child.children[0]
 	}
 }
 
-func (x *pollIndex) remove(p *poll) {
-	s := commonPrefix(p.From, p.End)
-	list := x.byPrefix[s]
-	last := len(list) - 1
-	list[p.listIndex] = list[last]
-	list[p.listIndex].listIndex = p.listIndex
-	list[last] = nil
-	if x.byPrefix[s] = list[:last]; last == 0 {
-		delete(x.byPrefix, s)
-	}
-	if x.countByLength[len(s)]--; x.countByLength[len(s)] == 0 {
-		x.prefixLengths = slices.DeleteFunc(x.prefixLengths, func(n int) bool { return n == len(s) })
-	}
-}
-
-// candidates returns the polls whose common prefix is a prefix of the key. It iterates backwards, so that the caller
-// may remove the current poll from the index.
+// candidates returns the polls whose common prefix is a prefix of the key. The caller may remove the current poll.
 func (x *pollIndex) candidates(key string) iter.Seq[*poll] {
 	return func(yield func(*poll) bool) {
-		fit, _ := slices.BinarySearch(x.prefixLengths, len(key)+1)
-		for _, n := range slices.Backward(x.prefixLengths[:fit]) {
-			for _, p := range slices.Backward(x.byPrefix[key[:n]]) {
+		for node := x; node != nil; {
+			polls := node.polls
+			node = node.childFor(key) // before a removal changes the tree
+			for _, p := range slices.Backward(polls) {
 				if !yield(p) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// childFor returns the child whose prefix is a prefix of the key, or nil. The key must begin with x.prefix.
+func (x *pollIndex) childFor(key string) *pollIndex {
+	n := len(x.prefix)
+	if i := x.branchOf(key); i >= 0 && strings.HasPrefix(key[n:], x.children[i].prefix[n:]) {
+		return x.children[i]
+	}
+	return nil
 }

@@ -70,7 +70,7 @@ type poll struct {
 	state            pollState
 	stalledAt        uint64 // Watches.progress when it last stalled, or 0; it stalls again unless this has grown
 	falseMatches     int    // number of changes that wakePolls has compared it with since it began to wait
-	listIndex        int    // index in its list of pollIndex.byPrefix, while it waits
+	listIndex        int    // its index in pollIndex.polls, while it waits
 }
 
 type pollState uint8
@@ -85,7 +85,7 @@ const (
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, waiting: newPollIndex(), progress: 1,
+		open: map[epaxos.ProposalID]*poll{}, progress: 1,
 	}
 }
 
@@ -266,7 +266,7 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	w.waiting, w.runnable, w.stalledPolls = newPollIndex(), nil, nil
+	w.waiting, w.runnable, w.stalledPolls = pollIndex{}, nil, nil
 	return ids
 }
 

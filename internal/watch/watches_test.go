@@ -172,7 +172,7 @@ func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	for slot := range epaxos.Slot(falseMatchesMax) {
 		w.Executed(1, slot+1, putOf("kz", 1))
 	}
-	if len(w.waiting.byPrefix) > 0 || len(serve(t, w)) > 0 {
+	if len(w.waiting.polls)+len(w.waiting.children) > 0 || len(serve(t, w)) > 0 {
 		t.Fatal("the poll must leave the index without an answer")
 	}
 	if w.Executed(1, falseMatchesMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
