@@ -216,7 +216,9 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			c.class != classKeepAlive && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
-		c.cost = s.costOf(c)
+		if c.cost = s.costOf(c); c.cost.load() > windowMax && c.window.load > 0 {
+			return false // it is too much for any window, so it runs alone
+		}
 		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
 			s.recentBytes.Held(c.user()) == 0
 	}

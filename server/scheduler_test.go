@@ -61,6 +61,15 @@ func TestEachUserHasAWindow(t *testing.T) {
 	}
 }
 
+func TestOversizedCallRunsAlone(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(1, "greedy", classCommand, cost{})
+	s.send(1, "greedy", classCommand, cost{keyCount: windowMax + 1})
+	open := callTable{open: map[epaxos.ProposalID]*call{1: s.wantStarts(0, map[string]int{"greedy": 1})[0]}}
+	open.remove(1)
+	s.wantStarts(0, map[string]int{"greedy": 1})
+}
+
 func TestRecentCommandsAreShared(t *testing.T) {
 	s := newSchedulerTest(t, 16*3000)
 	s.send(20, "greedy", classCommand, cost{bytes: 1000})
