@@ -65,6 +65,18 @@ func (n *Node) newBudget() turnBudget {
 	return b
 }
 
+// postpones reports whether the next command waits for a later turn, because it takes a whole one (rule X13). In the
+// turns before it, other users get the answers that have waited for the last such command. One is needed to order
+// their commands, and one to execute them.
+func (n *Node) postpones(c *epaxos.Command) bool {
+	const accessesPerTurn, turnsBefore = 1024, 2
+	if len(c.Footprint) < accessesPerTurn {
+		return false
+	}
+	n.postponedTurns = (n.postponedTurns + 1) % (turnsBefore + 1)
+	return n.postponedTurns > 0
+}
+
 // newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
 func (n *Node) newSharedBudget() share.Budget {
 	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime, Throttle: n.config.Throttle}

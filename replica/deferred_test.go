@@ -398,6 +398,33 @@ func TestLongScanOnlyDelaysItsKeys(t *testing.T) {
 	c.mustAnswer(inside)
 }
 
+// Rule X13: a command that arrives during a large one is answered before the next large one begins.
+func TestAnswersDoNotWaitForTheNextLargeCommand(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.start(0)
+	c.runFor(time.Second)
+	propose := func(user, prefix string, keyCount int) epaxos.ProposalID {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range keyCount {
+			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, prefix, i)})
+		}
+		payload := wire.AppendOp(nil, &txn)
+		f, _ := kv.Machine{}.Footprint(payload)
+		return c.propose(0, epaxos.Request{Payload: payload, User: user}, f)
+	}
+	runUntil := func(id epaxos.ProposalID) {
+		for turns := 0; c.answers[id].Proposal != id; turns++ {
+			require.Less(t, turns, 10, "violation of progress")
+			c.turn(0)
+		}
+	}
+	first, second := propose("", "a", 2000), propose("", "b", 2000)
+	runUntil(first)
+	runUntil(propose(wire.FirstUser, "c", 1))
+	require.NotContains(t, c.answers, second)
+	runUntil(second)
+}
+
 // Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.
 func TestWatchContinuesALongScanInTheNextPage(t *testing.T) {
 	c := newTestCluster(t, 1)

@@ -124,6 +124,9 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
+		if n.workLeft = n.postpones(v.Command); n.workLeft {
+			break
+		}
 		first, saveTimeBefore := len(answers), n.saveTime()
 		answers, err = n.executeCommand(v, answers)
 		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))

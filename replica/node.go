@@ -50,6 +50,7 @@ type Node struct {
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
 	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
+	postponedTurns    int               // turns that have ended before a large command since the last one was executed
 	mustAbortWatches  bool              // whether the rights of a user have changed, so that watches must restart
 	usersChanged      bool              // whether TakeUsers has a new result
 	measuringUsage    bool              // whether state.State.MeasureUsage has more to do

@@ -49,6 +49,7 @@ var attacks = []attack{
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
+	{"bursts", nil, []flood{{conns: 1, run: (*attacker).sendBursts}}},
 	{"long-keys", nil, []flood{longKeys}},
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
@@ -407,6 +408,28 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 		ids = append(ids, orExit(wire.DecodeSessionResult(orExit(c.receive()).Result)).ID)
 	}
 	return ids
+}
+
+// sendBursts gives all leaders the most expensive transaction at the same moments. In between, it rests until the
+// throttle has forgotten the last one.
+func (a *attacker) sendBursts(addr string) {
+	const period = 3 * time.Second
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	defer c.close()
+	for {
+		prefix := randomKey(120)
+		request := command(txn(4000, func(i int) wire.Op {
+			op := put(fmt.Sprint(prefix, i), 0)
+			op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds())
+			return op
+		}))
+		time.Sleep(time.Until(time.Now().Add(period).Truncate(period)))
+		if c.do(request) != nil {
+			a.failed.Add(1)
+			return
+		}
+		a.applied.Add(1)
+	}
 }
 
 // manyLeases contains the leases of openManyLeases.
