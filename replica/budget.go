@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -47,6 +48,9 @@ type turnBudget struct {
 // same work takes longer on a busy machine, which is when turns are long.
 func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 	const factorMax = 10
+	if n.largeIsNext {
+		return // the turn has ended early, so its time says nothing
+	}
 	factor := pause * time.Duration(max(n.workFactor, 1)) / max(executing, 1)
 	if n.workFactor = 1; n.workLeft {
 		n.workFactor = uint64(min(factor, factorMax))
@@ -65,16 +69,22 @@ func (n *Node) newBudget() turnBudget {
 	return b
 }
 
-// postpones reports whether the next command waits for a later turn, because it takes a whole one (rule X13). In the
-// turns before it, other users get the answers that have waited for the last such command. One is needed to order
-// their commands, and one to execute them.
-func (n *Node) postpones(c *epaxos.Command) bool {
-	const accessesPerTurn, turnsBefore = 1024, 2
-	if len(c.Footprint) < accessesPerTurn {
+// isLarge reports whether a command may take a whole turn.
+func isLarge(c *epaxos.Command) bool {
+	const accessesMin, bytesMin = 1024, 128 << 10
+	return (len(c.Footprint) >= accessesMin || c.Size() >= bytesMin) && !c.Footprint.ReadsOnly()
+}
+
+// postpone lets the commands of all other users overtake a large one (rule X13). It returns false if they have had
+// this chance. The turn must then end, so that they get their answers, and the next one begins with this command.
+func (n *Node) postpone(id epaxos.InstanceID) bool {
+	if n.largeIsNext = slices.Contains(n.postponed, id); n.largeIsNext {
+		n.postponed = n.postponed[:0]
 		return false
 	}
-	n.postponedTurns = (n.postponedTurns + 1) % (turnsBefore + 1)
-	return n.postponedTurns > 0
+	n.postponed = append(n.postponed, id)
+	n.graph.Yield()
+	return true
 }
 
 // newSharedBudget returns the budget of a turn for the reads or for the polls of all users.

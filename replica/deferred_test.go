@@ -398,31 +398,58 @@ func TestLongScanOnlyDelaysItsKeys(t *testing.T) {
 	c.mustAnswer(inside)
 }
 
+// proposePuts proposes a transaction at the first replica, in the account of a user who need not exist.
+func (c *testCluster) proposePuts(user, prefix string, keyCount int) epaxos.ProposalID {
+	txn := wire.Op{Kind: wire.OpTxn}
+	for i := range keyCount {
+		txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, prefix, "/", i)})
+	}
+	payload := wire.AppendOp(nil, &txn)
+	f, _ := kv.Machine{}.Footprint(payload)
+	return c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: user}, f)
+}
+
+// turnUntilAnswered runs single turns of the first replica.
+func (c *testCluster) turnUntilAnswered(t *testing.T, id epaxos.ProposalID) {
+	for turns := 0; c.answers[id].Proposal != id; turns++ {
+		require.Less(t, turns, 100, "violation of progress")
+		c.turn(0)
+	}
+}
+
 // Rule X13: a command that arrives during a large one is answered before the next large one begins.
 func TestAnswersDoNotWaitForTheNextLargeCommand(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.start(0)
 	c.runFor(time.Second)
-	propose := func(user, prefix string, keyCount int) epaxos.ProposalID {
-		txn := wire.Op{Kind: wire.OpTxn}
-		for i := range keyCount {
-			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, prefix, i)})
-		}
-		payload := wire.AppendOp(nil, &txn)
-		f, _ := kv.Machine{}.Footprint(payload)
-		return c.propose(0, epaxos.Request{Payload: payload, User: user}, f)
-	}
-	runUntil := func(id epaxos.ProposalID) {
-		for turns := 0; c.answers[id].Proposal != id; turns++ {
-			require.Less(t, turns, 10, "violation of progress")
-			c.turn(0)
-		}
-	}
-	first, second := propose("", "a", 2000), propose("", "b", 2000)
-	runUntil(first)
-	runUntil(propose(wire.FirstUser, "c", 1))
+	first, second := c.proposePuts("", "a", 2000), c.proposePuts("", "b", 2000)
+	c.turnUntilAnswered(t, first)
+	c.turnUntilAnswered(t, c.proposePuts(wire.FirstUser, "c", 1))
 	require.NotContains(t, c.answers, second)
-	runUntil(second)
+	c.turnUntilAnswered(t, second)
+}
+
+// Rule X13: postponing must not always skip the same user.
+func TestLargeCommandsOfUsersTakeTurns(t *testing.T) {
+	for _, users := range [][]string{{"", "x"}, {"", "x", "y"}, {"x", "small", ""}, {"x", "", "small"}} {
+		c := newTestCluster(t, 1)
+		c.configs[0].TurnWork = 1
+		c.start(0)
+		c.runFor(time.Second)
+		proposals := map[string][]epaxos.ProposalID{}
+		for i := range 8 {
+			for _, user := range users {
+				keyCount := map[bool]int{false: 1024, true: 2}[user == "small"]
+				proposals[user] = append(proposals[user], c.proposePuts(user, fmt.Sprint(user, i), keyCount))
+			}
+		}
+		c.turnUntilAnswered(t, proposals[""][2])
+		for _, user := range users {
+			_, first := c.answers[proposals[user][0]]
+			_, last := c.answers[proposals[user][7]]
+			require.True(t, first && (!last || user == "small"), "violation of progress: %q among %q", user, users)
+		}
+	}
 }
 
 // Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.

@@ -106,6 +106,8 @@ func (n *Node) execute() ([]Answer, error) {
 // writes cannot be saved. It may stop within a component (rule X10).
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
+	admitsLarge := n.largeIsNext
+	n.largeIsNext = false
 	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
 		if n.state.PendingBytes() >= n.config.UnsavedBytesMax || n.state.PendingCount() >= n.config.UnsavedWritesMax {
 			if !n.probationOver { // nothing may be saved on probation (rule S8)
@@ -124,8 +126,12 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
-		if n.workLeft = n.postpones(v.Command); n.workLeft {
-			break
+		if isLarge(v.Command) && !admitsLarge {
+			if n.workLeft = !n.postpone(v.ID); n.workLeft {
+				return answers, nil
+			}
+			b.lap()
+			continue
 		}
 		first, saveTimeBefore := len(answers), n.saveTime()
 		answers, err = n.executeCommand(v, answers)

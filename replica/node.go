@@ -47,13 +47,14 @@ type Node struct {
 	// What the current turn has produced, or has left for the next one.
 	pendingReady      epaxos.Ready // messages and decisions of the current turn
 	unsaved           unsavedChanges
-	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
-	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
-	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
-	postponedTurns    int               // turns that have ended before a large command since the last one was executed
-	mustAbortWatches  bool              // whether the rights of a user have changed, so that watches must restart
-	usersChanged      bool              // whether TakeUsers has a new result
-	measuringUsage    bool              // whether state.State.MeasureUsage has more to do
+	proposedInstances []epaxos.Proposed   // instances that the last turn has proposed
+	workLeft          bool                // whether the last turn reached its limit and left decisions or reads
+	workFactor        uint64              // multiple of TurnWork for executing commands, see NoteTurnTimes
+	postponed         []epaxos.InstanceID // the large commands that others could overtake since the last one began
+	largeIsNext       bool                // whether the next turn may execute large commands, see postpone
+	mustAbortWatches  bool                // whether the rights of a user have changed, so that watches must restart
+	usersChanged      bool                // whether TakeUsers has a new result
+	measuringUsage    bool                // whether state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.
 	probationOver bool  // whether a quorum has sent hellos that show no loss of data
