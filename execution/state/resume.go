@@ -44,7 +44,10 @@ type resumableScans struct {
 
 // begin starts an attempt. Only a command with a single request can be undone, but no other one has a range.
 func (r *resumableScans) begin(id epaxos.InstanceID, c *epaxos.Command) {
-	r.active, r.count, r.skipsLeft = len(c.Requests) == 1, 0, skipsPerAttempt
+	// The next attempt repeats all other work, so a large command may skip for about half as long as that takes.
+	const bytesPerSkip, skipsPerAccess = 64, 16
+	r.active, r.count = len(c.Requests) == 1, 0
+	r.skipsLeft = skipsPerAttempt + c.Size()/bytesPerSkip + len(c.Footprint)*skipsPerAccess
 	r.records, r.recording = r.interrupted[id]
 }
 
