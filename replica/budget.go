@@ -69,12 +69,6 @@ func (n *Node) newBudget() turnBudget {
 	return b
 }
 
-// isLarge reports whether a command may take a whole turn.
-func isLarge(c *epaxos.Command) bool {
-	const accessesMin, bytesMin = 1024, 128 << 10
-	return (len(c.Footprint) >= accessesMin || c.Size() >= bytesMin) && !c.Footprint.ReadsOnly()
-}
-
 // postpone lets the commands of all other users overtake a large one (rule X13). It returns false if they have had
 // this chance. The turn must then end, so that they get their answers, and the next one begins with this command.
 func (n *Node) postpone(id epaxos.InstanceID) bool {
@@ -143,5 +137,5 @@ func (b *turnBudget) charge(answers []Answer) {
 // everything. Behind the backlog of one user, it would make all others wait, too (rule X13).
 func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 	const delayMax = time.Minute
-	return n.workLeft && n.now < dueAt+delayMax
+	return (n.workLeft || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
 }

@@ -126,7 +126,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
-		if isLarge(v.Command) && !admitsLarge {
+		if graph.IsLarge(v.Command) && !admitsLarge {
 			if n.workLeft = !n.postpone(v.ID); n.workLeft {
 				return answers, nil
 			}

@@ -30,6 +30,7 @@ type Graph struct {
 	columns    []column
 	keys       keyTable
 	wideCount  int // number of unexecuted vertices that access ranges or everything
+	largeCount int // number of large commands that are known and not ordered
 
 	searchQueue  share.Queue[*vertex] // committed vertices from which a search has yet to start
 	blockers     []*vertex            // undecided vertices that others wait for; may also contain committed ones
@@ -325,6 +326,15 @@ func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
 // Pending returns the number of committed commands that have not been executed yet.
 func (g *Graph) Pending() int { return g.pendingCount }
 
+// IsLarge reports whether executing a command may take a whole turn (rule X13).
+func IsLarge(c *epaxos.Command) bool {
+	const accessesMin, bytesMin = 1024, 128 << 10
+	return (len(c.Footprint) >= accessesMin || c.Size() >= bytesMin) && !c.Footprint.ReadsOnly()
+}
+
+// AwaitsLarge reports whether a large command is known that is undecided, or has no place in the order yet.
+func (g *Graph) AwaitsLarge() bool { return g.largeCount > 0 }
+
 // unknownBlockersMax limits the number of unknown instances per column that Blockers returns.
 const unknownBlockersMax = 1024
 
@@ -403,6 +413,9 @@ func (g *Graph) advanceColumn(c *column) {
 
 // addToIndex adds a vertex to the lists in which searches find dependencies.
 func (g *Graph) addToIndex(v *vertex) {
+	if IsLarge(v.command) {
+		g.largeCount++
+	}
 	v.wide = isWide(v.command.Footprint)
 	if v.wide {
 		g.wideCount++
@@ -417,6 +430,9 @@ func (g *Graph) addToIndex(v *vertex) {
 
 // removeFromIndex removes a vertex from the lists in which searches find dependencies.
 func (g *Graph) removeFromIndex(v *vertex) {
+	if IsLarge(v.command) {
+		g.largeCount--
+	}
 	if v.wide {
 		g.wideCount--
 		g.columns[v.column].wideVertices.remove(v)

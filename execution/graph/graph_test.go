@@ -114,6 +114,18 @@ func TestMemoryIsReleased(t *testing.T) {
 }
 
 // RestorePrefix must remove the individual marks below the prefix.
+func TestAwaitsLarge(t *testing.T) {
+	g, large := New(threeVoters()), writeCommand(strings.Repeat("k", 128<<10))
+	for slot, decided := range []*epaxos.Command{large, nil} {
+		g.Learn(id(1, slot+1), large)
+		before := g.AwaitsLarge()
+		g.Commit(id(1, slot+1), decided, make(epaxos.Dependencies, 3))
+		if drain(g); !before || g.AwaitsLarge() {
+			t.Errorf("slot %d: %v before the decision, and %v after it", slot+1, before, g.AwaitsLarge())
+		}
+	}
+}
+
 func TestRestorePrefix(t *testing.T) {
 	g := New(threeVoters())
 	for _, slot := range []int{1, 2, pageSlots - 1, pageSlots, 3*pageSlots + 1, 3*pageSlots + 3} {
