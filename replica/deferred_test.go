@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -427,6 +428,12 @@ func TestAnswersDoNotWaitForTheNextLargeCommand(t *testing.T) {
 	c.turnUntilAnswered(t, c.proposePuts(wire.FirstUser, "c", 1))
 	require.NotContains(t, c.answers, second)
 	c.turnUntilAnswered(t, second)
+
+	c.proposePuts("x", strings.Repeat("d", 4000), 20) // large, but cheap
+	c.turn(0)
+	small, third := c.proposePuts("y", "e", 1), c.proposePuts("z", "f", 2000)
+	c.turnUntilAnswered(t, small)
+	require.NotContains(t, c.answers, third)
 }
 
 // Rule X13: postponing must not always skip the same user.
