@@ -93,15 +93,16 @@ func validate(op *wire.Op) error {
 // validateLeases limits what a branch adds to the lists of leases. The size of its footprint does not limit this,
 // because each lease can list each key.
 func validateLeases(branch []wire.Op) error {
-	leases, keyBytes := map[epaxos.SessionID]bool{}, 0
+	count, keyBytes := 0, 0
 	for i := range branch {
 		if op := &branch[i]; !op.Lease.IsZero() {
-			leases[op.Lease], keyBytes = true, keyBytes+len(op.Key)
+			count, keyBytes = count+1, keyBytes+len(op.Key)
 		}
 	}
 	switch {
-	case len(leases) > wire.TxnLeasesMax:
-		return fmt.Errorf("transaction: %d leases in one branch: the limit is %d", len(leases), wire.TxnLeasesMax)
+	case count > wire.TxnLeaseOpsMax:
+		return fmt.Errorf("transaction: %d operations with a lease in one branch: the limit is %d", count,
+			wire.TxnLeaseOpsMax)
 	case keyBytes > wire.TxnLeaseBytesMax:
 		return fmt.Errorf("transaction: one branch attaches keys of %d bytes to leases: the limit is %d", keyBytes,
 			wire.TxnLeaseBytesMax)

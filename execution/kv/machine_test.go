@@ -330,9 +330,9 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 		}},
 		{"many operations", wire.Op{Kind: wire.OpTxn, Then: make([]wire.Op, wire.OpsMax+1)}},
 		{"many ranges", wire.Op{Kind: wire.OpTxn, Else: slices.Repeat([]wire.Op{readRange("a", "b")}, wire.RangesMax+1)}},
-		{"many leases", wire.Op{Kind: wire.OpTxn, Then: leasedPuts(wire.TxnLeasesMax+1, "k")}},
+		{"many leases", wire.Op{Kind: wire.OpTxn, Then: leasedPuts(wire.TxnLeaseOpsMax+1, "k")}},
 		{"long keys in many lists", wire.Op{Kind: wire.OpTxn, Else: slices.Concat(
-			leasedPuts(wire.TxnLeasesMax, strings.Repeat("k", wire.KeyMax)), leasedPuts(1, "l"))}},
+			leasedPuts(wire.TxnLeaseBytesMax/wire.KeyMax, strings.Repeat("k", wire.KeyMax)), leasedPuts(1, "l"))}},
 		{"empty key to compare", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{valueIs("", "")}}},
 		{"unknown target in a transaction", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{{Key: []byte("k")}}}},
 		{"bad operation inside", wire.Op{Kind: wire.OpTxn, Else: []wire.Op{put("", "")}}},
@@ -535,7 +535,7 @@ func TestFootprintOfRepeatedKeysIsSmall(t *testing.T) {
 func leasedPuts(count int, key string) (ops []wire.Op) {
 	for i := range count {
 		op := put(key, "")
-		op.Lease[0], op.Lease[1] = 1, byte(i)
+		op.Lease[0], op.Lease[1] = byte(1+i>>8), byte(i)
 		ops = append(ops, op)
 	}
 	return ops

@@ -38,8 +38,8 @@ const (
 	OpsMax        = 4096       // comparisons, and operations in each branch, of a transaction
 	RangesMax     = 128        // ranges among them, in each of the three lists
 
-	TxnLeasesMax     = 128       // different leases in a branch of a transaction
-	TxnLeaseBytesMax = 512 << 10 // bytes of the keys that it attaches to them
+	TxnLeaseOpsMax   = 512       // operations with a lease in a branch of a transaction
+	TxnLeaseBytesMax = 512 << 10 // bytes of their keys
 
 	NameMax        = 64   // bytes of the name of a client or a member
 	HolderBytesMax = 128  // bytes of the description of a session's owner

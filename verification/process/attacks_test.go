@@ -49,7 +49,7 @@ var attacks = []attack{
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
-	{"bursts", nil, []flood{{conns: 1, run: (*attacker).sendBursts}}},
+	{"bursts", openManyLeases, []flood{{conns: 1, run: (*attacker).sendBursts}}},
 	{"long-keys", nil, []flood{longKeys}},
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
@@ -61,7 +61,7 @@ var attacks = []attack{
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
-	{"many-leases", openManyLeases, []flood{putsInManyLeases(wire.KeyMax-8, 1), putsInManyLeases(100, 30)}},
+	{"many-leases", openManyLeases, []flood{putsInManyLeases(4000, 128), putsInManyLeases(100, wire.TxnLeaseOpsMax)}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
@@ -410,19 +410,25 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 	return ids
 }
 
-// sendBursts gives all leaders the most expensive transaction at the same moments. In between, it rests until the
-// throttle has forgotten the last one.
+// sendBursts gives all leaders a transaction at the same moments, which is near all limits at once. In between, it rests
+// until the throttle has forgotten the last one.
 func (a *attacker) sendBursts(addr string) {
 	const period = 3 * time.Second
 	c := orExit(dialRaw(&a.profile, addr, attackerIP))
 	defer c.close()
 	for {
-		prefix := randomKey(120)
-		request := command(txn(4000, func(i int) wire.Op {
-			op := put(fmt.Sprint(prefix, i), 0)
-			op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds())
+		op := txn(3400, func(i int) wire.Op {
+			op := put(randomKey(120), 500)
+			if op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds()); i < wire.TxnLeaseOpsMax {
+				op.Lease = manyLeases[rand.IntN(len(manyLeases))]
+			}
 			return op
-		}))
+		})
+		for _, p := range op.Then {
+			op.Compares = append(op.Compares, wire.Compare{Target: wire.CompareVersion, Relation: wire.Less, Version: 1 << 40, Key: p.Key})
+			op.Else = append(op.Else, put(string(p.Key), 0))
+		}
+		request := command(op)
 		time.Sleep(time.Until(time.Now().Add(period).Truncate(period)))
 		if c.do(request) != nil {
 			a.failed.Add(1)
@@ -441,13 +447,13 @@ func openManyLeases(c *rawConn) {
 	}
 }
 
-// putsInManyLeases attaches the same keys to as many leases as a transaction may use.
-func putsInManyLeases(keyBytes, keyCount int) flood {
-	return commands(2, func(*rawConn) wire.Op {
-		prefix, leases := randomKey(keyBytes), manyLeases[rand.IntN(len(manyLeases)-wire.TxnLeasesMax):]
-		return txn(keyCount*wire.TxnLeasesMax, func(i int) wire.Op {
-			op := put(prefix+string(rune('A'+i/wire.TxnLeasesMax)), 0)
-			op.Lease = leases[i%wire.TxnLeasesMax]
+// putsInManyLeases attaches one key to many leases.
+func putsInManyLeases(keyBytes, count int) flood {
+	return commands(4, func(*rawConn) wire.Op {
+		key, leases := randomKey(keyBytes), manyLeases[rand.IntN(len(manyLeases)-count):]
+		return txn(count, func(i int) wire.Op {
+			op := put(key, 0)
+			op.Lease = leases[i]
 			return op
 		})
 	})
