@@ -47,7 +47,7 @@ type conn struct {
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
 
-	evicted bool // whether it is being closed for its short frames; under shortFrames.mu
+	evicted bool // whether it is being closed for its short frames; under shortFrameUsage.mu
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

@@ -154,11 +154,11 @@ func setDefault[T int | time.Duration](field *T, value T) {
 
 // Gateway serves the clients of one replica. It is safe for concurrent use.
 type Gateway struct {
-	config      Config
-	shares      *shares
-	shortFrames shortFrames
-	stop        chan struct{}
-	wg          sync.WaitGroup
+	config          Config
+	shares          *shares
+	shortFrameUsage shortFrameUsage
+	stop            chan struct{}
+	wg              sync.WaitGroup
 
 	draining         atomic.Bool
 	isolated         atomic.Bool
@@ -184,7 +184,7 @@ func New(config Config) *Gateway {
 		users: make(map[string]*user),
 	}
 	g.shares = newShares(&g.config)
-	g.shortFrames.byConn, g.shortFrames.byUser = map[*conn]int{}, map[*user]int{}
+	g.shortFrameUsage.byConn, g.shortFrameUsage.byUser = map[*conn]int{}, map[*user]int{}
 	g.wg.Add(1)
 	go g.timerLoop()
 	return g

@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/internal/clientproto"
 )
 
-// shortFrames limits the memory for unread short frames of all connections, see package framemeter. Flow control has
-// already allowed these frames, so we can only close a connection: the largest one of the user who has the most.
-type shortFrames struct {
+// shortFrameUsage limits the memory for unread short frames of all connections, see package framemeter. Flow control
+// has already allowed these frames, so we can only close a connection: the largest one of the user who has the most.
+type shortFrameUsage struct {
 	mu         sync.Mutex
 	byConn     map[*conn]int // without those that hold nothing or are being closed
 	byUser     map[*user]int
@@ -21,7 +21,7 @@ type shortFrames struct {
 
 // limitShortFrames implements framemeter.Limit.
 func (c *conn) limitShortFrames(bytes int) bool {
-	f := &c.gateway.shortFrames
+	f := &c.gateway.shortFrameUsage
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c.evicted {
@@ -40,7 +40,7 @@ func (c *conn) limitShortFrames(bytes int) bool {
 }
 
 // set replaces what a connection holds. mu must be held.
-func (f *shortFrames) set(c *conn, bytes int) {
+func (f *shortFrameUsage) set(c *conn, bytes int) {
 	growth := bytes - f.byConn[c]
 	f.totalBytes, f.byUser[c.user], f.byConn[c] = f.totalBytes+growth, f.byUser[c.user]+growth, bytes
 	if bytes == 0 {
