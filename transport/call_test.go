@@ -8,8 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -97,4 +99,40 @@ func TestShortFramesOfACallAreLimited(t *testing.T) {
 	call := openTestPortForReaders(t, func(*IncomingCall) []byte { <-ended; return nil })
 	_, err := call("greedy", trickle{})
 	require.ErrorContains(t, err, "too many short stream frames")
+}
+
+// The listener waits for its handshakes, so Close must end those that wait for their turn.
+func TestPortCloseEndsWaitingHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		authority, err := identity.NewAuthority("test", time.Now())
+		require.NoError(t, err)
+		credential, err := authority.IssueReplica("a", time.Now())
+		require.NoError(t, err)
+		network := newFakeNet(oneWayDelay)
+		own, remote := network.listen("192.0.2.1:1"), network.listen("192.0.2.2:1")
+		port, err := OpenPort(own, credential, nil, slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+
+		// An earlier handshake from the same address has the turn, and keeps it.
+		earlier, err := port.quic.ConnContext(t.Context(), &quic.ClientInfo{RemoteAddr: remote.LocalAddr()})
+		require.NoError(t, err)
+		slot, ok := earlier.Value(slotKey{}).(*handshakeSlot)
+		require.True(t, ok)
+		slot.sourceTurn <- struct{}{}
+
+		dialer := &quic.Transport{Conn: remote}
+		defer dialer.Close()
+		dialed := make(chan error, 1)
+		go func() {
+			_, err := dialer.Dial(t.Context(), own.LocalAddr(), credential.ClientConfig(), dialConfig())
+			dialed <- err
+		}()
+		time.Sleep(4 * oneWayDelay)
+		require.Empty(t, dialed, "the handshake does not wait")
+
+		began := time.Now()
+		require.NoError(t, port.Close())
+		require.LessOrEqual(t, time.Since(began), portCloseTimeout) // in virtual time
+		require.Error(t, <-dialed)
+	})
 }
