@@ -52,6 +52,37 @@ func TestCompactionsUseFewProcessors(t *testing.T) {
 	}
 }
 
+// From three tables before Badger blocks writes, builders no longer wait for each other.
+func TestUrgentCompactionsUseAllProcessors(t *testing.T) {
+	store := testStore(t, 0)
+	pacer, ok := store.db.Opts().Logger.(*compactionPacer)
+	require.True(t, ok)
+	require.Same(t, store.db, pacer.db.Load(), "the pacer does not know the database")
+
+	const buildTime = 10 * time.Millisecond
+	options := badger.DefaultOptions(t.TempDir()).WithLogger(nil).WithNumCompactors(0).
+		WithNumLevelZeroTables(1).WithNumLevelZeroTablesStall(5)
+	for tables, wantPause := range []time.Duration{buildTime, buildTime, 0, 0} {
+		db, err := badger.Open(options)
+		require.NoError(t, err)
+		require.Equal(t, tables, db.Levels()[0].NumTables)
+		var pause time.Duration
+		synctest.Test(t, func(*testing.T) {
+			p := newCompactionPacer(&badgerLogger{})
+			p.processors = 1
+			p.db.Store(db)
+			began := time.Now()
+			for range 2 { // two builders finish at the same time
+				p.Debugf(tableBuiltFormat, 0, uint64(1), uint64(0), buildTime)
+			}
+			pause = time.Since(began)
+		})
+		require.NoError(t, db.Update(func(txn *badger.Txn) error { return txn.Set([]byte("k"), nil) }))
+		require.NoError(t, db.Close()) // it adds a table to level 0
+		require.Equal(t, wantPause, pause, "with %d tables in level 0", tables)
+	}
+}
+
 // The pacer depends on the arguments of a message of Badger.
 func TestBadgerLogsTheBuildTime(t *testing.T) {
 	log := &buildTimeLogger{}
