@@ -1,0 +1,84 @@
+package server
+
+import (
+	"log/slog"
+	"net"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// silentConn is a socket without traffic. Unlike a real one, it lets virtual time pass while it is being read.
+type silentConn struct{ net.Conn }
+
+func (c silentConn) ReadFrom(p []byte) (int, net.Addr, error) {
+	n, err := c.Read(p)
+	return n, nil, err
+}
+
+func (silentConn) WriteTo(p []byte, _ net.Addr) (int, error) { return len(p), nil }
+func (silentConn) SetReadBuffer(int) error                   { return nil }
+func (silentConn) SetWriteBuffer(int) error                  { return nil }
+
+// openIdleServer starts the only replica of a new cluster in virtual time, and waits until it is idle.
+func openIdleServer(t *testing.T) *Server {
+	configs, err := Init(filepath.Join(t.TempDir(), "cluster"), "127.0.0.1:7000")
+	require.NoError(t, err)
+	config, err := Load(configs[0])
+	require.NoError(t, err)
+	conn, _ := net.Pipe()
+	config.Conn, config.Logger = silentConn{conn}, slog.New(slog.DiscardHandler)
+	s, err := Open(config, kv.Machine{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	time.Sleep(5 * time.Second)
+	return s
+}
+
+// Polls that time out together end within the budget of each turn. The rest follows in the next ticks, even if the
+// replica is otherwise idle, and the poll of another user does not wait for them.
+func TestPollsThatTimeOutTogetherEndOverSeveralTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const busy, other, pollTime = "admin", "", longTurnThreshold / 2
+		s := openIdleServer(t)
+		replies := make(chan Reply, 1)
+		s.enqueue(&call{poll: &replica.Poll{User: busy}, done: func(reply Reply, _ error) { replies <- reply }})
+		first, err := wire.DecodeWatchResult((<-replies).Result)
+		require.NoError(t, err)
+
+		var turns [][]string // the users whose polls have ended in each turn
+		var lastEnd, longestPause, charged time.Duration
+		deadline := time.Now().Add(time.Second)
+		for _, user := range []string{busy, busy, busy, busy, busy, other} {
+			poll := &replica.Poll{User: user, Request: wire.WatchRequest{Token: first.Token}}
+			s.enqueue(&call{poll: poll, deadline: deadline, done: func(_ Reply, err error) {
+				assert.NoError(t, err)
+				if s.lastTurnEnd >= lastEnd { // a turn has ended since the previous poll
+					turns = append(turns, nil)
+				}
+				if lastEnd > 0 {
+					longestPause = max(longestPause, s.now()-lastEnd)
+				}
+				turns[len(turns)-1] = append(turns[len(turns)-1], user)
+				if usage := s.scheduler.throttle.users[busy]; usage != nil {
+					charged = usage.recent
+				}
+				time.Sleep(pollTime)
+				lastEnd = s.now()
+			}})
+		}
+		time.Sleep(time.Minute)
+		s.inbox.runOnLoop(func() {}) // orders the writes of the event loop before our reads
+		require.Equal(t, [][]string{{busy, busy, other}, {busy, busy}, {busy}}, turns)
+		require.Equal(t, s.config.Timing.Tick, longestPause)
+		require.Positive(t, charged, "the throttle does not learn of the time")
+	})
+}
