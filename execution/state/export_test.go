@@ -27,3 +27,5 @@ func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 var KeysFootprint = keysFootprint
 
 const PackedResultBytesMax = packedResultBytesMax
+
+const SkipsPerAttempt = skipsPerAttempt

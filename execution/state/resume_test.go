@@ -92,3 +92,44 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 	}
 	require.Greater(t, interruptions, 3000)
 }
+
+// deletedKeysStore behaves as if each range began with a number of deleted keys.
+type deletedKeysStore struct {
+	*memstore.Store
+	deleted int
+}
+
+func (s *deletedKeysStore) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) ([]byte, error) {
+	if *skipsLeft -= s.deleted; *skipsLeft < 0 {
+		return from, nil
+	}
+	return nil, s.ScanHeads(from, to, visit)
+}
+
+// Rule X14: each attempt repeats the whole command, so one with many bytes or keys may skip more, up to a limit.
+func TestLargeCommandsSkipMoreBeforeAnInterruption(t *testing.T) {
+	const some, many = state.SkipsPerAttempt + 10_000, state.SkipsPerAttempt + 100_000
+	for name, test := range map[string]struct {
+		puts, valueBytes, deleted int
+		want                      error
+	}{
+		"small":                     {1, 1, some, state.ErrInterrupted},
+		"many bytes":                {1, 1 << 20, some, nil},
+		"many keys":                 {900, 1, some, nil},
+		"large, with a longer scan": {900, 1 << 10, many, state.ErrInterrupted},
+	} {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range test.puts {
+			put := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, i), Value: make([]byte, test.valueBytes)}
+			txn.Then = append(txn.Then, put)
+		}
+		txn.Then = append(txn.Then, wire.Op{Kind: wire.OpRange, Key: []byte("a"), End: []byte("b")})
+		payload := wire.AppendOp(nil, &txn)
+		footprint, err := kv.Machine{}.Footprint(payload)
+		require.NoError(t, err, name)
+		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}
+		s := state.New(&deletedKeysStore{memstore.New(memstore.Options{}), test.deleted})
+		_, err = s.Execute(kv.Machine{}, &graph.Vertex{Command: command})
+		require.ErrorIs(t, err, test.want, name)
+	}
+}
