@@ -1,0 +1,42 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Rules Q5 and U2: a replica that is behind would leave out a prefix that was just granted, or take a demoted user for
+// an administrator. So it only submits a snapshot after a read that waits for all earlier changes of rights.
+func TestRightsAreConfirmedBeforeASnapshot(t *testing.T) {
+	payload := wire.AppendControl(nil, &wire.Control{Kind: wire.ControlSnapshot, TTLMillis: 1})
+	for _, user := range []string{"modest", "root"} {
+		for _, readErr := range []error{nil, ErrDeadline} {
+			s := &Server{inbox: newInbox()}
+			s.users.Store(&twoUsers)
+			var refusal error
+			snapshot := &call{
+				request: epaxos.Request{User: user, Payload: payload}, done: func(_ Reply, err error) { refusal = err },
+			}
+			s.submitControl(snapshot)
+			calls := s.inbox.take(inputs{}).calls
+			require.Len(t, calls, 1)
+			read := calls[0].read
+			require.NotNil(t, read, "the snapshot of %s does not wait for a read", user)
+			require.Equal(t, wire.Linearizable, read.Consistency)
+			change := wire.Control{Kind: wire.ControlUser, User: &wire.User{Name: user}}
+			require.True(t, read.Footprint.Interferes(change.Footprint()))
+
+			calls[0].done(Reply{}, readErr)
+			require.ErrorIs(t, refusal, readErr)
+			if next := s.inbox.take(inputs{}).calls; readErr == nil {
+				require.Equal(t, []*call{snapshot}, next)
+			} else {
+				require.Empty(t, next, "the snapshot of %s is submitted although the read has failed", user)
+			}
+		}
+	}
+}
