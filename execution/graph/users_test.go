@@ -102,6 +102,34 @@ func TestSequenceKeepsItsTurnUntilItHasHadOne(t *testing.T) {
 	require.True(t, g.IsExecuted(id(2, 2)), "violation of progress")
 }
 
+// A command that interferes with several sequences joins them. The result takes the place of the first one that still
+// waits for its turn. Within it, shorter ones come first, but the one that has just had its turn comes last.
+func TestJoinedSequenceKeepsTheTurnThatItWaitsFor(t *testing.T) {
+	g := New(threeVoters())
+	commit := func(replica, slot int, user string, deps epaxos.Dependencies, keys ...string) {
+		c := &epaxos.Command{Requests: []epaxos.Request{{User: user}}}
+		for _, key := range keys {
+			c.Footprint = append(c.Footprint, epaxos.Access{Key: key, Mode: epaxos.Write})
+		}
+		g.Commit(id(replica, slot), c, deps)
+	}
+	commit(1, 1, "served", epaxos.Dependencies{2}, "a")
+	commit(1, 2, "served", epaxos.Dependencies{2}, "a")
+	g.Pop()
+	commit(3, 1, "before", nil, "x")
+	commit(2, 1, "long", epaxos.Dependencies{0, 2}, "b")
+	commit(2, 2, "long", epaxos.Dependencies{0, 2}, "b")
+	commit(3, 2, "after", nil, "y")
+	commit(2, 3, "short", nil, "c")
+	commit(3, 3, "joining", epaxos.Dependencies{2, 3}, "a", "b", "c")
+	var users []string
+	for g.Pending() > 0 { // each turn only has time for one command
+		g.Yield()
+		users = append(users, g.Pop().Command.Requests[0].User)
+	}
+	require.Equal(t, []string{"before", "short", "after", "long", "long", "served", "joining"}, users)
+}
+
 // The commands on the hot key are slow, so all others would overtake more and more of them.
 func TestYieldLeavesFewGaps(t *testing.T) {
 	g := New(threeVoters())
