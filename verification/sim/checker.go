@@ -346,7 +346,7 @@ func (c *checker) checkTurn(host int) {
 }
 
 // checkedOrder reports each decision to the checker when it is passed to the executor, which happens after the save,
-// and each command before it is executed. It also determines which requests must be applied next. If a replica crashes
+// and each command when it is executed. It also determines which requests must be applied next. If a replica crashes
 // before it has executed or sent a decision, we ignore the decision, since it may be different after the restart.
 type checkedOrder struct {
 	*graph.Graph
@@ -355,9 +355,10 @@ type checkedOrder struct {
 	host            int
 	epoch           epaxos.Epoch
 	expected        []expectedRequest
-	snapshot        *graph.Vertex // the last command, if it was a snapshot
-	skippedPayloads [][]byte      // payloads of this command that must not be applied
-	dueTimers       []dueTimer    // timers that this command may expire
+	snapshot        *graph.Vertex  // the last command, if it was a snapshot
+	skippedPayloads [][]byte       // payloads of this command that must not be applied
+	dueTimers       []dueTimer     // timers that this command may expire
+	unfinished      []graph.Vertex // commands that Peek has returned and Pop has not, oldest first
 }
 
 // expectedRequest is a request that the state machine must apply next.
@@ -375,26 +376,57 @@ func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, dep
 	}
 }
 
-// Peek is only called once for each command, because the simulated store interrupts no scan.
+// Peek begins an attempt to execute a command. Pop does not follow if the replica postpones or interrupts it (rules X13
+// and X14). The models may evaluate the command at its first attempt, because no interfering one may overtake it.
 func (o *checkedOrder) Peek() *graph.Vertex {
-	if len(o.expected) > 0 {
-		at := o.expected[0].requestPosition
-		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.requestIndex, at.id)
-	}
 	o.sim.checker.checkSnapshot(o.host, o.snapshot)
 	o.snapshot = nil
+	o.expected, o.skippedPayloads, o.dueTimers = nil, o.skippedPayloads[:0], o.dueTimers[:0]
 	v := o.Graph.Peek()
 	if v == nil {
 		return nil
 	}
 	o.checkUnsavedWritesLimit()
+	if o.beginAttempt(v); o.sim.err == nil {
+		o.expectRequests(v)
+	}
+	return v
+}
+
+// beginAttempt checks that a command does not overtake an interfering one that was postponed or interrupted.
+func (o *checkedOrder) beginAttempt(v *graph.Vertex) {
+	for _, earlier := range o.unfinished {
+		if earlier.ID == v.ID {
+			return
+		}
+		if earlier.Command.Footprint.Interferes(v.Command.Footprint) {
+			o.sim.failf("order", "r%d lets %v overtake %v, although they interfere", replicaOf(o.host), v.ID, earlier.ID)
+		}
+	}
+	o.unfinished = append(o.unfinished, *v)
+}
+
+// Pop reports a command as executed.
+func (o *checkedOrder) Pop() *graph.Vertex {
+	if len(o.expected) > 0 {
+		at := o.expected[0].requestPosition
+		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.requestIndex, at.id)
+	}
+	v := o.Graph.Pop()
+	o.unfinished = slices.DeleteFunc(o.unfinished, func(u graph.Vertex) bool { return u.ID == v.ID })
 	o.sim.checker.bounds.onExecute(o.host, v.ID)
 	if v.Position == 0 {
 		o.sim.failOn(o.sim.checker.bounds.checkComponent(v.ComponentSize))
 	}
-	o.skippedPayloads, o.dueTimers = o.skippedPayloads[:0], o.dueTimers[:0]
-	if o.sim.checker.onExecute(o.host, o.epoch, v); o.sim.err == nil {
-		o.expectRequests(v)
+	o.sim.checker.onExecute(o.host, o.epoch, v)
+	if f := v.Command.Footprint; f.IsControl() {
+		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
+		if !f.EndsEpoch() && f[0].Mode == epaxos.Everything || c.Kind == wire.ControlSnapshot {
+			o.snapshot = v
+		}
+		if err == nil && c.Kind == wire.ControlRaiseFloor && o.host == 0 {
+			o.sim.report.FloorsRaised++
+		}
 	}
 	return v
 }
@@ -402,13 +434,7 @@ func (o *checkedOrder) Peek() *graph.Vertex {
 // expectRequests predicts which requests of a command must reach the state machine, and which keys may expire.
 func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	if v.Command.Footprint.IsControl() {
-		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
-		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything || c.Kind == wire.ControlSnapshot {
-			o.snapshot = v
-		}
-		if err == nil && c.Kind == wire.ControlRaiseFloor && o.host == 0 {
-			o.sim.report.FloorsRaised++
-		}
+		c, _ := wire.DecodeControl(v.Command.Requests[0].Payload) // a malformed one has no timers
 		o.sim.checker.access.applyControl(v)
 		o.expectExpiries(v.ID, c.Timers)
 		return
@@ -439,7 +465,8 @@ type checkedMachine struct {
 
 func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	o := m.order
-	due := len(o.expected) > 0 && bytes.Equal(o.expected[0].payload, payload)
+	// Compare addresses, because a read may have the same payload as a command that is postponed or interrupted.
+	due := len(o.expected) > 0 && &o.expected[0].payload[0] == &payload[0]
 	if due && o.expected[0].overBudget {
 		o.expected = o.expected[1:]
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
@@ -447,10 +474,8 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 	if op, err := wire.DecodeOp(payload); !due && err == nil && op.ReadsOnly() {
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
 	}
-	if len(o.expected) > 0 {
-		view = o.sim.checker.keyHistories.withRecording(o.expected[0].requestPosition, view)
-	}
-	result, err := m.Machine.Apply(view, payload)
+	recording := &recordingView{View: view}
+	result, err := m.Machine.Apply(recording, payload) // does not return if a scan is interrupted
 	if err != nil {
 		return nil, fmt.Errorf("apply %x: %w", payload, err)
 	}
@@ -464,6 +489,7 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 	}
 	at := o.expected[0].requestPosition
 	o.expected = o.expected[1:]
+	o.sim.checker.keyHistories.record(at, recording)
 	o.sim.checker.onApply(o.host, at, payload, result)
 	return result, nil
 }

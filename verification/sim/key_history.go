@@ -51,11 +51,15 @@ func (l *keyHistories) add(key string, d keyWrite) {
 	history.writes = append(history.writes, d)
 }
 
-// recordingView records the writes of a request when any replica applies it for the first time.
+// recordingView collects the writes of one attempt to apply a request.
 type recordingView struct {
 	execution.View
-	keys *keyHistories
-	id   epaxos.InstanceID
+	keys   []string
+	writes []keyWrite // one for each of keys
+}
+
+func (v *recordingView) add(key string, w keyWrite) {
+	v.keys, v.writes = append(v.keys, key), append(v.writes, w)
 }
 
 const tombstoneBit = 1 << 63
@@ -63,31 +67,34 @@ const tombstoneBit = 1 << 63
 func (v *recordingView) Put(key string, saved []byte) {
 	v.View.Put(key, saved)
 	e, _, _ := kv.Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
-	v.keys.add(key, keyWrite{id: v.id, kind: writePut, value: string(e.Value), version: e.Version})
+	v.add(key, keyWrite{kind: writePut, value: string(e.Value), version: e.Version})
 }
 
 func (v *recordingView) DeleteWithTombstone(key string, tombstone []byte) {
 	v.View.DeleteWithTombstone(key, tombstone)
 	version := binary.BigEndian.Uint64(tombstone)
-	v.keys.add(key, keyWrite{id: v.id, kind: writeDelete, version: version &^ tombstoneBit})
+	v.add(key, keyWrite{kind: writeDelete, version: version &^ tombstoneBit})
 }
 
 func (v *recordingView) Merge(key string, operand []byte) bool {
 	ok := v.View.Merge(key, operand)
 	if ok {
 		delta := int64(binary.BigEndian.Uint64(operand))
-		v.keys.add(key, keyWrite{id: v.id, kind: writeAdd, delta: delta})
+		v.add(key, keyWrite{kind: writeAdd, delta: delta})
 	}
 	return ok
 }
 
-// withRecording returns a view that records the writes of a request if they are not known yet.
-func (l *keyHistories) withRecording(at requestPosition, view execution.View) execution.View {
+// record adds the writes of a request that has been applied completely, if they are not known yet.
+func (l *keyHistories) record(at requestPosition, view *recordingView) {
 	if l.recordedRequests[at] {
-		return view
+		return
 	}
 	l.recordedRequests[at] = true
-	return &recordingView{view, l, at.id}
+	for i, w := range view.writes {
+		w.id = at.id
+		l.add(view.keys[i], w)
+	}
 }
 
 // historyPosition is a position in the history of a key: the last put or delete, and the adds after it that are already
