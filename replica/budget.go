@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 )
@@ -14,7 +15,7 @@ import (
 // rest is left for the next turns (see Busy), so that the replica keeps responding to its peers. turnResultBytesMax
 // limits the size of the results of that call.
 const (
-	TurnWork           = 16 << 10
+	TurnWork           = graph.TurnWork
 	turnTime           = 10 * time.Millisecond
 	turnResultBytesMax = 8 << 20
 )

@@ -145,6 +145,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			return err
 		}
 		g := graph.New(e.membership)
+		g.SetTurnWork(n.config.TurnWork)
 		e.core, e.order, e.epaxos, e.graph = core, g, core, g
 		if n.config.WrapCore != nil {
 			if e.core, e.order, err = n.config.WrapCore(core, g, n.state); err != nil {

@@ -126,7 +126,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
-		if !graph.IsLarge(v.Command) {
+		if !n.graph.IsLarge(v.Command) {
 			admitsLarge = false // its answer must not wait for a further one
 		} else if !admitsLarge {
 			if n.workLeft = !n.postpone(v.ID); n.workLeft {

@@ -31,6 +31,7 @@ type Graph struct {
 	keys       keyTable
 	wideCount  int // number of unexecuted vertices that access ranges or everything
 	largeCount int // number of large commands that are known and not ordered
+	turnWork   uint64
 
 	searchQueue  share.Queue[*vertex] // committed vertices from which a search has yet to start
 	blockers     []*vertex            // undecided vertices that others wait for; may also contain committed ones
@@ -89,7 +90,7 @@ const (
 var executedVertex = &vertex{state: done}
 
 func New(m epaxos.Membership) *Graph {
-	g := &Graph{membership: m, columns: make([]column, m.N())}
+	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork}
 	for i := range g.columns {
 		g.columns[i].pages = make(map[epaxos.Slot]*page)
 	}
@@ -326,10 +327,20 @@ func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
 // Pending returns the number of committed commands that have not been executed yet.
 func (g *Graph) Pending() int { return g.pendingCount }
 
+// TurnWork is the default for the work of a turn, in units of state.State.Work.
+const TurnWork = 16 << 10
+
+// An access counts as workPerAccess units of work, and bytesPerWork bytes of a command as one.
+const workPerAccess, bytesPerWork = 16, 8
+
+// SetTurnWork replaces TurnWork. It must be called before Learn and Commit. A short write of one key never counts as
+// large, because there are no smaller ones that could overtake it.
+func (g *Graph) SetTurnWork(work uint64) { g.turnWork = max(work, 2*workPerAccess) }
+
 // IsLarge reports whether executing a command may take a whole turn (rule X13).
-func IsLarge(c *epaxos.Command) bool {
-	const accessesMin, bytesMin = 1024, 128 << 10
-	return (len(c.Footprint) >= accessesMin || c.Size() >= bytesMin) && !c.Footprint.ReadsOnly()
+func (g *Graph) IsLarge(c *epaxos.Command) bool {
+	work := max(len(c.Footprint)*workPerAccess, c.Size()/bytesPerWork)
+	return uint64(work) >= g.turnWork && !c.Footprint.ReadsOnly()
 }
 
 // AwaitsLarge reports whether a large command is known that is undecided, or has no place in the order yet.
@@ -413,7 +424,7 @@ func (g *Graph) advanceColumn(c *column) {
 
 // addToIndex adds a vertex to the lists in which searches find dependencies.
 func (g *Graph) addToIndex(v *vertex) {
-	if IsLarge(v.command) {
+	if g.IsLarge(v.command) {
 		g.largeCount++
 	}
 	v.wide = isWide(v.command.Footprint)
@@ -430,7 +441,7 @@ func (g *Graph) addToIndex(v *vertex) {
 
 // removeFromIndex removes a vertex from the lists in which searches find dependencies.
 func (g *Graph) removeFromIndex(v *vertex) {
-	if IsLarge(v.command) {
+	if g.IsLarge(v.command) {
 		g.largeCount--
 	}
 	if v.wide {

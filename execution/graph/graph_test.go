@@ -113,7 +113,26 @@ func TestMemoryIsReleased(t *testing.T) {
 	s.expectExecuted("")
 }
 
-// RestorePrefix must remove the individual marks below the prefix.
+// Rule X13: by default, a write is large from 1,024 accesses or 128 KiB.
+func TestLargeCommandsScaleWithTheTurn(t *testing.T) {
+	g := New(threeVoters())
+	check := func(accessesMin, bytesMin int) {
+		t.Helper()
+		for less, want := range []bool{true, false} {
+			many := &epaxos.Command{Footprint: slices.Repeat(epaxos.Footprint{{Mode: epaxos.Write}}, accessesMin-less)}
+			long := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: strings.Repeat("k", bytesMin-less)}}}
+			if g.IsLarge(many) != want || g.IsLarge(long) != want {
+				t.Errorf("%d accesses or %d bytes: want large to be %v", accessesMin-less, bytesMin-less, want)
+			}
+		}
+	}
+	check(1024, 128<<10)
+	g.SetTurnWork(64)
+	check(4, 512)
+	g.SetTurnWork(1)
+	check(2, 256)
+}
+
 func TestAwaitsLarge(t *testing.T) {
 	g, large := New(threeVoters()), writeCommand(strings.Repeat("k", 128<<10))
 	for slot, decided := range []*epaxos.Command{large, nil} {
@@ -126,6 +145,7 @@ func TestAwaitsLarge(t *testing.T) {
 	}
 }
 
+// RestorePrefix must remove the individual marks below the prefix.
 func TestRestorePrefix(t *testing.T) {
 	g := New(threeVoters())
 	for _, slot := range []int{1, 2, pageSlots - 1, pageSlots, 3*pageSlots + 1, 3*pageSlots + 3} {
