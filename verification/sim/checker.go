@@ -397,6 +397,9 @@ func (o *checkedOrder) Peek() *graph.Vertex {
 func (o *checkedOrder) beginAttempt(v *graph.Vertex) {
 	for _, earlier := range o.unfinished {
 		if earlier.ID == v.ID {
+			if o.IsLarge(v.Command) {
+				o.sim.report.PostponedCommands++
+			}
 			return
 		}
 		if earlier.Command.Footprint.Interferes(v.Command.Footprint) {
@@ -413,6 +416,9 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.requestIndex, at.id)
 	}
 	v := o.Graph.Pop()
+	if o.unfinished[0].ID != v.ID {
+		o.sim.report.OvertakingCommands++
+	}
 	o.unfinished = slices.DeleteFunc(o.unfinished, func(u graph.Vertex) bool { return u.ID == v.ID })
 	o.sim.checker.bounds.onExecute(o.host, v.ID)
 	if v.Position == 0 {
@@ -475,7 +481,9 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // the caller wraps the error
 	}
 	recording := &recordingView{View: view}
-	result, err := m.Machine.Apply(recording, payload) // does not return if a scan is interrupted
+	o.sim.report.InterruptedCommands++ // Apply does not return if a scan is interrupted
+	result, err := m.Machine.Apply(recording, payload)
+	o.sim.report.InterruptedCommands--
 	if err != nil {
 		return nil, fmt.Errorf("apply %x: %w", payload, err)
 	}

@@ -22,6 +22,7 @@ type disk struct {
 	onSync     func(storage.Batch)    // called for each durable batch
 	onMismatch func(storage.Batch)    // called for a received state that has the wrong checksum
 	crashAt    func(crashPoint) error // returns an error if the replica is to crash now
+	stopsScan  func() bool            // reports whether a scan stops at its current position; may be nil
 }
 
 // crashPoint is a moment at which a replica may crash: around the save that begins an epoch, or around the staging of a

@@ -31,6 +31,9 @@
 // membership, and inject crashes while replicas begin an epoch or install a state. Most clients use sessions, so they
 // can retry a request at another replica or continue after a restart.
 //
+// In two of five seeds, replicas postpone ordinary writes as if they were large, and their disks interrupt scans, each
+// replica at other points (slow_commands.go). The clients then count as several users, who overtake each other.
+//
 // At most f voters of an epoch can be lost for good.
 //
 // # Invariants

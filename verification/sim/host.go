@@ -118,6 +118,7 @@ func (sim *simulator) start(i int) {
 	h.abandoned = map[epaxos.ProposalID]bool{}
 	h.core, h.conflictIndex, h.keptAtStart = nil, nil, h.disk.Kept()
 	sim.armTransitionFaults(i)
+	sim.injectScanStops(i)
 	sim.checker.hellosFrom[i] = map[int]bool{}
 	sim.hashEvent(eventStart, i, nil)
 	sim.tracef("start of r%d", id)
@@ -148,7 +149,7 @@ func (sim *simulator) start(i int) {
 			h.core, h.checkedCore = core, sim.newCheckedCore(i, core, graph)
 			return h.checkedCore, order, nil
 		},
-		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
+		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.speeds[i].turnWork,
 		Expiry: ttl.Config{WallClock: sim.wallClock(i)}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
 		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,

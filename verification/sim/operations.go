@@ -127,7 +127,7 @@ func (c *client) drawOp() wire.Op {
 	at := c.rand.IntN(total)
 	for a, weight := range c.sim.mix.weights {
 		if at -= weight; at < 0 {
-			return c.withExpiry(c.newOp(action(a)))
+			return c.maybeWriteAndScan(c.withExpiry(c.newOp(action(a))))
 		}
 	}
 	return wire.Op{}

@@ -27,6 +27,7 @@ const (
 	streamWatchers
 	streamTenants
 	streamLocalReads
+	streamSlowCommands
 )
 
 // randomStream returns a random number generator for one part of a run.
@@ -73,6 +74,8 @@ type setup struct {
 	withLocalReads         bool               // whether there are local readers
 	localReads             []wire.LocalPrefix // those of epoch 1
 	turnWork               uint64             // limits the work of one turn; 0 is the default
+	withSlowCommands       bool               // whether scans are interrupted, and ordinary writes count as large
+	speeds                 []hostSpeed        // by host; may replace turnWork
 	saveBytes              int                // unsaved writes at which a replica saves, even within a component
 	recordedResultBytesMax int                // recorded results of a user; 0 is the default
 	budgets                state.Budgets
@@ -152,6 +155,7 @@ func (o *Options) drawSetup() setup {
 	// Runs with tenants do not collect tombstones, because this changes the versions that accessModel predicts.
 	s.withTenants = o.Seed%13 < 4 && o.protocol == nil && !o.CountingWorkload && s.tombstonesMax == 0
 	s.drawExecution(o)
+	s.drawSpeeds(o, randomStream(o.Seed, streamSlowCommands, 0))
 	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
 	s.sessionShare = []float64{0, 0.4, 0.8}[randomStream(o.Seed, streamSessions, 0).IntN(3)]

@@ -71,6 +71,10 @@ func TestSeeds(t *testing.T) {
 	if s.total.DeferredRequests == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
+	if min(s.total.InterruptedCommands, s.total.PostponedCommands, s.total.OvertakingCommands) == 0 &&
+		s.total.Seeds >= 200 {
+		t.Error("no command was interrupted, postponed or overtaken")
+	}
 	if s.total.IsolationAborts == 0 && s.total.Seeds >= 200 {
 		t.Error("no isolated replica has refused a request")
 	}

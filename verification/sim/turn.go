@@ -45,7 +45,7 @@ func (sim *simulator) runTurns(i int) {
 			return
 		}
 		sim.runTurn(i)
-		if h.node == nil || !h.node.Busy() || h.node.DiskFull() != nil {
+		if h.node == nil || !h.node.Busy() || h.node.DiskFull() != nil || sim.delayNextTurn(i) {
 			return
 		}
 	}

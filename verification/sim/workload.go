@@ -131,7 +131,8 @@ func (c *client) send(i int, op wire.Op) bool {
 		o.footprint, o.executedAtStart = footprint, sim.checker.executedSoFar()
 		err = c.read(i, id, o, footprint)
 	} else {
-		err = h.node.Propose(sim.localTime(i), id, epaxos.Request{Payload: o.payload}, c.widenFootprint(footprint))
+		request := epaxos.Request{Payload: o.payload, OnBehalfOf: c.account()}
+		err = h.node.Propose(sim.localTime(i), id, request, c.widenFootprint(footprint))
 	}
 	if err != nil {
 		sim.report.RefusedRequests++

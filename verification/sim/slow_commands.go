@@ -1,0 +1,129 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// In some runs, commands do not fit into a turn. Replicas postpone large ones (rule X13) and interrupt scans (rule
+// X14), and the commands of other users overtake them. Each replica has limits of its own, so the checkers compare
+// replicas that do this at different points or not at all.
+
+// hostSpeed determines which commands are too slow for one turn of a host.
+type hostSpeed struct {
+	turnWork uint64  // limits the work of one turn, and thus the size from which a write is large; 0 is the default
+	stopRate float64 // probability that a scan stops at a given position
+}
+
+// drawSpeeds decides whether a run has slow commands, and draws the speed of each host.
+func (s *setup) drawSpeeds(o *Options, r *rand.Rand) {
+	s.withSlowCommands = r.IntN(5) < 2 && o.protocol == nil && !o.CountingWorkload
+	s.speeds = slices.Repeat([]hostSpeed{{turnWork: s.turnWork}}, s.hostCount)
+	if !s.withSlowCommands {
+		return
+	}
+	for i := range s.speeds {
+		s.speeds[i] = hostSpeed{
+			turnWork: []uint64{s.turnWork, 32, 64, 96}[r.IntN(4)], // a write is large from 2, 4 or 6 accesses
+			stopRate: []float64{0, 0.05, 0.2, 0.4}[r.IntN(4)],
+		}
+	}
+}
+
+// account returns the user whose turns the requests of a client take. It is passed as OnBehalfOf, so that the clients
+// keep their unrestricted rights.
+func (c *client) account() string {
+	if !c.sim.setup.withSlowCommands {
+		return ""
+	}
+	return []string{"", "u1", "u2", "u3"}[c.number%4]
+}
+
+// maybeWriteAndScan sometimes replaces a request with a transaction that writes a key before it scans. An interruption
+// then has something to undo, and a later attempt has several scans to repeat.
+func (c *client) maybeWriteAndScan(op wire.Op) wire.Op {
+	if !c.sim.setup.withSlowCommands || c.conflictBurst != nil || c.rand.IntN(12) > 0 {
+		return op
+	}
+	txn := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{c.put(fmt.Appendf(nil, "many%d", c.rand.IntN(6)))}}
+	for range 1 + c.rand.IntN(2) {
+		txn.Then = append(txn.Then, c.readRange())
+	}
+	return txn
+}
+
+// injectScanStops makes the scans of a host that is starting stop at random.
+func (sim *simulator) injectScanStops(i int) {
+	h, rate := sim.hosts[i], sim.setup.speeds[i].stopRate
+	if rate == 0 {
+		return
+	}
+	r := randomStream(sim.options.Seed, streamSlowCommands, h.bootCount<<8|i)
+	h.disk.stopsScan = func() bool {
+		if r.Float64() >= rate {
+			return false
+		}
+		sim.report.InterruptedScans++
+		return true
+	}
+}
+
+var errScanStopped = errors.New("simulated end of the keys that a scan may skip")
+
+// ScanHeadsPart is like that of diskstore.Store, where the deleted keys that a scan skips depend on the compactions of
+// each replica. So it may stop at any key, and at a deleted key right after the previous one.
+func (d *disk) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) (rest []byte, err error) {
+	if d.stopsScan == nil {
+		return nil, d.ScanHeads(from, to, visit)
+	}
+	stopsAt := func(key []byte) bool {
+		if bytes.Compare(from, key) < 0 && bytes.Compare(key, to) < 0 && d.stopsScan() {
+			rest = key
+		}
+		return rest != nil
+	}
+	stopsAfter := func(key []byte) bool { return stopsAt(append(slices.Clip(key), 0)) }
+	previous := from
+	err = d.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		key = bytes.Clone(key)
+		if bytes.Compare(previous, key) < 0 && stopsAfter(previous) || stopsAt(key) {
+			return errScanStopped
+		}
+		previous = key
+		return visit(key, head, size, load)
+	})
+	if errors.Is(err, errScanStopped) || err == nil && stopsAfter(previous) {
+		return rest, nil
+	}
+	return nil, err
+}
+
+// delayNextTurn lets time pass after a turn that has left a command unfinished, and reports whether it does. Otherwise,
+// no input or crash could come between the attempts of a command.
+func (sim *simulator) delayNextTurn(i int) bool {
+	h := sim.hosts[i]
+	if !sim.setup.withSlowCommands || !sim.faultsActive || len(h.order.unfinished) == 0 {
+		return false
+	}
+	sim.scheduleTurn(i, randomDuration(h.rand, 0, 20*time.Millisecond))
+	return true
+}
+
+// scheduleTurn runs a turn later, unless the replica crashes before.
+func (sim *simulator) scheduleTurn(i int, delay time.Duration) {
+	boot := sim.hosts[i].bootCount
+	var due func()
+	due = func() {
+		if sim.canRun(i, boot, due) {
+			sim.turn(i)
+		}
+	}
+	sim.schedule(delay, due)
+}
