@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -49,7 +48,8 @@ type turnBudget struct {
 // same work takes longer on a busy machine, which is when turns are long.
 func (n *Node) NoteTurnTimes(executing, pause time.Duration) {
 	const factorMax = 10
-	if n.largeIsNext {
+	n.large.pauseSlowUser(n.now, executing)
+	if n.large.isNext {
 		return // the turn has ended early, so its time says nothing
 	}
 	factor := pause * time.Duration(max(n.workFactor, 1)) / max(executing, 1)
@@ -68,18 +68,6 @@ func (n *Node) newBudget() turnBudget {
 		b.lapAt = b.stopwatch()
 	}
 	return b
-}
-
-// postpone lets the commands of all other users overtake a large one (rule X13). It returns false if they have had
-// this chance. The turn must then end, so that they get their answers, and the next one begins with this command.
-func (n *Node) postpone(id epaxos.InstanceID) bool {
-	if n.largeIsNext = slices.Contains(n.postponed, id); n.largeIsNext {
-		n.postponed = n.postponed[:0]
-		return false
-	}
-	n.postponed = append(n.postponed, id)
-	n.graph.Yield()
-	return true
 }
 
 // newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
@@ -138,5 +126,5 @@ func (b *turnBudget) charge(answers []Answer) {
 // everything. Behind the backlog of one user, it would make all others wait, too (rule X13).
 func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 	const delayMax = time.Minute
-	return (n.workLeft || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
+	return (n.workLeft || n.now < n.large.pausedUntil || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
 }

@@ -153,6 +153,7 @@ type switchedThrottle struct {
 }
 
 func (s *switchedThrottle) Charge(_ string, took time.Duration) { s.charged += took }
+func (*switchedThrottle) MayPause(user string) bool             { return user == "+greedy" }
 func (s *switchedThrottle) Paused(string) bool                  { return s.paused }
 
 // Rule U14: all replicas count the time of a command, and its leader holds back the next attempt during a pause.
@@ -413,7 +414,7 @@ func (c *testCluster) proposePuts(user, prefix string, keyCount int) epaxos.Prop
 // turnUntilAnswered runs single turns of the first replica.
 func (c *testCluster) turnUntilAnswered(t *testing.T, id epaxos.ProposalID) {
 	for turns := 0; c.answers[id].Proposal != id; turns++ {
-		require.Less(t, turns, 100, "violation of progress")
+		require.Less(t, turns, 100, "violation of progress: no answer after 100 turns")
 		c.turn(0)
 	}
 }
@@ -457,6 +458,57 @@ func TestLargeCommandsOfUsersTakeTurns(t *testing.T) {
 			require.True(t, first && (!last || user == "small"), "violation of progress: %q among %q", user, users)
 		}
 	}
+}
+
+// Rule X13: a user who alternates cheap large commands with small ones must not begin every round.
+func TestAlternatingCommandsDoNotKeepOutLargeOnes(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.start(0)
+	c.runFor(time.Second)
+	var last epaxos.ProposalID
+	for i := range 8 {
+		c.proposePuts("x", fmt.Sprint(strings.Repeat("a", 4000), i), 20)
+		last = c.proposePuts("x", fmt.Sprint("b", i), 2)
+	}
+	c.turnUntilAnswered(t, c.proposePuts("y", "c", 1024))
+	require.NotContains(t, c.answers, last, "violation of progress: the large write has waited for the whole backlog")
+}
+
+// Rule X13: after a slow large command, the next one of its user waits, unless that would delay another user.
+func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
+	const turn = 300 * time.Millisecond
+	// afterSlowCommand returns a cluster that has executed one of two large commands of a user, and the other one.
+	afterSlowCommand := func(user string) (*testCluster, epaxos.ProposalID) {
+		var clock, step time.Duration
+		c := newTestCluster(t, 1)
+		c.configs[0].Throttle = &switchedThrottle{}
+		c.configs[0].Stopwatch = func() time.Duration { clock += step; return clock }
+		c.start(0)
+		c.runFor(time.Second)
+		first, second := c.proposePuts(user, "a", 2000), c.proposePuts(user, "b", 2000)
+		c.turn(0) // it postpones the first one
+		step = turn
+		c.turnUntilAnswered(t, first)
+		step = 0
+		c.nodes[0].NoteTurnTimes(turn, 0)
+		return c, second
+	}
+
+	c, second := afterSlowCommand("greedy")
+	c.turnUntilAnswered(t, c.proposePuts("modest", "c", 1))
+	c.turnUntilAnswered(t, c.proposePuts("modest", "d", 2000))
+	c.runFor(turn - 50*time.Millisecond)
+	require.NotContains(t, c.answers, second)
+	require.False(t, c.nodes[0].Busy() || c.nodes[0].Quiet(), "the pause must end with a tick")
+	c.runFor(50 * time.Millisecond)
+	c.turnUntilAnswered(t, second)
+
+	c, second = afterSlowCommand("greedy")
+	c.turnUntilAnswered(t, c.proposePuts("modest", "b", 1)) // it interferes
+	c.mustAnswer(second)
+
+	c, second = afterSlowCommand("exempt")
+	c.turnUntilAnswered(t, second)
 }
 
 // Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.

@@ -106,8 +106,7 @@ func (n *Node) execute() ([]Answer, error) {
 // writes cannot be saved. It may stop within a component (rule X10).
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
-	admitsLarge := n.largeIsNext
-	n.largeIsNext = false
+	n.large.beginTurn()
 	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
 		if n.state.PendingBytes() >= n.config.UnsavedBytesMax || n.state.PendingCount() >= n.config.UnsavedWritesMax {
 			if !n.probationOver { // nothing may be saved on probation (rule S8)
@@ -126,18 +125,19 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		if v == nil {
 			break
 		}
-		if !n.graph.IsLarge(v.Command) {
-			admitsLarge = false // its answer must not wait for a further one
-		} else if !admitsLarge {
-			if n.workLeft = !n.postpone(v.ID); n.workLeft {
-				return answers, nil
-			}
+		switch n.chooseStep(v) {
+		case stepEndTurn:
+			return answers, nil
+		case stepYield:
+			n.graph.Yield()
 			b.lap()
 			continue
+		case stepExecute:
 		}
 		first, saveTimeBefore := len(answers), n.saveTime()
 		answers, err = n.executeCommand(v, answers)
-		n.chargeUsers(v.Command, b.lap()+max(n.saveTime()-saveTimeBefore, 0))
+		took := b.lap() + max(n.saveTime()-saveTimeBefore, 0)
+		n.chargeUsers(v.Command, took)
 		if n.workLeft = errors.Is(err, state.ErrInterrupted); n.workLeft {
 			break
 		}
@@ -145,6 +145,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			return answers, err
 		}
 		b.charge(answers[first:])
+		n.noteCommandTime(&b, v.Command, took)
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
 		}

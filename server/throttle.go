@@ -34,6 +34,7 @@ const (
 type throttle struct {
 	mu             sync.Mutex
 	users          map[string]*userThrottle // without those who have been idle for some time
+	rights         userTable                // of the last turn
 	now            time.Duration            // the start of the current turn
 	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
 	halvedAt       time.Duration            // when usage was last halved
@@ -75,6 +76,13 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 
 // Paused implements share.Throttle.
 func (t *throttle) Paused(user string) bool { return !t.allows(user, 0) }
+
+// MayPause implements share.Throttle.
+func (t *throttle) MayPause(user string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mayPause(user)
+}
 
 // allows reports whether a user may start a call in a window that has this load.
 func (t *throttle) allows(user string, load int) bool {
@@ -121,7 +129,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.recentBusyTime += busyTime
+	t.recentBusyTime, t.rights = t.recentBusyTime+busyTime, users
 	if busyTime+waitTime <= turnTarget {
 		return nil
 	}
@@ -131,7 +139,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	}
 	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
-		if user := users[name]; user == nil || user.Admin || !t.hasOtherUser(name, users) {
+		if !t.mayPause(name) {
 			continue
 		}
 		excess := busyTime - turnTarget
@@ -151,9 +159,13 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	return throttled
 }
 
-// hasOtherUser reports whether there is another restricted user, or an active administrator. mu must be held.
-func (t *throttle) hasOtherUser(user string, users userTable) bool {
-	for name, u := range users {
+// mayPause reports whether a user is restricted, and there is another restricted user or an active administrator. mu
+// must be held.
+func (t *throttle) mayPause(user string) bool {
+	if u := t.rights[user]; u == nil || u.Admin {
+		return false
+	}
+	for name, u := range t.rights {
 		if name != user && (t.users[name] != nil || !u.Admin) {
 			return true
 		}

@@ -104,6 +104,17 @@ func TestOnlyUserIsThrottledForAdministrators(t *testing.T) {
 	require.NotEmpty(t, th.turn(longTurn, map[string]time.Duration{"greedy": longTurn}))
 }
 
+func TestOnlyRestrictedUsersWithOthersMayBePaused(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	th.turn(0, nil)
+	for user, want := range map[string]bool{"greedy": true, "root": false, "": false, "+greedy": false} {
+		require.Equal(t, want, th.MayPause(user), "user %q", user)
+	}
+	th.users = userTable{"root": twoUsers["root"], "greedy": twoUsers["greedy"]}
+	th.turn(0, nil)
+	require.False(t, th.MayPause("greedy"))
+}
+
 func TestSnapshotsOfAUserArePaced(t *testing.T) {
 	s, scheduler := &Server{inbox: newInbox()}, newSchedulerTest(t, 1<<30)
 	s.users.Store(&twoUsers)

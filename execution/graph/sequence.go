@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
 )
 
 // sequence holds ordered components, which must execute one after the other. Commands in different sequences do not
@@ -40,6 +42,18 @@ func (g *Graph) Yield() {
 		first.hadTurn = false
 		g.sequences = append(slices.Delete(g.sequences, 0, 1), first)
 	}
+}
+
+// DelaysOnly reports whether all commands that are ordered behind the result of Peek belong to this account, like the
+// result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
+func (g *Graph) DelaysOnly(account string) bool {
+	if len(g.sequences) == 0 || len(g.sequences[0].vertices) > sequenceRefillMax || g.pendingCount > fairBacklogMax {
+		return false
+	}
+	isOther := func(r epaxos.Request) bool { return r.Account() != account }
+	return !slices.ContainsFunc(g.sequences[0].vertices, func(v Vertex) bool {
+		return slices.ContainsFunc(v.Command.Requests, isOther)
+	})
 }
 
 // mayOrderEarly reports whether Yield may search from a vertex of the search queue.

@@ -8,6 +8,9 @@ type Throttle interface {
 	Charge(user string, took time.Duration)
 	// Paused reports whether the work of a user must wait.
 	Paused(user string) bool
+	// MayPause reports whether a user can be paused at all. This is false for administrators and the service, and if
+	// there is nobody to protect.
+	MayPause(user string) bool
 }
 
 // Budget divides the work of one turn between users whose requests wait in one queue. When the budget is spent, a user

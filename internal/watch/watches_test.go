@@ -232,6 +232,7 @@ func TestTimeOfStalledPollsCounts(t *testing.T) {
 type pausedUser string
 
 func (pausedUser) Charge(string, time.Duration) {}
+func (pausedUser) MayPause(string) bool         { return true }
 func (p pausedUser) Paused(user string) bool    { return user == string(p) }
 
 func TestPollsOfPausedUsersWait(t *testing.T) {

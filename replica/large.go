@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
+)
+
+const (
+	// slowCommandTime is the time from which a large command ends its turn, and may begin a pause.
+	slowCommandTime = 3 * turnTime
+	largePauseMax   = time.Second
+)
+
+// largeCommands holds the state that decides when a large command executes (rule X13).
+type largeCommands struct {
+	postponed []epaxos.InstanceID // the large commands that others could overtake since the last one began
+	isNext    bool                // whether the next turn begins with a large command
+	admitted  bool                // whether this turn has begun with one, and has executed no small one since
+
+	slowUser    string // the user for whom the last turn has executed a slow command, if it may be paused
+	pausedUser  string
+	pausedUntil time.Duration
+	skipped     []epaxos.InstanceID // the paused commands that this turn has seen since it has seen any other
+}
+
+func (l *largeCommands) beginTurn() {
+	l.admitted, l.isNext, l.slowUser, l.skipped = l.isNext, false, "", l.skipped[:0]
+}
+
+// pauseSlowUser begins a pause that is as long as the last turn, if that has executed a slow command. A request of
+// another user takes several turns at two replicas, and would otherwise wait for a large command in each of them.
+func (l *largeCommands) pauseSlowUser(now, turn time.Duration) {
+	if l.slowUser != "" {
+		l.pausedUser, l.pausedUntil = l.slowUser, now+min(turn, largePauseMax)
+	}
+}
+
+// nextStep is what a turn does with the next command in the order.
+type nextStep uint8
+
+const (
+	stepExecute nextStep = iota
+	stepYield            // let the commands of another user overtake it
+	stepEndTurn
+)
+
+// chooseStep lets the commands of all other users overtake a large one. When they have had this chance, the turn ends,
+// so that they get their answers, and the next one begins with the large command.
+func (n *Node) chooseStep(v *graph.Vertex) nextStep {
+	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
+	if isLarge && n.now < l.pausedUntil && n.graph.DelaysOnly(l.pausedUser) {
+		if slices.Contains(l.skipped, v.ID) {
+			return stepEndTurn // nothing else is left, and a tick ends the pause
+		}
+		l.skipped = append(l.skipped, v.ID)
+		return stepYield
+	}
+	l.skipped = l.skipped[:0]
+	switch {
+	case isLarge == l.admitted:
+		return stepExecute
+	case !isLarge:
+		// Its answer must not wait for a further large one. Its user has had a turn, so another begins the next round.
+		l.admitted = false
+		return stepYield
+	case slices.Contains(l.postponed, v.ID):
+		l.postponed, l.isNext, n.workLeft = l.postponed[:0], true, true
+		return stepEndTurn
+	default:
+		l.postponed = append(l.postponed, v.ID)
+		return stepYield
+	}
+}
+
+// noteCommandTime ends the turn after a slow large command, and remembers its user for pauseSlowUser.
+func (n *Node) noteCommandTime(b *turnBudget, c *epaxos.Command, took time.Duration) {
+	if took < slowCommandTime || !n.graph.IsLarge(c) || n.config.Throttle == nil || len(c.Requests) == 0 {
+		return
+	}
+	if user := c.Requests[0].Account(); n.config.Throttle.MayPause(user) {
+		n.large.slowUser, b.timeLeft = user, 0
+	}
+}
