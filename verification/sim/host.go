@@ -125,7 +125,7 @@ func (sim *simulator) start(i int) {
 	order := &checkedOrder{sim: sim, host: i}
 	h.order = order
 	var err error
-	h.node, err = replica.New(replica.Config{
+	h.node, err = replica.New(sim.withThrottle(i, replica.Config{
 		ID: id, Incarnation: incarnation(i), Cluster: [16]byte{1}, Members: h.initialMembers,
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			sim.collectStats(h) // adds the counters of the previous epoch
@@ -156,7 +156,7 @@ func (sim *simulator) start(i int) {
 		Watches: sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		RecordedResultBytesMax: sim.setup.recordedResultBytesMax, IsolationTimeout: sim.setup.isolateAfter,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
-	})
+	}))
 	if sim.handleStartError(i, err) {
 		return
 	}

@@ -28,6 +28,7 @@ const (
 	streamTenants
 	streamLocalReads
 	streamSlowCommands
+	streamThrottle
 )
 
 // randomStream returns a random number generator for one part of a run.

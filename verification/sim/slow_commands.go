@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -20,6 +21,7 @@ import (
 type hostSpeed struct {
 	turnWork uint64  // limits the work of one turn, and thus the size from which a write is large; 0 is the default
 	stopRate float64 // probability that a scan stops at a given position
+	timed    bool    // whether the replica measures the time of commands, and pauses users after slow ones
 }
 
 // drawSpeeds decides whether a run has slow commands, and draws the speed of each host.
@@ -34,6 +36,50 @@ func (s *setup) drawSpeeds(o *Options, r *rand.Rand) {
 			turnWork: []uint64{s.turnWork, 32, 64, 96}[r.IntN(4)], // a write is large from 2, 4 or 6 accesses
 			stopRate: []float64{0, 0.05, 0.2, 0.4}[r.IntN(4)],
 		}
+	}
+	for i := range s.speeds {
+		s.speeds[i].timed = r.IntN(2) == 0
+	}
+}
+
+// randomThrottle pauses the large commands of all users except the service, and measures times at random.
+type randomThrottle struct {
+	sim  *simulator
+	rand *rand.Rand
+	now  time.Duration
+}
+
+func (*randomThrottle) Charge(string, time.Duration) {}
+func (*randomThrottle) Paused(string) bool           { return false }
+
+func (t *randomThrottle) MayPause(user string) bool {
+	if user == "" || !t.sim.faultsActive {
+		return false
+	}
+	t.sim.report.SlowCommands++
+	return true
+}
+
+func (t *randomThrottle) stopwatch() time.Duration {
+	if t.sim.faultsActive && t.rand.IntN(4) == 0 {
+		t.now += randomDuration(t.rand, 0, 100*time.Millisecond)
+	}
+	return t.now
+}
+
+// withThrottle adds a throttle to the configuration of a host that is starting, if the host measures times.
+func (sim *simulator) withThrottle(i int, config replica.Config) replica.Config {
+	if sim.setup.speeds[i].timed {
+		t := &randomThrottle{sim: sim, rand: randomStream(sim.options.Seed, streamThrottle, sim.hosts[i].bootCount<<8|i)}
+		config.Throttle, config.Stopwatch = t, t.stopwatch
+	}
+	return config
+}
+
+// noteTurnTimes tells a host that measures times how long its last turn has taken.
+func (sim *simulator) noteTurnTimes(i int) {
+	if h := sim.hosts[i]; sim.setup.speeds[i].timed {
+		h.node.NoteTurnTimes(randomDuration(h.rand, 0, 200*time.Millisecond), randomDuration(h.rand, 0, time.Second))
 	}
 }
 

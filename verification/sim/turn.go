@@ -132,6 +132,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 		return
 	}
 	unsent := slices.Clone(messages[sent:]) // messages is only valid until Execute
+	sim.noteTurnTimes(i)
 	answers, err := h.node.Execute(sim.localTime(i))
 	if fault := h.crashFault; err == nil && fault != nil && fault.Kind == CrashAfterAnswer &&
 		sim.shouldTrigger(fault, anyFast(answers)) {
