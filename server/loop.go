@@ -91,6 +91,8 @@ const longTurnThreshold = 10 * time.Millisecond
 // After an error, the replica must stop without writing anything more.
 func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 	start, busyBefore := s.now(), s.scheduler.busyTime
+	s.turnStart.Store(int64(start))
+	defer s.turnStart.Store(0)
 	s.scheduler.throttle.beginTurn(start)
 	if err := s.step(start, in, ticked); err != nil {
 		return err
@@ -113,6 +115,12 @@ func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 	s.throttleUsers(executed, s.scheduler.busyTime-busyBefore, start-wokenAt)
 	s.endTurn(start, saved, len(answers) > 0)
 	return nil
+}
+
+// inLongTurn reports whether the current turn has already taken longer than turnTarget. Any goroutine may call it.
+func (s *Server) inLongTurn() bool {
+	start := time.Duration(s.turnStart.Load())
+	return start != 0 && s.now()-start > turnTarget
 }
 
 // step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick

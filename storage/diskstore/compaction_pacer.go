@@ -13,12 +13,15 @@ import (
 // delay the compaction by as much again.
 const compactionPauseMax = 250 * time.Millisecond
 
+const busyPollInterval = 5 * time.Millisecond
+
 // compactionPacer is a logger for Badger that slows down compactions. Badger builds and writes more than ten tables at
 // a time, and has no option for this. Go divides the processors evenly between goroutines, so a large compaction would
 // leave almost no time for the goroutine that saves.
 type compactionPacer struct {
 	badger.Logger
 	yield      func()                    // runtime.Gosched, except in tests
+	busy       func() bool               // see Options.Busy; may be nil
 	processors int                       // how many processors may build tables
 	db         atomic.Pointer[badger.DB] // nil while Badger opens
 
@@ -38,9 +41,6 @@ func newCompactionPacer(next badger.Logger) *compactionPacer {
 func (p *compactionPacer) Debugf(format string, args ...any) {
 	if strings.HasPrefix(format, tableBuiltFormat) {
 		buildTime, _ := args[len(args)-1].(time.Duration)
-		if p.isUrgent() {
-			buildTime = 0
-		}
 		p.pause(buildTime)
 	}
 	p.Logger.Debugf(format, args...)
@@ -54,12 +54,20 @@ func (p *compactionPacer) isUrgent() bool {
 }
 
 // pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far
-// apart that only p.processors tables are built at a time. A single builder with an idle processor does not wait.
+// apart that only p.processors tables are built at a time, and none begins while the caller of the store is busy. A
+// single builder with an idle processor does not wait.
 func (p *compactionPacer) pause(buildTime time.Duration) {
 	resumedAt := <-p.resumedAt
 	yieldedAt := time.Now()
 	p.yield()
-	untilNextBuild := time.Until(resumedAt.Add(buildTime / time.Duration(p.processors)))
-	time.Sleep(min(max(time.Since(yieldedAt), untilNextBuild), compactionPauseMax))
+	sleep, urgent := time.Since(yieldedAt), p.isUrgent()
+	if !urgent {
+		sleep = max(sleep, time.Until(resumedAt.Add(buildTime/time.Duration(p.processors))))
+	}
+	deadline := time.Now().Add(compactionPauseMax)
+	time.Sleep(min(sleep, compactionPauseMax))
+	for !urgent && p.busy != nil && p.busy() && time.Now().Before(deadline) {
+		time.Sleep(busyPollInterval)
+	}
 	p.resumedAt <- time.Now()
 }

@@ -52,6 +52,19 @@ func TestCompactionsUseFewProcessors(t *testing.T) {
 	}
 }
 
+func TestCompactionsWaitForABusyCaller(t *testing.T) {
+	for busyFor, want := range map[time.Duration]time.Duration{
+		0: 0, 100 * time.Millisecond: 100 * time.Millisecond, time.Hour: compactionPauseMax,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, began := newCompactionPacer(&badgerLogger{}), time.Now()
+			p.busy = func() bool { return time.Since(began) < busyFor }
+			p.Debugf(tableBuiltFormat, 0, uint64(1))
+			require.Equal(t, want, time.Since(began))
+		})
+	}
+}
+
 // From three tables before Badger blocks writes, builders no longer wait for each other.
 func TestUrgentCompactionsUseAllProcessors(t *testing.T) {
 	store := testStore(t, 0)
@@ -71,6 +84,7 @@ func TestUrgentCompactionsUseAllProcessors(t *testing.T) {
 			p := newCompactionPacer(&badgerLogger{})
 			p.processors = 1
 			p.db.Store(db)
+			p.busy = func() bool { return wantPause == 0 } // an urgent compaction ignores this
 			began := time.Now()
 			for range 2 { // two builders finish at the same time
 				p.Debugf(tableBuiltFormat, 0, uint64(1), uint64(0), buildTime)

@@ -49,6 +49,9 @@ type Options struct {
 	SaveBytesMax int
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
+	// Busy reports whether the caller has work that others are waiting for. Compactions then leave the processors to
+	// it, unless Badger is about to block writes. It is called by other goroutines, and may be nil.
+	Busy func() bool
 
 	stepHook func() error // called before each transaction of Save and Stage, for tests
 }
@@ -95,7 +98,7 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	// Use fewer compactions. With only two tables in level 0 and a base level of 10 MiB, values of 16 KiB would cause
 	// twice as many disk writes.
 	b.NumLevelZeroTables = 5
-	b.NumLevelZeroTablesStall = 10
+	b.NumLevelZeroTablesStall = 15
 	b.BaseLevelSize = 64 << 20
 	b.NumCompactors = 2
 	b.NumGoroutines = 1

@@ -219,6 +219,7 @@ func translateLogError(err error) error {
 func (s *Store) openBadger() error {
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
+		pacer.busy = s.opts.Busy
 		db, err := badger.OpenManaged(badgerOptions(s.opts, pacer))
 		if err == nil {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
