@@ -196,7 +196,8 @@ func newSecretHash() func([]byte) uint64 {
 }
 
 // memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about 70 % of
-// Config.MemoryBytes with them. The rest is for Badger and garbage (docs/performance.md).
+// Config.MemoryBytes with them, and handshakes can take a further quarter. The rest, and the quarter by which the
+// process may exceed the limit, are for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
 	cacheBytes, journalBytes, timerBytes int
 	// clientBytes applies once each to short frames, open requests, unread responses and the states of long reads.
@@ -233,10 +234,14 @@ func (c *Config) memoryLimits() memoryLimits {
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),
-		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 2), 16<<20),
+		handshakeBytes:  max(share(transport.DefaultHandshakesMax*transport.HandshakeBytes, 4), 16<<20),
 		retainBytes:     max(share(replica.RetainBytes, 4), retainBytesMin),
 		sessionBytes:    share(sessions.Max*sessions.BytesEach, 32),
 		versionBytes:    versionBytes,
 		windowBytes:     share(2*clientBytesMax, 32),
 	}
+}
+
+func (c *Config) handshakesMax() int {
+	return c.memoryLimits().handshakeBytes / transport.HandshakeBytes
 }

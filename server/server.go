@@ -235,7 +235,7 @@ func (s *Server) openNetwork() error {
 		Hello:    s.hello, CheckHello: s.checkHello, OnUnknownReplica: s.handleUnknownReplica, Receive: s.receiveFrame,
 		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember, HandleCall: s.handleCall,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
-		HandshakesMax:       s.config.memoryLimits().handshakeBytes / transport.HandshakeBytes,
+		HandshakesMax:       s.config.handshakesMax(),
 		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})

@@ -1,0 +1,17 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/transport"
+)
+
+func TestHandshakesFollowTheMemory(t *testing.T) {
+	for memory, want := range map[int64]int{
+		0: transport.DefaultHandshakesMax, 2 << 30: transport.DefaultHandshakesMax, 256 << 20: 163, 1 << 20: 40,
+	} {
+		require.Equal(t, want, (&Config{MemoryBytes: memory}).handshakesMax(), "with %d bytes", memory)
+	}
+}
