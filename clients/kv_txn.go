@@ -137,8 +137,8 @@ type Txn struct {
 
 // Txn returns an empty transaction. Nothing is sent until Commit is called. A transaction can have 4,096
 // conditions and 4,096 operations in each branch, of which 128 can be ranges. It can use 4,000 different keys with
-// 512 KiB in total, and each branch can attach 512 keys with as many bytes to leases. It interferes with operations
-// on all keys and ranges that are used in either branch.
+// 512 KiB in total, and each branch can have 512 operations that attach as many bytes of keys to leases. It
+// interferes with operations on all keys and ranges that are used in either branch.
 //
 // A transaction may read, write and return 8 MiB in total, or it fails with ErrOverBudget. If it writes, and reads or
 // returns much more than it sends, it takes up to two more round trips. This begins at about 16 KiB, or
