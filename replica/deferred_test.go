@@ -153,7 +153,7 @@ type switchedThrottle struct {
 }
 
 func (s *switchedThrottle) Charge(_ string, took time.Duration) { s.charged += took }
-func (*switchedThrottle) MayPause(user string) bool             { return user == "+greedy" }
+func (*switchedThrottle) MayPause(user string) bool             { return user != "+exempt" }
 func (s *switchedThrottle) Paused(string) bool                  { return s.paused }
 
 // Rule U14: all replicas count the time of a command, and its leader holds back the next attempt during a pause.
@@ -497,6 +497,7 @@ func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
 	c, second := afterSlowCommand("greedy")
 	c.turnUntilAnswered(t, c.proposePuts("modest", "c", 1))
 	c.turnUntilAnswered(t, c.proposePuts("modest", "d", 2000))
+	c.nodes[0].NoteTurnTimes(time.Millisecond, 0) // the short pause of this user must not end the other one
 	c.runFor(turn - 50*time.Millisecond)
 	require.NotContains(t, c.answers, second)
 	require.False(t, c.nodes[0].Busy() || c.nodes[0].Quiet(), "the pause must end with a tick")

@@ -138,6 +138,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		answers, err = n.executeCommand(v, answers)
 		took := b.lap() + max(n.saveTime()-saveTimeBefore, 0)
 		n.chargeUsers(v.Command, took)
+		n.noteCommandTime(&b, v.Command, took)
 		if n.workLeft = errors.Is(err, state.ErrInterrupted); n.workLeft {
 			break
 		}
@@ -145,7 +146,6 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			return answers, err
 		}
 		b.charge(answers[first:])
-		n.noteCommandTime(&b, v.Command, took)
 		if err := n.pinSnapshot(); err != nil {
 			return answers, err
 		}

@@ -20,10 +20,10 @@ type largeCommands struct {
 	isNext    bool                // whether the next turn begins with a large command
 	admitted  bool                // whether this turn has begun with one, and has executed no small one since
 
-	slowUser    string // the user for whom the last turn has executed a slow command, if it may be paused
-	pausedUser  string
-	pausedUntil time.Duration
-	skipped     []epaxos.InstanceID // the paused commands that this turn has seen since it has seen any other
+	slowUser    string                   // the user for whom the last turn has executed a slow command, if it may be paused
+	pauseEnds   map[string]time.Duration // by user
+	pausedUntil time.Duration            // the latest of pauseEnds
+	skipped     []epaxos.InstanceID      // the paused commands that this turn has seen since it has seen any other
 }
 
 func (l *largeCommands) beginTurn() {
@@ -33,9 +33,23 @@ func (l *largeCommands) beginTurn() {
 // pauseSlowUser begins a pause that is as long as the last turn, if that has executed a slow command. A request of
 // another user takes several turns at two replicas, and would otherwise wait for a large command in each of them.
 func (l *largeCommands) pauseSlowUser(now, turn time.Duration) {
-	if l.slowUser != "" {
-		l.pausedUser, l.pausedUntil = l.slowUser, now+min(turn, largePauseMax)
+	if l.slowUser == "" {
+		return
 	}
+	if now >= l.pausedUntil {
+		l.pauseEnds = map[string]time.Duration{}
+	}
+	end := now + min(turn, largePauseMax)
+	l.pauseEnds[l.slowUser], l.pausedUntil = end, max(l.pausedUntil, end)
+}
+
+// isPaused reports whether the next command, which must be large, waits for the end of a pause.
+func (n *Node) isPaused(c *epaxos.Command) bool {
+	if n.now >= n.large.pausedUntil || len(c.Requests) == 0 {
+		return false
+	}
+	user := c.Requests[0].Account()
+	return n.now < n.large.pauseEnds[user] && n.graph.DelaysOnly(user)
 }
 
 // nextStep is what a turn does with the next command in the order.
@@ -51,7 +65,7 @@ const (
 // so that they get their answers, and the next one begins with the large command.
 func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
-	if isLarge && n.now < l.pausedUntil && n.graph.DelaysOnly(l.pausedUser) {
+	if isLarge && n.isPaused(v.Command) {
 		if slices.Contains(l.skipped, v.ID) {
 			return stepEndTurn // nothing else is left, and a tick ends the pause
 		}
@@ -75,7 +89,7 @@ func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	}
 }
 
-// noteCommandTime ends the turn after a slow large command, and remembers its user for pauseSlowUser.
+// noteCommandTime ends the turn after a slow attempt at a large command, and remembers its user for pauseSlowUser.
 func (n *Node) noteCommandTime(b *turnBudget, c *epaxos.Command, took time.Duration) {
 	if took < slowCommandTime || !n.graph.IsLarge(c) || n.config.Throttle == nil || len(c.Requests) == 0 {
 		return

@@ -47,7 +47,7 @@ func (g *Graph) Yield() {
 // DelaysOnly reports whether all commands that are ordered behind the result of Peek belong to this account, like the
 // result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
 func (g *Graph) DelaysOnly(account string) bool {
-	if len(g.sequences) == 0 || len(g.sequences[0].vertices) > sequenceRefillMax || g.pendingCount > fairBacklogMax {
+	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > fairBacklogMax {
 		return false
 	}
 	isOther := func(r epaxos.Request) bool { return r.Account() != account }
