@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
@@ -19,9 +21,29 @@ func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) conf
 		limit = config.Bytes(smallestLimit(memlimit.FromSystem, memlimit.FromCgroup) / 4 * 3)
 	}
 	if value, _ := lookupEnv("GOMEMLIMIT"); value == "" && limit > 0 {
-		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedReserveBytes)))
+		followLiveHeap(int64(limit))
 	}
 	return limit
+}
+
+// followLiveHeap sets the limit of the collector now and after each collection, until somebody else changes it.
+func followLiveHeap(limit int64) {
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	current := collectorLimit(limit, int64(live[0].Value.Uint64()))
+	debug.SetMemoryLimit(current)
+	// The object has a pointer, so that Go does not allocate it together with others that stay alive.
+	runtime.AddCleanup(new(*byte), func(struct{}) {
+		if debug.SetMemoryLimit(-1) == current {
+			followLiveHeap(limit)
+		}
+	}, struct{}{})
+}
+
+// collectorLimit returns the limit of the collector. It gives up the reserve if there would otherwise be little room
+// for garbage. Collections would then follow each other without a gap, and make turns several times as long.
+func collectorLimit(limit, liveBytes int64) int64 {
+	return min(max(limit-min(limit/4, mappedReserveBytes), liveBytes+liveBytes/2), limit)
 }
 
 // smallestLimit returns the smallest limit in bytes that a provider knows, or 0 if none does. A control group may

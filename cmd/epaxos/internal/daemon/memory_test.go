@@ -1,0 +1,27 @@
+package daemon
+
+import (
+	"runtime"
+	"runtime/debug"
+	"testing"
+
+	"github.com/epaxos/epaxos/verification/poll"
+)
+
+func TestCollectorGetsTheReserveIfTheHeapIsNearlyFull(t *testing.T) {
+	const limit, withReserve = 128 << 20, 96 << 20
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	awaitLimit := func(what string, want int64) {
+		poll.Until(t, what, func() (int64, bool) {
+			runtime.GC()
+			got := debug.SetMemoryLimit(-1)
+			return got, got == want
+		})
+	}
+	LimitMemory(limit, func(string) (string, bool) { return "", false })
+	awaitLimit("a limit that leaves the reserve", withReserve)
+	live := make([]byte, 90<<20)
+	awaitLimit("the whole limit", limit)
+	runtime.KeepAlive(live)
+	awaitLimit("the reserve again", withReserve)
+}
