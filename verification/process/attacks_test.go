@@ -50,6 +50,7 @@ var attacks = []attack{
 	{"large-txns", nil, []flood{largeTxns}},
 	{"many-keys", nil, []flood{manyKeys}},
 	{"bursts", openManyLeases, []flood{{conns: 1, run: (*attacker).sendBursts}}},
+	{"largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
 	{"long-keys", nil, []flood{longKeys}},
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
@@ -81,6 +82,7 @@ var attacks = []attack{
 	{"calls", nil, []flood{longCalls}},
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
 	{oneDown + "large-txns", nil, []flood{largeTxns}},
+	{oneDown + "largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
 	{oneDown + "versions", nil, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
@@ -410,25 +412,38 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 	return ids
 }
 
-// sendBursts gives all leaders a transaction at the same moments, which is near all limits at once. In between, it rests
-// until the throttle has forgotten the last one.
+// largestTxn returns a transaction that is near all limits at once.
+func largestTxn() wire.Op {
+	op := txn(3400, func(i int) wire.Op {
+		op := put(randomKey(120), 500)
+		if op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds()); i < wire.TxnLeaseOpsMax {
+			op.Lease = manyLeases[rand.IntN(len(manyLeases))]
+		}
+		return op
+	})
+	for _, p := range op.Then {
+		op.Compares = append(op.Compares, wire.Compare{Target: wire.CompareVersion, Relation: wire.Less, Version: 1 << 40, Key: p.Key})
+		op.Else = append(op.Else, put(string(p.Key), 0))
+	}
+	return op
+}
+
+// openLeasesAndDeleteKeys makes the replicas collect tombstones.
+func openLeasesAndDeleteKeys(c *rawConn) {
+	openManyLeases(c)
+	deleteKeys(66_000, 66_000)(c)
+}
+
+var largestAndDeletes = []flood{commands(1, func(*rawConn) wire.Op { return largestTxn() }), shortTombstones.atFirst()}
+
+// sendBursts gives all leaders the largest transaction at the same moments. In between, it rests until the throttle has
+// forgotten the last one.
 func (a *attacker) sendBursts(addr string) {
 	const period = 3 * time.Second
 	c := orExit(dialRaw(&a.profile, addr, attackerIP))
 	defer c.close()
 	for {
-		op := txn(3400, func(i int) wire.Op {
-			op := put(randomKey(120), 500)
-			if op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds()); i < wire.TxnLeaseOpsMax {
-				op.Lease = manyLeases[rand.IntN(len(manyLeases))]
-			}
-			return op
-		})
-		for _, p := range op.Then {
-			op.Compares = append(op.Compares, wire.Compare{Target: wire.CompareVersion, Relation: wire.Less, Version: 1 << 40, Key: p.Key})
-			op.Else = append(op.Else, put(string(p.Key), 0))
-		}
-		request := command(op)
+		request := command(largestTxn())
 		time.Sleep(time.Until(time.Now().Add(period).Truncate(period)))
 		if c.do(request) != nil {
 			a.failed.Add(1)
