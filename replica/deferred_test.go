@@ -496,10 +496,10 @@ func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
 
 	c, second := afterSlowCommand("greedy")
 	c.turnUntilAnswered(t, c.proposePuts("modest", "c", 1))
-	c.turnUntilAnswered(t, c.proposePuts("modest", "d", 2000))
-	c.nodes[0].NoteTurnTimes(time.Millisecond, 0) // the short pause of this user must not end the other one
+	c.turnUntilAnswered(t, c.proposePuts("modest", "d", 4000)) // the estimate for its save makes it slow
+	c.nodes[0].NoteTurnTimes(time.Millisecond, 0)              // the short pause of this user must not end the other one
 	c.runFor(turn - 50*time.Millisecond)
-	require.NotContains(t, c.answers, second)
+	require.NotContains(t, c.answers, second, "violation of boundedness: the pause has ended early")
 	require.False(t, c.nodes[0].Busy() || c.nodes[0].Quiet(), "the pause must end with a tick")
 	c.runFor(50 * time.Millisecond)
 	c.turnUntilAnswered(t, second)
@@ -510,6 +510,35 @@ func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
 
 	c, second = afterSlowCommand("exempt")
 	c.turnUntilAnswered(t, second)
+}
+
+// Rules X13 and X14: a slow attempt at a large command begins a pause, even if it is interrupted.
+func TestSlowInterruptedCommandPauses(t *testing.T) {
+	const turn = 300 * time.Millisecond
+	var clock, step time.Duration
+	c := newTestCluster(t, 1)
+	store := &stuckScanStore{Store: c.stores[0], stuck: true}
+	c.configs[0].Store, c.configs[0].Throttle = store, &switchedThrottle{}
+	c.configs[0].Stopwatch = func() time.Duration { clock += step; return clock }
+	c.start(0)
+	c.runFor(time.Second)
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		{Kind: wire.OpPut, Key: []byte("z"), Value: make([]byte, 128<<10)},
+		{Kind: wire.OpDeleteRange, Key: []byte("a"), End: []byte("b")},
+	}})
+	f, _ := kv.Machine{}.Footprint(payload)
+	scan := c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: "greedy"}, f)
+	c.turn(0) // it postpones the command
+	step = turn
+	c.turn(0)
+	step, store.stuck = 0, false
+	c.nodes[0].NoteTurnTimes(turn, 0)
+	for range 5 {
+		c.turn(0)
+	}
+	require.NotContains(t, c.answers, scan, "violation of boundedness: the next attempt did not wait")
+	c.runFor(turn)
+	c.turnUntilAnswered(t, scan)
 }
 
 // Rule X14: a watch gets the state in further pages if its scan skips many deleted keys.

@@ -20,7 +20,7 @@ type largeCommands struct {
 	isNext    bool                // whether the next turn begins with a large command
 	admitted  bool                // whether this turn has begun with one, and has executed no small one since
 
-	slowUser    string                   // the user for whom the last turn has executed a slow command, if it may be paused
+	slowUser    string                   // whose command has made the last turn slow, if it may be paused
 	pauseEnds   map[string]time.Duration // by user
 	pausedUntil time.Duration            // the latest of pauseEnds
 	skipped     []epaxos.InstanceID      // the paused commands that this turn has seen since it has seen any other
