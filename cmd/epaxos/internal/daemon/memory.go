@@ -11,7 +11,7 @@ import (
 )
 
 // mappedReserveBytes is the part of the limit that we leave for what Go does not count: the program and the files that
-// Badger is writing.
+// Badger is writing. See collectorLimit for an exception.
 const mappedReserveBytes = 64 << 20
 
 // LimitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
