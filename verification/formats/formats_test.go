@@ -27,6 +27,8 @@ var version = flag.String("version", "", "create the test data of this release, 
 const (
 	directoryFile = "directory.zip"
 	backupFile    = "backup.snapshot"
+	// A TTL runs by the wall clock, also while the test data is in the repository.
+	longTTL = 99 * 365 * 24 * time.Hour
 )
 
 var (
@@ -107,7 +109,7 @@ func writeData(t *testing.T, client *clients.Client) {
 	require.NoError(t, err)
 	ops := []clients.Op{
 		clients.OpAdd("counter", 2), clients.OpPut("request", []byte(request.String())),
-		clients.OpPut("leased", nil, clients.WithLease(lease.ID())), clients.OpPut("expiring", nil, clients.WithTTL(24*time.Hour)),
+		clients.OpPut("leased", nil, clients.WithLease(lease.ID())), clients.OpPut("expiring", nil, clients.WithTTL(longTTL)),
 		clients.OpPut("deleted", nil), clients.OpDelete("deleted"),
 	}
 	for key, value := range values {
