@@ -137,7 +137,7 @@ type Txn struct {
 
 // Txn returns an empty transaction. Nothing is sent until Commit is called. A transaction can have 4,096
 // conditions and 4,096 operations in each branch, of which 128 can be ranges. It can use 4,000 different keys with
-// 512 KiB in total, and each branch can have 512 operations that attach as many bytes of keys to leases. It
+// 512 KiB in total, and each branch can have 512 operations with a lease, whose keys have up to 512 KiB. It
 // interferes with operations on all keys and ranges that are used in either branch.
 //
 // A transaction may read, write and return 8 MiB in total, or it fails with ErrOverBudget. If it writes, and reads or

@@ -54,8 +54,8 @@ func (p *compactionPacer) isUrgent() bool {
 }
 
 // pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far
-// apart that only p.processors tables are built at a time, and none begins while the caller of the store is busy. A
-// single builder with an idle processor does not wait.
+// apart that only p.processors tables are built at a time. While the caller of the store is busy, a pause lasts up to
+// compactionPauseMax. Otherwise, a single builder with an idle processor does not wait.
 func (p *compactionPacer) pause(buildTime time.Duration) {
 	resumedAt := <-p.resumedAt
 	yieldedAt := time.Now()
