@@ -82,6 +82,7 @@ type Node struct {
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
 	logPosition           wire.LogPosition    // our last signed position
+	probationGroups       groupRange          // the newest groups that have installed a state on probation
 	positionMAC           hash.Hash           // see signPosition
 }
 

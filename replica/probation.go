@@ -12,12 +12,28 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// LogPosition returns the end of this replica's log. All peers remember it.
+// LogPosition returns the end of this replica's log. All peers remember it. States that were installed one after
+// another on probation count as one group, so that they cannot hide a lost vote (rule M10).
 func (n *Node) LogPosition() wire.LogPosition {
-	if last := n.config.Store.LastGroup(); n.logPosition.Group != last {
+	last := n.config.Store.LastGroup()
+	if last == n.probationGroups.last {
+		last = n.probationGroups.first
+	}
+	if n.logPosition.Group != last {
 		n.logPosition = wire.LogPosition{Group: last, Signature: n.signPosition(last)}
 	}
 	return n.logPosition
+}
+
+// groupRange is a range of consecutive groups of the log, including both ends. The zero value is empty.
+type groupRange struct{ first, last uint64 }
+
+// add extends the range by a group, or begins a new range if there is a gap.
+func (r *groupRange) add(group uint64) {
+	if r.first == 0 || group != r.last+1 {
+		r.first = group
+	}
+	r.last = group
 }
 
 // signPosition signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
@@ -57,7 +73,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	if err := n.validateHello(&h); err != nil {
 		return err
 	}
-	last := n.config.Store.LastGroup()
+	last := n.LogPosition().Group
 	if h.PeerLogPosition.Group > last && h.PeerLogPosition.Signature == n.signPosition(h.PeerLogPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.PeerLogPosition.Group, last, ErrDataLost)

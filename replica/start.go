@@ -143,7 +143,9 @@ func (n *Node) replayRecords() error {
 		if n.core == nil && (g.Origin != nil || len(g.Executed) > 0) {
 			n.stateReceiver.origin = g.Origin
 		}
-		n.stateReceiver.installedOnProbation = g.Origin != nil && g.Origin.OnProbation
+		if g.Origin != nil && g.Origin.OnProbation {
+			n.probationGroups.add(number)
+		}
 		n.compactor.addGroup(number, bytes, 0)
 		n.compactor.endFlush()
 		return nil

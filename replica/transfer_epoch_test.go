@@ -264,41 +264,64 @@ func TestLearnerWritesNothingOnProbation(t *testing.T) {
 	}
 }
 
-// On probation, a replica must not install more than one state. With two, the log could become long enough to hide
-// that a vote was lost (rule M10).
-func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
+// States that a replica installs on probation must not make its log long enough to hide a lost vote (rule M10).
+func TestStatesInstalledOnProbationHideNoLoss(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")
 	member := c.addReplica()
 	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.checkJoined()
+	c.putKeysAtTwoReplicas(4, "voted upon")
+	c.runFor(time.Second)
+	witness := c.nodes[1].Hello(4)
+	require.Greater(t, witness.PeerLogPosition.Group, uint64(1))
+
 	fresh := memstore.New(memstore.Options{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
-	require.NoError(t, c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)))
-	c.runFor(5 * time.Second)
-	if c.role(3) != replica.Voter || c.nodes[3].ProbationOver() || fresh.LastGroup() != 1 {
-		t.Fatalf("it is a %v, admitted: %v, of %d groups", c.role(3), c.nodes[3].ProbationOver(), fresh.LastGroup())
-	}
-	for k := range 3 {
-		if k == 1 {
-			c.crash(3)
-		}
+	for range witness.PeerLogPosition.Group {
 		c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
+		forgetful := c.nodes[0].Hello(4)
+		forgetful.PeerLogPosition = wire.LogPosition{}
+		require.NoError(t, c.nodes[3].HandleHello(c.now, forgetful))
 		c.runFor(10 * time.Second)
-		if got := c.epochs()[3]; got != 2 {
-			t.Fatalf("violation of promise: it is in epoch %d", got)
-		}
-		if last := c.stores[3].LastGroup(); last != 1 {
-			t.Fatalf("violation of promise: on probation the log grows to group %d", last)
-		}
 	}
-	c.exchangeHellos()
-	c.runFor(20 * time.Second)
-	c.exchangeHellos()
+	require.False(t, c.nodes[3].ProbationOver())
+	require.GreaterOrEqual(t, c.stores[3].LastGroup(), witness.PeerLogPosition.Group)
+	for _, when := range []string{"before", "after"} {
+		if err := c.nodes[3].HandleHello(c.now, witness); !errors.Is(err, replica.ErrDataLost) {
+			t.Fatalf("violation of promise: %s a restart, the hello that shows the loss returns %v", when, err)
+		}
+		c.crash(3)
+	}
+}
+
+// A replica on probation may install the state of an epoch whose quorum no longer exists. It must then be able to
+// install a later one (rule M10).
+func TestProbationEndsInALaterEpoch(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.putKeys(9, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member); m.F, m.E = 0, 0 }))
+	c.crash(3)
+	c.exchangeHellosBetween(0, 3)
 	c.runFor(5 * time.Second)
+	require.Equal(t, replica.Learner, c.role(3))
+
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.F, m.E = 1, 1 }))
+	c.isolate(3)
+	c.crash(3)
+	c.exchangeHellosBetween(0, 3)
+	c.exchangeHellosBetween(1, 3)
+	require.False(t, c.nodes[3].ProbationOver(), "its own epoch requires all three voters")
+	c.runFor(20 * time.Second)
 	if got := c.epochs(); got[3] != got[0] || !c.nodes[3].ProbationOver() {
 		t.Fatalf("violation of progress: epochs %v; %+v", got, c.nodes[3].Status().Transfer)
 	}
+	c.crash(3)
+	c.exchangeHellos()
+	require.True(t, c.nodes[3].ProbationOver(), "its peers must not take the installations for a loss")
 }
 
 // A voter must never receive a state from the middle of an epoch, or one that is no longer kept.

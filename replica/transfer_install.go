@@ -100,8 +100,6 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
 		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",
 			errNotInstallable, members.Epoch, r.epoch.stateEpoch())
-	case !r.probationOver() && r.installedOnProbation:
-		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errNotInstallable)
 	case !found && r.epoch.role == Joining:
 		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errNotInstallable, r.self, members.Epoch)
 	case found && self.Incarnation != r.incarnation:
@@ -157,7 +155,9 @@ func (n *Node) saveReceived(votes bool) error {
 		p.positionUnsaved = false
 	}
 	n.compactor.addGroup(n.config.Store.LastGroup(), len(batch.Group), 0)
-	r.installedOnProbation = origin.OnProbation
+	if origin.OnProbation {
+		n.probationGroups.add(n.config.Store.LastGroup())
+	}
 	origin.OnProbation = false
 	r.origin = &origin
 	return nil

@@ -36,9 +36,8 @@ type stateReceiver struct {
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // whether the last changes failed to produce the state of their source
 
-	origin               *wire.Origin  // the replica and log group that a learner's state was copied from
-	freshAsOf            time.Duration // when the learner requested its current state
-	installedOnProbation bool          // whether the newest group was installed on probation
+	origin    *wire.Origin  // the replica and log group that a learner's state was copied from
+	freshAsOf time.Duration // when the learner requested its current state
 
 	executedSlots epaxos.Slot   // sum of the executed prefixes; measures progress in an epoch that has ended elsewhere
 	progressAt    time.Duration // when executedSlots last increased
@@ -131,7 +130,7 @@ func (r *stateReceiver) trackProgress(now time.Duration) {
 
 // needsState reports whether the state of another replica is required to make progress.
 func (r *stateReceiver) needsState(now time.Duration) bool {
-	behind := r.peers.newestEpoch() > r.epoch.members.Epoch && (r.probationOver() || !r.installedOnProbation)
+	behind := r.peers.newestEpoch() > r.epoch.members.Epoch
 	switch r.epoch.role {
 	case Joining:
 		return true

@@ -249,9 +249,23 @@ func (c *checker) savePositions(host int, heard []wire.PeerLogPosition) {
 // (docs/protocol.md, rule S8).
 func (c *checker) checkHello(from, to int, h *wire.Hello) {
 	last, heard := c.sim.hosts[from].disk.LastGroup(), c.peerLogPositions[from][c.replicaID(to)]
-	if h.Group != last || h.PeerLogPosition.Group < heard {
+	if h.Group != last && !c.installedOnProbationSince(from, h.Group) || h.PeerLogPosition.Group < heard {
 		c.sim.failf("durability", "r%d sends r%d a hello with its group %d and the peer's group %d, "+
 			"but it has saved %d and %d",
 			c.replicaID(from), c.replicaID(to), h.Group, h.PeerLogPosition.Group, last, heard)
 	}
+}
+
+// installedOnProbationSince reports whether a group of a host, and all later ones, have installed a state on probation.
+// They count as one position (rule M10).
+func (c *checker) installedOnProbationSince(host int, first uint64) bool {
+	d, installed := c.sim.hosts[host].disk, uint64(0)
+	err := d.Groups(func(number uint64, body []byte) error {
+		g, err := wire.DecodeGroup(body)
+		if number >= first && g.Origin != nil && g.Origin.OnProbation {
+			installed++
+		}
+		return err
+	})
+	return err == nil && installed > 0 && first+installed-1 == d.LastGroup()
 }
