@@ -145,6 +145,7 @@ func (n *Node) replayRecords() error {
 		}
 		if g.Origin != nil && g.Origin.OnProbation {
 			n.probationGroups.add(number)
+			g.Origin.OnProbation = false // a truncation saves the origin again, and is not an installation
 		}
 		n.compactor.addGroup(number, bytes, 0)
 		n.compactor.endFlush()

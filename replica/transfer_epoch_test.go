@@ -324,6 +324,59 @@ func TestProbationEndsInALaterEpoch(t *testing.T) {
 	require.True(t, c.nodes[3].ProbationOver(), "its peers must not take the installations for a loss")
 }
 
+// A truncation repeats the origin of the state. After a restart, it must not count as an installation on probation:
+// the position would go back, and the peers would report a loss.
+func TestTruncationAfterInstallationOnProbation(t *testing.T) {
+	c := newTestCluster(t, 3)
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
+	c.putKeys(9, "before")
+	c.runFor(2 * time.Second)
+
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
+	c.drop = nil
+	c.crash(3)
+	c.exchangeHellosBetween(0, 3)
+	c.runFor(5 * time.Second)
+	require.Equal(t, c.epochs()[0], c.epochs()[3])
+
+	c.isolate(4)
+	installed := c.stores[3].LastGroup()
+	c.configs[3].Compaction = replica.CompactionConfig{GroupsMin: 1, SegmentGroups: 1}
+	c.crash(3)
+	c.exchangeHellos()
+	for c.stores[3].LastGroup() == installed {
+		c.runFor(time.Millisecond)
+	}
+	require.Equal(t, installed+1, c.nodes[3].LogPosition().Group)
+	c.crash(3)
+	require.Equal(t, installed+1, c.nodes[3].LogPosition().Group)
+}
+
+// On probation, a replica only learns the epoch of a peer from its hello. It must remember this epoch, even if the peer
+// sends no state for a long time.
+func TestProbationOutlastsSilentSources(t *testing.T) {
+	c := newTestCluster(t, 5)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.F, m.E = 1, 1 }))
+	c.runFor(time.Second)
+	c.isolate(5)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.F, m.E = 2, 2 }))
+	c.crash(4)
+	c.exchangeHellosBetween(0, 4)
+	c.exchangeHellosBetween(1, 4)
+	c.runFor(time.Minute)
+	require.False(t, c.nodes[4].ProbationOver(), "its own epoch requires four voters")
+
+	c.drop = nil
+	c.runFor(time.Minute)
+	if got := c.epochs(); got[4] != got[0] || !c.nodes[4].ProbationOver() {
+		t.Fatalf("violation of progress: epochs %v; %+v", got, c.nodes[4].Status().Transfer)
+	}
+}
+
 // A voter must never receive a state from the middle of an epoch, or one that is no longer kept.
 func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	c := newTestCluster(t, 3)

@@ -274,7 +274,10 @@ func (r *stateReceiver) retryChunk(now time.Duration) {
 	if now-r.answeredAt >= max(limit, (r.answeredAt-r.startedAt)/4) {
 		// It may be on probation, and wait for a state that it only gets after we have begun a later epoch (rule M11).
 		p.lacksState = p.lacksState || p.epoch > r.epoch.members.Epoch && !r.stateChosen()
-		p.epoch = min(p.epoch, r.epoch.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
+		// Ignore the epoch that it has claimed until it repeats the claim. On probation, we give it no reason to do so.
+		if r.probationOver() {
+			p.epoch = min(p.epoch, r.epoch.members.Epoch)
+		}
 		avoid := r.failedSource
 		r.failedSource = r.source
 		other := r.pickSource(now)

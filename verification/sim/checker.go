@@ -25,6 +25,7 @@ type checker struct {
 	cancelledPayloads map[string]bool                       // payloads of cancelled requests, which must never be applied
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	peerLogPositions  []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
+	reportedPositions map[int]uint64                        // by host: the position of its log in its last hello
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
 	expectIdle        bool                                  // whether only gossip is allowed now
 	epochs            []*epochState                         // all epochs, starting with epoch 1
@@ -56,7 +57,7 @@ func (c *checker) init(sim *simulator) {
 		effects: newEffectsChecker(sim.members),
 		bounds:  newBoundsChecker(), voterStateHashes: map[uint64]bool{0: true}, sessions: newSessionModel(),
 		keyHistories: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
-		access: newAccessModel(sim), guessedBases: map[stateTransfer]bool{},
+		access: newAccessModel(sim), guessedBases: map[stateTransfer]bool{}, reportedPositions: map[int]uint64{},
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
 	c.bounds.budgetMax = sim.setup.budgets.Max

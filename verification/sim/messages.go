@@ -254,6 +254,10 @@ func (c *checker) checkHello(from, to int, h *wire.Hello) {
 			"but it has saved %d and %d",
 			c.replicaID(from), c.replicaID(to), h.Group, h.PeerLogPosition.Group, last, heard)
 	}
+	if before := c.reportedPositions[from]; h.Group < before {
+		c.sim.failf("durability", "r%d reports its group %d after %d", c.replicaID(from), h.Group, before)
+	}
+	c.reportedPositions[from] = h.Group
 }
 
 // installedOnProbationSince reports whether a group of a host, and all later ones, have installed a state on probation.

@@ -144,6 +144,7 @@ func (sim *simulator) wipe(fault *activeFault) {
 		sim.crash(i, crashOptions{downtime: fault.Duration})
 		h.wipeFault = fault
 		h.disk = newDisk(memstore.New(memstore.Options{}))
+		delete(sim.checker.reportedPositions, i)
 		sim.checker.onWipe(i, h.disk)
 		return
 	}
