@@ -11,13 +11,14 @@ import (
 const linearSearchMax = 16
 
 // FootprintIndex searches a footprint in logarithmic time for each access, however its keys and ranges overlap. It
-// sorts a large footprint when it is first searched. It is not safe for concurrent use.
+// sorts a large footprint once, when a search first needs it. It is not safe for concurrent use.
 type FootprintIndex struct {
 	footprint Footprint
 	// sorted is ordered by compareAccesses, and lacks the accesses that another one of their mode includes. So the ends
 	// ascend like the keys, and only the last access that begins before a key can reach it. It is nil until it is needed.
 	sorted        []*Access
 	hasEverything bool // valid once sorted is set
+	lastAllowed   int  // the position in footprint at which Allows has last found a key
 }
 
 // Index returns an index of the footprint. It takes constant time.
@@ -55,17 +56,20 @@ func (x *FootprintIndex) interferesWith(a *Access) bool {
 // does not allow Read, because replicas execute additions in different orders.
 func (x *FootprintIndex) Allows(mode Mode, space Space, key string) bool {
 	a := &Access{Space: space, Key: key}
-	if len(x.footprint) > linearSearchMax {
-		x.build()
-		return x.hasEverything || x.overlaps(Write, a) || mode != Write && x.overlaps(mode, a)
-	}
-	for i := range x.footprint {
+	// Most commands use their keys in the order of their footprint, and need no sorting.
+	first := max(0, min(x.lastAllowed, len(x.footprint)-linearSearchMax))
+	for i := first; i < min(first+linearSearchMax, len(x.footprint)) && x.sorted == nil; i++ {
 		b := &x.footprint[i]
 		if b.Mode == Everything || (b.Mode == mode || b.Mode == Write) && b.Space == space && b.overlaps(a) {
+			x.lastAllowed = i
 			return true
 		}
 	}
-	return false
+	if len(x.footprint) <= linearSearchMax {
+		return false
+	}
+	x.build()
+	return x.hasEverything || x.overlaps(Write, a) || mode != Write && x.overlaps(mode, a)
 }
 
 // overlaps reports whether an access of the given mode has a key in common with a. The index must be built.
