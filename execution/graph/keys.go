@@ -145,7 +145,10 @@ func (l *slotList) insert(v *vertex) bool {
 
 // remove deletes a vertex. It returns false if the vertex isn't in the list.
 func (l *slotList) remove(v *vertex) bool {
-	pos := l.indexAbove(v.id.Slot - 1)
+	pos := l.head // vertices usually leave in order
+	if pos < len(l.vertices) && l.vertices[pos] != v {
+		pos = l.indexAbove(v.id.Slot - 1)
+	}
 	if pos == len(l.vertices) || l.vertices[pos] != v {
 		return false
 	}
