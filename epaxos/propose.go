@@ -250,9 +250,13 @@ func (g *commandGroup) add(p *pendingCommand, limit int) bool {
 
 // combine returns a command with all requests in order, and with each key and range only once.
 func (g *commandGroup) combine() (*Command, []ProposalID) {
-	command := &Command{Requests: make([]Request, 0, g.requestCount)}
+	accessCount := 0
+	for _, p := range g.commands {
+		accessCount += len(p.command.Footprint)
+	}
+	command := &Command{Requests: make([]Request, 0, g.requestCount), Footprint: make(Footprint, 0, accessCount)}
 	proposals := make([]ProposalID, 0, g.requestCount)
-	indexOf := make(map[Access]int, len(g.commands))
+	indexOf := make(map[Access]int, accessCount)
 	for _, p := range g.commands {
 		command.Requests = append(command.Requests, p.command.Requests...)
 		proposals = append(proposals, p.proposals...)

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -235,6 +236,7 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 		return answers, nil
 	}
 	delete(n.led, v.ID)
+	answers = slices.Grow(answers, len(led.Proposals))
 	for i, proposal := range led.Proposals {
 		if v.Command.Requests[i].BudgetBytes > 0 {
 			n.deferred.remove(proposal)

@@ -207,7 +207,9 @@ func (n *Node) buildBatch(withState bool) {
 	u.pendingBatch = &storage.Batch{}
 	rest := wire.Group{PeerPositions: n.peers.takePositions()}
 	if withState {
-		for _, w := range n.state.TakeWrites() {
+		writes := n.state.TakeWrites()
+		u.pendingBatch.Writes = slices.Grow(u.pendingBatch.Writes, len(writes))
+		for _, w := range writes {
 			u.pendingBatch.Writes = append(u.pendingBatch.Writes, storage.Write(w))
 		}
 		u.pendingBatch.Hold, u.holdAction = u.holdAction, storage.HoldKeep

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -100,6 +101,9 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 // must stop.
 func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) (results []Result, err error) {
 	results = make([]Result, len(v.Command.Requests))
+	if s.tracksChanges {
+		s.changes = slices.Grow(s.changes, len(results))
+	}
 	s.scans.begin(v.ID, v.Command)
 	defer func() {
 		s.requestUnixMillis = 0

@@ -223,8 +223,14 @@ func (s *State) TakeWrites() []Write {
 	s.index.reset()
 	slices.SortFunc(s.dirty, compareEntries)
 	writes := make([]Write, len(s.dirty))
+	keyBytes := 0
+	for _, c := range s.dirty {
+		keyBytes += len(c.key)
+	}
+	keys := make([]byte, 0, keyBytes)
 	for i, c := range s.dirty {
-		writes[i] = Write{Key: []byte(c.key), Value: c.value, Delete: !c.found}
+		keys = append(keys[len(keys):], c.key...)
+		writes[i] = Write{Key: slices.Clip(keys), Value: c.value, Delete: !c.found}
 		c.dirty, c.saving = false, true
 	}
 	clear(s.saving)

@@ -521,7 +521,7 @@ func (e *encoder) encodeSessionID(id *epaxos.SessionID) {
 		e.nil()
 		return
 	}
-	e.bytes(id[:])
+	e.blob(id.Key()) // unlike bytes, this lets the struct that contains id stay on the stack
 }
 
 func (d *decoder) decodeSessionIDOrNone(field string) epaxos.SessionID {

@@ -83,11 +83,12 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	if g.recentPutsBytes <= recentPutsBytesMax {
 		return
 	}
-	for ; g.recentPutsBytes > recentPutsBytesMax/2; g.recentPuts = g.recentPuts[1:] {
-		g.putsSinceGroup = g.recentPuts[0].group
-		g.recentPutsBytes -= recentPutBytes + len(g.recentPuts[0].key)
+	dropped := 0
+	for ; g.recentPutsBytes > recentPutsBytesMax/2; dropped++ {
+		g.putsSinceGroup = g.recentPuts[dropped].group
+		g.recentPutsBytes -= recentPutBytes + len(g.recentPuts[dropped].key)
 	}
-	g.recentPuts = slices.Clone(g.recentPuts)
+	g.recentPuts = slices.Delete(g.recentPuts, 0, dropped)
 }
 
 // publish makes the changes visible to atGroup. mu must be held.
