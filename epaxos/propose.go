@@ -250,13 +250,9 @@ func (g *commandGroup) add(p *pendingCommand, limit int) bool {
 
 // combine returns a command with all requests in order, and with each key and range only once.
 func (g *commandGroup) combine() (*Command, []ProposalID) {
-	accessCount := 0
-	for _, p := range g.commands {
-		accessCount += len(p.command.Footprint)
-	}
-	command := &Command{Requests: make([]Request, 0, g.requestCount), Footprint: make(Footprint, 0, accessCount)}
+	command := &Command{Requests: make([]Request, 0, g.requestCount), Footprint: make(Footprint, 0, g.accessCount)}
 	proposals := make([]ProposalID, 0, g.requestCount)
-	indexOf := make(map[Access]int, accessCount)
+	indexOf := make(map[Access]int, g.accessCount)
 	for _, p := range g.commands {
 		command.Requests = append(command.Requests, p.command.Requests...)
 		proposals = append(proposals, p.proposals...)
@@ -272,6 +268,9 @@ func (g *commandGroup) combine() (*Command, []ProposalID) {
 				command.Footprint[at].Mode = Write
 			}
 		}
+	}
+	if 2*len(command.Footprint) < g.accessCount {
+		command.Footprint = slices.Clone(command.Footprint) // limits count its length, so it must not keep a larger array
 	}
 	// A multi-read may name one key twice. The combined command must stay in the same window, or nothing would wake the
 	// commands that wait for it.
