@@ -25,7 +25,7 @@ type checker struct {
 	cancelledPayloads map[string]bool                       // payloads of cancelled requests, which must never be applied
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	peerLogPositions  []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
-	reportedPositions map[int]uint64                        // by host: the position of its log in its last hello
+	reportedPositions map[int]uint64                        // by host: the last position of its log that it has reported
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
 	expectIdle        bool                                  // whether only gossip is allowed now
 	epochs            []*epochState                         // all epochs, starting with epoch 1

@@ -254,10 +254,15 @@ func (c *checker) checkHello(from, to int, h *wire.Hello) {
 			"but it has saved %d and %d",
 			c.replicaID(from), c.replicaID(to), h.Group, h.PeerLogPosition.Group, last, heard)
 	}
-	if before := c.reportedPositions[from]; h.Group < before {
-		c.sim.failf("durability", "r%d reports its group %d after %d", c.replicaID(from), h.Group, before)
+	c.checkPosition(from, h.LogPosition)
+}
+
+// checkPosition checks that the position in a hello or a frame never goes back. Peers would take this for a loss.
+func (c *checker) checkPosition(host int, p wire.LogPosition) {
+	if before := c.reportedPositions[host]; p.Group < before {
+		c.sim.failf("durability", "r%d reports its group %d after %d", c.replicaID(host), p.Group, before)
 	}
-	c.reportedPositions[from] = h.Group
+	c.reportedPositions[host] = p.Group
 }
 
 // installedOnProbationSince reports whether a group of a host, and all later ones, have installed a state on probation.

@@ -120,6 +120,7 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 	h := sim.hosts[i]
 	header := wire.FrameHeader(h.node.LogPosition())
+	sim.checker.checkPosition(i, h.node.LogPosition())
 	crashes, sent := sim.crashesAfterSave(i, messages)
 	sim.network.send(i, header, messages[:sent])
 	if crashes {
