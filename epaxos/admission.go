@@ -221,13 +221,21 @@ func (a *admission) hasRoom(c *Command) bool {
 		return false
 	case instances == 0:
 		return true
-	case instances >= l.InFlight || a.byUser[user].commands >= l.InFlight-l.InFlight/16:
+	case instances >= l.InFlight || a.usesUpInstances(&c.Requests[0]):
 		return false
 	case a.inFlightBytes < l.InFlightBytes:
 		return true
 	default:
 		return a.fitsReserve(user, c.Size())
 	}
+}
+
+// usesUpInstances reports whether the sender of a request must leave the remaining instances to others. A user controls
+// two accounts, because it chooses when its keys and leases expire (rule U15).
+func (a *admission) usesUpInstances(r *Request) bool {
+	limit, user := a.limits.InFlight, cmp.Or(r.OnBehalfOf, r.User)
+	return a.byUser[r.Account()].commands >= limit-limit/16 ||
+		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-limit/32
 }
 
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is

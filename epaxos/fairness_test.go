@@ -41,8 +41,12 @@ func (b *admissionFixture) propose(footprint ...epaxos.Access) epaxos.ProposalID
 }
 
 func (b *admissionFixture) proposeAs(user string, footprint ...epaxos.Access) epaxos.ProposalID {
+	return b.proposeRequest(epaxos.Request{Payload: []byte("x"), User: user}, footprint...)
+}
+
+func (b *admissionFixture) proposeRequest(request epaxos.Request, footprint ...epaxos.Access) epaxos.ProposalID {
 	b.lastProposal++
-	require.NoError(b.t, b.replica.Propose(0, b.lastProposal, epaxos.Request{Payload: []byte("x"), User: user}, footprint))
+	require.NoError(b.t, b.replica.Propose(0, b.lastProposal, request, footprint))
 	b.processReady()
 	return b.lastProposal
 }
@@ -245,6 +249,35 @@ func TestL5OneUserCannotUseUpALimit(t *testing.T) {
 		require.False(t, b.led[last], "violation of boundedness: %s", name)
 		require.True(t, b.led[modest], "violation of progress: %s", name)
 	}
+}
+
+// A user chooses when its leases expire, so their expiries must not take the instances that it has to leave.
+func TestL5UserAndItsExpiriesLeaveInstances(t *testing.T) {
+	own, expiry := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}
+	for _, order := range [][]epaxos.Request{{own, expiry}, {expiry, own}} {
+		b := newAdmissionFixture(t)
+		for k, request := range order {
+			first := b.proposeRequest(request, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(k)})
+			require.True(t, b.led[first], "violation of progress: %s", request.Account())
+			for i := range epaxos.DefaultLimits().InFlight {
+				b.proposeRequest(request, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(k, "/", i)})
+			}
+		}
+		modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "m"})
+		require.True(t, b.led[modest], "violation of progress")
+	}
+}
+
+// Limits count the length of a footprint, so its array must not be much larger.
+func TestCombinedFootprintKeepsNoLargeArray(t *testing.T) {
+	r := newAdmissionFixtureWith(t, epaxos.DefaultLimits()).replica
+	reads := epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}, {Mode: epaxos.Read, Key: "b"}}
+	for id := range epaxos.ProposalID(16) {
+		require.NoError(t, r.Propose(0, id+1, epaxos.Request{Payload: []byte("x")}, reads))
+	}
+	command := r.Ready().Records[0].Command
+	require.Len(t, command.Requests, 16)
+	require.LessOrEqual(t, cap(command.Footprint), 2*len(reads))
 }
 
 func TestL5ReserveOfBytes(t *testing.T) {
