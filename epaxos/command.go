@@ -1,6 +1,7 @@
 package epaxos
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -96,6 +97,9 @@ func (r *Request) Account() string {
 	}
 	return r.User
 }
+
+// Originator returns the user who has sent a request, or on whose behalf the service has proposed it.
+func (r *Request) Originator() string { return cmp.Or(r.OnBehalfOf, r.User) }
 
 func isServiceAccount(account string) bool {
 	return account == "" || strings.HasPrefix(account, onBehalfPrefix)

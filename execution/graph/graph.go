@@ -175,14 +175,15 @@ func (g *Graph) enqueue(v *vertex) {
 	if requests := v.command.Requests; len(requests) > 0 {
 		user := requests[0].Account()
 		if !slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.Account() != user }) &&
-			g.takeTurn(user) {
+			g.takeTurn(requests[0].Originator()) {
 			v.searchUser = user
 		}
 	}
 	g.searchQueue.Push(v.searchUser, v)
 }
 
-// takeTurn reports whether the next command of a user may overtake those of others.
+// takeTurn reports whether the next command of a user may overtake those of others. A user and its expiries have one
+// share, because two would leave nothing.
 func (g *Graph) takeTurn(user string) bool {
 	if g.pendingCount <= fairBacklogMax {
 		g.extraTurns = nil

@@ -53,10 +53,14 @@ func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
 	const backlog = 3 * fairBacklogMax
 	g := New(threeVoters())
 	for slot := 1; slot <= backlog; slot++ {
-		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{{User: "greedy"}}}, nil)
+		request := epaxos.Request{User: "greedy"}
+		if slot > 2*fairBacklogMax {
+			request = epaxos.Request{OnBehalfOf: "greedy"}
+		}
+		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{request}}, nil)
 	}
 	g.Commit(id(2, 1), &epaxos.Command{Requests: []epaxos.Request{{User: "modest"}}}, nil)
-	for range 3 {
+	for range 4 {
 		if g.Pop().ID == id(2, 1) {
 			return
 		}
