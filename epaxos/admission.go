@@ -158,16 +158,28 @@ type admission struct {
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
-	byUser        map[string]inFlightUsage // of the accounts with commands in flight or in batch
+	byUser        map[string]accountUsage // of the accounts with commands in flight or in batch
 	keys          map[pointKey]*keyAdmission
 	queue         fairQueue                      // commands that wait until hasRoom is true
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
-	copyBytes     map[string]int                 // by user: the size of the queued copies of forwarded requests
+	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
+	// copies of forwarded requests, and requests on behalf of a user.
+	withoutClient map[string]accountUsage
 }
 
-// inFlightUsage is what the commands of one user count towards Limits.InFlight and Limits.InFlightBytes.
-type inFlightUsage struct{ commands, bytes int }
+// accountUsage is the number and the size of some commands of one account.
+type accountUsage struct{ commands, bytes int }
+
+// addUsage adds a command to the usage of its account (sign 1), or removes it (sign -1).
+func addUsage(byAccount map[string]accountUsage, c *Command, sign, bytes int) {
+	account := c.Requests[0].Account()
+	if old := byAccount[account]; old.commands+sign == 0 {
+		delete(byAccount, account)
+	} else {
+		byAccount[account] = accountUsage{old.commands + sign, old.bytes + sign*bytes}
+	}
+}
 
 // Limit is what a request had to wait for before it was proposed.
 type Limit uint8
@@ -190,20 +202,23 @@ func delayingLimit(p *pendingCommand) Limit {
 func newAdmission(limits Limits) admission {
 	return admission{
 		limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
-		copyBytes: map[string]int{}, byUser: map[string]inFlightUsage{},
+		withoutClient: map[string]accountUsage{}, byUser: map[string]accountUsage{},
 	}
 }
 
-// countCopy updates copyBytes for a command that enters the queue (sign 1) or leaves it (sign -1).
-func (a *admission) countCopy(p *pendingCommand, sign int) {
-	if !p.isCopy {
-		return
+// countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
+func (a *admission) countQueued(p *pendingCommand, sign int) {
+	a.queuedCount += sign * len(p.proposals)
+	if c := p.command; p.isCopy || c.Requests[0].OnBehalfOf != "" {
+		const queuedAccessBytes = 128 // an Access and its window, besides the key
+		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)
 	}
-	const queuedAccessBytes = 128 // an Access and its window, besides the key
-	user, bytes := p.command.Requests[0].Account(), p.command.Size()+len(p.command.Footprint)*queuedAccessBytes
-	if a.copyBytes[user] += sign * bytes; a.copyBytes[user] == 0 {
-		delete(a.copyBytes, user)
-	}
+}
+
+// hasRoomOnBehalf reports whether the service may queue another request on behalf of a user (rule U15).
+func (a *admission) hasRoomOnBehalf(r *Request) bool {
+	queued := a.withoutClient[r.Account()]
+	return queued.commands <= a.limits.Queue/16 && queued.bytes < a.limits.InFlightBytes
 }
 
 func (a *admission) markCancellable(p *pendingCommand) {
@@ -233,9 +248,9 @@ func (a *admission) hasRoom(c *Command) bool {
 // usesUpInstances reports whether the sender of a request must leave the remaining instances to others. A user controls
 // two accounts, because it chooses when its keys and leases expire (rule U15).
 func (a *admission) usesUpInstances(r *Request) bool {
-	limit, user := a.limits.InFlight, cmp.Or(r.OnBehalfOf, r.User)
-	return a.byUser[r.Account()].commands >= limit-limit/16 ||
-		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-limit/32
+	limit, reserve, user := a.limits.InFlight, a.limits.InFlight/16, r.Originator()
+	return a.byUser[r.Account()].commands >= limit-reserve ||
+		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-(reserve+1)/2
 }
 
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
@@ -257,13 +272,9 @@ func (a *admission) fitsReserve(user string, size int) bool {
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).
 func (a *admission) countInFlight(c *Command, sign int) {
-	user, bytes := c.Requests[0].Account(), sign*c.Size()
-	a.inFlightBytes += bytes
-	if old := a.byUser[user]; old.commands+sign == 0 {
-		delete(a.byUser, user)
-	} else {
-		a.byUser[user] = inFlightUsage{old.commands + sign, old.bytes + bytes}
-	}
+	bytes := c.Size()
+	a.inFlightBytes += sign * bytes
+	addUsage(a.byUser, c, sign, bytes)
 }
 
 // keyWindow is what a command needs on one key in order to be proposed: one of the Limits.InFlightPerKey places for
@@ -345,8 +356,7 @@ func (a *Access) needsWindow() bool {
 // command cannot be cancelled.
 func (a *admission) markAdmitted(p *pendingCommand) {
 	a.countInFlight(p.command, 1)
-	a.queuedCount -= len(p.proposals)
-	a.countCopy(p, -1)
+	a.countQueued(p, -1)
 	if len(p.proposals) == 1 {
 		delete(a.cancellable, p.proposals[0])
 	}

@@ -90,6 +90,5 @@ func (a *admission) drain() []Unfinished {
 // because the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
 	r.advanceClock(now)
-	r.admission.queuedCount += len(u.Proposals)
-	r.admit(newPendingCommand(u.Command, u.Proposals))
+	r.enqueue(newPendingCommand(u.Command, u.Proposals))
 }

@@ -319,7 +319,7 @@ var IgnoredFields = map[string]string{
 	"admission.limits":           reasonConstant,
 	"admission.inFlightBytes":    reasonAdmission,
 	"admission.byUser":           reasonAdmission,
-	"admission.copyBytes":        reasonAdmission,
+	"admission.withoutClient":    reasonAdmission,
 	"admission.keys":             reasonAdmission,
 	"admission.queue":            reasonAdmission,
 	"admission.batch":            reasonTurn,

@@ -268,6 +268,28 @@ func TestL5UserAndItsExpiriesLeaveInstances(t *testing.T) {
 	}
 }
 
+// Rule U15: no client holds a share for the requests of the service, so the queue must limit them for each user.
+func TestQueueOnBehalfOfAUserIsLimited(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	for keyBytes, want := range map[int]int{1: limits.Queue / 16, 64 << 10: limits.InFlightBytes >> 16} {
+		b, key := newAdmissionFixture(t), epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("k", keyBytes)}
+		propose := func(user string) error {
+			b.lastProposal++
+			defer b.processReady()
+			return b.replica.Propose(0, b.lastProposal, epaxos.Request{OnBehalfOf: user}, epaxos.Footprint{key})
+		}
+		for propose("greedy") == nil {
+		}
+		require.InDelta(t, want, b.replica.Stats().Queued, 1, "violation of boundedness")
+		require.NoError(t, propose("modest"), "violation of progress")
+		require.True(t, b.replica.Cancel(2))
+		require.NoError(t, propose("greedy"), "violation of progress after Cancel")
+		b.execute()
+		b.execute()
+		require.NoError(t, propose("greedy"), "violation of progress after an execution")
+	}
+}
+
 // Limits count the length of a footprint, so its array must not be much larger.
 func TestCombinedFootprintKeepsNoLargeArray(t *testing.T) {
 	r := newAdmissionFixtureWith(t, epaxos.DefaultLimits()).replica

@@ -147,7 +147,7 @@ func (r *Replica) onForward(from int, m Forward) bool {
 // hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7).
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
-	return a.copyBytes[command.Requests[0].Account()]/len(r.members.Voters) < a.limits.InFlightBytes
+	return a.withoutClient[command.Requests[0].Account()].bytes/len(r.members.Voters) < a.limits.InFlightBytes
 }
 
 // leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has
@@ -158,9 +158,7 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 		ProposalID(r.forwards.sequence&forwardSequenceMax)
 	p := newPendingCommand(command, []ProposalID{id})
 	p.isCopy = true
-	r.admission.queuedCount++
-	r.admission.countCopy(p, 1)
-	r.admit(p)
+	r.enqueue(p)
 }
 
 // leadOverdueForwards leads the requests whose home is late (rule N4). The home gets more time as long as other

@@ -40,19 +40,27 @@ func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand
 }
 
 // Propose proposes a request, or adds it to a queue if a limit has been reached. It returns ErrOverloaded if the
-// queue is full, unless the request was deferred: it has been admitted before, and rule X12 limits such requests.
+// queue is full, or the part of it for requests on behalf of a user (rule U15). This does not apply to a request that
+// was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
 	r.advanceClock(now)
-	if r.admission.queuedCount+len(r.forwards.open) >= r.admission.limits.Queue && request.BudgetBytes == 0 {
+	full := r.admission.queuedCount+len(r.forwards.open) >= r.admission.limits.Queue ||
+		request.OnBehalfOf != "" && !r.admission.hasRoomOnBehalf(&request)
+	if full && request.BudgetBytes == 0 {
 		return ErrOverloaded
 	}
 	command := &Command{Requests: []Request{request}, Footprint: footprint}
 	if home := r.homeOf(&request, footprint); home != r.column && !r.admission.held && r.forward(home, id, command) {
 		return nil
 	}
-	r.admission.queuedCount++
-	r.admit(newPendingCommand(command, []ProposalID{id}))
+	r.enqueue(newPendingCommand(command, []ProposalID{id}))
 	return nil
+}
+
+// enqueue counts a new command as queued, and admits it if possible.
+func (r *Replica) enqueue(p *pendingCommand) {
+	r.admission.countQueued(p, 1)
+	r.admit(p)
 }
 
 // Contended reports whether Propose would queue a request behind others that wait for the same window (rules L5 and
@@ -79,10 +87,9 @@ func (r *Replica) Cancel(id ProposalID) bool {
 		return false
 	}
 	delete(r.admission.cancellable, id)
-	r.admission.countCopy(p, -1)
+	r.admission.countQueued(p, -1)
 	p.command = nil
 	p.queue.cancel(p)
-	r.admission.queuedCount--
 	for _, w := range p.windows[:p.windowsAcquired] {
 		r.admission.leaveWindow(w)
 	}
@@ -397,6 +404,5 @@ func (r *Replica) proposeAgain(in *instance) {
 	p := newPendingCommand(in.command, in.proposals)
 	in.proposals = nil
 	r.stats.Reproposed += uint64(len(p.proposals))
-	r.admission.queuedCount += len(p.proposals)
-	r.admit(p)
+	r.enqueue(p)
 }

@@ -108,3 +108,27 @@ func TestRaiseOfTheFloorIsPostponedDuringABacklog(t *testing.T) {
 	c.runFor(5 * time.Second)
 	require.Zero(t, c.countTombstones(0))
 }
+
+// Rule U15: the end of a lease is proposed again and again while it waits. This must neither fill the queue nor keep the
+// leases of others from ending.
+func TestRepeatedExpiriesLeaveRoomForOthers(t *testing.T) {
+	const leasesOfEve = 200
+	c, store := newStuckCluster(t)
+	grant := func(user string, ttl time.Duration) {
+		lease, op := sessionOf(c.lastProposal+1), wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())}
+		c.propose(0, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op), User: user}, nil)
+		c.runFor(0)
+		c.proposeAs(user, putWithLease(fmt.Sprint(user[:1], "/", lease), lease))
+		c.runFor(0)
+	}
+	for range leasesOfEve {
+		grant("eve", time.Second)
+	}
+	grant("bob", 80*time.Second)
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	c.runBusyFor(90 * time.Second)
+	status := c.nodes[0].Status()
+	require.LessOrEqual(t, status.Stats.Queued, epaxos.DefaultLimits().Queue/16+1, "violation of boundedness")
+	require.Equal(t, leasesOfEve, status.Leases, "violation of progress: the lease of bob has not ended")
+}

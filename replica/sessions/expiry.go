@@ -55,7 +55,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc
 		}
 		fits := inFlight[timer.limitKey()] < expiryLoadMax
 		if fits && !propose(timer.user, id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
-			break // we try again in the next interval
+			inFlight[timer.limitKey()], fits = expiryLoadMax, false // other users may still have room
 		}
 		budget.Spend(timer.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys
 		if !fits {

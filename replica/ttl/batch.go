@@ -70,11 +70,9 @@ func (ts *Timers) ProposeBatches(propose ProposeFunc) {
 		for _, t := range b.timers {
 			control.Timers = append(control.Timers, wire.Timer{Key: t.Key, Stamp: t.Stamp, TTLMillis: t.TTLMillis})
 		}
-		id, ok := propose(b.timers[0].user, control)
-		if !ok {
-			break
+		if id, ok := propose(b.timers[0].user, control); ok {
+			b.proposal = id
 		}
-		b.proposal = id
 	}
 	ts.endBatches(func(b *expiryBatch) bool { return b.proposal == 0 })
 }
