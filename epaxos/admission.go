@@ -164,7 +164,7 @@ type admission struct {
 	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
 	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
-	// copies of forwarded requests, and requests on behalf of a user.
+	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
 }
 
@@ -209,13 +209,17 @@ func newAdmission(limits Limits) admission {
 // countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
 func (a *admission) countQueued(p *pendingCommand, sign int) {
 	a.queuedCount += sign * len(p.proposals)
-	if c := p.command; p.isCopy || c.Requests[0].OnBehalfOf != "" {
+	if c := p.command; p.isCopy || c.Requests[0].isSessionOpOnBehalf() {
 		const queuedAccessBytes = 128 // an Access and its window, besides the key
 		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)
 	}
 }
 
-// hasRoomOnBehalf reports whether the service may queue another request on behalf of a user (rule U15).
+// isSessionOpOnBehalf reports whether the service ends or inspects a session of a user. Deletes of overdue keys have
+// their own limit (rule E8), and must not be refused with these, because other users may wait for them.
+func (r *Request) isSessionOpOnBehalf() bool { return r.OnBehalfOf != "" && !r.Session.IsZero() }
+
+// hasRoomOnBehalf reports whether the service may queue another operation on a session of a user (rule U15).
 func (a *admission) hasRoomOnBehalf(r *Request) bool {
 	queued := a.withoutClient[r.Account()]
 	return queued.commands <= a.limits.Queue/16 && queued.bytes < a.limits.InFlightBytes

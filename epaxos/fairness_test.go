@@ -276,16 +276,20 @@ func TestQueueOnBehalfOfAUserIsLimited(t *testing.T) {
 		propose := func(user string) error {
 			b.lastProposal++
 			defer b.processReady()
-			return b.replica.Propose(0, b.lastProposal, epaxos.Request{OnBehalfOf: user}, epaxos.Footprint{key})
+			request := epaxos.Request{OnBehalfOf: user, Session: epaxos.SessionID{1}}
+			return b.replica.Propose(0, b.lastProposal, request, epaxos.Footprint{key})
 		}
 		for propose("greedy") == nil {
 		}
 		require.InDelta(t, want, b.replica.Stats().Queued, 1, "violation of boundedness")
 		require.NoError(t, propose("modest"), "violation of progress")
+		overdue := b.proposeRequest(epaxos.Request{OnBehalfOf: "greedy"}, epaxos.Access{Mode: epaxos.Write, Key: "overdue"})
+		require.True(t, b.led[overdue], "violation of progress: an overdue key is not deleted")
 		require.True(t, b.replica.Cancel(2))
 		require.NoError(t, propose("greedy"), "violation of progress after Cancel")
-		b.execute()
-		b.execute()
+		for range 3 {
+			b.execute()
+		}
 		require.NoError(t, propose("greedy"), "violation of progress after an execution")
 	}
 }

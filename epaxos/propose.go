@@ -40,12 +40,12 @@ func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand
 }
 
 // Propose proposes a request, or adds it to a queue if a limit has been reached. It returns ErrOverloaded if the
-// queue is full, or the part of it for requests on behalf of a user (rule U15). This does not apply to a request that
-// was deferred: it has been admitted before, and rule X12 limits such requests.
+// queue is full, or the part of it in which the service ends the sessions of a user (rule U15). This does not apply to
+// a request that was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
 	r.advanceClock(now)
 	full := r.admission.queuedCount+len(r.forwards.open) >= r.admission.limits.Queue ||
-		request.OnBehalfOf != "" && !r.admission.hasRoomOnBehalf(&request)
+		request.isSessionOpOnBehalf() && !r.admission.hasRoomOnBehalf(&request)
 	if full && request.BudgetBytes == 0 {
 		return ErrOverloaded
 	}

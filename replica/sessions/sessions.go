@@ -286,9 +286,11 @@ func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 	for scans := 0; scans < cleanUpScansMax && len(t.leasesToCheck) > 0; {
 		id := t.leasesToCheck[0]
 		t.leasesToCheck = t.leasesToCheck[1:]
-		if timer := t.open[id]; timer != nil {
-			timer.newlyAttachedCount = 0
+		timer := t.open[id]
+		if timer == nil {
+			continue
 		}
+		timer.newlyAttachedCount = 0
 		session, _, err := t.state.Session(id)
 		if err != nil {
 			return err
@@ -301,9 +303,8 @@ func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 		if err != nil {
 			return err
 		}
-		if detached >= detachedKeysMin {
-			// If this fails, the next puts trigger it again.
-			propose(session.User, id, wire.SessionOp{Kind: wire.SessionInspect})
+		if detached >= detachedKeysMin && !propose(session.User, id, wire.SessionOp{Kind: wire.SessionInspect}) {
+			timer.newlyAttachedCount = detachedKeysMin - 1 // the next put tries again
 		}
 	}
 	return nil
