@@ -223,7 +223,10 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 			return b.finish(token)
 		}
 	}
-	for i := len(b.journal.segments) - 1; i > 0 && b.journal.segments[i].firstPosition > b.poll.journalPosition; i-- {
+	// Each attempt takes time in proportion to the client's token, and there may be thousands of segments. So the steps
+	// grow with the distance.
+	newest, oldest := b.journal.segmentOf(position), b.journal.segmentOf(b.poll.journalPosition)
+	for i := newest; i > oldest; i -= 1 + (newest-i)/8 {
 		s := &b.journal.segments[i]
 		if s.firstPosition >= position {
 			continue

@@ -270,3 +270,24 @@ func TestStalledPollsRarelyAllocate(t *testing.T) {
 		t.Errorf("%v allocations in a turn", allocs)
 	}
 }
+
+// A forged token may never fit. Trying to shrink it must not take a step for each segment of the journal.
+func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
+	const segments = 1000
+	w := New(64<<20, 1)
+	w.Restart(wire.InstanceSet{Epoch: 1})
+	for slot := range epaxos.Slot(segments * segmentEntriesMax) {
+		w.Executed(1, slot+1, nil)
+	}
+	w.Executed(2, 1, putOf("a", 1))
+	p := pollOf(1, "a", "b")
+	for run := range epaxos.Slot(tokenBytesMax) {
+		p.Token.Delivered.Add(3, 2*run+2)
+	}
+	allocs := testing.AllocsPerRun(1, func() {
+		require.NoError(t, w.Open(p))
+		require.Empty(t, serve(t, w))
+		w.Expire(p.ID)
+	})
+	require.Less(t, allocs, float64(2*segments), "violation of boundedness")
+}

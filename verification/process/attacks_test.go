@@ -57,7 +57,8 @@ var attacks = []attack{
 	{"nested-ranges", nil, []flood{nestedRanges, writes}},
 	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
 	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
-	{"large-tokens", fillJournal, []flood{largeTokens}},
+	{"large-tokens", fillJournal(20_000), []flood{largeTokens}},
+	{"many-segments", fillJournal(640_000), []flood{largeTokens}},
 	{"long-journal", fillJournalWithLongKeys, []flood{longKeyPolls}},
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
@@ -474,12 +475,14 @@ func putsInManyLeases(keyBytes, count int) flood {
 	})
 }
 
-// fillJournal executes 20,000 commands without changes, and then changes a key.
-func fillJournal(c *rawConn) {
-	for range 40 {
-		mustDo(c, slices.Repeat([]wire.ClientRequest{command(txn(0, nil))}, 500)...)
+// fillJournal executes commands without changes, and then changes a key.
+func fillJournal(commands int) func(*rawConn) {
+	return func(c *rawConn) {
+		for range commands / 500 {
+			mustDo(c, slices.Repeat([]wire.ClientRequest{command(txn(0, nil))}, 500)...)
+		}
+		mustDo(c, command(put("a/watched", 1)))
 	}
-	mustDo(c, command(put("a/watched", 1)))
 }
 
 var longPrefix = "a/" + strings.Repeat("p", wire.KeyMax-3)
