@@ -224,9 +224,9 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 		}
 	}
 	// Each attempt takes time in proportion to the client's token, and there may be thousands of segments. So the steps
-	// grow with the distance.
+	// grow with the distance from both ends.
 	newest, oldest := b.journal.segmentOf(position), b.journal.segmentOf(b.poll.journalPosition)
-	for i := newest; i > oldest; i -= 1 + (newest-i)/8 {
+	for i := newest; i > oldest; i -= 1 + min(newest-i, i-oldest)/8 {
 		s := &b.journal.segments[i]
 		if s.firstPosition >= position {
 			continue
