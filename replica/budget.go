@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -70,7 +69,7 @@ func (n *Node) newBudget() turnBudget {
 	return b
 }
 
-// newSharedBudget returns the budget of a turn for the reads or for the polls of all users.
+// newSharedBudget returns the budget of a turn for the reads, the polls or the clean-ups of leases of all users.
 func (n *Node) newSharedBudget() share.Budget {
 	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime, Throttle: n.config.Throttle}
 }
@@ -107,7 +106,7 @@ func (n *Node) chargeUsers(c *epaxos.Command, took time.Duration) {
 	for i := range c.Requests {
 		r := &c.Requests[i]
 		part := took * time.Duration(requestBytes+len(r.Payload)) / time.Duration(total)
-		n.config.Throttle.Charge(cmp.Or(r.OnBehalfOf, r.User), part)
+		n.config.Throttle.Charge(r.Originator(), part)
 	}
 }
 

@@ -132,3 +132,50 @@ func TestRepeatedExpiriesLeaveRoomForOthers(t *testing.T) {
 	require.LessOrEqual(t, status.Stats.Queued, epaxos.DefaultLimits().Queue/16+1, "violation of boundedness")
 	require.Equal(t, leasesOfEve, status.Leases, "violation of progress: the lease of bob has not ended")
 }
+
+// Rule U15: a user has few clean-ups in flight. The others follow later, and do not hold up those of other users.
+func TestCleanUpsOfAUserWaitForEachOther(t *testing.T) {
+	const leasesOfEve = 8
+	c, store := newStuckCluster(t)
+	grant := func(user string) epaxos.SessionID {
+		lease, op := sessionOf(c.lastProposal+1), wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 3_600_000}
+		c.propose(0, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op), User: user}, nil)
+		c.runFor(0)
+		return lease
+	}
+	// detach leaves a list half full of keys that the lease no longer has.
+	detach := func(user string, lease epaxos.SessionID) {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range wire.LeaseKeysMax / 2 {
+			key := fmt.Sprint(user[:1], "/", lease, i)
+			txn.Then = append(txn.Then, putWithLease(key, lease), putWithLease(key, epaxos.SessionID{}))
+		}
+		c.proposeAs(user, txn)
+	}
+	listed := func(lease epaxos.SessionID) uint64 {
+		session, _, err := c.nodes[0].State().Session(lease)
+		require.NoError(t, err)
+		return session.KeyCount
+	}
+	var leases []epaxos.SessionID
+	for range leasesOfEve {
+		leases = append(leases, grant("eve"))
+	}
+	leaseOfBob := grant("bob")
+	for _, lease := range leases {
+		detach("eve", lease)
+	}
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	c.runBusyFor(time.Second)
+	detach("bob", leaseOfBob)
+	c.runBusyFor(time.Second)
+	require.Equal(t, 1+2, c.nodes[0].Status().Stats.InFlight, "violation of boundedness: the scan and the inspections")
+	require.Zero(t, listed(leaseOfBob), "violation of progress")
+
+	store.stuck = false
+	c.runFor(time.Second)
+	for _, lease := range leases {
+		require.Zero(t, listed(lease), "violation of progress")
+	}
+}

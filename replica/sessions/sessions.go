@@ -50,12 +50,6 @@ const (
 	expiryRetryDelay = 5 * time.Second
 	// takeoverDelayMax limits the delay per rank before a voter proposes to end a session.
 	takeoverDelayMax = time.Second
-	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease is cleaned up. It
-	// must be half full and contain at least detachedKeysMin keys that are no longer attached.
-	cleanUpKeysMin  = wire.LeaseKeysMax / 2
-	detachedKeysMin = wire.LeaseKeysMax / 16
-	// cleanUpScansMax limits the lists that one turn reads for this. A single command can name thousands of leases.
-	cleanUpScansMax = 4
 )
 
 // Tracker keeps track of when each session was last active on this replica. If a client has been silent for too
@@ -72,12 +66,12 @@ type Tracker struct {
 	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
 
-	open          map[epaxos.SessionID]*sessionTimer
-	sessionPool   *share.Pool // counts the open sessions that are not leases
-	leasePool     *share.Pool
-	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
-	expiryNear    bool               // whether the last scan found a session that is about to end
-	leasesToCheck []epaxos.SessionID // leases that CleanUpLeases examines next
+	open        map[epaxos.SessionID]*sessionTimer
+	sessionPool *share.Pool // counts the open sessions that are not leases
+	leasePool   *share.Pool
+	scannedAt   time.Duration // when we last looked for silent sessions; 0 after a start
+	expiryNear  bool          // whether the last scan found a session that is about to end
+	cleanUps    cleanUps
 }
 
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
@@ -127,7 +121,7 @@ func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
-	t.recordedBytes = map[string]int{}
+	t.recordedBytes, t.cleanUps = map[string]int{}, cleanUps{pending: map[string][]inspection{}}
 	var last *sessionTimer // the records of a session follow its key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
@@ -166,6 +160,9 @@ func (t *Tracker) NoteExecuted(
 	for i := range command.Requests {
 		request, status := &command.Requests[i], results[i].Status
 		t.addRecordedBytes(t.open[request.Session], results[i].RecordedBytes)
+		if led && request.User == "" && request.Number == 0 && !request.Session.IsZero() {
+			t.cleanUps.noteExecuted(request.OnBehalfOf, request.Session)
+		}
 		switch {
 		case request.Session.IsZero() || status == state.Deferred:
 		case status == state.Forbidden || status == state.SessionGone: // such a request does not renew the session (rule U6)
@@ -199,6 +196,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		t.addToPool(timer, -1)
 		t.addRecordedBytes(timer, -timer.recordedBytes)
 		delete(t.open, id)
+		t.dropEndedChecks(timer)
 		return nil
 	case !found:
 		return nil
@@ -253,61 +251,6 @@ func (t *Tracker) addToPool(timer *sessionTimer, more int) {
 // renew postpones the end of a session.
 func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
 	timer.activeAt, timer.retryAt = now, now
-}
-
-// countAttached estimates the keys that a command of this replica attaches to leases. It divides them evenly.
-func (t *Tracker) countAttached(footprint epaxos.Footprint) {
-	var leases []epaxos.SessionID
-	keys := 0
-	for i := range footprint {
-		switch a := &footprint[i]; {
-		case a.Mode != epaxos.Write:
-		case a.Space != epaxos.SpaceSession:
-			keys++
-		default:
-			if id, _ := epaxos.ParseSessionKey(a.Key); t.open[id] != nil { // zero for the record of a request
-				leases = append(leases, id)
-			}
-		}
-	}
-	for _, id := range leases {
-		timer := t.open[id]
-		queued := timer.newlyAttachedCount >= detachedKeysMin
-		if timer.newlyAttachedCount += max(1, keys/len(leases)); !queued && timer.newlyAttachedCount >= detachedKeysMin {
-			t.leasesToCheck = append(t.leasesToCheck, id)
-		}
-	}
-}
-
-// CleanUpLeases removes keys that are no longer attached from the lists of the leases in leasesToCheck. Otherwise, a
-// lease would become full if its keys are created and deleted all the time. It leaves some for later calls if there are
-// many.
-func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
-	for scans := 0; scans < cleanUpScansMax && len(t.leasesToCheck) > 0; {
-		id := t.leasesToCheck[0]
-		t.leasesToCheck = t.leasesToCheck[1:]
-		timer := t.open[id]
-		if timer == nil {
-			continue
-		}
-		timer.newlyAttachedCount = 0
-		session, _, err := t.state.Session(id)
-		if err != nil {
-			return err
-		}
-		if session.KeyCount < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
-			continue
-		}
-		scans++
-		detached, err := t.state.CountDetached(t.machine, id)
-		if err != nil {
-			return err
-		}
-		if detached >= detachedKeysMin && !propose(session.User, id, wire.SessionOp{Kind: wire.SessionInspect}) {
-			timer.newlyAttachedCount = detachedKeysMin - 1 // the next put tries again
-		}
-	}
-	return nil
 }
 
 // Page returns a page of the sessions or leases. It is small enough to be created within one turn.
