@@ -60,8 +60,8 @@ type Config struct {
 	// Stopwatch returns a monotonic time, by which a turn limits its commands, reads and polls. If it is nil, only
 	// estimates of their work count, and the node is deterministic.
 	Stopwatch func() time.Duration
-	// Throttle receives the measured times, and pauses the polls and deferred requests of users. It may be nil. Quiet does
-	// not know of pauses, so the caller must run a turn when one ends.
+	// Throttle receives the measured times, and pauses the polls, deferred requests and clean-ups of leases of users. It
+	// may be nil. Quiet does not know of pauses, so the caller must run a turn when one ends.
 	Throttle share.Throttle
 	Trace    func(line string) // receives one line for each message and record; may be nil
 	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other

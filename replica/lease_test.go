@@ -155,6 +155,26 @@ func TestLeaseDoesNotBecomeFullWithTransactions(t *testing.T) {
 	}
 }
 
+// Long keys fill a list before it has many, and a full list may have only a few detached ones.
+func TestLeaseWithFewDetachedKeysIsCleanedUp(t *testing.T) {
+	for _, test := range []struct{ liveKeys, keyBytes int }{{0, wire.KeyMax}, {wire.LeaseKeysMax - 8, 8}} {
+		c := newTestCluster(t, 1)
+		lease := c.grantLease(0, time.Hour)
+		for i := range test.liveKeys {
+			c.execute(0, putWithLease(fmt.Sprint("live", i), lease))
+		}
+		applied := 0
+		for i := range 200 {
+			key := fmt.Sprintf("%0*d", test.keyBytes, i)
+			if c.execute(0, putWithLease(key, lease)).Status == wire.OpOK {
+				applied++
+			}
+			c.execute(0, wire.Op{Kind: wire.OpDelete, Key: []byte(key)})
+		}
+		require.Greater(t, applied, 32, "violation of progress: the lease stays full: %+v", test)
+	}
+}
+
 // A transaction that names many leases must not make one turn read the keys of all of them.
 func TestCleanUpOfLeasesIsPaced(t *testing.T) {
 	const leases = 40

@@ -76,11 +76,11 @@ func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
 	return keys, nil
 }
 
-// CountDetached returns the number of keys in the list of a lease that are no longer attached to it.
-func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (detached int, err error) {
+// CountDetached returns the number and the size of the keys in the list of a lease that are no longer attached to it.
+func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (count, keyBytes int, err error) {
 	keys, err := s.AttachedKeys(id)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	leaser, implements := m.(execution.Leaser)
 	for _, key := range keys {
@@ -90,13 +90,13 @@ func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (de
 			_, attached, err = leaser.LeaseEnded(headOf(c.value), id)
 		}
 		if err != nil {
-			return 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
+			return 0, 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
 		}
 		if !attached {
-			detached++
+			count, keyBytes = count+1, keyBytes+len(key)
 		}
 	}
-	return detached, nil
+	return count, keyBytes, nil
 }
 
 // OperationFootprint returns the footprint of an operation on a session, based on the current state. If another command

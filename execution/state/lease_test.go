@@ -218,7 +218,7 @@ func TestLeaseLimits(t *testing.T) {
 	s.put("7", epaxos.SessionID{})
 	s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("8")})
 	seen := s.attachedKeys(lease)
-	if stale, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
+	if stale, _, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
 		t.Errorf("%d keys are stale, %v", stale, err)
 	}
 	r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))

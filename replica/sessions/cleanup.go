@@ -13,12 +13,16 @@ import (
 // few cheap puts can cause one that reads hundreds of keys on every replica, so the clean-ups of each user are paced.
 const (
 	// A list is cleaned up if it is half full, and contains at least detachedKeysMin keys that are no longer attached.
+	// Long keys count as several (bytesPerLoadUnit). In a full list, one such key is enough.
 	cleanUpKeysMin  = wire.LeaseKeysMax / 2
 	detachedKeysMin = wire.LeaseKeysMax / 16
 
 	cleanUpScansMax = 4    // lists that fit into the budget of a turn, if they are cached
-	inspectionsMax  = 2    // inspections for one user that we have proposed and not executed
 	endedChecksMax  = 1024 // leases that may stay in the queue after their end
+
+	// These limit the inspections for one user that we have proposed and not executed.
+	inspectionsMax         = 2
+	unpausedInspectionsMax = 16 // for a user who cannot be paused (rule U14)
 )
 
 // cleanUps contains the clean-ups that this replica has yet to begin or to finish.
@@ -74,7 +78,7 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 		switch a := &footprint[i]; {
 		case a.Mode != epaxos.Write:
 		case a.Space != epaxos.SpaceSession:
-			keys++
+			keys += max(1, len(a.Key)/bytesPerLoadUnit)
 		default:
 			if id, _ := epaxos.ParseSessionKey(a.Key); t.open[id] != nil { // zero for the record of a request
 				leases = append(leases, id)
@@ -97,44 +101,51 @@ func (t *Tracker) CleanUpLeases(now time.Duration, budget share.Budget, propose 
 	c := &t.cleanUps
 	isLost := func(i inspection) bool { return i.lostAt <= now }
 	mayBegin := func(l leaseToCheck) bool {
-		return budget.Allows(l.user) && !budget.Paused(l.user) && c.dropPending(l.user, isLost) < inspectionsMax
+		limit := inspectionsMax
+		if budget.Throttle != nil && !budget.Throttle.MayPause(l.user) {
+			limit = unpausedInspectionsMax
+		}
+		return budget.Allows(l.user) && !budget.Paused(l.user) && c.dropPending(l.user, isLost) < limit
 	}
 	for {
 		l, ok := c.queue.Pop(mayBegin)
 		if !ok {
 			return nil
 		}
-		timer := t.open[l.id]
-		if timer == nil {
-			continue
-		}
 		budget.Begin()
-		detached, scanned, err := t.countDetached(l.id)
+		cost, err := t.cleanUpLease(now, l, propose)
 		if err != nil {
 			return err
 		}
-		if timer.newlyAttachedCount = 0; detached >= detachedKeysMin {
-			// A refused inspection counts like a lost one, which delays the next attempt.
-			c.pending[l.user] = append(c.pending[l.user], inspection{l.id, now + expiryRetryDelay})
-			if !propose(l.user, l.id, wire.SessionOp{Kind: wire.SessionInspect}) {
-				timer.newlyAttachedCount = detachedKeysMin
-				c.queue.Push(l.user, l)
-			}
-		}
-		if scanned {
-			budget.Spend(l.user, 1./cleanUpScansMax)
-		} else {
-			budget.Spend(l.user, float64(lookupWork)/scanBudget)
-		}
+		budget.Spend(l.user, cost)
 	}
 }
 
-// countDetached returns the number of detached keys of a lease. It does not scan a list that is less than half full.
-func (t *Tracker) countDetached(id epaxos.SessionID) (detached int, scanned bool, err error) {
-	session, _, err := t.state.Session(id)
-	if err != nil || session.KeyCount < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
-		return 0, false, err
+// cleanUpLease proposes to inspect a lease if that is worth it. The cost is a fraction of the budget of a turn.
+func (t *Tracker) cleanUpLease(now time.Duration, l leaseToCheck, propose ProposeFunc) (cost float64, err error) {
+	const lookupCost, scanCost = float64(lookupWork) / scanBudget, 1. / cleanUpScansMax
+	timer, pending := t.open[l.id], t.cleanUps.pending[l.user]
+	if timer == nil {
+		return lookupCost, nil
 	}
-	detached, err = t.state.CountDetached(t.machine, id)
-	return detached, true, err
+	if slices.ContainsFunc(pending, func(i inspection) bool { return i.id == l.id }) {
+		timer.newlyAttachedCount = detachedKeysMin - 1 // the next put tries again
+		return lookupCost, nil
+	}
+	timer.newlyAttachedCount = 0
+	session, _, err := t.state.Session(l.id)
+	if err != nil || session.KeyCount < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
+		return lookupCost, err
+	}
+	count, keyBytes, err := t.state.CountDetached(t.machine, l.id)
+	isFull := session.KeyCount >= wire.LeaseKeysMax || session.KeyBytes+wire.KeyMax > wire.LeaseBytesMax
+	if err != nil || count == 0 || !isFull && max(count, keyBytes/bytesPerLoadUnit) < detachedKeysMin {
+		return scanCost, err
+	}
+	wait := expiryRetryDelay
+	if !propose(l.user, l.id, wire.SessionOp{Kind: wire.SessionInspect}) {
+		wait, timer.newlyAttachedCount = scanIntervalMin, detachedKeysMin-1 // the first put after that tries again
+	}
+	t.cleanUps.pending[l.user] = append(pending, inspection{l.id, now + wait})
+	return scanCost, nil
 }

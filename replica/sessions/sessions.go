@@ -113,8 +113,8 @@ func (t *Tracker) BeginEpoch(history epaxos.HistoryID, voters int) {
 // Counts returns the number of open sessions, not including leases, and the number of leases.
 func (t *Tracker) Counts() (sessions, leases int) { return t.sessionPool.Total(), t.leasePool.Total() }
 
-// Quiet reports whether no session is about to end, so that ticks may be less frequent.
-func (t *Tracker) Quiet() bool { return !t.expiryNear }
+// Quiet reports whether no session is about to end or waits for a clean-up, so that ticks may be less frequent.
+func (t *Tracker) Quiet() bool { return !t.expiryNear && t.cleanUps.queue.Empty() }
 
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
