@@ -64,6 +64,8 @@ var attacks = []attack{
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
 	{"many-leases", openManyLeases, []flood{putsInManyLeases(4000, 128), putsInManyLeases(100, wire.TxnLeaseOpsMax)}},
+	{"clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
+	{oneDown + "clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
@@ -474,6 +476,31 @@ func putsInManyLeases(keyBytes, count int) flood {
 		})
 	})
 }
+
+// fillLeasesBeyondTheCache opens leases whose keys must be read from the store for each clean-up.
+func fillLeasesBeyondTheCache(c *rawConn) {
+	manyLeases = openSessions(c, wire.SessionGrantLease, 120, time.Hour)
+	for _, lease := range manyLeases {
+		mustDo(c, command(txn(480, func(int) wire.Op {
+			op := put(randomKey(100), 1900)
+			op.Lease = lease
+			return op
+		})))
+	}
+}
+
+// detachedKeys leaves 32 detached keys in the lists of 15 leases, so that the service inspects each of them.
+var detachedKeys = commands(16, func(*rawConn) wire.Op {
+	const leases, keys = 15, 32
+	first, tag := rand.IntN(len(manyLeases)), rand.IntN(1<<16)
+	return txn((leases+1)*keys, func(i int) wire.Op {
+		op := put(fmt.Sprintf("a/%04x%02d", tag, i%keys), 0)
+		if i < leases*keys {
+			op.Lease = manyLeases[(first+i/keys)%len(manyLeases)]
+		}
+		return op
+	})
+})
 
 // fillJournal executes commands without changes, and then changes a key.
 func fillJournal(commands int) func(*rawConn) {
