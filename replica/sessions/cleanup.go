@@ -13,7 +13,7 @@ import (
 // few cheap puts can cause one that reads hundreds of keys on every replica, so the clean-ups of each user are paced.
 const (
 	// A list is cleaned up if it is half full, and contains at least detachedKeysMin keys that are no longer attached.
-	// Long keys count as several (bytesPerLoadUnit). In a full list, one such key is enough.
+	// Long keys count as several (bytesPerLoadUnit). In a full list, one detached key is enough.
 	cleanUpKeysMin  = wire.LeaseKeysMax / 2
 	detachedKeysMin = wire.LeaseKeysMax / 16
 
@@ -29,22 +29,23 @@ const (
 type cleanUps struct {
 	queue      share.Queue[leaseToCheck]
 	endedCount int                     // at least the number of leases in queue that have ended
-	pending    map[string][]inspection // by user
+	pending    map[string][]pendingInspection // by user
 }
 
+// leaseToCheck is a lease whose list may need a clean-up.
 type leaseToCheck struct {
 	user string
 	id   epaxos.SessionID
 }
 
-// inspection is a clean-up that this replica has proposed.
-type inspection struct {
+// pendingInspection is a clean-up that this replica has proposed and not executed.
+type pendingInspection struct {
 	id     epaxos.SessionID
 	lostAt time.Duration // when we stop waiting for it
 }
 
 // dropPending forgets the matching inspections of a user, and returns how many are left.
-func (c *cleanUps) dropPending(user string, matches func(inspection) bool) int {
+func (c *cleanUps) dropPending(user string, matches func(pendingInspection) bool) int {
 	left := slices.DeleteFunc(c.pending[user], matches)
 	if len(left) == 0 {
 		delete(c.pending, user)
@@ -56,7 +57,7 @@ func (c *cleanUps) dropPending(user string, matches func(inspection) bool) int {
 
 // noteExecuted records that an operation on a session, which we have proposed on behalf of its user, is executed.
 func (c *cleanUps) noteExecuted(user string, id epaxos.SessionID) {
-	c.dropPending(user, func(i inspection) bool { return i.id == id })
+	c.dropPending(user, func(i pendingInspection) bool { return i.id == id })
 }
 
 // dropEndedChecks is called at the end of a session. It keeps ended leases from piling up behind one that must wait.
@@ -99,7 +100,7 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 // or whose user is paused or has enough inspections pending, are left for later calls.
 func (t *Tracker) CleanUpLeases(now time.Duration, budget share.Budget, propose ProposeFunc) error {
 	c := &t.cleanUps
-	isLost := func(i inspection) bool { return i.lostAt <= now }
+	isLost := func(i pendingInspection) bool { return i.lostAt <= now }
 	mayBegin := func(l leaseToCheck) bool {
 		limit := inspectionsMax
 		if budget.Throttle != nil && !budget.Throttle.MayPause(l.user) {
@@ -128,7 +129,7 @@ func (t *Tracker) cleanUpLease(now time.Duration, l leaseToCheck, propose Propos
 	if timer == nil {
 		return lookupCost, nil
 	}
-	if slices.ContainsFunc(pending, func(i inspection) bool { return i.id == l.id }) {
+	if slices.ContainsFunc(pending, func(i pendingInspection) bool { return i.id == l.id }) {
 		timer.newlyAttachedCount = detachedKeysMin - 1 // the next put tries again
 		return lookupCost, nil
 	}
@@ -146,6 +147,6 @@ func (t *Tracker) cleanUpLease(now time.Duration, l leaseToCheck, propose Propos
 	if !propose(l.user, l.id, wire.SessionOp{Kind: wire.SessionInspect}) {
 		wait, timer.newlyAttachedCount = scanIntervalMin, detachedKeysMin-1 // the first put after that tries again
 	}
-	t.cleanUps.pending[l.user] = append(pending, inspection{l.id, now + wait})
+	t.cleanUps.pending[l.user] = append(pending, pendingInspection{l.id, now + wait})
 	return scanCost, nil
 }

@@ -121,7 +121,7 @@ func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
-	t.recordedBytes, t.cleanUps = map[string]int{}, cleanUps{pending: map[string][]inspection{}}
+	t.recordedBytes, t.cleanUps = map[string]int{}, cleanUps{pending: map[string][]pendingInspection{}}
 	var last *sessionTimer // the records of a session follow its key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
