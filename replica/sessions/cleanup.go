@@ -28,7 +28,7 @@ const (
 // cleanUps contains the clean-ups that this replica has yet to begin or to finish.
 type cleanUps struct {
 	queue      share.Queue[leaseToCheck]
-	endedCount int                     // at least the number of leases in queue that have ended
+	endedCount int                            // at least the number of leases in queue that have ended
 	pending    map[string][]pendingInspection // by user
 }
 
