@@ -97,7 +97,7 @@ func TestSmallLeaseDoesNotWaitForManyLargerOnes(t *testing.T) {
 	lock := sessionOf(c.lastProposal + 1)
 	c.proposeSessionOp(0, lock, wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: 1000})
 	c.execute(0, putWithLease("lock", lock))
-	c.runFor(1300 * time.Millisecond)
+	c.runFor(1500 * time.Millisecond)
 	require.NotZero(t, c.nodes[0].Status().Leases)
 	_, found, err := c.nodes[0].State().Session(lock)
 	require.NoError(t, err)
@@ -179,6 +179,7 @@ func TestLeaseWithFewDetachedKeysIsCleanedUp(t *testing.T) {
 func TestCleanUpOfLeasesIsPaced(t *testing.T) {
 	const leases = 40
 	c := newTestCluster(t, 1)
+	c.nodes[0].State().LimitCache(16 << 20) // so that each key is one unit of work
 	txn := wire.Op{Kind: wire.OpTxn}
 	for _, lease := range c.grantFullLeases(leases, time.Hour) {
 		txn.Else = append(txn.Else, putWithLease("unused", lease))

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/hooks"
@@ -128,8 +127,8 @@ func (c *Config) nodeSettings() replica.Config {
 	memory := c.memoryLimits()
 	return replica.Config{
 		WriteBackDelay: c.Timing.WriteBack, Trace: c.Trace, FormatMax: c.formatMax(), ComparePeriod: c.ComparePeriod,
-		Transfer: replica.TransferConfig{BytesPerSecond: c.TransferRate},
-		Expiry:   ttl.Config{MemoryBytes: memory.timerBytes}, CacheBytes: memory.cacheBytes,
+		Transfer:     replica.TransferConfig{BytesPerSecond: c.TransferRate},
+		Expiry:       ttl.Config{MemoryBytes: memory.timerBytes},
 		Watches:      replica.WatchConfig{JournalBytes: memory.journalBytes, PollsMax: c.Watches},
 		RetainBytes:  memory.retainBytes,
 		Snapshots:    snapshots.Config{VersionBytesMax: memory.versionBytes, HashKey: newSecretHash()},
@@ -199,7 +198,7 @@ func newSecretHash() func([]byte) uint64 {
 // Config.MemoryBytes with them, and handshakes can take a further quarter. The rest, and the quarter by which the
 // process may exceed the limit, are for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
-	cacheBytes, journalBytes, timerBytes int
+	journalBytes, timerBytes int
 	// clientBytes applies once each to short frames, open requests, unread responses and the states of long reads.
 	clientBytes                  int
 	commandBytes                 int // recent commands, see commandLifetime
@@ -227,7 +226,6 @@ func (c *Config) memoryLimits() memoryLimits {
 		versionBytes = share(math.MaxInt, 16)
 	}
 	return memoryLimits{
-		cacheBytes:   share(state.CacheBytesDefault, 16),
 		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
 		timerBytes:   share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
 		clientBytes:  max(share(clientBytesMax, 16), 2*PayloadBytesMax),

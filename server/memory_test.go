@@ -18,7 +18,7 @@ func TestHeapMatchesDocumentedSizes(t *testing.T) {
 	longtest.Only(t, "fills all caches")
 	const (
 		limit          = 128 << 20
-		cache, journal = limit / 16, limit / 16
+		cache, journal = 16 << 20, limit / 16
 		badger         = 24 << 20 // one table in memory, and the buffers for writing it to a file
 		rest           = 8 << 20
 		writers, puts  = 200, 300

@@ -46,8 +46,9 @@ type Write struct {
 	Delete bool
 }
 
-// CacheBytesDefault is the default size of the cache for saved keys.
-const CacheBytesDefault = 16 << 20
+// CacheBytesDefault is the default size of the cache for saved keys. It is small, because the garbage collector must
+// visit each entry. The store has a larger one.
+const CacheBytesDefault = 2 << 20
 
 // State is the applied state of a replica. It consists of the saved state and the writes that have not been saved yet.
 // In the store, the first byte of each key is its epaxos.Space, which separates the records of sessions from the keys

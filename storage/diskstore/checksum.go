@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
-	"hash/maphash"
 	"runtime"
 
 	badger "github.com/dgraph-io/badger/v4"
@@ -64,59 +63,28 @@ func summarizeStored(storedKey, stored []byte) (summary, error) {
 	return summarize(storedKey, value, isPointer), nil
 }
 
-// summaryCache holds the summaries of recently used keys of the current state. For each write, we must subtract the
-// summary of the old value from that of the state. The key has almost always been read or written shortly before, so
-// the cache saves a lookup in Badger. Each key has one possible slot.
-type summaryCache struct {
-	slotSeed, tagSeed maphash.Seed // random, so that clients cannot construct collisions
-	slots             []summarySlot
-}
-
-type summarySlot struct {
-	tag uint64 // identifies the key
-	summary
-}
-
-func newSummaryCache(slots int64) summaryCache {
-	return summaryCache{maphash.MakeSeed(), maphash.MakeSeed(), make([]summarySlot, slots)}
-}
-
-func (c *summaryCache) find(storedKey []byte) (slot *summarySlot, tag uint64) {
-	return &c.slots[maphash.Bytes(c.slotSeed, storedKey)%uint64(len(c.slots))], maphash.Bytes(c.tagSeed, storedKey)
-}
-
-// loadStored returns what Badger stores for a key of the state, and caches its summary.
-func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
-	var entry summary
-	if stored, found, err = s.readNewest(storedKey); found {
-		entry, err = summarizeStored(storedKey, stored)
+// summaryOf returns the summary of a key of the state.
+func (s *Store) summaryOf(storedKey []byte) (summary, error) {
+	stored, found, err := s.loadStored(storedKey)
+	if !found {
+		return summary{}, err
 	}
-	if err != nil {
-		return nil, false, err
-	}
-	slot, tag := s.summaries.find(storedKey)
-	*slot = summarySlot{tag, entry}
-	return stored, found, nil
+	return summarizeStored(storedKey, stored)
 }
 
-// updateSummaries returns the summary of a state after writes to distinct keys. It updates the cache, so the store must
-// either commit the writes or fail.
-func (s *Store) updateSummaries(total summary, generation byte, writes []storedWrite) (summary, error) {
+// summaryAfterWrites returns the summary of a state after writes to distinct keys.
+func (s *Store) summaryAfterWrites(total summary, generation byte, writes []storedWrite) (summary, error) {
 	var key []byte
 	for i := range writes {
 		w := &writes[i]
 		key = appendStateKey(key[:0], generation, w.Key)
-		slot, tag := s.summaries.find(key)
-		if slot.tag != tag {
-			if _, _, err := s.loadStored(key); err != nil {
-				return total, err
-			}
+		old, err := s.summaryOf(key)
+		if err != nil {
+			return total, err
 		}
-		var next summary
-		if !w.Delete {
-			next = summarize(key, w.Value, w.kind == kindPointer)
+		if total = total.minus(old); !w.Delete {
+			total = total.plus(summarize(key, w.Value, w.kind == kindPointer))
 		}
-		total, slot.summary = total.minus(slot.summary).plus(next), next
 	}
 	return total, nil
 }

@@ -30,7 +30,7 @@ func mustOpen(t *testing.T, o Options) *Store {
 // The checksum must not depend on the generation, on the place of a value, or on what the cache holds.
 func TestChecksumDependsOnlyOnTheState(t *testing.T) {
 	b, m := testStore(t, 0), memstore.New(memstore.Options{})
-	b.summaries = newSummaryCache(3)
+	b.cache = newKeyCache(0)
 	sizes := []int{0, 1, largeValueBytesMin - 1, largeValueBytesMin, len(zeros) + 1}
 	for round := range 10 {
 		var writes []storage.Write

@@ -191,6 +191,7 @@ func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
 	txn := b.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
 	require.NoError(t, errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)))
+	b.cache.clear()
 }
 
 func TestReadsDetectChangedValue(t *testing.T) {

@@ -70,7 +70,6 @@ func (s *Store) mergeStaged(number uint64) error {
 	if err != nil {
 		return err
 	}
-	clear(s.summaries.slots)
 	var writes []storage.Write
 	size := 0
 	reader := valueReader{log: s.values.log}

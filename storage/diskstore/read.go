@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -36,6 +37,17 @@ func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 	return value, true, nil
 }
 
+// loadStored returns what Badger stores for a key of the state. It is only valid until the next read or write.
+func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
+	if stored, cached := s.cache.get(storedKey); cached {
+		return stored, len(stored) > 0, nil
+	}
+	if stored, found, err = s.readNewest(storedKey); err == nil && found == (len(stored) > 0) { // else it is damaged
+		s.cache.put(storedKey, stored)
+	}
+	return stored, found, err
+}
+
 // Get implements storage.Store.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	value, _, found, err = s.getValuePrefix(key, storage.ValueBytesMax)
@@ -51,14 +63,14 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	if err := s.checkRunning(); err != nil {
 		return nil, 0, false, err
 	}
-	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), s.meta.generation, key)
-	stored, found, err := s.loadStored(storedKey)
+	s.keyBuffer = appendStateKey(s.keyBuffer[:0], s.meta.generation, key)
+	stored, found, err := s.loadStored(s.keyBuffer)
 	if err != nil || !found {
 		return nil, 0, false, err
 	}
 	reader := valueReader{log: s.values.log}
 	defer reader.close()
-	value, size, err = reader.valuePrefix(storedKey, stored, n)
+	value, size, err = reader.valuePrefix(s.keyBuffer, bytes.Clone(stored), n)
 	return value, size, err == nil, err
 }
 

@@ -135,12 +135,12 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 	}
 	if batch.Adopt {
 		c.generation, total = s.stagedState.record.generation, s.stagedState.total
-		clear(s.summaries.slots) // the cache may have entries of an earlier generation with the same number
+		s.cache.clear() // it may have entries of an earlier generation with the same number
 	}
 	if c.writes, err = s.saveValues(c.generation, lastWritePerKey(batch.Writes)); err != nil {
 		return c, err
 	}
-	total, err = s.updateSummaries(total, c.generation, c.writes)
+	total, err = s.summaryAfterWrites(total, c.generation, c.writes)
 	c.checksums.state, c.stateBytes, c.values.liveBytes = total.checksum, total.bytes, total.valueLogBytes
 	c.tableBytes = total.tableBytes
 	if batch.Hold == storage.HoldThis {
@@ -311,9 +311,11 @@ func (s *Store) commitSynced(txn *badger.Txn, version uint64) error {
 }
 
 // txnWriter fills a transaction. Keys, values and entries are stored in buffers that the next Save reuses. This is safe
-// because Badger doesn't need them after the commit.
+// because Badger doesn't need them after the commit. It also updates the cache, so the store must either commit the
+// transaction or fail.
 type txnWriter struct {
 	txn     *badger.Txn
+	cache   *keyCache
 	buffer  []byte
 	entries []badger.Entry
 }
@@ -327,7 +329,7 @@ func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
 	if cap(s.entries) < len(writes) {
 		s.entries = make([]badger.Entry, 0, len(writes))
 	}
-	return &txnWriter{txn: txn, buffer: s.buffer[:0], entries: s.entries[:0]}
+	return &txnWriter{txn: txn, cache: &s.cache, buffer: s.buffer[:0], entries: s.entries[:0]}
 }
 
 func (w *txnWriter) writeAll(generation byte, writes []storedWrite) error {
@@ -344,11 +346,13 @@ func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	w.buffer = appendStateKey(w.buffer, generation, write.Key)
 	keyEnd := len(w.buffer)
 	if write.Delete {
+		w.cache.put(w.buffer[start:], nil)
 		return w.txn.Delete(w.buffer[start:keyEnd:keyEnd])
 	}
 	w.buffer = append(append(w.buffer, 0, 0, 0, 0, write.kind), write.Value...)
 	end := len(w.buffer)
 	binary.BigEndian.PutUint32(w.buffer[keyEnd:], stateEntryCRC(w.buffer[start:keyEnd], w.buffer[keyEnd+4:]))
+	w.cache.put(w.buffer[start:keyEnd], w.buffer[keyEnd:])
 	w.entries = append(w.entries, badger.Entry{Key: w.buffer[start:keyEnd:keyEnd], Value: w.buffer[keyEnd:end:end]})
 	return w.txn.SetEntry(&w.entries[len(w.entries)-1])
 }

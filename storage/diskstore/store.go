@@ -50,7 +50,8 @@ type Store struct {
 	checksums       checksums // checksums of the newest group
 	stateBytes      uint64    // size of the keys and values of the newest state
 	stateTableBytes uint64    // its approximate space in Badger's tables
-	summaries       summaryCache
+	cache           keyCache
+	keyBuffer       []byte // reused by Get and Head
 
 	committedVersion atomic.Uint64 // the version of the newest durable transaction
 	firstGroup       atomic.Uint64 // copy of meta.firstGroup, for any goroutine
@@ -109,7 +110,7 @@ func Open(o Options) (*Store, error) {
 	s.freeBytes = func() (uint64, error) { return freeBytes(lock) }
 	s.compactionGuard = newCompactionGuard(o.Dir, s.badgerLogger)
 	s.flattener = flattener{log: s.badgerLogger, memTableBytes: o.MemTableBytes, quietPeriod: quietPeriodDefault}
-	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
+	s.cache = newKeyCache(o.MemTableBytes * 3 / 2)
 	if err := s.start(); err != nil {
 		err = fmt.Errorf("open %s: %w", o.Dir, err)
 		if s.db != nil {
