@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -21,9 +22,10 @@ const (
 	collectBytesPerStep = 256 << 10
 	collectPause        = time.Second // pause between two rounds
 	// Steps are collectStepInterval apart, because all replicas delete their keys on the event loop. To keep up with the
-	// clients, a round may take further steps for collectKeysPerDelete keys for each key that they delete meanwhile.
-	collectStepInterval  = 100 * time.Millisecond
-	collectKeysPerDelete = 4
+	// clients, a round may take further steps, up to earlyWeightFactor times the weight of the keys that they delete
+	// meanwhile (state.TombstoneWeight).
+	collectStepInterval = 100 * time.Millisecond
+	earlyWeightFactor   = 4
 )
 
 // tombstoneCollector is the progress of this replica in its current round through the tombstones.
@@ -32,7 +34,8 @@ type tombstoneCollector struct {
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
 	nextStepAt        time.Duration // earliest start of the next step, unless clients delete keys
-	earlySteps        uint64        // steps of this round that began before nextStepAt
+	earlyWeight       uint64        // weight of the steps of this round that began before nextStepAt
+	weightAtStart     uint64        // the weight of the state's deletes at the start of the last round
 	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloorCount   int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
@@ -62,19 +65,33 @@ func (n *Node) collectTombstones() error {
 		for _, id := range c.proposals {
 			n.core.Cancel(id)
 		}
-		c.proposals, c.earlySteps = c.proposals[:0], 0
+		c.proposals, c.earlyWeight, c.weightAtStart = c.proposals[:0], 0, n.state.TombstoneWeightWritten()
 	}
-	if !c.beginStep(n.now, n.state.TombstonesWritten()) {
-		return nil
-	}
-	return n.collectStep()
+	return n.collectStepIfDue()
 }
 
-func (n *Node) collectStep() error {
+// collectStepIfDue takes the next step of a round if its time has come, or if the clients have deleted enough for it.
+func (n *Node) collectStepIfDue() error {
+	c := &n.tombstoneCollector
+	isEarly := n.now < c.nextStepAt
+	if isEarly && c.earlyWeight+collectKeysPerStep > (n.state.TombstoneWeightWritten()-c.weightAtStart)*earlyWeightFactor {
+		return nil
+	}
+	weight, err := n.collectStep()
+	if isEarly {
+		c.earlyWeight += max(weight, collectKeysPerStep)
+	} else {
+		c.nextStepAt = n.now + collectStepInterval
+	}
+	return err
+}
+
+// collectStep examines the next tombstones, and returns their weight.
+func (n *Node) collectStep() (weight uint64, err error) {
 	c := &n.tombstoneCollector
 	floor, err := n.state.TombstoneFloor()
 	if err != nil {
-		return err
+		return 0, err
 	}
 	from, seen, size, covered := c.cursor, 0, 0, false
 	c.cursor = ""
@@ -84,7 +101,7 @@ func (n *Node) collectStep() error {
 			c.cursor = key
 			return false
 		}
-		if bytes.Compare(tombstone, floor) <= 0 {
+		if weight += state.TombstoneWeight(key); bytes.Compare(tombstone, floor) <= 0 {
 			covered = true
 		} else if c.aboveFloorCount++; bytes.Compare(tombstone, c.highestVersion) > 0 {
 			c.highestVersion = bytes.Clone(tombstone)
@@ -92,7 +109,7 @@ func (n *Node) collectStep() error {
 		return true
 	})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if rest != "" { // many of the tombstones that earlier rounds have deleted are not compacted yet
 		c.cursor = rest
@@ -109,20 +126,7 @@ func (n *Node) collectStep() error {
 			c.due, c.newFloor = true, c.highestVersion
 		}
 	}
-	return nil
-}
-
-// beginStep reports whether the next step of a round may begin. written is the state's count of deletes.
-func (c *tombstoneCollector) beginStep(now time.Duration, written uint64) bool {
-	switch {
-	case now >= c.nextStepAt:
-		c.nextStepAt = now + collectStepInterval
-	case (c.earlySteps+1)*collectKeysPerStep <= (written-c.tombstonesAtStart)*collectKeysPerDelete:
-		c.earlySteps++
-	default:
-		return false
-	}
-	return true
+	return weight, nil
 }
 
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.

@@ -144,6 +144,44 @@ func TestCollectionIsPaced(t *testing.T) {
 	}
 }
 
+// A user who deletes short keys must not make the replicas delete as many tombstones with long keys meanwhile.
+func TestShortKeysDoNotSpeedUpTheCollectionOfLongOnes(t *testing.T) {
+	const keys, keysPerStep = 1 << 10, 64
+	c := newTestCluster(t, 1)
+	c.configs[0].TombstonesMax = keys
+	c.crash(0)
+	c.runFor(time.Second)
+	putAndDelete := func(count int, key func() []byte) {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for range count {
+			k := key()
+			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: k}, wire.Op{Kind: wire.OpDelete, Key: k})
+		}
+		c.submit(0, txn, false)
+	}
+	next := 0
+	for next < keys {
+		putAndDelete(16, func() []byte { next++; return fmt.Appendf(nil, "%04000d", next) })
+	}
+	c.runFor(0)
+	steps, ticks := 0, 0
+	for left, deadline := 0, c.now+10*time.Second; steps < keys/keysPerStep; {
+		require.Less(t, c.now, deadline, "violation of progress: no collection")
+		for range 4 { // enough for a step with short keys
+			putAndDelete(64, func() []byte { return []byte("short") })
+		}
+		c.runFor(50 * time.Millisecond)
+		before := left
+		if left = c.countTombstones(0); left < before {
+			steps++
+		}
+		if steps > 0 {
+			ticks++
+		}
+	}
+	require.Greater(t, ticks, steps+2, "violation of boundedness: nearly each tick takes a step")
+}
+
 // Rule X13: the raise of the floor would wait for a large write that is not committed yet, and everybody else for the
 // raise. It is postponed until the write is executed, but only for a minute.
 func TestRaiseOfTheFloorIsPostponedForALargeWrite(t *testing.T) {

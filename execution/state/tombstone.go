@@ -72,6 +72,7 @@ func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 		s.write(epaxos.SpaceTombstones, key, tombstone, true)
 		s.noTombstones = false
 		s.tombstonesWritten++
+		s.tombstoneWeight += TombstoneWeight(key)
 	}
 	return nil
 }
@@ -90,6 +91,12 @@ func (s *State) removeTombstone(key string) error {
 
 // TombstonesWritten returns how many tombstones this State has written. Some of them may have been deleted since.
 func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }
+
+// TombstoneWeight returns the work of deleting a tombstone from the store. It is 1 for a short key.
+func TombstoneWeight(key string) uint64 { return 1 + uint64(len(key))/64 }
+
+// TombstoneWeightWritten returns the total weight of the tombstones that TombstonesWritten counts.
+func (s *State) TombstoneWeightWritten() uint64 { return s.tombstoneWeight }
 
 // TombstoneFloor returns the lowest tombstone that a request sees of any key without a value, or nil if there is no
 // floor.
