@@ -3,6 +3,7 @@ package diskstore
 import (
 	"bytes"
 	"errors"
+	"math"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
@@ -41,26 +42,11 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	if !s.mayCollectValues(eager) {
 		return nil
 	}
+	step := collectStep{bytesLeft: 2*written + collectBytesMin, last: v.lastCollected}
 	if eager || idle {
-		written = max(written, int(s.opts.MemTableBytes/2))
+		step.extraWorkLeft = int(s.opts.MemTableBytes / 2)
 	}
-	rewrites := map[byte][]storage.Write{} // live values, by generation
-	budget := int64(2*written + collectBytesMin)
-	next, _, err := v.log.Scrub(v.collectFrom, budget, func(at segment.Location, body []byte) error {
-		return eachValue(at, body, func(storedKey []byte, at segment.Location, value []byte) error {
-			generation := storedKey[1]
-			staged := &s.stagedState.record
-			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
-				return nil
-			}
-			p, found, err := s.pointerOf(storedKey)
-			if found && p.location == at {
-				moved := storage.Write{Key: bytes.Clone(storedKey[2:]), Value: bytes.Clone(value)}
-				rewrites[generation] = append(rewrites[generation], moved)
-			}
-			return err
-		})
-	})
+	next, rewrites, err := s.findLiveValues(&step)
 	if err != nil {
 		return translateLogError(err)
 	}
@@ -77,8 +63,56 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	if !next.SameSegment(v.collectFrom) { // only whole segments can be deleted
 		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number})
 	}
-	v.collectFrom = next
+	v.collectFrom, v.lastCollected = next, step.last
 	return nil
+}
+
+// collectStep is one step of collectValues. It continues while either of its budgets is left.
+type collectStep struct {
+	bytesLeft     int              // in the value log; this budget lets the collection keep up with the writes
+	extraWorkLeft int              // see collectWork
+	last          segment.Location // of the last value that was examined
+}
+
+// collectWork returns the time for collecting a value, as the number of bytes that could be copied instead. Each value
+// needs a lookup in Badger, and its key must then be written, flushed and compacted again.
+func collectWork(storedKey, value []byte) int {
+	const lookupWork, keyFactor = 2 << 10, 16
+	return lookupWork + keyFactor*len(storedKey) + len(value)
+}
+
+// findLiveValues reads on in the value log until the step or the segment ends. It returns the record with which the
+// next step begins, and the live values by generation.
+func (s *Store) findLiveValues(step *collectStep) (segment.ScrubCursor, map[byte][]storage.Write, error) {
+	live := map[byte][]storage.Write{}
+	visit := func(storedKey []byte, at segment.Location, value []byte) error {
+		switch {
+		case at.Segment == step.last.Segment && at.Offset <= step.last.Offset: // the last step ended within this record
+			return nil
+		case step.bytesLeft <= 0 && step.extraWorkLeft <= 0:
+			return errStop
+		}
+		step.last = at
+		step.bytesLeft -= len(storedKey) + len(value)
+		step.extraWorkLeft -= collectWork(storedKey, value)
+		generation, staged := storedKey[1], &s.stagedState.record
+		if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
+			return nil
+		}
+		p, found, err := s.pointerOf(storedKey)
+		if found && p.location == at {
+			moved := storage.Write{Key: bytes.Clone(storedKey[2:]), Value: bytes.Clone(value)}
+			live[generation] = append(live[generation], moved)
+		}
+		return err
+	}
+	next, _, err := s.values.log.Scrub(s.values.collectFrom, math.MaxInt64, func(at segment.Location, body []byte) error {
+		return eachValue(at, body, visit)
+	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
+	return next, live, err
 }
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.

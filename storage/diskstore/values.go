@@ -26,7 +26,8 @@ type valueLog struct {
 	log            *segment.Log
 	recordBytesMax int // a record does not grow beyond this size, unless a single value is larger
 
-	collectFrom       segment.ScrubCursor // where collectValues continues
+	collectFrom       segment.ScrubCursor // the record with which collectValues continues
+	lastCollected     segment.Location    // the values of that record up to this one are done
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 

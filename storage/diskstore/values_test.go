@@ -61,6 +61,45 @@ func TestValueLogStaysSmall(t *testing.T) {
 	}
 }
 
+// Moving a value writes its key again, which takes much longer than copying as many bytes of the value.
+func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
+	b := testStore(t, 0)
+	var keys [][]byte
+	for range 25 {
+		var batch storage.Batch
+		for range 20 {
+			key := fmt.Appendf(nil, "%04000d", len(keys))
+			batch.Writes = append(batch.Writes, storage.Write{Key: key, Value: make([]byte, 2048)})
+			keys = append(keys, appendStateKey(nil, b.meta.generation, key))
+		}
+		mustSave(t, b, batch)
+	}
+	var deletes storage.Batch
+	for i := range 250 {
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(i)}, Value: make([]byte, 120_000)}}})
+		deletes.Writes = append(deletes.Writes, storage.Write{Key: []byte{byte(i)}, Delete: true})
+	}
+	garbageEnd, _, err := b.pointerOf(appendStateKey(nil, b.meta.generation, []byte{249}))
+	require.NoError(t, err)
+	mustSave(t, b, deletes)
+	countMoved := func() (count int) {
+		for _, key := range keys {
+			p, _, err := b.pointerOf(key)
+			if require.NoError(t, err); p.location.Segment >= garbageEnd.location.Segment {
+				count++
+			}
+		}
+		return count
+	}
+	for step, moved := 0, countMoved(); moved < len(keys); step++ {
+		require.Less(t, step, len(keys), "violation of progress: values are left behind")
+		mustSave(t, b, storage.Batch{CollectEagerly: true})
+		before := moved
+		moved = countMoved()
+		require.LessOrEqual(t, moved-before, collectBytesMin/6000+1, "violation of boundedness: a step is too large")
+	}
+}
+
 // TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end
 // of the value log. While an earlier state is held or pinned, its values must remain.
 func TestCollectionRewritesLiveValues(t *testing.T) {
