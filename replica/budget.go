@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about turnTime. The
-// rest is left for the next turns (see Busy), so that the replica keeps responding to its peers. turnResultBytesMax
-// limits the size of the results of that call.
+// TurnWork limits the work of a single call to Execute, in units of State.Work. The call also ends after
+// turnTime, because State.Work is only an estimate. The rest is left for the next turns (see Busy), so that the replica
+// keeps responding to its peers. turnResultBytesMax limits the size of the results of that call.
 const (
 	TurnWork           = graph.TurnWork
 	turnTime           = 10 * time.Millisecond
@@ -19,9 +19,6 @@ const (
 )
 
 const (
-	// overrunFactor is how much longer than estimated the commands of a turn may take. It catches work that State.Work
-	// does not count, and is high enough for a busy machine.
-	overrunFactor = 4
 	// A save serves many commands, so they are charged for it with these estimates.
 	saveTimePerWrite = 10 * time.Microsecond
 	saveTimePerByte  = 10 * time.Nanosecond
@@ -61,7 +58,7 @@ func (n *Node) newBudget() turnBudget {
 	factor := max(n.workFactor, 1)
 	b := turnBudget{
 		state: n.state, workLimit: n.state.Work() + factor*n.config.TurnWork, bytesLeft: turnResultBytesMax,
-		stopwatch: n.config.Stopwatch, timeLeft: time.Duration(factor) * overrunFactor * turnTime,
+		stopwatch: n.config.Stopwatch, timeLeft: time.Duration(factor) * turnTime,
 	}
 	if b.stopwatch != nil {
 		b.lapAt = b.stopwatch()

@@ -36,7 +36,7 @@ func TestSlowCommandsEndTheTurn(t *testing.T) {
 	n := &Node{config: Config{TurnWork: TurnWork, Stopwatch: func() time.Duration { return now }}}
 	n.state = state.New(nil)
 	b := n.newBudget()
-	now = overrunFactor*turnTime - 1
+	now = turnTime - 1
 	b.lap()
 	require.False(t, b.exhausted())
 	now++
