@@ -498,7 +498,7 @@ func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
 	c.turnUntilAnswered(t, c.proposePuts("modest", "c", 1))
 	c.turnUntilAnswered(t, c.proposePuts("modest", "d", 4000)) // the estimate for its save makes it slow
 	c.nodes[0].NoteTurnTimes(time.Millisecond, 0)              // the short pause of this user must not end the other one
-	c.runFor(turn - 50*time.Millisecond)
+	c.runFor(2*turn - 50*time.Millisecond)
 	require.NotContains(t, c.answers, second, "violation of boundedness: the pause has ended early")
 	require.False(t, c.nodes[0].Busy() || c.nodes[0].Quiet(), "the pause must end with a tick")
 	c.runFor(50 * time.Millisecond)
@@ -537,7 +537,7 @@ func TestSlowInterruptedCommandPauses(t *testing.T) {
 		c.turn(0)
 	}
 	require.NotContains(t, c.answers, scan, "violation of boundedness: the next attempt did not wait")
-	c.runFor(turn)
+	c.runFor(2 * turn)
 	c.turnUntilAnswered(t, scan)
 }
 

@@ -30,8 +30,9 @@ func (l *largeCommands) beginTurn() {
 	l.admitted, l.isNext, l.slowUser, l.skipped = l.isNext, false, "", l.skipped[:0]
 }
 
-// pauseSlowUser begins a pause that is as long as the last turn, if that has executed a slow command. A request of
-// another user takes several turns at two replicas, and would otherwise wait for a large command in each of them.
+// pauseSlowUser begins a pause of twice the last turn, if that has executed a slow command. The save of its writes
+// takes about half of the pause. A request of another user takes several turns at two replicas, and would otherwise
+// wait for a large command in each of them.
 func (l *largeCommands) pauseSlowUser(now, turn time.Duration) {
 	if l.slowUser == "" {
 		return
@@ -39,7 +40,7 @@ func (l *largeCommands) pauseSlowUser(now, turn time.Duration) {
 	if now >= l.pausedUntil {
 		l.pauseEnds = map[string]time.Duration{}
 	}
-	end := now + min(turn, largePauseMax)
+	end := now + min(2*turn, largePauseMax)
 	l.pauseEnds[l.slowUser], l.pausedUntil = end, max(l.pausedUntil, end)
 }
 
