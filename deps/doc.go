@@ -25,8 +25,8 @@
 // all others, and runs of consecutive slots list all instances.
 //
 // With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key if there are no ranges. Otherwise,
-// Raise visits O(r/256) chunks once for each footprint, and the entries of one chunk for each access, however the
-// ranges overlap. For a range, it also visits O(k/256) chunks of keys. Above visits the entries of all these chunks
+// Raise visits O(r/128) chunks once for each footprint, and the entries of one chunk for each access, however the
+// ranges overlap. For a range, it also visits O(k/128) chunks of keys. Above visits the entries of all these chunks
 // that have instances above the floor, so it does not depend on the history below the floor.
 //
 // # Guarantees

@@ -11,6 +11,23 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// Each query for a range visits all chunks in it, so a few entries must not keep one each.
+func TestSmallChunksAreMerged(t *testing.T) {
+	const keys, step = 100 * chunkEntriesMax, chunkEntriesMax / 4
+	var entries []*entry
+	for i := range keys {
+		entries = append(entries, &entry{key: fmt.Sprintf("%06d", i)})
+	}
+	s := sortedEntries{columnCount: 1, pointsOnly: true}
+	s.build(entries)
+	for i, e := range entries {
+		if i%step != 0 {
+			s.remove(e)
+		}
+	}
+	require.LessOrEqual(t, len(s.chunks), 1+2*keys/step/chunkPairEntriesMin, "violation of boundedness: too many chunks")
+}
+
 // TestManyOverlappingRanges compares an index with several chunks of ranges with the oracle, while it is truncated.
 // Most ranges are short, so that the highest slot of a chunk is rarely the answer.
 func TestManyOverlappingRanges(t *testing.T) {

@@ -6,8 +6,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// chunkEntriesMax is the number of entries at which a chunk is split.
-const chunkEntriesMax = 512
+const (
+	chunkEntriesMax     = 512                 // a chunk is split at this number of entries
+	chunkPairEntriesMin = chunkEntriesMax / 2 // two neighbouring chunks with fewer entries are merged
+)
 
 // sortedEntries is a sorted list of entries, divided into chunks of neighbouring entries.
 type sortedEntries struct {
@@ -71,6 +73,20 @@ func (s *sortedEntries) remove(e *entry) {
 	}
 	if len(c.entries) == 0 {
 		s.chunks = slices.Delete(s.chunks, at, at+1)
+		return
+	}
+	s.mergeIfSmall(at)
+	s.mergeIfSmall(at - 1)
+}
+
+// mergeIfSmall merges a chunk with the next one, if both exist and are small. Otherwise, a few entries that stay in use
+// could each keep a chunk, which every query must visit.
+func (s *sortedEntries) mergeIfSmall(at int) {
+	if at < 0 || at+1 >= len(s.chunks) {
+		return
+	}
+	if left, right := s.chunks[at].entries, s.chunks[at+1].entries; len(left)+len(right) < chunkPairEntriesMin {
+		s.chunks = slices.Replace(s.chunks, at, at+2, s.newChunk(slices.Concat(left, right)))
 	}
 }
 
