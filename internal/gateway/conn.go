@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"strings"
 	"sync"
@@ -55,6 +56,7 @@ type conn struct {
 	mu               sync.Mutex
 	state            connState
 	openRequests     map[uint64]*request
+	openRequestsPeak int             // the largest size that this map has had
 	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
 	outbox           []outgoingFrame // frames not yet taken by the writer
 	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
@@ -379,6 +381,7 @@ func (r *request) done(answer Answer) {
 		c.detachRequest(r)
 		c.enqueueResponse(r.id, &answer)
 	}
+	c.shrinkOpenRequests()
 	g.openRequestCount.Add(-1) // after the response is queued, so that Drain does not return before that
 	c.mu.Unlock()
 	c.flush()
@@ -387,8 +390,18 @@ func (r *request) done(answer Answer) {
 // detachRequest removes a request from openRequests, so that a later answer of the proposer is not sent. mu must be
 // held.
 func (c *conn) detachRequest(r *request) {
+	c.openRequestsPeak = max(c.openRequestsPeak, len(c.openRequests))
 	delete(c.openRequests, r.id)
 	r.conn.Store(nil)
+}
+
+// shrinkOpenRequests replaces a map that is mostly empty, because it keeps its memory, which no share counts. mu must
+// be held.
+func (c *conn) shrinkOpenRequests() {
+	const peakMin = 512 // a smaller map fits into ConnBytes
+	if c.openRequestsPeak >= peakMin && len(c.openRequests) < c.openRequestsPeak/8 {
+		c.openRequests, c.openRequestsPeak = maps.Collect(maps.All(c.openRequests)), 0
+	}
 }
 
 func (c *conn) reply(id uint64, answer Answer) {
@@ -443,5 +456,6 @@ func (c *conn) expireRequests(now time.Time) bool {
 			c.earliestDeadline = r.deadline
 		}
 	}
+	c.shrinkOpenRequests()
 	return some
 }

@@ -73,19 +73,25 @@ func (x *pollIndex) removeAt(s string, p *poll) {
 		last := len(x.polls) - 1
 		x.polls[p.listIndex] = x.polls[last]
 		x.polls[p.listIndex].listIndex = p.listIndex
-		if x.polls = slices.Delete(x.polls, last, last+1); last == 0 {
-			x.polls = nil
-		}
+		x.polls = deleteAt(x.polls, last)
 		return
 	}
 	child := x.children[i]
 	switch child.removeAt(s, p); {
 	case len(child.polls) > 0:
 	case len(child.children) == 0:
-		x.branches, x.children = slices.Delete(x.branches, i, i+1), slices.Delete(x.children, i, i+1)
+		x.branches, x.children = deleteAt(x.branches, i), deleteAt(x.children, i)
 	case len(child.children) == 1:
 		x.children[i] = child.children[0]
 	}
+}
+
+// deleteAt removes an element, and releases the spare capacity if it has become most of the slice. No share counts it.
+func deleteAt[T any](s []T, i int) []T {
+	if s = slices.Delete(s, i, i+1); len(s) < cap(s)/4 {
+		return append([]T(nil), s...)
+	}
+	return s
 }
 
 // candidates returns the polls whose common prefix is a prefix of the key. The caller may remove the current poll.

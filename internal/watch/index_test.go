@@ -69,3 +69,19 @@ func TestIndexHasALimitedDepth(t *testing.T) {
 		}
 	}
 }
+
+func TestIndexReleasesSpareCapacity(t *testing.T) {
+	x, polls := new(pollIndex), make([]poll, 1000)
+	for i := range polls {
+		polls[i].From, polls[i].End = "a", "b"
+		x.add(&polls[i])
+	}
+	for i := range polls[1:] {
+		x.remove(&polls[i])
+	}
+	for node := x; node != nil; node = node.childFor("a") {
+		if cap(node.polls) > 8 {
+			t.Errorf("violation of boundedness: one poll keeps room for %d", cap(node.polls))
+		}
+	}
+}
