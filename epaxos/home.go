@@ -57,7 +57,8 @@ type homeSelector struct {
 	keys           map[string]*keyUsage
 	ranges         []*rangeUsage
 	totalUsage     *keyUsage         // the total usage of all these keys and ranges
-	keysMax        int               // limit for the number of keys
+	keysMax        int               // limit for keyCount
+	keyCount       int               // the sum of keyWeight over keys
 	roundTrips     [][]time.Duration // round-trip times, by column; 0 if unknown
 	fastQuorumSize int               // size of a fast quorum
 	localRanges    localRanges
@@ -109,15 +110,18 @@ func (h *homeSelector) observeCommand(now time.Duration, f Footprint, leader int
 		}
 		k := h.keys[a.Key]
 		if k == nil {
-			if !conflict || len(h.keys) >= h.keysMax {
+			if !conflict || h.keyCount >= h.keysMax {
 				continue
 			}
 			k = h.newUsage(now, a)
-			h.keys[a.Key] = k
+			h.keys[a.Key], h.keyCount = k, h.keyCount+keyWeight(a.Key)
 		}
 		h.countCommand(now, k, leader, senders, conflict)
 	}
 }
+
+// keyWeight lets a long key count as several, so that the limit also bounds the memory.
+func keyWeight(key string) int { return 1 + len(key)/256 }
 
 func (h *homeSelector) isEmpty() bool { return len(h.keys) == 0 && len(h.ranges) == 0 }
 
@@ -285,6 +289,7 @@ func (h *homeSelector) dropUncontended(now time.Duration) {
 	for name, k := range h.keys {
 		if k.decay(now); k.competingRequests() < contentionEndThreshold && k.conflicts < contentionEndThreshold {
 			delete(h.keys, name)
+			h.keyCount -= keyWeight(name)
 		}
 	}
 	h.ranges = slices.DeleteFunc(h.ranges, func(u *rangeUsage) bool {
