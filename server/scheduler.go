@@ -158,7 +158,7 @@ func (w *window) pauseAfter(began, ended time.Duration) {
 // full or the user is throttled, and a command also while the recent commands of its user fill their share of the
 // memory. Only the event loop uses it, except for the throttle.
 type scheduler struct {
-	costOf       func(*call) cost // the result may change while the call waits
+	costOf       func(*call) cost
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
 	busyTime     time.Duration // total duration of all turns, without their syncs
@@ -216,7 +216,10 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			c.class != classKeepAlive && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
-		if c.cost = s.costOf(c); c.cost.load() > windowMax && c.window.load > 0 {
+		if c.cost == (cost{}) || c.isSessionOp() { // only the size of a session can change while a call waits
+			c.cost = s.costOf(c)
+		}
+		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
 		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
@@ -311,6 +314,9 @@ func (s *Server) operationCount(payload []byte) int {
 	return 0
 }
 
+// isSessionOp reports whether a call is an operation on a session or a lease.
+func (c *call) isSessionOp() bool { return c.request.Number == 0 && !c.request.Session.IsZero() }
+
 // callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
 // inspects, and the records that it deletes.
 func (s *Server) callCost(c *call) cost {
@@ -323,7 +329,7 @@ func (s *Server) callCost(c *call) cost {
 		size.keyCount = instanceLoad
 	}
 	size.keyCount = max(size.keyCount, c.opCount-size.rangeCount)
-	if c.request.Number != 0 || c.request.Session.IsZero() {
+	if !c.isSessionOp() {
 		return size
 	}
 	if c.class == classCommand {

@@ -44,6 +44,22 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 	return started
 }
 
+// The cost of a large request takes time to compute, and the scheduler looks at a waiting call in every turn.
+func TestCostOfAWaitingCallIsComputedOnce(t *testing.T) {
+	count := 0
+	s := newSchedulerTest(t, 1<<30)
+	s.send(1, "user", classCommand, cost{keyCount: 1})
+	s.wantStarts(0, map[string]int{"user": 1})
+	s.costOf = func(*call) cost { count++; return cost{keyCount: 2 * windowMax} }
+	s.send(1, "user", classCommand, cost{})
+	for range 3 {
+		s.wantStarts(0, nil)
+	}
+	if count != 1 {
+		t.Errorf("violation of boundedness: the cost was computed %d times", count)
+	}
+}
+
 func TestEachUserHasAWindow(t *testing.T) {
 	for _, quarter := range []cost{{keyCount: windowInitial / 4}, {rangeCount: windowInitial / rangeLoad / 4}, {bytes: windowInitial * bytesPerLoadUnit / 4}} {
 		s := newSchedulerTest(t, 1<<30)
