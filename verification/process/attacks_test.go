@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -73,6 +74,10 @@ var attacks = []attack{
 	{"hot-key", func(c *rawConn) { mustDo(c, command(put("a/large", 255<<10))) }, []flood{hotKey, leasedKeys}},
 	{"rewrites", putSmallValues, []flood{rewrites}},
 	{"expiry", nil, []flood{expiringKeys, newSessions}},
+	{"long-expiry", nil, []flood{longExpiringKeys}},
+	{"failed-expiries", nil, []flood{{conns: 8, run: (*attacker).outrunExpiries}}},
+	{"long-tombstones", deleteManyLongKeys, []flood{repeatedDeletes}},
+	{"moved-values", leaveGarbageInValueLog, nil},
 	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
@@ -146,6 +151,13 @@ var (
 		return txn(128, func(int) wire.Op {
 			op := put(randomKey(16), 1)
 			op.Expiry.TTLMillis = uint64(4000 - time.Now().UnixMilli()%4000)
+			return op
+		})
+	})
+	longExpiringKeys = commands(4, func(*rawConn) wire.Op {
+		return txn(16, func(int) wire.Op {
+			op := put(randomLongKey(), 1)
+			op.Expiry.TTLMillis = uint64(9000 - time.Now().UnixMilli()%9000)
 			return op
 		})
 	})
@@ -836,4 +848,76 @@ func (a *attacker) pingBytewise(addr string) {
 		time.Sleep(time.Millisecond)
 		_, err = c.stream.Write(ping[i%len(ping):][:1])
 	}
+}
+
+// randomLongKey returns a key that cannot be compressed, and has no long prefix in common with others.
+func randomLongKey() string {
+	return randomKey(16) + string(randomValue()[rand.IntN(1<<16):][:wire.KeyMax-16])
+}
+
+// outrunExpiries renews leases that are always overdue, so that the service keeps proposing their ends in vain.
+func (a *attacker) outrunExpiries(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	defer c.close()
+	var renewals []wire.ClientRequest
+	for _, id := range openSessions(c, wire.SessionGrantLease, 32, 20*time.Millisecond) {
+		renewals = append(renewals, sessionOp(id, wire.SessionKeepAlive, 0))
+	}
+	c.send(slices.Repeat(renewals, 8)...)
+	for failures := 0; failures < 16 && c.send(renewals...) == nil; {
+		failures = 0
+		for range renewals {
+			if response, err := c.receive(); err != nil || response.Code != wire.CodeOK {
+				failures++
+			}
+		}
+		a.applied.Add(int64(len(renewals) - failures))
+	}
+}
+
+// writeInParallel sends the commands that op returns for 0 to count-1, and spreads them over the replicas.
+func writeInParallel(c *rawConn, count int, op func(i int) wire.Op) {
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for _, addr := range c.profile.Endpoints {
+		running.Go(func() {
+			c := orExit(dialRaw(c.profile, addr, attackerIP))
+			defer c.close()
+			for i := int(next.Add(1)); i <= count; i = int(next.Add(1)) {
+				mustDo(c, command(op(i-1)))
+			}
+		})
+	}
+	running.Wait()
+}
+
+// deleteManyLongKeys leaves enough tombstones for a collection, of which 16,000 have long keys.
+func deleteManyLongKeys(c *rawConn) {
+	writeInParallel(c, 1000, func(int) wire.Op {
+		op := txn(16, func(int) wire.Op { return put(randomLongKey(), 0) })
+		for _, p := range op.Then[:16] {
+			op.Then = append(op.Then, wire.Op{Kind: wire.OpDelete, Key: p.Key})
+		}
+		return op
+	})
+}
+
+// repeatedDeletes deletes one short key many times, in addition to enough others to start a collection.
+var repeatedDeletes = commands(1, func(*rawConn) wire.Op {
+	prefix := randomKey(16)
+	return txn(4000, func(i int) wire.Op {
+		op := put(fmt.Sprint(prefix, min(i/2, 400)), 0)
+		if i%2 == 1 {
+			op.Kind = wire.OpDelete
+		}
+		return op
+	})
+})
+
+// leaveGarbageInValueLog makes the replicas move values with long keys, which rewrites these keys in Badger.
+func leaveGarbageInValueLog(c *rawConn) {
+	const large = 256
+	writeInParallel(c, 1000, func(int) wire.Op { return txn(16, func(int) wire.Op { return put(randomLongKey(), 2048) }) })
+	writeInParallel(c, large, func(i int) wire.Op { return put(fmt.Sprint("a/v/", i), wire.ValueMax) })
+	mustDo(c, command(wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a/v/"), End: []byte("a/v0")}))
 }
