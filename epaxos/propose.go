@@ -290,7 +290,11 @@ func (g *commandGroup) combine() (*Command, []ProposalID) {
 // isCombinable reports whether a command can share an instance with other commands: it must access only one key besides
 // its session, or be a multi-read. A deferred request never shares an instance. A command is executed and saved as a
 // whole, so several large budgets in one command could be too much for one turn.
+// Neither does a control command, because the footprint decides who executes all requests of a command.
 func (c *Command) isCombinable() bool {
+	if c.Footprint.IsControl() {
+		return false
+	}
 	if c.Footprint.isMultiRead() {
 		return true
 	}

@@ -89,6 +89,14 @@ func TestUsersAreNotPackedTogether(t *testing.T) {
 	require.EqualValues(t, 2, c.replicas[0].HighestSlots()[0])
 }
 
+// The snapshot of a user without prefixes has a single access. The service would also execute a put that shares its
+// command, or the state machine would execute the snapshot (found by seed 32331171).
+func TestL9ControlCommandsAreNotPacked(t *testing.T) {
+	b, snapshot := newWindowFixture(t), epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceControl}}
+	b.proposeInOneTurn(snapshot, writeFootprint("k"))
+	require.Len(t, b.inFlight, 2, "violation of integrity: a put shares the command of a snapshot")
+}
+
 func TestL5MultiReadsOfOneKeyWakeWaitingReads(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.InFlightPerKey, limits.Gather = 1, 2
