@@ -31,11 +31,15 @@ func TestFailedCompactionLosesNothing(t *testing.T) {
 	last := b.LastGroup()
 	past, err := b.At(last)
 	must(t, err, b.Stage([]storage.Write{{Key: []byte("staged")}}, nil))
+	_, _, err = b.Get([]byte("cached"))
 	next := slices.Max((&scrubber{store: b}).tableIDs()) + 1
-	must(t, os.WriteFile(table.NewFilename(next, o.Dir), nil, 0o600), b.db.Flatten(1))
+	must(t, err, os.WriteFile(table.NewFilename(next, o.Dir), nil, 0o600), b.db.Flatten(1))
 
 	visit := func(_, _ []byte) error { return nil }
 	_, _, get := b.Get([]byte("large"))
+	if _, _, err := b.Get([]byte("cached")); err == nil {
+		t.Error("violation of durability: a cached key hides that a compaction has lost a table")
+	}
 	_, _, pastGet := past.Get([]byte("large"))
 	_, _, pointer := b.pointerOf([]byte("any"))
 	for name, err := range map[string]error{

@@ -40,7 +40,7 @@ func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 // loadStored returns what Badger stores for a key of the state. It is only valid until the next read or write.
 func (s *Store) loadStored(storedKey []byte) (stored []byte, found bool, err error) {
 	if stored, cached := s.cache.get(storedKey); cached {
-		return stored, len(stored) > 0, nil
+		return stored, len(stored) > 0, s.compactionGuard.err()
 	}
 	if stored, found, err = s.readNewest(storedKey); err == nil && found == (len(stored) > 0) { // else it is damaged
 		s.cache.put(storedKey, stored)
