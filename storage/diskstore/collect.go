@@ -3,7 +3,6 @@ package diskstore
 import (
 	"bytes"
 	"errors"
-	"math"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
@@ -42,11 +41,13 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	if !s.mayCollectValues(eager) {
 		return nil
 	}
-	step := collectStep{bytesLeft: 2*written + collectBytesMin, last: v.lastCollected}
-	if eager || idle {
+	step := collectStep{bytesLeft: 2*written + collectBytesMin}
+	if eager {
+		step.extraWorkLeft = int(s.opts.MemTableBytes)
+	} else if idle {
 		step.extraWorkLeft = int(s.opts.MemTableBytes / 2)
 	}
-	next, rewrites, err := s.findLiveValues(&step)
+	next, rewrites, err := s.findLiveValues(step)
 	if err != nil {
 		return translateLogError(err)
 	}
@@ -63,15 +64,14 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	if !next.SameSegment(v.collectFrom) { // only whole segments can be deleted
 		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number})
 	}
-	v.collectFrom, v.lastCollected = next, step.last
+	v.collectFrom = next
 	return nil
 }
 
 // collectStep is one step of collectValues. It continues while either of its budgets is left.
 type collectStep struct {
-	bytesLeft     int              // in the value log; this budget lets the collection keep up with the writes
-	extraWorkLeft int              // see collectWork
-	last          segment.Location // of the last value that was examined
+	bytesLeft     int // in the value log; this budget lets the collection keep up with the writes
+	extraWorkLeft int // see collectWork
 }
 
 // collectWork returns the time for collecting a value, as the number of bytes that could be copied instead. Each value
@@ -81,19 +81,12 @@ func collectWork(storedKey, value []byte) int {
 	return lookupWork + keyFactor*len(storedKey) + len(value)
 }
 
-// findLiveValues reads on in the value log until the step or the segment ends. It returns the record with which the
-// next step begins, and the live values by generation.
-func (s *Store) findLiveValues(step *collectStep) (segment.ScrubCursor, map[byte][]storage.Write, error) {
-	live := map[byte][]storage.Write{}
+// findLiveValues reads on in the value log until the step or the log ends. It returns the record with which the next
+// step begins, and the live values by generation.
+func (s *Store) findLiveValues(step collectStep) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
+	next, live = s.values.collectFrom, map[byte][]storage.Write{}
 	visit := func(storedKey []byte, at segment.Location, value []byte) error {
-		switch {
-		case at.Segment == step.last.Segment && at.Offset <= step.last.Offset: // the last step ended within this record
-			return nil
-		case step.bytesLeft <= 0 && step.extraWorkLeft <= 0:
-			return errStop
-		}
-		step.last = at
-		step.bytesLeft -= len(storedKey) + len(value)
+		step.bytesLeft -= entryHeaderBytes + len(storedKey) + len(value)
 		step.extraWorkLeft -= collectWork(storedKey, value)
 		generation, staged := storedKey[1], &s.stagedState.record
 		if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
@@ -106,11 +99,10 @@ func (s *Store) findLiveValues(step *collectStep) (segment.ScrubCursor, map[byte
 		}
 		return err
 	}
-	next, _, err := s.values.log.Scrub(s.values.collectFrom, math.MaxInt64, func(at segment.Location, body []byte) error {
-		return eachValue(at, body, visit)
-	})
-	if errors.Is(err, errStop) {
-		err = nil
+	for atEnd := false; err == nil && !atEnd && (step.bytesLeft > 0 || step.extraWorkLeft > 0); {
+		next, atEnd, err = s.values.log.Scrub(next, collectBytesMin/4, func(at segment.Location, body []byte) error {
+			return eachValue(at, body, visit)
+		})
 	}
 	return next, live, err
 }

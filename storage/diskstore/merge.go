@@ -81,7 +81,7 @@ func (s *Store) mergeStaged(number uint64) error {
 		}
 		w := storage.Write{Key: bytes.Clone(stagedKey[2:]), Value: bytes.Clone(value), Delete: stored[4] == kindDeletion}
 		writes, size = append(writes, w), size+w.Bytes()
-		if size >= s.values.recordBytesMax {
+		if size >= int(s.opts.MemTableBytes/2) {
 			err = s.commitWrites(version, s.meta.generation, writes)
 			writes, size = nil, 0
 		}

@@ -23,11 +23,9 @@ const largeValueBytesMin = storage.LargeValueBytesMin
 // by Badger, which just contains pointers to them. A record of the value log consists of several values and their
 // keys.
 type valueLog struct {
-	log            *segment.Log
-	recordBytesMax int // a record does not grow beyond this size, unless a single value is larger
+	log *segment.Log
 
-	collectFrom       segment.ScrubCursor // the record with which collectValues continues
-	lastCollected     segment.Location    // the values of that record up to this one are done
+	collectFrom       segment.ScrubCursor // where collectValues continues
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 
@@ -64,7 +62,6 @@ func valueOptions(o Options) segment.Options {
 // openValues opens the value log of a replica that has started before.
 func (s *Store) openValues() (err error) {
 	v := &s.values
-	v.recordBytesMax = int(s.opts.MemTableBytes / 2)
 	if v.log == nil { // otherwise it was created just now
 		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)
@@ -133,6 +130,9 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	return all, nil
 }
 
+// recordBytesMax limits a record of the value log, unless a single value is larger. collectValues takes whole records.
+const recordBytesMax = collectBytesMin
+
 // append saves as many values from the start of large as fit into one record, and replaces them with pointers. It
 // returns their number, which is at least 1 unless it fails.
 func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err error) {
@@ -141,7 +141,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 	pointers := make([]valuePointer, 0, len(large))
 	for size := 0; n < len(large); n++ {
 		w := large[n]
-		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > v.recordBytesMax && n > 0 {
+		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > recordBytesMax && n > 0 {
 			break
 		}
 		header = binary.BigEndian.AppendUint16(header, uint16(2+len(w.Key)))

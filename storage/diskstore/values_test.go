@@ -96,7 +96,7 @@ func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
 		mustSave(t, b, storage.Batch{CollectEagerly: true})
 		before := moved
 		moved = countMoved()
-		require.LessOrEqual(t, moved-before, collectBytesMin/6000+1, "violation of boundedness: a step is too large")
+		require.LessOrEqual(t, moved-before, 2*collectBytesMin/6000, "violation of boundedness: a step is too large")
 	}
 }
 
