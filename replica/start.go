@@ -26,7 +26,6 @@ func New(config Config) (*Node, error) {
 	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
 	n.sessions = sessions.NewTracker(config.Machine, config.SessionsMax, config.RecordedResultBytesMax)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
-	n.tombstoneCollector.due = true
 	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)
 	n.initWatches()
 	n.openState()
@@ -178,6 +177,7 @@ func (n *Node) openState() {
 	n.state.SetBudgets(n.config.Budgets)
 	n.state.SetHistory(n.members.HistoryID)
 	n.sessions.SetState(n.state)
+	n.tombstoneCollector = tombstoneCollector{due: true, proposals: n.tombstoneCollector.proposals} // counters restart
 	n.usersChanged = true
 	n.timers = ttl.NewTimers(n.config.Expiry, n.state, n.clock)
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
