@@ -76,9 +76,9 @@ type collectStep struct {
 
 // collectWork returns the time for collecting a value, as the number of bytes that could be copied instead. Each value
 // needs a lookup in Badger, and its key must then be written, flushed and compacted again.
-func collectWork(storedKey, value []byte) int {
+func collectWork(key, value []byte) int {
 	const lookupWork, keyFactor = 2 << 10, 16
-	return lookupWork + keyFactor*len(storedKey) + len(value)
+	return lookupWork + keyFactor*len(key) + len(value)
 }
 
 // findLiveValues reads on in the value log until the step or the log ends. It returns the record with which the next

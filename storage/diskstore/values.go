@@ -24,6 +24,9 @@ const largeValueBytesMin = storage.LargeValueBytesMin
 // keys.
 type valueLog struct {
 	log *segment.Log
+	// recordWorkMax limits the collectWork of a record with several values. collectValues takes whole records, but each
+	// record needs a sync, so they must not be small either.
+	recordWorkMax int
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
@@ -62,6 +65,7 @@ func valueOptions(o Options) segment.Options {
 // openValues opens the value log of a replica that has started before.
 func (s *Store) openValues() (err error) {
 	v := &s.values
+	v.recordWorkMax = int(s.opts.MemTableBytes / 2)
 	if v.log == nil { // otherwise it was created just now
 		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)
@@ -130,18 +134,15 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	return all, nil
 }
 
-// recordBytesMax limits a record of the value log, unless a single value is larger. collectValues takes whole records.
-const recordBytesMax = collectBytesMin
-
 // append saves as many values from the start of large as fit into one record, and replaces them with pointers. It
 // returns their number, which is at least 1 unless it fails.
 func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err error) {
 	header := make([]byte, recordHeaderBytes)
 	parts := [][]byte{nil} // the header, and the values
 	pointers := make([]valuePointer, 0, len(large))
-	for size := 0; n < len(large); n++ {
+	for work := 0; n < len(large); n++ {
 		w := large[n]
-		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > recordBytesMax && n > 0 {
+		if work += collectWork(w.Key, w.Value); work > v.recordWorkMax && n > 0 {
 			break
 		}
 		header = binary.BigEndian.AppendUint16(header, uint16(2+len(w.Key)))

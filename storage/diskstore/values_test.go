@@ -61,6 +61,18 @@ func TestValueLogStaysSmall(t *testing.T) {
 	}
 }
 
+// Each record takes a sync.
+func TestLargeValuesShareARecord(t *testing.T) {
+	b := testStore(t, 0)
+	var batch storage.Batch
+	for i := range 7 {
+		batch.Writes = append(batch.Writes, storage.Write{Key: []byte{byte(i)}, Value: make([]byte, b.opts.MemTableBytes/16)})
+	}
+	before := b.values.log.Last()
+	mustSave(t, b, batch)
+	require.Equal(t, before+1, b.values.log.Last())
+}
+
 // Moving a value writes its key again, which takes much longer than copying as many bytes of the value.
 func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
 	b := testStore(t, 0)
