@@ -27,6 +27,7 @@ var (
 	isolationFlag = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
 	attackFlag    = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
 	niceFlag      = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
+	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation, until a new epoch")
 )
 
 const (
@@ -53,7 +54,11 @@ func TestIsolation(t *testing.T) {
 }
 
 func measureAttack(t *testing.T, name string) {
-	c := startCluster(t, 3, "--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB"))
+	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB")}}
+	if *rttFlag > 0 {
+		o.Profile = cluster.UniformProfile(o.ReplicaCount, *rttFlag)
+	}
+	c := startClusterWith(t, o)
 	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v/"} {
 		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
 		require.NoError(t, err)

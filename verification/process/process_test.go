@@ -14,9 +14,16 @@ import (
 // startCluster runs a cluster without network emulation until the end of the test.
 func startCluster(tb testing.TB, replicas int, flags ...string) *cluster.Cluster {
 	tb.Helper()
+	return startClusterWith(tb, cluster.Options{ReplicaCount: replicas, Flags: flags})
+}
+
+// startClusterWith runs a cluster until the end of the test. It sets Binary and Dir of the options.
+func startClusterWith(tb testing.TB, o cluster.Options) *cluster.Cluster {
+	tb.Helper()
+	o.Binary, o.Dir = binary, tb.TempDir()
 	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
-	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: tb.TempDir(), ReplicaCount: replicas, Flags: flags})
+	c, err := cluster.New(ctx, o)
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		if err := c.Close(); err != nil {
