@@ -49,6 +49,9 @@ var attacks = []attack{
 	{"tombstones", nil, []flood{tombstones}},
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
+	{"medium-values", nil, []flood{mediumValues}},
+	{"small-values", nil, []flood{smallValuePuts}},
+	{"long-key-gets", nil, []flood{longKeyGets}},
 	{"many-keys", nil, []flood{manyKeys}},
 	{"bursts", openManyLeases, []flood{{conns: 1, run: (*attacker).sendBursts}}},
 	{"largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
@@ -132,6 +135,12 @@ var (
 	largeTxns = commands(2, func(*rawConn) wire.Op {
 		return txn(4, func(int) wire.Op { return put(randomKey(16), wire.ValueMax-1024) })
 	})
+	// These fill the links between replicas with short messages.
+	mediumValues   = commands(64, func(*rawConn) wire.Op { return put(randomKey(16), 30<<10) })
+	smallValuePuts = commands(1024, func(*rawConn) wire.Op { return put(randomKey(16), 800) })
+	longKeyGets    = flood{conns: 2, depth: 512, request: func(*rawConn) wire.ClientRequest {
+		return read(wire.Linearizable, get(randomKey(1000)))
+	}}
 	manyKeys = commands(4, func(*rawConn) wire.Op { // as many as a request may have
 		return txn(4000, func(int) wire.Op { return put(randomKey(16), 1) })
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
@@ -28,6 +29,8 @@ var (
 	attackFlag    = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
 	niceFlag      = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
 	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation, until a new epoch")
+	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
+	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 )
 
 const (
@@ -59,6 +62,9 @@ func measureAttack(t *testing.T, name string) {
 		o.Profile = cluster.UniformProfile(o.ReplicaCount, *rttFlag)
 	}
 	c := startClusterWith(t, o)
+	if c.Network != nil {
+		require.NoError(t, c.Network.SetLinks(wan.Link{Loss: *lossFlag, BitsPerSecond: *mbitsFlag * 1e6}))
+	}
 	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v/"} {
 		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
 		require.NoError(t, err)
