@@ -9,7 +9,7 @@ import (
 // wait until these have been executed, and then read the local state. This doesn't require a disk write or a ballot,
 // and does not conflict with other commands.
 
-// These limit one query. Queries share the queue of votes, which is small. A single read may exceed the limits.
+// These limit one query. The queue for queries is small. A single read may exceed the limits.
 const (
 	readAccessesMax = 512
 	readBytesMax    = 64 << 10
@@ -24,8 +24,9 @@ type ReadPoint struct {
 	Local     bool // whether this replica has found it without a query (rule B6)
 }
 
-// readBatch contains the reads of one turn that have the same local readers.
+// readBatch contains the reads of one turn that have the same user and the same local readers.
 type readBatch struct {
+	user        string
 	readers     columnSet
 	queryNumber uint64
 	reads       []ReadPoint // the reads of the batch, whose Deps are still unset
@@ -47,7 +48,7 @@ type readTracker struct {
 // Read determines when this replica can serve a linearizable read with this footprint. The result is returned in
 // Ready.Reads. It includes every command that was acknowledged to a client before the read arrived. The caller must
 // have read now from its clock after that, or a local reader could use grants that have ended (rule B6).
-func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
+func (r *Replica) Read(now time.Duration, id ProposalID, user string, footprint Footprint) {
 	r.advanceClock(now)
 	if deps := r.localReadPoint(footprint); deps != nil {
 		r.ready.Reads = append(r.ready.Reads, ReadPoint{Proposal: id, Footprint: footprint, Deps: deps, Local: true})
@@ -55,11 +56,12 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	}
 	readers, bytes := r.grants.ranges.capableReaders(footprint), footprint.Size()
 	at := slices.IndexFunc(r.reads.batches, func(q *readBatch) bool {
-		return q.readers == readers && len(q.footprint)+len(footprint) <= readAccessesMax && q.bytes+bytes <= readBytesMax
+		return q.user == user && q.readers == readers &&
+			len(q.footprint)+len(footprint) <= readAccessesMax && q.bytes+bytes <= readBytesMax
 	})
 	if at < 0 {
 		at = len(r.reads.batches)
-		r.reads.batches = append(r.reads.batches, &readBatch{readers: readers})
+		r.reads.batches = append(r.reads.batches, &readBatch{user: user, readers: readers})
 	}
 	q := r.reads.batches[at]
 	q.reads = append(q.reads, ReadPoint{Proposal: id, Footprint: footprint})
@@ -92,13 +94,19 @@ func (r *Replica) sendReadQueries() {
 	}
 	for _, q := range r.reads.batches {
 		r.reads.lastQueryNumber++
-		q.queryNumber, q.sentAt, q.votes = r.reads.lastQueryNumber, r.now, columnSet(0).with(r.column)
+		q.queryNumber, q.votes = r.reads.lastQueryNumber, columnSet(0).with(r.column)
 		q.depsUnion = r.Conflicts(q.footprint)
 		r.reads.open = append(r.reads.open, q)
-		r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
+		r.sendReadQuery(q)
 	}
 	r.reads.batches = nil
 	r.concludeReads()
+}
+
+// sendReadQuery sends a query to the voters that have not responded.
+func (r *Replica) sendReadQuery(q *readBatch) {
+	q.sentAt = r.now
+	r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint, User: q.user})
 }
 
 // Conflicts returns a vector that covers the interfering instances that this replica has seen, and all that it has
@@ -154,12 +162,11 @@ func (r *Replica) concludeReads() {
 	r.reads.open = open
 }
 
-// resendReadQueries sends queries again to the voters that have not responded.
+// resendReadQueries repeats the queries whose replies are overdue.
 func (r *Replica) resendReadQueries() {
 	for _, q := range r.reads.open {
 		if r.now-q.sentAt >= r.timing.Resend {
-			q.sentAt = r.now
-			r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.queryNumber, Footprint: q.footprint})
+			r.sendReadQuery(q)
 		}
 	}
 }

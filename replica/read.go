@@ -52,8 +52,8 @@ const turnReadBytesMax = 2 << 20
 // command.
 const readAttemptsMax = 3
 
-// queryBytesMax limits the keys of a read that sends a query. A larger one is a command, which waits in another queue
-// than the votes.
+// queryBytesMax limits the keys of a read that sends a query. A larger one is a command, because the queue for queries
+// is small.
 const queryBytesMax = 16 << 10
 
 // ErrTooManyReads means that too many reads are waiting.
@@ -167,7 +167,7 @@ func (n *Node) probeStaleness() {
 	}
 	n.reads.probingStaleness = true
 	r := Read{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
-	n.core.Read(n.now, r.Proposal, r.Footprint)
+	n.core.Read(n.now, r.Proposal, r.User, r.Footprint)
 	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, isStalenessProbe: true})
 }
 
@@ -415,9 +415,9 @@ func (n *Node) noteStart(r *pendingRead) {
 // again.
 func (n *Node) requestReadPoint(r *pendingRead) {
 	if r.denied {
-		n.core.Read(n.now, r.Proposal, epaxos.Footprint{{Mode: epaxos.Read}})
+		n.core.Read(n.now, r.Proposal, r.User, epaxos.Footprint{{Mode: epaxos.Read}})
 	} else {
-		n.core.Read(n.now, r.Proposal, r.Footprint)
+		n.core.Read(n.now, r.Proposal, r.User, r.Footprint)
 	}
 }
 

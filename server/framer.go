@@ -20,36 +20,39 @@ const (
 	encodeBufferBytesMax = 2 << 20
 )
 
-// classOf returns the class in which a message waits for its peer (decision 0045).
-func classOf(message epaxos.Message) transport.Class {
+// flowOf returns the flow in which a message waits for its peer (decision 0045, rule U16).
+func flowOf(message epaxos.Message) transport.Flow {
 	switch m := message.(type) {
 	case epaxos.StateChunk:
-		return transport.Bulk
+		return transport.Flow{Class: transport.Bulk}
+	case epaxos.ReadQuery:
+		return transport.Flow{Class: transport.Query, User: m.User}
 	case epaxos.Probe:
 		if m.Ordered {
-			return transport.Barrier
-		}
-	case epaxos.Commit:
-		if m.Value.Command != nil { // such a Commit is for a peer that catches up, and must not delay new commands
-			return transport.Large
+			return transport.Flow{Class: transport.Barrier}
 		}
 	}
-	switch command := epaxos.CommandOf(message); {
-	case command == nil:
-		return transport.Control
-	case command.Size() > smallCommandBytesMax:
-		return transport.Large
-	default:
-		return transport.Small
+	command := epaxos.CommandOf(message)
+	if command == nil {
+		return transport.Flow{Class: transport.Control}
 	}
+	flow := transport.Flow{Class: transport.Small}
+	if len(command.Requests) > 0 {
+		flow.User = command.Requests[0].Account()
+	}
+	// A Commit with a command is for a peer that catches up, and must not delay new commands.
+	if _, isCommit := message.(epaxos.Commit); isCommit || command.Size() > smallCommandBytesMax {
+		flow.Class = transport.Large
+	}
+	return flow
 }
 
 // frameSender is the part of transport.Host that a framer uses.
 type frameSender interface {
-	Send(to epaxos.ReplicaID, class transport.Class, body []byte, spans ...wire.Span) bool
+	Send(to epaxos.ReplicaID, flow transport.Flow, body []byte, spans ...wire.Span) bool
 }
 
-// framer encodes the messages of a turn into frames, each for one peer and class. It keeps the order within a class.
+// framer encodes the messages of a turn into frames, each for one peer and flow. It keeps the order within a flow.
 type framer struct {
 	sender       frameSender
 	buffer       []byte // the frame header, followed by the newest message
@@ -60,9 +63,9 @@ type framer struct {
 
 // sharedFrame collects short messages.
 type sharedFrame struct {
-	to    epaxos.ReplicaID
-	class transport.Class
-	body  []byte
+	to   epaxos.ReplicaID
+	flow transport.Flow
+	body []byte
 }
 
 // begin starts a turn.
@@ -71,8 +74,8 @@ func (f *framer) begin(sender frameSender, header wire.FrameHeader) {
 	f.headerBytes = len(f.buffer)
 }
 
-func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Message) {
-	if class == transport.Barrier { // a barrier only follows what the transport has, so send the rest first
+func (f *framer) add(to epaxos.ReplicaID, flow transport.Flow, m epaxos.Message) {
+	if flow.Class == transport.Barrier { // a barrier only follows what the transport has, so send the rest first
 		for i := range f.sharedFrames {
 			if f.sharedFrames[i].to == to {
 				f.send(&f.sharedFrames[i])
@@ -80,10 +83,10 @@ func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Messag
 		}
 	}
 	f.buffer, f.spans = wire.AppendMessageWithSpans(f.buffer[:f.headerBytes], f.spans[:0], m)
-	frame, message := f.sharedFrameFor(to, class), f.buffer[f.headerBytes:]
+	frame, message := f.sharedFrameFor(to, flow), f.buffer[f.headerBytes:]
 	if len(message) > sharedMessageBytesMax {
 		f.send(frame)
-		f.sender.Send(to, class, f.buffer, f.spans...)
+		f.sender.Send(to, flow, f.buffer, f.spans...)
 		return
 	}
 	if len(frame.body)+len(message) > sharedFrameBytesMax {
@@ -95,21 +98,21 @@ func (f *framer) add(to epaxos.ReplicaID, class transport.Class, m epaxos.Messag
 	frame.body = append(frame.body, message...)
 }
 
-func (f *framer) sharedFrameFor(to epaxos.ReplicaID, class transport.Class) *sharedFrame {
+func (f *framer) sharedFrameFor(to epaxos.ReplicaID, flow transport.Flow) *sharedFrame {
 	for i := range f.sharedFrames {
-		if frame := &f.sharedFrames[i]; frame.to == to && frame.class == class {
+		if frame := &f.sharedFrames[i]; frame.to == to && frame.flow == flow {
 			return frame
 		}
 	}
 	f.sharedFrames = slices.Grow(f.sharedFrames, 1)[:len(f.sharedFrames)+1]
 	frame := &f.sharedFrames[len(f.sharedFrames)-1]
-	frame.to, frame.class = to, class
+	frame.to, frame.flow = to, flow
 	return frame
 }
 
 func (f *framer) send(frame *sharedFrame) {
 	if len(frame.body) > 0 {
-		f.sender.Send(frame.to, frame.class, frame.body)
+		f.sender.Send(frame.to, frame.flow, frame.body)
 		frame.body = frame.body[:0]
 	}
 }

@@ -29,13 +29,33 @@ func TestClassesOfMessages(t *testing.T) {
 			epaxos.PreAccept{Command: large}, epaxos.Validate{Command: large}, epaxos.RecoverReply{Value: full(large)},
 			epaxos.Commit{Value: full(commandOfSize(1))},
 		},
+		transport.Query:   {epaxos.ReadQuery{}},
 		transport.Bulk:    {epaxos.StateChunk{}},
 		transport.Barrier: {epaxos.Probe{Ordered: true}, epaxos.Probe{Ordered: true, IsReply: true}},
 	} {
 		for _, m := range messages {
-			require.Equal(t, want, classOf(m), "%T", m)
+			require.Equal(t, want, flowOf(m).Class, "%T", m)
 		}
 	}
+}
+
+func TestUsersDoNotShareFrames(t *testing.T) {
+	var f framer
+	r := &frameRecorder{t: t}
+	f.begin(r, wire.FrameHeader{Group: 9})
+	for _, user := range []string{"a", "b", "a"} {
+		for _, m := range []epaxos.Message{
+			epaxos.ReadQuery{Epoch: 1, Number: 1, User: user},
+			epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: []epaxos.Request{{User: user}}}},
+		} {
+			f.add(2, flowOf(m), m)
+		}
+	}
+	f.flush()
+	require.Equal(t, []string{
+		describeFrame(2, transport.Query, 2), describeFrame(2, transport.Small, 2),
+		describeFrame(2, transport.Query, 1), describeFrame(2, transport.Small, 1),
+	}, r.frames)
 }
 
 // frameRecorder notes the peer, the class and the number of messages of each frame.
@@ -45,14 +65,14 @@ type frameRecorder struct {
 	spans  []string
 }
 
-func (r *frameRecorder) Send(to epaxos.ReplicaID, class transport.Class, body []byte, spans ...wire.Span) bool {
+func (r *frameRecorder) Send(to epaxos.ReplicaID, flow transport.Flow, body []byte, spans ...wire.Span) bool {
 	for _, span := range spans {
 		r.spans = append(r.spans, string(body[span.Start:span.End]))
 	}
 	header, messages, err := wire.DecodeFrame(body)
 	require.NoError(r.t, err)
 	require.EqualValues(r.t, 9, header.Group)
-	r.frames = append(r.frames, describeFrame(to, class, len(messages)))
+	r.frames = append(r.frames, describeFrame(to, flow.Class, len(messages)))
 	return true
 }
 
@@ -66,13 +86,13 @@ func TestFramesAreShortAndPrecedeBarriers(t *testing.T) {
 	for range 2 { // the second turn reuses the buffers
 		r := &frameRecorder{t: t}
 		f.begin(r, wire.FrameHeader{Group: 9})
-		f.add(3, transport.Control, epaxos.Probe{Epoch: 1})
+		f.add(3, transport.Flow{Class: transport.Control}, epaxos.Probe{Epoch: 1})
 		for range 6 {
-			f.add(2, transport.Small, forward(900))
+			f.add(2, transport.Flow{Class: transport.Small}, forward(900))
 		}
-		f.add(2, transport.Small, forward(sharedMessageBytesMax))
-		f.add(2, transport.Large, forward(10))
-		f.add(2, transport.Barrier, epaxos.Probe{Epoch: 1})
+		f.add(2, transport.Flow{Class: transport.Small}, forward(sharedMessageBytesMax))
+		f.add(2, transport.Flow{Class: transport.Large}, forward(10))
+		f.add(2, transport.Flow{Class: transport.Barrier}, epaxos.Probe{Epoch: 1})
 		f.flush()
 		require.Equal(t, []string{
 			describeFrame(2, transport.Small, 4), describeFrame(2, transport.Small, 2), describeFrame(2, transport.Small, 1),
@@ -88,7 +108,7 @@ func TestEachPayloadAndValueHasItsOwnSpan(t *testing.T) {
 	var f framer
 	r := &frameRecorder{t: t}
 	f.begin(r, wire.FrameHeader{Group: 9})
-	f.add(2, transport.Large, epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: requests}})
-	f.add(2, transport.Bulk, epaxos.StateChunk{Writes: writes})
+	f.add(2, transport.Flow{Class: transport.Large}, epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: requests}})
+	f.add(2, transport.Flow{Class: transport.Bulk}, epaxos.StateChunk{Writes: writes})
 	require.Equal(t, []string{a, b, b, a}, r.spans)
 }

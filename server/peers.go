@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// outbox encodes the messages of a turn into frames, each for one peer and class.
+// outbox encodes the messages of a turn into frames, each for one peer and flow.
 type outbox struct {
 	server *Server
 	host   *transport.Host // nil until the network is up
@@ -69,14 +69,14 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	}
 	o.framer.begin(o.host, wire.FrameHeader(o.server.node.LogPosition()))
 	for i := range messages {
-		o.framer.add(messages[i].To, classOf(messages[i].Message), messages[i].Message)
+		o.framer.add(messages[i].To, flowOf(messages[i].Message), messages[i].Message)
 	}
 	o.framer.flush()
 }
 
 // hasChunksFor reports whether the transport still has parts of a state for a peer.
 func (o *outbox) hasChunksFor(to epaxos.ReplicaID) bool {
-	return o.host != nil && o.host.QueuedBytes(to, transport.Bulk) > 0
+	return o.host != nil && o.host.QueuedBytes(to, transport.Flow{Class: transport.Bulk}) > 0
 }
 
 func (s *Server) hello(to epaxos.ReplicaID) []byte {

@@ -19,7 +19,7 @@ func BenchmarkPingPong(b *testing.B) {
 	two = cluster.startReplica(2, func(c *Config) {
 		c.Receive = func(from epaxos.ReplicaID, body []byte) {
 			<-ready
-			two.Send(from, Small, body)
+			two.Send(from, Flow{Class: Small}, body)
 		}
 	})
 	close(ready)
@@ -31,7 +31,7 @@ func BenchmarkPingPong(b *testing.B) {
 	body := make([]byte, 100)
 	b.ResetTimer()
 	for b.Loop() {
-		one.Send(2, Small, body)
+		one.Send(2, Flow{Class: Small}, body)
 		<-pong
 	}
 }
@@ -53,7 +53,7 @@ func BenchmarkFlood(b *testing.B) {
 	b.ResetTimer()
 	start := time.Now()
 	for sent := 0; sent < b.N; sent += messages {
-		for !one.Send(2, Small, body) {
+		for !one.Send(2, Flow{Class: Small}, body) {
 			time.Sleep(50 * time.Microsecond)
 		}
 	}

@@ -41,7 +41,7 @@ func benchmarkBesideBulk(b *testing.B, window int64) {
 				return
 			}
 			<-ready
-			two.Send(from, Small, body)
+			two.Send(from, Flow{Class: Small}, body)
 		}
 	})
 	close(ready)
@@ -59,7 +59,7 @@ func benchmarkBesideBulk(b *testing.B, window int64) {
 	b.ResetTimer()
 	for b.Loop() {
 		start := time.Now()
-		one.Send(2, Small, body)
+		one.Send(2, Flow{Class: Small}, body)
 		<-pong
 		times = append(times, time.Since(start))
 	}
@@ -83,7 +83,7 @@ func sendChunks(one *Host, arrived *atomic.Int64, window int64, done <-chan stru
 			return
 		default:
 		}
-		if sent-arrived.Load() < window && one.Send(2, Bulk, chunk) {
+		if sent-arrived.Load() < window && one.Send(2, Flow{Class: Bulk}, chunk) {
 			sent++
 		} else {
 			time.Sleep(100 * time.Microsecond)

@@ -49,7 +49,7 @@ func TestCompressedBodiesArrive(t *testing.T) {
 	total := 0
 	for _, size := range []int{wire.SpanBytesMin, 5000, 100_000, 1 << 20} {
 		body, spans := withSpans(jsonBytes(size), randomBytes(2000), make([]byte, size), jsonBytes(10))
-		require.True(t, one.Send(2, Large, body, spans...))
+		require.True(t, one.Send(2, Flow{Class: Large}, body, spans...))
 		require.True(t, string(body) == awaitValue(t, two.received, "body").body, "spans of %d bytes", size)
 		total += len(body)
 	}

@@ -24,7 +24,7 @@
 //
 // # The queue
 //
-// Each peer has one queue, in which the Class of a body determines when it leaves (queue.go). Whenever a lane can
+// Each peer has one queue, in which the Flow of a body determines when it leaves (queue.go). Whenever a lane can
 // write, it takes as much as it can send in a few milliseconds. A longer body is split into pieces, which travel on all
 // lanes and are joined by the receiver (reassembly.go). Thus a vote waits for at most one piece.
 //
@@ -55,7 +55,7 @@
 //   - Before a replica answers the hello of a new lane group, the previous group of that peer has delivered its last
 //     body (rule S8).
 //   - Send never blocks. Each class has a limit, which is much lower while the peer is not connected. Beyond that, new
-//     bodies are dropped and counted. An empty queue holds no memory.
+//     bodies are dropped and counted. An empty queue holds no bodies.
 //   - If Receive blocks, it only delays one peer, by QUIC flow control.
 //   - Before a caller is authenticated, it can only use up a limited number of handshakes (admission.go). A member
 //     can only open a limited number of connections. Every length is checked before memory is allocated.

@@ -158,20 +158,20 @@ func dialConfig() *quic.Config {
 	}
 }
 
-// Send queues a copy of body for a member and never blocks. It returns false if the body was dropped, because the class
+// Send queues a copy of body for a member and never blocks. It returns false if the body was dropped, because the flow
 // has no room, the body is longer than Config.FrameBytesMax or BarrierBytesMax, or the recipient is not another member.
 //
 // The spans, in ascending order, are the parts of body that may be compressed, each separately.
-func (h *Host) Send(to epaxos.ReplicaID, class Class, body []byte, spans ...wire.Span) bool {
+func (h *Host) Send(to epaxos.ReplicaID, flow Flow, body []byte, spans ...wire.Span) bool {
 	p, found := h.peerTable.Load().peers[to]
-	return found && p.send(class, body, spans...)
+	return found && p.send(flow, body, spans...)
 }
 
-// QueuedBytes returns the bytes of a class that no lane to a peer has taken yet, with about 100 more for each body. It
-// takes no lock.
-func (h *Host) QueuedBytes(to epaxos.ReplicaID, class Class) int {
+// QueuedBytes returns the size of the bodies of a flow that have not left completely, with about 100 bytes more for
+// each.
+func (h *Host) QueuedBytes(to epaxos.ReplicaID, flow Flow) int {
 	if p, found := h.peerTable.Load().peers[to]; found {
-		return int(p.queue.bytes(class))
+		return int(p.queue.flowBytes(flow))
 	}
 	return 0
 }

@@ -27,7 +27,7 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 	for range 2 {
 		awaitValue(t, one.peerUps, "peer")
 	}
-	if !one.Send(2, Small, []byte("to two")) || !one.Send(3, Small, []byte("to three")) {
+	if !one.Send(2, Flow{Class: Small}, []byte("to two")) || !one.Send(3, Flow{Class: Small}, []byte("to three")) {
 		t.Fatal("Send dropped a body that fits")
 	}
 	if got := awaitValue(t, two.received, "body"); got != (message{1, "to two"}) {
@@ -36,7 +36,7 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 	if got := awaitValue(t, three.received, "body"); got != (message{1, "to three"}) {
 		t.Fatalf("replica 3 received %+v", got)
 	}
-	if one.Send(1, Small, nil) || one.Send(4, Small, nil) {
+	if one.Send(1, Flow{Class: Small}, nil) || one.Send(4, Flow{Class: Small}, nil) {
 		t.Error("sent to itself, or to a stranger")
 	}
 }
@@ -62,13 +62,13 @@ func TestBodiesOfAllSizesArrive(t *testing.T) {
 	for _, class := range []Class{Control, Small, Large, Bulk} {
 		for _, size := range []int{0, 1, pieceBytesMin * 3 / 2, pieceBytesMin*3/2 + 1, pieceBytesMax * 3 / 2, 3 << 20} {
 			body := randomBytes(size)
-			require.True(t, one.Send(2, class, body))
+			require.True(t, one.Send(2, Flow{Class: class}, body))
 			if got := awaitValue(t, two.received, "body").body; got != string(body) {
 				t.Fatalf("class %d: sent %d bytes, and received %d others", class, size, len(got))
 			}
 		}
 	}
-	if one.Send(2, Bulk, make([]byte, DefaultFrameBytesMax+1)) || one.Send(2, Barrier, make([]byte, BarrierBytesMax+1)) {
+	if one.Send(2, Flow{Class: Bulk}, make([]byte, DefaultFrameBytesMax+1)) || one.Send(2, Flow{Class: Barrier}, make([]byte, BarrierBytesMax+1)) {
 		t.Error("took what can never be sent")
 	}
 	if s := one.status(t, 2); s.FramesSent != 24 || s.FramesDropped != 2 || s.QueueBytes != 0 {
@@ -98,7 +98,7 @@ func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 		t.Errorf("down because: %v", reason)
 	}
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, Small, []byte("welcome back"))
+	one.Send(2, Flow{Class: Small}, []byte("welcome back"))
 	if got := awaitValue(t, two.received, "body"); got.body != "welcome back" {
 		t.Errorf("received %+v", got)
 	}
@@ -109,7 +109,7 @@ func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	cluster := newTestCluster(t, 2)
 	one := cluster.startReplica(1, nil)
 	sent := 0
-	for one.Send(2, Small, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
+	for one.Send(2, Flow{Class: Small}, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
 		sent++
 	}
 	if want := queueBytes / (bodyBytes + entryOverheadBytes); sent != want {
@@ -122,7 +122,7 @@ func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	for range sent {
 		awaitValue(t, two.received, "body")
 	}
-	if !one.Send(2, Small, []byte("room again")) {
+	if !one.Send(2, Flow{Class: Small}, []byte("room again")) {
 		t.Error("a drained queue is still full")
 	}
 }
@@ -144,14 +144,14 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 	// The queue, the buffers of both sides and QUIC's windows fill up. They are full when Send keeps returning false.
 	sent, refused := 0, 0
 	for refused < 200 {
-		if one.Send(2, Small, make([]byte, 16<<10)) {
+		if one.Send(2, Flow{Class: Small}, make([]byte, 16<<10)) {
 			sent, refused = sent+1, 0
 		} else {
 			refused++
 			time.Sleep(time.Millisecond)
 		}
 	}
-	one.Send(3, Small, []byte("unhindered"))
+	one.Send(3, Flow{Class: Small}, []byte("unhindered"))
 	if got := awaitValue(t, three.received, "body"); got.body != "unhindered" {
 		t.Errorf("received %+v", got)
 	}
@@ -256,7 +256,7 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	})
 	awaitNoHandshakes(t, one)
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(3, Small, []byte("business as usual"))
+	one.Send(3, Flow{Class: Small}, []byte("business as usual"))
 	if got := awaitValue(t, three.received, "body"); got.body != "business as usual" {
 		t.Errorf("received %+v", got)
 	}
@@ -298,7 +298,7 @@ func TestReplicasConnectAcrossAnEmulatedNetwork(t *testing.T) {
 	}
 	one, two := cluster.startReplica(1, at(1)), cluster.startReplica(2, at(2))
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, Small, []byte("from afar"))
+	one.Send(2, Flow{Class: Small}, []byte("from afar"))
 	if got := awaitValue(t, two.received, "body"); got.body != "from afar" {
 		t.Errorf("received %+v", got)
 	}

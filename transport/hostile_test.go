@@ -125,7 +125,7 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 	}
 	three := cluster.startReplica(3, nil)
 	awaitValue(t, one.peerUps, "other peer")
-	one.Send(3, Small, []byte("still here"))
+	one.Send(3, Flow{Class: Small}, []byte("still here"))
 	if got := awaitValue(t, three.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
 	}
@@ -154,7 +154,7 @@ func TestGarbageIsIgnored(t *testing.T) {
 	}
 	two := cluster.startReplica(2, nil)
 	awaitValue(t, one.peerUps, "peer")
-	one.Send(2, Small, []byte("still here"))
+	one.Send(2, Flow{Class: Small}, []byte("still here"))
 	if got := awaitValue(t, two.received, "body"); got.body != "still here" {
 		t.Errorf("received %+v", got)
 	}

@@ -50,7 +50,7 @@ func (f *flow) send(class Class, bytes int) {
 	body := make([]byte, bytes)
 	binary.BigEndian.PutUint32(body, uint32(len(f.sent)))
 	f.sent = append(f.sent, sentBody{class: class, at: time.Now()})
-	require.True(f.t, f.one.Send(2, class, body))
+	require.True(f.t, f.one.Send(2, Flow{Class: class}, body))
 }
 
 func (f *flow) receive(_ epaxos.ReplicaID, body []byte) {
@@ -75,7 +75,7 @@ func (f *flow) saturate(class Class, duration time.Duration) int {
 	f.arrivedBytes, f.delays = 0, [classCount][]time.Duration{}
 	f.mu.Unlock()
 	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		for f.one.QueuedBytes(2, class) < 512<<10 {
+		for f.one.QueuedBytes(2, Flow{Class: class}) < 512<<10 {
 			f.send(class, 100_000)
 		}
 		f.send(Control, 50)

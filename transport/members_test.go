@@ -103,7 +103,7 @@ func TestSetMembers(t *testing.T) {
 		if s := two.status(t, 1); s.Up || !strings.Contains(s.LastError, "replica 2 was removed in epoch 5") {
 			t.Errorf("at the former member: %+v", s)
 		}
-		if one.Send(2, Small, nil) || one.Send(2, Bulk, nil) || !one.Send(3, Small, nil) || !one.Suspected(2) {
+		if one.Send(2, Flow{Class: Small}, nil) || one.Send(2, Flow{Class: Bulk}, nil) || !one.Send(3, Flow{Class: Small}, nil) || !one.Suspected(2) {
 			t.Error("sends follow the old membership")
 		}
 		if s := one.status(t, 4); !s.Up || s.Connects != 1 {
@@ -165,7 +165,7 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 		one := cluster.startFake(network, 1, withMembers(cluster.membersOfEpoch(1, 1, 2, 3), nil)) // the others are not running
 		body := make([]byte, 1000)
 		for range 100 {
-			if !one.Send(2, Small, body) || !one.Send(3, Small, body) || !one.Send(2, Bulk, body) {
+			if !one.Send(2, Flow{Class: Small}, body) || !one.Send(3, Flow{Class: Small}, body) || !one.Send(2, Flow{Class: Bulk}, body) {
 				t.Fatal("no room")
 			}
 		}
@@ -174,7 +174,7 @@ func TestAQueueEndsWithItsMember(t *testing.T) {
 		if used := leaving.status().QueueBytes; used != 0 {
 			t.Errorf("%d bytes wait for a former member", used)
 		}
-		if leaving.send(Small, body) || leaving.send(Bulk, body) {
+		if leaving.send(Flow{Class: Small}, body) || leaving.send(Flow{Class: Bulk}, body) {
 			t.Error("frames can still be queued for a removed member")
 		}
 		<-leaving.ended
@@ -206,7 +206,7 @@ func TestMemberChangesItsAddress(t *testing.T) {
 		two = cluster.startFake(network, 2, withMembers(moved, nil))
 		<-one.peerUps
 		<-two.peerUps
-		one.Send(2, Small, []byte("welcome"))
+		one.Send(2, Flow{Class: Small}, []byte("welcome"))
 		if got := <-two.received; got.body != "welcome" {
 			t.Errorf("received %+v", got)
 		}
@@ -306,9 +306,9 @@ func TestTwoMembersWithOneNameAndAddress(t *testing.T) {
 		all := cluster.identities.Members
 		all[2].Name, all[2].Addr, cluster.identities.Replicas[2] = all[1].Name, all[1].Addr, cluster.identities.Replicas[1]
 		one, three := cluster.startFake(network, 1, nil), cluster.startFake(network, 3, nil)
-		one.Send(2, Small, []byte("for the old one"))
-		one.Send(3, Small, []byte("for the new one"))
-		three.Send(1, Small, []byte("from the new one"))
+		one.Send(2, Flow{Class: Small}, []byte("for the old one"))
+		one.Send(3, Flow{Class: Small}, []byte("for the new one"))
+		three.Send(1, Flow{Class: Small}, []byte("from the new one"))
 		time.Sleep(10 * time.Second)
 		require.Equal(t, message{1, "for the new one"}, <-three.received)
 		require.Equal(t, message{3, "from the new one"}, <-one.received)
@@ -419,8 +419,8 @@ func TestConcurrentMembershipChanges(t *testing.T) {
 		}
 		loop(5*time.Millisecond, func(i int) {
 			to := all[i%len(all)]
-			one.Send(to, Small, []byte("body"))
-			one.Send(to, Bulk, []byte("bulk"))
+			one.Send(to, Flow{Class: Small}, []byte("body"))
+			one.Send(to, Flow{Class: Bulk}, []byte("bulk"))
 			one.Suspected(to)
 			one.RTT(to)
 			one.Peers()

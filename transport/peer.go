@@ -90,8 +90,8 @@ func (p *peer) reportNotMember(err error) (why *PeerError, found bool) {
 	return why, found
 }
 
-func (p *peer) send(class Class, body []byte, spans ...wire.Span) bool {
-	if len(body) > p.host.config.FrameBytesMax || !p.queue.push(class, body, spans...) {
+func (p *peer) send(flow Flow, body []byte, spans ...wire.Span) bool {
+	if len(body) > p.host.config.FrameBytesMax || !p.queue.push(flow, body, spans...) {
 		p.counters.framesDropped.Add(1)
 		return false
 	}
@@ -211,7 +211,7 @@ type PeerStatus struct {
 	PacketsSent uint64
 	PacketsLost uint64
 
-	QueueBytes     int64  // the sum of Host.QueuedBytes for all classes
+	QueueBytes     int64  // the sum of Host.QueuedBytes for all flows
 	FramesDropped  uint64 // bodies that Send has refused, or that were queued when the last lane ended
 	FramesSent     uint64 // bodies accepted by Send
 	BytesSent      uint64 // bytes passed to QUIC, after compression

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,15 +10,25 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Class determines when a body leaves the queue of a peer, and which limit it counts against. The bodies of one class
-// leave in order, but may arrive in any order.
+// Flow names bodies for one peer that leave in order. They may arrive in any order.
+//
+// The flows of the classes Query, Small and Large take turns, and get the same number of bytes. However much one flow
+// has queued, the others of its class may use a quarter of its limit together.
+type Flow struct {
+	Class Class
+	User  string // who has caused the bodies; it must be empty for Control, Bulk and Barrier
+}
+
+// Class determines when a body leaves the queue of a peer, and which limit it counts against.
 type Class uint8
 
 const (
-	// Control goes first. It is for short messages, such as votes.
+	// Control goes first. It is for short messages, such as votes. A user must not be able to fill a link with them.
 	Control Class = iota
-	// Small takes turns with Large, so that both get the same number of bytes. They share Config.QueueBytes, but each of
-	// them may always use a quarter of it, even if the other one has filled the queue.
+	// Query is for the queries of reads.
+	Query
+	// Small is for short commands. It shares Config.QueueBytes with Large, but each of them may always use a quarter of
+	// it, even if the other one has filled the queue.
 	Small
 	// Large is for long messages, and for those that are not urgent.
 	Large
@@ -30,10 +41,13 @@ const (
 	classCount
 )
 
+func (c Class) takesTurns() bool { return c == Query || c == Small || c == Large }
+
 const (
 	// These are the limits of the classes that Config.QueueBytes does not apply to. A class accepts bodies until it has
 	// reached its limit, so it can exceed it by one body.
 	controlQueueBytesMax = 1 << 20
+	queryQueueBytes      = 1 << 20
 	barrierQueueBytes    = 64 << 10
 	bulkQueueBytes       = 12 << 20
 	// disconnectedQueueBytesMax is the limit of each class while the peer is not connected. It is never exceeded. It is
@@ -52,15 +66,21 @@ type entry struct {
 	next       *entry
 	body       []byte
 	spans      []wire.Span
-	number     uint64 // position among the entries of all classes
+	number     uint64 // position among the entries of all flows
 	takenBytes int
 	splitID    uint64 // identifies its pieces; 0 until the first one is taken
 }
 
-// fifo contains the entries of one class.
+// bytes returns what an entry counts until its last piece is taken. This also limits the incomplete bodies at the
+// receiver.
+func (e *entry) bytes() int64 { return int64(len(e.body) + entryOverheadBytes) }
+
+// fifo contains the entries of one flow.
 type fifo struct {
+	Flow
 	head, tail *entry
-	bytes      atomic.Int64 // bytes not taken yet, plus entryOverheadBytes for each entry; only changed under queue.mu
+	bytes      int64
+	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
 
 // laneCounts contains a number of data frames for each lane, counted from the start of their lane group.
@@ -80,15 +100,16 @@ type queue struct {
 	commandBytesMax int64         // Config.QueueBytes
 	ready           chan struct{} // holds a token if there may be entries
 
+	classBytes [classCount]atomic.Int64 // only changed under mu
+
 	mu         sync.Mutex
-	classes    [classCount]fifo
+	flows      []fifo // the flows with entries, in the order of their turns
 	connected  bool
 	closed     bool
 	entryCount int
 	pushCount  uint64
 	splitCount uint64
 	taken      laneCounts
-	smallLead  int // how many more bytes Small has had than Large while both were waiting
 
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
@@ -99,23 +120,21 @@ func newQueue(commandBytesMax int) *queue {
 }
 
 // push adds a copy of a body. It returns false if there is no room, or if the queue has been closed.
-func (q *queue) push(class Class, body []byte, spans ...wire.Span) bool {
+func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 	e := &entry{body: slices.Clone(body), spans: slices.Clone(spans)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.hasRoom(class, len(body)) {
+	if !q.hasRoom(flow, len(body)) {
 		return false
 	}
 	q.pushCount++
 	e.number = q.pushCount
-	f := &q.classes[class]
-	if f.head == nil {
-		f.head = e
+	if f := q.find(flow); f != nil {
+		f.tail.next, f.tail, f.bytes = e, e, f.bytes+e.bytes()
 	} else {
-		f.tail.next = e
+		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
 	}
-	f.tail = e
-	f.bytes.Add(int64(len(body) + entryOverheadBytes))
+	q.classBytes[flow.Class].Add(e.bytes())
 	if q.entryCount++; q.entryCount == 1 {
 		q.busySince = time.Now()
 	}
@@ -123,8 +142,18 @@ func (q *queue) push(class Class, body []byte, spans ...wire.Span) bool {
 	return true
 }
 
-func (q *queue) hasRoom(class Class, bodyBytes int) bool {
-	used := q.bytes(class)
+// find returns the entries of a flow, or nil if it has none. The result is valid until the queue changes.
+func (q *queue) find(flow Flow) *fifo {
+	for i := range q.flows {
+		if q.flows[i].Flow == flow {
+			return &q.flows[i]
+		}
+	}
+	return nil
+}
+
+func (q *queue) hasRoom(flow Flow, bodyBytes int) bool {
+	class, used := flow.Class, q.bytes(flow.Class)
 	switch {
 	case q.closed:
 		return false
@@ -136,30 +165,55 @@ func (q *queue) hasRoom(class Class, bodyBytes int) bool {
 		return used < barrierQueueBytes && bodyBytes <= BarrierBytesMax
 	case class == Bulk:
 		return used < bulkQueueBytes
+	case class == Query:
+		return used < queryQueueBytes || used-q.largestOther(flow) < queryQueueBytes/4
 	default:
-		return q.bytes(Small)+q.bytes(Large) < q.commandBytesMax || used < q.commandBytesMax/4
+		return q.bytes(Small)+q.bytes(Large) < q.commandBytesMax || used-q.largestOther(flow) < q.commandBytesMax/4
 	}
 }
 
-// bytes returns what a class counts against its limit. It does not need mu.
-func (q *queue) bytes(class Class) int64 { return q.classes[class].bytes.Load() }
+// largestOther returns the bytes of the largest other flow of the same class.
+func (q *queue) largestOther(flow Flow) (bytes int64) {
+	for i := range q.flows {
+		if f := &q.flows[i]; f.Class == flow.Class && f.User != flow.User {
+			bytes = max(bytes, f.bytes)
+		}
+	}
+	return bytes
+}
 
-// take appends the next pieces for a lane, until they have pieceBytes together or the queue is empty.
+// bytes returns what a class counts against its limit. It does not need mu.
+func (q *queue) bytes(class Class) int64 { return q.classBytes[class].Load() }
+
+// flowBytes returns the part of bytes that belongs to a flow.
+func (q *queue) flowBytes(flow Flow) int64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if f := q.find(flow); f != nil {
+		return f.bytes
+	}
+	return 0
+}
+
+// take appends the next pieces for a lane, until they have pieceBytes together or the queue is empty. A turn of a flow
+// has pieceBytes, too (deficit round robin; Shreedhar and Varghese, 1995).
 func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for total := 0; total < pieceBytes && q.entryCount > 0; {
-		class := q.nextClass()
-		contended := q.classes[Small].head != nil && q.classes[Large].head != nil
-		p := q.takePiece(&q.classes[class], pieceBytes)
-		size := frameHeaderBytes + len(p.data)
-		switch {
-		case class == Barrier:
+		at := q.nextFlow()
+		f := &q.flows[at]
+		p := q.takePiece(f, pieceBytes)
+		if f.Class == Barrier {
 			p.after = new(q.taken)
-		case class == Small && contended:
-			q.smallLead += size
-		case class == Large && contended:
-			q.smallLead -= size
+		}
+		size := frameHeaderBytes + len(p.data)
+		if f.turnBytes += size; f.head == nil {
+			q.flows = slices.Delete(q.flows, at, at+1)
+		} else if f.turnBytes >= pieceBytes {
+			ended := *f
+			ended.turnBytes %= pieceBytes
+			q.flows = append(slices.Delete(q.flows, at, at+1), ended)
 		}
 		q.taken[lane]++
 		pieces, total = append(pieces, p), total+size
@@ -170,24 +224,30 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 	return pieces
 }
 
-// nextClass returns the class whose turn it is. The queue must not be empty.
-func (q *queue) nextClass() Class {
-	small, large, barrier := q.classes[Small].head, q.classes[Large].head, q.classes[Barrier].head
+// nextFlow returns the index of the flow whose turn it is. The queue must not be empty.
+func (q *queue) nextFlow() int {
+	inTurn, barrier, oldest := -1, -1, uint64(math.MaxUint64)
+	for i := range q.flows {
+		switch f := &q.flows[i]; {
+		case f.Class == Control:
+			return i
+		case f.Class == Barrier:
+			barrier = i
+		case f.Class.takesTurns():
+			if oldest = min(oldest, f.head.number); inTurn < 0 {
+				inTurn = i
+			}
+		}
+	}
 	switch {
-	case q.classes[Control].head != nil:
-		return Control
-	case barrier != nil && barrier.precedes(small) && barrier.precedes(large):
-		return Barrier
-	case small != nil && (large == nil || q.smallLead <= 0):
-		return Small
-	case large != nil:
-		return Large
+	case barrier >= 0 && q.flows[barrier].head.number < oldest:
+		return barrier
+	case inTurn >= 0:
+		return inTurn
 	default:
-		return Bulk
+		return 0 // only Bulk is left
 	}
 }
-
-func (e *entry) precedes(other *entry) bool { return other == nil || e.number < other.number }
 
 // takePiece takes pieceBytes of the first entry, or all the rest if no more than half of pieceBytes would remain.
 func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
@@ -203,12 +263,9 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
-	f.bytes.Add(-int64(len(p.data)))
 	if e.takenBytes += len(p.data); e.takenBytes == len(e.body) {
-		f.bytes.Add(-entryOverheadBytes)
-		if f.head = e.next; f.head == nil {
-			f.tail = nil
-		}
+		f.head, f.bytes = e.next, f.bytes-e.bytes()
+		q.classBytes[f.Class].Add(-e.bytes())
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
 		}
@@ -240,13 +297,11 @@ func (q *queue) connect() {
 func (q *queue) disconnect() (dropped int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for class := range q.classes {
-		f := &q.classes[class]
-		f.head, f.tail = nil, nil
-		f.bytes.Store(0)
+	for class := range q.classBytes {
+		q.classBytes[class].Store(0)
 	}
 	dropped = q.entryCount
-	q.connected, q.entryCount = false, 0
+	q.flows, q.connected, q.entryCount = nil, false, 0
 	return dropped
 }
 

@@ -18,7 +18,7 @@ func newConnectedQueue(commandBytesMax int) *queue {
 // pushText queues a body that repeats a letter.
 func pushText(t *testing.T, q *queue, class Class, letter string, n int) {
 	t.Helper()
-	require.True(t, q.push(class, []byte(strings.Repeat(letter, n))))
+	require.True(t, q.push(Flow{Class: class}, []byte(strings.Repeat(letter, n))))
 }
 
 // takeLetters empties the queue, and returns the first letter of each piece.
@@ -40,7 +40,34 @@ func TestOrderOfTheClasses(t *testing.T) {
 		pushText(t, q, Small, "s", 497)
 	}
 	pushText(t, q, Control, "c", 10)
-	require.Equal(t, "csLssLssLMMbb", takeLetters(q, 1000))
+	require.Equal(t, "cLssLssLsMMbb", takeLetters(q, 1000))
+}
+
+func TestUsersTakeTurnsOnALink(t *testing.T) {
+	for _, class := range []Class{Query, Small, Large} {
+		q := newConnectedQueue(1 << 20)
+		for range 6 {
+			q.push(Flow{class, "a"}, []byte(strings.Repeat("a", 497)))
+		}
+		q.push(Flow{class, "b"}, []byte(strings.Repeat("b", 2000)))
+		pushText(t, q, Barrier, "|", 10)
+		q.push(Flow{Small, "c"}, []byte("c"))
+		require.EqualValues(t, 2000+entryOverheadBytes, q.flowBytes(Flow{class, "b"}))
+		require.Equal(t, "aabcaabaa|", takeLetters(q, 1000), "class %d", class)
+	}
+}
+
+func TestAFullFlowLeavesRoomForOtherUsers(t *testing.T) {
+	const limit, bodyBytes = queryQueueBytes, 1024 - entryOverheadBytes
+	for _, class := range []Class{Query, Small, Large} {
+		q := newConnectedQueue(limit)
+		fill := func(user string) int {
+			for q.push(Flow{class, user}, make([]byte, bodyBytes)) {
+			}
+			return int(q.flowBytes(Flow{class, user}))
+		}
+		require.Equal(t, []int{limit, limit / 4, 0, limit}, []int{fill("a"), fill("b"), fill("c"), fill("a")})
+	}
 }
 
 func TestControlWaitsForOnePiece(t *testing.T) {
@@ -58,7 +85,7 @@ func TestBarrierLeavesAfterEarlierBodiesExceptBulk(t *testing.T) {
 	pushText(t, q, Barrier, "|", 10)
 	pushText(t, q, Large, "M", 10)
 	pushText(t, q, Small, "s", 10)
-	require.Equal(t, "sLLL|Mb", takeLetters(q, 1000))
+	require.Equal(t, "LsLL|Mb", takeLetters(q, 1000))
 
 	pushText(t, q, Small, "s", 10)
 	q.take(nil, 3, 1000)
@@ -74,14 +101,14 @@ func TestAFullClassLeavesRoomForTheOthers(t *testing.T) {
 		want  int64
 	}{
 		{Bulk, bulkQueueBytes}, {Large, commandBytes}, {Small, commandBytes / 4},
-		{Barrier, barrierQueueBytes}, {Control, controlQueueBytesMax},
+		{Barrier, barrierQueueBytes}, {Control, controlQueueBytesMax}, {Query, queryQueueBytes},
 	} {
-		for q.push(step.class, make([]byte, bodyBytes)) {
+		for q.push(Flow{Class: step.class}, make([]byte, bodyBytes)) {
 		}
 		require.Equal(t, step.want, q.bytes(step.class), "class %d", step.class)
 	}
 	takeLetters(q, 1000)
-	require.Equal(t, &[classCount]fifo{}, &q.classes, "an empty queue holds nothing")
+	require.Empty(t, q.flows)
 	pushText(t, q, Large, "L", 5*commandBytes) // otherwise it could never be sent
 }
 
@@ -91,7 +118,7 @@ func TestADisconnectedQueueIsShort(t *testing.T) {
 	q.take(nil, 0, 1000)
 	pushText(t, q, Small, "s", 10)
 	require.Equal(t, 2, q.disconnect())
-	require.False(t, q.push(Large, make([]byte, disconnectedQueueBytesMax)))
+	require.False(t, q.push(Flow{Class: Large}, make([]byte, disconnectedQueueBytesMax)))
 	pushText(t, q, Small, "t", 10)
 	q.connect()
 	require.Equal(t, "t", takeLetters(q, 1000))

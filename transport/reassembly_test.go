@@ -15,7 +15,7 @@ func TestPiecesArriveInAnyOrder(t *testing.T) {
 	q := newConnectedQueue(1 << 20)
 	want := [][]byte{randomBytes(5000), randomBytes(7001), randomBytes(151)}
 	for i, class := range []Class{Small, Large, Bulk} {
-		q.push(class, want[i])
+		q.push(Flow{Class: class}, want[i])
 	}
 	var pieces []piece
 	for q.entryCount > 0 {

@@ -61,7 +61,7 @@ func TestConnectionsEndWithTheirAuthority(t *testing.T) {
 		install(next, next)
 		require.Equal(t, CloseUntrusted, client.awaitClose(conn).Code)
 		require.EqualValues(t, 2, one.status(t, 2).Connects)
-		one.Send(2, Small, []byte("again"))
+		one.Send(2, Flow{Class: Small}, []byte("again"))
 		require.Equal(t, message{1, "again"}, <-two.received)
 	})
 }

@@ -125,7 +125,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 		if !errors.Is(reason, errSilent) {
 			t.Errorf("down because: %v", reason)
 		}
-		one.Send(2, Small, []byte("queued during the outage"))
+		one.Send(2, Flow{Class: Small}, []byte("queued during the outage"))
 		time.Sleep(3 * time.Minute)
 		if _, _, known := one.RTT(2); known {
 			t.Error("the round trip to a peer that is down is known")
