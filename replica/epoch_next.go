@@ -50,7 +50,9 @@ func (n *Node) deliverBuffered() {
 
 // bufferedSize returns the size of the command in a message, and whether the message is worth buffering.
 func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
-	switch m.(type) {
+	switch m := m.(type) {
+	case epaxos.Announcement:
+		return m.Footprint.Size(), true
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.ReadQuery, epaxos.GrantRequest:
 	default:
 		return 0, false

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -60,10 +61,14 @@ func TestUsersDoNotShareFrames(t *testing.T) {
 
 // frameRecorder notes the peer, the class and the number of messages of each frame.
 type frameRecorder struct {
-	t      *testing.T
-	frames []string
-	spans  []string
+	t           *testing.T
+	frames      []string
+	spans       []string
+	queuedBytes int
+	full        bool
 }
+
+func (r *frameRecorder) QueuedBytes(epaxos.ReplicaID, transport.Flow) int { return r.queuedBytes }
 
 func (r *frameRecorder) Send(to epaxos.ReplicaID, flow transport.Flow, body []byte, spans ...wire.Span) bool {
 	for _, span := range spans {
@@ -73,7 +78,7 @@ func (r *frameRecorder) Send(to epaxos.ReplicaID, flow transport.Flow, body []by
 	require.NoError(r.t, err)
 	require.EqualValues(r.t, 9, header.Group)
 	r.frames = append(r.frames, describeFrame(to, flow.Class, len(messages)))
-	return true
+	return !r.full
 }
 
 func describeFrame(to epaxos.ReplicaID, class transport.Class, messages int) string {
@@ -111,4 +116,23 @@ func TestEachPayloadAndValueHasItsOwnSpan(t *testing.T) {
 	f.add(2, transport.Flow{Class: transport.Large}, epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: requests}})
 	f.add(2, transport.Flow{Class: transport.Bulk}, epaxos.StateChunk{Writes: writes})
 	require.Equal(t, []string{a, b, b, a}, r.spans)
+}
+
+func TestCommandsThatWaitForTheirLinkAreAnnounced(t *testing.T) {
+	f := framer{announcement: func(m epaxos.PreAccept) (epaxos.Announcement, bool) {
+		return epaxos.Announcement{ID: m.ID}, true
+	}}
+	announces := func(commandBytes int, r *frameRecorder) bool {
+		m := epaxos.PreAccept{
+			ID: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, Command: commandOfSize(commandBytes), Initial: epaxos.Dependencies{0},
+		}
+		f.begin(r, wire.FrameHeader{Group: 9})
+		f.add(2, flowOf(m), m)
+		f.flush()
+		return slices.Contains(r.frames, describeFrame(2, transport.Control, 1))
+	}
+	require.False(t, announces(2000, &frameRecorder{t: t}))
+	require.True(t, announces(10, &frameRecorder{t: t, queuedBytes: smallCommandBytesMax}))
+	require.True(t, announces(smallCommandBytesMax+1, &frameRecorder{t: t}))
+	require.False(t, announces(smallCommandBytesMax+1, &frameRecorder{t: t, full: true}))
 }

@@ -23,9 +23,18 @@ type outbox struct {
 }
 
 func (o *outbox) init(s *Server) {
-	o.server = s
+	o.server, o.framer.announcement = s, s.announcement
 	o.delayTimer = time.NewTimer(commitDelayMax)
 	o.delayTimer.Stop()
+}
+
+// announcement omits the announcements of small commands unless they protect other users, because they take a notable
+// part of a link that is already full.
+func (s *Server) announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool) {
+	if m.Command.Size() <= smallCommandBytesMax && !s.scheduler.throttle.MayPause(m.Command.Requests[0].Originator()) {
+		return a, false
+	}
+	return s.node.Announcement(m)
 }
 
 // send sends the messages of a turn, at the latest after commitDelayMax.

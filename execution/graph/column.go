@@ -14,9 +14,9 @@ type page [pageSlots]*vertex
 
 // column contains the instances of one replica.
 //
-// Invariants: all instances up to knownUpTo are known, all up to orderedUpTo are ordered or executed, and all up to
-// executedUpTo are executed. Each of the three is as high as possible. So executedUpTo <= orderedUpTo <= knownUpTo. A
-// page exists only if it contains a known slot above executedUpTo.
+// Invariants: all instances up to knownUpTo are known or announced, all up to orderedUpTo are ordered or executed, and
+// all up to executedUpTo are executed. Each of the three is as high as possible. So executedUpTo <= orderedUpTo <=
+// knownUpTo. A page exists only if it contains a known slot above executedUpTo.
 type column struct {
 	pages           map[epaxos.Slot]*page
 	executedUpTo    epaxos.Slot
@@ -25,6 +25,7 @@ type column struct {
 	highestKnown    epaxos.Slot // the highest known slot
 	highestExecuted epaxos.Slot // the highest executed slot, except those restored with a prefix
 	wideVertices    slotList    // unexecuted vertices that access ranges or everything
+	announcedBytes  int         // memory for the vertices that are only announced
 	gapWaiters      gapHeap     // vertices that wait for unknown slots of this column
 }
 

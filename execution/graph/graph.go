@@ -60,6 +60,7 @@ type vertex struct {
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
 	searchUser        string       // its user in Graph.searchQueue
 	state             vertexState
+	announced         bool // whether command only holds the footprint of Announce; the state is then undecided
 	wide              bool // whether it accesses a range or everything
 	awaitsUnknownSlot bool // whether it waits for an unknown slot of some column
 	isBlocker         bool // whether it is in Graph.blockers
@@ -83,7 +84,7 @@ const (
 	visiting                         // on the stack of the current search
 	waiting                          // committed, but a dependency is missing
 	ordered                          // in Graph.newlyOrdered or Graph.sequences
-	done                             // executed, or a no-op
+	done                             // executed, a no-op, or an announcement that was replaced
 )
 
 // executedVertex is used for all executed instances and no-ops in a column.
@@ -128,10 +129,10 @@ func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
 	if !ok || cmd == nil {
 		return
 	}
-	if g.columns[column].vertexAt(id.Slot) != nil {
-		return
+	if v := g.columns[column].vertexAt(id.Slot); v == nil || v.announced {
+		g.removeUndecided(v)
+		g.addVertex(id, column, cmd)
 	}
-	g.addVertex(&vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided})
 }
 
 // Commit adds the decision of an instance. A nil command is a no-op. Repeated calls have no effect.
@@ -148,9 +149,9 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 		g.commitNoop(id, column, v)
 		return
 	}
-	if v == nil {
-		v = &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided}
-		g.addVertex(v)
+	if v == nil || v.announced {
+		g.removeUndecided(v)
+		v = g.addVertex(id, column, cmd)
 	}
 	v.deps, v.state = deps, queued
 	v.resolvedCount++
@@ -387,24 +388,36 @@ func (g *Graph) columnOf(id epaxos.InstanceID) (column int, ok bool) {
 	return g.membership.Column(id.Replica)
 }
 
-func (g *Graph) addVertex(v *vertex) {
-	c := &g.columns[v.column]
-	c.set(v.id.Slot, v)
+// addVertex adds an undecided vertex.
+func (g *Graph) addVertex(id epaxos.InstanceID, column int, cmd *epaxos.Command) *vertex {
+	v := &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided}
+	c := &g.columns[column]
+	c.set(id.Slot, v)
 	g.addToIndex(v)
 	g.advanceColumn(c)
+	return v
+}
+
+// removeUndecided removes an undecided vertex, unless it is nil, and wakes its waiters. The caller must fill its slot.
+func (g *Graph) removeUndecided(v *vertex) {
+	if v == nil {
+		return
+	}
+	if v.announced {
+		g.columns[v.column].announcedBytes -= announcedBytes(v.command.Footprint)
+	}
+	v.state = done
+	v.resolvedCount++
+	g.removeFromIndex(v)
+	g.wakeWaiters(v)
 }
 
 // commitNoop marks a no-op as executed at once, since it has no dependencies. known is the vertex of the instance, or
-// nil if it has none. That vertex is removed and its waiters are woken.
+// nil if it has none.
 func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 	c := &g.columns[column]
 	c.set(id.Slot, executedVertex)
-	if known != nil {
-		known.state = done
-		known.resolvedCount++
-		g.removeFromIndex(known)
-		g.wakeWaiters(known)
-	}
+	g.removeUndecided(known)
 	g.advanceColumn(c)
 	g.newlyExecuted = append(g.newlyExecuted, id)
 }

@@ -215,3 +215,14 @@ func (g *Graph) PopComponent() (component []Vertex) {
 	}
 	return component
 }
+
+func TestAnnouncementsAreLimited(t *testing.T) {
+	g, footprint := New(threeVoters()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
+	fit := announcedBytesMax / announcedBytes(footprint)
+	for slot := range 2 * fit {
+		g.Announce(id(1, slot+1), footprint)
+	}
+	if known := int(g.columns[0].knownUpTo); known != fit {
+		t.Fatalf("%d instances are announced, want %d", known, fit)
+	}
+}

@@ -212,12 +212,12 @@ func (h *decisionSet) mustPrecede(reach [][]bool, i, j int) bool {
 
 // executable returns the instances that must have been executed if only some instances are known and some are
 // committed. This is the largest set of committed instances that contains all its dependencies.
-func (h *decisionSet) executable(known, committed []bool) []bool {
-	in := slices.Clone(committed)
+func (r *orderChecker) executable() []bool {
+	in := slices.Clone(r.committed)
 	for changed := true; changed; {
 		changed = false
-		for i := range h.instances {
-			if in[i] && !h.instances[i].noop && h.mustWait(i, known, in) {
+		for i := range r.instances {
+			if in[i] && !r.instances[i].noop && r.mustWait(i, in) {
 				in[i], changed = false, true
 			}
 		}
@@ -225,17 +225,24 @@ func (h *decisionSet) executable(known, committed []bool) []bool {
 	return in
 }
 
-// mustWait reports whether i depends on an instance that is unknown or not in the set.
-func (h *decisionSet) mustWait(i int, known, in []bool) bool {
-	for j := range h.instances {
-		if !h.instances[i].deps.Covers(h.column(j), h.instances[j].id.Slot) || i == j {
-			continue
-		}
-		if !known[j] || h.inDependencies(i, j) && !in[j] {
+// mustWait reports whether i may depend on an instance that is not in the set.
+func (r *orderChecker) mustWait(i int, in []bool) bool {
+	for j := range r.instances {
+		if i != j && !in[j] && r.mayDependOn(i, j) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayDependOn reports whether j may be in the dependencies of i, by what the graph has been told about j.
+func (r *orderChecker) mayDependOn(i, j int) bool {
+	if r.known[j] {
+		return r.inDependencies(i, j)
+	}
+	footprint, announced := r.announced[j]
+	return r.instances[i].deps.Covers(r.column(j), r.instances[j].id.Slot) &&
+		(!announced || footprint.Interferes(r.instances[i].initialCommand.Footprint))
 }
 
 // orderChecker adds the instances of a decisionSet to a graph in some order. The graph is checked after each step.
@@ -244,6 +251,7 @@ type orderChecker struct {
 	graph     *Graph
 	known     []bool
 	committed []bool
+	announced map[int]epaxos.Footprint
 	indexOf   map[epaxos.InstanceID]int // index of each instance
 	order     []int                     // indexes of instances in execution order, without no-ops
 	marked    []bool                    // whether TakeExecuted has returned each instance
@@ -254,11 +262,19 @@ func newOrderChecker(h *decisionSet) *orderChecker {
 	r := &orderChecker{
 		decisionSet: h, graph: New(h.membership), indexOf: make(map[epaxos.InstanceID]int),
 		known: make([]bool, n), committed: make([]bool, n), marked: make([]bool, n),
+		announced: map[int]epaxos.Footprint{},
 	}
 	for i := range h.instances {
 		r.indexOf[h.instances[i].id] = i
 	}
 	return r
+}
+
+// announce announces an instance with a footprint that may be wider than its own.
+func (r *orderChecker) announce(from randomSource, i int) {
+	ranges := epaxos.Footprint{{Range: true, Key: "a", End: string(rune('a' + from.pick("widened", 0, 3)))}}
+	r.announced[i] = r.instances[i].initialCommand.Footprint.Widen(ranges)
+	r.graph.Announce(r.instances[i].id, r.announced[i])
 }
 
 func (r *orderChecker) learn(i int) {
@@ -301,7 +317,7 @@ func (r *orderChecker) execute(t failer) {
 
 // checkExecutedSet checks that the graph has executed exactly the instances that executable returns.
 func (r *orderChecker) checkExecutedSet(t failer) {
-	want := r.executable(r.known, r.committed)
+	want := r.executable()
 	pending := 0
 	prefix := make(epaxos.Dependencies, r.membership.N())
 	for i := range r.instances {
@@ -339,8 +355,7 @@ func (r *orderChecker) checkBlockersAreNeeded(t failer, pending int) {
 		}
 		needed := false
 		for j := range r.instances {
-			needed = needed || r.committed[j] && !r.instances[j].noop && !r.marked[j] &&
-				r.instances[j].deps.Covers(r.column(i), id.Slot) && (!r.known[i] || r.inDependencies(j, i))
+			needed = needed || r.committed[j] && !r.instances[j].noop && !r.marked[j] && r.mayDependOn(j, i)
 		}
 		if !needed {
 			t.Fatalf("blocked by %v, but no command depends on it", id)
@@ -403,15 +418,18 @@ func checkArrivalOrders(t failer, from randomSource, w workload) {
 	executeWithPauses(t, from, h, reach)
 }
 
-// deliverShuffled adds all instances in a random order. Some of them are learned before they are committed, and some
-// are added twice.
+// deliverShuffled adds all instances in a random order. Some of them are announced or learned before they are
+// committed, and some are added twice.
 func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]bool) {
 	lazy := from.pick("lazy", 0, 1) == 1
-	for n, event := range permutation(from, 2*len(r.instances)) {
-		if event < len(r.instances) {
-			r.learn(event)
-		} else {
-			r.commit(event - len(r.instances))
+	for n, event := range permutation(from, 3*len(r.instances)) {
+		switch i := event / 3; event % 3 {
+		case 0:
+			r.announce(from, i)
+		case 1:
+			r.learn(i)
+		default:
+			r.commit(i)
 		}
 		if lazy && n%3 != 0 {
 			continue
@@ -473,6 +491,9 @@ func executeWithPauses(t failer, from randomSource, h *decisionSet, reach [][]bo
 
 // checkMemoryReleased checks that the memory of all executed instances has been released.
 func (r *orderChecker) checkMemoryReleased(t failer) {
+	if slices.ContainsFunc(r.graph.columns, func(c column) bool { return c.announcedBytes != 0 }) {
+		t.Fatalf("an announcement still counts")
+	}
 	for i := range r.graph.keys.spaces {
 		if n := len(r.graph.keys.spaces[i]); n != 0 {
 			t.Fatalf("%d keys kept", n)

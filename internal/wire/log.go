@@ -216,10 +216,24 @@ func (e *encoder) encodeCommand(c *epaxos.Command) {
 	for i := range c.Requests {
 		e.encodeRequest(&c.Requests[i])
 	}
-	e.array(len(c.Footprint))
-	for i := range c.Footprint {
-		e.encodeAccess(&c.Footprint[i])
+	e.encodeFootprint(c.Footprint)
+}
+
+func (e *encoder) encodeFootprint(f epaxos.Footprint) {
+	e.array(len(f))
+	for i := range f {
+		e.encodeAccess(&f[i])
 	}
+}
+
+func (d *decoder) decodeFootprint() (f epaxos.Footprint) {
+	if n := d.array("footprint", accessMinBytes, FootprintMax); n > 0 {
+		f = make(epaxos.Footprint, n)
+	}
+	for i := 0; i < len(f) && d.ok(); i++ {
+		f[i] = d.decodeAccess("footprint")
+	}
+	return f
 }
 
 // singleKeyCommand contains a command with one request and one key in a single allocation, since this is the usual

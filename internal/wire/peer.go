@@ -289,6 +289,7 @@ const (
 	TypeFinalReadReply
 	TypeClockQuery
 	TypeClockReply
+	TypeAnnouncement
 )
 
 // Messages between a client and a replica.
@@ -375,6 +376,8 @@ func (e *encoder) encodePeerMessage(m epaxos.Message) {
 		e.encodeClockQuery(&m)
 	case epaxos.ClockReply:
 		e.encodeClockReply(&m)
+	case epaxos.Announcement:
+		e.encodeAnnouncement(&m)
 	case epaxos.Forward:
 		e.encodeForward(&m)
 	case epaxos.GrantRequest:
@@ -444,6 +447,7 @@ var messageDecoders = [...]struct {
 
 	TypeGrantRequest:             {"GrantRequest", 3, (*decoder).decodeGrantRequest},
 	TypeGrant:                    {"Grant", 4, (*decoder).decodeGrant},
+	TypeAnnouncement:             {"Announcement", 2, (*decoder).decodeAnnouncement},
 	TypeLateReader:               {"LateReader", 2, (*decoder).decodeLateReader},
 	TypePreAcceptReplyWithGrants: {"PreAcceptReply", 3, (*decoder).decodePreAcceptReplyWithGrants},
 	TypeAcceptReplyWithGrants:    {"AcceptReply", 3, (*decoder).decodeAcceptReplyWithGrants},

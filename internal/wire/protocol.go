@@ -331,21 +331,13 @@ func (e *encoder) encodeReadQuery(m *epaxos.ReadQuery) {
 	e.encodeMessageHeader(TypeReadQuery, 3)
 	e.uint(uint64(m.Epoch))
 	e.uint(m.Number)
-	e.array(len(m.Footprint))
-	for i := range m.Footprint {
-		e.encodeAccess(&m.Footprint[i])
-	}
+	e.encodeFootprint(m.Footprint)
 }
 
 func (d *decoder) decodeReadQuery() epaxos.Message {
-	m := epaxos.ReadQuery{Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64)}
-	if n := d.array("footprint", accessMinBytes, FootprintMax); n > 0 {
-		m.Footprint = make(epaxos.Footprint, 0, n)
-		for i := 0; i < n && d.ok(); i++ {
-			m.Footprint = append(m.Footprint, d.decodeAccess("footprint"))
-		}
+	return epaxos.ReadQuery{
+		Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64), Footprint: d.decodeFootprint(),
 	}
-	return m
 }
 
 func (e *encoder) encodeReadReply(m *epaxos.ReadReply) {
@@ -367,4 +359,14 @@ func (d *decoder) decodeReadReplyFields(final bool) epaxos.ReadReply {
 		Epoch: d.decodeEpoch("epoch"), Number: d.uint("number", 1, math.MaxUint64), Deps: d.decodeDependencies("deps"),
 		Final: final,
 	}
+}
+
+func (e *encoder) encodeAnnouncement(m *epaxos.Announcement) {
+	e.encodeMessageHeader(TypeAnnouncement, 2)
+	e.encodeInstance(m.ID)
+	e.encodeFootprint(m.Footprint)
+}
+
+func (d *decoder) decodeAnnouncement() epaxos.Message {
+	return epaxos.Announcement{ID: d.decodeInstance("id"), Footprint: d.decodeFootprint()}
 }

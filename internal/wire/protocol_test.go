@@ -277,3 +277,15 @@ func TestReadQuery(t *testing.T)       { readQueryCodec.test(t) }
 func TestReadReply(t *testing.T)       { readReplyCodec.test(t) }
 func FuzzDecodeReadQuery(f *testing.F) { readQueryCodec.fuzz(f) }
 func FuzzDecodeReadReply(f *testing.F) { readReplyCodec.fuzz(f) }
+
+var announcementCodec = messageCodec("announcement",
+	func(t *rapid.T) epaxos.Message {
+		return epaxos.Announcement{ID: drawInstance(t), Footprint: drawCommand(t).Footprint}
+	},
+	messageSample{"usual", epaxos.Announcement{
+		ID: instanceID(3, 42), Footprint: epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: "a/", End: "a0"}},
+	}},
+)
+
+func TestAnnouncement(t *testing.T)       { announcementCodec.test(t) }
+func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }

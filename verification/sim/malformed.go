@@ -99,6 +99,8 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 				RoundTrips: make([]time.Duration, g.members.N()+1),
 			},
 		}
+	case epaxos.Announcement:
+		return []epaxos.Message{epaxos.Announcement{ID: m.ID}}
 	case epaxos.Probe:
 		return []epaxos.Message{epaxos.Probe{Epoch: m.Epoch + 2}}
 	case epaxos.Forward:

@@ -132,6 +132,7 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 			return n.sim.options.drop(from, hostOf(e.To), e.Message)
 		})
 	}
+	n.announce(from, header, messages)
 	for i := 0; i < len(messages); {
 		to := hostOf(messages[i].To)
 		l := &n.links[from][to]
@@ -159,6 +160,21 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 		n.sim.hashEvent(eventFrame, from<<8|to, d.frame)
 		d.onArrival = func() { n.sim.deliverFrame(d) }
 		n.deliver(d)
+	}
+}
+
+// announce sends announcements ahead of PreAccepts in a third of the runs (rule X15). Unlike a server, it does so
+// however short the queue is, because faults may delay or drop the PreAccept.
+func (n *network) announce(from int, header wire.FrameHeader, messages []epaxos.Envelope) {
+	if n.sim.options.Seed%3 != 2 || n.sim.options.protocol != nil {
+		return
+	}
+	for _, e := range messages {
+		if m, ok := e.Message.(epaxos.PreAccept); ok {
+			if e.Message, ok = n.sim.hosts[from].node.Announcement(m); ok {
+				n.send(from, header, []epaxos.Envelope{e})
+			}
+		}
 	}
 }
 

@@ -1,0 +1,33 @@
+package epaxos
+
+import "slices"
+
+// Announcements tell a replica which keys a command may use while the command is still under way (docs/protocol.md,
+// rule X15). They only concern the executor, so they change no instance and are never saved.
+
+func (r *Replica) onAnnouncement(from int, m Announcement) bool {
+	if column, possible := r.columnOf(m.ID); !possible || from != column || len(m.Footprint) == 0 {
+		return false
+	}
+	r.ready.Announced = append(r.ready.Announced, m)
+	return true
+}
+
+// Widen returns a footprint that interferes with everything that f interferes with, and is usually shorter. It replaces
+// each access by the first of the ranges that includes it, in the mode of the access. Other accesses stay as they are.
+func (f Footprint) Widen(ranges Footprint) Footprint {
+	var wider Footprint
+	added := make([][Everything]bool, len(ranges)) // by range and mode
+	for i := range f {
+		a := &f[i]
+		at := slices.IndexFunc(ranges, func(r Access) bool { return r.Range && r.Space == a.Space && r.includes(a) })
+		switch {
+		case at < 0 || a.Mode == Everything:
+			wider = append(wider, *a)
+		case !added[at][a.Mode]:
+			added[at][a.Mode] = true
+			wider = append(wider, Access{Mode: a.Mode, Space: a.Space, Range: true, Key: ranges[at].Key, End: ranges[at].End})
+		}
+	}
+	return wider
+}

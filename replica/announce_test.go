@@ -1,0 +1,74 @@
+package replica_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Rule X15: a command that is still under way only delays those on its keys.
+func TestCommandUnderWayOnlyDelaysItsKeys(t *testing.T) {
+	c := newTestCluster(t, 3)
+	var late epaxos.PreAccept
+	c.drop = func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.PreAccept)
+		if ok = ok && e.To == 3 && m.ID.Replica == 1 && m.ID.Slot == 1; ok {
+			late = m
+		}
+		return ok
+	}
+	deliver := func(m epaxos.Message) {
+		c.nodes[2].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].LogPosition()), []epaxos.Message{m})
+		c.runFor(0)
+	}
+	c.put(0, "large", "1")
+	c.runFor(0)
+	c.put(0, "small", "1")
+	c.runFor(0)
+	otherKey := c.readAndRun(2, "small", wire.Linearizable, wire.ReadToken{})
+	sameKey := c.readAndRun(2, "large", wire.Linearizable, wire.ReadToken{})
+	write := c.put(2, "small", "1")
+	c.runFor(0)
+	require.NotContains(t, c.answers, otherKey)
+	require.NotContains(t, c.answers, write)
+
+	announcement, ok := c.nodes[0].Announcement(late)
+	require.True(t, ok)
+	deliver(announcement)
+	c.mustAnswer(write)
+	require.Equal(t, "1", c.resultValue(otherKey))
+	require.NotContains(t, c.answers, sameKey)
+
+	deliver(late)
+	require.Equal(t, "1", c.resultValue(sameKey))
+}
+
+func TestAnnouncementsAreShort(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.setUser(wire.User{Name: "app", Read: []string{""}, Write: []string{"a/", "m/", "z/"}})
+	session := epaxos.Access{Mode: epaxos.Read, Space: epaxos.SpaceSession, Key: sessionOf(1).Key()}
+	footprint := epaxos.Footprint{session}
+	for i := range 100 {
+		key := fmt.Sprint([]string{"a/", "z/"}[i%2], i, strings.Repeat("x", 1000))
+		footprint = append(footprint, epaxos.Access{Mode: epaxos.Write, Key: key})
+	}
+	announce := func(r epaxos.Request) (epaxos.Announcement, bool) {
+		return c.nodes[0].Announcement(epaxos.PreAccept{Command: &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: footprint}})
+	}
+	for _, r := range []epaxos.Request{{User: "app"}, {OnBehalfOf: "app"}} {
+		a, ok := announce(r)
+		require.True(t, ok)
+		require.Equal(t, epaxos.Footprint{
+			session, {Mode: epaxos.Write, Range: true, Key: "a/", End: "a0"}, {Mode: epaxos.Write, Range: true, Key: "z/", End: "z0"},
+		}, a.Footprint)
+	}
+	for _, user := range []string{wire.FirstUser, "removed"} {
+		_, ok := announce(epaxos.Request{User: user})
+		require.False(t, ok, user)
+	}
+}
