@@ -155,6 +155,8 @@ type admission struct {
 	limits        Limits
 	paused        bool // whether there is a Reconfigure whose outcome is not known yet
 	held          bool // whether HoldProposals keeps all requests in the queue
+	awaitsDrain   bool // whether global commands wait until the voters are drained (rule L17)
+	draining      bool // whether each account may only have reserveBytes in flight (rule L17)
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
@@ -187,7 +189,7 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, or HoldProposals.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, a drain, or HoldProposals.
 	LimitInFlight
 )
 
@@ -236,17 +238,26 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held:
+	case a.paused || a.held || a.awaitsDrain && c.Footprint.isGlobal():
 		return false
-	case instances == 0:
+	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
+		return false
+	case c.isShortSessionOp(): // a keep-alive must not wait behind the large commands of its user
 		return true
-	case instances >= l.InFlight || a.usesUpInstances(&c.Requests[0]):
+	case a.draining && !c.Footprint.isGlobal() && a.byUser[user].bytes+c.Size() > a.reserveBytes():
 		return false
-	case a.inFlightBytes < l.InFlightBytes:
+	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true
 	default:
 		return a.fitsReserve(user, c.Size())
 	}
+}
+
+// isShortSessionOp reports whether a command is an operation on a session that the limit of instances bounds well
+// enough.
+func (c *Command) isShortSessionOp() bool {
+	const bytesMax = 64
+	return c.Requests[0].Number == 0 && !c.Requests[0].Session.IsZero() && c.Size() <= bytesMax
 }
 
 // usesUpInstances reports whether the sender of a request must leave the remaining instances to others. A user controls
@@ -257,10 +268,24 @@ func (a *admission) usesUpInstances(r *Request) bool {
 		a.byUser[user].commands+a.byUser[onBehalfPrefix+user].commands >= limit-(reserve+1)/2
 }
 
+// reserveBytes returns what light users may have in flight, however heavy the load of another one is.
+func (a *admission) reserveBytes() int { return a.limits.InFlightBytes / 4 }
+
+// exceedsReserve reports whether an account has more than reserveBytes in flight.
+func (a *admission) exceedsReserve() bool {
+	//lint:ordered the result does not depend on the order
+	for _, usage := range a.byUser {
+		if usage.bytes > a.reserveBytes() {
+			return true
+		}
+	}
+	return false
+}
+
 // fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
 // enough for all but the largest other user, and the service, whose expiries may wait for the commands of that user.
 func (a *admission) fitsReserve(user string, size int) bool {
-	room := a.limits.InFlightBytes/4 - size
+	room := a.reserveBytes() - size
 	if a.byUser[user].bytes > room {
 		return false
 	}

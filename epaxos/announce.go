@@ -3,12 +3,15 @@ package epaxos
 import "slices"
 
 // Announcements tell a replica which keys a command may use while the command is still under way (docs/protocol.md,
-// rule X15). They only concern the executor, so they change no instance and are never saved.
+// rule X15). They change no instance and are never saved.
 
 func (r *Replica) onAnnouncement(from int, m Announcement) bool {
-	if column, possible := r.columnOf(m.ID); !possible || from != column || len(m.Footprint) == 0 {
+	column, possible := r.columnOf(m.ID)
+	if !possible || from != column || len(m.Footprint) == 0 {
 		return false
 	}
+	r.drain.announced[column] = max(r.drain.announced[column], m.ID.Slot)
+	r.noteHeavyLoad()
 	r.ready.Announced = append(r.ready.Announced, m)
 	return true
 }

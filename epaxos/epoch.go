@@ -58,11 +58,11 @@ func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinishe
 			in.proposals = nil
 		}
 	}
-	return r.forwards.takeUnfinished(append(left, r.admission.drain()...))
+	return r.forwards.takeUnfinished(append(left, r.admission.takeWaiting()...))
 }
 
-// drain empties the queues and returns the commands that don't have an instance.
-func (a *admission) drain() []Unfinished {
+// takeWaiting empties the queues and returns the commands that don't have an instance.
+func (a *admission) takeWaiting() []Unfinished {
 	var waiting []*pendingCommand
 	waiting = append(waiting, a.batch...)
 	for _, user := range a.queue.users {

@@ -76,6 +76,7 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"nothing":             nil,
 
 		"Announcement by another":   epaxos.Announcement{ID: a, Footprint: command.Footprint},
+		"Drain of another epoch":    epaxos.Drain{Epoch: 2},
 		"Announcement without keys": epaxos.Announcement{ID: at(1, 2, 1)},
 
 		"GrantRequest of no local reader": epaxos.GrantRequest{Epoch: 1, BootID: 1},

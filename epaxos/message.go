@@ -185,6 +185,13 @@ type Probe struct {
 	Ordered bool
 }
 
+// Drain asks a voter to hold back heavy load, because a command that interferes with everything follows (rule L17). The
+// voter returns it with IsReply set when it has executed what was under way.
+type Drain struct {
+	Epoch   Epoch
+	IsReply bool
+}
+
 // Truncated reports that the sender has deleted the instance, because it was executed and saved by every voter.
 type Truncated struct {
 	ID InstanceID
@@ -250,6 +257,7 @@ func (TryRecover) message()     {}
 func (Fetch) message()          {}
 func (Pending) message()        {}
 func (Probe) message()          {}
+func (Drain) message()          {}
 func (Gossip) message()         {}
 func (Truncated) message()      {}
 func (ReadQuery) message()      {}

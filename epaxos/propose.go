@@ -59,6 +59,9 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 
 // enqueue counts a new command as queued, and admits it if possible.
 func (r *Replica) enqueue(p *pendingCommand) {
+	if p.command.Footprint.isGlobal() {
+		r.drainIfHeavy()
+	}
 	r.admission.countQueued(p, 1)
 	r.admit(p)
 }
@@ -223,6 +226,9 @@ func (r *Replica) leadGroup(g *commandGroup) {
 		for _, p := range g.commands {
 			r.admission.release(p.command)
 		}
+	}
+	if r.admission.inFlightBytes > r.admission.reserveBytes() {
+		r.noteHeavyLoad()
 	}
 	r.leadCommand(command, proposals, delayingLimit(g.commands[0]))
 }

@@ -110,6 +110,7 @@ type Replica struct {
 	scratchDeps Dependencies // temporary vector of isUncontended, kept to avoid allocations
 
 	admission admission
+	drain     drainState
 	homes     homeSelector
 	forwards  forwardTracker
 	stalls    stallTracker
@@ -197,7 +198,7 @@ func New(config Config) (*Replica, error) {
 		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
 		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
-		grants: grantTracker{ranges: newLocalRanges(config.Membership)},
+		grants: grantTracker{ranges: newLocalRanges(config.Membership)}, drain: drainState{announced: make(Dependencies, n)},
 	}
 	for i := range r.peers {
 		p := &r.peers[i]
@@ -317,6 +318,8 @@ func (r *Replica) dispatch(from int, message Message) bool {
 		return r.onTruncated(from, m)
 	case Probe:
 		return r.onProbe(from, m)
+	case Drain:
+		return r.onDrain(from, m)
 	case Forward:
 		return r.onForward(from, m)
 	case ReadQuery:
@@ -346,6 +349,7 @@ func (r *Replica) Tick(now time.Duration) {
 	r.handleTimeouts()
 	r.truncate()
 	r.gossip()
+	r.tickDrain()
 	r.leadOverdueForwards()
 	r.homes.dropUncontended(r.now)
 	r.resendReadQueries()
@@ -387,7 +391,7 @@ func (r *Replica) HasReady() bool {
 // Quiet reports whether every known instance is committed and nothing is in progress.
 func (r *Replica) Quiet() bool {
 	a := &r.admission
-	return r.allDecided() && a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 &&
+	return r.allDecided() && a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 && !a.draining &&
 		len(r.reads.open) == 0 && len(r.forwards.open) == 0 && r.truncationDone()
 }
 
@@ -472,6 +476,9 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	}
 	in.command = command
 	r.retainedBytes += command.retainedBytes()
+	if command.Footprint.isGlobal() {
+		r.drain.endsAt = r.now // it cannot wait for what we propose from now on
+	}
 	if command.Footprint.EndsEpoch() {
 		r.reconfigures = append(r.reconfigures, in)
 		r.updatePause()

@@ -72,6 +72,8 @@ func EpochOf(message Message) Epoch {
 		return m.ID.Epoch
 	case Probe:
 		return m.Epoch
+	case Drain:
+		return m.Epoch
 	case Forward:
 		return m.Epoch
 	case ReadQuery:

@@ -370,3 +370,13 @@ func (e *encoder) encodeAnnouncement(m *epaxos.Announcement) {
 func (d *decoder) decodeAnnouncement() epaxos.Message {
 	return epaxos.Announcement{ID: d.decodeInstance("id"), Footprint: d.decodeFootprint()}
 }
+
+func (e *encoder) encodeDrain(m *epaxos.Drain) {
+	e.encodeMessageHeader(TypeDrain, 2)
+	e.uint(uint64(m.Epoch))
+	e.bool(m.IsReply)
+}
+
+func (d *decoder) decodeDrain() epaxos.Message {
+	return epaxos.Drain{Epoch: d.decodeEpoch("epoch"), IsReply: d.bool("reply")}
+}

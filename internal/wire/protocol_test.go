@@ -289,3 +289,13 @@ var announcementCodec = messageCodec("announcement",
 
 func TestAnnouncement(t *testing.T)       { announcementCodec.test(t) }
 func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }
+
+var drainCodec = messageCodec("drain",
+	func(t *rapid.T) epaxos.Message {
+		return epaxos.Drain{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply")}
+	},
+	messageSample{"reply", epaxos.Drain{Epoch: 2, IsReply: true}},
+)
+
+func TestDrain(t *testing.T)       { drainCodec.test(t) }
+func FuzzDecodeDrain(f *testing.F) { drainCodec.fuzz(f) }

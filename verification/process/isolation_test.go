@@ -31,6 +31,7 @@ var (
 	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation, until a new epoch")
 	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
 	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
+	globalFlag    = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 )
 
 const (
@@ -94,6 +95,9 @@ func measureAttack(t *testing.T, name string) {
 		}
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
+	if *globalFlag > 0 {
+		running.Go(func() { listUsersRegularly(ctx, t, c) })
+	}
 	summary := runAttacker(t, c, name)
 	cancel()
 	running.Wait()
@@ -107,6 +111,15 @@ func measureAttack(t *testing.T, name string) {
 	case err := <-c.Crashes():
 		t.Error(err)
 	default:
+	}
+}
+
+// listUsersRegularly stands for the rare commands that interfere with everything, such as comparisons and renewals.
+func listUsersRegularly(ctx context.Context, t *testing.T, c *cluster.Cluster) {
+	for ; ctx.Err() == nil; time.Sleep(*globalFlag) {
+		if result, err := c.Command(ctx, "access", "list"); ctx.Err() == nil && assert.NoError(t, err) {
+			assert.NoError(t, result.Err())
+		}
 	}
 }
 

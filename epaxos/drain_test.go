@@ -1,0 +1,123 @@
+package epaxos_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+var (
+	globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceControl}}
+	drainRequest    = epaxos.Drain{Epoch: 1}
+	drainReply      = epaxos.Drain{Epoch: 1, IsReply: true}
+)
+
+func (l *singleReplica) proposeLarge(id epaxos.ProposalID) {
+	require.NoError(l.t, l.Propose(0, id, epaxos.Request{User: "heavy", Payload: make([]byte, 600<<10)}, writeFootprint("large")))
+	l.turn()
+}
+
+// tickWithPeers ticks while both peers show that they are running.
+func (l *singleReplica) tickWithPeers(now time.Duration) {
+	for _, from := range []epaxos.ReplicaID{2, 3} {
+		l.Step(now, epaxos.Envelope{From: from, To: 1, Message: epaxos.Probe{Epoch: 1, SentAt: now, IsReply: true}})
+	}
+	l.Tick(now)
+	l.turn()
+}
+
+func (l *singleReplica) executeOwn(slot epaxos.Slot) {
+	l.commit(ownInstance(slot))
+	l.Executed(0, []epaxos.InstanceID{ownInstance(slot)})
+	l.tickWithPeers(0)
+}
+
+func (l *singleReplica) hasSent(to epaxos.ReplicaID, m epaxos.Drain) bool {
+	return slices.ContainsFunc(l.sent, func(e epaxos.Envelope) bool { return e.To == to && e.Message == m })
+}
+
+// Rule L17: under heavy load, a global command waits for a drain, but not forever.
+func TestL17GlobalCommandWaitsForADrain(t *testing.T) {
+	timing := epaxos.DefaultTiming()
+	for name, end := range map[string]func(l *singleReplica){
+		"all reply":        func(l *singleReplica) { l.deliver(2, drainReply); l.deliver(3, drainReply) },
+		"one is suspected": func(l *singleReplica) { l.deliver(2, drainReply); l.Suspect(0, 3, true) },
+		"one stays behind": func(l *singleReplica) {
+			l.deliver(2, drainReply)
+			l.tickWithPeers(0)
+			l.wantSlots("with a quorum", 1)
+			l.tickWithPeers(timing.Resend)
+		},
+		"nobody replies": func(l *singleReplica) { l.tickWithPeers(2 * timing.Recover) },
+		"the memory grows": func(l *singleReplica) {
+			command := &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, 17<<20)}}, Footprint: writeFootprint("x")}
+			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+			l.proposeLarge(1)
+			l.propose(2, globalFootprint)
+			l.executeOwn(1)
+			l.wantSlots("without replies", 1)
+			require.True(t, l.hasSent(2, drainRequest) && l.hasSent(3, drainRequest))
+			end(l)
+			l.tickWithPeers(0)
+			l.wantSlots("after the drain", 1, 2)
+		})
+	}
+}
+
+func TestL17LightLoadNeedsNoDrain(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.propose(1, writeFootprint("x"))
+	l.propose(2, globalFootprint)
+	l.wantSlots("under light load", 1, 2)
+	l.deliver(2, epaxos.Announcement{ID: reconfigureID, Footprint: writeFootprint("x")})
+	l.propose(3, globalFootprint)
+	l.wantSlots("after an announcement", 1, 2)
+}
+
+func TestL17DrainOnlyHoldsBackHeavyUsers(t *testing.T) {
+	for name, end := range map[string]func(l *singleReplica){
+		"the requester fails": func(l *singleReplica) { l.tickWithPeers(epaxos.DefaultTiming().Resend) },
+		"the command and the next request arrive": func(l *singleReplica) {
+			command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
+			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+			l.deliver(2, drainRequest)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+			l.proposeLarge(1)
+			l.deliver(2, drainRequest)
+			l.proposeLarge(2)
+			l.propose(3, writeFootprint("small"))
+			l.tickWithPeers(0)
+			require.False(t, l.hasSent(2, drainReply))
+			l.executeOwn(1)
+			require.True(t, l.hasSent(2, drainReply) && !l.hasSent(3, drainReply))
+			l.wantSlots("during the drain", 1, 2)
+			end(l)
+			l.wantSlots("after the drain", 1, 2, 3)
+		})
+	}
+}
+
+// The leases of a heavy user must not expire while its large commands wait for the end of a drain.
+func TestL17KeepAlivesPassADrain(t *testing.T) {
+	l, lease := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.SessionID{1}
+	for id := range epaxos.ProposalID(5) {
+		l.proposeLarge(id + 1)
+	}
+	l.deliver(2, drainRequest)
+	l.wantSlots("at the limit of bytes", 1, 2, 3, 4)
+	footprint := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceSession, Key: lease.Key()}}
+	require.NoError(t, l.Propose(0, 6, epaxos.Request{User: "heavy", Session: lease}, footprint))
+	l.turn()
+	l.wantSlots("after a keep-alive", 1, 2, 3, 4, 5)
+}
