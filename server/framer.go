@@ -38,7 +38,7 @@ func flowOf(message epaxos.Message) transport.Flow {
 	}
 	flow := transport.Flow{Class: transport.Small}
 	if len(command.Requests) > 0 {
-		flow.User = command.Requests[0].Account()
+		flow.User = command.Requests[0].Originator() // with a further flow for its expiries, it could fill the queue
 	}
 	// A Commit with a command is for a peer that catches up, and must not delay new commands.
 	if _, isCommit := message.(epaxos.Commit); isCommit || command.Size() > smallCommandBytesMax {

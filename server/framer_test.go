@@ -47,8 +47,9 @@ func TestUsersDoNotShareFrames(t *testing.T) {
 	for _, user := range []string{"a", "b", "a"} {
 		for _, m := range []epaxos.Message{
 			epaxos.ReadQuery{Epoch: 1, Number: 1, User: user},
-			epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: []epaxos.Request{{User: user}}}},
+			epaxos.Forward{Epoch: 1, Command: &epaxos.Command{Requests: []epaxos.Request{{OnBehalfOf: user}}}},
 		} {
+			require.Equal(t, user, flowOf(m).User)
 			f.add(2, flowOf(m), m)
 		}
 	}

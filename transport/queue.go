@@ -54,6 +54,9 @@ const (
 	// enough for the bodies that are queued during a handshake, but so small that old bodies do not keep the link busy
 	// after an outage.
 	disconnectedQueueBytesMax = 128 << 10
+	// splitBytesMax is the size of the partly taken bodies of a class from which no further one begins. The receiver must
+	// keep them all. It is above the largest command, so that one user cannot stop the others.
+	splitBytesMax = 6 << 20
 	// entryOverheadBytes is what each body counts in addition to its length.
 	entryOverheadBytes = 100
 
@@ -71,8 +74,7 @@ type entry struct {
 	splitID    uint64 // identifies its pieces; 0 until the first one is taken
 }
 
-// bytes returns what an entry counts until its last piece is taken. This also limits the incomplete bodies at the
-// receiver.
+// bytes returns what an entry counts until its last piece is taken.
 func (e *entry) bytes() int64 { return int64(len(e.body) + entryOverheadBytes) }
 
 // fifo contains the entries of one flow.
@@ -109,6 +111,7 @@ type queue struct {
 	entryCount int
 	pushCount  uint64
 	splitCount uint64
+	splitBytes [classCount]int // the size of the bodies that are partly taken
 	taken      laneCounts
 
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
@@ -234,7 +237,8 @@ func (q *queue) nextFlow() int {
 		case f.Class == Barrier:
 			barrier = i
 		case f.Class.takesTurns():
-			if oldest = min(oldest, f.head.number); inTurn < 0 {
+			oldest = min(oldest, f.head.number)
+			if inTurn < 0 && (f.head.takenBytes > 0 || q.splitBytes[f.Class] < splitBytesMax) {
 				inTurn = i
 			}
 		}
@@ -260,12 +264,16 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		if e.splitID == 0 {
 			q.splitCount++
 			e.splitID = q.splitCount
+			q.splitBytes[f.Class] += len(e.body)
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
 	if e.takenBytes += len(p.data); e.takenBytes == len(e.body) {
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
+		if e.splitID != 0 {
+			q.splitBytes[f.Class] -= len(e.body)
+		}
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
 		}
@@ -299,6 +307,7 @@ func (q *queue) disconnect() (dropped int) {
 	defer q.mu.Unlock()
 	for class := range q.classBytes {
 		q.classBytes[class].Store(0)
+		q.splitBytes[class] = 0
 	}
 	dropped = q.entryCount
 	q.flows, q.connected, q.entryCount = nil, false, 0

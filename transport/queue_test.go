@@ -1,12 +1,15 @@
 package transport
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 func newConnectedQueue(commandBytesMax int) *queue {
@@ -68,6 +71,23 @@ func TestAFullFlowLeavesRoomForOtherUsers(t *testing.T) {
 		}
 		require.Equal(t, []int{limit, limit / 4, 0, limit}, []int{fill("a"), fill("b"), fill("c"), fill("a")})
 	}
+}
+
+func TestBodiesOfManyUsersFitIntoTheReceiver(t *testing.T) {
+	q, r := newConnectedQueue(64<<20), reassembler{bodyBytesMax: wire.PeerFrameMax}
+	missing := 0
+	for q.push(Flow{Large, strconv.Itoa(missing)}, make([]byte, 4<<20)) {
+		missing++
+	}
+	for q.entryCount > 0 {
+		for _, p := range q.take(nil, 0, 16<<10) {
+			if body, _ := r.add(p.pieceHeader, p.data); body != nil {
+				missing--
+			}
+		}
+	}
+	require.Zero(t, missing)
+	require.Zero(t, q.splitBytes)
 }
 
 func TestControlWaitsForOnePiece(t *testing.T) {

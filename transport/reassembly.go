@@ -36,7 +36,8 @@ type fragment struct {
 	data   []byte
 }
 
-// usedBytesMax leaves room for the largest body of each class, and at least for all bulk data that can be under way.
+// usedBytesMax leaves room for the bodies that a sender splits at a time, and at least for all bulk data that can be
+// under way.
 func (r *reassembler) usedBytesMax() int { return max(4*r.bodyBytesMax, bulkQueueBytes) }
 
 // add stores a copy of a piece that decodePiece has accepted. If it was the last one, it returns the body.
