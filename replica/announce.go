@@ -10,7 +10,7 @@ import (
 
 const (
 	// A footprint is announced as it is if it has a sixteenth of the size of its command, within these bounds.
-	exactFootprintBytesMin = 64
+	exactFootprintBytesMin = 128 // enough for a session and a usual key; the graph compares ranges one by one
 	exactFootprintBytesMax = 1 << 10
 	// announcementBytesMax leaves room for all leases of a transaction.
 	announcementBytesMax = 32 << 10

@@ -2,7 +2,8 @@ package graph
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// announcedBytesMax limits the announcements of a column. It allows more than a leader has in flight by default.
+// announcedBytesMax limits the announcements of a column. It is enough for the window of a user (rule U8), but not
+// for a replica that stays behind.
 const announcedBytesMax = 2 << 20
 
 // Announce adds a footprint that interferes with everything that the command of an unknown instance interferes with.
