@@ -64,6 +64,7 @@ func (c *keyAdmission) conflictingCount(mode Mode) int {
 type userQueue struct {
 	awaitedLimit   Limit // the limit that its entries wait for
 	user           string
+	kind           commandKind
 	entries        []*pendingCommand
 	cancelledCount int
 }
@@ -102,15 +103,18 @@ func (q *userQueue) cancel(p *pendingCommand) {
 
 // fairQueue is a queue in which users take turns, so that a flood of requests mainly delays its own user.
 type fairQueue struct {
-	users []*userQueue // one queue per user, in the order of their turns
+	users []*userQueue // one queue per user and kind, in the order of their turns
 }
 
 func (q *fairQueue) push(p *pendingCommand, limit Limit) {
-	user := p.command.Requests[0].Account()
-	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user })
+	user, kind := p.command.Requests[0].Account(), ordinaryCommand
+	if limit == LimitInFlight {
+		kind = p.command.kind()
+	}
+	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user && u.kind == kind })
 	if at < 0 {
 		at = len(q.users)
-		q.users = append(q.users, &userQueue{awaitedLimit: limit, user: user})
+		q.users = append(q.users, &userQueue{awaitedLimit: limit, user: user, kind: kind})
 	}
 	q.users[at].push(p)
 }
@@ -152,19 +156,20 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
-	limits        Limits
-	paused        bool // whether there is a Reconfigure whose outcome is not known yet
-	held          bool // whether HoldProposals keeps all requests in the queue
-	awaitsDrain   bool // whether global commands wait until the voters are drained (rule L17)
-	draining      bool // whether each account may only have reserveBytes in flight (rule L17)
-	queuedCount   int
-	inFlightCount int
-	inFlightBytes int
-	byUser        map[string]accountUsage // of the accounts with commands in flight or in batch
-	keys          map[pointKey]*keyAdmission
-	queue         fairQueue                      // commands that wait until hasRoom is true
-	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
-	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
+	limits            Limits
+	paused            bool // whether there is a Reconfigure whose outcome is not known yet
+	held              bool // whether HoldProposals keeps all requests in the queue
+	awaitsDrain       bool // whether global commands wait until the voters are drained (rule L17)
+	draining          bool // whether each account may only have reserveBytes in flight (rule L17)
+	queuedCount       int
+	queuedGlobalCount int
+	inFlightCount     int
+	inFlightBytes     int
+	byUser            map[string]accountUsage // of the accounts with commands in flight or in batch
+	keys              map[pointKey]*keyAdmission
+	queue             fairQueue                      // commands that wait until hasRoom is true
+	batch             []*pendingCommand              // admitted in this turn; Ready proposes them
+	cancellable       map[ProposalID]*pendingCommand // proposals that can still be cancelled
 	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
 	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
@@ -211,6 +216,9 @@ func newAdmission(limits Limits) admission {
 // countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
 func (a *admission) countQueued(p *pendingCommand, sign int) {
 	a.queuedCount += sign * len(p.proposals)
+	if p.command.Footprint.isGlobal() {
+		a.queuedGlobalCount += sign
+	}
 	if c := p.command; p.isCopy || c.Requests[0].isSessionOpOnBehalf() {
 		const queuedAccessBytes = 128 // an Access and its window, besides the key
 		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)
@@ -242,9 +250,9 @@ func (a *admission) hasRoom(c *Command) bool {
 		return false
 	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
 		return false
-	case c.isShortSessionOp(): // a keep-alive must not wait behind the large commands of its user
+	case c.kind() != ordinaryCommand:
 		return true
-	case a.draining && !c.Footprint.isGlobal() && a.byUser[user].bytes+c.Size() > a.reserveBytes():
+	case a.draining && a.byUser[user].bytes+c.Size() > a.reserveBytes():
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true
@@ -253,11 +261,26 @@ func (a *admission) hasRoom(c *Command) bool {
 	}
 }
 
-// isShortSessionOp reports whether a command is an operation on a session that the limit of instances bounds well
-// enough.
-func (c *Command) isShortSessionOp() bool {
-	const bytesMax = 64
-	return c.Requests[0].Number == 0 && !c.Requests[0].Session.IsZero() && c.Size() <= bytesMax
+// commandKind tells apart the commands that hasRoom treats differently, and that must therefore not wait behind each
+// other. Limits of bytes only hold back ordinary ones.
+type commandKind uint8
+
+const (
+	ordinaryCommand commandKind = iota
+	globalCommand
+	shortSessionOp // such as a keep-alive
+)
+
+func (c *Command) kind() commandKind {
+	const shortBytesMax = 64
+	switch r := &c.Requests[0]; {
+	case c.Footprint.isGlobal():
+		return globalCommand
+	case r.Number == 0 && !r.Session.IsZero() && c.Size() <= shortBytesMax:
+		return shortSessionOp
+	default:
+		return ordinaryCommand
+	}
 }
 
 // usesUpInstances reports whether the sender of a request must leave the remaining instances to others. A user controls

@@ -29,16 +29,17 @@ const drainGrowthFactor = 8
 // isGlobal reports whether a command belongs to the service and interferes with everything.
 func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
 
-// drainTimeout is the longest time that a global command waits.
-func (t *Timing) drainTimeout() time.Duration { return 2 * t.Recover }
+func (r *Replica) noteHeavyLoad() { r.drain.heavyUntil = r.now + 2*r.timing.Recover }
 
-func (r *Replica) noteHeavyLoad() { r.drain.heavyUntil = r.now + r.timing.drainTimeout() }
+// noteGlobalCommand ends the drain of this replica, because a known command cannot wait for what we propose from now
+// on. The other voters do the same, so their replies no longer count.
+func (r *Replica) noteGlobalCommand() { r.drain.endsAt, r.drain.drained = r.now, 0 }
 
 // drainIfHeavy keeps global commands in the queue until the voters are drained, if the load has been heavy.
 func (r *Replica) drainIfHeavy() {
 	if d := &r.drain; r.now < d.heavyUntil && !r.admission.awaitsDrain {
 		r.admission.awaitsDrain = true
-		d.drained, d.repeatAt, d.deadline = 0, r.now, r.now+r.timing.drainTimeout()
+		d.drained, d.repeatAt, d.deadline = 0, r.now, r.now+r.timing.Recover
 		d.retainedBytesMax = r.retainedBytes + drainGrowthFactor*r.admission.limits.InFlightBytes
 	}
 }
@@ -91,8 +92,9 @@ func (r *Replica) tickDrain() {
 	if d.drained.count() >= r.members.SlowQuorum() { // the others may stay behind for good
 		d.deadline = min(d.deadline, r.now+r.timing.Resend)
 	}
-	if r.outstandingVoters(d.drained) == 0 || r.now >= d.deadline || r.retainedBytes > d.retainedBytesMax {
-		a.awaitsDrain = false
+	if r.outstandingVoters(d.drained) == 0 || r.now >= d.deadline || r.retainedBytes > d.retainedBytesMax ||
+		a.queuedGlobalCount == 0 {
+		a.awaitsDrain, d.endsAt = false, r.now // the commands that we hold back may have the window that it needs
 		r.admitFromQueue()
 	}
 }

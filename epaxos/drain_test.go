@@ -52,7 +52,7 @@ func TestL17GlobalCommandWaitsForADrain(t *testing.T) {
 			l.wantSlots("with a quorum", 1)
 			l.tickWithPeers(timing.Resend)
 		},
-		"nobody replies": func(l *singleReplica) { l.tickWithPeers(2 * timing.Recover) },
+		"nobody replies": func(l *singleReplica) { l.tickWithPeers(timing.Recover) },
 		"the memory grows": func(l *singleReplica) {
 			command := &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, 17<<20)}}, Footprint: writeFootprint("x")}
 			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
@@ -116,8 +116,68 @@ func TestL17KeepAlivesPassADrain(t *testing.T) {
 	}
 	l.deliver(2, drainRequest)
 	l.wantSlots("at the limit of bytes", 1, 2, 3, 4)
-	footprint := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceSession, Key: lease.Key()}}
+	footprint := epaxos.Footprint{{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: lease.Key()}}
+	l.HoldProposals(0, true) // so that it joins the queue
 	require.NoError(t, l.Propose(0, 6, epaxos.Request{User: "heavy", Session: lease}, footprint))
+	l.HoldProposals(0, false)
 	l.turn()
 	l.wantSlots("after a keep-alive", 1, 2, 3, 4, 5)
+}
+
+// newDrainingReplica returns a drained replica at which a large command and then a global one of the same user wait.
+func newDrainingReplica(t *testing.T) (l *singleReplica, global epaxos.ProposalID) {
+	l, global = newSingleReplica(t, 1, epaxos.DefaultLimits()), 10
+	for id := range epaxos.ProposalID(5) {
+		l.proposeLarge(id + 1)
+	}
+	require.NoError(t, l.Propose(0, global, epaxos.Request{User: "heavy"}, globalFootprint))
+	l.tickWithPeers(0)
+	for slot := range epaxos.Slot(4) {
+		l.executeOwn(slot + 1)
+	}
+	require.Equal(t, []epaxos.ProposalID{5, global}, l.Cancellable())
+	return l, global
+}
+
+func TestL17GlobalCommandPassesTheLargeOnesOfItsUser(t *testing.T) {
+	l, _ := newDrainingReplica(t)
+	l.deliver(2, drainReply)
+	l.deliver(3, drainReply)
+	l.tickWithPeers(0)
+	require.Equal(t, []epaxos.ProposalID{5}, l.Cancellable(), "violation of progress")
+}
+
+func TestL17CancelledGlobalCommandEndsTheDrain(t *testing.T) {
+	l, global := newDrainingReplica(t)
+	require.True(t, l.Cancel(global))
+	l.tickWithPeers(0)
+	l.tickWithPeers(0)
+	require.Empty(t, l.Cancellable())
+}
+
+func TestL17AnotherGlobalCommandVoidsTheReplies(t *testing.T) {
+	l, global := newDrainingReplica(t)
+	l.deliver(2, drainReply)
+	command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
+	l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+	l.deliver(3, drainReply)
+	l.tickWithPeers(0)
+	require.Equal(t, []epaxos.ProposalID{global}, l.Cancellable())
+}
+
+func TestL17ReplyWaitsForCommandsWithoutAnInstance(t *testing.T) {
+	for name, prepare := range map[string]func(l *singleReplica){
+		"announced": func(l *singleReplica) {
+			l.deliver(2, epaxos.Announcement{ID: reconfigureID, Footprint: writeFootprint("x")})
+		},
+		"admitted in the same turn": func(l *singleReplica) {
+			require.NoError(t, l.Propose(0, 1, epaxos.Request{Payload: make([]byte, 600<<10)}, writeFootprint("x")))
+		},
+	} {
+		l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+		prepare(l)
+		l.deliver(3, drainRequest)
+		l.tickWithPeers(0)
+		require.False(t, l.hasSent(3, drainReply), name)
+	}
 }

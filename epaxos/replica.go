@@ -477,7 +477,7 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	in.command = command
 	r.retainedBytes += command.retainedBytes()
 	if command.Footprint.isGlobal() {
-		r.drain.endsAt = r.now // it cannot wait for what we propose from now on
+		r.noteGlobalCommand()
 	}
 	if command.Footprint.EndsEpoch() {
 		r.reconfigures = append(r.reconfigures, in)

@@ -179,6 +179,9 @@ func (in *FuzzInput) Message() epaxos.Message {
 		}
 		return epaxos.Truncated{ID: in.ID()}
 	case 14:
+		if kind := in.IntN(8); kind > 5 {
+			return epaxos.Drain{Epoch: in.ID().Epoch, IsReply: kind == 7}
+		}
 		return in.gossip()
 	default:
 		return in.grantMessage()

@@ -101,6 +101,8 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 		}
 	case epaxos.Announcement:
 		return []epaxos.Message{epaxos.Announcement{ID: m.ID}}
+	case epaxos.Drain:
+		return []epaxos.Message{epaxos.Drain{Epoch: m.Epoch + 2}}
 	case epaxos.Probe:
 		return []epaxos.Message{epaxos.Probe{Epoch: m.Epoch + 2}}
 	case epaxos.Forward:

@@ -163,24 +163,29 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 	}
 }
 
-// announce sends announcements ahead of PreAccepts in a third of the runs (rule X15). Unlike a server, it does so
+// announce sends announcements ahead of PreAccepts in some runs (rule X15). Unlike a server, it does so
 // however short the queue is, because faults may delay or drop the PreAccept.
 func (n *network) announce(from int, header wire.FrameHeader, messages []epaxos.Envelope) {
-	if n.sim.options.Seed%3 != 2 || n.sim.options.protocol != nil {
+	if !n.sim.setup.announces {
 		return
 	}
 	for _, e := range messages {
-		if m, ok := e.Message.(epaxos.PreAccept); ok {
-			if e.Message, ok = n.sim.hosts[from].node.Announcement(m); ok {
-				n.send(from, header, []epaxos.Envelope{e})
+		m, ok := e.Message.(epaxos.PreAccept)
+		if !ok {
+			continue
+		}
+		if a, ok := n.sim.hosts[from].node.Announcement(m); ok {
+			if m.ID.Slot%4 == 0 { // our keys are too short for the node to do this
+				a.Footprint = a.Footprint.Widen(epaxos.Footprint{{Range: true}})
 			}
+			n.send(from, header, []epaxos.Envelope{{From: e.From, To: e.To, Message: a}})
 		}
 	}
 }
 
 // enqueueNarrow returns how long a message waits for a link with little bandwidth, including the seconds that it takes
-// to send it. As in the transport, commands and ordered probes wait for each other, chunks wait for both, and the rest
-// goes first.
+// to send it. Commands and ordered probes wait for each other, chunks wait for both, and the rest goes first. This is
+// close to the transport with a single user.
 func (l *link) enqueueNarrow(now time.Duration, m epaxos.Message, seconds float64) time.Duration {
 	probe, _ := m.(epaxos.Probe)
 	switch took := time.Duration(seconds * float64(time.Second)); {
