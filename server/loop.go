@@ -34,8 +34,9 @@ func (s *Server) eventLoop() {
 			s.outbox.sendDelayed()
 			continue
 		case <-s.inbox.signal:
-			wokenAt = s.now()
-			runtime.Gosched() // goroutines that are about to add inputs can share the sync of this turn
+			if wokenAt = s.now(); s.expectsMoreInputs(&taken) {
+				runtime.Gosched() // goroutines that are about to add inputs can share the sync of this turn
+			}
 		}
 		taken = s.inbox.take(taken)
 		if err := s.turn(taken, wokenAt, ticked); err != nil {
@@ -55,6 +56,12 @@ func (s *Server) eventLoop() {
 		}
 		idle = quiet
 	}
+}
+
+// expectsMoreInputs reports whether the load is high enough for a yield to pay, judging by the last turn. A yield wakes
+// another thread.
+func (s *Server) expectsMoreInputs(last *inputs) bool {
+	return len(last.calls)+len(last.frames) > 2 || s.congested.Load()
 }
 
 // idleTickFactor is the factor by which ticks are slower if the replica is idle.
