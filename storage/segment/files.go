@@ -70,11 +70,15 @@ func (s *spareSegment) preallocate(size int64, sparse bool) {
 		s.err = s.file.Truncate(size)
 		s.size = size
 	}
-	zeros := make([]byte, 256<<10)
-	for s.size < size && s.err == nil {
+	// Linux caches a file in units as large as its writes, and each later write and sync visits all blocks of its unit.
+	const writeBytes, writesPerSync = 16 << 10, 16
+	zeros := make([]byte, writeBytes)
+	for writes := 1; s.size < size && s.err == nil; writes++ {
 		n, err := s.file.WriteAt(zeros[:min(int64(len(zeros)), size-s.size)], s.size)
-		s.size += int64(n)
-		s.err = errors.Join(err, SyncData(s.file))
+		s.size, s.err = s.size+int64(n), err
+		if writes%writesPerSync == 0 || s.size == size {
+			s.err = errors.Join(err, SyncData(s.file))
+		}
 	}
 	if s.err != nil {
 		s.err = errors.Join(s.err, s.file.Close(), os.Remove(s.file.Name()))

@@ -63,12 +63,17 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 	if err := l.Reserve(h.bodyLength); err != nil {
 		return 0, err
 	}
-	err := l.writeBody(body)
-	if l.options.Sparse && isNoSpace(err) {
+	var err error
+	head := h.encode(l.identitySum, body)
+	if !l.options.Sparse && l.end.offset%pageBytes+h.size() <= pageBytes {
+		for _, part := range body {
+			head = append(head, part...)
+		}
+	} else if err = l.writeBody(body); l.options.Sparse && isNoSpace(err) {
 		return 0, fmt.Errorf("segment: write record %d: %w", h.number, err)
 	}
 	if err == nil {
-		err = l.writeHeader(&h, body)
+		err = l.completeRecord(head)
 	}
 	if err != nil {
 		l.stopErr = fmt.Errorf("segment: write record %d: %v", h.number, err) //nolint:errorlint // a full disk is final
@@ -112,10 +117,13 @@ func (l *Log) writeBody(body [][]byte) error {
 	return nil
 }
 
-// writeHeader makes a record durable. The header must be written last, so that a crash of the process does not leave a
-// partial record.
-func (l *Log) writeHeader(h *header, body [][]byte) error {
-	if _, err := l.file.WriteAt(h.encode(l.identitySum, body), l.end.offset); err != nil {
+// pageBytes is the smallest size of a page. The kernel only interrupts the write of a killed process between pages.
+const pageBytes = 4 << 10
+
+// completeRecord writes the beginning of a record, and makes the record durable. The header must be written last, so
+// that a crash of the process does not leave a partial record. If the record is within one page, head may be all of it.
+func (l *Log) completeRecord(head []byte) error {
+	if _, err := l.file.WriteAt(head, l.end.offset); err != nil {
 		return err
 	}
 	return SyncData(l.file)
