@@ -54,9 +54,11 @@ const (
 	// enough for the bodies that are queued during a handshake, but so small that old bodies do not keep the link busy
 	// after an outage.
 	disconnectedQueueBytesMax = 128 << 10
-	// splitBytesMax is the size of the partly taken bodies of a class from which no further one begins. The receiver must
-	// keep them all. It is above the largest command, so that one user cannot stop the others.
-	splitBytesMax = 6 << 20
+	// The receiver must keep all bodies that are partly taken, so at these sizes no further one begins. Short bodies have
+	// their own limit, so that they never wait for long ones. One user cannot reach either.
+	shortBodyBytesMax  = 512 << 10
+	shortSplitBytesMax = 2 << 20
+	longSplitBytesMax  = 6 << 20
 	// entryOverheadBytes is what each body counts in addition to its length.
 	entryOverheadBytes = 100
 
@@ -85,6 +87,28 @@ type fifo struct {
 	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
 
+// splitUsage is the size of the partly taken bodies of the flows that take turns.
+type splitUsage struct{ shortBytes, longBytes int }
+
+// add counts a body that begins (sign 1) or ends (sign -1).
+func (u *splitUsage) add(class Class, e *entry, sign int) {
+	switch {
+	case !class.takesTurns():
+	case len(e.body) <= shortBodyBytesMax:
+		u.shortBytes += sign * len(e.body)
+	default:
+		u.longBytes += sign * len(e.body)
+	}
+}
+
+// hasRoom reports whether a body may begin.
+func (u *splitUsage) hasRoom(e *entry) bool {
+	if len(e.body) <= shortBodyBytesMax {
+		return len(e.body) <= pieceBytesMin || u.shortBytes < shortSplitBytesMax
+	}
+	return u.longBytes < longSplitBytesMax
+}
+
 // laneCounts contains a number of data frames for each lane, counted from the start of their lane group.
 type laneCounts [LanesMax]uint64
 
@@ -111,7 +135,7 @@ type queue struct {
 	entryCount int
 	pushCount  uint64
 	splitCount uint64
-	splitBytes [classCount]int // the size of the bodies that are partly taken
+	split      splitUsage
 	taken      laneCounts
 
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
@@ -238,7 +262,7 @@ func (q *queue) nextFlow() int {
 			barrier = i
 		case f.Class.takesTurns():
 			oldest = min(oldest, f.head.number)
-			if inTurn < 0 && (f.head.takenBytes > 0 || q.splitBytes[f.Class] < splitBytesMax) {
+			if inTurn < 0 && (f.head.takenBytes > 0 || q.split.hasRoom(f.head)) {
 				inTurn = i
 			}
 		}
@@ -264,7 +288,7 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		if e.splitID == 0 {
 			q.splitCount++
 			e.splitID = q.splitCount
-			q.splitBytes[f.Class] += len(e.body)
+			q.split.add(f.Class, e, 1)
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
@@ -272,7 +296,7 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
 		if e.splitID != 0 {
-			q.splitBytes[f.Class] -= len(e.body)
+			q.split.add(f.Class, e, -1)
 		}
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
@@ -307,10 +331,9 @@ func (q *queue) disconnect() (dropped int) {
 	defer q.mu.Unlock()
 	for class := range q.classBytes {
 		q.classBytes[class].Store(0)
-		q.splitBytes[class] = 0
 	}
 	dropped = q.entryCount
-	q.flows, q.connected, q.entryCount = nil, false, 0
+	q.flows, q.split, q.connected, q.entryCount = nil, splitUsage{}, false, 0
 	return dropped
 }
 

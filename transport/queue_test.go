@@ -87,7 +87,16 @@ func TestBodiesOfManyUsersFitIntoTheReceiver(t *testing.T) {
 		}
 	}
 	require.Zero(t, missing)
-	require.Zero(t, q.splitBytes)
+	require.Zero(t, q.split)
+}
+
+func TestShortBodiesDoNotWaitForLongOnes(t *testing.T) {
+	q := newConnectedQueue(8 << 20)
+	for _, user := range []string{"a", "b"} {
+		q.push(Flow{Large, user}, []byte(strings.Repeat(user, longSplitBytesMax/2)))
+	}
+	pushText(t, q, Large, "v", 32<<10)
+	require.Equal(t, "abvabvab", takeLetters(q, 16<<10)[:8])
 }
 
 func TestControlWaitsForOnePiece(t *testing.T) {
