@@ -14,10 +14,11 @@ type pointKey struct {
 	key   string
 }
 
-// These spaces contain a pseudo-key for each user, which all its wide commands or all its multi-reads share.
+// These spaces contain a pseudo-key for each user, which all its wide commands, multi-reads or global commands share.
 const (
 	wideSpace      Space = math.MaxUint8
 	multiReadSpace Space = math.MaxUint8 - 1
+	globalSpace    Space = math.MaxUint8 - 2
 )
 
 // isMultiRead reports whether a command only reads, and reads several keys or a range. The windows of single keys
@@ -156,20 +157,19 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
-	limits            Limits
-	paused            bool // whether there is a Reconfigure whose outcome is not known yet
-	held              bool // whether HoldProposals keeps all requests in the queue
-	awaitsDrain       bool // whether global commands wait until the voters are drained (rule L17)
-	draining          bool // whether each account may only have reserveBytes in flight (rule L17)
-	queuedCount       int
-	queuedGlobalCount int
-	inFlightCount     int
-	inFlightBytes     int
-	byUser            map[string]accountUsage // of the accounts with commands in flight or in batch
-	keys              map[pointKey]*keyAdmission
-	queue             fairQueue                      // commands that wait until hasRoom is true
-	batch             []*pendingCommand              // admitted in this turn; Ready proposes them
-	cancellable       map[ProposalID]*pendingCommand // proposals that can still be cancelled
+	limits        Limits
+	paused        bool // whether there is a Reconfigure whose outcome is not known yet
+	held          bool // whether HoldProposals keeps all requests in the queue
+	awaitsDrain   bool // whether global commands wait until the voters are drained (rule L17)
+	draining      bool // whether each account may only have reserveBytes in flight (rule L17)
+	queuedCount   int
+	inFlightCount int
+	inFlightBytes int
+	byUser        map[string]accountUsage // of the accounts with commands in flight or in batch
+	keys          map[pointKey]*keyAdmission
+	queue         fairQueue                      // commands that wait until hasRoom is true
+	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
+	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
 	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
 	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
@@ -216,9 +216,6 @@ func newAdmission(limits Limits) admission {
 // countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
 func (a *admission) countQueued(p *pendingCommand, sign int) {
 	a.queuedCount += sign * len(p.proposals)
-	if p.command.Footprint.isGlobal() {
-		a.queuedGlobalCount += sign
-	}
 	if c := p.command; p.isCopy || c.Requests[0].isSessionOpOnBehalf() {
 		const queuedAccessBytes = 128 // an Access and its window, besides the key
 		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)
@@ -342,6 +339,9 @@ func (c *Command) windows() []keyWindow {
 	f := c.Footprint
 	if f.isMultiRead() {
 		return []keyWindow{{c.key(), Write}}
+	}
+	if f.isGlobal() && f.isWide() { // it must not wait for the wide commands that its drain holds back (rule L17)
+		return []keyWindow{{pointKey{globalSpace, c.Requests[0].Account()}, Write}}
 	}
 	var all []keyWindow
 	for i := range f {

@@ -13,6 +13,7 @@ type drainState struct {
 	// As the leader of a global command, while admission.awaitsDrain is set:
 	drained          columnSet
 	repeatAt         time.Duration
+	noQuorumAt       time.Duration // the last time at which drained was not a quorum
 	deadline         time.Duration
 	retainedBytesMax int
 
@@ -39,7 +40,7 @@ func (r *Replica) noteGlobalCommand() { r.drain.endsAt, r.drain.drained = r.now,
 func (r *Replica) drainIfHeavy() {
 	if d := &r.drain; r.now < d.heavyUntil && !r.admission.awaitsDrain {
 		r.admission.awaitsDrain = true
-		d.drained, d.repeatAt, d.deadline = 0, r.now, r.now+r.timing.Recover
+		d.drained, d.repeatAt, d.noQuorumAt, d.deadline = 0, r.now, r.now, r.now+r.timing.Recover
 		d.retainedBytesMax = r.retainedBytes + drainGrowthFactor*r.admission.limits.InFlightBytes
 	}
 }
@@ -89,12 +90,12 @@ func (r *Replica) tickDrain() {
 	if !a.awaitsDrain {
 		return
 	}
-	if d.drained.count() >= r.members.SlowQuorum() { // the others may stay behind for good
-		d.deadline = min(d.deadline, r.now+r.timing.Resend)
+	if d.drained.count() < r.members.SlowQuorum() {
+		d.noQuorumAt = r.now
 	}
-	if r.outstandingVoters(d.drained) == 0 || r.now >= d.deadline || r.retainedBytes > d.retainedBytesMax ||
-		a.queuedGlobalCount == 0 {
-		a.awaitsDrain, d.endsAt = false, r.now // the commands that we hold back may have the window that it needs
+	deadline := min(d.deadline, d.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good
+	if r.outstandingVoters(d.drained) == 0 || r.now >= deadline || r.retainedBytes > d.retainedBytesMax {
+		a.awaitsDrain = false
 		r.admitFromQueue()
 	}
 }

@@ -147,12 +147,22 @@ func TestL17GlobalCommandPassesTheLargeOnesOfItsUser(t *testing.T) {
 	require.Equal(t, []epaxos.ProposalID{5}, l.Cancellable(), "violation of progress")
 }
 
-func TestL17CancelledGlobalCommandEndsTheDrain(t *testing.T) {
+func TestL17RetryDoesNotExtendTheDrain(t *testing.T) {
 	l, global := newDrainingReplica(t)
 	require.True(t, l.Cancel(global))
-	l.tickWithPeers(0)
-	l.tickWithPeers(0)
+	l.tickWithPeers(time.Second)
+	l.propose(global+1, globalFootprint)
+	l.tickWithPeers(epaxos.DefaultTiming().Recover)
 	require.Empty(t, l.Cancellable())
+}
+
+func TestL17GlobalCommandPassesTheWideOnesOfItsUser(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	for id := range epaxos.ProposalID(epaxos.DefaultLimits().InFlightPerKey + 1) {
+		l.propose(id+1, epaxos.Footprint{{Mode: epaxos.Write, Range: true}})
+	}
+	l.propose(100, globalFootprint)
+	require.Len(t, l.Cancellable(), 1)
 }
 
 func TestL17AnotherGlobalCommandVoidsTheReplies(t *testing.T) {
