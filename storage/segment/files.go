@@ -63,26 +63,51 @@ func (l *Log) makeSpare(sequence uint64, unused *segment) spareSegment {
 	return s
 }
 
-// preallocate extends the file to size, by writing zeros unless sparse is set. It syncs often, so that there is no long
-// queue on the disk when Append needs to sync. On failure, it sets s.err and deletes the file.
+// preallocate extends the file to at least size. On failure, it sets s.err and deletes the file.
 func (s *spareSegment) preallocate(size int64, sparse bool) {
-	if sparse && s.size < size {
-		s.err = s.file.Truncate(size)
-		s.size = size
+	if err := extendFile(s.file, s.size, size, sparse); err != nil {
+		s.err = errors.Join(err, s.file.Close(), os.Remove(s.file.Name()))
+	}
+	s.size = max(s.size, size)
+}
+
+// extendFile extends a file from one size to another, by writing zeros unless sparse is set. It syncs often, so that
+// there is no long queue on the disk when Append needs to sync.
+func extendFile(file *os.File, from, to int64, sparse bool) (err error) {
+	if sparse && from < to {
+		return file.Truncate(to)
 	}
 	// Linux caches a file in units as large as its writes, and each later write and sync visits all blocks of its unit.
 	const writeBytes, writesPerSync = 16 << 10, 16
 	zeros := make([]byte, writeBytes)
-	for writes := 1; s.size < size && s.err == nil; writes++ {
-		n, err := s.file.WriteAt(zeros[:min(int64(len(zeros)), size-s.size)], s.size)
-		s.size, s.err = s.size+int64(n), err
-		if writes%writesPerSync == 0 || s.size == size {
-			s.err = errors.Join(err, SyncData(s.file))
+	for writes := 1; from < to && err == nil; writes++ {
+		_, err = file.WriteAt(zeros[:min(writeBytes, to-from)], from)
+		if from += writeBytes; err == nil && (writes%writesPerSync == 0 || from >= to) {
+			err = SyncData(file)
 		}
 	}
-	if s.err != nil {
-		s.err = errors.Join(s.err, s.file.Close(), os.Remove(s.file.Name()))
+	return err
+}
+
+// extendEmpty makes room for a record of this size in the last segment, which has no record. If the log continued in
+// the next one, Open would take the empty segment for lost records.
+func (l *Log) extendEmpty(size int64) error {
+	tail := &l.segments[len(l.segments)-1]
+	if err := extendFile(l.file, tail.size, size, l.options.Sparse); err != nil {
+		return l.stopUnlessFull(fmt.Errorf("segment: extend the last segment: %w", err))
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	tail.size = size
+	return nil
+}
+
+// stopUnlessFull returns err, and makes it final unless the disk is full.
+func (l *Log) stopUnlessFull(err error) error {
+	if !isNoSpace(err) {
+		l.stopErr = err
+	}
+	return err
 }
 
 // rotate continues the log in the next segment, which has enough space for a record of this size. If the disk is full,
@@ -98,11 +123,7 @@ func (l *Log) rotate(size int64) error {
 		s.preallocate(size, l.options.Sparse)
 	}
 	if s.err != nil {
-		err := fmt.Errorf("segment: prepare the next segment: %w", s.err)
-		if !isNoSpace(err) {
-			l.stopErr = err
-		}
-		return err
+		return l.stopUnlessFull(fmt.Errorf("segment: prepare the next segment: %w", s.err))
 	}
 	if err := l.file.Close(); err != nil {
 		l.stopErr = errors.Join(fmt.Errorf("segment: %w", err), s.file.Close())

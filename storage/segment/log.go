@@ -100,10 +100,14 @@ func (l *Log) Reserve(length int64) error {
 	if l.spare == nil && l.end.offset+size > tail.size/2 {
 		l.prepareSpare()
 	}
-	if l.end.offset+size > tail.size {
+	switch {
+	case l.end.offset+size <= tail.size:
+		return nil
+	case l.end.offset == 0:
+		return l.extendEmpty(size)
+	default:
 		return l.rotate(size)
 	}
-	return nil
 }
 
 func (l *Log) writeBody(body [][]byte) error {

@@ -276,3 +276,24 @@ func TestConcurrentReads(t *testing.T) {
 	done.Store(true)
 	readers.Wait()
 }
+
+// A full disk can leave the last segment empty. If the log skipped it, Open would take it for lost records.
+func TestLargeRecordAfterAnEmptySegment(t *testing.T) {
+	for _, sparse := range []bool{false, true} {
+		o := options(t)
+		o.Sparse = sparse
+		l, err := segment.Create(o)
+		require.NoError(t, err)
+		_, err = l.Append(0, make([]byte, 60<<10))
+		require.NoError(t, err)
+		require.NoError(t, l.Reserve(10<<10))
+		for _, size := range []int{70 << 10, 100} {
+			_, err = l.Append(0, make([]byte, size))
+			require.NoError(t, err)
+		}
+		require.NoError(t, l.Close())
+		l, err = segment.Open(o, 1, 3)
+		require.NoError(t, err)
+		require.NoError(t, l.Close())
+	}
+}
