@@ -7,7 +7,7 @@ import "slices"
 
 func (r *Replica) onAnnouncement(from int, m Announcement) bool {
 	column, possible := r.columnOf(m.ID)
-	if !possible || from != column || len(m.Footprint) == 0 {
+	if !possible || from != column {
 		return false
 	}
 	r.drain.announced[column] = max(r.drain.announced[column], m.ID.Slot)

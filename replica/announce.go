@@ -24,7 +24,7 @@ const (
 func (n *Node) Announcement(m epaxos.PreAccept) (a epaxos.Announcement, ok bool) {
 	a = epaxos.Announcement{ID: m.ID, Footprint: m.Command.Footprint}
 	if a.Footprint.Size() <= min(max(m.Command.Size()/16, exactFootprintBytesMin), exactFootprintBytesMax) {
-		return a, len(a.Footprint) > 0
+		return a, true
 	}
 	user, err := n.state.User(m.Command.Requests[0].Originator())
 	if n.fatalErr = cmp.Or(n.fatalErr, err); err != nil || user.Admin {

@@ -72,3 +72,22 @@ func TestAnnouncementsAreShort(t *testing.T) {
 		require.False(t, ok, user)
 	}
 }
+
+// An empty transaction has a slot, too, and can wait behind the backlog of its user.
+func TestCommandWithoutKeysIsAnnounced(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.PreAccept)
+		if !ok || len(m.Command.Footprint) > 0 {
+			return false
+		}
+		e.Message, ok = c.nodes[0].Announcement(m)
+		require.True(t, ok)
+		c.send(0, []epaxos.Envelope{e})
+		return true
+	}
+	c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn})}, nil)
+	c.put(0, "k", "1")
+	c.runFor(0)
+	require.Equal(t, "1", c.resultValue(c.readAndRun(2, "k", wire.Linearizable, wire.ReadToken{})))
+}

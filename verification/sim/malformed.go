@@ -100,7 +100,7 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 			},
 		}
 	case epaxos.Announcement:
-		return []epaxos.Message{epaxos.Announcement{ID: m.ID}}
+		return withWrongID(m, m.ID, func(m *epaxos.Announcement) *epaxos.InstanceID { return &m.ID })
 	case epaxos.Drain:
 		return []epaxos.Message{epaxos.Drain{Epoch: m.Epoch + 2}}
 	case epaxos.Probe:
