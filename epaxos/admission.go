@@ -158,10 +158,11 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits        Limits
-	paused        bool // whether there is a Reconfigure whose outcome is not known yet
-	held          bool // whether HoldProposals keeps all requests in the queue
-	awaitsDrain   bool // whether global commands wait until the voters are drained (rule L17)
-	draining      bool // whether each account may only have reserveBytes in flight (rule L17)
+	paused        bool     // whether there is a Reconfigure whose outcome is not known yet
+	held          bool     // whether HoldProposals keeps all requests in the queue
+	awaitsDrain   bool     // whether global commands wait until the voters are drained (rule L17)
+	draining      bool     // whether each account may only have reserveBytes in flight (rule L17)
+	heldUsers     []string // see HoldUsers
 	queuedCount   int
 	inFlightCount int
 	inFlightBytes int
@@ -194,7 +195,7 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, a drain, or HoldProposals.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, a drain, HoldUsers or HoldProposals.
 	LimitInFlight
 )
 
@@ -249,7 +250,7 @@ func (a *admission) hasRoom(c *Command) bool {
 		return false
 	case c.kind() != ordinaryCommand:
 		return true
-	case a.draining && a.byUser[user].bytes+c.Size() > a.reserveBytes():
+	case a.draining && a.byUser[user].bytes+c.Size() > a.reserveBytes(), slices.Contains(a.heldUsers, user):
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true

@@ -288,6 +288,7 @@ var IgnoredFields = map[string]string{
 	"Replica.stats":              reasonDiagnostic,
 	"Replica.tickedAt":           reasonTime,
 	"Replica.slotsAtLastTick":    reasonTime,
+	"admission.heldUsers":        reasonTime,
 	"Replica.drain":              reasonTime,
 	"admission.awaitsDrain":      reasonTime,
 	"admission.draining":         reasonTime,

@@ -318,3 +318,16 @@ func TestL5ReserveOfBytes(t *testing.T) {
 	require.True(t, b.led[small], "violation of progress")
 	require.False(t, b.led[large] || b.led[last], "violation of boundedness")
 }
+
+// Rule U17: a user that is held back delays nobody else.
+func TestHeldUserWaitsAlone(t *testing.T) {
+	b, key := newAdmissionFixture(t), epaxos.Access{Mode: epaxos.Write, Key: "k"}
+	b.replica.HoldUsers(0, []string{"greedy"})
+	held := b.proposeAs("greedy", key)
+	modest := b.proposeAs("modest", key)
+	require.True(t, b.led[modest] && !b.led[held])
+	b.execute()
+	b.replica.HoldUsers(0, nil)
+	b.processReady()
+	require.True(t, b.led[held])
+}

@@ -123,6 +123,16 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 	}
 }
 
+// HoldUsers keeps the commands of these users in the queue until the next call, except for their keep-alives and
+// expiries (rule U17). The caller must not change the slice afterwards.
+func (r *Replica) HoldUsers(now time.Duration, users []string) {
+	r.advanceClock(now)
+	mayRelease := len(r.admission.heldUsers) > 0
+	if r.admission.heldUsers = users; mayRelease {
+		r.admitFromQueue()
+	}
+}
+
 // admit adds a command to the current batch. If a limit has been reached, the command is added to the queue of this
 // limit.
 func (r *Replica) admit(p *pendingCommand) {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
@@ -40,6 +41,14 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	forbids, err := n.state.DeniesFootprint(u, f)
 	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return forbids
+}
+
+// HoldUsers is epaxos.Replica.HoldUsers for the current epoch.
+func (n *Node) HoldUsers(now time.Duration, users []string) {
+	n.advanceClock(now)
+	if n.core != nil {
+		n.epaxos.HoldUsers(n.now, users)
+	}
 }
 
 // MayRead reports whether a user may read what an access contains, as far as this replica has executed.

@@ -31,6 +31,11 @@ func flowOf(message epaxos.Message) transport.Flow {
 		if m.Ordered {
 			return transport.Flow{Class: transport.Barrier}
 		}
+	case epaxos.Commit:
+		// With a command, it is for a peer that catches up. It must neither delay new commands nor hold back their user.
+		if m.Value.Command != nil {
+			return transport.Flow{Class: transport.Large}
+		}
 	}
 	command := epaxos.CommandOf(message)
 	if command == nil {
@@ -40,8 +45,7 @@ func flowOf(message epaxos.Message) transport.Flow {
 	if len(command.Requests) > 0 {
 		flow.User = command.Requests[0].Originator() // with a further flow for its expiries, it could fill the queue
 	}
-	// A Commit with a command is for a peer that catches up, and must not delay new commands.
-	if _, isCommit := message.(epaxos.Commit); isCommit || command.Size() > smallCommandBytesMax {
+	if command.Size() > smallCommandBytesMax {
 		flow.Class = transport.Large
 	}
 	return flow

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -157,6 +158,7 @@ func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 // stop.
 func (s *Server) tick(now time.Duration) error {
 	s.updateSuspicions(now)
+	s.holdBackloggedUsers(now)
 	s.node.Tick(now)
 	s.expireCalls(time.Now())
 	s.refuseIfIsolated()
@@ -227,6 +229,15 @@ func (s *Server) updateSuspicions(now time.Duration) {
 			s.node.Suspect(now, p.id, s.outbox.host.Suspected(p.id))
 		}
 	}
+}
+
+// holdBackloggedUsers keeps one user from making a peer fall behind for all others (rule U17).
+func (s *Server) holdBackloggedUsers(now time.Duration) {
+	if s.outbox.host == nil {
+		return
+	}
+	users := s.outbox.host.BackloggedUsers(len(s.publishedMembers.members.Voters) / 2)
+	s.node.HoldUsers(now, slices.DeleteFunc(users, func(user string) bool { return !s.scheduler.throttle.MayPause(user) }))
 }
 
 // endLoop closes the store, fails all remaining calls and closes s.done. Only with stopClean does it save the changes

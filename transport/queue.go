@@ -138,6 +138,7 @@ type queue struct {
 	split      splitUsage
 	taken      laneCounts
 
+	speed     linkSpeed
 	busySince time.Time     // start of the time with entries that busyTime does not include yet
 	busyTime  time.Duration // time with entries since the last call of takeBusyTime
 }
@@ -243,6 +244,7 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 			q.flows = append(slices.Delete(q.flows, at, at+1), ended)
 		}
 		q.taken[lane]++
+		q.speed.intervalBytes += size
 		pieces, total = append(pieces, p), total+size
 	}
 	if q.entryCount > 0 {
@@ -305,7 +307,8 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 	return p
 }
 
-// takeBusyTime returns for how long the queue has had entries since the last call.
+// takeBusyTime returns for how long the queue has had entries since the last call. It must be called once in each
+// controlInterval.
 func (q *queue) takeBusyTime() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -314,6 +317,7 @@ func (q *queue) takeBusyTime() time.Duration {
 		backlog += now.Sub(q.busySince)
 	}
 	q.busyTime, q.busySince = 0, now
+	q.speed.endInterval(backlog)
 	return backlog
 }
 
@@ -321,7 +325,7 @@ func (q *queue) takeBusyTime() time.Duration {
 func (q *queue) connect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.connected, q.taken = true, laneCounts{}
+	q.connected, q.taken, q.speed = true, laneCounts{}, linkSpeed{}
 	q.busyTime, q.busySince = 0, time.Now()
 }
 

@@ -50,6 +50,7 @@ var attacks = []attack{
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
 	{"large-txns", nil, []flood{largeTxns}},
 	{"medium-values", nil, []flood{mediumValues}},
+	{"empty-txns", nil, []flood{mediumAndEmpty, longKeyGets}},
 	{"small-values", nil, []flood{smallValuePuts}},
 	{"long-key-gets", nil, []flood{longKeyGets}},
 	{"many-keys", nil, []flood{manyKeys}},
@@ -141,6 +142,9 @@ var (
 	longKeyGets    = flood{conns: 2, depth: 512, request: func(*rawConn) wire.ClientRequest {
 		return read(wire.Linearizable, get(randomKey(1000)))
 	}}
+	mediumAndEmpty = commands(64, func(*rawConn) wire.Op {
+		return txn(2*min(rand.IntN(8), 1), func(int) wire.Op { return put(randomKey(16), 15<<10) })
+	})
 	manyKeys = commands(4, func(*rawConn) wire.Op { // as many as a request may have
 		return txn(4000, func(int) wire.Op { return put(randomKey(16), 1) })
 	})
