@@ -1,6 +1,9 @@
 package transport
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // This file decides how many lanes a peer gets (decision 0045). It is pure: it has no clock and no I/O.
 
@@ -22,6 +25,9 @@ const (
 	// that drops packets instead of queueing them can be full without a rise in delay.
 	lossRatioHigh = 0.05
 	lossRatioMax  = 0.1
+	// If the peer sends reverseLoadFactor times as much as we do, we blame a rise of the round trip on its direction.
+	// Otherwise, the side that fills a lossy link first would keep the other one at a single lane.
+	reverseLoadFactor = 1.5
 	// lossDecay is the weight that earlier packets keep in the loss ratio after each interval.
 	lossDecay = 0.8
 	// quietIntervalsMax is the number of intervals without a backlog after which half of the lanes are given up.
@@ -33,11 +39,12 @@ const (
 
 // pathSample describes one controlInterval, for all lanes together.
 type pathSample struct {
-	connectedLanes  int
-	queueBusyTime   time.Duration // how long the queue was not empty
-	sent, lost      uint64        // numbers of packets
-	rttMin, rttMean time.Duration // 0 if no lane has written anything
-	rttAtLoss       time.Duration // the shortest round trip that a lane had when it noticed a loss
+	connectedLanes    int
+	queueBusyTime     time.Duration // how long the queue was not empty
+	sent, lost        uint64        // numbers of packets
+	bytesOut, bytesIn uint64        // what the lanes to the peer and those from it have carried
+	rttMin, rttMean   time.Duration // 0 if no lane has written anything
+	rttAtLoss         time.Duration // the shortest round trip that a lane had when it noticed a loss
 }
 
 // laneControl is the state from which a sender decides how many lanes it uses.
@@ -45,6 +52,7 @@ type laneControl struct {
 	lanes int // how many lanes take pieces
 
 	recentSent, recentLost float64 // numbers of packets, in which earlier ones count less; see lossDecay
+	recentOut, recentIn    float64 // the same for pathSample.bytesOut and bytesIn
 	lossMemory             uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
 	quietIntervals         int
 
@@ -62,12 +70,17 @@ type laneControl struct {
 func (c laneControl) next(s pathSample) laneControl {
 	c.recentSent = lossDecay*c.recentSent + float64(s.sent)
 	c.recentLost = lossDecay*c.recentLost + float64(s.lost)
+	c.recentOut = lossDecay*c.recentOut + float64(s.bytesOut)
+	c.recentIn = lossDecay*c.recentIn + float64(s.bytesIn)
 	if s.rttMin == 0 {
 		return c
 	}
 	c = c.withRTT(s.rttMin)
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
+	if c.recentIn > reverseLoadFactor*c.recentOut {
+		raised = math.MaxInt64
+	}
 	delayed := s.rttMean > raised
 	full := s.rttMin > raised || s.lost >= overflowPacketsMin && s.rttAtLoss > raised
 	switch {

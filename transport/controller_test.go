@@ -18,6 +18,8 @@ func TestNumberOfLanes(t *testing.T) {
 	idle.queueBusyTime, connecting.connectedLanes = controlInterval/20, 2
 	overflow := busy(50, 60*ms, 70*ms)
 	overflow.rttAtLoss = 110 * ms
+	reverse, both := queued, queued
+	reverse.bytesOut, reverse.bytesIn, both.bytesOut, both.bytesIn = 1e5, 1e6, 1e6, 1e6
 	type step struct {
 		sample      pathSample
 		times, want int
@@ -35,6 +37,7 @@ func TestNumberOfLanes(t *testing.T) {
 		"a busy processor":             {{lossy, 3, 8}, {busy(10, 62*ms, 100*ms), 100, 8}},
 		"a full link":                  {{lossy, 4, 16}, {queued, 1, 12}, {queued, 6, 1}, {clean, 9, 1}, {lossy, 1, 2}},
 		"a small rise on a long path":  {{busy(0, 200*ms, 200*ms), 1, 1}, {busy(10, 230*ms, 240*ms), 1, 2}},
+		"a full link from the peer":    {{clean, 1, 1}, {reverse, 3, 8}, {both, 20, 1}},
 		"high loss":                    {{busy(70, 60*ms, 62*ms), 9, 1}},
 		"a full link without a buffer": {{lossy, 4, 16}, {busy(300, 60*ms, 62*ms), 9, 1}},
 		"an outage":                    {{lossy, 2, 4}, {pathSample{queueBusyTime: controlInterval}, 100, 4}},

@@ -36,9 +36,10 @@ type peer struct {
 	observedAddr string    // the address from which the peer last connected
 	lastErr      error     // why the last attempt or connection failed
 
-	rtt         rttEstimate
-	lastFrameAt atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
-	counters    counters
+	sampleBytesIn atomic.Uint64 // pathSample.bytesIn of the current interval
+	rtt           rttEstimate
+	lastFrameAt   atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
+	counters      counters
 }
 
 // counters contains the traffic statistics of a peer. They never decrease.

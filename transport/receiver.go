@@ -139,6 +139,7 @@ func (r livenessReader) Read(b []byte) (int, error) {
 	n, err := r.Reader.Read(b)
 	if n > 0 {
 		r.peer.markAlive()
+		r.peer.sampleBytesIn.Add(uint64(n))
 	}
 	return n, err
 }

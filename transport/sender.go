@@ -41,6 +41,7 @@ func newSender(p *peer, addr net.Addr) *sender {
 	s := &sender{peer: p, group: rand.Uint64(), addr: addr}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
 	s.usedLanes.Store(1)
+	p.sampleBytesIn.Store(0)
 	for number := range s.slots {
 		s.slots[number].resume = make(chan struct{}, 1)
 	}
@@ -121,6 +122,7 @@ func (s *sender) observe(l *lane) {
 		s.sample.rttAtLoss = rtt
 	}
 	s.sample.sent += sent
+	s.sample.bytesOut += uint64(len(l.batch))
 	s.sample.lost += lost
 	if s.rttCount == 0 || stats.LatestRTT < s.sample.rttMin {
 		s.sample.rttMin = stats.LatestRTT
@@ -136,6 +138,7 @@ func (s *sender) takeSample() pathSample {
 	defer s.mu.Unlock()
 	sample := s.sample
 	sample.queueBusyTime, sample.connectedLanes = backlog, int(s.peer.lanesUp.Load())
+	sample.bytesIn = s.peer.sampleBytesIn.Swap(0)
 	sample.rttMean = s.rttSum / time.Duration(max(s.rttCount, 1))
 	s.sample, s.rttSum, s.rttCount = pathSample{}, 0, 0
 	return sample
