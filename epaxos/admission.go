@@ -303,21 +303,22 @@ func (a *admission) exceedsReserve() bool {
 	return false
 }
 
-// fitsReserve reports whether a command may exceed Limits.InFlightBytes. This is the case if a quarter of the limit is
-// enough for all but the largest other user, and the service, whose expiries may wait for the commands of that user.
+// fitsReserve reports whether a command may exceed Limits.InFlightBytes. Any command of a user may, while all but the
+// largest other user have less than reserveBytes. Two users can thus be above it, so a command that fits may ignore
+// both. The service does not count, because its expiries may wait for the commands of these users.
 func (a *admission) fitsReserve(user string, size int) bool {
-	room := a.reserveBytes() - size
-	if a.byUser[user].bytes > room {
+	counted, largest, second := a.byUser[user].bytes, 0, 0
+	if counted > a.reserveBytes() {
 		return false
 	}
-	counted, largest := 0, 0
-	//lint:ordered neither the sum nor the maximum depends on the order
+	//lint:ordered neither the sum nor the two largest depend on the order
 	for other, usage := range a.byUser {
 		if other != user && !isServiceAccount(other) {
-			counted, largest = counted+usage.bytes, max(largest, usage.bytes)
+			counted, largest, second = counted+usage.bytes, max(largest, usage.bytes), max(second, min(largest, usage.bytes))
 		}
 	}
-	return a.byUser[user].bytes+counted-largest <= room
+	return counted-largest < a.reserveBytes() && !isServiceAccount(user) ||
+		counted-largest-second+size <= a.reserveBytes()
 }
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).

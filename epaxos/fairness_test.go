@@ -315,8 +315,11 @@ func TestL5ReserveOfBytes(t *testing.T) {
 	b.proposeAs("greedy", write("a", 4096))
 	small, large, last := b.proposeAs("modest", write("b", 300)), b.proposeAs("modest", write("c", 600)),
 		b.proposeAs("third", write("d", 300))
-	require.True(t, b.led[small], "violation of progress")
-	require.False(t, b.led[large] || b.led[last], "violation of boundedness")
+	require.True(t, b.led[small] && b.led[large] && b.led[last], "violation of progress")
+	for _, user := range []string{"greedy", "modest", "third", "fourth"} {
+		id := b.proposeAs(user, write("e", 300))
+		require.False(t, b.led[id], "violation of boundedness: %s", user)
+	}
 }
 
 // Rule U17: a user that is held back delays nobody else.

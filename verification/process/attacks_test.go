@@ -51,6 +51,8 @@ var attacks = []attack{
 	{"large-txns", nil, []flood{largeTxns}},
 	{"medium-values", nil, []flood{mediumValues}},
 	{"empty-txns", nil, []flood{mediumAndEmpty, longKeyGets}},
+	{"slow-large-txns", deleteKeys(31_000, 31), []flood{slowLargeTxns}},
+	{"unfinished-frames", nil, []flood{{conns: 32, run: (*attacker).beginFrame}}},
 	{"small-values", nil, []flood{smallValuePuts}},
 	{"long-key-gets", nil, []flood{longKeyGets}},
 	{"many-keys", nil, []flood{manyKeys}},
@@ -933,4 +935,28 @@ func leaveGarbageInValueLog(c *rawConn) {
 	writeInParallel(c, 1000, func(int) wire.Op { return txn(16, func(int) wire.Op { return put(randomLongKey(), 2048) }) })
 	writeInParallel(c, large, func(i int) wire.Op { return put(fmt.Sprint("a/v/", i), wire.ValueMax) })
 	mustDo(c, command(wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a/v/"), End: []byte("a/v0")}))
+}
+
+// slowLargeTxns stay in flight for long: they interfere, and each interruption of their scans repeats their puts.
+var slowLargeTxns = commands(1, func(*rawConn) wire.Op {
+	op := txn(3300, func(int) wire.Op {
+		op := put(randomKey(40), 700)
+		op.Expiry.TTLMillis = 3_600_000
+		return op
+	})
+	count := wire.Op{Kind: wire.OpRange, Key: []byte("a/d/"), End: []byte("a/d0"), Options: wire.RangeCount}
+	op.Then = append(op.Then, count, count, count, count, put("a/last", 0))
+	return op
+})
+
+// beginFrame sends the beginning of a frame of nearly 1 MiB, and never the rest.
+func (a *attacker) beginFrame(addr string) {
+	if c, err := dialRaw(&a.profile, addr, attackerIP); err == nil {
+		frame := clientproto.AppendFrame(nil, func(b []byte) []byte { return append(b, make([]byte, 1<<20-64)...) })
+		c.stream.Write(frame[:33<<10])
+		a.connects.Add(1)
+		c.receive()
+		c.close()
+	}
+	time.Sleep(probeInterval)
 }

@@ -32,6 +32,7 @@ var (
 	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
 	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag    = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
+	victimKiBFlag = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
 const (
@@ -66,7 +67,7 @@ func measureAttack(t *testing.T, name string) {
 	if c.Network != nil {
 		require.NoError(t, c.Network.SetLinks(wan.Link{Loss: *lossFlag, BitsPerSecond: *mbitsFlag * 1e6}))
 	}
-	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v/"} {
+	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v"} {
 		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
 		require.NoError(t, err)
 		require.NoError(t, result.Err())
@@ -91,7 +92,13 @@ func measureAttack(t *testing.T, name string) {
 			require.NoError(t, err)
 			defer conn.close()
 			require.NoError(t, conn.openLease())
-			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), conn, probe) })
+			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), probeInterval, conn, probe) })
+		}
+		if *victimKiBFlag > 0 {
+			conn, err := dialRaw(&victim, r.Addr, victimIP)
+			require.NoError(t, err)
+			defer conn.close()
+			running.Go(func() { worst.probe(ctx, fmt.Sprint("large write at ", r.ID), 2*time.Second, conn, writeLarge) })
 		}
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
@@ -163,6 +170,11 @@ var probes = map[string]func(c *rawConn) error{
 	},
 }
 
+// writeLarge writes keys that the other probes do not read.
+func writeLarge(c *rawConn) error {
+	return c.do(command(txn(4, func(i int) wire.Op { return put(fmt.Sprint("v-large/", c.addr, i), *victimKiBFlag<<10/4) })))
+}
+
 // worstCase collects the worst measurements of one attack.
 type worstCase struct {
 	startedAt time.Time
@@ -175,8 +187,8 @@ type worstCase struct {
 }
 
 // probe repeats a probe until ctx ends or the probe fails.
-func (w *worstCase) probe(ctx context.Context, name string, conn *rawConn, probe func(*rawConn) error) {
-	for err := error(nil); ctx.Err() == nil && err == nil; time.Sleep(probeInterval) {
+func (w *worstCase) probe(ctx context.Context, name string, pause time.Duration, conn *rawConn, probe func(*rawConn) error) {
+	for err := error(nil); ctx.Err() == nil && err == nil; time.Sleep(pause) {
 		began := time.Now()
 		err = probe(conn)
 		took := time.Since(began)
