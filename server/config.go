@@ -194,13 +194,14 @@ func newSecretHash() func([]byte) uint64 {
 	return func(b []byte) uint64 { return maphash.Bytes(seed, b) }
 }
 
-// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about 70 % of
+// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about 75 % of
 // Config.MemoryBytes with them, and handshakes can take a further quarter. The rest, and the quarter by which the
 // process may exceed the limit, are for Badger and garbage (docs/performance.md).
 type memoryLimits struct {
 	journalBytes, timerBytes int
-	// clientBytes applies once each to short frames, open requests, unread responses and the states of long reads.
+	// clientBytes applies once each to short frames, unread responses and the states of long reads.
 	clientBytes                  int
+	requestBytes                 int // open requests
 	commandBytes                 int // recent commands, see commandLifetime
 	sessionBytes                 int // applies once each to sessions and leases
 	versionBytes                 int // versions of one key that an earlier state may keep, see snapshots.VersionMeter
@@ -211,7 +212,9 @@ type memoryLimits struct {
 
 const (
 	clientBytesMax = 128 << 20
-	retainBytesMin = 32 << 20 // above the commands in flight, unless many voters lead large transactions at once
+	// twoUsersRequestBytes leaves room for the largest request if another user holds all of its share (rule U7).
+	twoUsersRequestBytes = 8 * PayloadBytesMax
+	retainBytesMin       = 32 << 20 // above the commands in flight, unless many voters lead large transactions at once
 )
 
 func (c *Config) memoryLimits() memoryLimits {
@@ -229,6 +232,7 @@ func (c *Config) memoryLimits() memoryLimits {
 		journalBytes: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
 		timerBytes:   share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
 		clientBytes:  max(share(clientBytesMax, 16), 2*PayloadBytesMax),
+		requestBytes: max(share(clientBytesMax, 16), share(twoUsersRequestBytes, 8), 2*PayloadBytesMax),
 
 		connectionBytes: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
 		commandBytes:    share(math.MaxInt32, 8),

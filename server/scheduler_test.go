@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -221,5 +222,14 @@ func TestRepeatedKeysOfAReadCount(t *testing.T) {
 	}, func(_ Reply, err error) { t.Fatal(err) })
 	if load := s.callCost(s.inbox.waiting.calls[0]).load(); load != len(gets) {
 		t.Errorf("%d gets of one key have a load of %d", len(gets), load)
+	}
+}
+
+func TestSecondUserHasRoomForTheLargestRequest(t *testing.T) {
+	config := Config{MemoryBytes: 256 << 20}
+	pool := share.NewPool(config.memoryLimits().requestBytes)
+	pool.Add("greedy", pool.Room("greedy", false))
+	if room := pool.Room("modest", false); room < PayloadBytesMax+FootprintBytesMax+4000*accessBytes {
+		t.Errorf("only %d bytes are left", room)
 	}
 }
