@@ -94,6 +94,7 @@ func extendFile(file *os.File, from, to int64, sparse bool) (err error) {
 func (l *Log) extendEmpty(size int64) error {
 	tail := &l.segments[len(l.segments)-1]
 	if err := extendFile(l.file, tail.size, size, l.options.Sparse); err != nil {
+		err = errors.Join(err, l.file.Truncate(tail.size)) // deletes need the space
 		return l.stopUnlessFull(fmt.Errorf("segment: extend the last segment: %w", err))
 	}
 	l.mu.Lock()
