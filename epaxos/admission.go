@@ -317,7 +317,7 @@ func (a *admission) fitsReserve(user string, size int) bool {
 			counted, largest, second = counted+usage.bytes, max(largest, usage.bytes), max(second, min(largest, usage.bytes))
 		}
 	}
-	return counted-largest < a.reserveBytes() && !isServiceAccount(user) ||
+	return counted-largest < a.reserveBytes() && (user == "" || !isServiceAccount(user)) ||
 		counted-largest-second+size <= a.reserveBytes()
 }
 

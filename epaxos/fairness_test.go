@@ -322,7 +322,15 @@ func TestL5ReserveOfBytes(t *testing.T) {
 	}
 }
 
-// Rule U17: a user that is held back delays nobody else.
+// A program that embeds a replica proposes without a user.
+func TestL5LargeCommandWithoutAUserIsAdmitted(t *testing.T) {
+	b := newAdmissionFixture(t)
+	b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 2<<20)})
+	id := b.proposeAs("", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("b", 600<<10)})
+	require.True(t, b.led[id], "violation of progress")
+}
+
+// Rule U17: other users overtake one that is held back.
 func TestHeldUserWaitsAlone(t *testing.T) {
 	b, key := newAdmissionFixture(t), epaxos.Access{Mode: epaxos.Write, Key: "k"}
 	b.replica.HoldUsers(0, []string{"greedy"})
