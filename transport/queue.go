@@ -87,26 +87,24 @@ type fifo struct {
 	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
 
-// splitUsage is the size of the partly taken bodies of the flows that take turns.
-type splitUsage struct{ shortBytes, longBytes int }
+// splitUsage is the size of the partly taken bodies of each class.
+type splitUsage [classCount]struct{ shortBytes, longBytes int }
 
-// add counts a body that begins (sign 1) or ends (sign -1).
-func (u *splitUsage) add(class Class, e *entry, sign int) {
-	switch {
-	case !class.takesTurns():
-	case len(e.body) <= shortBodyBytesMax:
-		u.shortBytes += sign * len(e.body)
-	default:
-		u.longBytes += sign * len(e.body)
+// add counts the first body of a flow when it begins (sign 1) or ends (sign -1).
+func (u *splitUsage) add(f *fifo, sign int) {
+	if size := len(f.head.body); size <= shortBodyBytesMax {
+		u[f.Class].shortBytes += sign * size
+	} else {
+		u[f.Class].longBytes += sign * size
 	}
 }
 
-// hasRoom reports whether a body may begin.
-func (u *splitUsage) hasRoom(e *entry) bool {
-	if len(e.body) <= shortBodyBytesMax {
-		return len(e.body) <= pieceBytesMin || u.shortBytes < shortSplitBytesMax
+// hasRoom reports whether the first body of a flow may begin.
+func (u *splitUsage) hasRoom(f *fifo) bool {
+	if len(f.head.body) <= shortBodyBytesMax {
+		return u[f.Class].shortBytes < shortSplitBytesMax
 	}
-	return u.longBytes < longSplitBytesMax
+	return u[f.Class].longBytes < longSplitBytesMax
 }
 
 // laneCounts contains a number of data frames for each lane, counted from the start of their lane group.
@@ -264,7 +262,7 @@ func (q *queue) nextFlow() int {
 			barrier = i
 		case f.Class.takesTurns():
 			oldest = min(oldest, f.head.number)
-			if inTurn < 0 && (f.head.takenBytes > 0 || q.split.hasRoom(f.head)) {
+			if inTurn < 0 && (f.head.takenBytes > 0 || q.split.hasRoom(f)) {
 				inTurn = i
 			}
 		}
@@ -290,16 +288,16 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 		if e.splitID == 0 {
 			q.splitCount++
 			e.splitID = q.splitCount
-			q.split.add(f.Class, e, 1)
+			q.split.add(f, 1)
 		}
 		p.pieceHeader = pieceHeader{id: e.splitID, offset: e.takenBytes, bodyBytes: len(e.body)}
 	}
 	if e.takenBytes += len(p.data); e.takenBytes == len(e.body) {
+		if e.splitID != 0 {
+			q.split.add(f, -1)
+		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
 		q.classBytes[f.Class].Add(-e.bytes())
-		if e.splitID != 0 {
-			q.split.add(f.Class, e, -1)
-		}
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)
 		}

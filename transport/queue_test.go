@@ -97,6 +97,11 @@ func TestShortBodiesDoNotWaitForLongOnes(t *testing.T) {
 	}
 	pushText(t, q, Large, "v", 32<<10)
 	require.Equal(t, "abvabvab", takeLetters(q, 16<<10)[:8])
+	for _, user := range []string{"a", "b", "c", "d"} {
+		q.push(Flow{Large, user}, []byte(strings.Repeat(user, shortBodyBytesMax)))
+	}
+	pushText(t, q, Small, "v", 32<<10)
+	require.Equal(t, "abcdvabcdv", takeLetters(q, 16<<10)[:10])
 }
 
 func TestControlWaitsForOnePiece(t *testing.T) {
