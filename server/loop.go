@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"sync"
 	"time"
 
@@ -233,11 +232,9 @@ func (s *Server) updateSuspicions(now time.Duration) {
 
 // holdBackloggedUsers keeps one user from making a peer fall behind for all others (rule U17).
 func (s *Server) holdBackloggedUsers(now time.Duration) {
-	if s.outbox.host == nil {
-		return
+	if host := s.outbox.host; host != nil {
+		s.node.HoldUsers(now, host.BackloggedUsers(s.publishedMembers.members.Voters, s.scheduler.throttle.MayPause))
 	}
-	users := s.outbox.host.BackloggedUsers(len(s.publishedMembers.members.Voters) / 2)
-	s.node.HoldUsers(now, slices.DeleteFunc(users, func(user string) bool { return !s.scheduler.throttle.MayPause(user) }))
 }
 
 // endLoop closes the store, fails all remaining calls and closes s.done. Only with stopClean does it save the changes

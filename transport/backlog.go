@@ -3,6 +3,8 @@ package transport
 import (
 	"slices"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 const (
@@ -12,31 +14,39 @@ const (
 	comparableSpeedFactor = 3
 )
 
-// linkSpeed measures how fast a queue has recently drained while it had entries.
+// linkSpeed estimates what a link can carry. As in BBR (Cardwell et al., 2016), an interval in which the sender has run
+// out of data can only raise the estimate. So it stays the same while the users of a fast link are held back.
 type linkSpeed struct {
-	intervalBytes              int // taken in the current interval
-	recentBytes, recentSeconds float64
+	bytesPerSecond float64
+	intervalStart  time.Time
+	intervalBytes  int // taken since intervalStart
 }
 
-func (s *linkSpeed) endInterval(busyTime time.Duration) {
-	s.recentBytes = speedDecay*s.recentBytes + float64(s.intervalBytes)
-	s.recentSeconds = speedDecay*s.recentSeconds + busyTime.Seconds()
-	s.intervalBytes = 0
-}
-
-// BackloggedUsers returns the users whose commands pile up on a link that is not much slower than the quorumLinks
-// fastest ones. If the caller holds back their further commands, this link keeps up with the others (rule U17). A user
-// may be listed twice.
-func (h *Host) BackloggedUsers(quorumLinks int) []string {
-	var buffer [8]*queue
-	queues := buffer[:0]
-	for _, p := range h.peerTable.Load().peers {
-		queues = append(queues, p.queue)
+// endInterval updates the estimate. busyTime is for how long the queue has had entries in this interval.
+func (s *linkSpeed) endInterval(now time.Time, busyTime time.Duration) {
+	length := max(now.Sub(s.intervalStart), controlInterval)
+	if sample := float64(s.intervalBytes) / length.Seconds(); sample > s.bytesPerSecond {
+		s.bytesPerSecond = sample
+	} else if busyTime > length*3/4 {
+		s.bytesPerSecond = speedDecay*s.bytesPerSecond + (1-speedDecay)*sample
 	}
-	return backloggedUsers(queues, quorumLinks)
+	s.intervalStart, s.intervalBytes = now, 0
 }
 
-func backloggedUsers(queues []*queue, quorumLinks int) (users []string) {
+// BackloggedUsers returns the users whose commands pile up on the link to a voter, unless this link is much slower than
+// those of the fastest majority. If the caller holds back their further commands, the link keeps up with the others
+// (rule U17). Only users for whom mayHold is true count. A user may be listed twice.
+func (h *Host) BackloggedUsers(voters []wire.Member, mayHold func(user string) bool) []string {
+	queues, peers := make([]*queue, 0, 8), h.peerTable.Load().peers
+	for i := range voters {
+		if p, found := peers[voters[i].Replica]; found {
+			queues = append(queues, p.queue)
+		}
+	}
+	return backloggedUsers(queues, len(voters)/2, mayHold)
+}
+
+func backloggedUsers(queues []*queue, quorumLinks int, mayHold func(user string) bool) (users []string) {
 	if quorumLinks < 1 || quorumLinks >= len(queues) || !slices.ContainsFunc(queues, (*queue).isBacklogged) {
 		return nil
 	}
@@ -46,32 +56,40 @@ func backloggedUsers(queues []*queue, quorumLinks int) (users []string) {
 	}
 	quorumSpeed := slices.Sorted(slices.Values(speeds))[len(speeds)-quorumLinks]
 	for i, q := range queues {
-		if q.isBacklogged() && speeds[i]*comparableSpeedFactor > quorumSpeed {
-			users = q.appendHeavyUsers(users)
+		if speeds[i]*comparableSpeedFactor > quorumSpeed {
+			users = q.appendHeavyUsers(users, mayHold)
 		}
 	}
 	return users
 }
 
-func (q *queue) isBacklogged() bool { return q.bytes(Small)+q.bytes(Large) >= q.commandBytesMax/4 }
+func (q *queue) backlogBytesMin() int64 { return q.commandBytesMax / 4 }
 
-// bytesPerSecond returns the speed of the link, or 0 if it is not connected or has carried too little to tell.
+func (q *queue) isBacklogged() bool { return q.bytes(Small)+q.bytes(Large) >= q.backlogBytesMin() }
+
+// bytesPerSecond returns the speed of the link, or 0 if it is not connected.
 func (q *queue) bytesPerSecond() float64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.connected || q.speed.recentBytes < pieceBytesMax {
+	if !q.connected {
 		return 0
 	}
-	return q.speed.recentBytes / q.speed.recentSeconds
+	return q.speed.bytesPerSecond
 }
 
-// appendHeavyUsers appends the users of the flows of commands that have at least the mean size.
-func (q *queue) appendHeavyUsers(users []string) []string {
+// appendHeavyUsers considers the flows of commands whose users may be held. If these are a backlog, it appends the
+// users of those that have at least the mean size.
+func (q *queue) appendHeavyUsers(users []string, mayHold func(user string) bool) []string {
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	flows := slices.DeleteFunc(slices.Clone(q.flows), func(f fifo) bool { return f.Class != Small && f.Class != Large })
+	flows := slices.Clone(q.flows)
+	q.mu.Unlock()
+	flows = slices.DeleteFunc(flows, func(f fifo) bool { return f.Class != Small && f.Class != Large || !mayHold(f.User) })
+	var total int64
 	for _, f := range flows {
-		if f.bytes*int64(len(flows)) >= q.bytes(Small)+q.bytes(Large) {
+		total += f.bytes
+	}
+	for _, f := range flows {
+		if total >= q.backlogBytesMin() && f.bytes*int64(len(flows)) >= total {
 			users = append(users, f.User)
 		}
 	}

@@ -1,11 +1,16 @@
 package transport
 
 import (
+	"maps"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 func TestOnlyComparableLinksHoldBackUsers(t *testing.T) {
@@ -26,7 +31,12 @@ func TestOnlyComparableLinksHoldBackUsers(t *testing.T) {
 				}
 			}
 			queues[1].push(Flow{Small, "light"}, make([]byte, 1000))
-			users = backloggedUsers(queues, 1)
+			queues[1].push(Flow{Class: Large}, make([]byte, 5<<20)) // for a peer that catches up
+			// A hold leaves the fast link idle.
+			for range 100 {
+				queues[0].takeBusyTime()
+			}
+			users = backloggedUsers(queues, 1, func(user string) bool { return user != "" })
 		})
 		return users
 	}
@@ -34,4 +44,62 @@ func TestOnlyComparableLinksHoldBackUsers(t *testing.T) {
 	require.Equal(t, []string{"heavy"}, usersAt(1024, 512))
 	require.Empty(t, usersAt(1024, 256), "a poor link must not slow down a quorum")
 	require.Empty(t, usersAt(1024, 0), "nor must a peer that hangs")
+}
+
+// twoLinkConn sends to replica 3 over a link of its own.
+type twoLinkConn struct {
+	*fakeConn
+	third *fakeConn
+}
+
+func (c twoLinkConn) WriteTo(p []byte, to net.Addr) (int, error) {
+	if to.(*net.UDPAddr).Port == 40003 {
+		return c.third.WriteTo(p, to)
+	}
+	return c.fakeConn.WriteTo(p, to)
+}
+
+// sendOverTwoLinks lets a user send to two peers for ten seconds unless it is held back. Speeds are bytes per second.
+func sendOverTwoLinks(t *testing.T, fast, slow, bodyBytes int, every time.Duration) (held time.Duration, queued int64) {
+	synctest.Test(t, func(t *testing.T) {
+		c, network := newFakeCluster(t, 3)
+		network.latency = 10 * time.Millisecond
+		discard := func(c *Config) { c.Receive = func(epaxos.ReplicaID, []byte) {} }
+		c.startFake(network, 2, discard)
+		c.startFake(network, 3, discard)
+		slowNetwork := newFakeNet(network.latency)
+		slowNetwork.conns = maps.Clone(network.conns)
+		one := c.startFake(network, 1, func(c *Config) {
+			conn := c.Conn.(*fakeConn)
+			c.Conn = twoLinkConn{conn, &fakeConn{net: slowNetwork, addr: conn.addr}}
+		})
+		<-one.peerUps
+		<-one.peerUps
+		network.setLink(fakeLink{0, fast, 100 * time.Millisecond})
+		slowNetwork.setLink(fakeLink{0, slow, 100 * time.Millisecond})
+		const tick = 10 * time.Millisecond
+		voters := []wire.Member{{Replica: 1}, {Replica: 2}, {Replica: 3}}
+		for now, next := tick, tick; now < 10*time.Second; now += tick {
+			if len(one.BackloggedUsers(voters, func(string) bool { return true })) > 0 {
+				held += tick
+			} else if now >= next {
+				one.Send(2, Flow{Large, "user"}, make([]byte, bodyBytes))
+				one.Send(3, Flow{Large, "user"}, make([]byte, bodyBytes))
+				next = now + every
+			}
+			time.Sleep(tick)
+		}
+		queued = one.status(t, 3).QueueBytes
+	})
+	return held, queued
+}
+
+func TestLinkOfHalfTheSpeedKeepsUp(t *testing.T) {
+	_, queued := sendOverTwoLinks(t, 2500e3, 1250e3, 20e3, 10*time.Millisecond)
+	require.Less(t, queued, int64(DefaultQueueBytes/2))
+}
+
+func TestPoorLinkHoldsNobodyForLong(t *testing.T) {
+	held, _ := sendOverTwoLinks(t, 12e6, 300e3, 4<<20, 8*time.Second)
+	require.Less(t, held, time.Second)
 }

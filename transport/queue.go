@@ -315,7 +315,7 @@ func (q *queue) takeBusyTime() time.Duration {
 		backlog += now.Sub(q.busySince)
 	}
 	q.busyTime, q.busySince = 0, now
-	q.speed.endInterval(backlog)
+	q.speed.endInterval(now, backlog)
 	return backlog
 }
 
@@ -323,7 +323,7 @@ func (q *queue) takeBusyTime() time.Duration {
 func (q *queue) connect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.connected, q.taken, q.speed = true, laneCounts{}, linkSpeed{}
+	q.connected, q.taken, q.speed = true, laneCounts{}, linkSpeed{intervalStart: time.Now()}
 	q.busyTime, q.busySince = 0, time.Now()
 }
 
