@@ -210,7 +210,6 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
 		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
 	}
-	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
 		if c.window.load >= c.window.size || now < c.window.pausedUntil ||
 			c.class != classKeepAlive && !s.throttle.allows(c.user(), c.window.load) {
@@ -222,8 +221,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
-		return !c.class.countsAsRecent() || s.recentBytes.Room(c.user(), false) >= voters*c.cost.bytes ||
-			s.recentBytes.Held(c.user()) == 0
+		return !c.class.countsAsRecent() || s.recentBytes.Admits(c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount

@@ -233,3 +233,13 @@ func TestSecondUserHasRoomForTheLargestRequest(t *testing.T) {
 		t.Errorf("only %d bytes are left", room)
 	}
 }
+
+func TestSteadyLoadDoesNotKeepOutALargeCommand(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	s.send(20, "greedy", classMultiRead, cost{bytes: 1000})
+	s.wantStarts(0, map[string]int{"greedy": 12})
+	s.send(1, "modest", classMultiRead, cost{bytes: 10})
+	s.wantStarts(0, map[string]int{"modest": 1})
+	s.send(2, "modest", classCommand, cost{bytes: 5000})
+	s.wantStarts(0, map[string]int{"modest": 1})
+}

@@ -53,6 +53,7 @@ var attacks = []attack{
 	{"empty-txns", nil, []flood{mediumAndEmpty, longKeyGets}},
 	{"slow-large-txns", deleteKeys(31_000, 31), []flood{slowLargeTxns}},
 	{"unfinished-frames", nil, []flood{{conns: 32, run: (*attacker).beginFrame}}},
+	{"steady-reads", nil, []flood{{conns: 1, run: (*attacker).readSteadily}}},
 	{"small-values", nil, []flood{smallValuePuts}},
 	{"long-key-gets", nil, []flood{longKeyGets}},
 	{"many-keys", nil, []flood{manyKeys}},
@@ -959,4 +960,19 @@ func (a *attacker) beginFrame(addr string) {
 		c.close()
 	}
 	time.Sleep(probeInterval)
+}
+
+// readSteadily takes the user's share of recent commands as fast as it is released. Use it with -victim-kib.
+func (a *attacker) readSteadily(addr string) {
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		return
+	}
+	defer c.close()
+	go io.Copy(io.Discard, c.stream)
+	compare := wire.Compare{Target: wire.CompareValue, Relation: wire.Equal, Key: []byte("a/"), Value: make([]byte, 32<<10)}
+	request := read(wire.Linearizable, wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{compare}})
+	for ticks := time.Tick(4 * time.Millisecond); c.send(request) == nil; <-ticks {
+		a.applied.Add(1)
+	}
 }
