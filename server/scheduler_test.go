@@ -243,3 +243,12 @@ func TestSteadyLoadDoesNotKeepOutALargeCommand(t *testing.T) {
 	s.send(2, "modest", classCommand, cost{bytes: 5000})
 	s.wantStarts(0, map[string]int{"modest": 1})
 }
+
+func TestLargeCommandsOfTwoUsersLeaveRoomForSmallOnes(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	s.send(3, "a", classCommand, cost{bytes: 4000})
+	s.send(3, "b", classCommand, cost{bytes: 4000})
+	s.wantStarts(0, map[string]int{"a": 2, "b": 2})
+	s.send(10, "modest", classCommand, cost{bytes: 50})
+	s.wantStarts(0, map[string]int{"modest": 5})
+}

@@ -47,10 +47,11 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 
 // Admits reports whether a restricted user may begin work of size n that would otherwise wait. The first work of a user
 // may have any size. Further work must fit into what the user could hold alone, but any room is enough for it. If it
-// had to wait for room of its size, another user could keep it out for good by taking all that is released.
+// had to wait for room of its size, another user could keep it out for good by taking all that is released. Two users
+// can thus fill the pool, so a 64th of the capacity needs no room.
 func (p *Pool) Admits(user string, n int) bool {
 	held := p.held[user]
-	return held == 0 || p.Room(user, false) > 0 && p.excessOf(user, held+n) == 0
+	return held == 0 || held+n <= p.capacity/64 || p.Room(user, false) > 0 && p.excessOf(user, held+n) == 0
 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.
