@@ -101,8 +101,8 @@ func (u *splitUsage) add(f *fifo, sign int) {
 
 // hasRoom reports whether the first body of a flow may begin.
 func (u *splitUsage) hasRoom(f *fifo) bool {
-	if len(f.head.body) <= shortBodyBytesMax {
-		return u[f.Class].shortBytes < shortSplitBytesMax
+	if size := len(f.head.body); size <= shortBodyBytesMax {
+		return size <= pieceBytesMin || u[f.Class].shortBytes < shortSplitBytesMax
 	}
 	return u[f.Class].longBytes < longSplitBytesMax
 }
