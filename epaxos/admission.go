@@ -157,20 +157,20 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
-	limits        Limits
-	paused        bool     // whether there is a Reconfigure whose outcome is not known yet
-	held          bool     // whether HoldProposals keeps all requests in the queue
-	awaitsDrain   bool     // whether global commands wait until the voters are drained (rule L17)
-	draining      bool     // whether each account may only have reserveBytes in flight (rule L17)
-	heldUsers     []string // see HoldUsers
-	queuedCount   int
-	inFlightCount int
-	inFlightBytes int
-	byUser        map[string]accountUsage // of the accounts with commands in flight or in batch
-	keys          map[pointKey]*keyAdmission
-	queue         fairQueue                      // commands that wait until hasRoom is true
-	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
-	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
+	limits           Limits
+	paused           bool     // whether there is a Reconfigure whose outcome is not known yet
+	held             bool     // whether HoldProposals keeps all requests in the queue
+	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
+	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
+	heldUsers        []string // see HoldUsers
+	queuedCount      int
+	inFlightCount    int
+	inFlightBytes    int
+	byUser           map[string]accountUsage // of the accounts with commands in flight or in batch
+	keys             map[pointKey]*keyAdmission
+	queue            fairQueue                      // commands that wait until hasRoom is true
+	batch            []*pendingCommand              // admitted in this turn; Ready proposes them
+	cancellable      map[ProposalID]*pendingCommand // proposals that can still be cancelled
 	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
 	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
@@ -195,7 +195,8 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, a drain, HoldUsers or HoldProposals.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, HoldUsers or
+	// HoldProposals.
 	LimitInFlight
 )
 
@@ -244,13 +245,13 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held || a.awaitsDrain && c.Footprint.isGlobal():
+	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal():
 		return false
 	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
 		return false
 	case c.kind() != ordinaryCommand:
 		return true
-	case a.draining && a.byUser[user].bytes+c.Size() > a.reserveBytes(), slices.Contains(a.heldUsers, user):
+	case a.quiescing && a.byUser[user].bytes+c.Size() > a.reserveBytes(), slices.Contains(a.heldUsers, user):
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true
@@ -342,7 +343,7 @@ func (c *Command) windows() []keyWindow {
 	if f.isMultiRead() {
 		return []keyWindow{{c.key(), Write}}
 	}
-	if f.isGlobal() && f.isWide() { // it must not wait for the wide commands that its drain holds back (rule L17)
+	if f.isGlobal() && f.isWide() { // it must not wait for the wide commands that its quiescence holds back (rule L17)
 		return []keyWindow{{pointKey{globalSpace, c.Requests[0].Account()}, Write}}
 	}
 	var all []keyWindow

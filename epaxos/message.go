@@ -185,9 +185,9 @@ type Probe struct {
 	Ordered bool
 }
 
-// Drain asks a voter to hold back heavy load, because a command that interferes with everything follows (rule L17). The
-// voter returns it with IsReply set when it has executed what was under way.
-type Drain struct {
+// Quiesce asks a voter to hold back heavy load, because a command that interferes with everything follows (rule L17).
+// The voter returns it with IsReply set when it has executed what was under way.
+type Quiesce struct {
 	Epoch   Epoch
 	IsReply bool
 }
@@ -257,7 +257,7 @@ func (TryRecover) message()     {}
 func (Fetch) message()          {}
 func (Pending) message()        {}
 func (Probe) message()          {}
-func (Drain) message()          {}
+func (Quiesce) message()        {}
 func (Gossip) message()         {}
 func (Truncated) message()      {}
 func (ReadQuery) message()      {}

@@ -109,12 +109,12 @@ type Replica struct {
 
 	scratchDeps Dependencies // temporary vector of isUncontended, kept to avoid allocations
 
-	admission admission
-	drain     drainState
-	homes     homeSelector
-	forwards  forwardTracker
-	stalls    stallTracker
-	grants    grantTracker
+	admission  admission
+	quiescence quiescenceState
+	homes      homeSelector
+	forwards   forwardTracker
+	stalls     stallTracker
+	grants     grantTracker
 
 	lostInstance       InstanceID // evidence that the disk has lost data; see LostInstance
 	truncatedBy        columnSet  // peers that have deleted an instance which this replica has not executed
@@ -198,7 +198,8 @@ func New(config Config) (*Replica, error) {
 		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
 		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
-		grants: grantTracker{ranges: newLocalRanges(config.Membership)}, drain: drainState{announced: make(Dependencies, n)},
+		grants:     grantTracker{ranges: newLocalRanges(config.Membership)},
+		quiescence: quiescenceState{announced: make(Dependencies, n)},
 	}
 	for i := range r.peers {
 		p := &r.peers[i]
@@ -318,8 +319,8 @@ func (r *Replica) dispatch(from int, message Message) bool {
 		return r.onTruncated(from, m)
 	case Probe:
 		return r.onProbe(from, m)
-	case Drain:
-		return r.onDrain(from, m)
+	case Quiesce:
+		return r.onQuiesce(from, m)
 	case Forward:
 		return r.onForward(from, m)
 	case ReadQuery:
@@ -349,7 +350,7 @@ func (r *Replica) Tick(now time.Duration) {
 	r.handleTimeouts()
 	r.truncate()
 	r.gossip()
-	r.tickDrain()
+	r.tickQuiescence()
 	r.leadOverdueForwards()
 	r.homes.dropUncontended(r.now)
 	r.resendReadQueries()
@@ -391,7 +392,7 @@ func (r *Replica) HasReady() bool {
 // Quiet reports whether every known instance is committed and nothing is in progress.
 func (r *Replica) Quiet() bool {
 	a := &r.admission
-	return r.allDecided() && a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 && !a.draining &&
+	return r.allDecided() && a.inFlightCount == 0 && len(a.batch) == 0 && a.queuedCount == 0 && !a.quiescing &&
 		len(r.reads.open) == 0 && len(r.forwards.open) == 0 && r.truncationDone()
 }
 

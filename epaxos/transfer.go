@@ -72,7 +72,7 @@ func EpochOf(message Message) Epoch {
 		return m.ID.Epoch
 	case Probe:
 		return m.Epoch
-	case Drain:
+	case Quiesce:
 		return m.Epoch
 	case Forward:
 		return m.Epoch

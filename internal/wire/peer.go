@@ -290,7 +290,7 @@ const (
 	TypeClockQuery
 	TypeClockReply
 	TypeAnnouncement
-	TypeDrain
+	TypeQuiesce
 )
 
 // Messages between a client and a replica.
@@ -379,8 +379,8 @@ func (e *encoder) encodePeerMessage(m epaxos.Message) {
 		e.encodeClockReply(&m)
 	case epaxos.Announcement:
 		e.encodeAnnouncement(&m)
-	case epaxos.Drain:
-		e.encodeDrain(&m)
+	case epaxos.Quiesce:
+		e.encodeQuiesce(&m)
 	case epaxos.Forward:
 		e.encodeForward(&m)
 	case epaxos.GrantRequest:
@@ -451,7 +451,7 @@ var messageDecoders = [...]struct {
 	TypeGrantRequest:             {"GrantRequest", 3, (*decoder).decodeGrantRequest},
 	TypeGrant:                    {"Grant", 4, (*decoder).decodeGrant},
 	TypeAnnouncement:             {"Announcement", 2, (*decoder).decodeAnnouncement},
-	TypeDrain:                    {"Drain", 2, (*decoder).decodeDrain},
+	TypeQuiesce:                  {"Quiesce", 2, (*decoder).decodeQuiesce},
 	TypeLateReader:               {"LateReader", 2, (*decoder).decodeLateReader},
 	TypePreAcceptReplyWithGrants: {"PreAcceptReply", 3, (*decoder).decodePreAcceptReplyWithGrants},
 	TypeAcceptReplyWithGrants:    {"AcceptReply", 3, (*decoder).decodeAcceptReplyWithGrants},

@@ -289,7 +289,7 @@ var messageCodecs = []*codec[epaxos.Message]{
 	&recoverCodec, &recoverReplyCodec, &refusalCodec, &tryRecoverCodec,
 	&validateCodec, &validateReplyCodec, &waitingCodec, &fetchCodec, &gossipCodec, &truncatedCodec,
 	&endedCodec, &stateRequestCodec, &stateChunkCodec, &readQueryCodec, &readReplyCodec, &forwardCodec, &probeCodec,
-	&pendingCodec, &announcementCodec, &drainCodec,
+	&pendingCodec, &announcementCodec, &quiesceCodec,
 	&checksumCodec, &clockQueryCodec, &clockReplyCodec,
 }
 
@@ -307,7 +307,7 @@ func TestMessageTypes(t *testing.T) {
 	for _, s := range grantCodec.samples {
 		seen[MessageType(AppendMessage(nil, s.value)[1])] = grantCodec.name
 	}
-	const last = TypeDrain
+	const last = TypeQuiesce
 	for kind := TypePreAccept; kind <= last; kind++ {
 		if seen[kind] == "" && kind != TypeHello {
 			t.Errorf("type %d has no test", kind)

@@ -371,12 +371,12 @@ func (d *decoder) decodeAnnouncement() epaxos.Message {
 	return epaxos.Announcement{ID: d.decodeInstance("id"), Footprint: d.decodeFootprint()}
 }
 
-func (e *encoder) encodeDrain(m *epaxos.Drain) {
-	e.encodeMessageHeader(TypeDrain, 2)
+func (e *encoder) encodeQuiesce(m *epaxos.Quiesce) {
+	e.encodeMessageHeader(TypeQuiesce, 2)
 	e.uint(uint64(m.Epoch))
 	e.bool(m.IsReply)
 }
 
-func (d *decoder) decodeDrain() epaxos.Message {
-	return epaxos.Drain{Epoch: d.decodeEpoch("epoch"), IsReply: d.bool("reply")}
+func (d *decoder) decodeQuiesce() epaxos.Message {
+	return epaxos.Quiesce{Epoch: d.decodeEpoch("epoch"), IsReply: d.bool("reply")}
 }

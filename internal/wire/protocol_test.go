@@ -290,12 +290,12 @@ var announcementCodec = messageCodec("announcement",
 func TestAnnouncement(t *testing.T)       { announcementCodec.test(t) }
 func FuzzDecodeAnnouncement(f *testing.F) { announcementCodec.fuzz(f) }
 
-var drainCodec = messageCodec("drain",
+var quiesceCodec = messageCodec("quiesce",
 	func(t *rapid.T) epaxos.Message {
-		return epaxos.Drain{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply")}
+		return epaxos.Quiesce{Epoch: drawEpoch(t), IsReply: rapid.Bool().Draw(t, "reply")}
 	},
-	messageSample{"reply", epaxos.Drain{Epoch: 2, IsReply: true}},
+	messageSample{"reply", epaxos.Quiesce{Epoch: 2, IsReply: true}},
 )
 
-func TestDrain(t *testing.T)       { drainCodec.test(t) }
-func FuzzDecodeDrain(f *testing.F) { drainCodec.fuzz(f) }
+func TestQuiesce(t *testing.T)       { quiesceCodec.test(t) }
+func FuzzDecodeQuiesce(f *testing.F) { quiesceCodec.fuzz(f) }

@@ -12,8 +12,8 @@ import (
 
 var (
 	globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceControl}}
-	drainRequest    = epaxos.Drain{Epoch: 1}
-	drainReply      = epaxos.Drain{Epoch: 1, IsReply: true}
+	quiesceRequest  = epaxos.Quiesce{Epoch: 1}
+	quiesceReply    = epaxos.Quiesce{Epoch: 1, IsReply: true}
 )
 
 func (l *singleReplica) proposeLarge(id epaxos.ProposalID) {
@@ -36,18 +36,18 @@ func (l *singleReplica) executeOwn(slot epaxos.Slot) {
 	l.tickWithPeers(0)
 }
 
-func (l *singleReplica) hasSent(to epaxos.ReplicaID, m epaxos.Drain) bool {
+func (l *singleReplica) hasSent(to epaxos.ReplicaID, m epaxos.Quiesce) bool {
 	return slices.ContainsFunc(l.sent, func(e epaxos.Envelope) bool { return e.To == to && e.Message == m })
 }
 
-// Rule L17: under heavy load, a global command waits for a drain, but not forever.
-func TestL17GlobalCommandWaitsForADrain(t *testing.T) {
+// Rule L17: under heavy load, a global command waits for quiescence, but not forever.
+func TestL17GlobalCommandWaitsForQuiescence(t *testing.T) {
 	timing := epaxos.DefaultTiming()
 	for name, end := range map[string]func(l *singleReplica){
-		"all reply":        func(l *singleReplica) { l.deliver(2, drainReply); l.deliver(3, drainReply) },
-		"one is suspected": func(l *singleReplica) { l.deliver(2, drainReply); l.Suspect(0, 3, true) },
+		"all reply":        func(l *singleReplica) { l.deliver(2, quiesceReply); l.deliver(3, quiesceReply) },
+		"one is suspected": func(l *singleReplica) { l.deliver(2, quiesceReply); l.Suspect(0, 3, true) },
 		"one stays behind": func(l *singleReplica) {
-			l.deliver(2, drainReply)
+			l.deliver(2, quiesceReply)
 			l.tickWithPeers(0)
 			l.wantSlots("with a quorum", 1)
 			l.tickWithPeers(timing.Resend)
@@ -64,15 +64,15 @@ func TestL17GlobalCommandWaitsForADrain(t *testing.T) {
 			l.propose(2, globalFootprint)
 			l.executeOwn(1)
 			l.wantSlots("without replies", 1)
-			require.True(t, l.hasSent(2, drainRequest) && l.hasSent(3, drainRequest))
+			require.True(t, l.hasSent(2, quiesceRequest) && l.hasSent(3, quiesceRequest))
 			end(l)
 			l.tickWithPeers(0)
-			l.wantSlots("after the drain", 1, 2)
+			l.wantSlots("after the quiescence", 1, 2)
 		})
 	}
 }
 
-func TestL17LightLoadNeedsNoDrain(t *testing.T) {
+func TestL17LightLoadNeedsNoQuiesce(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 	l.propose(1, writeFootprint("x"))
 	l.propose(2, globalFootprint)
@@ -82,39 +82,39 @@ func TestL17LightLoadNeedsNoDrain(t *testing.T) {
 	l.wantSlots("after an announcement", 1, 2)
 }
 
-func TestL17DrainOnlyHoldsBackHeavyUsers(t *testing.T) {
+func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 	for name, end := range map[string]func(l *singleReplica){
 		"the requester fails": func(l *singleReplica) { l.tickWithPeers(epaxos.DefaultTiming().Resend) },
 		"the command and the next request arrive": func(l *singleReplica) {
 			command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
 			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
-			l.deliver(2, drainRequest)
+			l.deliver(2, quiesceRequest)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 			l.proposeLarge(1)
-			l.deliver(2, drainRequest)
+			l.deliver(2, quiesceRequest)
 			l.proposeLarge(2)
 			l.propose(3, writeFootprint("small"))
 			l.tickWithPeers(0)
-			require.False(t, l.hasSent(2, drainReply))
+			require.False(t, l.hasSent(2, quiesceReply))
 			l.executeOwn(1)
-			require.True(t, l.hasSent(2, drainReply) && !l.hasSent(3, drainReply))
-			l.wantSlots("during the drain", 1, 2)
+			require.True(t, l.hasSent(2, quiesceReply) && !l.hasSent(3, quiesceReply))
+			l.wantSlots("during the quiescence", 1, 2)
 			end(l)
-			l.wantSlots("after the drain", 1, 2, 3)
+			l.wantSlots("after the quiescence", 1, 2, 3)
 		})
 	}
 }
 
-// The leases of a heavy user must not expire while its large commands wait for the end of a drain.
-func TestL17KeepAlivesPassADrain(t *testing.T) {
+// The leases of a heavy user must not expire while its large commands wait for the end of quiescence.
+func TestL17KeepAlivesPassAQuiesce(t *testing.T) {
 	l, lease := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.SessionID{1}
 	for id := range epaxos.ProposalID(5) {
 		l.proposeLarge(id + 1)
 	}
-	l.deliver(2, drainRequest)
+	l.deliver(2, quiesceRequest)
 	l.wantSlots("at the limit of bytes", 1, 2, 3, 4)
 	footprint := epaxos.Footprint{{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: lease.Key()}}
 	l.HoldProposals(0, true) // so that it joins the queue
@@ -124,8 +124,8 @@ func TestL17KeepAlivesPassADrain(t *testing.T) {
 	l.wantSlots("after a keep-alive", 1, 2, 3, 4, 5)
 }
 
-// newDrainingReplica returns a drained replica at which a large command and then a global one of the same user wait.
-func newDrainingReplica(t *testing.T) (l *singleReplica, global epaxos.ProposalID) {
+// newQuiescingReplica returns a quiesced replica at which a large command and then a global one of the same user wait.
+func newQuiescingReplica(t *testing.T) (l *singleReplica, global epaxos.ProposalID) {
 	l, global = newSingleReplica(t, 1, epaxos.DefaultLimits()), 10
 	for id := range epaxos.ProposalID(5) {
 		l.proposeLarge(id + 1)
@@ -140,15 +140,15 @@ func newDrainingReplica(t *testing.T) (l *singleReplica, global epaxos.ProposalI
 }
 
 func TestL17GlobalCommandPassesTheLargeOnesOfItsUser(t *testing.T) {
-	l, _ := newDrainingReplica(t)
-	l.deliver(2, drainReply)
-	l.deliver(3, drainReply)
+	l, _ := newQuiescingReplica(t)
+	l.deliver(2, quiesceReply)
+	l.deliver(3, quiesceReply)
 	l.tickWithPeers(0)
 	require.Equal(t, []epaxos.ProposalID{5}, l.Cancellable(), "violation of progress")
 }
 
-func TestL17RetryDoesNotExtendTheDrain(t *testing.T) {
-	l, global := newDrainingReplica(t)
+func TestL17RetryDoesNotExtendTheQuiesce(t *testing.T) {
+	l, global := newQuiescingReplica(t)
 	require.True(t, l.Cancel(global))
 	l.tickWithPeers(time.Second)
 	l.propose(global+1, globalFootprint)
@@ -166,11 +166,11 @@ func TestL17GlobalCommandPassesTheWideOnesOfItsUser(t *testing.T) {
 }
 
 func TestL17AnotherGlobalCommandVoidsTheReplies(t *testing.T) {
-	l, global := newDrainingReplica(t)
-	l.deliver(2, drainReply)
+	l, global := newQuiescingReplica(t)
+	l.deliver(2, quiesceReply)
 	command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
 	l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
-	l.deliver(3, drainReply)
+	l.deliver(3, quiesceReply)
 	l.tickWithPeers(0)
 	require.Equal(t, []epaxos.ProposalID{global}, l.Cancellable())
 }
@@ -186,8 +186,8 @@ func TestL17ReplyWaitsForCommandsWithoutAnInstance(t *testing.T) {
 	} {
 		l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 		prepare(l)
-		l.deliver(3, drainRequest)
+		l.deliver(3, quiesceRequest)
 		l.tickWithPeers(0)
-		require.False(t, l.hasSent(3, drainReply), name)
+		require.False(t, l.hasSent(3, quiesceReply), name)
 	}
 }

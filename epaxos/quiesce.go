@@ -1,0 +1,101 @@
+package epaxos
+
+import "time"
+
+// A global command waits for all commands in flight, and all later ones wait for it. So under heavy load, its leader
+// first quiesces the voters (docs/protocol.md, rule L17). This only delays proposals, so safety does not depend on it.
+
+// quiescenceState holds both sides of quiescence. The two flags that stop proposals are in admission.
+type quiescenceState struct {
+	heavyUntil time.Duration // until when a global command needs quiescence
+	announced  Dependencies  // the highest announced slot of each column
+
+	// As the leader of a global command, while admission.awaitsQuiescence is set:
+	quiesced         columnSet
+	repeatAt         time.Duration
+	noQuorumAt       time.Duration // the last time at which quiesced was not a quorum
+	deadline         time.Duration
+	retainedBytesMax int
+
+	// As a voter, while admission.quiescing is set:
+	backlog    Dependencies // what was known when the quiescence began
+	requesters columnSet    // the voters that wait for a reply
+	endsAt     time.Duration
+}
+
+// quiescenceGrowthFactor times Limits.InFlightBytes is by how much the retained commands may grow during
+// quiescence. The global command may be the renewal that frees them (rule M16).
+const quiescenceGrowthFactor = 8
+
+// isGlobal reports whether a command belongs to the service and interferes with everything.
+func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
+
+func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
+
+// noteGlobalCommand ends the quiescence of this replica, because a known command cannot wait for what we propose
+// from now on. The other voters do the same, so their replies no longer count.
+func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesced = r.now, 0 }
+
+// quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
+func (r *Replica) quiesceIfHeavy() {
+	if d := &r.quiescence; r.now < d.heavyUntil && !r.admission.awaitsQuiescence {
+		r.admission.awaitsQuiescence = true
+		d.quiesced, d.repeatAt, d.noQuorumAt, d.deadline = 0, r.now, r.now, r.now+r.timing.Recover
+		d.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*r.admission.limits.InFlightBytes
+	}
+}
+
+func (r *Replica) onQuiesce(from int, m Quiesce) bool {
+	switch {
+	case m.Epoch != r.members.Epoch:
+		return false
+	case m.IsReply:
+		r.quiescence.quiesced = r.quiescence.quiesced.with(from)
+	default:
+		r.quiesceFor(from)
+	}
+	return true
+}
+
+// quiesceFor begins or extends the quiescence of this replica.
+func (r *Replica) quiesceFor(requester int) {
+	d := &r.quiescence
+	if r.endQuiescenceIfDue(); !r.admission.quiescing {
+		r.admission.quiescing = true
+		d.requesters, d.backlog = 0, r.highestSlots.Clone()
+		d.backlog.Raise(d.announced)
+	}
+	d.requesters, d.endsAt = d.requesters.with(requester), r.now+r.timing.Resend
+}
+
+func (r *Replica) endQuiescenceIfDue() {
+	if r.admission.quiescing && r.now >= r.quiescence.endsAt {
+		r.admission.quiescing = false
+		r.admitFromQueue()
+	}
+}
+
+// tickQuiescence sends the requests and replies that are due, and proposes the commands that need not wait any longer.
+func (r *Replica) tickQuiescence() {
+	a, d := &r.admission, &r.quiescence
+	if a.awaitsQuiescence && r.now >= d.repeatAt {
+		d.repeatAt = r.now + r.timing.Resend/3
+		r.broadcast(0, Quiesce{Epoch: r.members.Epoch})
+		r.quiesceFor(r.column)
+	}
+	if r.endQuiescenceIfDue(); a.quiescing && !a.exceedsReserve() && r.appliedPrefix.CoversAll(d.backlog) {
+		r.broadcast(^d.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
+		d.requesters, d.quiesced = 0, d.quiesced.with(r.column)
+	}
+	if !a.awaitsQuiescence {
+		return
+	}
+	if d.quiesced.count() < r.members.SlowQuorum() {
+		d.noQuorumAt = r.now
+	}
+	deadline := min(d.deadline, d.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good
+	if r.outstandingVoters(d.quiesced) == 0 || r.now >= deadline || r.retainedBytes > d.retainedBytesMax {
+		a.awaitsQuiescence = false
+		r.admitFromQueue()
+	}
+}
