@@ -32,6 +32,8 @@ const (
 	lossDecay = 0.8
 	// quietIntervalsMax is the number of intervals without a backlog after which half of the lanes are given up.
 	quietIntervalsMax = int(10 * time.Second / controlInterval)
+	// windowLimitedIntervalsMax is the number of intervals after which we add lanes without any loss.
+	windowLimitedIntervalsMax = 2
 	// baseRTTIntervals is the number of intervals in one period of laneControl.baseRTTs. We forget the shortest round trip
 	// after two periods, because routes change.
 	baseRTTIntervals = int(5 * time.Minute / controlInterval)
@@ -55,6 +57,10 @@ type laneControl struct {
 	recentOut, recentIn    float64 // the same for pathSample.bytesOut and bytesIn
 	lossMemory             uint64  // counts down from lossMemoryPackets after a loss without a rise in delay
 	quietIntervals         int
+
+	previousBytesOut       uint64 // of the last sample
+	fullBytesOut           uint64 // of the last sample in which we filled the link; 0 if there is none in this load
+	windowLimitedIntervals int    // see countWindowLimited
 
 	baseRTTs      [2]time.Duration // the shortest round trip in this period and in the previous one; 0 if unknown
 	intervalCount int
@@ -95,15 +101,35 @@ func (c laneControl) next(s pathSample) laneControl {
 	if c.quietIntervals++; backlogged {
 		c.quietIntervals = 0
 	}
+	c = c.countWindowLimited(s, full)
+	tooSlow := c.lossMemory > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
 	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
 	switch {
 	case full || c.lossRatio() > lossRatioMax:
 		c.lanes = max(1, c.lanes*3/4)
 	case c.quietIntervals >= quietIntervalsMax:
-		c.lanes, c.quietIntervals = max(1, c.lanes/2), 0
-	case backlogged && settled && !delayed && base >= nearRTT && c.lossMemory > 0 && c.lossRatio() < lossRatioHigh:
-		c.lanes = min(2*c.lanes, LanesMax)
+		c.lanes, c.quietIntervals, c.fullBytesOut = max(1, c.lanes/2), 0, 0
+	case backlogged && settled && !delayed && base >= nearRTT && tooSlow && c.lossRatio() < lossRatioHigh:
+		c.lanes, c.windowLimitedIntervals = min(2*c.lanes, LanesMax), 0
 	}
+	return c
+}
+
+// countWindowLimited counts the consecutive intervals in which the congestion windows are far too small, and hardly
+// grow. A few late acknowledgements end the slow start of a connection (HyStart; Ha and Rhee, 2011). It then gains one
+// packet per round trip, and takes a minute to fill 100 Mbit/s at 70 ms. A window that a full link has reduced does not
+// count, because it still carries more than half as much.
+func (c laneControl) countWindowLimited(s pathSample, full bool) laneControl {
+	saturated := s.queueBusyTime > controlInterval*3/4
+	if saturated && full {
+		c.fullBytesOut = s.bytesOut
+	}
+	if saturated && s.bytesOut < c.previousBytesOut*3/2 && (c.fullBytesOut == 0 || s.bytesOut < c.fullBytesOut/2) {
+		c.windowLimitedIntervals++
+	} else {
+		c.windowLimitedIntervals = 0
+	}
+	c.previousBytesOut = s.bytesOut
 	return c
 }
 

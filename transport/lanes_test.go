@@ -125,6 +125,18 @@ func TestLanesComeAndGoWithoutLosingBodies(t *testing.T) {
 	})
 }
 
+// A moment of delay ends the slow start of a connection for good, although nothing is lost.
+func TestLanesMakeUpForAnEarlyEndOfSlowStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startFlow(t, fakeLink{0, 50e3, 5 * time.Second})
+		f.send(Large, 60_000)
+		time.Sleep(2 * time.Second)
+		f.network.setLink(fakeLink{0, 5e6, 50 * time.Millisecond})
+		f.saturate(Large, 3*time.Second)
+		require.Greater(t, f.saturate(Large, 2*time.Second), 2_500_000)
+	})
+}
+
 func TestShortBodiesHardlyWaitOnAFullLink(t *testing.T) {
 	for _, class := range []Class{Large, Bulk} {
 		synctest.Test(t, func(t *testing.T) {

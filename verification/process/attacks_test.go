@@ -53,6 +53,7 @@ var attacks = []attack{
 	{"empty-txns", nil, []flood{mediumAndEmpty, longKeyGets}},
 	{"slow-large-txns", deleteKeys(31_000, 31), []flood{slowLargeTxns}},
 	{"unfinished-frames", nil, []flood{{conns: 32, run: (*attacker).beginFrame}}},
+	{"three-flows", nil, []flood{largeTxns, longKeyGets, longKeepAlives}},
 	{"steady-reads", nil, []flood{{conns: 1, run: (*attacker).readSteadily}}},
 	{"small-values", nil, []flood{smallValuePuts}},
 	{"long-key-gets", nil, []flood{longKeyGets}},
@@ -144,6 +145,11 @@ var (
 	smallValuePuts = commands(1024, func(*rawConn) wire.Op { return put(randomKey(16), 800) })
 	longKeyGets    = flood{conns: 2, depth: 512, request: func(*rawConn) wire.ClientRequest {
 		return read(wire.Linearizable, get(randomKey(1000)))
+	}}
+	longKeepAlives = flood{conns: 1, depth: 3000, request: func(*rawConn) wire.ClientRequest { // of unknown sessions
+		op := wire.SessionOp{Kind: wire.SessionKeepAlive, Holder: randomKey(128)}
+		id := epaxos.SessionID([]byte(randomKey(16)))
+		return wire.ClientRequest{Kind: wire.RequestSession, Session: id, Payload: wire.AppendSessionOp(nil, &op)}
 	}}
 	mediumAndEmpty = commands(64, func(*rawConn) wire.Op {
 		return txn(2*min(rand.IntN(8), 1), func(int) wire.Op { return put(randomKey(16), 15<<10) })
