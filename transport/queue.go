@@ -12,8 +12,8 @@ import (
 
 // Flow names bodies for one peer that leave in order. They may arrive in any order.
 //
-// The flows of the classes Query, Small and Large take turns, and get the same number of bytes. However much one flow
-// has queued, the others of its class may use a quarter of its limit together.
+// In the classes Query, Small and Large, users take turns by bytes, and so do the flows of a user. However much one
+// flow has queued, the others of its class may use a quarter of its limit together.
 type Flow struct {
 	Class Class
 	User  string // who has caused the bodies; it must be empty for Control, Bulk and Barrier
@@ -237,9 +237,8 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 		if f.turnBytes += size; f.head == nil {
 			q.flows = slices.Delete(q.flows, at, at+1)
 		} else if f.turnBytes >= pieceBytes {
-			ended := *f
-			ended.turnBytes %= pieceBytes
-			q.flows = append(slices.Delete(q.flows, at, at+1), ended)
+			f.turnBytes %= pieceBytes
+			q.endTurn(at)
 		}
 		q.taken[lane]++
 		q.speed.intervalBytes += size
@@ -249,6 +248,23 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 		signal(q.ready)
 	}
 	return pieces
+}
+
+// endTurn moves a flow to the end, and the other flows of its user right before it. So a user with several flows has
+// one turn in each round, and uses it for each of them in rotation.
+func (q *queue) endTurn(at int) {
+	ended := q.flows[at]
+	q.flows = slices.Delete(q.flows, at, at+1)
+	var buffer [classCount]fifo
+	moved, kept := buffer[:0], q.flows[:0]
+	for _, f := range q.flows {
+		if f.User == ended.User && ended.Class.takesTurns() {
+			moved = append(moved, f)
+		} else {
+			kept = append(kept, f)
+		}
+	}
+	q.flows = append(append(kept, moved...), ended)
 }
 
 // nextFlow returns the index of the flow whose turn it is. The queue must not be empty.

@@ -60,6 +60,15 @@ func TestUsersTakeTurnsOnALink(t *testing.T) {
 	}
 }
 
+func TestFlowsOfAUserShareItsTurns(t *testing.T) {
+	q := newConnectedQueue(1 << 20)
+	for i, class := range []Class{Query, Small, Large} {
+		q.push(Flow{class, "a"}, []byte(strings.Repeat("qsl"[i:i+1], 9000)))
+	}
+	pushText(t, q, Large, "-", 9000)
+	require.Equal(t, "q-s-l-q-s-l-", takeLetters(q, 1000)[:12])
+}
+
 func TestAFullFlowLeavesRoomForOtherUsers(t *testing.T) {
 	const limit, bodyBytes = queryQueueBytes, 1024 - entryOverheadBytes
 	for _, class := range []Class{Query, Small, Large} {
