@@ -310,7 +310,11 @@ func (a *admission) exceedsReserve() bool {
 func (a *admission) fitsReserve(user string, size int) bool {
 	counted, largest, second := a.byUser[user].bytes, 0, 0
 	if counted > a.reserveBytes() {
-		return false
+		// A few short commands need not wait for a large one of their user, as they would not without other users. Together,
+		// they are too small to keep the user above the reserve.
+		const fewCommands = 64
+		return counted < a.limits.InFlightBytes && a.byUser[user].commands < fewCommands &&
+			size <= a.reserveBytes()/(2*fewCommands)
 	}
 	//lint:ordered neither the sum nor the two largest depend on the order
 	for other, usage := range a.byUser {

@@ -342,3 +342,13 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 	b.processReady()
 	require.True(t, b.led[held])
 }
+
+func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {
+	b := newAdmissionFixture(t)
+	b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 4<<20)})
+	b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("b", 600<<10)})
+	for i := 1; i <= 64; i++ {
+		id := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("c", i)})
+		require.Equal(t, i < 64, b.led[id], "command %d", i)
+	}
+}
