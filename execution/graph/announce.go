@@ -2,9 +2,9 @@ package graph
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// announcedBytesMax limits the announcements of a column. It is enough for the window of a user (rule U8), but not
+// announcedBytesMax limits the announcements of a column. It is enough for all windows of a user (rule U8), but not
 // for a replica that stays behind.
-const announcedBytesMax = 2 << 20
+const announcedBytesMax = 8 << 20
 
 // Announce adds a footprint that interferes with everything that the command of an unknown instance interferes with.
 // Until Learn or Commit replace it, only the commands that interfere with it wait for this instance (rule X15).
