@@ -59,8 +59,8 @@ type laneControl struct {
 	quietIntervals         int
 
 	previousBytesOut       uint64 // of the last sample
-	fullBytesOut           uint64 // of the last sample in which we filled the link; 0 if there is none in this load
-	windowLimitedIntervals int    // see countWindowLimited
+	limitBytesOut          uint64 // what the path seems to carry at most in an interval; see countWindowLimited
+	windowLimitedIntervals int
 
 	baseRTTs      [2]time.Duration // the shortest round trip in this period and in the previous one; 0 if unknown
 	intervalCount int
@@ -84,6 +84,7 @@ func (c laneControl) next(s pathSample) laneControl {
 	c = c.withRTT(s.rttMin)
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
+	c = c.countWindowLimited(s, s.rttMean > raised)
 	if c.recentIn > reverseLoadFactor*c.recentOut {
 		raised = math.MaxInt64
 	}
@@ -101,30 +102,32 @@ func (c laneControl) next(s pathSample) laneControl {
 	if c.quietIntervals++; backlogged {
 		c.quietIntervals = 0
 	}
-	c = c.countWindowLimited(s, full)
 	tooSlow := c.lossMemory > 0 || c.windowLimitedIntervals >= windowLimitedIntervalsMax
 	settled := 4*s.connectedLanes >= 3*c.lanes // otherwise, we have not seen the effect of the last increase
 	switch {
 	case full || c.lossRatio() > lossRatioMax:
 		c.lanes = max(1, c.lanes*3/4)
 	case c.quietIntervals >= quietIntervalsMax:
-		c.lanes, c.quietIntervals, c.fullBytesOut = max(1, c.lanes/2), 0, 0
+		c.lanes, c.quietIntervals, c.limitBytesOut = max(1, c.lanes/2), 0, 0
 	case backlogged && settled && !delayed && base >= nearRTT && tooSlow && c.lossRatio() < lossRatioHigh:
-		c.lanes, c.windowLimitedIntervals = min(2*c.lanes, LanesMax), 0
+		c.lanes, c.limitBytesOut = min(2*c.lanes, LanesMax), s.bytesOut
 	}
 	return c
 }
 
 // countWindowLimited counts the consecutive intervals in which the congestion windows are far too small, and hardly
 // grow. A few late acknowledgements end the slow start of a connection (HyStart; Ha and Rhee, 2011). It then gains one
-// packet per round trip, and takes a minute to fill 100 Mbit/s at 70 ms. A window that a full link has reduced does not
-// count, because it still carries more than half as much.
-func (c laneControl) countWindowLimited(s pathSample, full bool) laneControl {
+// packet per round trip, and takes a minute to fill 100 Mbit/s at 70 ms.
+//
+// We assume that the path has its limit at the rate at which we last saw a delay or added lanes, until the rate is far
+// from it. So we add no lanes after a full link has reduced the windows, or if the last ones have not helped.
+func (c laneControl) countWindowLimited(s pathSample, delayed bool) laneControl {
 	saturated := s.queueBusyTime > controlInterval*3/4
-	if saturated && full {
-		c.fullBytesOut = s.bytesOut
+	if saturated && delayed {
+		c.limitBytesOut = s.bytesOut
 	}
-	if saturated && s.bytesOut < c.previousBytesOut*3/2 && (c.fullBytesOut == 0 || s.bytesOut < c.fullBytesOut/2) {
+	nearLimit := s.bytesOut >= c.limitBytesOut/2 && s.bytesOut <= c.limitBytesOut*3/2
+	if saturated && !nearLimit && s.bytesOut < c.previousBytesOut*3/2 {
 		c.windowLimitedIntervals++
 	} else {
 		c.windowLimitedIntervals = 0

@@ -22,13 +22,18 @@ func TestNumberOfLanes(t *testing.T) {
 	reverse.bytesOut, reverse.bytesIn, both.bytesOut, both.bytesIn = 1e5, 1e6, 1e6, 1e6
 	carrying := func(s pathSample, bytes uint64) pathSample { s.bytesOut = bytes; return s }
 	slow, medium, fast, filled := carrying(clean, 1e5), carrying(clean, 4e5), carrying(clean, 8e5), carrying(queued, 1e6)
+	uplink := reverse
+	uplink.lost = 0
 	type step struct {
 		sample      pathSample
 		times, want int
 	}
 	for name, steps := range map[string][]step{
 		"slow start":                   {{slow, 1, 1}, {medium, 1, 1}, {fast, 1, 1}, {filled, 1, 1}, {fast, 100, 1}},
-		"slow start has ended early":   {{slow, 3, 2}, {medium, 2, 2}, {filled, 1, 1}, {slow, 2, 2}, {fast, 100, 2}},
+		"slow start has ended early":   {{slow, 3, 2}, {medium, 2, 2}, {filled, 1, 1}, {slow, 2, 2}},
+		"a slow receiver":              {{slow, 100, 2}},
+		"a delay in slow start":        {{slow, 1, 1}, {carrying(queued, 1e5), 1, 1}, {slow, 9, 1}, {medium, 3, 2}},
+		"a full uplink without loss":   {{slow, 1, 1}, {uplink, 100, 1}},
 		"no backlog":                   {{idle, 100, 1}},
 		"a short path":                 {{busy(10, ms/5, ms), 100, 1}},
 		"random loss":                  {{lossy, 1, 2}, {lossy, 3, LanesMax}, {lossy, 100, LanesMax}},
