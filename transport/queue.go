@@ -87,6 +87,10 @@ type fifo struct {
 	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
 
+func (f *fifo) sharesTurnsWith(other fifo) bool {
+	return f.User == other.User && f.Class.takesTurns() && other.Class.takesTurns()
+}
+
 // splitUsage is the size of the partly taken bodies of each class.
 type splitUsage [classCount]struct{ shortBytes, longBytes int }
 
@@ -99,8 +103,11 @@ func (u *splitUsage) add(f *fifo, sign int) {
 	}
 }
 
-// hasRoom reports whether the first body of a flow may begin.
+// hasRoom reports whether the first body of a flow has begun or may begin.
 func (u *splitUsage) hasRoom(f *fifo) bool {
+	if f.head.takenBytes > 0 {
+		return true
+	}
 	if size := len(f.head.body); size <= shortBodyBytesMax {
 		return size <= pieceBytesMin || u[f.Class].shortBytes < shortSplitBytesMax
 	}
@@ -234,11 +241,13 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 			p.after = new(q.taken)
 		}
 		size := frameHeaderBytes + len(p.data)
-		if f.turnBytes += size; f.head == nil {
-			q.flows = slices.Delete(q.flows, at, at+1)
-		} else if f.turnBytes >= pieceBytes {
+		if f.turnBytes += size; f.turnBytes >= pieceBytes {
 			f.turnBytes %= pieceBytes
 			q.endTurn(at)
+			at = len(q.flows) - 1
+		}
+		if q.flows[at].head == nil {
+			q.removeFlow(at)
 		}
 		q.taken[lane]++
 		q.speed.intervalBytes += size
@@ -251,20 +260,29 @@ func (q *queue) take(pieces []piece, lane, pieceBytes int) []piece {
 }
 
 // endTurn moves a flow to the end, and the other flows of its user right before it. So a user with several flows has
-// one turn in each round, and uses it for each of them in rotation.
+// one turn in each round, and uses it for each of them in rotation. A flow that waits for room keeps its place.
 func (q *queue) endTurn(at int) {
 	ended := q.flows[at]
 	q.flows = slices.Delete(q.flows, at, at+1)
 	var buffer [classCount]fifo
 	moved, kept := buffer[:0], q.flows[:0]
 	for _, f := range q.flows {
-		if f.User == ended.User && ended.Class.takesTurns() {
+		if ended.sharesTurnsWith(f) && q.split.hasRoom(&f) {
 			moved = append(moved, f)
 		} else {
 			kept = append(kept, f)
 		}
 	}
 	q.flows = append(append(kept, moved...), ended)
+}
+
+// removeFlow removes an empty flow. The next flow of its user continues its turn.
+func (q *queue) removeFlow(at int) {
+	removed := q.flows[at]
+	q.flows = slices.Delete(q.flows, at, at+1)
+	if next := slices.IndexFunc(q.flows, removed.sharesTurnsWith); next >= 0 {
+		q.flows[next].turnBytes += removed.turnBytes
+	}
 }
 
 // nextFlow returns the index of the flow whose turn it is. The queue must not be empty.
@@ -278,7 +296,7 @@ func (q *queue) nextFlow() int {
 			barrier = i
 		case f.Class.takesTurns():
 			oldest = min(oldest, f.head.number)
-			if inTurn < 0 && (f.head.takenBytes > 0 || q.split.hasRoom(f)) {
+			if inTurn < 0 && q.split.hasRoom(f) {
 				inTurn = i
 			}
 		}

@@ -69,6 +69,26 @@ func TestFlowsOfAUserShareItsTurns(t *testing.T) {
 	require.Equal(t, "q-s-l-q-s-l-", takeLetters(q, 1000)[:12])
 }
 
+func TestRefilledFlowsGetNoFurtherTurns(t *testing.T) {
+	for _, bodyBytes := range []int{300, 900, 1000} {
+		q, taken := newConnectedQueue(8<<20), map[byte]int{}
+		q.push(Flow{Large, "a"}, []byte(strings.Repeat("l", 1<<20)))
+		pushText(t, q, Large, "-", 1<<20)
+		for range 500 {
+			for _, flow := range []Flow{{Query, "a"}, {Small, "a"}} {
+				if q.flowBytes(flow) == 0 {
+					q.push(flow, []byte(strings.Repeat("s", bodyBytes)))
+				}
+			}
+			for _, p := range q.take(nil, 0, 1000) {
+				taken[p.data[0]] += len(p.data)
+			}
+		}
+		require.Less(t, taken['s']+taken['l'], taken['-']*7/4, "bodies of %d bytes", bodyBytes)
+		require.Greater(t, taken['l'], taken['s']/3, "the large body of the same user must not starve")
+	}
+}
+
 func TestAFullFlowLeavesRoomForOtherUsers(t *testing.T) {
 	const limit, bodyBytes = queryQueueBytes, 1024 - entryOverheadBytes
 	for _, class := range []Class{Query, Small, Large} {
