@@ -310,8 +310,8 @@ func (a *admission) exceedsReserve() bool {
 func (a *admission) fitsReserve(user string, size int) bool {
 	counted, largest, second := a.byUser[user].bytes, 0, 0
 	if counted > a.reserveBytes() {
-		// A few short commands need not wait for a large one of their user, as they would not without other users. Together,
-		// they are too small to keep the user above the reserve.
+		// Let a few short commands pass a large one of their user. Together, they are too small to keep the user above the
+		// reserve once the large one is executed.
 		const fewCommands = 64
 		return counted < a.limits.InFlightBytes && a.byUser[user].commands < fewCommands &&
 			size <= a.reserveBytes()/(2*fewCommands)

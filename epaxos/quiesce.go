@@ -5,7 +5,8 @@ import "time"
 // A global command waits for all commands in flight, and all later ones wait for it. So under heavy load, its leader
 // first quiesces the voters (docs/protocol.md, rule L17). This only delays proposals, so safety does not depend on it.
 
-// quiescenceState holds both sides of quiescence. The two flags that stop proposals are in admission.
+// quiescenceState tracks the pause of heavy load before a global command. The flags that stop proposals are in
+// admission.
 type quiescenceState struct {
 	heavyUntil time.Duration // until when a global command needs quiescence
 	announced  Dependencies  // the highest announced slot of each column
@@ -38,10 +39,10 @@ func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesc
 
 // quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
 func (r *Replica) quiesceIfHeavy() {
-	if d := &r.quiescence; r.now < d.heavyUntil && !r.admission.awaitsQuiescence {
+	if q := &r.quiescence; r.now < q.heavyUntil && !r.admission.awaitsQuiescence {
 		r.admission.awaitsQuiescence = true
-		d.quiesced, d.repeatAt, d.noQuorumAt, d.deadline = 0, r.now, r.now, r.now+r.timing.Recover
-		d.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*r.admission.limits.InFlightBytes
+		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
+		q.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*r.admission.limits.InFlightBytes
 	}
 }
 
@@ -59,13 +60,13 @@ func (r *Replica) onQuiesce(from int, m Quiesce) bool {
 
 // quiesceFor begins or extends the quiescence of this replica.
 func (r *Replica) quiesceFor(requester int) {
-	d := &r.quiescence
+	q := &r.quiescence
 	if r.endQuiescenceIfDue(); !r.admission.quiescing {
 		r.admission.quiescing = true
-		d.requesters, d.backlog = 0, r.highestSlots.Clone()
-		d.backlog.Raise(d.announced)
+		q.requesters, q.backlog = 0, r.highestSlots.Clone()
+		q.backlog.Raise(q.announced)
 	}
-	d.requesters, d.endsAt = d.requesters.with(requester), r.now+r.timing.Resend
+	q.requesters, q.endsAt = q.requesters.with(requester), r.now+r.timing.Resend
 }
 
 func (r *Replica) endQuiescenceIfDue() {
@@ -77,24 +78,24 @@ func (r *Replica) endQuiescenceIfDue() {
 
 // tickQuiescence sends the requests and replies that are due, and proposes the commands that need not wait any longer.
 func (r *Replica) tickQuiescence() {
-	a, d := &r.admission, &r.quiescence
-	if a.awaitsQuiescence && r.now >= d.repeatAt {
-		d.repeatAt = r.now + r.timing.Resend/3
+	a, q := &r.admission, &r.quiescence
+	if a.awaitsQuiescence && r.now >= q.repeatAt {
+		q.repeatAt = r.now + r.timing.Resend/3
 		r.broadcast(0, Quiesce{Epoch: r.members.Epoch})
 		r.quiesceFor(r.column)
 	}
-	if r.endQuiescenceIfDue(); a.quiescing && !a.exceedsReserve() && r.appliedPrefix.CoversAll(d.backlog) {
-		r.broadcast(^d.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
-		d.requesters, d.quiesced = 0, d.quiesced.with(r.column)
+	if r.endQuiescenceIfDue(); a.quiescing && !a.exceedsReserve() && r.appliedPrefix.CoversAll(q.backlog) {
+		r.broadcast(^q.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
+		q.requesters, q.quiesced = 0, q.quiesced.with(r.column)
 	}
 	if !a.awaitsQuiescence {
 		return
 	}
-	if d.quiesced.count() < r.members.SlowQuorum() {
-		d.noQuorumAt = r.now
+	if q.quiesced.count() < r.members.SlowQuorum() {
+		q.noQuorumAt = r.now
 	}
-	deadline := min(d.deadline, d.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good
-	if r.outstandingVoters(d.quiesced) == 0 || r.now >= deadline || r.retainedBytes > d.retainedBytesMax {
+	deadline := min(q.deadline, q.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good
+	if r.outstandingVoters(q.quiesced) == 0 || r.now >= deadline || r.retainedBytes > q.retainedBytesMax {
 		a.awaitsQuiescence = false
 		r.admitFromQueue()
 	}

@@ -72,7 +72,7 @@ func TestL17GlobalCommandWaitsForQuiescence(t *testing.T) {
 	}
 }
 
-func TestL17LightLoadNeedsNoQuiesce(t *testing.T) {
+func TestL17LightLoadNeedsNoQuiescence(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 	l.propose(1, writeFootprint("x"))
 	l.propose(2, globalFootprint)
@@ -109,7 +109,7 @@ func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 }
 
 // The leases of a heavy user must not expire while its large commands wait for the end of quiescence.
-func TestL17KeepAlivesPassAQuiesce(t *testing.T) {
+func TestL17KeepAlivesPassDuringQuiescence(t *testing.T) {
 	l, lease := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.SessionID{1}
 	for id := range epaxos.ProposalID(5) {
 		l.proposeLarge(id + 1)
@@ -147,7 +147,7 @@ func TestL17GlobalCommandPassesTheLargeOnesOfItsUser(t *testing.T) {
 	require.Equal(t, []epaxos.ProposalID{5}, l.Cancellable(), "violation of progress")
 }
 
-func TestL17RetryDoesNotExtendTheQuiesce(t *testing.T) {
+func TestL17RetryDoesNotExtendQuiescence(t *testing.T) {
 	l, global := newQuiescingReplica(t)
 	require.True(t, l.Cancel(global))
 	l.tickWithPeers(time.Second)

@@ -45,10 +45,12 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Held(user), p.Total(), full)
 }
 
-// Admits reports whether a restricted user may begin work of size n that would otherwise wait. The first work of a user
-// may have any size. Further work must fit into what the user could hold alone, but any room is enough for it. If it
-// had to wait for room of its size, another user could keep it out for good by taking all that is released. Two users
-// can thus fill the pool, so a 64th of the capacity needs no room.
+// Admits reports whether a restricted user may add n now. Unlike Take, it lets a user exceed its share:
+//
+//   - A user who holds nothing may add any amount.
+//   - Every user may hold a 64th of the capacity, even if the pool is full.
+//   - A user who has any room may hold up to three quarters of the capacity after adding n. If it had to wait for room
+//     for all of n, another user could starve it by taking whatever is released.
 func (p *Pool) Admits(user string, n int) bool {
 	held := p.held[user]
 	return held == 0 || held+n <= p.capacity/64 || p.Room(user, false) > 0 && p.excessOf(user, held+n) == 0
