@@ -133,6 +133,21 @@ func TestShortBodiesDoNotWaitForLongOnes(t *testing.T) {
 	require.Equal(t, "abcdvabcdv", takeLetters(q, 16<<10)[:10])
 }
 
+func TestFlowThatWaitsForRoomKeepsItsPlace(t *testing.T) {
+	const pieceBytes = longSplitBytesMax / 6
+	q := newConnectedQueue(64 << 20)
+	for _, user := range []string{"a", "b", "a", "b"} {
+		q.push(Flow{Large, user}, []byte(strings.Repeat(user, longSplitBytesMax/2)))
+	}
+	pushText(t, q, Large, "w", 2*pieceBytes)
+	q.push(Flow{Large, "c"}, []byte(strings.Repeat("c", longSplitBytesMax/2)))
+	for range 3 {
+		pushText(t, q, Small, "s", pieceBytes)
+	}
+	// The turns of s must not move w, which has the same user, behind c. So w begins when the first body of a has ended.
+	require.Equal(t, "absabsaw", takeLetters(q, pieceBytes)[:8])
+}
+
 func TestControlWaitsForOnePiece(t *testing.T) {
 	q := newConnectedQueue(1 << 20)
 	pushText(t, q, Large, "L", 3000)
