@@ -49,6 +49,11 @@ type pathSample struct {
 	rttAtLoss         time.Duration // the shortest round trip that a lane had when it noticed a loss
 }
 
+// overflowed reports whether many packets were lost, each while the round trip was above raised.
+func (s pathSample) overflowed(raised time.Duration) bool {
+	return s.lost >= overflowPacketsMin && s.rttAtLoss > raised
+}
+
 // laneControl is the state from which a sender decides how many lanes it uses.
 type laneControl struct {
 	lanes int // how many lanes take pieces
@@ -60,6 +65,7 @@ type laneControl struct {
 
 	previousBytesOut       uint64 // of the last sample
 	limitBytesOut          uint64 // what the path seems to carry at most in an interval; see countWindowLimited
+	limitFromDelay         bool   // whether a delay has set limitBytesOut
 	windowLimitedIntervals int
 
 	baseRTTs      [2]time.Duration // the shortest round trip in this period and in the previous one; 0 if unknown
@@ -84,12 +90,12 @@ func (c laneControl) next(s pathSample) laneControl {
 	c = c.withRTT(s.rttMin)
 	base := c.baseRTT()
 	raised := base + max(queueDelayMin, base/4)
-	c = c.countWindowLimited(s, s.rttMean > raised)
+	c = c.countWindowLimited(s, s.rttMean > raised || s.overflowed(raised))
 	if c.recentIn > reverseLoadFactor*c.recentOut {
 		raised = math.MaxInt64
 	}
 	delayed := s.rttMean > raised
-	full := s.rttMin > raised || s.lost >= overflowPacketsMin && s.rttAtLoss > raised
+	full := s.rttMin > raised || s.overflowed(raised)
 	switch {
 	case full:
 		c.lossMemory = 0
@@ -110,7 +116,8 @@ func (c laneControl) next(s pathSample) laneControl {
 	case c.quietIntervals >= quietIntervalsMax:
 		c.lanes, c.quietIntervals, c.limitBytesOut = max(1, c.lanes/2), 0, 0
 	case backlogged && settled && !delayed && base >= nearRTT && tooSlow && c.lossRatio() < lossRatioHigh:
-		c.lanes, c.limitBytesOut = min(2*c.lanes, LanesMax), s.bytesOut
+		c.lanes = min(2*c.lanes, LanesMax)
+		c.limitBytesOut, c.limitFromDelay, c.windowLimitedIntervals = s.bytesOut, false, 0
 	}
 	return c
 }
@@ -120,14 +127,15 @@ func (c laneControl) next(s pathSample) laneControl {
 // packet per round trip, and takes a minute to fill 100 Mbit/s at 70 ms.
 //
 // We assume that the path has its limit at the rate at which we last saw a delay or added lanes, until the rate is far
-// from it. So we add no lanes after a full link has reduced the windows, or if the last ones have not helped.
+// from it. So we add no lanes after a full link has reduced the windows, or if the last ones have not helped. Without a
+// delay, nothing has reduced the windows, so a lower rate is that of the receiver.
 func (c laneControl) countWindowLimited(s pathSample, delayed bool) laneControl {
 	saturated := s.queueBusyTime > controlInterval*3/4
 	if saturated && delayed {
-		c.limitBytesOut = s.bytesOut
+		c.limitBytesOut, c.limitFromDelay = s.bytesOut, true
 	}
-	nearLimit := s.bytesOut >= c.limitBytesOut/2 && s.bytesOut <= c.limitBytesOut*3/2
-	if saturated && !nearLimit && s.bytesOut < c.previousBytesOut*3/2 {
+	farFromLimit := s.bytesOut > c.limitBytesOut*3/2 || c.limitFromDelay && s.bytesOut < c.limitBytesOut/2
+	if saturated && farFromLimit && s.bytesOut < c.previousBytesOut*3/2 {
 		c.windowLimitedIntervals++
 	} else {
 		c.windowLimitedIntervals = 0
