@@ -33,10 +33,11 @@ type Graph struct {
 	largeCount int // number of large commands that are known and not ordered
 	turnWork   uint64
 
-	searchQueue  share.Queue[*vertex] // committed vertices from which a search has yet to start
-	blockers     []*vertex            // undecided vertices that others wait for; may also contain committed ones
-	pendingCount int
-	extraTurns   *share.Pool // the turns that users have got since pendingCount has exceeded fairBacklogMax
+	searchQueue   share.Queue[searchEntry] // committed vertices from which a search has yet to start
+	enqueuedCount uint64
+	blockers      []*vertex // undecided vertices that others wait for; may also contain committed ones
+	pendingCount  int
+	gaps          gapTable
 
 	sequences     []sequence // the ordered commands; the first sequence has its turn
 	newlyOrdered  []Vertex   // what the current search has ordered
@@ -58,7 +59,6 @@ type vertex struct {
 	deps              epaxos.Dependencies
 	keys              []*keyEntry  // one entry for each access; nil if wide
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
-	searchUser        string       // its user in Graph.searchQueue
 	state             vertexState
 	announced         bool // whether command only holds the footprint of Announce; the state is then undecided
 	wide              bool // whether it accesses a range or everything
@@ -76,6 +76,13 @@ type vertex struct {
 	index, lowLink int32 // Tarjan's numbers in the current search
 }
 
+// searchEntry is a vertex in Graph.searchQueue. Another search may have visited it since.
+type searchEntry struct {
+	vertex *vertex
+	user   string // see accountOf
+	number uint64 // the order of the entries of all users
+}
+
 type vertexState uint8
 
 const (
@@ -91,7 +98,7 @@ const (
 var executedVertex = &vertex{state: done}
 
 func New(m epaxos.Membership) *Graph {
-	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork}
+	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork, gaps: newGapTable()}
 	for i := range g.columns {
 		g.columns[i].pages = make(map[epaxos.Slot]*page)
 	}
@@ -160,51 +167,53 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	g.enqueue(v)
 }
 
-const (
-	// severalUsers names the search queue for commands without a single user, and for those that may not overtake.
-	// It is not a valid user name.
-	severalUsers = "*"
-	// fairBacklogMax is the number of pending commands up to which users take turns. Each command that is overtaken is a
-	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them. Above
-	// it, the users share as many further turns, so that a burst of one does not end those of the others.
-	fairBacklogMax = 1024
-)
+// severalUsers is the account of commands without a single user. It is not a valid user name.
+const severalUsers = "*"
+
+// accountOf returns the account of all requests in a command, or severalUsers.
+func accountOf(cmd *epaxos.Command) string {
+	if len(cmd.Requests) == 0 {
+		return severalUsers
+	}
+	account := cmd.Requests[0].Account()
+	if slices.ContainsFunc(cmd.Requests[1:], func(r epaxos.Request) bool { return r.Account() != account }) {
+		return severalUsers
+	}
+	return account
+}
 
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
-	v.searchUser = severalUsers
-	if requests := v.command.Requests; len(requests) > 0 {
-		user := requests[0].Account()
-		if !slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.Account() != user }) &&
-			g.takeTurn(requests[0].Originator()) {
-			v.searchUser = user
-		}
-	}
-	g.searchQueue.Push(v.searchUser, v)
+	g.enqueuedCount++
+	e := searchEntry{vertex: v, user: accountOf(v.command), number: g.enqueuedCount}
+	g.searchQueue.Push(e.user, e)
 }
 
-// takeTurn reports whether the next command of a user may overtake those of others. A user and its expiries have one
-// share, because two would leave nothing.
-func (g *Graph) takeTurn(user string) bool {
-	if g.pendingCount <= fairBacklogMax {
-		g.extraTurns = nil
-		return true
+// mayOvertake reports whether a search may begin before those that were scheduled earlier. A short backlog cannot
+// leave many gaps.
+func (g *Graph) mayOvertake(e searchEntry) bool {
+	return g.pendingCount <= gapsMax || g.gaps.hasRoom(e.vertex.command)
+}
+
+// isOldest reports whether no search was scheduled before this one.
+func (g *Graph) isOldest(e searchEntry) bool {
+	for head := range g.searchQueue.Heads {
+		if head.number < e.number {
+			return false
+		}
 	}
-	if g.extraTurns == nil {
-		g.extraTurns = share.NewPool(fairBacklogMax)
-	}
-	return g.extraTurns.Take(user, false, 1)
+	return true
 }
 
 // Peek returns the next command to execute, or nil if no command can be executed now. It never returns a no-op. The
 // result stays the same until Pop or Yield is called.
 func (g *Graph) Peek() *Vertex {
 	for len(g.sequences) == 0 {
-		v, ok := g.searchQueue.Pop(func(*vertex) bool { return true })
+		e, ok := g.searchQueue.Pop(func(e searchEntry) bool { return g.mayOvertake(e) || g.isOldest(e) })
 		if !ok {
 			return nil
 		}
-		g.orderFrom(v)
+		g.orderFrom(e)
 	}
 	g.sequences[0].hadTurn = true
 	return &g.sequences[0].vertices[0]
@@ -224,6 +233,7 @@ func (g *Graph) Pop() *Vertex {
 	column, _ := g.columnOf(v.ID)
 	c := &g.columns[column]
 	c.set(v.ID.Slot, executedVertex)
+	g.gaps.noteExecuted(c, v.ID, v.Command)
 	c.highestExecuted = max(c.highestExecuted, v.ID.Slot)
 	g.advanceColumn(c)
 	g.pendingCount--
@@ -417,6 +427,7 @@ func (g *Graph) removeUndecided(v *vertex) {
 func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 	c := &g.columns[column]
 	c.set(id.Slot, executedVertex)
+	g.gaps.noteExecuted(c, id, nil)
 	g.removeUndecided(known)
 	g.advanceColumn(c)
 	g.newlyExecuted = append(g.newlyExecuted, id)

@@ -32,11 +32,11 @@ func (g *Graph) Yield() {
 		return
 	}
 	for comparisons := 0; comparisons < comparisonsPerYield; comparisons++ {
-		v, ok := g.searchQueue.Pop(g.mayOrderEarly)
+		e, ok := g.searchQueue.Pop(g.mayOrderEarly)
 		if !ok {
 			break
 		}
-		comparisons += g.orderFrom(v)
+		comparisons += g.orderFrom(e)
 	}
 	if first := g.sequences[0]; first.hadTurn {
 		first.hadTurn = false
@@ -47,7 +47,7 @@ func (g *Graph) Yield() {
 // DelaysOnly reports whether all commands that are ordered behind the result of Peek belong to this account, like the
 // result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
 func (g *Graph) DelaysOnly(account string) bool {
-	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > fairBacklogMax {
+	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > gapsMax {
 		return false
 	}
 	isOther := func(r epaxos.Request) bool { return r.Account() != account }
@@ -57,26 +57,25 @@ func (g *Graph) DelaysOnly(account string) bool {
 }
 
 // mayOrderEarly reports whether Yield may search from a vertex of the search queue.
-func (g *Graph) mayOrderEarly(v *vertex) bool {
+func (g *Graph) mayOrderEarly(e searchEntry) bool {
 	total := 0
 	for _, s := range g.sequences {
-		if total += len(s.vertices); s.user == v.searchUser && len(s.vertices) >= sequenceRefillMax {
+		if total += len(s.vertices); s.user == e.user && len(s.vertices) >= sequenceRefillMax {
 			return false
 		}
 	}
-	// Only this queue has no limit, and each of its commands that stays in a sequence can become a gap.
-	return v.searchUser != severalUsers || total < fairBacklogMax
+	// Even the oldest entry overtakes the commands in the sequences, and each of these can become a gap.
+	return g.mayOvertake(e) || total < gapsMax && g.isOldest(e)
 }
 
 // orderFrom searches from a vertex of the search queue, and adds what it can order to a sequence. It returns the number
 // of accesses that it has compared.
-func (g *Graph) orderFrom(v *vertex) (comparisons int) {
-	if v.state != queued {
+func (g *Graph) orderFrom(e searchEntry) (comparisons int) {
+	if e.vertex.state != queued {
 		return 0
 	}
-	user := v.searchUser
-	g.search(v)
-	return g.appendOrdered(user)
+	g.search(e.vertex)
+	return g.appendOrdered(e.user)
 }
 
 // appendOrdered moves newlyOrdered to the end of the user's sequence. The new commands must follow all that they

@@ -33,10 +33,9 @@ func TestUsersTakeTurns(t *testing.T) {
 	}
 }
 
-// With a backlog above fairBacklogMax, users must stop taking turns, so that the executed instances have few gaps (rule
-// X13).
+// A user who has left many gaps in the executed instances must stop overtaking (rule X13).
 func TestLargeBacklogLeavesFewGaps(t *testing.T) {
-	const backlog = 20 * fairBacklogMax
+	const backlog = 20 * gapsMax
 	g := New(threeVoters())
 	for slot := 1; slot <= backlog; slot++ {
 		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{{User: fmt.Sprint(slot%4 == 0)}}}, nil)
@@ -44,17 +43,17 @@ func TestLargeBacklogLeavesFewGaps(t *testing.T) {
 	for range backlog / 2 {
 		g.Pop()
 	}
-	if above := len(g.ExecutedAbove()); above > fairBacklogMax {
+	if above := len(g.ExecutedAbove()); above > gapsMax {
 		t.Errorf("%d instances are executed above a gap", above)
 	}
 }
 
 func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
-	const backlog = 3 * fairBacklogMax
+	const backlog = 3 * gapsMax
 	g := New(threeVoters())
 	for slot := 1; slot <= backlog; slot++ {
 		request := epaxos.Request{User: "greedy"}
-		if slot > 2*fairBacklogMax {
+		if slot > 2*gapsMax {
 			request = epaxos.Request{OnBehalfOf: "greedy"}
 		}
 		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{request}}, nil)
@@ -66,6 +65,51 @@ func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
 		}
 	}
 	t.Error("violation of progress: a command waits behind the backlog of another user")
+}
+
+// A replica stays behind with the commands of one user. Another user overtakes them for as long as this lasts, because
+// its gaps close again.
+func TestLastingBacklogDoesNotEndTheTurnsOfOthers(t *testing.T) {
+	const backlog, perTurn = 3 * gapsMax, 10
+	g, slot := New(threeVoters()), 0
+	commit := func(user string, count int) {
+		for range count {
+			slot++
+			g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{{User: user}}}, nil)
+		}
+	}
+	commit("greedy", backlog)
+	for turn := range 2 * gapsMax {
+		commit("greedy", perTurn-1)
+		commit("modest", 1)
+		g.Peek()
+		g.Yield()
+		for range perTurn {
+			g.Pop()
+		}
+		require.True(t, g.IsExecuted(id(1, slot)), "violation of progress in turn %d", turn)
+	}
+}
+
+// Every other command of one user has waited for an undecided one, so this user has left more gaps than all may have.
+func TestGapsOfOneUserLeaveRoomForOthers(t *testing.T) {
+	g := New(threeVoters())
+	write := func(user, key string) *epaxos.Command {
+		return &epaxos.Command{Requests: []epaxos.Request{{User: user}}, Footprint: epaxos.Footprint{{Key: key, Mode: epaxos.Write}}}
+	}
+	g.Learn(id(2, 1), write("greedy", "0"))
+	for slot := 1; slot <= 4*gapsMax; slot++ {
+		g.Commit(id(1, slot), write("greedy", fmt.Sprint(slot%2)), epaxos.Dependencies{0, 1})
+		g.Pop()
+	}
+	g.Commit(id(2, 1), nil, nil)
+	g.Commit(id(3, 2), write("modest", "other"), nil)
+	require.Contains(t, []epaxos.InstanceID{g.Pop().ID, g.Pop().ID}, id(3, 2), "violation of progress")
+	g.Commit(id(3, 1), nil, nil)
+	for g.Pop() != nil {
+	}
+	require.Zero(t, g.Pending())
+	require.Equal(t, newGapTable(), g.gaps, "violation of boundedness")
 }
 
 // After Yield, neither the commands nor the reads of a user wait for a component of another one (rule X13).
@@ -137,7 +181,7 @@ func TestJoinedSequenceKeepsTheTurnThatItWaitsFor(t *testing.T) {
 // The commands on the hot key are slow, so all others would overtake more and more of them.
 func TestYieldLeavesFewGaps(t *testing.T) {
 	g := New(threeVoters())
-	for slot := 1; slot <= 20*fairBacklogMax; slot++ {
+	for slot := 1; slot <= 20*gapsMax; slot++ {
 		key := fmt.Sprint(slot % 2 * slot)
 		g.Commit(id(1, slot), &epaxos.Command{
 			Requests:  []epaxos.Request{{User: fmt.Sprint(slot % 2)}},
@@ -149,5 +193,5 @@ func TestYieldLeavesFewGaps(t *testing.T) {
 		}
 		g.Yield()
 	}
-	require.Less(t, len(g.ExecutedAbove()), 3*fairBacklogMax, "violation of boundedness")
+	require.Less(t, len(g.ExecutedAbove()), 3*gapsMax, "violation of boundedness")
 }

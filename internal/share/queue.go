@@ -48,6 +48,15 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 	return item, false
 }
 
+// Heads is an iterator over the oldest item of each user. The function ready of Pop may use it.
+func (q *Queue[T]) Heads(yield func(T) bool) {
+	for _, f := range q.order {
+		if !yield(f.items[0]) {
+			return
+		}
+	}
+}
+
 // DeleteFunc removes the items for which del returns true. del must not use the queue.
 func (q *Queue[T]) DeleteFunc(del func(T) bool) {
 	q.order, q.next = slices.Concat(q.order[q.next:], q.order[:q.next]), 0

@@ -101,6 +101,9 @@ var attacks = []attack{
 	{oneDown + "largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
 	{oneDown + "versions", nil, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
+	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
+		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
+	}},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
 		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
 	}},

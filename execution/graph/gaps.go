@@ -1,0 +1,45 @@
+package graph
+
+import (
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// gapsMax is the number of gaps in the executed instances that the users share. A watch token only has room for about
+// twice as many.
+const gapsMax = 1024
+
+// gapTable counts the gaps in the executed instances (rule X13). A gap counts for the user of the command that follows
+// it, because this command has overtaken it.
+type gapTable struct {
+	users  map[epaxos.InstanceID]string // by the last instance of each gap
+	shares *share.Pool
+}
+
+func newGapTable() gapTable {
+	return gapTable{users: map[epaxos.InstanceID]string{}, shares: share.NewPool(gapsMax)}
+}
+
+// noteExecuted updates the gaps for an instance of a column. The command of a no-op is nil.
+func (t *gapTable) noteExecuted(c *column, id epaxos.InstanceID, cmd *epaxos.Command) {
+	if user, ok := t.users[id]; ok {
+		delete(t.users, id)
+		t.shares.Add(user, -1)
+	}
+	if id.Slot--; cmd != nil && c.vertexAt(id.Slot) != executedVertex {
+		t.users[id] = originatorOf(cmd)
+		t.shares.Add(t.users[id], 1)
+	}
+}
+
+// hasRoom reports whether a command may add a gap.
+func (t *gapTable) hasRoom(cmd *epaxos.Command) bool { return t.shares.Admits(originatorOf(cmd), 1) }
+
+// originatorOf returns the user whose share a command uses. A user and its expiries have one share, because two would
+// leave nothing.
+func originatorOf(cmd *epaxos.Command) string {
+	if accountOf(cmd) == severalUsers {
+		return severalUsers
+	}
+	return cmd.Requests[0].Originator()
+}
