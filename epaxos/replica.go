@@ -136,6 +136,7 @@ type Replica struct {
 type peer struct {
 	probes         probeState
 	grants         peerGrants
+	saturated      bool          // see SetSaturated
 	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // whether the caller has reported it with Suspect
 	suspected      bool          // whether it is down or silent

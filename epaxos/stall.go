@@ -59,3 +59,17 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 	}
 	return stallsPerWrite * stall
 }
+
+// SetSaturated sets whether this replica executes more slowly than commands are committed. Its peers learn this from
+// gossip (rule U18).
+func (r *Replica) SetSaturated(saturated bool) { r.peers[r.column].saturated = saturated }
+
+// AnySaturated reports whether SetSaturated is in effect at this replica, or at a voter that it does not suspect.
+func (r *Replica) AnySaturated() bool {
+	for i := range r.peers {
+		if p := &r.peers[i]; p.saturated && !p.suspected {
+			return true
+		}
+	}
+	return false
+}

@@ -124,3 +124,10 @@ func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 	const delayMax = time.Minute
 	return (n.workLeft || n.now < n.large.pausedUntil || n.graph.AwaitsLarge()) && n.now < dueAt+delayMax
 }
+
+// saturatedAfter is how long a voter must have commands left after each turn until it counts as saturated (rule U18).
+const saturatedAfter = 250 * time.Millisecond
+
+// AnySaturated reports whether a voter executes more slowly than commands are committed. The caller should then slow
+// down the users whose commands take the most time (rule U18).
+func (n *Node) AnySaturated() bool { return n.core != nil && n.epaxos.AnySaturated() }

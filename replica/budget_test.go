@@ -137,3 +137,27 @@ func TestManySmallWritesAreSavedInParts(t *testing.T) {
 		}
 	}
 }
+
+// Rule U18: all voters know that one of them is saturated, until it has caught up or they suspect it.
+func TestVotersLearnOfASaturatedOne(t *testing.T) {
+	c := newTestCluster(t, 3)
+	store := &stuckScanStore{Store: c.stores[2]}
+	c.configs[2].Store = store
+	for i := range c.nodes {
+		c.start(i)
+	}
+	c.exchangeHellos()
+	saturatedAfter := func(d time.Duration) []bool {
+		c.runFor(d)
+		return []bool{c.nodes[0].AnySaturated(), c.nodes[1].AnySaturated(), c.nodes[2].AnySaturated()}
+	}
+	require.NotContains(t, saturatedAfter(time.Second), true)
+	store.stuck = true
+	c.proposeAs("", scanOfEve)
+	require.NotContains(t, saturatedAfter(100*time.Millisecond), true)
+	require.NotContains(t, saturatedAfter(time.Second), false, "violation of boundedness")
+	c.nodes[0].Suspect(c.now, 3, true)
+	require.Equal(t, []bool{false, true, true}, saturatedAfter(0))
+	store.stuck = false
+	require.NotContains(t, saturatedAfter(time.Second), true, "violation of progress")
+}

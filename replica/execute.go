@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -108,6 +109,7 @@ func (n *Node) execute() ([]Answer, error) {
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
 	n.large.beginTurn()
+	n.backlogSince = cmp.Or(n.backlogSince, n.now)
 	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
 		if n.state.PendingBytes() >= n.config.UnsavedBytesMax || n.state.PendingCount() >= n.config.UnsavedWritesMax {
 			if !n.probationOver { // nothing may be saved on probation (rule S8)
@@ -124,6 +126,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		}
 		v := n.order.Peek()
 		if v == nil {
+			n.backlogSince = 0
 			break
 		}
 		switch n.chooseStep(v) {

@@ -48,6 +48,7 @@ type Node struct {
 	pendingReady      epaxos.Ready // messages and decisions of the current turn
 	unsaved           unsavedChanges
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
+	backlogSince      time.Duration     // since when each turn has left commands that it could execute, or 0
 	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
@@ -289,6 +290,7 @@ func (n *Node) Tick(now time.Duration) {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
+		n.epaxos.SetSaturated(n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

@@ -159,6 +159,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.updateSuspicions(now)
 	s.holdBackloggedUsers(now)
 	s.node.Tick(now)
+	s.scheduler.throttle.setSaturated(s.node.AnySaturated())
 	s.expireCalls(time.Now())
 	s.refuseIfIsolated()
 	s.refreshStatus(now)

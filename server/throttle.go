@@ -26,6 +26,9 @@ const (
 	heavyUsageMin = usageHalfLife / 6
 	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
 	stallInterval = 2 * time.Second
+	// saturatedPauseFactor is the pause for each unit of usage while a voter is saturated. Pauses also pass while the
+	// replica works, so a user keeps a quarter of the time.
+	saturatedPauseFactor = 4
 )
 
 // throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
@@ -39,11 +42,13 @@ type throttle struct {
 	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
+	saturated      bool                     // see setSaturated
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
 	recent                time.Duration
+	whileSaturated        time.Duration // the usage of this turn, if a voter is saturated
 	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
 	forgivenAt            time.Duration // see stallInterval
 	windowLimit           int           // limits the size of each window of the user
@@ -71,6 +76,9 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 		t.users[user] = u
 	}
 	u.recent += took
+	if t.saturated {
+		u.whileSaturated += took
+	}
 	return u.windowLimit
 }
 
@@ -97,6 +105,13 @@ func (t *throttle) anyPaused() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.now < t.pausedUntil
+}
+
+// setSaturated sets whether a voter is saturated. Meanwhile, users may only take a quarter of the time (rule U18).
+func (t *throttle) setSaturated(saturated bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.saturated = saturated
 }
 
 // beginTurn sets the time, lets usage decay, and raises the limits of the users who are not paused.
@@ -130,6 +145,9 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.recentBusyTime, t.rights = t.recentBusyTime+busyTime, users
+	if t.saturated {
+		t.pauseForUsage(now)
+	}
 	if busyTime+waitTime <= turnTarget {
 		return nil
 	}
@@ -159,6 +177,18 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	return throttled
 }
 
+// pauseForUsage pauses the users in proportion to their usage in this turn. Their windows stay as they are, because a
+// saturated voter may be slow however little they send. mu must be held.
+func (t *throttle) pauseForUsage(now time.Duration) {
+	for name, u := range t.users {
+		if u.whileSaturated > 0 && t.mayPause(name) {
+			u.extendPause(t.now, now, saturatedPauseFactor*u.whileSaturated)
+			t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
+		}
+		u.whileSaturated = 0
+	}
+}
+
 // mayPause reports whether a user is restricted, and there is another restricted user or an active administrator. mu
 // must be held.
 func (t *throttle) mayPause(user string) bool {
@@ -173,8 +203,7 @@ func (t *throttle) mayPause(user string) bool {
 	return false
 }
 
-// addPause begins or extends a pause after a turn, and shrinks windowLimit. The pause ends after pauseMax even if long
-// turns continue. They may come from the user's commands at other replicas, and its clients here must not starve.
+// addPause begins or extends a pause after a long turn, and shrinks windowLimit.
 func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
 	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
 		pause, u.forgivenAt = pauseTolerance/2, now
@@ -182,13 +211,18 @@ func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
 	if u.windowLimit == windowLimitMin { // smaller windows cannot help any more
 		pause *= 3
 	}
+	if u.extendPause(turnBegan, now, pause); now < u.pausedUntil {
+		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
+	}
+}
+
+// extendPause begins or extends a pause. It ends after pauseMax even if its cause continues. That may be the user's
+// commands at other replicas, and its clients here must not starve.
+func (u *userThrottle) extendPause(turnBegan, now, pause time.Duration) {
 	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
 		u.pausedAt = now
 	}
 	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, u.pausedAt+pauseMax)
-	if now < u.pausedUntil {
-		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
-	}
 }
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.

@@ -174,3 +174,23 @@ func TestThrottleSparesKeepAlives(t *testing.T) {
 	s.throttle.beginTurn(pauseMax)
 	s.wantStarts(pauseMax, map[string]int{"greedy": int(classCount) - 1})
 }
+
+// Rule U18. All turns are short, so nothing else would pause a user.
+func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
+	const turn, turns = 10 * time.Millisecond, 1000
+	for saturated, want := range map[bool]int{false: turns, true: turns * 3 / saturatedPauseFactor} {
+		th := throttleTest{throttle: newThrottle(), users: twoUsers}
+		th.setSaturated(saturated)
+		served := 0
+		for range turns {
+			used := map[string]time.Duration{"modest": turn / 5, "root": turn / 3}
+			if th.beginTurn(th.clock); th.allows("greedy", windowMax-1) {
+				used["greedy"] = turn / 3
+				served++
+			}
+			th.turn(turn, used)
+			require.False(t, th.Paused("modest") || th.Paused("root"), "violation of progress")
+		}
+		require.InEpsilon(t, want, served, 0.05, "violation of boundedness")
+	}
+}

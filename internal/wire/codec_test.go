@@ -64,7 +64,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{"unknown field cut", "\x94\x04\x93\x01\x03\x2a\xc0\xc4\x05x", "unknown field"},
 		{"unknown field of a reserved code", "\x94\x04\x93\x01\x03\x2a\xc0\xc1", "unknown field"},
 		{"unknown field too deep", "\x94\x04\x93\x01\x03\x2a\xc0" + strings.Repeat("\x91", 17) + "\xc0", "deeper than 16"},
-		{"gossip of epoch 0", "\x97\x0e\x00\x90\x90\x90\xc0\x00", "Gossip: epoch"},
+		{"gossip of epoch 0", "\x98\x0e\x00\x90\x90\x90\xc0\x00\xc2", "Gossip: epoch"},
 		{"phase 4", "\x98\x07\x93\x01\x03\x2a\xc0\x04\xc0\xc0\xc0\xc0", "RecoverReply: phase"},
 	} {
 		_, messages, err := DecodeFrame(append([]byte{0x92, 0x09, 0x00}, c.message...))

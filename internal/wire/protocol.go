@@ -219,13 +219,14 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 6)
+	e.encodeMessageHeader(TypeGossip, 7)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
 	e.encodeDependencies(m.Stable)
 	e.encodeRoundTrips(m.RoundTrips)
 	e.duration(m.TypicalStall)
+	e.bool(m.Saturated)
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {
@@ -236,6 +237,7 @@ func (d *decoder) decodeGossip() epaxos.Message {
 		Stable:       d.decodeDependencies("stable"),
 		RoundTrips:   d.decodeRoundTrips("trips"),
 		TypicalStall: d.duration("stall"),
+		Saturated:    d.bool("saturated"),
 	}
 }
 
