@@ -103,9 +103,9 @@ const idleGossipFactor = 8
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
-	last := &r.lastGossip
+	last, saturated := &r.lastGossip, r.now < r.peers[r.column].saturatedUntil
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
-		!last.Stable.Equal(r.stable) || last.Saturated != r.peers[r.column].saturated
+		!last.Stable.Equal(r.stable) || last.Saturated || saturated
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -116,7 +116,7 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
-		Stable: r.stable.Clone(), Saturated: r.peers[r.column].saturated,
+		Stable: r.stable.Clone(), Saturated: saturated,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -145,7 +145,8 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.typicalStall, p.saturated = m.TypicalStall, m.Saturated
+	p.typicalStall = m.TypicalStall
+	r.noteSaturated(from, m.Saturated)
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()

@@ -136,7 +136,7 @@ type Replica struct {
 type peer struct {
 	probes         probeState
 	grants         peerGrants
-	saturated      bool          // see SetSaturated
+	saturatedUntil time.Duration // see noteSaturated
 	typicalStall   time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // whether the caller has reported it with Suspect
 	suspected      bool          // whether it is down or silent

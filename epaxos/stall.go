@@ -60,14 +60,26 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 	return stallsPerWrite * stall
 }
 
-// SetSaturated sets whether this replica executes more slowly than commands are committed. Its peers learn this from
-// gossip (rule U18).
-func (r *Replica) SetSaturated(saturated bool) { r.peers[r.column].saturated = saturated }
+// SetSaturated sets whether this replica is behind with executing committed commands. Its peers learn this from gossip
+// (rule U18). The caller must repeat it before each Tick.
+func (r *Replica) SetSaturated(now time.Duration, saturated bool) {
+	r.advanceClock(now)
+	r.noteSaturated(r.column, saturated)
+}
 
-// AnySaturated reports whether SetSaturated is in effect at this replica, or at a voter that it does not suspect.
-func (r *Replica) AnySaturated() bool {
+// noteSaturated records the report of a voter. It expires, because a voter that fails or has a full disk sends no more.
+func (r *Replica) noteSaturated(column int, saturated bool) {
+	const gossipIntervals = 4
+	p := &r.peers[column]
+	if p.saturatedUntil = 0; saturated {
+		p.saturatedUntil = r.now + gossipIntervals*r.timing.Gossip
+	}
+}
+
+// AnySaturated reports whether a voter, which may be this replica, has recently reported that it is saturated.
+func (r *Replica) AnySaturated(now time.Duration) bool {
 	for i := range r.peers {
-		if p := &r.peers[i]; p.saturated && !p.suspected {
+		if now < r.peers[i].saturatedUntil {
 			return true
 		}
 	}

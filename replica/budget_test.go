@@ -138,7 +138,7 @@ func TestManySmallWritesAreSavedInParts(t *testing.T) {
 	}
 }
 
-// Rule U18: all voters know that one of them is saturated, until it has caught up or they suspect it.
+// Rule U18: all voters know that one of them is saturated, until it has caught up or falls silent.
 func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	c := newTestCluster(t, 3)
 	store := &stuckScanStore{Store: c.stores[2]}
@@ -156,8 +156,14 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	c.proposeAs("", scanOfEve)
 	require.NotContains(t, saturatedAfter(100*time.Millisecond), true)
 	require.NotContains(t, saturatedAfter(time.Second), false, "violation of boundedness")
-	c.nodes[0].Suspect(c.now, 3, true)
-	require.Equal(t, []bool{false, true, true}, saturatedAfter(0))
+	require.NotContains(t, saturatedAfter(3*time.Second), false, "the report is not repeated")
 	store.stuck = false
-	require.NotContains(t, saturatedAfter(time.Second), true, "violation of progress")
+	require.NotContains(t, saturatedAfter(time.Second/2), true, "violation of progress")
+
+	store.stuck = true
+	c.proposeAs("", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("f/"), End: []byte("f0")})
+	require.NotContains(t, saturatedAfter(time.Second), false)
+	c.crash(2) // nobody suspects it, as with a full disk
+	c.runFor(2 * time.Second)
+	require.False(t, c.nodes[0].AnySaturated(), "violation of progress")
 }

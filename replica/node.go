@@ -290,7 +290,7 @@ func (n *Node) Tick(now time.Duration) {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
-		n.epaxos.SetSaturated(n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
+		n.epaxos.SetSaturated(n.now, n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

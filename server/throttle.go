@@ -29,6 +29,8 @@ const (
 	// saturatedPauseFactor is the pause for each unit of usage while a voter is saturated. Pauses also pass while the
 	// replica works, so a user keeps a quarter of the time.
 	saturatedPauseFactor = 4
+	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
+	saturatedPauseMax = 300 * time.Millisecond
 )
 
 // throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
@@ -146,10 +148,10 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	defer t.mu.Unlock()
 	t.recentBusyTime, t.rights = t.recentBusyTime+busyTime, users
 	if t.saturated {
-		t.pauseForUsage(now)
+		throttled = t.pauseForUsage(now)
 	}
 	if busyTime+waitTime <= turnTarget {
-		return nil
+		return throttled
 	}
 	var total time.Duration
 	for _, u := range t.users {
@@ -178,15 +180,19 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 }
 
 // pauseForUsage pauses the users in proportion to their usage in this turn. Their windows stay as they are, because a
-// saturated voter may be slow however little they send. mu must be held.
-func (t *throttle) pauseForUsage(now time.Duration) {
+// saturated voter may be slow however little they send. It returns those whose pause begins. mu must be held.
+func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 	for name, u := range t.users {
 		if u.whileSaturated > 0 && t.mayPause(name) {
-			u.extendPause(t.now, now, saturatedPauseFactor*u.whileSaturated)
+			u.extendPause(t.now, now, saturatedPauseFactor*u.whileSaturated, saturatedPauseMax)
+			if u.pausedAt == now && now < u.pausedUntil {
+				throttled = append(throttled, name)
+			}
 			t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
 		}
 		u.whileSaturated = 0
 	}
+	return throttled
 }
 
 // mayPause reports whether a user is restricted, and there is another restricted user or an active administrator. mu
@@ -211,18 +217,18 @@ func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
 	if u.windowLimit == windowLimitMin { // smaller windows cannot help any more
 		pause *= 3
 	}
-	if u.extendPause(turnBegan, now, pause); now < u.pausedUntil {
+	if u.extendPause(turnBegan, now, pause, pauseMax); now < u.pausedUntil {
 		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
 	}
 }
 
-// extendPause begins or extends a pause. It ends after pauseMax even if its cause continues. That may be the user's
+// extendPause begins or extends a pause. It ends after limit even if its cause continues. That may be the user's
 // commands at other replicas, and its clients here must not starve.
-func (u *userThrottle) extendPause(turnBegan, now, pause time.Duration) {
+func (u *userThrottle) extendPause(turnBegan, now, pause, limit time.Duration) {
 	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
 		u.pausedAt = now
 	}
-	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, u.pausedAt+pauseMax)
+	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, max(u.pausedUntil, u.pausedAt+limit))
 }
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.

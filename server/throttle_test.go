@@ -194,3 +194,20 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 		require.InEpsilon(t, want, served, 0.05, "violation of boundedness")
 	}
 }
+
+// The commands that other replicas lead take more than the share of the user, so no pause here can reduce them.
+func TestPausesForASaturatedVoterAreShort(t *testing.T) {
+	const turn = 10 * time.Millisecond
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	th.setSaturated(true)
+	var servedAt time.Duration
+	var throttled []string
+	for range 1000 {
+		throttled = append(throttled, th.turn(turn, map[string]time.Duration{"greedy": turn / 2})...)
+		if th.beginTurn(th.clock); !th.Paused("greedy") {
+			servedAt = th.clock
+		}
+		require.LessOrEqual(t, th.clock-servedAt, saturatedPauseMax+turn, "violation of progress")
+	}
+	require.Contains(t, throttled, "greedy")
+}
