@@ -33,7 +33,9 @@ func (t *gapTable) noteExecuted(c *column, id epaxos.InstanceID, cmd *epaxos.Com
 }
 
 // hasRoom reports whether a command may add a gap. No part is reserved, because the graph knows no rights.
-func (t *gapTable) hasRoom(cmd *epaxos.Command) bool { return t.shares.Room(originatorOf(cmd), true) > 0 }
+func (t *gapTable) hasRoom(cmd *epaxos.Command) bool {
+	return t.shares.Room(originatorOf(cmd), true) > 0
+}
 
 // originatorOf returns the user whose share a command uses. A user and its expiries have one share, because two would
 // leave nothing.
