@@ -126,7 +126,7 @@ func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 		return append(body, strings.Repeat(element, n)...)
 	}
 	for _, element := range []string{
-		"\x93\x0d\x90\xc2", "\x97\x0e\x01\xc0\xc0\xc0\xc0\x00", "\x93\x04\x93\x01\x01\x01\xc0",
+		"\x93\x0d\x90\xc2", "\x98\x0e\x01\xc0\xc0\xc0\xc0\x00\xc2", "\x93\x04\x93\x01\x01\x01\xc0",
 		"\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
 	} {
 		frameCodec.checkAccepted(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
