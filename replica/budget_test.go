@@ -155,7 +155,7 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	store.stuck = true
 	c.proposeAs("", scanOfEve)
 	require.NotContains(t, saturatedAfter(100*time.Millisecond), true)
-	require.NotContains(t, saturatedAfter(time.Second), false, "violation of boundedness")
+	require.NotContains(t, saturatedAfter(time.Second), false, "violation of boundedness: a voter does not know")
 	require.NotContains(t, saturatedAfter(3*time.Second), false, "the report is not repeated")
 	store.stuck = false
 	require.NotContains(t, saturatedAfter(time.Second/2), true, "violation of progress")
@@ -165,5 +165,5 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	require.NotContains(t, saturatedAfter(time.Second), false)
 	c.crash(2) // nobody suspects it, as with a full disk
 	c.runFor(2 * time.Second)
-	require.False(t, c.nodes[0].AnySaturated(), "violation of progress")
+	require.False(t, c.nodes[0].AnySaturated(), "violation of progress: the last report still counts")
 }

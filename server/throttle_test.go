@@ -191,7 +191,7 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 			th.turn(turn, used)
 			require.False(t, th.Paused("modest") || th.Paused("root"), "violation of progress")
 		}
-		require.InEpsilon(t, want, served, 0.05, "violation of boundedness")
+		require.InEpsilon(t, want, served, 0.05, "violation of boundedness: the user has another share of the turns")
 	}
 }
 

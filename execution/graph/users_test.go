@@ -87,7 +87,7 @@ func TestLastingBacklogDoesNotEndTheTurnsOfOthers(t *testing.T) {
 		for range perTurn {
 			g.Pop()
 		}
-		require.True(t, g.IsExecuted(id(1, slot)), "violation of progress in turn %d", turn)
+		require.True(t, g.IsExecuted(id(1, slot)), "violation of progress: the command waits in turn %d", turn)
 	}
 }
 
