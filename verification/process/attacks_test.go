@@ -104,6 +104,8 @@ var attacks = []attack{
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
 	}},
+	{"all-shares", putLargeValueAndPin, allShares},
+	{oneDown + "all-shares", putLargeValueAndPin, allShares},
 	{"everything", func(c *rawConn) { putLargeValue(c); deleteKeys(30_000, 20)(c) }, []flood{
 		reconnects, unread, writes, longKeys, newSessions, counts, largeTxns, snapshots, watches, statuses,
 	}},
@@ -119,6 +121,22 @@ type flood struct {
 
 	firstOnly bool // whether it only attacks the first replica
 	unread    bool // whether it never reads a response
+}
+
+// during returns a flood that only connects between two times after this call.
+func (f flood) during(from, to time.Duration) flood {
+	began, limited := time.Now(), f
+	limited.run = func(a *attacker, addr string) {
+		switch elapsed := time.Since(began); {
+		case elapsed < from || elapsed > to:
+		case f.run != nil:
+			f.run(a, addr)
+		default:
+			a.runOnce(f, addr)
+		}
+		time.Sleep(probeInterval / 2)
+	}
+	return limited
 }
 
 func (f flood) atFirst() flood {
@@ -725,6 +743,31 @@ var (
 		})
 	})
 )
+
+// allShares fills one share of the memory after the other, most of them at the first replica. It needs -isolation=45s
+// and -nice=0, and then exceeds the limits of TestIsolation (docs/limits.md).
+var allShares = []flood{
+	flood{conns: 1, run: (*attacker).holdSessions}.during(0, 5*time.Second),
+	commands(4, func(*rawConn) wire.Op {
+		return txn(16, func(int) wire.Op {
+			op := put(randomLongKey(), 1900)
+			op.Expiry.TTLMillis = 3_600_000
+			return op
+		})
+	}),
+	commands(64, func(*rawConn) wire.Op { return put(randomLongKey(), 1900) }).during(6*time.Second, time.Hour),
+	longKeepAlives.during(12*time.Second, time.Hour),
+	flood{conns: 1, depth: 64, request: longKeyReads.request}.atFirst().during(15*time.Second, time.Hour),
+	unread.atFirst().during(18*time.Second, time.Hour),
+	flood{conns: 80, run: (*attacker).pingBytewise}.atFirst().during(18*time.Second, time.Hour),
+	flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst().during(20*time.Second, time.Hour),
+	stalledChains.atFirst().during(24*time.Second, time.Hour),
+}
+
+func putLargeValueAndPin(c *rawConn) {
+	putLargeValue(c)
+	mustDo(c, snapshotRequest(time.Hour))
+}
 
 // holdSessions opens sessions and leases, and makes the replicas load their windows.
 func (a *attacker) holdSessions(addr string) {
