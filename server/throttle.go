@@ -53,6 +53,7 @@ type userThrottle struct {
 	whileSaturated        time.Duration // the usage of this turn, if a voter is saturated
 	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
 	forgivenAt            time.Duration // see stallInterval
+	episodeEnd            time.Duration // see beginsEpisode
 	windowLimit           int           // limits the size of each window of the user
 }
 
@@ -172,7 +173,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		before := u.windowLimit
 		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*float64(u.recent)/float64(total)))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
-		if before == windowMax && u.windowLimit < before {
+		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
 			throttled = append(throttled, name)
 		}
 	}
@@ -180,12 +181,12 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 }
 
 // pauseForUsage pauses the users in proportion to their usage in this turn. Their windows stay as they are, because a
-// saturated voter may be slow however little they send. It returns those whose pause begins. mu must be held.
+// saturated voter may be slow however little they send. It returns those whose episode begins. mu must be held.
 func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 	for name, u := range t.users {
 		if u.whileSaturated > 0 && t.mayPause(name) {
 			u.extendPause(t.now, now, saturatedPauseFactor*u.whileSaturated, saturatedPauseMax)
-			if u.pausedAt == now && now < u.pausedUntil {
+			if now < u.pausedUntil && u.beginsEpisode(now) {
 				throttled = append(throttled, name)
 			}
 			t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
@@ -207,6 +208,13 @@ func (t *throttle) mayPause(user string) bool {
 		}
 	}
 	return false
+}
+
+// beginsEpisode notes that the user is slowed down, and reports whether that is news for the operator.
+func (u *userThrottle) beginsEpisode(now time.Duration) bool {
+	begins := now >= u.episodeEnd
+	u.episodeEnd = now + 2*pauseMax
+	return begins
 }
 
 // addPause begins or extends a pause after a long turn, and shrinks windowLimit.

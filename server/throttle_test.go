@@ -209,5 +209,5 @@ func TestPausesForASaturatedVoterAreShort(t *testing.T) {
 		}
 		require.LessOrEqual(t, th.clock-servedAt, saturatedPauseMax+turn, "violation of progress")
 	}
-	require.Contains(t, throttled, "greedy")
+	require.Equal(t, []string{"greedy"}, throttled, "the user must be reported once")
 }
