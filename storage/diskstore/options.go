@@ -106,6 +106,9 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.ValueLogFileSize = max(1<<20, o.MemTableBytes)
 	b.DetectConflicts = false
 	b.MetricsEnabled = false
+	// A block must have room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
+	// each key in the index. A flush then takes a buffer of 60 MiB instead of 12, and Badger keeps up to eight buffers.
+	b.BlockSize = 32 << 10
 	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
 	b.Compression = options.None
 	b.BlockCacheSize = 0
