@@ -20,8 +20,8 @@ func TestCollectorGetsTheReserveIfTheHeapIsNearlyFull(t *testing.T) {
 	}
 	LimitMemory(limit, func(string) (string, bool) { return "", false })
 	awaitLimit("a limit that leaves the reserve", withReserve)
-	live := make([]byte, 90<<20)
-	awaitLimit("the whole limit", limit)
+	live := make([]byte, 110<<20)
+	awaitLimit("the largest limit", limit+limit/6)
 	runtime.KeepAlive(live)
 	awaitLimit("the reserve again", withReserve)
 }
