@@ -173,7 +173,7 @@ type Gossip struct {
 	Stable       Dependencies    // S: every voter has executed all slots up to here and saved the effects
 	RoundTrips   []time.Duration // the round-trip time to each voter; 0 if unknown
 	TypicalStall time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
-	Saturated    bool            // whether the sender is behind with executing committed commands (rule U18)
+	Saturated    bool            // whether the sender is behind with executing, or short of memory (rule U18)
 }
 
 // Probe checks that a voter processes messages. The receiver returns it with IsReply set.

@@ -60,7 +60,7 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 	return stallsPerWrite * stall
 }
 
-// SetSaturated sets whether this replica is behind with executing committed commands. Its peers learn this from gossip
+// SetSaturated sets whether this replica is behind with executing, or short of memory. Its peers learn this from gossip
 // (rule U18). The caller must repeat it before each Tick.
 func (r *Replica) SetSaturated(now time.Duration, saturated bool) {
 	r.advanceClock(now)

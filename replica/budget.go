@@ -128,6 +128,9 @@ func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 // saturatedAfter is how long a voter must have commands left after each turn until it counts as saturated (rule U18).
 const saturatedAfter = 250 * time.Millisecond
 
-// AnySaturated reports whether a voter is behind with executing committed commands. The caller should then slow
-// down the users whose commands take the most time (rule U18).
+// SetShortOfMemory sets whether the replica is short of memory. A voter then counts as saturated (rule U19).
+func (n *Node) SetShortOfMemory(short bool) { n.shortOfMemory = short }
+
+// AnySaturated reports whether a voter is behind with executing committed commands, or short of memory. The caller
+// should then slow down the users whose commands take the most time (rule U18).
 func (n *Node) AnySaturated() bool { return n.core != nil && n.epaxos.AnySaturated(n.now) }

@@ -160,6 +160,11 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	store.stuck = false
 	require.NotContains(t, saturatedAfter(time.Second/2), true, "violation of progress")
 
+	for _, short := range []bool{true, false} {
+		c.nodes[1].SetShortOfMemory(short)
+		require.NotContains(t, saturatedAfter(time.Second/2), !short, "violation of boundedness: rule U19")
+	}
+
 	store.stuck = true
 	c.proposeAs("", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("f/"), End: []byte("f0")})
 	require.NotContains(t, saturatedAfter(time.Second), false)

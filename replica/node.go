@@ -49,6 +49,7 @@ type Node struct {
 	unsaved           unsavedChanges
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
 	backlogSince      time.Duration     // since when each turn has left commands that it could execute, or 0
+	shortOfMemory     bool              // see SetShortOfMemory
 	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
@@ -290,7 +291,7 @@ func (n *Node) Tick(now time.Duration) {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
-		n.epaxos.SetSaturated(n.now, n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
+		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

@@ -46,6 +46,11 @@ type Config struct {
 
 	CAFile, CertFile, KeyFile string // PEM files
 
+	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, restricted users get
+	// smaller shares (rule U19). A process that is only a replica should return /gc/heap/live:bytes of runtime/metrics.
+	// It is called in each tick, and must not block. If it is nil, the shares never shrink.
+	LiveHeapBytes func() int64
+
 	Limits         epaxos.Limits
 	MemoryBytes    int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
 	ClientRequests int   // requests in flight per client connection
@@ -194,9 +199,8 @@ func newSecretHash() func([]byte) uint64 {
 	return func(b []byte) uint64 { return maphash.Bytes(seed, b) }
 }
 
-// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about 75 % of
-// Config.MemoryBytes with them, and handshakes can take a further quarter. The rest, and the quarter by which the
-// process may exceed the limit, are for Badger and garbage (docs/performance.md).
+// memoryLimits contains the limits of caches and buffers, in bytes. Together with Badger, they exceed
+// Config.MemoryBytes, so shares shrink if too many are filled at once (checkMemory, and docs/performance.md).
 type memoryLimits struct {
 	journalBytes, timerBytes int
 	// clientBytes applies once each to short frames, unread responses and the states of long reads.

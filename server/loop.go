@@ -158,8 +158,9 @@ func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 func (s *Server) tick(now time.Duration) error {
 	s.updateSuspicions(now)
 	s.holdBackloggedUsers(now)
+	s.checkMemory(now)
 	s.node.Tick(now)
-	s.scheduler.throttle.setSaturated(s.node.AnySaturated())
+	s.scheduler.setSaturated(s.node.AnySaturated())
 	s.expireCalls(time.Now())
 	s.refuseIfIsolated()
 	s.refreshStatus(now)

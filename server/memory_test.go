@@ -3,7 +3,9 @@ package server_test
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/epaxos/epaxos/internal/wire"
@@ -53,4 +55,22 @@ func TestHeapMatchesDocumentedSizes(t *testing.T) {
 		return used, used <= want
 	})
 	t.Logf("the heap has %d MiB", used>>20)
+}
+
+// Rule U19.
+func TestShortageOfMemoryBeginsAndEnds(t *testing.T) {
+	longtest.Only(t, "waits for the end of a shortage")
+	t.Parallel()
+	const limit = 128 << 20
+	var live atomic.Int64
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.MemoryBytes, config.LiveHeapBytes = limit, live.Load }
+	s := c.Start(0)
+	for _, bytes := range []int64{limit * 3 / 4, limit / 2} {
+		live.Store(bytes)
+		poll.Until(t, fmt.Sprintf("the warnings for a heap of %d bytes", bytes), func() (string, bool) {
+			warnings := fmt.Sprint(s.Status().Warnings)
+			return warnings, strings.Contains(warnings, "short of memory") == (bytes > limit/2)
+		})
+	}
 }

@@ -36,7 +36,7 @@ func (s *slowSnapshot) Close() { s.openCount.Add(-1) }
 func TestLongReadsReleaseTheirResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
-		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil)}
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
 		s.users.Store(&userTable{})
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)

@@ -101,6 +101,7 @@ type queryPool struct {
 
 type queuedQuery struct {
 	user  string
+	admin bool
 	bytes int
 	run   func()
 }
@@ -124,15 +125,24 @@ func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func
 		return false
 	}
 	q.newestUnsaved = unsaved
-	q.waiting.Push(user, queuedQuery{user, bytes, run})
+	q.waiting.Push(user, queuedQuery{user, admin, bytes, run})
 	q.startWaiting()
 	return true
+}
+
+// setScarce sets whether restricted users get smaller shares (rule U19).
+func (q *queryPool) setScarce(scarce bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.running.SetScarce(scarce)
+	q.memory.SetScarce(scarce)
+	q.startWaiting()
 }
 
 // startWaiting starts the reads that may run. mu must be held.
 func (q *queryPool) startWaiting() {
 	for {
-		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, false) > 0 })
+		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, next.admin) > 0 })
 		if !ok {
 			return
 		}

@@ -17,7 +17,7 @@ type callClass uint8
 const (
 	classCommand    callClass = iota
 	classContended            // commands that wait for others on the same keys, perhaps for many round trips
-	classKeepAlive            // keep-alives of sessions and leases, which are never throttled
+	classKeepAlive            // keep-alives of sessions and leases, see sparedKeepAlivesPerSecond
 	classSession              // other operations on sessions without keys
 	classCheckpoint           // checkpoints of sessions, which can take long
 	classSnapshot             // snapshots of restricted users
@@ -58,6 +58,11 @@ const (
 	// snapshotInterval is the time between two snapshots of a restricted user. Each forces a
 	// save, which adds a version of each changed key to the states that are kept.
 	snapshotInterval = 100 * time.Millisecond
+	// sparedKeepAlivesPerSecond is the rate at which the keep-alives of a user pass the throttle, so that its leases
+	// survive. It needs a limit, because each is a command that all replicas must keep and execute.
+	sparedKeepAlivesPerSecond = 500
+	// sparedKeepAlivesBurst is the time for which a user can save up this rate.
+	sparedKeepAlivesBurst = 4 * time.Second
 	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
 	// unsaved writes, and Badger's tables and their indexes. Large values are not copied as often, because they are not
 	// stored in Badger.
@@ -123,6 +128,7 @@ type window struct {
 	size        int
 	load        int           // load of the calls in flight; the last one may take it above size
 	pausedUntil time.Duration // no call starts before this time
+	sparedFrom  time.Duration // the time from which the next keep-alive may pass the throttle
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -159,6 +165,7 @@ func (w *window) pauseAfter(began, ended time.Duration) {
 // memory. Only the event loop uses it, except for the throttle.
 type scheduler struct {
 	costOf       func(*call) cost
+	isAdmin      func(user string) bool
 	waiting      [classCount]share.Queue[*call]
 	waitingCount int
 	busyTime     time.Duration // total duration of all turns, without their syncs
@@ -177,10 +184,10 @@ type memoryCharge struct {
 	at    time.Duration
 }
 
-func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
+func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user string) bool) scheduler {
 	return scheduler{
 		costOf: measure, windows: map[string]*[classCount]window{}, recentBytes: share.NewPool(recentBytes),
-		throttle: newThrottle(),
+		isAdmin: isAdmin, throttle: newThrottle(),
 	}
 }
 
@@ -211,8 +218,11 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
 	}
 	fits := func(c *call) bool {
-		if c.window.load >= c.window.size || now < c.window.pausedUntil ||
-			c.class != classKeepAlive && !s.throttle.allows(c.user(), c.window.load) {
+		if c.window.load >= c.window.size || now < c.window.pausedUntil {
+			return false
+		}
+		spared := c.class == classKeepAlive && c.window.sparedFrom <= now
+		if !spared && !s.throttle.allows(c.user(), c.window.load) {
 			return false
 		}
 		if c.cost == (cost{}) || c.isSessionOp() { // only the size of a session can change while a call waits
@@ -221,7 +231,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
-		return !c.class.countsAsRecent() || s.recentBytes.Admits(c.user(), voters*c.cost.bytes)
+		return !c.class.countsAsRecent() || s.admitsRecent(c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
@@ -231,6 +241,17 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		}
 	}
 	return nil
+}
+
+// admitsRecent reports whether recentBytes has room for a command. It only looks up the rights if they matter.
+func (s *scheduler) admitsRecent(user string, bytes int) bool {
+	return s.recentBytes.Admits(user, false, bytes) || s.isAdmin(user) && s.recentBytes.Admits(user, true, bytes)
+}
+
+// setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
+func (s *scheduler) setSaturated(saturated bool) {
+	s.throttle.setSaturated(saturated)
+	s.recentBytes.SetScarce(saturated)
 }
 
 // markStarted adds the load of a call to its window, and the bytes of a command to recentBytes. The call must come from
@@ -243,6 +264,9 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	c.window.load += c.load
 	if c.class == classSnapshot {
 		c.window.pausedUntil = now + snapshotInterval
+	}
+	if w := c.window; c.class == classKeepAlive && w.sparedFrom <= now {
+		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
 	if !c.class.countsAsRecent() {
 		return

@@ -21,7 +21,8 @@ type schedulerTest struct {
 }
 
 func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
-	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }), t}
+	isAdmin := func(user string) bool { return user == "root" }
+	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }, isAdmin), t}
 }
 
 func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
@@ -40,7 +41,7 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 		started = append(started, c)
 	}
 	if !maps.Equal(got, want) {
-		s.t.Fatalf("%v have started, want %v", got, want)
+		s.t.Fatalf("violation of boundedness: %v have started, want %v", got, want)
 	}
 	return started
 }
@@ -251,4 +252,17 @@ func TestLargeCommandsOfTwoUsersLeaveRoomForSmallOnes(t *testing.T) {
 	s.wantStarts(0, map[string]int{"a": 2, "b": 2})
 	s.send(10, "modest", classCommand, cost{bytes: 50})
 	s.wantStarts(0, map[string]int{"modest": 5})
+}
+
+// Rule U18.
+func TestRecentCommandsShrinkWhileAVoterIsSaturated(t *testing.T) {
+	const commandBytes = 1000
+	s := newSchedulerTest(t, 64*3*commandBytes)
+	s.setSaturated(true)
+	s.send(48, "greedy", classCommand, cost{bytes: commandBytes})
+	s.wantStarts(0, map[string]int{"greedy": 16})
+	s.send(30, "root", classCommand, cost{bytes: commandBytes})
+	s.wantStarts(0, map[string]int{"root": 30})
+	s.setSaturated(false)
+	s.wantStarts(commandLifetime, map[string]int{"greedy": 32})
 }

@@ -51,6 +51,8 @@ type Server struct {
 	scheduler        scheduler        // owned by the event loop
 	publishedMembers publishedMembers // owned by the event loop
 	draining         atomic.Bool      // set by Drain
+	shortOfMemory    bool             // see checkMemory; owned by the event loop
+	shortageEnd      time.Duration    // owned by the event loop
 
 	sharedMembers atomic.Pointer[publishedMembers] // a copy of publishedMembers, for other goroutines
 	candidates    forming.Candidates
@@ -112,7 +114,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 		return nil, err
 	}
 	s.log = loglimit.New(config.Logger).With("replica", s.id)
-	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost)
+	s.scheduler = newScheduler(config.memoryLimits().commandBytes, s.callCost, s.isAdmin)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }

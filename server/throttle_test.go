@@ -175,6 +175,20 @@ func TestThrottleSparesKeepAlives(t *testing.T) {
 	s.wantStarts(pauseMax, map[string]int{"greedy": int(classCount) - 1})
 }
 
+func TestFloodOfKeepAlivesIsThrottled(t *testing.T) {
+	const now, burst = time.Hour, int(sparedKeepAlivesBurst/time.Second)*sparedKeepAlivesPerSecond + 1
+	s := newSchedulerTest(t, 1<<30)
+	s.throttle.Charge("greedy", 2*time.Second)
+	s.throttle.endTurn(0, time.Second, 0, twoUsers)
+	s.throttle.endTurn(0, time.Second, 0, twoUsers)
+	s.send(windowMax, "greedy", classKeepAlive, cost{})
+	s.windows["greedy"][classKeepAlive].size = windowMax
+	s.wantStarts(now, map[string]int{"greedy": burst})
+	s.wantStarts(now+time.Second, map[string]int{"greedy": sparedKeepAlivesPerSecond})
+	s.throttle = newThrottle()
+	s.wantStarts(now+time.Second, map[string]int{"greedy": windowMax - burst - sparedKeepAlivesPerSecond})
+}
+
 // Rule U18. All turns are short, so nothing else would pause a user.
 func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 	const turn, turns = 10 * time.Millisecond, 1000

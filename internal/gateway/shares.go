@@ -102,6 +102,16 @@ func (s *shares) room(user string, r resource) int {
 	return s.pools[r].Room(user, s.isAdmin(user))
 }
 
+// SetShortOfMemory sets whether restricted users get smaller shares of all that takes memory (rule U19).
+func (g *Gateway) SetShortOfMemory(short bool) {
+	g.shortOfMemory.Store(short)
+	g.shares.mu.Lock()
+	defer g.shares.mu.Unlock()
+	for _, r := range []resource{connections, windowBytes, requestBytes} {
+		g.shares.pools[r].SetScarce(short)
+	}
+}
+
 // AllowWindowIncrease implements quic.Config.AllowConnectionWindowIncrease. A client can fill its receive window with
 // data that we cannot read yet, so the increase counts for its user until the connection ends. Connections that the
 // gateway does not serve are not limited.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/share"
 )
 
 // shortFrameUsage limits the memory for unread short frames of all connections, see package framemeter. Flow control
@@ -27,7 +28,11 @@ func (c *conn) limitShortFrames(bytes int) bool {
 	if c.evicted {
 		return false
 	}
-	for f.set(c, bytes); f.totalBytes > c.gateway.config.ShortFrameBytesMax; {
+	limit := c.gateway.config.ShortFrameBytesMax
+	if c.gateway.shortOfMemory.Load() {
+		limit /= share.ScarceDivisor
+	}
+	for f.set(c, bytes); f.totalBytes > limit; {
 		worst := slices.MaxFunc(slices.Collect(maps.Keys(f.byConn)), func(a, b *conn) int {
 			return cmp.Or(cmp.Compare(f.byUser[a.user], f.byUser[b.user]), cmp.Compare(f.byConn[a], f.byConn[b]))
 		})

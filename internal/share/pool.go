@@ -17,11 +17,19 @@ type Pool struct {
 	capacity int
 	held     map[string]int
 	total    int
-	excess   int // the sum of excessOf for all users
+	excess   int  // the sum of excessOf for all users
+	scarce   bool // see SetScarce
 }
 
 // NewPool returns an empty pool. The capacity has the unit of the resource.
 func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, held: map[string]int{}} }
+
+// ScarceDivisor divides the capacity of a scarce resource into the most that a restricted user may hold. The result is
+// still more than a user gets next to one who holds all that it may.
+const ScarceDivisor = 4
+
+// SetScarce sets whether restricted users may only hold a quarter of the capacity each. Those who hold more keep it.
+func (p *Pool) SetScarce(scarce bool) { p.scarce = scarce }
 
 // Room returns how much more a user may take. It is negative if the user holds more than the current share.
 func (p *Pool) Room(user string, admin bool) int {
@@ -31,10 +39,14 @@ func (p *Pool) Room(user string, admin bool) int {
 		return free
 	}
 	keep := max(free+held, 0) / 4
-	if !admin {
-		keep = max(keep, p.capacity/16)
+	if admin {
+		return free - keep
 	}
-	return free - keep
+	room := free - max(keep, p.capacity/16)
+	if p.scarce {
+		return min(room, p.capacity/ScarceDivisor-held)
+	}
+	return room
 }
 
 // CheckRoom returns an error that wraps full if a user has no room.
@@ -45,15 +57,15 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Held(user), p.Total(), full)
 }
 
-// Admits reports whether a restricted user may add n now. Unlike Take, it lets a user exceed its share:
+// Admits reports whether a user may add n now. Unlike Take, it lets a user exceed its share:
 //
 //   - A user who holds nothing may add any amount.
 //   - Every user may hold a 64th of the capacity, even if the pool is full.
 //   - A user who has any room may hold up to three quarters of the capacity after adding n. If it had to wait for room
 //     for all of n, another user could starve it by taking whatever is released.
-func (p *Pool) Admits(user string, n int) bool {
+func (p *Pool) Admits(user string, admin bool, n int) bool {
 	held := p.held[user]
-	return held == 0 || held+n <= p.capacity/64 || p.Room(user, false) > 0 && p.excessOf(user, held+n) == 0
+	return held == 0 || held+n <= p.capacity/64 || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0
 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.

@@ -745,7 +745,7 @@ var (
 )
 
 // allShares fills one share of the memory after the other, most of them at the first replica. It needs -isolation=45s
-// and -nice=0, and then exceeds the limits of TestIsolation (docs/limits.md).
+// and -nice=0.
 var allShares = []flood{
 	flood{conns: 1, run: (*attacker).holdSessions}.during(0, 5*time.Second),
 	commands(4, func(*rawConn) wire.Op {
