@@ -25,3 +25,15 @@ func (s *Server) ThrottleCount() float64 {
 	families, _ := registry.Gather()
 	return families[0].GetMetric()[0].GetCounter().GetValue()
 }
+
+// LongReadsMax returns how many long reads a restricted user may run.
+func (s *Server) LongReadsMax() int {
+	s.queries.mu.Lock()
+	defer s.queries.mu.Unlock()
+	return s.queries.running.Room("user", false)
+}
+
+func (s *Server) AnySaturated() (saturated bool) {
+	s.inbox.runOnLoop(func() { saturated = s.node.AnySaturated() })
+	return saturated
+}

@@ -1,27 +1,68 @@
 package server
 
-import "time"
+import (
+	"runtime"
+	"time"
+)
 
-// shortageMin is how long a shortage of memory lasts after the heap has shrunk. The heap is only measured by a
-// collection, so users would otherwise fill their shares again before the next one.
-const shortageMin = 5 * time.Second
+const (
+	// shortageMin is how long a shortage of memory lasts after the heap has shrunk. The heap is only measured by a
+	// collection, so users would otherwise fill their shares again before the next one.
+	shortageMin = 5 * time.Second
+	// These bound the age of a measurement at which a shortage forces a collection. It doubles with each of them. An idle
+	// process would only collect after two minutes.
+	measurementAgeMin = 2 * time.Second
+	measurementAgeMax = 2 * time.Minute
+)
 
-const memoryWarning = "the replica is short of memory, so restricted users get smaller shares: raise limits.memory"
+// heapMonitor decides whether the replica is short of memory (rule U19). Only the event loop uses it.
+type heapMonitor struct {
+	short       bool
+	shortUntil  time.Duration
+	liveBytes   int64         // the last measurement
+	measuredAt  time.Duration // when liveBytes has changed, or a collection was requested
+	acceptedAge time.Duration // see measurementAgeMin
+}
 
-// checkMemory begins or ends a shortage of memory (rule U19). The limits in memoryLimits add up to more than the
-// replica has, because users rarely need all of them at once.
+// update sets m.short, and reports whether the caller must start a collection.
+func (m *heapMonitor) update(now time.Duration, liveBytes, limit int64) (collect bool) {
+	if liveBytes != m.liveBytes {
+		m.liveBytes, m.measuredAt = liveBytes, now
+	}
+	if !m.short {
+		m.acceptedAge = measurementAgeMin
+	}
+	if liveBytes > limit/3*2 {
+		m.shortUntil = now + shortageMin
+		if collect = now-m.measuredAt >= m.acceptedAge; collect {
+			m.measuredAt, m.acceptedAge = now, min(2*m.acceptedAge, measurementAgeMax)
+		}
+	}
+	m.short = now < m.shortUntil
+	return collect
+}
+
+// checkMemory begins or ends a shortage of memory. It is no warning in the status, because a user could then make
+// "epaxos check" fail, and so stop a rolling upgrade.
 func (s *Server) checkMemory(now time.Duration) {
-	c := &s.config
+	c, wasShort := &s.config, s.heap.short
 	if c.LiveHeapBytes == nil || c.MemoryBytes <= 0 {
 		return
 	}
-	if c.LiveHeapBytes() > c.MemoryBytes/3*2 {
-		s.shortageEnd = now + shortageMin
+	if s.heap.update(now, c.LiveHeapBytes(), c.MemoryBytes) {
+		go runtime.GC()
 	}
-	if short := now < s.shortageEnd; short != s.shortOfMemory {
-		s.shortOfMemory = short
-		s.node.SetShortOfMemory(short)
-		s.gateway.SetShortOfMemory(short)
-		s.queries.setScarce(short)
+	short := s.heap.short
+	if short == wasShort {
+		return
+	}
+	s.node.SetShortOfMemory(short)
+	s.gateway.SetShortOfMemory(short)
+	s.queries.setScarce(short)
+	s.shortageGauge.Set(oneIf(short))
+	if short {
+		s.log.Warn("the replica is short of memory, so restricted users get smaller shares: raise limits.memory")
+	} else {
+		s.log.Info("the replica is no longer short of memory")
 	}
 }

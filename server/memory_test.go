@@ -3,10 +3,10 @@ package server_test
 import (
 	"fmt"
 	"runtime"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
@@ -58,19 +58,15 @@ func TestHeapMatchesDocumentedSizes(t *testing.T) {
 }
 
 // Rule U19.
-func TestShortageOfMemoryBeginsAndEnds(t *testing.T) {
-	longtest.Only(t, "waits for the end of a shortage")
+func TestShortageOfMemoryShrinksShares(t *testing.T) {
 	t.Parallel()
 	const limit = 128 << 20
-	var live atomic.Int64
 	c := newCluster(t, 1)
-	c.Configure = func(config *server.Config) { config.MemoryBytes, config.LiveHeapBytes = limit, live.Load }
-	s := c.Start(0)
-	for _, bytes := range []int64{limit * 3 / 4, limit / 2} {
-		live.Store(bytes)
-		poll.Until(t, fmt.Sprintf("the warnings for a heap of %d bytes", bytes), func() (string, bool) {
-			warnings := fmt.Sprint(s.Status().Warnings)
-			return warnings, strings.Contains(warnings, "short of memory") == (bytes > limit/2)
-		})
+	c.Configure = func(config *server.Config) {
+		config.MemoryBytes, config.LiveHeapBytes = limit, func() int64 { return limit }
 	}
+	s := c.Start(0)
+	poll.Until(t, "a saturated voter", func() (any, bool) { return nil, s.AnySaturated() })
+	require.Equal(t, 2, s.LongReadsMax())
+	require.NotContains(t, fmt.Sprint(s.Status().Warnings), "memory", "a user could make epaxos check fail")
 }

@@ -23,6 +23,7 @@ func (c collector) Describe(to chan<- *prometheus.Desc) {
 	c.server.phaseHistograms.vec.Describe(to)
 	c.server.failureCounter.Describe(to)
 	c.server.throttleCounter.Describe(to)
+	c.server.shortageGauge.Describe(to)
 	for i := range metrics {
 		to <- metrics[i].desc
 	}
@@ -34,6 +35,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	c.server.phaseHistograms.vec.Collect(to)
 	c.server.failureCounter.Collect(to)
 	c.server.throttleCounter.Collect(to)
+	c.server.shortageGauge.Collect(to)
 	status := c.server.Status()
 	for i := range metrics {
 		m := &metrics[i]
@@ -246,6 +248,13 @@ func newThrottleCounter() prometheus.Counter {
 	return prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "epaxos_user_throttles_total",
 		Help: "How often this replica has begun to slow down a user who made it slow for others. The log names the user.",
+	})
+}
+
+func newShortageGauge() prometheus.Gauge {
+	return prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "epaxos_short_of_memory",
+		Help: "Whether restricted users get smaller shares, because the heap has exceeded two thirds of limits.memory.",
 	})
 }
 

@@ -22,7 +22,7 @@ func describeMetrics(t *testing.T) (names map[string]bool, table string) {
 	all := make(chan *prometheus.Desc, 100)
 	collector{&Server{
 		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
-		throttleCounter: newThrottleCounter(),
+		throttleCounter: newThrottleCounter(), shortageGauge: newShortageGauge(),
 	}}.Describe(all)
 	close(all)
 	names = map[string]bool{}

@@ -265,7 +265,7 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if c.class == classSnapshot {
 		c.window.pausedUntil = now + snapshotInterval
 	}
-	if w := c.window; c.class == classKeepAlive && w.sparedFrom <= now {
+	if w := c.window; c.class == classKeepAlive && !s.throttle.allows(c.user(), w.load-c.load) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
 	if !c.class.countsAsRecent() {

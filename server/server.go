@@ -51,8 +51,7 @@ type Server struct {
 	scheduler        scheduler        // owned by the event loop
 	publishedMembers publishedMembers // owned by the event loop
 	draining         atomic.Bool      // set by Drain
-	shortOfMemory    bool             // see checkMemory; owned by the event loop
-	shortageEnd      time.Duration    // owned by the event loop
+	heap             heapMonitor
 
 	sharedMembers atomic.Pointer[publishedMembers] // a copy of publishedMembers, for other goroutines
 	candidates    forming.Candidates
@@ -78,6 +77,7 @@ type Server struct {
 	lastStall       stall // owned by the event loop
 	failureCounter  *prometheus.CounterVec
 	throttleCounter prometheus.Counter
+	shortageGauge   prometheus.Gauge
 	cancel          context.CancelFunc
 	tasks           sync.WaitGroup // goroutines that serve clients, heal or scrub
 	stop            chan stopMode
@@ -105,7 +105,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		config: config, machine: machine,
+		config: config, machine: machine, shortageGauge: newShortageGauge(),
 		latency: newLatencyHistograms(), phaseHistograms: newPhaseHistograms(), failureCounter: newFailureCounter(),
 		throttleCounter: newThrottleCounter(), inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clientBytes),
 		stop: make(chan stopMode, 1), done: make(chan struct{}), hostCreated: make(chan struct{}),

@@ -130,9 +130,6 @@ func (s *Server) publishStatus() {
 	if status.Isolated = s.node.Isolated(); status.Isolated && !status.IsCatchingUp() {
 		status.Warnings = append(status.Warnings, isolatedWarning)
 	}
-	if s.shortOfMemory {
-		status.Warnings = append(status.Warnings, memoryWarning)
-	}
 	if n.ClocksDisagree {
 		status.Warnings = append(status.Warnings, clockWarning)
 	}

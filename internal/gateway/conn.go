@@ -330,7 +330,8 @@ func (c *conn) admitRequest(r *request, sent *wire.ClientRequest) error {
 	if err := g.shares.take(user, r.resource, 1); err != nil {
 		return err
 	}
-	if err := g.shares.take(user, requestBytes, r.bytes); err != nil {
+	scarce := g.shares.shortOfMemory.Load() && (r.bytes > 2*requestOverheadBytes || !maintainsSession(sent))
+	if err := g.shares.takeWithin(user, requestBytes, r.bytes, scarce); err != nil {
 		g.shares.release(user, r.resource, 1)
 		return err
 	}

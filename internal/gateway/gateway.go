@@ -162,7 +162,6 @@ type Gateway struct {
 
 	draining         atomic.Bool
 	isolated         atomic.Bool
-	shortOfMemory    atomic.Bool
 	slowness         atomic.Int64 // the duration that SetSlowness last announced
 	openRequestCount atomic.Int64 // requests that the proposer has
 	unsentBytes      atomic.Int64 // bytes of responses that clients have not read

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/quic-go/quic-go"
 
@@ -34,6 +35,8 @@ const (
 	ConnBytes = 192 << 10
 	// requestOverheadBytes is the approximate memory for an open request without its payload.
 	requestOverheadBytes = 1 << 10
+	// largestRequestBytes is the memory for the largest request with its footprint.
+	largestRequestBytes = 6 << 20
 	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by at
 	// most 1/windowGrowthDivisor of the room that its user has left.
 	windowGrowthMax     = 4 << 20
@@ -42,14 +45,17 @@ const (
 
 // shares counts how much of each resource each user holds. It is safe for concurrent use.
 type shares struct {
-	isAdmin func(user string) bool
+	isAdmin            func(user string) bool
+	shortOfMemory      atomic.Bool
+	scarceRequestBytes int // the most requestBytes for a restricted user while memory is short
 
 	mu    sync.Mutex
 	pools [resourceCount]*share.Pool
 }
 
 func newShares(c *Config) *shares {
-	return &shares{isAdmin: c.IsAdmin, pools: [...]*share.Pool{
+	scarce := max(c.RequestBytesMax/share.ScarceDivisor, largestRequestBytes)
+	return &shares{isAdmin: c.IsAdmin, scarceRequestBytes: scarce, pools: [...]*share.Pool{
 		connections:  share.NewPool(c.ConnsMax),
 		windowBytes:  share.NewPool(c.WindowBytesMax),
 		requests:     share.NewPool(c.OpenRequestsMax),
@@ -60,9 +66,20 @@ func newShares(c *Config) *shares {
 
 // take adds n to what a user holds of a resource, or returns an error that wraps ErrShareExhausted.
 func (s *shares) take(user string, r resource, n int) error {
+	return s.takeWithin(user, r, n, r == requestBytes && s.shortOfMemory.Load())
+}
+
+var errShortOfMemory = fmt.Errorf("%w, because the replica is short of memory: send less at a time, or use another "+
+	"replica", ErrShareExhausted)
+
+// takeWithin is like take, but the caller decides whether scarceRequestBytes applies.
+func (s *shares) takeWithin(user string, r resource, n int, scarce bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pools[r]
+	if scarce && p.Held(user)+n > s.scarceRequestBytes && !s.isAdmin(user) {
+		return errShortOfMemory
+	}
 	if p.Take(user, false, n) || s.isAdmin(user) && p.Take(user, true, n) {
 		return nil
 	}
@@ -102,14 +119,13 @@ func (s *shares) room(user string, r resource) int {
 	return s.pools[r].Room(user, s.isAdmin(user))
 }
 
-// SetShortOfMemory sets whether restricted users get smaller shares of all that takes memory (rule U19).
+// SetShortOfMemory sets whether restricted users get smaller shares of the memory (rule U19). Connections and
+// keep-alives are spared, because leases depend on them.
 func (g *Gateway) SetShortOfMemory(short bool) {
-	g.shortOfMemory.Store(short)
+	g.shares.shortOfMemory.Store(short)
 	g.shares.mu.Lock()
 	defer g.shares.mu.Unlock()
-	for _, r := range []resource{connections, windowBytes, requestBytes} {
-		g.shares.pools[r].SetScarce(short)
-	}
+	g.shares.pools[windowBytes].SetScarce(short)
 }
 
 // AllowWindowIncrease implements quic.Config.AllowConnectionWindowIncrease. A client can fill its receive window with

@@ -58,22 +58,6 @@ func TestConnectionsAreShared(t *testing.T) {
 	})
 }
 
-func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4, RequestBytesMax: 400 << 10}).asUser("greedy")
-		r.gateway.SetShortOfMemory(true)
-		c, large := r.handshake(), wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: make([]byte, 101<<10)}
-		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 1 connections`)
-		c.sendRequest(large)
-		c.wantResponse(1, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
-		r.asUser("modest").handshake()
-
-		r.gateway.SetShortOfMemory(false)
-		c.sendRequest(large)
-		c.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-	})
-}
-
 func TestIncompleteRequestsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestBytesMax: 400 << 10}).asUser("greedy")

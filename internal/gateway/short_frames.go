@@ -29,7 +29,7 @@ func (c *conn) limitShortFrames(bytes int) bool {
 		return false
 	}
 	limit := c.gateway.config.ShortFrameBytesMax
-	if c.gateway.shortOfMemory.Load() {
+	if c.gateway.shares.shortOfMemory.Load() {
 		limit /= share.ScarceDivisor
 	}
 	for f.set(c, bytes); f.totalBytes > limit; {

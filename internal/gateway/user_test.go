@@ -232,3 +232,33 @@ func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
 		t.Errorf("violation of boundedness: a response holds %d bytes and counts %d", held, c.outbox[0].size())
 	}
 }
+
+// Rule U19.
+func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
+	g := New(Config{RequestBytesMax: 16 << 20, IsAdmin: func(user string) bool { return user == "root" }})
+	defer g.Close()
+	for i, test := range []struct {
+		short    bool
+		user     string
+		kind     wire.SessionOpKind
+		bytes    int
+		admitted bool
+	}{
+		{true, "greedy", wire.SessionClose, largestRequestBytes, true},
+		{true, "greedy", wire.SessionClose, requestOverheadBytes, false},
+		{true, "greedy", wire.SessionKeepAlive, requestOverheadBytes, true},
+		{true, "greedy", wire.SessionKeepAlive, 1 << 20, false},
+		{false, "greedy", wire.SessionClose, requestOverheadBytes, true},
+		{true, "root", wire.SessionClose, largestRequestBytes + 1, true},
+	} {
+		g.SetShortOfMemory(test.short)
+		c := &conn{gateway: g, user: newUser(test.user), state: connOpen}
+		sent := &wire.ClientRequest{Kind: wire.RequestSession, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: test.kind})}
+		if err := c.admitRequest(&request{resource: requests, bytes: test.bytes}, sent); (err == nil) != test.admitted {
+			t.Errorf("violation of boundedness: request %d: %v", i, err)
+		}
+	}
+	if room := g.shares.room("greedy", windowBytes); room != g.config.WindowBytesMax/4 {
+		t.Errorf("the receive windows may grow by %d bytes", room)
+	}
+}
