@@ -1,6 +1,7 @@
 package state
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -13,13 +14,23 @@ import (
 // However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list is ignored
 // if its key was deleted or belongs to another lease.
 
-// attachedSeparator separates the session ID from an attached key. A lower byte is used in the keys of records.
-const attachedSeparator = "\xfe"
+// These separate the session ID from an attached key, or from the generation of a list that has moved. A lower byte is
+// used in the keys of records.
+const (
+	attachedSeparator   = "\xfe"
+	generationSeparator = "\xff"
+)
 
 // attachedKey returns the key whose existence records that a key is attached to a lease.
-func attachedKey(lease epaxos.SessionID, key string) string {
-	return lease.Key() + attachedSeparator + key
+func attachedKey(id epaxos.SessionID, lease *wire.Session, key string) string {
+	if lease.ListGeneration == 0 {
+		return id.Key() + attachedSeparator + key
+	}
+	return id.Key() + generationSeparator + string(binary.BigEndian.AppendUint64(nil, lease.ListGeneration)) + key
 }
+
+// listWeight returns the work of scanning entries of a list. It is 1 for a short key.
+func listWeight(keyCount, keyBytes uint64) uint64 { return keyCount + keyBytes/128 }
 
 // Attach implements execution.View.
 func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
@@ -46,7 +57,7 @@ func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, e
 	if err != nil || !found || !lease.IsLease {
 		return execution.LeaseGone, err
 	}
-	_, listed, err := s.Get(epaxos.SpaceSession, attachedKey(id, key))
+	_, listed, err := s.Get(epaxos.SpaceSession, attachedKey(id, &lease, key))
 	if err != nil || listed {
 		return execution.Attached, err
 	}
@@ -58,14 +69,18 @@ func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, e
 	if w := s.windows[id]; w != nil && s.undo.active {
 		s.undo.leases = append(s.undo.leases, leaseChange{w, w.session})
 	}
-	s.Put(epaxos.SpaceSession, attachedKey(id, key), nil)
+	s.Put(epaxos.SpaceSession, attachedKey(id, &lease, key), nil)
 	s.putSession(id, &lease)
 	return execution.Attached, nil
 }
 
 // AttachedKeys returns the keys in the list of a lease in ascending order. Some of them may no longer be attached.
 func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
-	prefix := id.Key() + attachedSeparator
+	lease, found, err := s.Session(id)
+	if err != nil || !found {
+		return nil, err
+	}
+	prefix := attachedKey(id, &lease, "")
 	err = s.Scan(epaxos.SpaceSession, prefix, wire.PrefixEnd(prefix), func(key string, _ []byte) bool {
 		keys = append(keys, key[len(prefix):])
 		return true
@@ -167,7 +182,7 @@ func (o *sessionOperation) end() (ended bool, err error) {
 		if attached {
 			o.view.DeleteWithTombstone(key, after)
 		}
-		o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
+		o.Delete(epaxos.SpaceSession, attachedKey(o.id, o.session, key))
 	}
 	if err := o.view.close(); err != nil {
 		return false, err
@@ -192,16 +207,33 @@ func (o *sessionOperation) inspect() (attached []string, err error) {
 			if !isAttached {
 				o.session.KeyCount--
 				o.session.KeyBytes -= uint64(len(key))
-				o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
+				o.session.RemovedWeight += listWeight(1, uint64(len(key)))
+				o.Delete(epaxos.SpaceSession, attachedKey(o.id, o.session, key))
 				continue
 			}
 		}
 		attached = append(attached, key)
 	}
 	if len(attached) < len(keys) {
+		o.moveListIfSparse(attached)
 		o.putSession(o.id, o.session)
 	}
 	return attached, o.view.close()
+}
+
+// moveListIfSparse moves all keys of the list to an unused range if most entries in its range are deleted ones. The
+// store may keep those for a long time, and a scan of a list cannot be interrupted. On average, this adds at most one
+// write to each removal. The caller must save the session.
+func (o *sessionOperation) moveListIfSparse(keys []string) {
+	before := *o.session
+	if before.RemovedWeight < 2*listWeight(before.KeyCount, before.KeyBytes) {
+		return
+	}
+	o.session.ListGeneration, o.session.RemovedWeight = before.ListGeneration+1, 0
+	for _, key := range keys {
+		o.Delete(epaxos.SpaceSession, attachedKey(o.id, &before, key))
+		o.Put(epaxos.SpaceSession, attachedKey(o.id, o.session, key), nil)
+	}
 }
 
 // listHasDoubled reports whether the list has more than twice as many keys as the footprint. Reading it would

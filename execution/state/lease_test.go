@@ -64,6 +64,60 @@ func (s *sessionTest) attachedKeys(lease epaxos.SessionID) []string {
 	return keys
 }
 
+// storedKeys returns all keys that the state has for a session.
+func (s *sessionTest) storedKeys(id epaxos.SessionID) (keys []string) {
+	s.t.Helper()
+	require.NoError(s.t, s.state.Scan(epaxos.SpaceSession, id.Key(), wire.PrefixEnd(id.Key()), func(key string, _ []byte) bool {
+		keys = append(keys, key)
+		return true
+	}))
+	return keys
+}
+
+// scanRecorder is an empty store that records the range of the last scan, without its space.
+type scanRecorder struct {
+	emptyReader
+	from, to string
+}
+
+func (r *scanRecorder) Scan(from, to []byte, _ func(key, value []byte) error) error {
+	if r.from == "" { // a scan may continue after unsaved writes
+		r.from, r.to = string(from[1:]), string(to[1:])
+	}
+	return nil
+}
+
+// Rule T2. A store must skip all keys that a range has ever had, until it compacts them.
+func TestListOfALeaseLeavesItsDeletedEntriesBehind(t *testing.T) {
+	store, written := &scanRecorder{}, map[string]bool{}
+	s := &sessionTest{t: t, state: state.New(store)}
+	lease, kept := s.grantLease(), []string{"a", "z"}
+	for round := range 1100 { // until the last byte of the generation has overflowed
+		passing := fmt.Sprint("m", round)
+		for _, key := range append([]string{passing}, kept...) {
+			s.put(key, lease)
+		}
+		for _, key := range s.storedKeys(lease) {
+			written[key] = true
+		}
+		s.put(passing, epaxos.SessionID{})
+		inspected := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attachedKeys(lease))
+		require.Equal(t, kept, inspected.Keys)
+		store.from = ""
+		require.Equal(t, kept, s.attachedKeys(lease), "violation of once: the list has changed")
+		scanned := 0
+		for key := range written {
+			if store.from <= key && key < store.to {
+				scanned++
+			}
+		}
+		require.LessOrEqual(t, scanned, 3*len(kept), "violation of boundedness: a scan of the list is long")
+	}
+	s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, kept)
+	require.False(t, s.get("a").Found || s.get("z").Found)
+	require.Empty(t, s.storedKeys(lease))
+}
+
 // When a lease ends, its keys must be deleted (rule T2). The cases show how each operation changes the lease of a key.
 func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 	for _, kind := range []wire.SessionOpKind{wire.SessionExpire, wire.SessionClose} {
@@ -134,7 +188,7 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 				t.Errorf("a key that was %s continues with version %d after %d", key, again.Version, before[key])
 			}
 		}
-		if hasTombstone := s.attachedKeys(lease); len(hasTombstone) > 0 {
+		if hasTombstone := s.storedKeys(lease); len(hasTombstone) > 0 {
 			t.Errorf("the list of a lease that has ended contains %q", hasTombstone)
 		}
 		if got := s.get("put under another"); got.Found && !got.Lease.IsZero() {

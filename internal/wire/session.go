@@ -60,6 +60,10 @@ type Session struct {
 	KeyBytes uint64
 
 	UserRevocationCount uint64 // User.RevocationCount when the session was opened
+
+	// For a lease: how often its list of keys has moved, and the weight of the entries removed since then (rule T2).
+	ListGeneration uint64
+	RemovedWeight  uint64
 }
 
 // SessionResult is the result of an operation on a session.
@@ -98,11 +102,11 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 	})
 }
 
-// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. UserRevocationCount follows unless
-// it is 0.
+// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. UserRevocationCount,
+// ListGeneration and RemovedWeight follow, without the zeros at their end.
 func AppendSession(dst []byte, s *Session) []byte {
 	e := newEncoder(dst)
-	e.array(8 + trailingCount(s.UserRevocationCount))
+	e.array(8 + trailingCount(s.UserRevocationCount, s.ListGeneration, s.RemovedWeight))
 	e.uint(s.Floor)
 	e.uint(s.Version)
 	e.uint(s.TTLMillis)
@@ -111,7 +115,7 @@ func AppendSession(dst []byte, s *Session) []byte {
 	e.uint(s.KeyCount)
 	e.uint(s.KeyBytes)
 	e.text(s.User)
-	e.encodeTrailingNumbers(s.UserRevocationCount)
+	e.encodeTrailingNumbers(s.UserRevocationCount, s.ListGeneration, s.RemovedWeight)
 	return e.finish()
 }
 
@@ -130,7 +134,7 @@ func DecodeSession(body []byte) (Session, error) {
 			KeyCount: d.uint("keys", 0, LeaseKeysMax), KeyBytes: d.uint("key bytes", 0, LeaseBytesMax),
 			User: d.decodeUserName("user"),
 		}
-		d.decodeTrailingNumbers("session", extra, &s.UserRevocationCount)
+		d.decodeTrailingNumbers("session", extra, &s.UserRevocationCount, &s.ListGeneration, &s.RemovedWeight)
 		return s
 	})
 }

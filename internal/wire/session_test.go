@@ -19,6 +19,7 @@ func drawSavedSession(t *rapid.T) Session {
 	s.Holder, s.User, s.IsLease = drawString(t), drawString(t), rapid.Bool().Draw(t, "lease")
 	if rapid.Bool().Draw(t, "leased") {
 		s.KeyCount, s.KeyBytes = drawNumber(t, 1, LeaseKeysMax), drawNumber(t, 1, LeaseBytesMax)
+		s.ListGeneration, s.RemovedWeight = drawUint64(t), drawUint64(t)
 	}
 	return s
 }
@@ -49,8 +50,9 @@ var sessionCodec = codec[Session]{
 			Floor: 1, Version: 3, TTLMillis: 30000, Holder: "workers 10.0.0.7", User: "shop", IsLease: true, KeyCount: 2, KeyBytes: 300,
 		}},
 		{"generation", Session{Floor: 1, User: "shop", UserRevocationCount: 2}},
+		{"moved", Session{Floor: 1, IsLease: true, KeyCount: 2, KeyBytes: 9, ListGeneration: 5, RemovedWeight: 3}},
 	},
-	omitsLastField: func(s Session) bool { return s.UserRevocationCount == 0 },
+	omitsLastField: func(s Session) bool { return s.RemovedWeight == 0 },
 	encode:         func(dst []byte, s Session) []byte { return AppendSession(dst, &s) }, decode: DecodeSession,
 }
 

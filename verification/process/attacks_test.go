@@ -76,6 +76,7 @@ var attacks = []attack{
 	{"clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
 	{oneDown + "clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
+	{"lease-history", leaveLongGaps, []flood{{conns: 1, firstOnly: true, run: (*attacker).inspectLongHistory}}},
 	{"full-sessions", closeFullSessions, nil},
 	{"snapshots", deleteKeys(30_000, 20), []flood{snapshots, counts, writes}},
 	{"pinned-versions", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{{conns: 1, run: (*attacker).addVersions}}},
