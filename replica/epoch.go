@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -175,35 +174,34 @@ func (n *Node) beginEpoch(members wire.Members) error {
 func (n *Node) Members() (members wire.Members, role Role) { return n.members, n.role }
 
 // executeControl executes a control request. All replicas reject an invalid request.
-func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Result {
+func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) (state.Result, error) {
 	result := wire.ControlResult{Members: n.members}
 	user, fault := n.state.SenderRights(request)
 	if fault != nil {
-		n.fatalErr = fault
-		return state.Result{}
+		return state.Result{}, fault
 	}
 	c, err := wire.DecodeControl(request.Payload)
 	switch {
 	case err != nil:
 		result.RefusalReason = "a malformed request"
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.HasNoRights()):
-		return state.Result{Status: state.Forbidden}
+		return state.Result{Status: state.Forbidden}, nil
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.AddPending(v.ID, user, v.Command.Footprint, c.TTLMillis)
 		return state.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{HistoryID: n.members.HistoryID, Instance: v.ID}),
-		}
+		}, nil
 	case c.Kind == wire.ControlUser:
-		return state.Result{Value: n.changeUser(c.User)}
+		return state.Result{Value: n.changeUser(c.User)}, nil
 	case c.Kind == wire.ControlExpire:
 		if v.ID.Replica != n.config.ID {
 			n.timers.NotePeerExpiry(n.now, c.Timers)
 		}
-		n.fatalErr = cmp.Or(n.fatalErr, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
+		fault = n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers)
 	case c.Kind == wire.ControlRaiseFloor:
-		n.fatalErr = cmp.Or(n.fatalErr, n.state.RaiseTombstoneFloor(c.VersionFloor))
+		fault = n.state.RaiseTombstoneFloor(c.VersionFloor)
 	case c.Kind == wire.ControlCollectTombstones:
-		n.fatalErr = cmp.Or(n.fatalErr, n.state.CollectTombstones(string(c.From), string(c.End), c.VersionFloor))
+		fault = n.state.CollectTombstones(string(c.From), string(c.End), c.VersionFloor)
 	case n.nextMembers != nil || !v.Command.Footprint.EndsEpoch():
 		result.RefusalReason = "a Reconfigure must be a command of its own"
 	default:
@@ -214,7 +212,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 		n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, c.Members))
 		n.nextMembers, result.Members = c.Members, *c.Members
 	}
-	return state.Result{Value: wire.AppendControlResult(nil, &result)}
+	return state.Result{Value: wire.AppendControlResult(nil, &result)}, fault
 }
 
 // markEpochEnd is markExecuted for a Reconfigure that ends the epoch. The rest of its component is never executed (rule

@@ -205,7 +205,10 @@ func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	}
 	results := make([]state.Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
-		results[i] = n.executeControl(v, &v.Command.Requests[i])
+		var err error // only a request with a range is interrupted, which is alone in its command
+		if results[i], err = n.executeControl(v, &v.Command.Requests[i]); err != nil {
+			return nil, err
+		}
 	}
 	return results, n.fatalErr
 }

@@ -9,7 +9,7 @@ import (
 
 // Scans that take several turns (rule X14 of docs/protocol.md).
 
-// ErrInterrupted means that Execute has undone a command, because its scans have skipped too many deleted keys for one
+// ErrInterrupted means that a command had no effect, because its scans have skipped too many deleted keys for one
 // turn. The caller must execute it again, and before any command that interferes with it. Each attempt continues the
 // scans where the last one has stopped. The state stays usable.
 var ErrInterrupted = errors.New("the scans of the command continue in the next attempt")

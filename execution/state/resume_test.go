@@ -133,3 +133,37 @@ func TestLargeCommandsSkipMoreBeforeAnInterruption(t *testing.T) {
 		require.ErrorIs(t, err, test.want, name)
 	}
 }
+
+// Rules X9 and X14: puts and deletes may overtake a collection that is interrupted.
+func TestInterruptedCollectionHasTheSameEffect(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	interrupted := &sessionTest{t: t, state: state.New(&interruptingStore{memstore.New(memstore.Options{}), random})}
+	reference := newSessionTest(t)
+	write := func() {
+		for range 20 {
+			op := wire.Op{Kind: []wire.OpKind{wire.OpPut, wire.OpDelete}[random.IntN(2)], Key: []byte{byte('a' + random.IntN(26))}}
+			require.Equal(t, reference.do(op), interrupted.do(op), "violation of once: the results differ")
+		}
+	}
+	tombstones := func(s *sessionTest) (all []string, highest []byte) {
+		require.NoError(t, s.state.Scan(epaxos.SpaceTombstones, "", "", func(key string, value []byte) bool {
+			all, highest = append(all, key+string(value)), []byte(max(string(highest), string(value)))
+			return true
+		}))
+		return all, highest
+	}
+	interruptions := 0
+	for range 100 {
+		write()
+		_, floor := tombstones(reference)
+		require.NoError(t, errors.Join(reference.state.RaiseTombstoneFloor(floor), interrupted.state.RaiseTombstoneFloor(floor)))
+		require.NoError(t, reference.state.CollectTombstones("b", "y", floor))
+		for ; errors.Is(interrupted.state.CollectTombstones("b", "y", floor), state.ErrInterrupted); interruptions++ {
+			write()
+		}
+		want, _ := tombstones(reference)
+		got, _ := tombstones(interrupted)
+		require.Equal(t, want, got, "violation of once: the tombstones differ")
+	}
+	require.Greater(t, interruptions, 100, "violation of boundedness: collections are not interrupted")
+}

@@ -120,7 +120,8 @@ func (s *State) ScanTombstones(from string, visit func(key string, tombstone []b
 }
 
 // CollectTombstones deletes the tombstones of the keys in [from, to) that are at most upTo. It returns an error if upTo
-// is above TombstoneFloor. Requests thus already see the floor instead of these tombstones (rule X9).
+// is above TombstoneFloor. Requests thus already see the floor instead of these tombstones (rule X9). After
+// ErrInterrupted, nothing has changed, and the caller must repeat the call.
 func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 	floor, err := s.TombstoneFloor()
 	if err != nil {
@@ -129,15 +130,49 @@ func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 	if bytes.Compare(upTo, floor) > 0 {
 		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", upTo, floor)
 	}
+	id := collectionID{from, to, string(upTo)}
+	earlier := s.collections[id]
+	delete(s.collections, id)
 	var keys []string
-	err = s.Scan(epaxos.SpaceTombstones, max(from, firstTombstoneKey), to, func(key string, tombstone []byte) bool {
+	from = max(from, firstTombstoneKey, earlier.rest)
+	rest, err := s.ScanPart(epaxos.SpaceTombstones, from, to, func(key string, tombstone []byte) bool {
 		if bytes.Compare(tombstone, upTo) <= 0 {
 			keys = append(keys, key)
 		}
 		return true
 	})
+	if err != nil {
+		return err
+	}
+	if rest != "" {
+		if s.collections == nil {
+			s.collections = map[collectionID]collectionProgress{}
+		}
+		s.collections[id] = collectionProgress{append(earlier.keys, keys...), rest}
+		return ErrInterrupted
+	}
+	// Other commands may have removed or raised the tombstones of earlier attempts. They cannot have added one that we
+	// must delete, because new ones are above the floor.
+	for _, key := range earlier.keys {
+		tombstone, found, err := s.tombstone(key)
+		if err != nil {
+			return err
+		}
+		if found && bytes.Compare(tombstone, upTo) <= 0 {
+			keys = append(keys, key)
+		}
+	}
 	for _, key := range keys {
 		s.write(epaxos.SpaceTombstones, key, nil, false)
 	}
-	return err
+	return nil
+}
+
+// collectionID holds the arguments of CollectTombstones.
+type collectionID struct{ from, to, upTo string }
+
+// collectionProgress holds what the interrupted attempts of CollectTombstones have found before the key rest.
+type collectionProgress struct {
+	keys []string
+	rest string
 }
