@@ -356,10 +356,11 @@ func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
 type stuckScanStore struct {
 	storage.Store
 	stuck bool
+	space epaxos.Space // of the scans that are stuck; the zero value is epaxos.SpaceState
 }
 
 func (s *stuckScanStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
-	if s.stuck && from[0] == byte(epaxos.SpaceState) {
+	if s.stuck && from[0] == byte(s.space) {
 		return append(slices.Clone(from), 0), nil
 	}
 	return nil, s.ScanHeads(from, to, visit)

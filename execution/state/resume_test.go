@@ -77,12 +77,7 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 		for ; errors.Is(err, state.ErrInterrupted); interruptions++ {
 			require.Empty(t, interrupted.TakeChanges(), "violation of once: changes")
 			if random.IntN(30) == 0 {
-				var batch storage.Batch
-				for _, w := range interrupted.TakeWrites() {
-					batch.Writes = append(batch.Writes, storage.Write(w))
-				}
-				require.NoError(t, store.Save(batch))
-				interrupted.MarkSaved()
+				saveWrites(t, interrupted, store)
 			}
 			got, err = interrupted.Execute(kv.Machine{}, v)
 		}
@@ -137,8 +132,8 @@ func TestLargeCommandsSkipMoreBeforeAnInterruption(t *testing.T) {
 // Rules X9 and X14: puts and deletes may overtake a collection that is interrupted.
 func TestInterruptedCollectionHasTheSameEffect(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
-	interrupted := &sessionTest{t: t, state: state.New(&interruptingStore{memstore.New(memstore.Options{}), random})}
-	reference := newSessionTest(t)
+	store := &interruptingStore{memstore.New(memstore.Options{}), random}
+	interrupted, reference := &sessionTest{t: t, state: state.New(store)}, newSessionTest(t)
 	write := func() {
 		for range 20 {
 			op := wire.Op{Kind: []wire.OpKind{wire.OpPut, wire.OpDelete}[random.IntN(2)], Key: []byte{byte('a' + random.IntN(26))}}
@@ -158,12 +153,27 @@ func TestInterruptedCollectionHasTheSameEffect(t *testing.T) {
 		_, floor := tombstones(reference)
 		require.NoError(t, errors.Join(reference.state.RaiseTombstoneFloor(floor), interrupted.state.RaiseTombstoneFloor(floor)))
 		require.NoError(t, reference.state.CollectTombstones("b", "y", floor))
-		for ; errors.Is(interrupted.state.CollectTombstones("b", "y", floor), state.ErrInterrupted); interruptions++ {
-			write()
+		err := interrupted.state.CollectTombstones("b", "y", floor)
+		for ; errors.Is(err, state.ErrInterrupted); interruptions++ {
+			if write(); random.IntN(3) == 0 {
+				saveWrites(t, interrupted.state, store)
+			}
+			err = interrupted.state.CollectTombstones("b", "y", floor)
 		}
+		require.NoError(t, err)
 		want, _ := tombstones(reference)
 		got, _ := tombstones(interrupted)
 		require.Equal(t, want, got, "violation of once: the tombstones differ")
 	}
 	require.Greater(t, interruptions, 100, "violation of boundedness: collections are not interrupted")
+}
+
+func saveWrites(t *testing.T, s *state.State, store storage.Store) {
+	t.Helper()
+	var batch storage.Batch
+	for _, w := range s.TakeWrites() {
+		batch.Writes = append(batch.Writes, storage.Write(w))
+	}
+	require.NoError(t, store.Save(batch))
+	s.MarkSaved()
 }
