@@ -135,7 +135,7 @@ func TestValidateNext(t *testing.T) {
 		test.change(&next)
 		err := sampleMembers.ValidateNext(&next)
 		if test.says == "" && err != nil || test.says != "" && (err == nil || !strings.Contains(err.Error(), test.says)) {
-			t.Errorf("%s: %v, want an error that says %q", test.name, err, test.says)
+			t.Errorf("violation of order: %s: %v, want an error that says %q", test.name, err, test.says)
 		}
 	}
 }
