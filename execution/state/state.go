@@ -64,14 +64,14 @@ const CacheBytesDefault = 2 << 20
 // Between TakeWrites and MarkSaved, the writes are still visible to reads. A State is not safe for concurrent use. If
 // a method returns an error other than OverBudget or ErrInterrupted, the state is undefined and the replica must stop.
 type State struct {
-	reader      headReader
-	budgets     Budgets
-	undo        undoLog
-	view        view
-	scans       resumableScans
-	collections map[collectionID]collectionProgress // those that were interrupted
-	entries     map[string]*cacheEntry              // cached and unsaved entries, by storage key
-	keyBuffer   []byte                              // the last result of storageKey, whose memory is reused
+	reader         headReader
+	budgets        Budgets
+	undo           undoLog
+	view           view
+	scans          resumableScans
+	tombstoneScans map[tombstoneRange]tombstoneScan // those that were interrupted
+	entries        map[string]*cacheEntry           // cached and unsaved entries, by storage key
+	keyBuffer      []byte                           // the last result of storageKey, whose memory is reused
 
 	windows   map[epaxos.SessionID]*recordWindow // cached windows of the sessions that we have used
 	historyID epaxos.HistoryID                   // the cluster's history; sessions of other ones are not usable

@@ -130,9 +130,9 @@ func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 	if bytes.Compare(upTo, floor) > 0 {
 		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", upTo, floor)
 	}
-	id := collectionID{from, to, string(upTo)}
-	earlier := s.collections[id]
-	delete(s.collections, id)
+	id := tombstoneRange{from, to, string(upTo)}
+	earlier := s.tombstoneScans[id]
+	delete(s.tombstoneScans, id)
 	var keys []string
 	from = max(from, firstTombstoneKey, earlier.rest)
 	rest, err := s.ScanPart(epaxos.SpaceTombstones, from, to, func(key string, tombstone []byte) bool {
@@ -145,10 +145,10 @@ func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 		return err
 	}
 	if rest != "" {
-		if s.collections == nil {
-			s.collections = map[collectionID]collectionProgress{}
+		if s.tombstoneScans == nil {
+			s.tombstoneScans = map[tombstoneRange]tombstoneScan{}
 		}
-		s.collections[id] = collectionProgress{append(earlier.keys, keys...), rest}
+		s.tombstoneScans[id] = tombstoneScan{append(earlier.keys, keys...), rest}
 		return ErrInterrupted
 	}
 	// Other commands may have removed or raised the tombstones of earlier attempts. They cannot have added one that we
@@ -168,11 +168,11 @@ func (s *State) CollectTombstones(from, to string, upTo []byte) error {
 	return nil
 }
 
-// collectionID holds the arguments of CollectTombstones.
-type collectionID struct{ from, to, upTo string }
+// tombstoneRange selects the tombstones of the keys in [from, to) that are at most upTo.
+type tombstoneRange struct{ from, to, upTo string }
 
-// collectionProgress holds what the interrupted attempts of CollectTombstones have found before the key rest.
-type collectionProgress struct {
+// tombstoneScan holds what the interrupted attempts of CollectTombstones have found before the key rest.
+type tombstoneScan struct {
 	keys []string
 	rest string
 }
