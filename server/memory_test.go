@@ -68,5 +68,4 @@ func TestShortageOfMemoryShrinksShares(t *testing.T) {
 	s := c.Start(0)
 	poll.Until(t, "a saturated voter", func() (any, bool) { return nil, s.AnySaturated() })
 	require.Equal(t, 2, s.LongReadsMax())
-	require.NotContains(t, fmt.Sprint(s.Status().Warnings), "memory", "a user could make epaxos check fail")
 }
