@@ -49,7 +49,7 @@ type Config struct {
 	// LiveHeapBytes returns how much of MemoryBytes is in use, without garbage. Above two thirds, restricted users get
 	// smaller shares (rule U19). A process that is only a replica should return /gc/heap/live:bytes of runtime/metrics.
 	// It is called in each tick, and must not block. While it stays at one high value, the replica calls runtime.GC at
-	// growing intervals. If it is nil, the shares never shrink.
+	// growing intervals. If it is nil, the replica never detects a shortage.
 	LiveHeapBytes func() int64
 
 	Limits         epaxos.Limits

@@ -9,8 +9,8 @@ const (
 	// shortageMin is how long a shortage of memory lasts after the heap has shrunk. The heap is only measured by a
 	// collection, so users would otherwise fill their shares again before the next one.
 	shortageMin = 5 * time.Second
-	// These bound the age of a measurement at which a shortage forces a collection. It doubles with each of them. An idle
-	// process would only collect after two minutes.
+	// An idle process only collects garbage every two minutes. So during a shortage, we force a collection when the
+	// measurement is measurementAgeMin old. This age doubles each time, up to measurementAgeMax.
 	measurementAgeMin = 2 * time.Second
 	measurementAgeMax = 2 * time.Minute
 )

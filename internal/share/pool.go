@@ -24,8 +24,8 @@ type Pool struct {
 // NewPool returns an empty pool. The capacity has the unit of the resource.
 func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, held: map[string]int{}} }
 
-// ScarceDivisor divides the capacity of a scarce resource into the most that a restricted user may hold. The result is
-// still more than a user gets next to one who holds all that it may.
+// ScarceDivisor limits a restricted user to a quarter of a scarce resource. This is more than the 3/16 that it gets
+// if another user holds a full share.
 const ScarceDivisor = 4
 
 // SetScarce sets whether restricted users may only hold a quarter of the capacity each. Those who hold more keep it.

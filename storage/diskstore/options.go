@@ -107,7 +107,7 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.DetectConflicts = false
 	b.MetricsEnabled = false
 	// A block must have room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
-	// each key in the index. A flush then takes a buffer of 60 MiB instead of 12, and Badger keeps up to eight buffers.
+	// each key in the index. A flush then grows its buffer to 60 MiB, and Badger keeps up to eight buffers.
 	b.BlockSize = 32 << 10
 	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
 	b.Compression = options.None
