@@ -45,6 +45,7 @@ var attacks = []attack{
 	{"displaced-gaps", deleteShortAndLongKeys, []flood{longGapReads, rotatingCounts.atFirst()}},
 	{"newer-keys", snapshotThenDeleteKeys, []flood{snapshotCounts}},
 	{"long-run", deleteKeys(600_000, 600_000), []flood{counts, snapshots}},
+	{withGlobals + "long-run", pinLongRun, []flood{counts}},
 	{"keys-times-ranges", nil, []flood{{conns: 1, depth: 4, request: always(command(keysUnderRanges()))}}},
 	{"tombstones", nil, []flood{tombstones}},
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},
@@ -302,6 +303,13 @@ var rewrites = commands(512, func(*rawConn) wire.Op {
 		return wire.Op{Kind: wire.OpAppend, Key: []byte(smallValueKey(rand.IntN(smallValues)))}
 	})
 })
+
+// pinLongRun leaves so many deleted keys that their first scan takes more than a second.
+func pinLongRun(c *rawConn) {
+	mustDo(c, snapshotRequest(time.Hour))
+	deleteKeys(1_500_000, 1_500_000)(c)
+	time.Sleep(10 * time.Second) // until the load no longer counts as heavy (rule L17)
+}
 
 // deleteKeys writes keys under "a/d/", and deletes all but one in keepEvery.
 func deleteKeys(count, keepEvery int) func(*rawConn) {

@@ -2,6 +2,7 @@ package process
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -32,6 +33,7 @@ var (
 	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
 	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag    = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
+	cgroupFlag    = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
 	victimKiBFlag = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
@@ -46,7 +48,8 @@ const (
 // another machine, so it is a process with the lowest priority and its own address. If there are few processors, it may
 // then be too slow to saturate the replicas, so try -nice=0 as well.
 //
-// The limit only applies to anonymous memory. The total includes mapped files, which Linux reclaims (docs/limits.md).
+// The total memory includes mapped files, which Linux only reclaims when it must (docs/limits.md). So the test checks
+// the anonymous memory. With -cgroup, Linux enforces the limit for the total.
 func TestIsolation(t *testing.T) {
 	if *isolationFlag == 0 {
 		t.Skip("measures time, and needs Linux: run it with make campaign NAME=isolation")
@@ -62,6 +65,9 @@ func measureAttack(t *testing.T, name string) {
 	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB")}}
 	if *rttFlag > 0 {
 		o.Profile = cluster.UniformProfile(o.ReplicaCount, *rttFlag)
+	}
+	if *cgroupFlag != "" {
+		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, isolationMemoryMiB*5/4)
 	}
 	c := startClusterWith(t, o)
 	if c.Network != nil {
@@ -102,7 +108,7 @@ func measureAttack(t *testing.T, name string) {
 		}
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
-	if *globalFlag > 0 {
+	if *globalFlag > 0 || strings.HasPrefix(name, withGlobals) {
 		running.Go(func() { listUsersRegularly(ctx, t, c) })
 	}
 	summary := runAttacker(t, c, name)
@@ -121,9 +127,12 @@ func measureAttack(t *testing.T, name string) {
 	}
 }
 
+// withGlobals begins the name of an attack that needs listUsersRegularly even without -global.
+const withGlobals = "global-"
+
 // listUsersRegularly stands for the rare commands that interfere with everything, such as comparisons and renewals.
 func listUsersRegularly(ctx context.Context, t *testing.T, c *cluster.Cluster) {
-	for ; ctx.Err() == nil; time.Sleep(*globalFlag) {
+	for ; ctx.Err() == nil; time.Sleep(cmp.Or(*globalFlag, 300*time.Millisecond)) {
 		if result, err := c.Command(ctx, "access", "list"); ctx.Err() == nil && assert.NoError(t, err) {
 			assert.NoError(t, result.Err())
 		}

@@ -47,6 +47,8 @@ type Options struct {
 	// OwnDisks creates a small file system for each replica. If this process isn't allowed to mount one, New returns
 	// ErrCannotMount.
 	OwnDisks bool
+	// ControlGroups are the directories of the Linux control groups for the first replicas.
+	ControlGroups []string
 }
 
 // Cluster contains the replicas. Except for Command and Dial, its methods are not safe for concurrent use.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -78,6 +79,11 @@ func (r *Replica) StartMayExit() error {
 	}
 	r.process = p
 	go r.reap(p)
+	if groups := r.cluster.options.ControlGroups; int(r.ID) <= len(groups) {
+		if err := os.WriteFile(filepath.Join(groups[r.ID-1], "cgroup.procs"), fmt.Append(nil, r.PID()), 0o600); err != nil {
+			return fmt.Errorf("move replica %d into its control group: %w", r.ID, err)
+		}
+	}
 	return nil
 }
 
