@@ -163,6 +163,7 @@ type admission struct {
 	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
 	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
 	heldUsers        []string // see HoldUsers
+	longScans        LongScans
 	queuedCount      int
 	inFlightCount    int
 	inFlightBytes    int
@@ -251,7 +252,9 @@ func (a *admission) hasRoom(c *Command) bool {
 		return false
 	case c.kind() != ordinaryCommand:
 		return true
-	case a.quiescing && a.byUser[user].bytes+c.Size() > a.reserveBytes(), slices.Contains(a.heldUsers, user):
+	case a.quiescing && (a.byUser[user].bytes+c.Size() > a.reserveBytes() || a.longScans.holdsBack(c)):
+		return false
+	case slices.Contains(a.heldUsers, user):
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true

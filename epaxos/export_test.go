@@ -291,6 +291,7 @@ var IgnoredFields = map[string]string{
 	"admission.heldUsers":        reasonTime,
 	"Replica.quiescence":         reasonTime,
 	"admission.awaitsQuiescence": reasonTime,
+	"admission.longScans":        reasonTime,
 	"admission.quiescing":        reasonTime,
 	"Replica.grants":             reasonTime,
 	"instance.knownBy":           reasonTime,

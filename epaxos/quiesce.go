@@ -1,6 +1,9 @@
 package epaxos
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A global command waits for all commands in flight, and all later ones wait for it. So under heavy load, its leader
 // first quiesces the voters (docs/protocol.md, rule L17). This only delays proposals, so safety does not depend on it.
@@ -14,14 +17,15 @@ type quiescenceState struct {
 	// As the leader of a global command, while admission.awaitsQuiescence is set:
 	quiesced         columnSet
 	repeatAt         time.Duration
-	noQuorumAt       time.Duration // the last time at which quiesced was not a quorum
+	noQuorumAt       time.Duration // the last time at which quiesced was not enough
 	deadline         time.Duration
 	retainedBytesMax int
 
 	// As a voter, while admission.quiescing is set:
-	backlog    Dependencies // what was known when the quiescence began
-	requesters columnSet    // the voters that wait for a reply
-	endsAt     time.Duration
+	backlog       Dependencies  // what was known when the quiescence began
+	backlogEndsAt time.Duration // until when new instances join backlog
+	requesters    columnSet     // the voters that wait for a reply
+	endsAt        time.Duration
 }
 
 // quiescenceGrowthFactor times Limits.InFlightBytes is by how much the retained commands may grow during
@@ -31,6 +35,31 @@ const quiescenceGrowthFactor = 8
 // isGlobal reports whether a command belongs to the service and interferes with everything.
 func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
 
+// LongScans names the users whose short commands may take long to execute, because they scan many deleted keys.
+type LongScans struct {
+	Users   []string
+	Running bool // whether this replica is executing such a scan of each of them
+}
+
+// SetLongScans sets whom quiescence holds back besides the users with many bytes in flight (rule L17). The caller must
+// not change s.Users afterwards.
+func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
+	r.advanceClock(now)
+	if r.admission.longScans = s; r.admission.quiescing {
+		r.admitFromQueue()
+	}
+}
+
+func (s *LongScans) arePossible() bool { return len(s.Users) > 0 }
+
+// holdsBack reports whether a command must wait for the end of quiescence. During a long scan, all commands of its user
+// do, because their memory would end the quiescence early.
+func (s *LongScans) holdsBack(c *Command) bool {
+	isScan := func(a Access) bool { return a.Range && a.Space == SpaceState || a.Mode == Everything }
+	return slices.Contains(s.Users, c.Requests[0].Account()) &&
+		(s.Running || !c.Footprint.ReadsOnly() && slices.ContainsFunc(c.Footprint, isScan))
+}
+
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 
 // noteGlobalCommand ends the quiescence of this replica, because a known command cannot wait for what we propose
@@ -39,10 +68,11 @@ func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesc
 
 // quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
 func (r *Replica) quiesceIfHeavy() {
-	if q := &r.quiescence; r.now < q.heavyUntil && !r.admission.awaitsQuiescence {
-		r.admission.awaitsQuiescence = true
+	a, q := &r.admission, &r.quiescence
+	if (r.now < q.heavyUntil || a.longScans.arePossible()) && !a.awaitsQuiescence {
+		a.awaitsQuiescence = true
 		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
-		q.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*r.admission.limits.InFlightBytes
+		q.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*a.limits.InFlightBytes
 	}
 }
 
@@ -65,6 +95,9 @@ func (r *Replica) quiesceFor(requester int) {
 		r.admission.quiescing = true
 		q.requesters, q.backlog = 0, r.highestSlots.Clone()
 		q.backlog.Raise(q.announced)
+		if q.backlogEndsAt = r.now; r.admission.longScans.arePossible() {
+			q.backlogEndsAt += r.timing.Resend / 3 // a scan may be on its way from a voter that was not quiescing yet
+		}
 	}
 	q.requesters, q.endsAt = q.requesters.with(requester), r.now+r.timing.Resend
 }
@@ -84,14 +117,19 @@ func (r *Replica) tickQuiescence() {
 		r.broadcast(0, Quiesce{Epoch: r.members.Epoch})
 		r.quiesceFor(r.column)
 	}
-	if r.endQuiescenceIfDue(); a.quiescing && !a.exceedsReserve() && r.appliedPrefix.CoversAll(q.backlog) {
+	switch r.endQuiescenceIfDue(); {
+	case !a.quiescing:
+	case r.now < q.backlogEndsAt:
+		q.backlog.Raise(r.highestSlots)
+	case !a.exceedsReserve() && r.appliedPrefix.CoversAll(q.backlog):
 		r.broadcast(^q.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
 		q.requesters, q.quiesced = 0, q.quiesced.with(r.column)
 	}
 	if !a.awaitsQuiescence {
 		return
 	}
-	if q.quiesced.count() < r.members.SlowQuorum() {
+	// A scan may be long at one voter only, because the others remember its deleted keys or have compacted them.
+	if q.quiesced.count() < r.members.SlowQuorum() || a.longScans.arePossible() && r.AnySaturated(r.now) {
 		q.noQuorumAt = r.now
 	}
 	deadline := min(q.deadline, q.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good

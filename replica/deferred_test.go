@@ -355,12 +355,13 @@ func TestRestOfComponentKeepsItsOrderAfterRestart(t *testing.T) {
 // stuckScanStore pretends that scans of user keys skip an endless run of deleted keys, as long as stuck is set.
 type stuckScanStore struct {
 	storage.Store
-	stuck bool
-	space epaxos.Space // of the scans that are stuck; the zero value is epaxos.SpaceState
+	stuck  bool
+	space  epaxos.Space // of the scans that are stuck; the zero value is epaxos.SpaceState
+	prefix string       // of the keys at which they begin
 }
 
 func (s *stuckScanStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
-	if s.stuck && from[0] == byte(s.space) {
+	if s.stuck && from[0] == byte(s.space) && strings.HasPrefix(string(from[1:]), s.prefix) {
 		return append(slices.Clone(from), 0), nil
 	}
 	return nil, s.ScanHeads(from, to, visit)

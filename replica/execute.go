@@ -163,9 +163,10 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 
 // executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
-	workBefore := n.state.Work()
+	workBefore, deletesBefore := n.state.Work(), n.state.KeysDeleted()
 	results, err := n.apply(v)
-	if errors.Is(err, state.ErrInterrupted) {
+	interrupted := errors.Is(err, state.ErrInterrupted)
+	if n.noteAttempt(v.ID, v.Command, interrupted); interrupted {
 		return answers, err
 	}
 	if err != nil {
@@ -173,6 +174,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		return nil, n.fatalErr
 	}
 	n.order.Pop()
+	if deletes := n.state.KeysDeleted() - deletesBefore; deletes > 0 {
+		n.noteDeletes(v.Command.Requests[0].Originator(), deletes)
+	}
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
 	n.reads.noteExecuted(v.Command.Footprint)
 	if r := v.Command.Requests; len(r) == 1 && r[0].BudgetBytes > 0 {

@@ -76,6 +76,7 @@ type Node struct {
 	watches            *watch.Watches
 	compactor          compactor
 	tombstoneCollector tombstoneCollector
+	longScans          longScanTracker
 	comparer           stateComparer
 	bases              baseTracker
 	stateSender        stateSender
@@ -292,6 +293,7 @@ func (n *Node) Tick(now time.Duration) {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
 		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
+		n.reportLongScans()
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -25,10 +24,7 @@ func newStuckCluster(t *testing.T) (*testCluster, *stuckScanStore) {
 }
 
 func (c *testCluster) proposeAs(user string, op wire.Op) epaxos.ProposalID {
-	payload := wire.AppendOp(nil, &op)
-	f, err := kv.Machine{}.Footprint(payload)
-	require.NoError(c.t, err)
-	return c.propose(0, epaxos.Request{Payload: payload, User: user}, f)
+	return c.proposeAtAs(0, user, op)
 }
 
 // runBusyFor is like runFor for a single replica that never runs out of work.

@@ -68,6 +68,7 @@ func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 		return err
 	}
 	s.write(epaxos.SpaceState, key, nil, false)
+	s.keysDeleted++
 	if bytes.Compare(tombstone, floor) > 0 {
 		s.write(epaxos.SpaceTombstones, key, tombstone, true)
 		s.noTombstones = false
@@ -88,6 +89,9 @@ func (s *State) removeTombstone(key string) error {
 	}
 	return err
 }
+
+// KeysDeleted returns how many keys this State has deleted, including deletes that it has undone.
+func (s *State) KeysDeleted() uint64 { return s.keysDeleted }
 
 // TombstonesWritten returns how many tombstones this State has written. Some of them may have been deleted since.
 func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }

@@ -51,7 +51,7 @@ type Report struct {
 	InterruptedScans    int                 // scans of commands, watches and the service that have stopped early
 	InterruptedCommands int                 // attempts of commands that were undone for this reason
 	PostponedCommands   int                 // returns to a large command that was postponed or interrupted
-	SlowCommands        int                 // large commands after which a replica has paused their user
+	SlowCommands        int                 // slow or interrupted commands for which a replica may delay their user
 	OvertakingCommands  int                 // commands that have overtaken a postponed or interrupted one
 	FloorsRaised        int                 // collections of deleted keys, counted on one replica
 	GroupsTruncated     int                 // deleted groups of logs

@@ -1,0 +1,129 @@
+package replica_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+var scanOfBob = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("b/"), End: []byte("b0")}
+
+// newDeletersCluster returns three replicas at which these users have deleted many keys. The scans of eve's keys are
+// stuck at the third one.
+func newDeletersCluster(t *testing.T, deleters ...string) (*testCluster, *stuckScanStore) {
+	const tombstonesMax = 8
+	c := newTestCluster(t, 3)
+	store := &stuckScanStore{Store: c.stores[2], prefix: "e/"}
+	c.configs[2].Store = store
+	for i := range c.nodes {
+		c.configs[i].TombstonesMax = tombstonesMax
+		c.start(i)
+	}
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
+	for _, user := range deleters {
+		for i := range 4 * tombstonesMax {
+			for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
+				c.proposeAs(user, wire.Op{Kind: kind, Key: fmt.Append(nil, user[:1], "/", i)})
+				c.runFor(0)
+			}
+		}
+	}
+	c.runFor(10 * time.Second)
+	store.stuck = true
+	return c, store
+}
+
+func (c *testCluster) proposeAtAs(i int, user string, op wire.Op) epaxos.ProposalID {
+	payload := wire.AppendOp(nil, &op)
+	f, err := kv.Machine{}.Footprint(payload)
+	require.NoError(c.t, err)
+	return c.propose(i, epaxos.Request{Payload: payload, User: user}, f)
+}
+
+// Rule L17: whenever eve sends her scan, a global command does not make bob wait for it.
+func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
+	for name, begin := range map[string]func(c *testCluster) (scan, global epaxos.ProposalID){
+		"the scan is running": func(c *testCluster) (scan, global epaxos.ProposalID) {
+			scan = c.proposeAtAs(1, "eve", scanOfEve)
+			c.runFor(time.Second)
+			return scan, c.snapshot(0, time.Minute)
+		},
+		"both at once": func(c *testCluster) (scan, global epaxos.ProposalID) {
+			return c.proposeAtAs(0, "eve", scanOfEve), c.snapshot(0, time.Minute)
+		},
+		"the leader of the scan is not quiescing yet": func(c *testCluster) (scan, global epaxos.ProposalID) {
+			c.drop = func(e epaxos.Envelope) bool { return e.To == 2 }
+			global = c.snapshot(0, time.Minute)
+			c.runFor(100 * time.Millisecond)
+			c.drop = nil
+			return c.proposeAtAs(1, "eve", scanOfEve), global
+		},
+		"the third voter has replied": func(c *testCluster) (scan, global epaxos.ProposalID) {
+			c.drop = func(e epaxos.Envelope) bool {
+				_, isQuiesce := e.Message.(epaxos.Quiesce)
+				return isQuiesce && e.From == 2
+			}
+			global = c.snapshot(0, time.Minute)
+			c.runFor(500 * time.Millisecond)
+			c.drop = nil
+			return c.proposeAtAs(1, "eve", scanOfEve), global
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, store := newDeletersCluster(t, "eve")
+			scan, global := begin(c)
+			c.runFor(2 * time.Second)
+			other := c.proposeAtAs(2, "bob", scanOfBob)
+			c.runFor(300 * time.Millisecond)
+			require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
+			store.stuck = false
+			c.runFor(time.Second)
+			c.mustAnswer(scan)
+			c.mustAnswer(global)
+		})
+	}
+}
+
+// Rule L17: a replica that runs a long scan knows whom to hold back, even if it has not seen the deletes.
+func TestLongScanOnlyHoldsBackItsUser(t *testing.T) {
+	c, store := newDeletersCluster(t, "bob")
+	c.proposeAtAs(2, "eve", scanOfEve)
+	c.runFor(100 * time.Millisecond)
+	global := c.snapshot(2, time.Minute)
+	c.runFor(time.Second)
+	put := c.proposeAtAs(2, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
+	other := c.proposeAtAs(2, "bob", scanOfBob)
+	c.runFor(300 * time.Millisecond)
+	c.mustAnswer(other)
+	require.False(t, c.exists(0, "e/x"))
+	store.stuck = false
+	c.runFor(time.Second)
+	c.mustAnswer(put)
+	c.mustAnswer(global)
+}
+
+func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
+	c, _ := newDeletersCluster(t, "eve")
+	c.proposeAs("eve", scanOfEve)
+	global := c.snapshot(0, time.Minute)
+	c.runFor(epaxos.DefaultTiming().Recover + time.Second)
+	c.mustAnswer(global)
+}
+
+func TestOldDeletesNeedNoQuiescence(t *testing.T) {
+	c, _ := newDeletersCluster(t, "eve")
+	c.now += time.Hour
+	c.runFor(5 * time.Second)
+	global := c.snapshot(0, time.Minute)
+	c.runFor(0)
+	c.mustAnswer(global)
+}
