@@ -119,6 +119,8 @@ func (r *Replica) tickQuiescence() {
 	}
 	switch r.endQuiescenceIfDue(); {
 	case !a.quiescing:
+	case a.longScans.Running:
+		q.backlogEndsAt = r.now + r.timing.Resend/3 // other users may begin scans meanwhile
 	case r.now < q.backlogEndsAt:
 		q.backlog.Raise(r.highestSlots)
 	case !a.exceedsReserve() && r.appliedPrefix.CoversAll(q.backlog):

@@ -165,6 +165,9 @@ func (n *Node) beginEpoch(members wire.Members) error {
 	n.timers.AbortProposals()
 	n.sessions.BeginEpoch(members.HistoryID, e.membership.N())
 	n.peers.beginEpoch(&n.members, &n.membership)
+	if n.core != nil {
+		n.reportLongScans() // before the unfinished commands are proposed again
+	}
 	if n.probationOver {
 		n.forwardSuspicions()
 	}

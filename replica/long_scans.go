@@ -20,7 +20,7 @@ const (
 type longScanTracker struct {
 	deletes  map[string]uint64 // by user
 	halvesAt time.Duration     // when deletes is halved next
-	deleters []string          // the restricted users with many deletes; shared with the core, so only append to it
+	deleters []string          // the users with many deletes
 }
 
 // interruptedCommand is a command that is in a long scan (rule X14).
@@ -35,7 +35,7 @@ func (n *Node) mayHoldBack(user string) bool {
 }
 
 func (n *Node) hasManyDeletes(user string) bool {
-	return n.longScans.deletes[user]/deletesFactor >= uint64(n.config.TombstonesMax) && n.mayHoldBack(user)
+	return n.longScans.deletes[user]/deletesFactor >= uint64(n.config.TombstonesMax)
 }
 
 // noteDeletes counts the keys that a command of a user has deleted.
@@ -68,13 +68,15 @@ func (n *Node) reportLongScans() {
 				delete(t.deletes, user)
 			}
 		}
-		t.deleters = slices.DeleteFunc(slices.Clone(t.deleters), func(user string) bool { return !n.hasManyDeletes(user) })
+		t.deleters = slices.DeleteFunc(t.deleters, func(user string) bool { return !n.hasManyDeletes(user) })
 	}
-	scans := epaxos.LongScans{Users: t.deleters}
-	if len(n.interrupted) > 0 {
-		scans = epaxos.LongScans{Running: true}
-		for _, c := range n.interrupted {
-			scans.Users = append(scans.Users, c.user)
+	scans := epaxos.LongScans{Running: len(n.interrupted) > 0}
+	for _, c := range n.interrupted {
+		scans.Users = append(scans.Users, c.user)
+	}
+	for _, user := range t.deleters {
+		if !scans.Running && n.mayHoldBack(user) { // the others must not wait for the scan that is running
+			scans.Users = append(scans.Users, user)
 		}
 	}
 	n.epaxos.SetLongScans(n.now, scans)

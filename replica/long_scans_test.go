@@ -60,6 +60,15 @@ func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
 		"both at once": func(c *testCluster) (scan, global epaxos.ProposalID) {
 			return c.proposeAtAs(0, "eve", scanOfEve), c.snapshot(0, time.Minute)
 		},
+		"a new epoch has just begun": func(c *testCluster) (scan, global epaxos.ProposalID) {
+			c.reconfigure(0, func(*wire.Members) {})
+			c.runFor(100 * time.Millisecond)
+			scan = c.proposeAtAs(0, "eve", scanOfEve)
+			for c.epochs()[0] == 1 {
+				c.runFor(50 * time.Millisecond)
+			}
+			return scan, c.snapshot(0, time.Minute)
+		},
 		"the leader of the scan is not quiescing yet": func(c *testCluster) (scan, global epaxos.ProposalID) {
 			c.drop = func(e epaxos.Envelope) bool { return e.To == 2 }
 			global = c.snapshot(0, time.Minute)
@@ -109,6 +118,20 @@ func TestLongScanOnlyHoldsBackItsUser(t *testing.T) {
 	c.runFor(time.Second)
 	c.mustAnswer(put)
 	c.mustAnswer(global)
+}
+
+// Rule L17: a scan that begins during that of another user is quiesced, too.
+func TestQuiescenceCoversASecondLongScan(t *testing.T) {
+	c, store := newDeletersCluster(t, "eve")
+	store.prefix = ""
+	c.proposeAtAs(2, "bob", scanOfBob)
+	global := c.snapshot(0, time.Minute)
+	c.runFor(600 * time.Millisecond)
+	c.proposeAtAs(2, "eve", scanOfEve)
+	c.runFor(50 * time.Millisecond)
+	store.prefix = "e/"
+	c.runFor(2 * time.Second)
+	require.NotContains(t, c.answers, global)
 }
 
 func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
