@@ -196,8 +196,8 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, HoldUsers or
-	// HoldProposals.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, long scans, HoldUsers
+	// or HoldProposals.
 	LimitInFlight
 )
 
@@ -246,15 +246,13 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal():
+	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal(), a.waitsForLongScans(c):
 		return false
 	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
 		return false
 	case c.kind() != ordinaryCommand:
 		return true
-	case a.quiescing && (a.byUser[user].bytes+c.Size() > a.reserveBytes() || a.longScans.holdsBack(c)):
-		return false
-	case slices.Contains(a.heldUsers, user):
+	case a.waitsForQuiescence(c), slices.Contains(a.heldUsers, user):
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true

@@ -1,7 +1,7 @@
 package epaxos
 
 import (
-	"slices"
+	"math"
 	"time"
 )
 
@@ -16,6 +16,7 @@ type quiescenceState struct {
 
 	// As the leader of a global command, while admission.awaitsQuiescence is set:
 	quiesced         columnSet
+	beganAt          time.Duration
 	repeatAt         time.Duration
 	noQuorumAt       time.Duration // the last time at which quiesced was not enough
 	deadline         time.Duration
@@ -28,37 +29,15 @@ type quiescenceState struct {
 	endsAt        time.Duration
 }
 
-// quiescenceGrowthFactor times Limits.InFlightBytes is by how much the retained commands may grow during
-// quiescence. The global command may be the renewal that frees them (rule M16).
+// quiescenceGrowthFactor times Limits.InFlightBytes is by how much the retained commands may grow while a
+// Reconfigure waits for quiescence. It may be the renewal that frees them (rule M16).
 const quiescenceGrowthFactor = 8
+
+// longScanWaitFactor times Timing.Recover is how long a global command waits for the long scans at its leader.
+const longScanWaitFactor = 15
 
 // isGlobal reports whether a command belongs to the service and interferes with everything.
 func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
-
-// LongScans names the users whose short commands may take long to execute, because they scan many deleted keys.
-type LongScans struct {
-	Users   []string
-	Running bool // whether this replica is executing such a scan of each of them
-}
-
-// SetLongScans sets whom quiescence holds back besides the users with many bytes in flight (rule L17). The caller must
-// not change s.Users afterwards.
-func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
-	r.advanceClock(now)
-	if r.admission.longScans = s; r.admission.quiescing {
-		r.admitFromQueue()
-	}
-}
-
-func (s *LongScans) arePossible() bool { return len(s.Users) > 0 }
-
-// holdsBack reports whether a command must wait for the end of quiescence. During a long scan, all commands of its user
-// do, because their memory would end the quiescence early.
-func (s *LongScans) holdsBack(c *Command) bool {
-	isScan := func(a Access) bool { return a.Range && a.Space == SpaceState || a.Mode == Everything }
-	return slices.Contains(s.Users, c.Requests[0].Account()) &&
-		(s.Running || !c.Footprint.ReadsOnly() && slices.ContainsFunc(c.Footprint, isScan))
-}
 
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 
@@ -66,13 +45,17 @@ func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing
 // from now on. The other voters do the same, so their replies no longer count.
 func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesced = r.now, 0 }
 
-// quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
-func (r *Replica) quiesceIfHeavy() {
+// quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy. f belongs
+// to a new one.
+func (r *Replica) quiesceIfHeavy(f Footprint) {
 	a, q := &r.admission, &r.quiescence
 	if (r.now < q.heavyUntil || a.longScans.arePossible()) && !a.awaitsQuiescence {
 		a.awaitsQuiescence = true
 		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
-		q.retainedBytesMax = r.retainedBytes + quiescenceGrowthFactor*a.limits.InFlightBytes
+		q.beganAt, q.retainedBytesMax = r.now, math.MaxInt
+	}
+	if f.EndsEpoch() {
+		q.retainedBytesMax = min(q.retainedBytesMax, r.retainedBytes+quiescenceGrowthFactor*a.limits.InFlightBytes)
 	}
 }
 
@@ -119,7 +102,7 @@ func (r *Replica) tickQuiescence() {
 	}
 	switch r.endQuiescenceIfDue(); {
 	case !a.quiescing:
-	case a.longScans.Running:
+	case a.longScans.areRunning():
 		q.backlogEndsAt = r.now + r.timing.Resend/3 // other users may begin scans meanwhile
 	case r.now < q.backlogEndsAt:
 		q.backlog.Raise(r.highestSlots)
@@ -129,6 +112,9 @@ func (r *Replica) tickQuiescence() {
 	}
 	if !a.awaitsQuiescence {
 		return
+	}
+	if a.longScans.areRunning() { // the command could not be executed before their end anyway
+		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
 	}
 	// A scan may be long at one voter only, because the others remember its deleted keys or have compacted them.
 	if q.quiesced.count() < r.members.SlowQuorum() || a.longScans.arePossible() && r.AnySaturated(r.now) {

@@ -53,7 +53,9 @@ func TestL17GlobalCommandWaitsForQuiescence(t *testing.T) {
 			l.tickWithPeers(timing.Resend)
 		},
 		"nobody replies": func(l *singleReplica) { l.tickWithPeers(timing.Recover) },
-		"the memory grows": func(l *singleReplica) {
+		"the memory grows before a renewal": func(l *singleReplica) {
+			l.propose(3, epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceEpoch}})
+			l.Cancel(3)
 			command := &epaxos.Command{Requests: []epaxos.Request{{Payload: make([]byte, 17<<20)}}, Footprint: writeFootprint("x")}
 			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
 		},

@@ -13,6 +13,8 @@ const (
 	deletesFactor = 4
 	// deletesHalfLife is the time after which deletes count half. We do not know when Badger has compacted them.
 	deletesHalfLife = time.Hour
+	// scanSeriesGapMax is how long a series lasts after its last command, if the replica still has a backlog.
+	scanSeriesGapMax = time.Second
 )
 
 // longScanTracker finds the restricted users whose scans must not precede a global command (rule L17). No footprint
@@ -23,13 +25,15 @@ type longScanTracker struct {
 	deleters []string          // the users with many deletes
 }
 
-// interruptedCommand is a command that is in a long scan (rule X14).
-type interruptedCommand struct {
-	id   epaxos.InstanceID
-	user string
+// scanSeries describes the interrupted commands of a user (rule X14) that follow each other closely.
+type scanSeries struct {
+	user    string
+	open    []epaxos.InstanceID // those that are not executed yet
+	firstAt time.Duration       // when the first one was interrupted
+	lastAt  time.Duration       // when the last one was executed
 }
 
-// mayHoldBack reports whether quiescence may delay a user for its scans.
+// mayHoldBack reports whether we may delay a user for its scans.
 func (n *Node) mayHoldBack(user string) bool {
 	return user != "" && (n.config.Throttle == nil || n.config.Throttle.MayPause(user))
 }
@@ -51,14 +55,26 @@ func (n *Node) noteDeletes(user string, count uint64) {
 
 // noteAttempt records whether an attempt to execute a command was interrupted.
 func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted bool) {
-	n.interrupted = slices.DeleteFunc(n.interrupted, func(c interruptedCommand) bool { return c.id == id })
-	if interrupted && n.mayHoldBack(c.Requests[0].Originator()) {
-		n.interrupted = append(n.interrupted, interruptedCommand{id, c.Requests[0].Originator()})
+	if !interrupted {
+		for i := range n.scanSeries {
+			s := &n.scanSeries[i]
+			if at := slices.Index(s.open, id); at >= 0 {
+				s.open, s.lastAt = slices.Delete(s.open, at, at+1), n.now
+			}
+		}
+		return
+	}
+	user := c.Requests[0].Originator()
+	at := slices.IndexFunc(n.scanSeries, func(s scanSeries) bool { return s.user == user })
+	if at < 0 {
+		at, n.scanSeries = len(n.scanSeries), append(n.scanSeries, scanSeries{user: user, firstAt: n.now})
+	}
+	if s := &n.scanSeries[at]; !slices.Contains(s.open, id) {
+		s.open = append(s.open, id)
 	}
 }
 
-// reportLongScans tells the core who has a long scan, or else who may begin one.
-func (n *Node) reportLongScans() {
+func (n *Node) halveDeletesIfDue() {
 	t := &n.longScans
 	if n.now >= t.halvesAt {
 		t.halvesAt = n.now + deletesHalfLife
@@ -70,13 +86,29 @@ func (n *Node) reportLongScans() {
 		}
 		t.deleters = slices.DeleteFunc(t.deleters, func(user string) bool { return !n.hasManyDeletes(user) })
 	}
-	scans := epaxos.LongScans{Running: len(n.interrupted) > 0}
-	for _, c := range n.interrupted {
-		scans.Users = append(scans.Users, c.user)
+}
+
+// reportLongScans tells the core who has long scans, and who may begin one.
+func (n *Node) reportLongScans() {
+	n.halveDeletesIfDue()
+	n.scanSeries = slices.DeleteFunc(n.scanSeries, func(s scanSeries) bool {
+		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.lastAt > scanSeriesGapMax)
+	})
+	var scans epaxos.LongScans
+	for _, s := range n.scanSeries {
+		switch {
+		case !n.mayHoldBack(s.user):
+		case n.now-s.firstAt < saturatedAfter:
+			scans.Possible = append(scans.Possible, s.user)
+		default:
+			if scans.Running = append(scans.Running, s.user); !n.hasManyDeletes(s.user) {
+				n.noteDeletes(s.user, deletesFactor*uint64(n.config.TombstonesMax)) // it can repeat these scans
+			}
+		}
 	}
-	for _, user := range t.deleters {
-		if !scans.Running && n.mayHoldBack(user) { // the others must not wait for the scan that is running
-			scans.Users = append(scans.Users, user)
+	for _, user := range n.longScans.deleters {
+		if n.mayHoldBack(user) {
+			scans.Possible = append(scans.Possible, user)
 		}
 	}
 	n.epaxos.SetLongScans(n.now, scans)

@@ -134,6 +134,41 @@ func TestQuiescenceCoversASecondLongScan(t *testing.T) {
 	require.NotContains(t, c.answers, global)
 }
 
+// Rule X16: a user adds nearly nothing to the backlog behind its long scan.
+func TestLongScanStopsTheCommandsOfItsUser(t *testing.T) {
+	c, store := newStuckCluster(t)
+	c.proposeAs("eve", withTTL(wire.OpPut, "e/a", time.Second))
+	c.runFor(0)
+	store.stuck = true
+	c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
+	c.runBusyFor(2 * time.Second)
+	require.Equal(t, 1, c.nodes[0].Status().ExpiringKeys, "violation of boundedness: an expiry has passed the scan")
+	var keepAlive epaxos.ProposalID
+	for range 100 {
+		payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive})
+		keepAlive = c.propose(0, epaxos.Request{Session: sessionOf(c.lastProposal), Payload: payload, User: "eve"}, nil)
+		c.turnUntilAnswered(t, c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")}))
+	}
+	require.True(t, c.nodes[0].Cancel(keepAlive), "violation of boundedness: all keep-alives are proposed")
+	store.stuck = false
+	c.runFor(time.Second)
+	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
+}
+
+// Rule L17: a renewal waits for a scan at its leader for a minute, and nobody else does meanwhile.
+func TestRenewalWaitsForTheLongScansOfItsLeader(t *testing.T) {
+	c, _ := newDeletersCluster(t)
+	c.proposeAs("eve", scanOfEve)
+	c.runFor(time.Second)
+	c.reconfigure(2, func(*wire.Members) {})
+	c.runFor(50 * time.Second)
+	other := c.proposeAtAs(2, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/"), Value: make([]byte, 600<<10)})
+	c.runFor(500 * time.Millisecond)
+	require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
+	c.runFor(15 * time.Second)
+	require.EqualValues(t, 2, c.epochs()[0])
+}
+
 func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
 	c, _ := newDeletersCluster(t, "eve")
 	c.proposeAs("eve", scanOfEve)

@@ -1,0 +1,138 @@
+package process
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// These attacks commit about 20 seconds of scans at once, and then try to make others wait for them (rule X16). They
+// need -isolation=40s.
+
+func longestKey(prefix string) string { return prefix + strings.Repeat("x", wire.KeyMax-len(prefix)) }
+func deleteOf(key string) wire.Op     { return wire.Op{Kind: wire.OpDelete, Key: []byte(key)} }
+
+// countEverywhere returns a count that also writes, so that all replicas execute it.
+func countEverywhere(from, end string) wire.ClientRequest {
+	count := wire.Op{Kind: wire.OpRange, Key: []byte(from), End: []byte(end), Options: wire.RangeCount}
+	return command(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{count, put("a/a", 0)}})
+}
+
+// prepareChain leaves two runs of deleted keys that end at a long key, and fills the cache of gaps with other runs.
+// addExpiries must call growWindows.
+func prepareChain(deletedKeys int, addExpiries func(*rawConn)) func(*rawConn) {
+	return func(c *rawConn) {
+		mustDo(c, snapshotRequest(time.Hour))
+		writeInParallel(c, 30, func(n int) wire.Op {
+			return txn(30, func(i int) wire.Op {
+				key := longestKey(fmt.Sprintf("a/b/%04d%d", n*10+i/3, min(i%3, 1)))
+				return []wire.Op{put(key, 0), put(key, 0), deleteOf(key)}[i%3]
+			})
+		})
+		writeInParallel(c, deletedKeys/250, func(n int) wire.Op {
+			return txn(500, func(i int) wire.Op {
+				key := fmt.Sprintf("a/d%d/k%07d", n%2, n*250+i/2)
+				return []wire.Op{put(key, 0), deleteOf(key)}[i%2]
+			})
+		})
+		mustDo(c, command(put(longestKey("a/d0/z"), 0)), command(put(longestKey("a/d1/z"), 0)))
+		addExpiries(c)
+		for i := range 3 {
+			mustDo(c, countEverywhere(fmt.Sprintf("a/b/%04d", i*100), fmt.Sprintf("a/b/%04d", i*100+100)))
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// growWindows sends cheap commands until the replicas admit a whole chain at once (rule U8).
+func growWindows(c *rawConn) {
+	time.Sleep(3 * time.Second)
+	writeInParallel(c, 4000, func(int) wire.Op { return deleteOf("a/none") })
+	for _, addr := range c.profile.Endpoints {
+		conn := orExit(dialRaw(c.profile, addr, attackerIP))
+		for range 12 {
+			var batch []wire.ClientRequest
+			for range 32 {
+				key := randomKey(16)
+				batch = append(batch, command(txn(128, func(int) wire.Op { return deleteOf(key) })))
+			}
+			mustDo(conn, batch...)
+		}
+	}
+}
+
+// expireLongKeys lets so much expire during the chain that the commands for it would cause a renewal (rule M16).
+func expireLongKeys(c *rawConn) {
+	at := time.Now().Add(46 * time.Second)
+	leases := openSessions(c, wire.SessionGrantLease, 400, time.Until(at))
+	writeInParallel(c, len(leases)+330, func(n int) wire.Op {
+		return txn(16, func(int) wire.Op {
+			op := put(randomKey(wire.KeyMax), 0)
+			if n < len(leases) {
+				op.Lease = leases[n]
+			} else {
+				op.Expiry.TTLMillis = uint64(max(1, time.Until(at).Milliseconds()))
+			}
+			return op
+		})
+	})
+	growWindows(c)
+	time.Sleep(time.Until(at) - 2200*time.Millisecond)
+}
+
+// expireSteadily lets a key expire every 10 ms. Each delete that overtakes the chain takes a gap (rule X13).
+func expireSteadily(c *rawConn) {
+	growWindows(c)
+	for n := range 20 {
+		mustDo(c, command(txn(100, func(i int) wire.Op {
+			op := put(randomKey(16), 0)
+			op.Expiry.TTLMillis = uint64(1500 + (n*100+i)*10)
+			return op
+		})))
+	}
+}
+
+// scanAndEvict scans a run, and then splits its gap until the cache drops it.
+func scanAndEvict(n int) []wire.ClientRequest {
+	from := fmt.Sprintf("a/d%d/c%06d", n%2, n)
+	return []wire.ClientRequest{countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2)), command(txn(26, func(i int) wire.Op {
+		key := fmt.Sprintf("%s/%02d", from, i)
+		if i >= 24 {
+			key = longestKey(key)
+		}
+		return put(key, 0)
+	}))}
+}
+
+// coldChain sends one burst of 16 scans to each replica.
+var coldChain = flood{conns: 1, firstOnly: true, run: func(a *attacker, _ string) {
+	var conns []*rawConn
+	for _, addr := range a.profile.Endpoints {
+		conns = append(conns, orExit(dialRaw(&a.profile, addr, attackerIP)))
+	}
+	for r, c := range conns {
+		var batch []wire.ClientRequest
+		for i := range 16 {
+			batch = append(batch, scanAndEvict(r*16+i)...)
+		}
+		time.Sleep(80 * time.Millisecond)
+		go func() {
+			mustDo(c, batch...)
+			a.applied.Add(int64(len(batch)))
+		}()
+	}
+	time.Sleep(time.Hour)
+}}
+
+// unknownKeepAlives puts commands that wait behind the chain between those of the victim.
+var unknownKeepAlives = flood{conns: 1, run: func(a *attacker, addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	go io.Copy(io.Discard, c.stream)
+	for range time.Tick(20 * time.Millisecond) {
+		c.send(sessionOp(epaxos.SessionID([]byte(randomKey(16))), wire.SessionKeepAlive, 0))
+	}
+}}
