@@ -62,7 +62,7 @@ func (n *Node) tickExpiry() {
 		}
 	}
 	n.timers.NoteUpToDate(n.upToDateAt())
-	if err := n.timers.Tick(n.now, n.peers.ownRank(), n.proposeControl); err != nil {
+	if err := n.timers.Tick(n.now, n.peers.ownRank(), n.config.Throttle, n.proposeControl); err != nil {
 		n.fatalErr = fmt.Errorf("read the timers of keys: %w", err)
 	}
 }

@@ -36,15 +36,19 @@ func (t *sessionTimer) limitKey() expiryLimitKey {
 }
 
 // ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest first. Replicas do this in
-// the order of their rank, so that usually only one of them has to.
-func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) (err error) {
+// the order of their rank, so that usually only one of them has to. throttle may be nil.
+func (t *Tracker) ProposeExpiry(now time.Duration, rank int, throttle share.Throttle, propose ProposeFunc) (err error) {
 	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
 		return nil
 	}
 	silent, inFlight := t.scan(now, rank)
 	var budget share.Budget
+	obeysPauses := len(silent) > 0 && t.pauses.Applies(now, throttle)
 	for _, id := range silent {
 		timer := t.open[id]
+		if obeysPauses && throttle.Paused(timer.user) { // only its small sessions end now (rule U15)
+			inFlight[expiryLimitKey{user: timer.user}] = expiryLoadMax
+		}
 		if inFlight[timer.limitKey()] >= expiryLoadMax || !budget.Allows(timer.user) {
 			t.expiryNear = true
 			continue

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -13,12 +14,15 @@ const takeoverDelay = time.Second
 
 // batchBacklog adds the most overdue timers to batches, for which users take turns. The first voter does so at once.
 // The others only do if nobody expires their most overdue key (rule E4).
-func (ts *Timers) batchBacklog(now time.Duration, rank int) {
+func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return
 	}
 	users := ts.unbatched.users()
+	if ts.pauses.Applies(now, throttle) { // rule U15
+		users = slices.DeleteFunc(users, throttle.Paused)
+	}
 	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")
 	for left, idleTurns := backlogBatchesMax*wire.TimersMax, 0; left > 0 && idleTurns < len(users); next++ {
 		user := users[next%len(users)]

@@ -53,6 +53,7 @@ type Timers struct {
 	upToDateAt time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
 	batches         []*expiryBatch
+	pauses          share.PauseLimiter
 	lastBacklogUser string        // who had the last turn in batchBacklog
 	peerExpiredAt   time.Duration // when another replica last took care of our most overdue timer
 	progress        uint64        // see Progress
@@ -70,14 +71,14 @@ func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
 func (ts *Timers) Len() int { return ts.count }
 
 // Tick loads more timers from the state, and proposes to delete the keys whose time is up. rank is the number of live
-// voters before this one.
-func (ts *Timers) Tick(now time.Duration, rank int, propose ProposeFunc) error {
+// voters before this one. throttle may be nil.
+func (ts *Timers) Tick(now time.Duration, rank int, throttle share.Throttle, propose ProposeFunc) error {
 	ts.settlesAt = min(ts.settlesAt, now+clockSettleTime)
 	ts.noteAgreement(now)
 	if err := ts.load(now); err != nil {
 		return err
 	}
-	ts.batchBacklog(now, rank)
+	ts.batchBacklog(now, rank, throttle)
 	ts.ProposeBatches(propose)
 	ts.progress++
 	return nil
