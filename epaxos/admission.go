@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"time"
 )
 
 // Admission limits the instances that can be in flight: their number, their size, and the number per key.
@@ -163,7 +164,6 @@ type admission struct {
 	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
 	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
 	heldUsers        []string // see HoldUsers
-	longScans        LongScans
 	queuedCount      int
 	inFlightCount    int
 	inFlightBytes    int
@@ -175,6 +175,10 @@ type admission struct {
 	// withoutClient counts, by account, the queued commands for which no client of this replica holds a share (rule U7):
 	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
+
+	longScans       LongScans
+	nextPassAt      time.Duration       // when admitPastLongScans is due
+	passesLongScans func(*Command) bool // nil outside of admitPastLongScans
 }
 
 // accountUsage is the number and the size of some commands of one account.

@@ -292,6 +292,8 @@ var IgnoredFields = map[string]string{
 	"Replica.quiescence":         reasonTime,
 	"admission.awaitsQuiescence": reasonTime,
 	"admission.longScans":        reasonTime,
+	"admission.nextPassAt":       reasonTime,
+	"admission.passesLongScans":  reasonTime,
 	"admission.quiescing":        reasonTime,
 	"Replica.grants":             reasonTime,
 	"instance.knownBy":           reasonTime,

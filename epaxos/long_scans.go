@@ -14,8 +14,14 @@ type LongScans struct {
 // SetLongScans replaces the users with long scans. The caller must not change the slices afterwards.
 func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
 	r.advanceClock(now)
-	mayRelease := r.admission.quiescing || r.admission.longScans.areRunning()
-	if r.admission.longScans = s; mayRelease {
+	a := &r.admission
+	wereRunning := a.longScans.areRunning()
+	// When scans end, the keep-alives must also go first, or the expiry of their lease could overtake them.
+	if wereRunning && (r.now >= a.nextPassAt || !slices.Equal(s.Running, a.longScans.Running)) {
+		a.nextPassAt = r.now + r.timing.Resend/2
+		r.admitPastLongScans()
+	}
+	if a.longScans = s; wereRunning || a.quiescing {
 		r.admitFromQueue()
 	}
 }
@@ -23,14 +29,26 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
 func (s *LongScans) areRunning() bool  { return len(s.Running) > 0 }
 func (s *LongScans) arePossible() bool { return len(s.Possible) > 0 || s.areRunning() }
 
-// waitsForLongScans reports whether a command must wait until the scans of its user are executed (rule X16). A few
-// keep-alives pass, because the other voters may be able to execute them.
-func (a *admission) waitsForLongScans(c *Command) bool {
-	r := &c.Requests[0]
-	if !slices.Contains(a.longScans.Running, r.Originator()) {
-		return false
+// admitPastLongScans proposes what must not wait for the end of the running scans: keep-alives, or a lease would end,
+// and one short expiry, because others may need its keys. Their instances are adjacent, so they only leave one gap.
+func (r *Replica) admitPastLongScans() {
+	const expiryBytesMax = 1 << 10
+	a := &r.admission
+	isKeepAlive := func(c *Command) bool { return c.Requests[0].OnBehalfOf == "" && c.kind() == shortSessionOp }
+	isShortExpiry := func(c *Command) bool { return c.Requests[0].OnBehalfOf != "" && c.Size() <= expiryBytesMax }
+	a.passesLongScans = isKeepAlive
+	r.admitFromQueue()
+	a.passesLongScans = isShortExpiry
+	if next := a.queue.popFirst(a.hasRoom); next != nil {
+		r.admit(next)
 	}
-	return r.OnBehalfOf != "" || c.kind() != shortSessionOp || a.byUser[r.User].commands > a.limits.InFlight/16
+	a.passesLongScans = nil
+}
+
+// waitsForLongScans reports whether a command must wait because of the scans of its user (rule X16).
+func (a *admission) waitsForLongScans(c *Command) bool {
+	return slices.Contains(a.longScans.Running, c.Requests[0].Originator()) &&
+		(a.passesLongScans == nil || !a.passesLongScans(c))
 }
 
 // waitsForQuiescence reports whether an ordinary command must wait for the end of quiescence (rule L17). None does

@@ -27,10 +27,22 @@ type longScanTracker struct {
 
 // scanSeries describes the interrupted commands of a user (rule X14) that follow each other closely.
 type scanSeries struct {
-	user    string
-	open    []epaxos.InstanceID // those that are not executed yet
-	firstAt time.Duration       // when the first one was interrupted
-	lastAt  time.Duration       // when the last one was executed
+	user      string
+	open      []epaxos.InstanceID // those that are not executed yet
+	changedAt time.Duration       // when open last changed
+	earlier   time.Duration       // the duration until then
+}
+
+// duration returns for how long the series has had an interrupted command.
+func (s *scanSeries) duration(now time.Duration) time.Duration {
+	if len(s.open) == 0 {
+		return s.earlier
+	}
+	return s.earlier + now - s.changedAt
+}
+
+func (s *scanSeries) setOpen(now time.Duration, open []epaxos.InstanceID) {
+	s.earlier, s.changedAt, s.open = s.duration(now), now, open
 }
 
 // mayHoldBack reports whether we may delay a user for its scans.
@@ -59,7 +71,7 @@ func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted 
 		for i := range n.scanSeries {
 			s := &n.scanSeries[i]
 			if at := slices.Index(s.open, id); at >= 0 {
-				s.open, s.lastAt = slices.Delete(s.open, at, at+1), n.now
+				s.setOpen(n.now, slices.Delete(s.open, at, at+1))
 			}
 		}
 		return
@@ -67,10 +79,10 @@ func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted 
 	user := c.Requests[0].Originator()
 	at := slices.IndexFunc(n.scanSeries, func(s scanSeries) bool { return s.user == user })
 	if at < 0 {
-		at, n.scanSeries = len(n.scanSeries), append(n.scanSeries, scanSeries{user: user, firstAt: n.now})
+		at, n.scanSeries = len(n.scanSeries), append(n.scanSeries, scanSeries{user: user})
 	}
 	if s := &n.scanSeries[at]; !slices.Contains(s.open, id) {
-		s.open = append(s.open, id)
+		s.setOpen(n.now, append(s.open, id))
 	}
 }
 
@@ -92,13 +104,13 @@ func (n *Node) halveDeletesIfDue() {
 func (n *Node) reportLongScans() {
 	n.halveDeletesIfDue()
 	n.scanSeries = slices.DeleteFunc(n.scanSeries, func(s scanSeries) bool {
-		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.lastAt > scanSeriesGapMax)
+		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.changedAt > scanSeriesGapMax)
 	})
 	var scans epaxos.LongScans
 	for _, s := range n.scanSeries {
 		switch {
 		case !n.mayHoldBack(s.user):
-		case n.now-s.firstAt < saturatedAfter:
+		case s.duration(n.now) < saturatedAfter:
 			scans.Possible = append(scans.Possible, s.user)
 		default:
 			if scans.Running = append(scans.Running, s.user); !n.hasManyDeletes(s.user) {

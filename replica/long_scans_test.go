@@ -137,22 +137,52 @@ func TestQuiescenceCoversASecondLongScan(t *testing.T) {
 // Rule X16: a user adds nearly nothing to the backlog behind its long scan.
 func TestLongScanStopsTheCommandsOfItsUser(t *testing.T) {
 	c, store := newStuckCluster(t)
-	c.proposeAs("eve", withTTL(wire.OpPut, "e/a", time.Second))
+	c.proposeAs("eve", withTTL(wire.OpPut, "e/a", time.Second/2))
+	c.proposeAs("eve", withTTL(wire.OpPut, fmt.Sprintf("e/%02000d", 0), time.Second))
 	c.runFor(0)
 	store.stuck = true
 	c.proposeAs("eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
 	c.runBusyFor(2 * time.Second)
-	require.Equal(t, 1, c.nodes[0].Status().ExpiringKeys, "violation of boundedness: an expiry has passed the scan")
-	var keepAlive epaxos.ProposalID
-	for range 100 {
-		payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive})
-		keepAlive = c.propose(0, epaxos.Request{Session: sessionOf(c.lastProposal), Payload: payload, User: "eve"}, nil)
-		c.turnUntilAnswered(t, c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")}))
-	}
-	require.True(t, c.nodes[0].Cancel(keepAlive), "violation of boundedness: all keep-alives are proposed")
+	require.Equal(t, 1, c.nodes[0].Status().ExpiringKeys, "violation of boundedness: only the short key may expire")
+	keepAlive := c.keepAliveOfEve(0, sessionOf(1))
+	require.True(t, c.nodes[0].Cancel(keepAlive), "violation of boundedness: a keep-alive is proposed at once")
 	store.stuck = false
 	c.runFor(time.Second)
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
+}
+
+func (c *testCluster) keepAliveOfEve(i int, lease epaxos.SessionID) epaxos.ProposalID {
+	payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive})
+	return c.propose(i, epaxos.Request{Session: lease, Payload: payload, User: "eve"}, nil)
+}
+
+// Rule X16: the keep-alives at a replica with a long scan still reach the others.
+func TestLeaseSurvivesALongScanOfItsUser(t *testing.T) {
+	c, store := newDeletersCluster(t)
+	lease := sessionOf(1000)
+	c.sessionOpAs("eve", lease, wire.SessionGrantLease)
+	c.proposeAs("eve", putWithLease("e/lock", lease))
+	c.runFor(0)
+	c.proposeAtAs(2, "eve", wire.Op{Kind: wire.OpDeleteRange, Key: []byte("e/x"), End: []byte("e0")})
+	for range 200 {
+		c.keepAliveOfEve(2, lease)
+		c.runFor(100 * time.Millisecond)
+	}
+	store.stuck = false
+	c.runFor(time.Second)
+	require.True(t, c.exists(2, "e/lock"))
+}
+
+// Rule X16: the backlog of eve does not make a brief scan of bob a long one.
+func TestBriefScanDoesNotStopItsUser(t *testing.T) {
+	c, store := newStuckCluster(t)
+	store.stuck = true
+	c.proposeAs("eve", scanOfEve)
+	c.proposeAs("bob", scanOfBob)
+	c.runBusyFor(50 * time.Millisecond)
+	store.prefix = "e/"
+	c.runBusyFor(500 * time.Millisecond)
+	c.turnUntilAnswered(t, c.proposeAs("bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")}))
 }
 
 // Rule L17: a renewal waits for a scan at its leader for a minute, and nobody else does meanwhile.
