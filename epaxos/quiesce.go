@@ -45,8 +45,8 @@ func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing
 // from now on. The other voters do the same, so their replies no longer count.
 func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesced = r.now, 0 }
 
-// quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy. f belongs
-// to a new one.
+// quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
+// f is the footprint of a new one.
 func (r *Replica) quiesceIfHeavy(f Footprint) {
 	a, q := &r.admission, &r.quiescence
 	if (r.now < q.heavyUntil || a.longScans.arePossible()) && !a.awaitsQuiescence {
