@@ -192,6 +192,7 @@ func TestRenewalWaitsForTheLongScansOfItsLeader(t *testing.T) {
 	c.runFor(time.Second)
 	c.reconfigure(2, func(*wire.Members) {})
 	c.runFor(50 * time.Second)
+	require.EqualValues(t, 1, c.epochs()[0], "violation of progress: the renewal has followed the scan")
 	other := c.proposeAtAs(2, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/"), Value: make([]byte, 600<<10)})
 	c.runFor(500 * time.Millisecond)
 	require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")

@@ -8,12 +8,25 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // newStuckCluster returns one replica with the users "eve" and "bob", and its store, whose scans are not stuck yet.
 func newStuckCluster(t *testing.T) (*testCluster, *stuckScanStore) {
+	return newStuckClusterWith(t, nil)
+}
+
+// exemptAll is a throttle that may pause nobody. With it, rule X16 holds back nothing.
+type exemptAll struct{}
+
+func (exemptAll) Charge(string, time.Duration) {}
+func (exemptAll) Paused(string) bool           { return false }
+func (exemptAll) MayPause(string) bool         { return false }
+
+func newStuckClusterWith(t *testing.T, throttle share.Throttle) (*testCluster, *stuckScanStore) {
 	c := newTestCluster(t, 1)
+	c.configs[0].Throttle = throttle
 	store := &stuckScanStore{Store: c.stores[0]}
 	c.configs[0].Store = store
 	c.start(0)
@@ -60,7 +73,7 @@ func TestExpiryDoesNotWaitForTheScanOfAnotherUser(t *testing.T) {
 // Rule U15: the end of eve's leases must not fill the window for wide commands that bob's lease needs.
 func TestLeaseDoesNotWaitForTheScanOfAnotherUser(t *testing.T) {
 	const leasesOfEve, wideKeys = 4, 256
-	c, store := newStuckCluster(t)
+	c, store := newStuckClusterWith(t, exemptAll{})
 	grant := func(user string, ttl time.Duration) {
 		lease, op := sessionOf(c.lastProposal+1), wire.SessionOp{Kind: wire.SessionGrantLease, TTLMillis: uint64(ttl.Milliseconds())}
 		c.propose(0, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op), User: user}, nil)
