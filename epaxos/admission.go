@@ -176,7 +176,7 @@ type admission struct {
 	// copies of forwarded requests, and operations on sessions on behalf of a user.
 	withoutClient map[string]accountUsage
 
-	longScans       LongScans
+	longScans       LongScanUsers
 	nextPassAt      time.Duration       // when admitPastLongScans is due
 	passesLongScans func(*Command) bool // nil outside of admitPastLongScans
 }

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// LongScans names the users whose short commands take long to execute, because they scan many deleted keys.
-type LongScans struct {
+// LongScanUsers names the users whose short commands execute slowly, because they scan many deleted keys.
+type LongScanUsers struct {
 	Running  []string // this replica is busy with their scans, so their further commands wait (rule X16)
 	Possible []string // their next scan may be long, so it must not precede a global command (rule L17)
 }
 
 // SetLongScans replaces the users with long scans. The caller must not change the slices afterwards.
-func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
+func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	r.advanceClock(now)
 	a := &r.admission
 	wereRunning := a.longScans.areRunning()
@@ -26,8 +26,8 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScans) {
 	}
 }
 
-func (s *LongScans) areRunning() bool  { return len(s.Running) > 0 }
-func (s *LongScans) arePossible() bool { return len(s.Possible) > 0 || s.areRunning() }
+func (s *LongScanUsers) areRunning() bool  { return len(s.Running) > 0 }
+func (s *LongScanUsers) arePossible() bool { return len(s.Possible) > 0 || s.areRunning() }
 
 // admitPastLongScans proposes what must not wait for the end of the running scans: keep-alives, or a lease would end,
 // and one short expiry, because others may need its keys. Their instances are adjacent, so they only leave one gap.

@@ -13,35 +13,35 @@ const (
 	deletesFactor = 4
 	// deletesHalfLife is the time after which deletes count half. We do not know when Badger has compacted them.
 	deletesHalfLife = time.Hour
-	// scanSeriesGapMax is how long a series lasts after its last command, if the replica still has a backlog.
-	scanSeriesGapMax = time.Second
+	// scanIdleMax is how long interruptedScans are kept after their last command, while the replica has a backlog.
+	scanIdleMax = time.Second
 )
 
-// longScanTracker finds the restricted users whose scans must not precede a global command (rule L17). No footprint
-// shows that a scan is long, but it only is if its range has many deleted keys.
-type longScanTracker struct {
+// deleteCounter counts the keys that each user has recently deleted. No footprint shows that a scan is long, so
+// these counts predict whose scans must not precede a global command (rule L17).
+type deleteCounter struct {
 	deletes  map[string]uint64 // by user
 	halvesAt time.Duration     // when deletes is halved next
 	deleters []string          // the users with many deletes
 }
 
-// scanSeries describes the interrupted commands of a user (rule X14) that follow each other closely.
-type scanSeries struct {
+// interruptedScans describes the interrupted commands of a user (rule X14) that follow each other closely.
+type interruptedScans struct {
 	user      string
 	open      []epaxos.InstanceID // those that are not executed yet
 	changedAt time.Duration       // when open last changed
 	earlier   time.Duration       // the duration until then
 }
 
-// duration returns for how long the series has had an interrupted command.
-func (s *scanSeries) duration(now time.Duration) time.Duration {
+// duration returns for how long the user has had an interrupted command.
+func (s *interruptedScans) duration(now time.Duration) time.Duration {
 	if len(s.open) == 0 {
 		return s.earlier
 	}
 	return s.earlier + now - s.changedAt
 }
 
-func (s *scanSeries) setOpen(now time.Duration, open []epaxos.InstanceID) {
+func (s *interruptedScans) setOpen(now time.Duration, open []epaxos.InstanceID) {
 	s.earlier, s.changedAt, s.open = s.duration(now), now, open
 }
 
@@ -51,12 +51,12 @@ func (n *Node) mayHoldBack(user string) bool {
 }
 
 func (n *Node) hasManyDeletes(user string) bool {
-	return n.longScans.deletes[user]/deletesFactor >= uint64(n.config.TombstonesMax)
+	return n.deleteCounter.deletes[user]/deletesFactor >= uint64(n.config.TombstonesMax)
 }
 
 // noteDeletes counts the keys that a command of a user has deleted.
 func (n *Node) noteDeletes(user string, count uint64) {
-	t := &n.longScans
+	t := &n.deleteCounter
 	if t.deletes == nil {
 		t.deletes = map[string]uint64{}
 	}
@@ -68,8 +68,8 @@ func (n *Node) noteDeletes(user string, count uint64) {
 // noteAttempt records whether an attempt to execute a command was interrupted.
 func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted bool) {
 	if !interrupted {
-		for i := range n.scanSeries {
-			s := &n.scanSeries[i]
+		for i := range n.interruptedScans {
+			s := &n.interruptedScans[i]
 			if at := slices.Index(s.open, id); at >= 0 {
 				s.setOpen(n.now, slices.Delete(s.open, at, at+1))
 			}
@@ -77,17 +77,17 @@ func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted 
 		return
 	}
 	user := c.Requests[0].Originator()
-	at := slices.IndexFunc(n.scanSeries, func(s scanSeries) bool { return s.user == user })
+	at := slices.IndexFunc(n.interruptedScans, func(s interruptedScans) bool { return s.user == user })
 	if at < 0 {
-		at, n.scanSeries = len(n.scanSeries), append(n.scanSeries, scanSeries{user: user})
+		at, n.interruptedScans = len(n.interruptedScans), append(n.interruptedScans, interruptedScans{user: user})
 	}
-	if s := &n.scanSeries[at]; !slices.Contains(s.open, id) {
+	if s := &n.interruptedScans[at]; !slices.Contains(s.open, id) {
 		s.setOpen(n.now, append(s.open, id))
 	}
 }
 
 func (n *Node) halveDeletesIfDue() {
-	t := &n.longScans
+	t := &n.deleteCounter
 	if n.now >= t.halvesAt {
 		t.halvesAt = n.now + deletesHalfLife
 		//lint:ordered each entry is handled independently
@@ -103,11 +103,11 @@ func (n *Node) halveDeletesIfDue() {
 // reportLongScans tells the core who has long scans, and who may begin one.
 func (n *Node) reportLongScans() {
 	n.halveDeletesIfDue()
-	n.scanSeries = slices.DeleteFunc(n.scanSeries, func(s scanSeries) bool {
-		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.changedAt > scanSeriesGapMax)
+	n.interruptedScans = slices.DeleteFunc(n.interruptedScans, func(s interruptedScans) bool {
+		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax)
 	})
-	var scans epaxos.LongScans
-	for _, s := range n.scanSeries {
+	var scans epaxos.LongScanUsers
+	for _, s := range n.interruptedScans {
 		switch {
 		case !n.mayHoldBack(s.user):
 		case s.duration(n.now) < saturatedAfter:
@@ -118,7 +118,7 @@ func (n *Node) reportLongScans() {
 			}
 		}
 	}
-	for _, user := range n.longScans.deleters {
+	for _, user := range n.deleteCounter.deleters {
 		if n.mayHoldBack(user) {
 			scans.Possible = append(scans.Possible, user)
 		}

@@ -76,7 +76,7 @@ type Node struct {
 	watches            *watch.Watches
 	compactor          compactor
 	tombstoneCollector tombstoneCollector
-	longScans          longScanTracker
+	deleteCounter      deleteCounter
 	comparer           stateComparer
 	bases              baseTracker
 	stateSender        stateSender

@@ -43,7 +43,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, throttle share.Thro
 	}
 	silent, inFlight := t.scan(now, rank)
 	var budget share.Budget
-	obeysPauses := len(silent) > 0 && t.pauses.Applies(now, throttle)
+	obeysPauses := len(silent) > 0 && t.exemption.PausesApply(now, throttle)
 	for _, id := range silent {
 		timer := t.open[id]
 		if obeysPauses && throttle.Paused(timer.user) { // only its small sessions end now (rule U15)

@@ -69,9 +69,9 @@ type Tracker struct {
 	open        map[epaxos.SessionID]*sessionTimer
 	sessionPool *share.Pool // counts the open sessions that are not leases
 	leasePool   *share.Pool
-	scannedAt   time.Duration      // when we last looked for silent sessions; 0 after a start
-	expiryNear  bool               // whether the last scan found a session that is about to end
-	pauses      share.PauseLimiter // for expiries
+	scannedAt   time.Duration        // when we last looked for silent sessions; 0 after a start
+	expiryNear  bool                 // whether the last scan found a session that is about to end
+	exemption   share.PauseExemption // for expiries
 	cleanUps    cleanUps
 }
 

@@ -20,7 +20,7 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 		return
 	}
 	users := ts.unbatched.users()
-	if ts.pauses.Applies(now, throttle) { // rule U15
+	if ts.exemption.PausesApply(now, throttle) { // rule U15
 		users = slices.DeleteFunc(users, throttle.Paused)
 	}
 	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")

@@ -53,7 +53,7 @@ type Timers struct {
 	upToDateAt time.Duration // we have executed all writes that were committed before this time; 0 if unknown
 
 	batches         []*expiryBatch
-	pauses          share.PauseLimiter
+	exemption       share.PauseExemption
 	lastBacklogUser string        // who had the last turn in batchBacklog
 	peerExpiredAt   time.Duration // when another replica last took care of our most overdue timer
 	progress        uint64        // see Progress
