@@ -8,23 +8,37 @@ import (
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
 type gap struct {
 	from, to string
-	weight   int // the logarithm of the entries that it saves a scan, see gapWeight
+	gapWeights
+}
+
+// gapWeights estimates how much a gap is worth.
+type gapWeights struct {
+	// weight is the logarithm of the entries that the gap saves a scan, see newGap. We do not know how they are divided
+	// between the parts of a split gap, so both keep its weight until there are too many parts.
+	weight int
+	// settledWeight replaces weight then. It assumes that each split has divided the entries evenly.
+	settledWeight int
+}
+
+func (w *gapWeights) raiseTo(other gapWeights) {
+	w.weight, w.settledWeight = max(w.weight, other.weight), max(w.settledWeight, other.settledWeight)
 }
 
 const (
 	// gapsBytesMax limits the memory for a gapSet. Each gap takes gapBytes and its bounds.
 	gapsBytesMax = 2 << 20
-	gapBytes     = 96
+	gapBytes     = 112
 	// ownGapsBytesMax is the limit for Store.ownGaps. It has room for all that one request to kv.Machine can find.
 	ownGapsBytesMax = 16 << 20
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )
 
-// gapWeight returns the weight of a gap in which a scan of a group has skipped some entries. Later gaps weigh more,
+// newGap returns a gap in which a scan of a group has skipped some entries. Later gaps weigh more,
 // which has the same effect as reducing the weights of all earlier ones.
-func gapWeight(skipped int, group uint64) int {
-	return bits.Len(uint(skipped)) + int(group/agingGroups)
+func newGap(from, to string, skipped int, group uint64) gap {
+	weight := bits.Len(uint(skipped)) + int(group/agingGroups)
+	return gap{from, to, gapWeights{weight, weight}}
 }
 
 func (g gap) bytes() int { return gapBytes + len(g.from) + len(g.to) }
@@ -42,11 +56,12 @@ func (g gap) reaches(key string) bool { return g.to == "" || g.to >= key }
 // displace long ones.
 type gapSet struct {
 	gap
-	left, right   *gapSet // the gaps before and after this one; their priorities are not higher
-	priority      uint64
-	totalBytes    int // of all gaps in the set
-	lowestRank    int // of all gaps in the set
-	highestWeight int // of all gaps in the set
+	left, right    *gapSet // the gaps before and after this one; their priorities are not higher
+	priority       uint64
+	totalBytes     int        // of all gaps in the set
+	lowestRank     int        // of all gaps in the set
+	highestWeights gapWeights // of all gaps in the set
+	unsettledBytes int        // of the gaps whose two weights differ
 }
 
 // gapSeed is secret, so that users cannot choose keys that unbalance a gapSet.
@@ -64,11 +79,15 @@ func singleGap(g gap) *gapSet {
 // withChildren returns a copy of the root with other children.
 func (s *gapSet) withChildren(left, right *gapSet) *gapSet {
 	root := &gapSet{gap: s.gap, left: left, right: right, priority: s.priority}
-	root.totalBytes, root.lowestRank, root.highestWeight = s.bytes(), s.rank(), s.weight
+	root.totalBytes, root.lowestRank, root.highestWeights = s.bytes(), s.rank(), s.gapWeights
+	if s.weight != s.settledWeight {
+		root.unsettledBytes = s.bytes()
+	}
 	for _, child := range [...]*gapSet{left, right} {
 		if child != nil {
 			root.totalBytes, root.lowestRank = root.totalBytes+child.totalBytes, min(root.lowestRank, child.lowestRank)
-			root.highestWeight = max(root.highestWeight, child.highestWeight)
+			root.highestWeights.raiseTo(child.highestWeights)
+			root.unsettledBytes += child.unsettledBytes
 		}
 	}
 	return root
@@ -143,18 +162,20 @@ func (s *gapSet) add(g gap) *gapSet {
 		return s
 	}
 	if first := floor(s, g.from); first != nil && first.reaches(g.from) {
-		g.from, g.weight = first.from, max(g.weight, first.weight)
+		g.from = first.from
+		g.raiseTo(first.gapWeights)
 	}
 	var rest *gapSet
 	covered := s.after(g.from)
 	if g.to != "" {
 		covered, rest = covered.before(g.to), s.after(g.to)
 		if last := floor(s, g.to); last != nil && last.reaches(g.to) {
-			g.to, g.weight = last.to, max(g.weight, last.weight)
+			g.to = last.to
+			g.raiseTo(last.gapWeights)
 		}
 	}
 	if covered != nil {
-		g.weight = max(g.weight, covered.highestWeight)
+		g.raiseTo(covered.highestWeights)
 	}
 	return s.before(g.from).concat(singleGap(g)).concat(rest)
 }
@@ -167,25 +188,42 @@ func (s *gapSet) addAll(gaps []gap, bytesMax int) *gapSet {
 	return s
 }
 
-// splitAt returns the set without a key. Each part of its gap gets half of the saving.
+// splitAt returns the set without a key.
 func (s *gapSet) splitAt(key string) *gapSet {
 	g := floor(s, key)
 	if g == nil || g.to != "" && g.to <= key {
 		return s
 	}
-	parts := singleGap(gap{key + "\x00", g.to, g.weight - 1})
+	weights := gapWeights{g.weight, g.settledWeight - 1}
+	parts := singleGap(gap{key + "\x00", g.to, weights})
 	if g.from < key {
-		parts = singleGap(gap{g.from, key, g.weight - 1}).concat(parts)
+		parts = singleGap(gap{g.from, key, weights}).concat(parts)
 	}
 	return s.before(g.from).concat(parts).concat(s.after(g.from)).trim(gapsBytesMax)
 }
 
 // trim drops the gaps of the lowest ranks until the set fits into bytesMax. Scans find them again if necessary.
+//
+// If weights were settled at each split, a few puts could drop the longest gap. If they never were, its parts could
+// displace all other gaps. As it is, each repetition of a long scan takes enough puts to fill half of the set.
 func (s *gapSet) trim(bytesMax int) *gapSet {
 	for s != nil && s.totalBytes > bytesMax {
+		if s.unsettledBytes > bytesMax/2 {
+			s = s.settle()
+		}
 		s = s.dropLowest()
 	}
 	return s
+}
+
+// settle returns the set with each weight reduced to its settledWeight.
+func (s *gapSet) settle() *gapSet {
+	if s == nil || s.unsettledBytes == 0 {
+		return s
+	}
+	root := *s
+	root.weight = root.settledWeight
+	return root.withChildren(s.left.settle(), s.right.settle())
 }
 
 func (s *gapSet) dropLowest() *gapSet {

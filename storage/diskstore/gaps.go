@@ -264,6 +264,6 @@ func (s *scanner) countEntries(n int) {
 func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
 	if s.skippedCount >= gapSkippedMin && (ended || len(key) > 0) {
-		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key), gapWeight(s.skippedCount, s.group)})
+		s.foundGaps = append(s.foundGaps, newGap(string(s.gapFrom), string(key), s.skippedCount, s.group))
 	}
 }

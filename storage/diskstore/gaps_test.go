@@ -71,6 +71,8 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	}
 }
 
+func weightedGap(from, to string, weight int) gap { return gap{from, to, gapWeights{weight, weight}} }
+
 func (s *gapSet) list() []gap {
 	if s == nil {
 		return nil
@@ -110,11 +112,12 @@ func TestFullGapCacheIsNotCopied(t *testing.T) {
 	var s *gapSet
 	for i := range 30_000 {
 		key := fmt.Sprintf("%05d", i)
-		s = s.addAll([]gap{{key, key + "z", 10}}, gapsBytesMax)
+		s = s.addAll([]gap{weightedGap(key, key+"z", 10)}, gapsBytesMax)
 	}
 	require.InDelta(t, gapsBytesMax, s.totalBytes, 2*gapBytes)
 	for _, weight := range []int{1, 20} { // the gap is dropped, or displaces another one
-		allocations := testing.AllocsPerRun(10, func() { s.addAll([]gap{{"12345~", "12345~~", weight}}, gapsBytesMax) })
+		found := []gap{weightedGap("12345~", "12345~~", weight)}
+		allocations := testing.AllocsPerRun(10, func() { s.addAll(found, gapsBytesMax) })
 		require.Less(t, allocations, 300., "violation of boundedness")
 	}
 }
@@ -263,7 +266,7 @@ func TestGapsAreLimitedInBytes(t *testing.T) {
 	long := func(i int) string { return fmt.Sprintf("%04d%04092d", i, 0) }
 	var batch storage.Batch
 	for i := range 1000 {
-		g.addFound(0, []gap{{long(2 * i), long(2*i + 1), 1}}, 1)
+		g.addFound(0, []gap{weightedGap(long(2*i), long(2*i+1), 1)}, 1)
 		require.LessOrEqual(t, len(g.known.list())*2*4096, gapsBytesMax)
 		batch.Writes = append(batch.Writes, storage.Write{Key: []byte(long(i))})
 	}
@@ -279,7 +282,7 @@ func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 	s.ownGaps = nil
 	for i := range 1000 {
 		key := fmt.Sprintf("z%04d%04000d", i, 0)
-		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", gapWeight(64, 0)}}, 64)
+		s.gaps.addFound(s.LastGroup(), []gap{newGap(key, key+"z", 64, 0)}, 64)
 	}
 	before := s.ScannedEntries()
 	scanAll(t, s)
@@ -288,7 +291,7 @@ func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 
 func TestGapsOfAQueueSurviveSplitsAndAge(t *testing.T) {
 	var g gapCache
-	g.addFound(0, []gap{{"a", "z", 1}}, 1)
+	g.addFound(0, []gap{weightedGap("a", "z", 1)}, 1)
 	g.applyBatch(1, &storage.Batch{Writes: []storage.Write{{Key: []byte("m")}}})
 	g.applyBatch(agingGroups, &storage.Batch{})
 	require.Len(t, g.atGroup(agingGroups).list(), 2)
@@ -296,8 +299,9 @@ func TestGapsOfAQueueSurviveSplitsAndAge(t *testing.T) {
 
 // Otherwise, a request could make a long gap light by scanning a little beyond both ends, and then read it again.
 func TestJoinedGapKeepsTheHighestWeight(t *testing.T) {
-	for _, wider := range []gap{{"a", "z", 1}, {"a", "", 1}, {"a", "m", 1}, {"n", "z", 1}} {
-		require.Equal(t, 20, singleGap(gap{"m", "n", 20}).add(wider).weight, wider)
+	for _, bounds := range [][2]string{{"a", "z"}, {"a", ""}, {"a", "m"}, {"n", "z"}} {
+		wider := weightedGap(bounds[0], bounds[1], 1)
+		require.Equal(t, gapWeights{20, 20}, singleGap(weightedGap("m", "n", 20)).add(wider).gapWeights, wider)
 	}
 }
 
@@ -330,7 +334,7 @@ func TestGapThatTheCacheDropsIsReadOnce(t *testing.T) {
 	s := storeWithGaps(t, 1, 5000)
 	for i := range gapsBytesMax / gapBytes {
 		key := fmt.Sprintf("z%05d", i)
-		s.gaps.addFound(s.LastGroup(), []gap{{key, key + "z", 50}}, 1)
+		s.gaps.addFound(s.LastGroup(), []gap{weightedGap(key, key+"z", 50)}, 1)
 	}
 	for range 100 {
 		require.NoError(t, s.Scan(fmt.Appendf(nil, "%0100d", 0), []byte("y"), func(_, _ []byte) error { return nil }))
@@ -343,7 +347,7 @@ func TestOldGapsMakeRoom(t *testing.T) {
 	fill := func(prefix string, saving int) {
 		for i := range 400 {
 			key := fmt.Sprintf("%s%04d%04000d", prefix, i, 0)
-			g.addFound(g.newestGroup, []gap{{key, key + "z", gapWeight(saving, g.newestGroup)}}, saving)
+			g.addFound(g.newestGroup, []gap{newGap(key, key+"z", saving, g.newestGroup)}, saving)
 		}
 	}
 	fill("a", 1000)
@@ -424,4 +428,36 @@ func TestScanInPartsVisitsEachKeyOnce(t *testing.T) {
 		require.Len(t, want, 10)
 		require.Equal(t, want, got, "violation of integrity")
 	}
+}
+
+// fullGapSet returns a set that is full of short runs between long keys, and also has a long run from "a" to "b".
+func fullGapSet() *gapSet {
+	s := singleGap(newGap("a", "b", 1_000_000, 0))
+	for i := range 300 {
+		key := fmt.Sprintf("z%04d%04000d", i, 0)
+		s = s.addAll([]gap{newGap(key, key+"z", 64, 0)}, gapsBytesMax)
+	}
+	return s
+}
+
+func isInGap(s *gapSet, key string) bool {
+	next, _ := s.skip([]byte(key))
+	return string(next) != key
+}
+
+// Otherwise, one burst of small commands could repeat a long scan dozens of times.
+func TestFewPutsDoNotDropALongGap(t *testing.T) {
+	s := fullGapSet()
+	for i := range 100 {
+		s = s.splitAt(fmt.Sprintf("a%04d%04000d", i, 0))
+	}
+	require.True(t, isInGap(s, "ak"), "violation of boundedness: the long run must be read again")
+}
+
+func TestPartsOfALongGapLeaveRoomForOthers(t *testing.T) {
+	s := fullGapSet().add(newGap("m", "n", 100, 0))
+	for i := range 2 * gapsBytesMax / gapBytes {
+		s = s.splitAt(fmt.Sprintf("a%06d", i))
+	}
+	require.True(t, isInGap(s, "mk"), "violation of boundedness: empty parts have displaced a run")
 }

@@ -3,6 +3,7 @@ package process
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These attacks commit about 20 seconds of scans at once, and then try to make others wait for them (rule X16). They
+// These attacks send about 20 seconds of scans at once, and then try to make others wait for them (rule X16). They
 // need -isolation=40s.
 
 func longestKey(prefix string) string { return prefix + strings.Repeat("x", wire.KeyMax-len(prefix)) }
@@ -99,13 +100,13 @@ func expireSteadily(c *rawConn) {
 // scanAndEvict scans a run, and then splits its gap until the cache drops it.
 func scanAndEvict(n int) []wire.ClientRequest {
 	from := fmt.Sprintf("a/d%d/c%06d", n%2, n)
-	return []wire.ClientRequest{countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2)), command(txn(26, func(i int) wire.Op {
-		key := fmt.Sprintf("%s/%02d", from, i)
-		if i >= 24 {
-			key = longestKey(key)
-		}
-		return put(key, 0)
-	}))}
+	requests := []wire.ClientRequest{countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2))}
+	for part := range 2 {
+		requests = append(requests, command(txn(70, func(i int) wire.Op {
+			return put(longestKey(fmt.Sprintf("%s/%d%02d", from, part, i)), 0)
+		})))
+	}
+	return requests
 }
 
 // coldChain sends one burst of 16 scans to each replica.
@@ -121,7 +122,9 @@ var coldChain = flood{conns: 1, firstOnly: true, run: func(a *attacker, _ string
 		}
 		time.Sleep(80 * time.Millisecond)
 		go func() {
+			began := time.Now()
 			mustDo(c, batch...)
+			fmt.Fprintln(os.Stderr, "a chain of scans took", time.Since(began).Round(time.Millisecond))
 			a.applied.Add(int64(len(batch)))
 		}()
 	}
