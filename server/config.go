@@ -204,7 +204,7 @@ func newSecretHash() func([]byte) uint64 {
 // Config.MemoryBytes, so shares shrink if too many are filled at once (checkMemory, and docs/performance.md).
 type memoryLimits struct {
 	journalBytes, timerBytes int
-	// clientBytes applies once each to short frames, unread responses and the states of long reads.
+	// clientBytes applies once each to QUIC frames, unread responses and the states of long reads.
 	clientBytes                  int
 	requestBytes                 int // open requests
 	commandBytes                 int // recent commands, see commandLifetime

@@ -34,18 +34,18 @@ func (h *Host) acceptLoop() {
 		case identity.CallProtocol:
 			h.wg.Go(func() { h.calls.serve(h.ctx, conn) })
 		default:
-			limitShortFrames(conn)
+			limitFrames(conn)
 			h.enqueueClient(conn)
 		}
 	}
 }
 
-func limitShortFrames(conn *quic.Conn) {
+func limitFrames(conn *quic.Conn) {
 	framemeter.Of(conn).SetLimit(func(bytes int) bool {
-		if bytes > shortFrameBytesMax {
-			go closeConn(conn, CloseBusy, "too many short stream frames")
+		if bytes > quicFrameBytesMax {
+			go closeConn(conn, CloseBusy, "too many QUIC frames")
 		}
-		return bytes <= shortFrameBytesMax
+		return bytes <= quicFrameBytesMax
 	})
 }
 

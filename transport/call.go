@@ -74,7 +74,7 @@ func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
 	call := &IncomingCall{
 		Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr(), frames: framemeter.Of(conn),
 	}
-	limitShortFrames(conn)
+	limitFrames(conn)
 	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
 	if s.handle == nil || !s.acquire(call.Caller) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")

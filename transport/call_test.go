@@ -98,7 +98,7 @@ func TestShortFramesOfACallAreLimited(t *testing.T) {
 	defer close(ended)
 	call := openTestPortForReaders(t, func(*IncomingCall) []byte { <-ended; return nil })
 	_, err := call("greedy", trickle{})
-	require.ErrorContains(t, err, "too many short stream frames")
+	require.ErrorContains(t, err, "too many QUIC frames")
 }
 
 // The listener waits for its handshakes, so Close must end those that wait for their turn.

@@ -1,8 +1,9 @@
-// Package framemeter measures the memory for received QUIC stream frames that the application has not read yet.
+// Package framemeter measures the memory for the QUIC frames that a client makes quic-go keep, and detects floods of
+// frames without data. quic-go has no limits for these that are low enough, and only shows the frames to a tracer.
 //
-// Flow control only limits their bytes, but quic-go keeps each frame separately. A frame of 128 bytes holds a whole
-// packet buffer, and one of a single byte about 150 bytes, so a receive window of 64 KiB can take 10 MiB. quic-go has
-// no limit for this, and only shows the frames to a tracer.
+// Flow control only limits the bytes of received frames, but quic-go keeps each separately until the application reads
+// it. A frame of 128 bytes holds a whole packet buffer, and one of a single byte about 150 bytes, so a receive window
+// of 64 KiB can take 10 MiB. Sent frames stay until the client acknowledges them, and can take 30 MiB.
 package framemeter
 
 import (
@@ -29,6 +30,8 @@ const (
 	entryBytes = 96
 	// stepBytes is the resolution of a Meter, which rounds down.
 	stepBytes = 48 << 10
+	// fewPackets is the number of packets in flight below which a writer never needs to wait.
+	fewPackets = stepBytes / (bufferedFrameBytes + sentPacketBytes)
 	// runFrames is the number of frames that share an entry of Meter.runs.
 	runFrames = 8
 	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
@@ -38,15 +41,19 @@ const (
 	refusedPacketDelay = time.Millisecond
 )
 
-// A Limit reports whether a connection may hold this many bytes in short frames. If not, it must begin to close the
+// Flooded is passed to a Limit for a connection that has sent too many frames without data. It is above any limit.
+const Flooded = math.MaxInt / 2
+
+// A Limit reports whether a connection may hold this many bytes in frames. If not, it must begin to close the
 // connection, and is not called again. It must neither block nor use the Meter.
 type Limit func(bytes int) bool
 
-// Meter counts the short frames of a connection that can only ever have one stream. It is safe for concurrent use. The
+// Meter counts the frames of a connection that can only ever have one stream. It is safe for concurrent use. The
 // methods of a nil Meter have no effect.
 type Meter struct {
 	handshakeEndsAt time.Time
 	cancelled       <-chan struct{}
+	acked           chan struct{} // holds a token after the packets in flight have become fewer
 
 	mu            sync.Mutex
 	limit         Limit // nil until SetLimit
@@ -59,6 +66,8 @@ type Meter struct {
 	count, bytes  int   // their number and memory
 	peakCount     int
 	cryptoCount   int // all CRYPTO frames so far
+	overhead      overhead
+	sent          sentFrames
 }
 
 // run contains frames that end at or before an offset.
@@ -73,7 +82,7 @@ func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
-		return &Meter{handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done()}
+		return &Meter{handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done(), acked: make(chan struct{}, 1)}
 	}
 }
 
@@ -102,6 +111,26 @@ func (m *Meter) Stop() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stopped, m.runs = true, nil
+}
+
+// AwaitAck waits for an acknowledgement, and reports whether there may have been one. It returns false at once if only
+// a few packets are in flight, and when done is closed. Only one goroutine may call it.
+func (m *Meter) AwaitAck(done <-chan struct{}) bool {
+	if m == nil {
+		return false
+	}
+	m.mu.Lock()
+	few := m.sent.packetsInFlight < fewPackets
+	m.mu.Unlock()
+	if few {
+		return false
+	}
+	select {
+	case <-m.acked:
+		return true
+	case <-done:
+		return false
+	}
 }
 
 // Reader returns a reader for the stream of the connection. Frames count until they are read through it.
@@ -139,29 +168,36 @@ func (m *Meter) noteRead(bytes int) {
 	m.checkLimit()
 }
 
-// noteFrames counts the frames of a packet, and reports whether they are within the limit.
+// noteFrames counts the frames of a received packet, and reports whether they are within the limit. mu must be held.
 func (m *Meter) noteFrames(frames []qlog.Frame) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.stopped {
-		return true
-	}
-	before := m.count + m.cryptoCount
+	before, cost := m.count+m.cryptoCount, -packetCredit
 	for _, frame := range frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
-			m.addStreamFrame(f)
+			if f.Offset+f.Length <= m.readOffset {
+				cost += repeatedFrameCost
+			} else {
+				m.addStreamFrame(f)
+			}
 		case *qlog.CryptoFrame:
 			m.cryptoCount++
+		case *qlog.AckFrame:
+			m.sent.noteAcked(f.LargestAcked())
+			cost += controlFrameCost
+		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
+			cost += pathChangeCost
+		default:
+			cost += controlFrameCost
 		}
 	}
-	return m.count+m.cryptoCount == before || m.checkLimit()
+	m.overhead.add(cost)
+	return m.checkLimit() || m.count+m.cryptoCount == before && !m.overhead.overflowed()
 }
 
 func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	end := f.Offset + f.Length
 	isLong := end-max(f.Offset, m.highestOffset) >= longFrameMin
-	if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
+	if m.highestOffset = max(m.highestOffset, end); isLong {
 		return
 	}
 	bytes := tinyFrameBytes
@@ -178,9 +214,9 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
-	bytes := max(m.bytes, m.peakCount*entryBytes) / stepBytes * stepBytes
-	if m.cryptoCount > cryptoFramesMax {
-		bytes = math.MaxInt / 2 // above any limit
+	bytes := (max(m.bytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
+	if m.cryptoCount > cryptoFramesMax || m.overhead.overflowed() {
+		bytes = Flooded
 	}
 	if bytes != m.allowed && m.limit != nil && !m.refused && !m.stopped {
 		if m.refused = !m.limit(bytes); !m.refused {
@@ -190,11 +226,38 @@ func (m *Meter) checkLimit() bool {
 	return bytes <= m.allowed
 }
 
+// noteEvent reports false for a received packet that exceeds the limit.
+func (m *Meter) noteEvent(event qlogwriter.Event) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stopped {
+		return true
+	}
+	switch e := event.(type) {
+	case qlog.PacketReceived:
+		return m.noteFrames(e.Frames)
+	case qlog.PacketSent:
+		m.sent.noteSent(&e)
+	case qlog.TupleAssigned:
+		m.overhead.add(pathChangeCost)
+	case qlog.MetricsUpdated:
+		fewer := e.PacketsInFlight < m.sent.packetsInFlight
+		m.sent.noteInFlight(e.PacketsInFlight)
+		if m.checkLimit(); fewer {
+			select {
+			case m.acked <- struct{}{}:
+			default:
+			}
+		}
+	}
+	return true
+}
+
 // RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
-	switch packet, ok := e.(qlog.PacketReceived); {
-	case !ok || m.noteFrames(packet.Frames):
-	case packet.Header.PacketType == qlog.PacketType1RTT:
+	switch {
+	case m.noteEvent(e):
+	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
 		time.Sleep(refusedPacketDelay)
 	default:
 		select {

@@ -89,3 +89,83 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 		}
 	})
 }
+
+// limitedMeter returns a meter, and the amount that it has last reported.
+func limitedMeter() (m *Meter, held *int) {
+	m, held = &Meter{}, new(int)
+	m.SetLimit(func(bytes int) bool { *held = bytes; return bytes != Flooded })
+	return m, held
+}
+
+func receiveCopies(m *Meter, count int, frame any) {
+	m.RecordEvent(qlog.PacketReceived{
+		Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT}, Frames: slices.Repeat([]qlog.Frame{{Frame: frame}}, count),
+	})
+}
+
+// send passes one sent packet with frames of one byte to a meter.
+func send(m *Meter, offset, count int64) {
+	packet := qlog.PacketSent{Header: qlog.PacketHeader{PacketNumber: m.sent.highestSent + 1}}
+	for i := range count {
+		packet.Frames = append(packet.Frames, qlog.Frame{Frame: &qlog.StreamFrame{Offset: offset + i, Length: 1}})
+	}
+	if m.RecordEvent(packet); count > 0 {
+		m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: m.sent.packetsInFlight + 1})
+	}
+}
+
+// ackNewest acknowledges the last sent packet. All earlier ones are acknowledged or lost.
+func ackNewest(m *Meter) {
+	m.RecordEvent(qlog.MetricsUpdated{})
+	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Largest: m.sent.highestSent}}})
+}
+
+func TestSentFramesCountUntilTheyAreAcknowledged(t *testing.T) {
+	const frames = 1000
+	m, held := limitedMeter()
+	requireAll := func(which string) {
+		require.InEpsilon(t, frames*bufferedFrameBytes, *held, 0.1, "violation of boundedness: %s do not count", which)
+	}
+	for i := range int64(frames) {
+		send(m, i, 1)
+	}
+	requireAll("frames in flight")
+	ackNewest(m)
+	send(m, 0, 100)
+	requireAll("lost frames")
+	for offset := int64(100); offset <= frames; offset += 100 { // the last packet has new data
+		send(m, offset, min(100, frames+1-offset))
+	}
+	requireAll("packed frames")
+	ackNewest(m)
+	require.Zero(t, *held)
+
+	for range frames * bufferedFrameBytes / sentPacketBytes {
+		send(m, 0, 0)
+		receiveCopies(m, 1, &qlog.PingFrame{})
+	}
+	requireAll("our acknowledgements")
+}
+
+func TestFramesWithoutDataAreLimited(t *testing.T) {
+	for name, event := range map[string]func(*Meter){
+		"pings":       func(m *Meter) { receiveCopies(m, 200, &qlog.PingFrame{}) },
+		"acks":        func(m *Meter) { receiveCopies(m, 200, &qlog.AckFrame{AckRanges: []qlog.AckRange{{}}}) },
+		"old data":    func(m *Meter) { receiveCopies(m, 400, &qlog.StreamFrame{}) },
+		"new IDs":     func(m *Meter) { receiveCopies(m, 1, &qlog.NewConnectionIDFrame{}) },
+		"retired IDs": func(m *Meter) { receiveCopies(m, 1, &qlog.RetireConnectionIDFrame{}) },
+		"addresses":   func(m *Meter) { m.RecordEvent(qlog.TupleAssigned{}); receiveCopies(m, 1, &qlog.PingFrame{}) },
+	} {
+		m, held := limitedMeter()
+		for i := range 20_000 {
+			if receiveCopies(m, 2, &qlog.MaxDataFrame{}); i%100 == 0 {
+				event(m)
+			}
+		}
+		require.Zero(t, *held, "occasional %s", name)
+		for range 100 {
+			event(m)
+		}
+		require.Equal(t, Flooded, *held, "violation of boundedness: a flood of %s", name)
+	}
+}

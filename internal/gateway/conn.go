@@ -23,7 +23,7 @@ import (
 const (
 	// lingerTimeout is how long a closing connection waits until the client has read all responses.
 	lingerTimeout = 500 * time.Millisecond
-	// writeBytesMax limits one write to the stream, unless a single response is larger.
+	// writeBytesMax limits the responses that are encoded together, unless a single one is larger.
 	writeBytesMax = 128 << 10
 	// reusedBufferMax is the capacity of the largest write buffer that is reused.
 	reusedBufferMax = 256 << 10
@@ -48,7 +48,7 @@ type conn struct {
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
 
-	evicted bool // whether it is being closed for its short frames; under shortFrameUsage.mu
+	evicted bool // whether it is being closed for its QUIC frames; under frameUsage.mu
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

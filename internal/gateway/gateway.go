@@ -105,12 +105,13 @@ type Config struct {
 	// clients with unread responses are rejected earlier. If all of it is exceeded, clients of the user with the most
 	// unread bytes are disconnected. The default is 128 MiB.
 	UnsentBytesMax int
-	// ShortFrameBytesMax limits the memory for the unread short frames of all clients, see package framemeter. If it is
-	// exceeded, clients of the user with the most are disconnected. The default is 128 MiB.
-	ShortFrameBytesMax int
-	HelloTimeout       time.Duration // time from the connection to the hello; default 5 s
-	WriteTimeout       time.Duration // a client that reads nothing for this long is disconnected; default 30 s
-	RequestTimeout     time.Duration // the longest timeout, also used for requests without a deadline; default 60 s
+	// QUICFrameBytesMax limits the memory for the unread short frames and the unacknowledged responses of all clients,
+	// see package framemeter. Above an eighth of it, responses wait. If all of it is exceeded, clients of the user with
+	// the most are disconnected. The default is 128 MiB.
+	QUICFrameBytesMax int
+	HelloTimeout      time.Duration // time from the connection to the hello; default 5 s
+	WriteTimeout      time.Duration // a client that reads nothing for this long is disconnected; default 30 s
+	RequestTimeout    time.Duration // the longest timeout, also used for requests without a deadline; default 60 s
 }
 
 func (c Config) withDefaults() Config {
@@ -118,7 +119,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.OpenRequestsMax, 1<<16)
 	setDefault(&c.OpenPerConnMax, 1<<13)
 	setDefault(&c.WindowBytesMax, 256<<20)
-	setDefault(&c.ShortFrameBytesMax, 128<<20)
+	setDefault(&c.QUICFrameBytesMax, 128<<20)
 	setDefault(&c.WatchesMax, 1<<14)
 	setDefault(&c.UnsentBytesMax, 128<<20)
 	// Keep the limit for one client within the limit for all, so that a client's requests are rejected before it has to be
@@ -154,11 +155,11 @@ func setDefault[T int | time.Duration](field *T, value T) {
 
 // Gateway serves the clients of one replica. It is safe for concurrent use.
 type Gateway struct {
-	config          Config
-	shares          *shares
-	shortFrameUsage shortFrameUsage
-	stop            chan struct{}
-	wg              sync.WaitGroup
+	config     Config
+	shares     *shares
+	frameUsage frameUsage
+	stop       chan struct{}
+	wg         sync.WaitGroup
 
 	draining         atomic.Bool
 	isolated         atomic.Bool
@@ -184,7 +185,7 @@ func New(config Config) *Gateway {
 		users: make(map[string]*user),
 	}
 	g.shares = newShares(&g.config)
-	g.shortFrameUsage.byConn, g.shortFrameUsage.byUser = map[*conn]int{}, map[*user]int{}
+	g.frameUsage.byConn, g.frameUsage.byUser = map[*conn]int{}, map[*user]int{}
 	g.wg.Add(1)
 	go g.timerLoop()
 	return g
@@ -201,10 +202,10 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	}
 	defer g.wg.Done()
 	frames := framemeter.Of(qc)
-	frames.SetLimit(c.limitShortFrames)
+	frames.SetLimit(c.limitFrames)
 	err := c.serve()
 	frames.Stop()
-	c.limitShortFrames(0)
+	c.limitFrames(0)
 	g.mu.Lock()
 	delete(g.conns, qc)
 	g.shares.release(c.user.name, connections, 1)

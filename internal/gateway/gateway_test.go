@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,13 +84,14 @@ func (p *manualProposer) answerAll(answer gateway.Answer) int {
 
 var okAnswer = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 
-// fixture is a gateway on a simulated network without delay. It must run inside a synctest bubble.
+// fixture is a gateway on a simulated network. It must run inside a synctest bubble.
 type fixture struct {
 	t               *testing.T
 	gateway         *gateway.Gateway
 	address         *net.UDPAddr
 	sockets         []net.PacketConn
 	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // see asUser
+	delay           atomic.Int64                                                // of the packets to the gateway, in nanoseconds
 	serveErrs       chan error                                                  // results of Serve
 }
 
@@ -97,7 +99,9 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
 	network := &simnet.Simnet{Router: &simnet.PerfectRouter{}}
 	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, 16)}
-	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})
+	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{
+		LatencyFunc: func(simnet.Packet) time.Duration { return time.Duration(r.delay.Load()) },
+	})
 	for i := range 5 {
 		r.sockets = append(r.sockets, network.NewEndpoint(
 			&net.UDPAddr{IP: net.IPv4(10, 0, 1, byte(i)), Port: 9000}, simnet.NodeBiDiLinkSettings{}))

@@ -112,7 +112,7 @@ func TestShortFramesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pings = 100 // about 1,000 frames, or 300 KiB
 		blocked := make(chan struct{})
-		r := newFixture(t, gateway.Config{ShortFrameBytesMax: 1 << 20, Status: func() []byte { <-blocked; return nil }})
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20, Status: func() []byte { <-blocked; return nil }})
 		sendBytewise := func(p *rawClient, count int) error {
 			for id := range uint64(count) {
 				for _, b := range clientproto.AppendFrame(nil, func(b []byte) []byte {
@@ -144,5 +144,28 @@ func TestShortFramesAreShared(t *testing.T) {
 		require.NoError(t, sendBytewise(modest, 3*pings/2), "the user with less is disconnected")
 		require.Error(t, greedy.conn.Context().Err())
 		close(blocked)
+	})
+}
+
+// A distant client gets a large congestion window. It must neither fill the memory with it, nor be disconnected.
+func TestResponsesWaitForAcknowledgements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, responses = 1 << 20, 8
+		r := newFixture(t, gateway.Config{
+			QUICFrameBytesMax: limit, Status: func() []byte { return make([]byte, limit) },
+		})
+		r.delay.Store(int64(70 * ms))
+		c := r.handshake()
+		for id := range uint64(responses) {
+			c.sendRequest(wire.ClientRequest{ID: 1 + id, Kind: wire.RequestStatus})
+		}
+		for range responses {
+			began := time.Now()
+			_, err := c.frameReader.Next()
+			require.NoError(t, err, "violation of progress: the client is disconnected")
+			roundTrips := int(time.Since(began) / (70 * ms))
+			require.GreaterOrEqual(t, roundTrips, 4, "violation of boundedness: too much is in flight")
+			require.LessOrEqual(t, roundTrips, 16, "violation of progress: too little is in flight")
+		}
 	})
 }

@@ -181,7 +181,7 @@ func (c *conn) writeOutbox() (state connState, err error) {
 			w.bytes = w.batch[i].append(w.bytes)
 		}
 		clear(w.batch)
-		_, err = c.stream.Write(w.bytes)
+		err = c.write(w.bytes)
 		c.finishWrite(size)
 		if err != nil {
 			return state, err

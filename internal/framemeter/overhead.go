@@ -1,0 +1,25 @@
+package framemeter
+
+// The costs of frames that bring no new data. A packet has room for a thousand of them, and no share of a user counts
+// their work. An ordinary packet has one or two.
+const (
+	repeatedFrameCost = 2 // a stream frame that was already read
+	controlFrameCost  = 8
+	// pathChangeCost is for a change of an address or of a connection ID. quic-go queues a frame in reply to each.
+	pathChangeCost = 1024
+
+	// Each packet pays for packetCredit, and the costs of a connection may be overheadMax ahead of its packets.
+	packetCredit = 4 * controlFrameCost
+	overheadMax  = 64 * pathChangeCost
+)
+
+// overhead is a leaky bucket for these costs. Once it has overflowed, it stays so.
+type overhead int
+
+func (o *overhead) add(cost int) {
+	if !o.overflowed() {
+		*o = max(0, *o+overhead(cost))
+	}
+}
+
+func (o *overhead) overflowed() bool { return *o > overheadMax }

@@ -1,0 +1,96 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// writePartBytes is the most that a connection writes without checking what its user has in flight.
+const writePartBytes = 32 << 10
+
+// frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
+// far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
+// of the user who has the most.
+type frameUsage struct {
+	mu         sync.Mutex
+	byConn     map[*conn]int // without those that hold nothing or are being closed
+	byUser     map[*user]int // without those that hold nothing
+	totalBytes int
+}
+
+// limitFrames implements framemeter.Limit.
+func (c *conn) limitFrames(bytes int) bool {
+	f := &c.gateway.frameUsage
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if c.evicted {
+		return false
+	}
+	if bytes == framemeter.Flooded {
+		f.evict(c, "the client has sent too many QUIC frames without data")
+		return false
+	}
+	limit := c.gateway.config.QUICFrameBytesMax
+	if c.gateway.shares.shortOfMemory.Load() {
+		limit /= share.ScarceDivisor
+	}
+	for f.set(c, bytes); f.totalBytes > limit; {
+		worst := slices.MaxFunc(slices.Collect(maps.Keys(f.byConn)), func(a, b *conn) int {
+			return cmp.Or(cmp.Compare(f.byUser[a.user], f.byUser[b.user]), cmp.Compare(f.byConn[a], f.byConn[b]))
+		})
+		f.evict(worst, fmt.Sprintf("small unread packets and unacknowledged responses of user %q take %d bytes, "+
+			"more than those of any other user: send less", worst.user.name, f.byUser[worst.user]))
+	}
+	return !c.evicted
+}
+
+// write writes to the stream. It waits for acknowledgements while the user exceeds its share of the frames, because
+// quic-go only limits them for each connection.
+func (c *conn) write(data []byte) error {
+	for len(data) > 0 {
+		if c.exceedsFrameShare() && framemeter.Of(c.quic).AwaitAck(c.ended) {
+			continue
+		}
+		n, err := c.stream.Write(data[:min(len(data), writePartBytes)])
+		if err != nil {
+			return err
+		}
+		data = data[n:]
+	}
+	return nil
+}
+
+// exceedsFrameShare reports whether the user holds more than an equal part of an eighth of the limit. Thus, the
+// responses in flight still fit when a shortage of memory begins.
+func (c *conn) exceedsFrameShare() bool {
+	f := &c.gateway.frameUsage
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.byUser[c.user] > c.gateway.config.QUICFrameBytesMax/(2*share.ScarceDivisor)/max(len(f.byUser), 1)
+}
+
+// evict begins to close a connection. mu must be held.
+func (f *frameUsage) evict(c *conn, reason string) {
+	go clientproto.Close(c.quic, clientproto.CloseTooManyConns, reason)
+	c.evicted = true
+	f.set(c, 0)
+}
+
+// set replaces what a connection holds. mu must be held.
+func (f *frameUsage) set(c *conn, bytes int) {
+	growth := bytes - f.byConn[c]
+	f.totalBytes, f.byUser[c.user], f.byConn[c] = f.totalBytes+growth, f.byUser[c.user]+growth, bytes
+	if bytes == 0 {
+		delete(f.byConn, c)
+	}
+	if f.byUser[c.user] == 0 {
+		delete(f.byUser, c.user)
+	}
+}
