@@ -1,5 +1,5 @@
 // Package framemeter measures the memory for the QUIC frames that a client makes quic-go keep, and detects floods of
-// frames without data. quic-go has no limits for these that are low enough, and only shows the frames to a tracer.
+// tiny frames. quic-go has no limits for these that are low enough, and only shows the frames to a tracer.
 //
 // Flow control only limits the bytes of received frames, but quic-go keeps each separately until the application reads
 // it. A frame of 128 bytes holds a whole packet buffer, and one of a single byte about 150 bytes, so a receive window
@@ -30,8 +30,6 @@ const (
 	entryBytes = 96
 	// stepBytes is the resolution of a Meter, which rounds down.
 	stepBytes = 48 << 10
-	// fewPackets is the number of packets in flight below which a writer never needs to wait.
-	fewPackets = stepBytes / (bufferedFrameBytes + sentPacketBytes)
 	// runFrames is the number of frames that share an entry of Meter.runs.
 	runFrames = 8
 	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
@@ -41,7 +39,7 @@ const (
 	refusedPacketDelay = time.Millisecond
 )
 
-// Flooded is passed to a Limit for a connection that has sent too many frames without data. It is above any limit.
+// Flooded is passed to a Limit for a connection that has sent too many frames of any kind. It is above any limit.
 const Flooded = math.MaxInt / 2
 
 // A Limit reports whether a connection may hold this many bytes in frames. If not, it must begin to close the
@@ -53,7 +51,7 @@ type Limit func(bytes int) bool
 type Meter struct {
 	handshakeEndsAt time.Time
 	cancelled       <-chan struct{}
-	acked           chan struct{} // holds a token after the packets in flight have become fewer
+	received        chan struct{} // holds a token after a packet has arrived
 
 	mu            sync.Mutex
 	limit         Limit // nil until SetLimit
@@ -82,7 +80,9 @@ func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
-		return &Meter{handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done(), acked: make(chan struct{}, 1)}
+		return &Meter{
+			handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done(), received: make(chan struct{}, 1),
+		}
 	}
 }
 
@@ -113,20 +113,20 @@ func (m *Meter) Stop() {
 	m.stopped, m.runs = true, nil
 }
 
-// AwaitAck waits for an acknowledgement, and reports whether there may have been one. It returns false at once if only
-// a few packets are in flight, and when done is closed. Only one goroutine may call it.
+// AwaitAck waits for a packet, which may acknowledge some of ours, and returns true. It returns false at once if little
+// data is in flight, and when done is closed. Only one goroutine may call it.
 func (m *Meter) AwaitAck(done <-chan struct{}) bool {
 	if m == nil {
 		return false
 	}
 	m.mu.Lock()
-	few := m.sent.packetsInFlight < fewPackets
+	few := m.sent.areFew()
 	m.mu.Unlock()
 	if few {
 		return false
 	}
 	select {
-	case <-m.acked:
+	case <-m.received:
 		return true
 	case <-done:
 		return false
@@ -174,15 +174,12 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 	for _, frame := range frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
-			if f.Offset+f.Length <= m.readOffset {
-				cost += repeatedFrameCost
-			} else {
-				m.addStreamFrame(f)
-			}
+			m.addStreamFrame(f)
+			cost += streamFrameCost
 		case *qlog.CryptoFrame:
 			m.cryptoCount++
 		case *qlog.AckFrame:
-			m.sent.noteAcked(f.LargestAcked())
+			m.sent.noteAcked(f)
 			cost += controlFrameCost
 		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
 			cost += pathChangeCost
@@ -197,7 +194,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	end := f.Offset + f.Length
 	isLong := end-max(f.Offset, m.highestOffset) >= longFrameMin
-	if m.highestOffset = max(m.highestOffset, end); isLong {
+	if m.highestOffset = max(m.highestOffset, end); isLong || end <= m.readOffset {
 		return
 	}
 	bytes := tinyFrameBytes
@@ -235,20 +232,20 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 	}
 	switch e := event.(type) {
 	case qlog.PacketReceived:
+		select {
+		case m.received <- struct{}{}:
+		default:
+		}
 		return m.noteFrames(e.Frames)
 	case qlog.PacketSent:
 		m.sent.noteSent(&e)
+	case qlog.PacketLost:
+		m.sent.noteLost(e.Header.PacketNumber)
 	case qlog.TupleAssigned:
 		m.overhead.add(pathChangeCost)
 	case qlog.MetricsUpdated:
-		fewer := e.PacketsInFlight < m.sent.packetsInFlight
 		m.sent.noteInFlight(e.PacketsInFlight)
-		if m.checkLimit(); fewer {
-			select {
-			case m.acked <- struct{}{}:
-			default:
-			}
-		}
+		m.checkLimit()
 	}
 	return true
 }

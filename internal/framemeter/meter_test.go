@@ -137,6 +137,9 @@ func TestSentFramesCountUntilTheyAreAcknowledged(t *testing.T) {
 		send(m, offset, min(100, frames+1-offset))
 	}
 	requireAll("packed frames")
+	newest := m.sent.highestSent
+	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: newest, Largest: newest}}})
+	requireAll("frames before an acknowledged one")
 	ackNewest(m)
 	require.Zero(t, *held)
 
@@ -152,6 +155,7 @@ func TestFramesWithoutDataAreLimited(t *testing.T) {
 		"pings":       func(m *Meter) { receiveCopies(m, 200, &qlog.PingFrame{}) },
 		"acks":        func(m *Meter) { receiveCopies(m, 200, &qlog.AckFrame{AckRanges: []qlog.AckRange{{}}}) },
 		"old data":    func(m *Meter) { receiveCopies(m, 400, &qlog.StreamFrame{}) },
+		"empty data":  func(m *Meter) { receiveCopies(m, 400, &qlog.StreamFrame{Offset: m.readOffset + 1}); m.noteRead(1) },
 		"new IDs":     func(m *Meter) { receiveCopies(m, 1, &qlog.NewConnectionIDFrame{}) },
 		"retired IDs": func(m *Meter) { receiveCopies(m, 1, &qlog.RetireConnectionIDFrame{}) },
 		"addresses":   func(m *Meter) { m.RecordEvent(qlog.TupleAssigned{}); receiveCopies(m, 1, &qlog.PingFrame{}) },
@@ -162,10 +166,28 @@ func TestFramesWithoutDataAreLimited(t *testing.T) {
 				event(m)
 			}
 		}
-		require.Zero(t, *held, "occasional %s", name)
+		require.Less(t, *held, Flooded, "occasional %s", name)
 		for range 100 {
 			event(m)
 		}
 		require.Equal(t, Flooded, *held, "violation of boundedness: a flood of %s", name)
 	}
+}
+
+// quic-go adds a PING to some acknowledgements, so a fast upload keeps many packets in flight.
+func TestWriterOnlyWaitsForItsData(t *testing.T) {
+	m, _ := limitedMeter()
+	m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: 100})
+	require.True(t, m.sent.areFew(), "violation of progress: an upload stops the responses")
+	send(m, 0, 1)
+	require.False(t, m.sent.areFew())
+}
+
+// Otherwise, a user with many connections would lose some whenever all of them get a response.
+func TestPacketsThatNeedNoWaitAreFree(t *testing.T) {
+	m, held := limitedMeter()
+	for i := range int64(2 * fewPackets) {
+		send(m, i, 1)
+	}
+	require.Zero(t, *held)
 }

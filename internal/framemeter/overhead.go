@@ -1,10 +1,10 @@
 package framemeter
 
-// The costs of frames that bring no new data. A packet has room for a thousand of them, and no share of a user counts
-// their work. An ordinary packet has one or two.
+// The costs of received frames. A packet has room for a thousand of them, and no share of a user counts their work.
+// An ordinary packet has one or two.
 const (
-	repeatedFrameCost = 2 // a stream frame that was already read
-	controlFrameCost  = 8
+	streamFrameCost  = 2 // a retransmission may have dozens
+	controlFrameCost = 8
 	// pathChangeCost is for a change of an address or of a connection ID. quic-go queues a frame in reply to each.
 	pathChangeCost = 1024
 

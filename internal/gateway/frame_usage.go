@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/framemeter"
@@ -34,7 +35,7 @@ func (c *conn) limitFrames(bytes int) bool {
 		return false
 	}
 	if bytes == framemeter.Flooded {
-		f.evict(c, "the client has sent too many QUIC frames without data")
+		f.evict(c, "the client has sent too many QUIC frames")
 		return false
 	}
 	limit := c.gateway.config.QUICFrameBytesMax
@@ -62,7 +63,11 @@ func (c *conn) write(data []byte) error {
 		if err != nil {
 			return err
 		}
-		data = data[n:]
+		if data = data[n:]; len(data) > 0 {
+			c.mu.Lock()
+			c.writeStartedAt = time.Now() // the client is reading, even if its share makes it slow
+			c.mu.Unlock()
+		}
 	}
 	return nil
 }

@@ -84,11 +84,25 @@ func (p *manualProposer) answerAll(answer gateway.Answer) int {
 
 var okAnswer = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 
+// lossyRouter drops the first lossPercent of each hundred packets.
+type lossyRouter struct {
+	simnet.PerfectRouter
+	lossPercent, count atomic.Int64
+}
+
+func (r *lossyRouter) SendPacket(p simnet.Packet) error {
+	if r.count.Add(1)%100 < r.lossPercent.Load() {
+		return nil
+	}
+	return r.PerfectRouter.SendPacket(p)
+}
+
 // fixture is a gateway on a simulated network. It must run inside a synctest bubble.
 type fixture struct {
 	t               *testing.T
 	gateway         *gateway.Gateway
 	address         *net.UDPAddr
+	router          lossyRouter
 	sockets         []net.PacketConn
 	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // see asUser
 	delay           atomic.Int64                                                // of the packets to the gateway, in nanoseconds
@@ -97,8 +111,8 @@ type fixture struct {
 
 func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
-	network := &simnet.Simnet{Router: &simnet.PerfectRouter{}}
 	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, serveErrs: make(chan error, 16)}
+	network := &simnet.Simnet{Router: &r.router}
 	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{
 		LatencyFunc: func(simnet.Packet) time.Duration { return time.Duration(r.delay.Load()) },
 	})

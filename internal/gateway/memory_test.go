@@ -169,3 +169,27 @@ func TestResponsesWaitForAcknowledgements(t *testing.T) {
 		}
 	})
 }
+
+// Retransmissions pack many short frames, in both directions. They must neither look like a flood, nor count forever.
+func TestLossDoesNotDisconnectAClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pings = 10_000
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: 1 << 20})
+		r.delay.Store(int64(70 * ms))
+		c := r.handshake()
+		go func() {
+			for id := range uint64(pings) {
+				if id%2000 == 500 {
+					r.router.lossPercent.Store(100)
+					time.AfterFunc(500*ms, func() { r.router.lossPercent.Store(3) })
+				}
+				c.sendRequest(wire.ClientRequest{ID: 1 + id, Kind: wire.RequestPing})
+				time.Sleep(ms / 2)
+			}
+		}()
+		for range pings {
+			c.readResponse()
+		}
+		time.Sleep(ms)
+	})
+}

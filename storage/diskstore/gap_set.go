@@ -205,7 +205,7 @@ func (s *gapSet) splitAt(key string) *gapSet {
 // trim drops the gaps of the lowest ranks until the set fits into bytesMax. Scans find them again if necessary.
 //
 // If weights were settled at each split, a few puts could drop the longest gap. If they never were, its parts could
-// displace all other gaps. As it is, each repetition of a long scan takes enough puts to fill half of the set.
+// displace all other gaps. As it is, each repetition of a long scan takes more than a hundred puts.
 func (s *gapSet) trim(bytesMax int) *gapSet {
 	for s != nil && s.totalBytes > bytesMax {
 		if s.unsettledBytes > bytesMax/2 {
