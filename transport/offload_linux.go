@@ -2,9 +2,7 @@ package transport
 
 import (
 	"encoding/binary"
-	"hash/maphash"
 	"net"
-	"time"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -19,15 +17,14 @@ const (
 	quicBits       = 0xc0 // in the first byte of a packet, one of them is set
 )
 
-// datagramSplitter splits the datagrams that the kernel has combined. It drops the packets of oversized handshakes, and
-// those that cannot be QUIC, for each of which quic-go would allocate a new buffer.
+// datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
+// each of which quic-go would allocate a new buffer.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
 	buffers     []ipv4.Message
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
-	handshakes  handshakeByteCounter
 }
 
 // enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
@@ -47,7 +44,6 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
 	}
-	s.handshakes.seed = maphash.MakeSeed()
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
 	}
@@ -71,7 +67,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		switch packet := from.Buffers[0][s.offset:end]; {
 		case len(packet) < packetBytesMin:
 			end = from.N // no later packet of the datagram is longer
-		case packet[0]&quicBits != 0 && s.handshakes.admit(packet, time.Now):
+		case packet[0]&quicBits != 0:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
 			n++
 		}

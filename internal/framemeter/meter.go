@@ -4,6 +4,9 @@
 // Flow control only limits the bytes of received frames, but quic-go keeps each separately until the application reads
 // it. A frame of 128 bytes holds a whole packet buffer, and one of a single byte about 150 bytes, so a receive window
 // of 64 KiB can take 10 MiB. Sent frames stay until the client acknowledges them, and can take 30 MiB.
+//
+// The estimates depend on the internals of quic-go 0.67. After an upgrade, run the attacks in
+// verification/process/quic_attacks_test.go.
 package framemeter
 
 import (
@@ -34,6 +37,9 @@ const (
 	runFrames = 8
 	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
 	cryptoFramesMax = 128
+	// handshakeBytesMax limits the packets of a handshake. crypto/tls accepts 256 KiB of certificates from anybody, and
+	// parses them into up to 19 MiB before we can look at them.
+	handshakeBytesMax = 32 << 10
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
@@ -49,23 +55,25 @@ type Limit func(bytes int) bool
 // Meter counts the frames of a connection that can only ever have one stream. It is safe for concurrent use. The
 // methods of a nil Meter have no effect.
 type Meter struct {
-	handshakeEndsAt time.Time
-	cancelled       <-chan struct{}
-	received        chan struct{} // holds a token after a packet has arrived
+	createdAt        time.Time
+	handshakeTimeout time.Duration
+	cancelled        <-chan struct{}
+	received         chan struct{} // holds a token after a packet has arrived
 
-	mu            sync.Mutex
-	limit         Limit // nil until SetLimit
-	stopped       bool
-	allowed       int   // the bytes that limit has last accepted
-	refused       bool  // whether limit has returned false
-	readOffset    int64 // how much of the stream was read
-	highestOffset int64 // the end of the highest frame
-	runs          []run // the unread short frames, in the order of their arrival
-	count, bytes  int   // their number and memory
-	peakCount     int
-	cryptoCount   int // all CRYPTO frames so far
-	overhead      overhead
-	sent          sentFrames
+	mu             sync.Mutex
+	limit          Limit // nil until SetLimit
+	stopped        bool
+	allowed        int   // the bytes that limit has last accepted
+	refused        bool  // whether limit has returned false
+	readOffset     int64 // how much of the stream was read
+	highestOffset  int64 // the end of the highest frame
+	runs           []run // the unread short frames, in the order of their arrival
+	count, bytes   int   // their number and memory
+	peakCount      int
+	cryptoCount    int // all CRYPTO frames so far
+	handshakeBytes int
+	overhead       overhead
+	sent           sentHistory
 }
 
 // run contains frames that end at or before an offset.
@@ -75,13 +83,13 @@ type run struct {
 }
 
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot abort a handshake. So if one
-// has too many frames, the Meter blocks its connection until handshakeTimeout has passed or ctx ends.
+// has too many frames or bytes, the Meter blocks its connection until handshakeTimeout has passed or ctx ends.
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 		return &Meter{
-			handshakeEndsAt: time.Now().Add(handshakeTimeout), cancelled: ctx.Done(), received: make(chan struct{}, 1),
+			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
 		}
 	}
 }
@@ -120,7 +128,7 @@ func (m *Meter) AwaitAck(done <-chan struct{}) bool {
 		return false
 	}
 	m.mu.Lock()
-	few := m.sent.areFew()
+	few := m.sent.hasLittleData()
 	m.mu.Unlock()
 	if few {
 		return false
@@ -170,7 +178,7 @@ func (m *Meter) noteRead(bytes int) {
 
 // noteFrames counts the frames of a received packet, and reports whether they are within the limit. mu must be held.
 func (m *Meter) noteFrames(frames []qlog.Frame) bool {
-	before, cost := m.count+m.cryptoCount, -packetCredit
+	before, cost := m.count, -packetCredit
 	for _, frame := range frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
@@ -179,8 +187,8 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 		case *qlog.CryptoFrame:
 			m.cryptoCount++
 		case *qlog.AckFrame:
-			m.sent.noteAcked(f)
-			cost += controlFrameCost
+			missing := m.sent.noteAcked(f, time.Since(m.createdAt))
+			cost += controlFrameCost + missing/missingPacketsPerCost + m.sent.spanUpTo(f.LargestAcked())/slotsPerCost
 		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
 			cost += pathChangeCost
 		default:
@@ -188,7 +196,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 		}
 	}
 	m.overhead.add(cost)
-	return m.checkLimit() || m.count+m.cryptoCount == before && !m.overhead.overflowed()
+	return m.checkLimit() || m.count == before && !m.isFlooded()
 }
 
 func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
@@ -209,10 +217,14 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	m.count, m.bytes, m.peakCount = m.count+1, m.bytes+bytes, max(m.peakCount, m.count+1)
 }
 
+func (m *Meter) isFlooded() bool {
+	return m.cryptoCount > cryptoFramesMax || m.handshakeBytes > handshakeBytesMax || m.overhead.overflowed()
+}
+
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
 	bytes := (max(m.bytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
-	if m.cryptoCount > cryptoFramesMax || m.overhead.overflowed() {
+	if m.isFlooded() {
 		bytes = Flooded
 	}
 	if bytes != m.allowed && m.limit != nil && !m.refused && !m.stopped {
@@ -225,6 +237,9 @@ func (m *Meter) checkLimit() bool {
 
 // noteEvent reports false for a received packet that exceeds the limit.
 func (m *Meter) noteEvent(event qlogwriter.Event) bool {
+	if _, dropped := event.(qlog.PacketDropped); dropped {
+		return true // the reader of the socket reports these, and must not wait for mu
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stopped {
@@ -236,15 +251,22 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		case m.received <- struct{}{}:
 		default:
 		}
+		if e.Header.PacketType != qlog.PacketType1RTT {
+			m.handshakeBytes += e.Raw.Length
+		}
 		return m.noteFrames(e.Frames)
 	case qlog.PacketSent:
-		m.sent.noteSent(&e)
+		if e.Header.PacketType == qlog.PacketType1RTT {
+			m.sent.noteSent(&e, time.Since(m.createdAt))
+		}
 	case qlog.PacketLost:
-		m.sent.noteLost(e.Header.PacketNumber)
+		if e.Header.PacketType == qlog.PacketType1RTT && e.Trigger != "" { // path probes have none, and are not in order
+			m.sent.noteLost(e.Header.PacketNumber)
+		}
 	case qlog.TupleAssigned:
 		m.overhead.add(pathChangeCost)
 	case qlog.MetricsUpdated:
-		m.sent.noteInFlight(e.PacketsInFlight)
+		m.sent.noteMetrics(&e)
 		m.checkLimit()
 	}
 	return true
@@ -258,7 +280,7 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 		time.Sleep(refusedPacketDelay)
 	default:
 		select {
-		case <-time.After(time.Until(m.handshakeEndsAt)):
+		case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
 		case <-m.cancelled:
 		}
 	}

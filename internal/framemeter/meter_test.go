@@ -92,7 +92,7 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 
 // limitedMeter returns a meter, and the amount that it has last reported.
 func limitedMeter() (m *Meter, held *int) {
-	m, held = &Meter{}, new(int)
+	m, held = &Meter{createdAt: time.Now()}, new(int)
 	m.SetLimit(func(bytes int) bool { *held = bytes; return bytes != Flooded })
 	return m, held
 }
@@ -105,17 +105,21 @@ func receiveCopies(m *Meter, count int, frame any) {
 
 // send passes one sent packet with frames of one byte to a meter.
 func send(m *Meter, offset, count int64) {
-	packet := qlog.PacketSent{Header: qlog.PacketHeader{PacketNumber: m.sent.highestSent + 1}}
+	packet := qlog.PacketSent{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: m.sent.highestSent + 1}}
 	for i := range count {
 		packet.Frames = append(packet.Frames, qlog.Frame{Frame: &qlog.StreamFrame{Offset: offset + i, Length: 1}})
 	}
-	if m.RecordEvent(packet); count > 0 {
-		m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: m.sent.packetsInFlight + 1})
-	}
+	m.RecordEvent(packet)
+	m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: 1, LatestRTT: time.Minute})
 }
 
-// ackNewest acknowledges the last sent packet. All earlier ones are acknowledged or lost.
-func ackNewest(m *Meter) {
+func ackOnlyNewest(m *Meter) {
+	newest := m.sent.highestSent
+	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: newest, Largest: newest}}})
+}
+
+// ackAll acknowledges all packets, even if quic-go has queued their frames for a retransmission.
+func ackAll(m *Meter) {
 	m.RecordEvent(qlog.MetricsUpdated{})
 	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Largest: m.sent.highestSent}}})
 }
@@ -130,17 +134,16 @@ func TestSentFramesCountUntilTheyAreAcknowledged(t *testing.T) {
 		send(m, i, 1)
 	}
 	requireAll("frames in flight")
-	ackNewest(m)
+	ackAll(m)
 	send(m, 0, 100)
 	requireAll("lost frames")
 	for offset := int64(100); offset <= frames; offset += 100 { // the last packet has new data
 		send(m, offset, min(100, frames+1-offset))
 	}
 	requireAll("packed frames")
-	newest := m.sent.highestSent
-	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: newest, Largest: newest}}})
+	ackOnlyNewest(m)
 	requireAll("frames before an acknowledged one")
-	ackNewest(m)
+	ackAll(m)
 	require.Zero(t, *held)
 
 	for range frames * bufferedFrameBytes / sentPacketBytes {
@@ -177,17 +180,53 @@ func TestFramesWithoutDataAreLimited(t *testing.T) {
 // quic-go adds a PING to some acknowledgements, so a fast upload keeps many packets in flight.
 func TestWriterOnlyWaitsForItsData(t *testing.T) {
 	m, _ := limitedMeter()
-	m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: 100})
-	require.True(t, m.sent.areFew(), "violation of progress: an upload stops the responses")
-	send(m, 0, 1)
-	require.False(t, m.sent.areFew())
+	for range 1000 {
+		send(m, 0, 0)
+	}
+	require.True(t, m.sent.hasLittleData(), "violation of progress: an upload stops the responses")
+	send(m, 0, fewFrames)
+	require.False(t, m.sent.hasLittleData())
 }
 
 // Otherwise, a user with many connections would lose some whenever all of them get a response.
 func TestPacketsThatNeedNoWaitAreFree(t *testing.T) {
 	m, held := limitedMeter()
-	for i := range int64(2 * fewPackets) {
+	for i := range int64(2 * fewFrames) {
 		send(m, i, 1)
 	}
 	require.Zero(t, *held)
+}
+
+// A client can make quic-go wait for missing packets as long as it likes, by raising the round trip.
+func TestMissingPacketsCountUntilTheyAreLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, held := limitedMeter()
+		for range 2000 {
+			send(m, 0, 0)
+		}
+		ackOnlyNewest(m)
+		require.Positive(t, *held, "violation of boundedness: missing packets do not count")
+		time.Sleep(time.Hour)
+		probe := qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: m.sent.highestSent + 1}
+		m.RecordEvent(qlog.PacketSent{Header: probe, Frames: []qlog.Frame{{Frame: &qlog.PathResponseFrame{}}}})
+		m.RecordEvent(qlog.PacketLost{Header: probe})
+		ackOnlyNewest(m)
+		require.Positive(t, *held, "violation of boundedness: a path probe has released them")
+		send(m, 0, 0)
+		ackOnlyNewest(m)
+		require.Zero(t, *held)
+	})
+}
+
+func TestScansOfMissingPacketsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, held := limitedMeter()
+		for range 8000 {
+			send(m, 0, 0)
+		}
+		for range 1000 {
+			ackOnlyNewest(m)
+		}
+		require.Equal(t, Flooded, *held, "violation of boundedness")
+	})
 }

@@ -7,6 +7,8 @@ const (
 	controlFrameCost = 8
 	// pathChangeCost is for a change of an address or of a connection ID. quic-go queues a frame in reply to each.
 	pathChangeCost = 1024
+	// For each ACK frame, quic-go visits the earlier packets that are still missing, and the slots between them.
+	missingPacketsPerCost, slotsPerCost = 64, 512
 
 	// Each packet pays for packetCredit, and the costs of a connection may be overheadMax ahead of its packets.
 	packetCredit = 4 * controlFrameCost

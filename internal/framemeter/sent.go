@@ -2,95 +2,129 @@ package framemeter
 
 import (
 	"slices"
+	"time"
 
 	"github.com/quic-go/quic-go/qlog"
 )
 
-// sentPacketBytes is the memory for a sent packet without its stream frames. Even one with only an ACK frame stays
-// until the peer acknowledges it or a later one.
-const sentPacketBytes = 128
+const (
+	// sentPacketBytes is the memory for a sent packet without its stream frames. Even one with only an ACK frame is kept.
+	sentPacketBytes = 160
+	// historySlotBytes is the memory that stays for each packet of the longest history: quic-go's slices never shrink.
+	historySlotBytes = 24
+	// fewFrames is the number of frames in flight below which a writer never waits.
+	fewFrames = stepBytes / (bufferedFrameBytes + sentPacketBytes)
+	// lossRoundTrips is the highest time threshold of quic-go's loss detection (RFC 9002, section 6.1.2).
+	lossRoundTrips = 2
+)
 
-// fewPackets is the number of packets in flight below which a writer never waits.
-const fewPackets = stepBytes / (bufferedFrameBytes + sentPacketBytes)
-
-// sentFrames estimates the memory for what quic-go has sent, and keeps until it is acknowledged. Each stream frame
-// holds a packet buffer, however short it is.
+// sentHistory follows the packets that quic-go has sent, and keeps until they are acknowledged or lost. Each of their
+// stream frames holds a packet buffer, however short it is. Not every loss is reported, so we keep some packets longer.
 //
 // A lost frame waits in a queue that no event shows. But quic-go empties this queue before it sends new data. So during
 // retransmissions, we assume that all frames remain that were in flight at that time.
-type sentFrames struct {
-	highestSent, highestAcked qlog.PacketNumber
-	highestWithData           qlog.PacketNumber
-	highestOffset             int64 // the end of the highest stream frame
-	packetsInFlight           int   // without those that need no acknowledgement
+type sentHistory struct {
+	packets  []sentPacket // in the order of their numbers
+	frames   int          // their stream frames
+	peakSpan int
+	rtt      time.Duration
 
-	packed      []packedPacket // those in flight, in order
-	extraFrames int            // their sum
+	highestSent, highestWithData, highestAcked qlog.PacketNumber
+	highestOffset                              int64 // the end of the highest stream frame
 
 	retransmitting  bool
 	framesAtNewData int
 }
 
-// packedPacket is a packet with several stream frames, which only happens in retransmissions.
-type packedPacket struct {
+type sentPacket struct {
 	number      qlog.PacketNumber
-	extraFrames int // beyond the first
+	sentAt      time.Duration
+	frames      int32
+	isPathProbe bool // its acknowledgement may have no effect
 }
 
-func (s *sentFrames) noteSent(packet *qlog.PacketSent) {
-	s.highestSent = max(s.highestSent, packet.Header.PacketNumber)
-	count, offsetBefore := 0, s.highestOffset
-	for _, frame := range packet.Frames {
-		if f, ok := frame.Frame.(*qlog.StreamFrame); ok {
-			count, s.highestOffset = count+1, max(s.highestOffset, f.Offset+f.Length)
+func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
+	packet, offsetBefore := sentPacket{number: e.Header.PacketNumber, sentAt: now}, s.highestOffset
+	for _, frame := range e.Frames {
+		switch f := frame.Frame.(type) {
+		case *qlog.StreamFrame:
+			packet.frames, s.highestOffset = packet.frames+1, max(s.highestOffset, f.Offset+f.Length)
+		case *qlog.PathChallengeFrame, *qlog.PathResponseFrame:
+			packet.isPathProbe = true
 		}
 	}
-	if count == 0 {
+	s.packets, s.frames, s.highestSent = append(s.packets, packet), s.frames+int(packet.frames), packet.number
+	if s.peakSpan = max(s.peakSpan, s.spanUpTo(s.highestSent)); packet.frames == 0 {
 		return
 	}
-	if s.highestWithData = s.highestSent; count > 1 {
-		s.packed, s.extraFrames = append(s.packed, packedPacket{s.highestSent, count - 1}), s.extraFrames+count-1
-	}
-	if s.retransmitting = s.highestOffset == offsetBefore; !s.retransmitting {
-		s.framesAtNewData = s.packetsInFlight + s.extraFrames
+	if s.highestWithData, s.retransmitting = packet.number, s.highestOffset == offsetBefore; !s.retransmitting {
+		s.framesAtNewData = s.frames
 	}
 }
 
-func (s *sentFrames) noteAcked(ack *qlog.AckFrame) {
-	s.highestAcked = max(s.highestAcked, min(ack.LargestAcked(), s.highestSent))
-	s.packed = slices.DeleteFunc(s.packed, func(p packedPacket) bool {
-		acked := ack.AcksPacket(p.number)
-		if acked {
-			s.extraFrames -= p.extraFrames
+// noteAcked removes the packets that an ACK frame acknowledges or shows to be lost. It returns the number of earlier
+// ones that remain.
+func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing int) {
+	s.highestAcked = max(s.highestAcked, ack.LargestAcked())
+	laterIsAcked := false
+	return s.removeUpTo(ack.LargestAcked(), func(p sentPacket) bool {
+		if ack.AcksPacket(p.number) && !p.isPathProbe {
+			laterIsAcked = true
+			return true
 		}
-		return acked
+		return laterIsAcked && now-p.sentAt > lossRoundTrips*s.rtt
 	})
-	if lost := len(s.packed) - s.packetsInFlight; lost > 0 { // timeouts and changes of address report no loss
-		s.noteLost(s.packed[lost-1].number)
-	}
 }
 
 // noteLost removes a packet and all earlier ones, because quic-go gives them up in order.
-func (s *sentFrames) noteLost(number qlog.PacketNumber) {
-	for len(s.packed) > 0 && s.packed[0].number <= number {
-		s.packed, s.extraFrames = s.packed[1:], s.extraFrames-s.packed[0].extraFrames
+func (s *sentHistory) noteLost(number qlog.PacketNumber) {
+	s.removeUpTo(number, func(sentPacket) bool { return true })
+}
+
+// removeUpTo calls isGone for the packets up to a number, newest first, and returns how many of them remain.
+func (s *sentHistory) removeUpTo(number qlog.PacketNumber, isGone func(sentPacket) bool) (remaining int) {
+	end := slices.IndexFunc(s.packets, func(p sentPacket) bool { return p.number > number })
+	if end < 0 {
+		end = len(s.packets)
 	}
+	first := end
+	for _, p := range slices.Backward(s.packets[:end]) {
+		if isGone(p) {
+			s.frames -= int(p.frames)
+		} else {
+			first--
+			s.packets[first] = p
+		}
+	}
+	if s.packets = s.packets[first:]; len(s.packets) < fewFrames && s.peakSpan > 1024 {
+		s.packets = append([]sentPacket(nil), s.packets...) // frees the array of a burst
+	}
+	return end - first
 }
 
-func (s *sentFrames) noteInFlight(packets int) {
-	s.packetsInFlight, s.retransmitting = packets, s.retransmitting && packets > 0
+func (s *sentHistory) noteMetrics(e *qlog.MetricsUpdated) {
+	s.rtt, s.retransmitting = max(e.LatestRTT, e.SmoothedRTT), s.retransmitting && e.PacketsInFlight > 0
 }
 
-// areFew reports whether little data is in flight. During a fast upload, many packets without data always are.
-func (s *sentFrames) areFew() bool {
-	return s.packetsInFlight < fewPackets || s.highestWithData <= s.highestAcked
+// spanUpTo returns the packet numbers from the oldest packet up to a number. quic-go has a slot for each.
+func (s *sentHistory) spanUpTo(number qlog.PacketNumber) int {
+	if len(s.packets) == 0 {
+		return 0
+	}
+	return int(max(0, min(number, s.highestSent)-s.packets[0].number+1))
 }
 
-// bytes returns the estimate without the first fewPackets, which waiting cannot avoid.
-func (s *sentFrames) bytes() int {
-	frames := s.packetsInFlight + s.extraFrames
+// hasLittleData reports whether little data waits for its acknowledgement.
+func (s *sentHistory) hasLittleData() bool {
+	return s.frames < fewFrames || s.highestWithData <= s.highestAcked
+}
+
+// bytes returns the memory without that of fewFrames, which waiting cannot avoid.
+func (s *sentHistory) bytes() int {
+	frames := s.frames
 	if s.retransmitting {
 		frames = max(frames, s.framesAtNewData)
 	}
-	return max(0, frames*bufferedFrameBytes+int(s.highestSent-s.highestAcked)*sentPacketBytes-stepBytes)
+	packetBytes := max(s.spanUpTo(s.highestSent)*sentPacketBytes, s.peakSpan*historySlotBytes)
+	return max(0, frames*bufferedFrameBytes+packetBytes-stepBytes)
 }

@@ -97,6 +97,7 @@ var attacks = []attack{
 	{"retired-ids", nil, []flood{{conns: 120, firstOnly: true, run: (*attacker).retireIDs}}},
 	{"ping-frames", nil, []flood{{conns: 100, run: (*attacker).repeatPings}}},
 	{"unacknowledged", putLargeValue, []flood{{conns: 6, firstOnly: true, run: (*attacker).stopAcknowledging}}},
+	{"ack-history", nil, []flood{{conns: 40, firstOnly: true, run: (*attacker).scanHistory}}},
 	{"refusals", nil, []flood{forbidden, malformed}},
 	{"large-chains", nil, []flood{largeChains}},
 	{"large-chain-calls", nil, []flood{largeChainCalls}},
