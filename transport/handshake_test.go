@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-func TestHugeCertificateIsNeverParsed(t *testing.T) {
+func TestHugeCertificateStopsItsHandshake(t *testing.T) {
 	authority, err := identity.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	own, err := authority.IssueReplica("a", time.Now())
@@ -35,7 +35,7 @@ func TestHugeCertificateIsNeverParsed(t *testing.T) {
 		pair, _ := own.ClientConfig().GetClientCertificate(info)
 		sent.Store(true)
 		time.AfterFunc(500*time.Millisecond, cancel) // a shorter wait can only make the test pass
-		return &tls.Certificate{Certificate: [][]byte{make([]byte, 100<<10)}, PrivateKey: pair.PrivateKey}, nil
+		return &tls.Certificate{Certificate: [][]byte{make([]byte, 40<<10)}, PrivateKey: pair.PrivateKey}, nil
 	}
 	_, err = Call(ctx, config, conn.LocalAddr().String(), strings.NewReader(""))
 	require.True(t, sent.Load())

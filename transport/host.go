@@ -121,7 +121,7 @@ func acceptConfig(ctx context.Context) *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams, config.RequireStreamCreditRelease = 1, true // so there is never a second stream
 	config.InitialConnectionReceiveWindow = initialWindowBytes
-	config.Tracer = framemeter.Tracer(ctx, 2*handshakeIdleTimeout)
+	config.Tracer = framemeter.Tracer(ctx, 2*handshakeIdleTimeout+time.Second) // after the timeout of quic-go
 	return config
 }
 

@@ -37,15 +37,18 @@ const (
 	runFrames = 8
 	// cryptoFramesMax limits the frames for TLS, which quic-go keeps in the same way. A handshake needs about 20.
 	cryptoFramesMax = 128
-	// handshakeBytesMax limits the packets of a handshake. crypto/tls accepts 256 KiB of certificates from anybody, and
+	// cryptoOffsetMax limits the messages for TLS. crypto/tls accepts 256 KiB of certificates from anybody, and
 	// parses them into up to 19 MiB before we can look at them.
-	handshakeBytesMax = 32 << 10
+	cryptoOffsetMax = 20 << 10
+	// handshakeBytesMax limits the packets of a handshake, including their padding and retransmissions.
+	handshakeBytesMax = 64 << 10
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
 )
 
-// Flooded is passed to a Limit for a connection that has sent too many frames of any kind. It is above any limit.
+// Flooded is passed to a Limit for a connection with too many frames or changes of address, or with an oversized
+// handshake. It is above any limit.
 const Flooded = math.MaxInt / 2
 
 // A Limit reports whether a connection may hold this many bytes in frames. If not, it must begin to close the
@@ -70,7 +73,8 @@ type Meter struct {
 	runs           []run // the unread short frames, in the order of their arrival
 	count, bytes   int   // their number and memory
 	peakCount      int
-	cryptoCount    int // all CRYPTO frames so far
+	cryptoCount    int   // all CRYPTO frames so far
+	cryptoOffset   int64 // the end of the highest one
 	handshakeBytes int
 	overhead       overhead
 	sent           sentHistory
@@ -185,7 +189,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 			m.addStreamFrame(f)
 			cost += streamFrameCost
 		case *qlog.CryptoFrame:
-			m.cryptoCount++
+			m.cryptoCount, m.cryptoOffset = m.cryptoCount+1, max(m.cryptoOffset, f.Offset+f.Length)
 		case *qlog.AckFrame:
 			missing := m.sent.noteAcked(f, time.Since(m.createdAt))
 			cost += controlFrameCost + missing/missingPacketsPerCost + m.sent.spanUpTo(f.LargestAcked())/slotsPerCost
@@ -218,7 +222,8 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 }
 
 func (m *Meter) isFlooded() bool {
-	return m.cryptoCount > cryptoFramesMax || m.handshakeBytes > handshakeBytesMax || m.overhead.overflowed()
+	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
+		m.overhead.overflowed()
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.

@@ -35,7 +35,7 @@ func (c *conn) limitFrames(bytes int) bool {
 		return false
 	}
 	if bytes == framemeter.Flooded {
-		f.evict(c, "the client has sent too many QUIC frames")
+		f.evict(c, "the client has sent too many QUIC frames, or changed its address too often")
 		return false
 	}
 	limit := c.gateway.config.QUICFrameBytesMax
