@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net"
 
@@ -15,6 +16,9 @@ const (
 
 	packetBytesMin = 21   // shorter packets are never valid (RFC 9000, section 10.3)
 	quicBits       = 0xc0 // in the first byte of a packet, one of them is set
+	// longHeadersMax limits coalesced packets (RFC 9000, section 12.2). A handshake needs three. There is room for 120,
+	// and quic-go would parse each of them.
+	longHeadersMax = 4
 )
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
@@ -67,7 +71,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		switch packet := from.Buffers[0][s.offset:end]; {
 		case len(packet) < packetBytesMin:
 			end = from.N // no later packet of the datagram is longer
-		case packet[0]&quicBits != 0:
+		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
 			n++
 		}
@@ -76,6 +80,16 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		}
 	}
 	return n, nil
+}
+
+// countLongHeaders returns the number of coalesced packets with a long header. They all repeat the version and the
+// connection ID of the first. data must have at least packetBytesMin bytes.
+func countLongHeaders(data []byte) int {
+	const idOffset = 6 // after the flags, the version and the length of the ID (RFC 8999)
+	if data[0]&0x80 == 0 {
+		return 0
+	}
+	return bytes.Count(data, data[1:min(idOffset+int(data[idOffset-1]), packetBytesMin)])
 }
 
 // packetBytes returns the size of the packets in a datagram. The last one may be shorter.

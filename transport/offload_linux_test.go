@@ -53,6 +53,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 		{"a1b", 1, []string{"a", "b"}}, // "1" lacks quicBits
 	} {
 		send(stretch("short"), packetBytesMin-1)
+		send(strings.Repeat("\xe0\x00\x00\x00\x01\x04abcd\x00\x00", longHeadersMax+1), 0)
 		send(stretch(c.sent), c.size*packetBytesMin)
 		for want := c.want; len(want) > 0; {
 			n, err := receiver.ReadBatch(packets, 0)

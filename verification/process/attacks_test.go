@@ -98,6 +98,7 @@ var attacks = []attack{
 	{"ping-frames", nil, []flood{{conns: 100, run: (*attacker).repeatPings}}},
 	{"unacknowledged", putLargeValue, []flood{{conns: 6, firstOnly: true, run: (*attacker).stopAcknowledging}}},
 	{"ack-history", nil, []flood{{conns: 40, firstOnly: true, run: (*attacker).scanHistory}}},
+	{"coalesced", nil, []flood{{conns: 110, firstOnly: true, run: (*attacker).coalescePackets}}},
 	{"refusals", nil, []flood{forbidden, malformed}},
 	{"large-chains", nil, []flood{largeChains}},
 	{"large-chain-calls", nil, []flood{largeChainCalls}},

