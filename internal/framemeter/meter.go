@@ -47,9 +47,9 @@ const (
 	refusedPacketDelay = time.Millisecond
 )
 
-// Flooded is passed to a Limit for a connection with too many frames or changes of address, or with an oversized
-// handshake. It is above any limit.
-const Flooded = math.MaxInt / 2
+// Abusive is passed to a Limit for a connection with too many frames or changes of address, an oversized handshake,
+// or an overdue acknowledgement. It is above any limit.
+const Abusive = math.MaxInt / 2
 
 // A Limit reports whether a connection may hold this many bytes in frames. If not, it must begin to close the
 // connection, and is not called again. It must neither block nor use the Meter.
@@ -78,6 +78,7 @@ type Meter struct {
 	handshakeBytes int
 	overhead       overhead
 	sent           sentHistory
+	overdue        bool // whether a sent packet has exceeded packetAgeMax
 }
 
 // run contains frames that end at or before an offset.
@@ -182,7 +183,8 @@ func (m *Meter) noteRead(bytes int) {
 
 // noteFrames counts the frames of a received packet, and reports whether they are within the limit. mu must be held.
 func (m *Meter) noteFrames(frames []qlog.Frame) bool {
-	before, cost := m.count, -packetCredit
+	before, cost, now := m.count, -packetCredit, time.Since(m.createdAt)
+	m.overdue = m.overdue || m.sent.isOverdue(now)
 	for _, frame := range frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
@@ -191,7 +193,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 		case *qlog.CryptoFrame:
 			m.cryptoCount, m.cryptoOffset = m.cryptoCount+1, max(m.cryptoOffset, f.Offset+f.Length)
 		case *qlog.AckFrame:
-			missing := m.sent.noteAcked(f, time.Since(m.createdAt))
+			missing := m.sent.noteAcked(f, now)
 			cost += controlFrameCost + missing/missingPacketsPerCost + m.sent.spanUpTo(f.LargestAcked())/slotsPerCost
 		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
 			cost += pathChangeCost
@@ -200,7 +202,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 		}
 	}
 	m.overhead.add(cost)
-	return m.checkLimit() || m.count == before && !m.isFlooded()
+	return m.checkLimit() || m.count == before && !m.isAbusive()
 }
 
 func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
@@ -221,16 +223,16 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 	m.count, m.bytes, m.peakCount = m.count+1, m.bytes+bytes, max(m.peakCount, m.count+1)
 }
 
-func (m *Meter) isFlooded() bool {
+func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
-		m.overhead.overflowed()
+		m.overhead.overflowed() || m.overdue
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
 func (m *Meter) checkLimit() bool {
 	bytes := (max(m.bytes, m.peakCount*entryBytes) + m.sent.bytes()) / stepBytes * stepBytes
-	if m.isFlooded() {
-		bytes = Flooded
+	if m.isAbusive() {
+		bytes = Abusive
 	}
 	if bytes != m.allowed && m.limit != nil && !m.refused && !m.stopped {
 		if m.refused = !m.limit(bytes); !m.refused {
@@ -269,7 +271,9 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 			m.sent.noteLost(e.Header.PacketNumber)
 		}
 	case qlog.TupleAssigned:
-		m.overhead.add(pathChangeCost)
+		if m.overhead.add(pathChangeCost); e.TupleID == "" { // the connection has moved to the new address
+			m.sent.noteLost(m.sent.highestSent)
+		}
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)
 		m.checkLimit()

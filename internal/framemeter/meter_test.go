@@ -93,7 +93,7 @@ func TestCryptoFramesAreLimited(t *testing.T) {
 // limitedMeter returns a meter, and the amount that it has last reported.
 func limitedMeter() (m *Meter, held *int) {
 	m, held = &Meter{createdAt: time.Now()}, new(int)
-	m.SetLimit(func(bytes int) bool { *held = bytes; return bytes != Flooded })
+	m.SetLimit(func(bytes int) bool { *held = bytes; return bytes != Abusive })
 	return m, held
 }
 
@@ -169,11 +169,11 @@ func TestFramesWithoutDataAreLimited(t *testing.T) {
 				event(m)
 			}
 		}
-		require.Less(t, *held, Flooded, "occasional %s", name)
+		require.Less(t, *held, Abusive, "occasional %s", name)
 		for range 100 {
 			event(m)
 		}
-		require.Equal(t, Flooded, *held, "violation of boundedness: a flood of %s", name)
+		require.Equal(t, Abusive, *held, "violation of boundedness: a flood of %s", name)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestMissingPacketsCountUntilTheyAreLost(t *testing.T) {
 		}
 		ackOnlyNewest(m)
 		require.Positive(t, *held, "violation of boundedness: missing packets do not count")
-		time.Sleep(time.Hour)
+		time.Sleep(3 * time.Minute)
 		probe := qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: m.sent.highestSent + 1}
 		m.RecordEvent(qlog.PacketSent{Header: probe, Frames: []qlog.Frame{{Frame: &qlog.PathResponseFrame{}}}})
 		m.RecordEvent(qlog.PacketLost{Header: probe})
@@ -227,6 +227,24 @@ func TestScansOfMissingPacketsAreLimited(t *testing.T) {
 		for range 1000 {
 			ackOnlyNewest(m)
 		}
-		require.Equal(t, Flooded, *held, "violation of boundedness")
+		require.Equal(t, Abusive, *held, "violation of boundedness")
 	})
+}
+
+func TestRoundTripIsLimited(t *testing.T) {
+	for _, moves := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m, held := limitedMeter()
+			m.RecordEvent(qlog.PacketSent{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT}, IsMTUProbePacket: true})
+			if moves {
+				m.RecordEvent(qlog.TupleAssigned{})
+			}
+			for range 10 {
+				time.Sleep(time.Minute)
+				send(m, 0, 0)
+				ackOnlyNewest(m)
+			}
+			require.Equal(t, !moves, *held == Abusive, "violation of boundedness: only a probe in flight must end it")
+		})
+	}
 }

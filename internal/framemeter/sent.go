@@ -16,6 +16,9 @@ const (
 	fewFrames = stepBytes / (bufferedFrameBytes + sentPacketBytes)
 	// lossRoundTrips is the highest time threshold of quic-go's loss detection (RFC 9002, section 6.1.2).
 	lossRoundTrips = 2
+	// packetAgeMax limits how long a packet may stay unacknowledged, and thus the round trip. At about 40 minutes, the
+	// pacer of quic-go divides by zero, which ends the process (decision 0061).
+	packetAgeMax = 5 * time.Minute
 )
 
 // sentHistory follows the packets that quic-go has sent, and keeps until they are acknowledged or lost. Each of their
@@ -41,10 +44,12 @@ type sentPacket struct {
 	sentAt      time.Duration
 	frames      int32
 	isPathProbe bool // its acknowledgement may have no effect
+	isMTUProbe  bool // it outlives later packets that a timeout gives up
 }
 
 func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
-	packet, offsetBefore := sentPacket{number: e.Header.PacketNumber, sentAt: now}, s.highestOffset
+	packet := sentPacket{number: e.Header.PacketNumber, sentAt: now, isMTUProbe: e.IsMTUProbePacket}
+	offsetBefore := s.highestOffset
 	for _, frame := range e.Frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
@@ -72,7 +77,7 @@ func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing 
 			laterIsAcked = true
 			return true
 		}
-		return laterIsAcked && now-p.sentAt > lossRoundTrips*s.rtt
+		return laterIsAcked && !p.isMTUProbe && now-p.sentAt > lossRoundTrips*s.rtt
 	})
 }
 
@@ -112,6 +117,10 @@ func (s *sentHistory) spanUpTo(number qlog.PacketNumber) int {
 		return 0
 	}
 	return int(max(0, min(number, s.highestSent)-s.packets[0].number+1))
+}
+
+func (s *sentHistory) isOverdue(now time.Duration) bool {
+	return len(s.packets) > 0 && now-s.packets[0].sentAt > packetAgeMax
 }
 
 // hasLittleData reports whether little data waits for its acknowledgement.

@@ -34,8 +34,8 @@ func (c *conn) limitFrames(bytes int) bool {
 	if c.evicted {
 		return false
 	}
-	if bytes == framemeter.Flooded {
-		f.evict(c, "the client has sent too many QUIC frames, or changed its address too often")
+	if bytes == framemeter.Abusive {
+		f.evict(c, "too many QUIC frames or changes of address, or a packet was not acknowledged for minutes")
 		return false
 	}
 	limit := c.gateway.config.QUICFrameBytesMax

@@ -190,6 +190,9 @@ func TestLossDoesNotDisconnectAClient(t *testing.T) {
 		for range pings {
 			c.readResponse()
 		}
-		time.Sleep(ms)
+		for began := time.Now(); time.Since(began) < 20*time.Minute; time.Sleep(time.Second) { // no packet is overdue
+			c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
+			c.readResponse()
+		}
 	})
 }
