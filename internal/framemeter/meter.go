@@ -78,7 +78,7 @@ type Meter struct {
 	handshakeBytes int
 	overhead       overhead
 	sent           sentHistory
-	overdue        bool // whether a sent packet has exceeded packetAgeMax
+	overdue        bool // whether a sent packet has exceeded packetAgeMax or rttMax
 }
 
 // run contains frames that end at or before an offset.
@@ -276,6 +276,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		}
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)
+		m.overdue = m.overdue || m.sent.rtt > rttMax
 		m.checkLimit()
 	}
 	return true

@@ -110,7 +110,7 @@ func send(m *Meter, offset, count int64) {
 		packet.Frames = append(packet.Frames, qlog.Frame{Frame: &qlog.StreamFrame{Offset: offset + i, Length: 1}})
 	}
 	m.RecordEvent(packet)
-	m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: 1, LatestRTT: time.Minute})
+	m.RecordEvent(qlog.MetricsUpdated{PacketsInFlight: 1, LatestRTT: rttMax})
 }
 
 func ackOnlyNewest(m *Meter) {
@@ -197,7 +197,7 @@ func TestPacketsThatNeedNoWaitAreFree(t *testing.T) {
 	require.Zero(t, *held)
 }
 
-// A client can make quic-go wait for missing packets as long as it likes, by raising the round trip.
+// A client can make quic-go wait longer for missing packets, by raising the round trip.
 func TestMissingPacketsCountUntilTheyAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, held := limitedMeter()
@@ -232,6 +232,9 @@ func TestScansOfMissingPacketsAreLimited(t *testing.T) {
 }
 
 func TestRoundTripIsLimited(t *testing.T) {
+	m, held := limitedMeter()
+	m.RecordEvent(qlog.MetricsUpdated{LatestRTT: 4 * time.Minute})
+	require.Equal(t, Abusive, *held, "violation of boundedness: the client may now be silent for 36 minutes")
 	for _, moves := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			m, held := limitedMeter()

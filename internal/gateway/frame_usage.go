@@ -35,7 +35,7 @@ func (c *conn) limitFrames(bytes int) bool {
 		return false
 	}
 	if bytes == framemeter.Abusive {
-		f.evict(c, "too many QUIC frames or changes of address, or a packet was not acknowledged for minutes")
+		f.evict(c, "too many QUIC frames or changes of address, or an acknowledgement is far too late")
 		return false
 	}
 	limit := c.gateway.config.QUICFrameBytesMax
