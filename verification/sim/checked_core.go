@@ -23,9 +23,8 @@ type checkedCore struct {
 	suspected         map[epaxos.ReplicaID]bool
 	lastHeardAt       map[epaxos.ReplicaID]time.Duration // time of the last message
 
-	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration // when the requests of a round were sent
-	drainedUpTo map[epaxos.ReplicaID]time.Duration                       // when the last returned ordered probe was sent
-	lastRequest map[epaxos.InstanceID]epaxos.Message
+	unanswered  map[epaxos.InstanceID]map[epaxos.ReplicaID]sentRequest // the last request to each voter
+	drainedUpTo map[epaxos.ReplicaID]time.Duration                     // when the last returned ordered probe was sent
 
 	reported       epaxos.Dependencies // the union of what grants have reported
 	checkedCommits int                 // how much of the commitLog checkAwareOfCommits has checked
@@ -36,8 +35,8 @@ func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *grap
 		Replica: core, graph: graph, sim: sim, host: host, executedAtReadStart: map[epaxos.ProposalID]int{},
 		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
 		lastHeardAt: map[epaxos.ReplicaID]time.Duration{}, drainedUpTo: map[epaxos.ReplicaID]time.Duration{},
-		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]time.Duration{},
-		reported:   make(epaxos.Dependencies, core.Membership().N()), lastRequest: map[epaxos.InstanceID]epaxos.Message{},
+		unanswered: map[epaxos.InstanceID]map[epaxos.ReplicaID]sentRequest{},
+		reported:   make(epaxos.Dependencies, core.Membership().N()),
 	}
 }
 
@@ -107,10 +106,15 @@ func (c *checkedCore) checkBlockersRequested(now time.Duration, ids []epaxos.Ins
 	c.sinceRequest, c.blockedAt = idle, now
 }
 
+type sentRequest struct {
+	message epaxos.Message
+	sentAt  time.Duration
+}
+
 // awaitsProbes reports whether all unanswered requests of a round may still be in transit (rule L14).
 func (c *checkedCore) awaitsProbes(id epaxos.InstanceID) bool {
-	for voter, sentAt := range c.unanswered[id] {
-		if c.drainedUpTo[voter] > sentAt {
+	for voter, request := range c.unanswered[id] {
+		if c.drainedUpTo[voter] > request.sentAt {
 			return false
 		}
 	}
@@ -128,9 +132,9 @@ func (c *checkedCore) noteRequested(e epaxos.Envelope) {
 		c.resetRequestTimes(m.IDs...)
 	case epaxos.PreAccept, epaxos.Accept, epaxos.Recover, epaxos.Validate:
 		if c.unanswered[id] == nil {
-			c.unanswered[id] = map[epaxos.ReplicaID]time.Duration{}
+			c.unanswered[id] = map[epaxos.ReplicaID]sentRequest{}
 		}
-		c.unanswered[id][e.To], c.lastRequest[id] = c.sim.localTime(c.host), m
+		c.unanswered[id][e.To] = sentRequest{m, c.sim.localTime(c.host)}
 	case epaxos.Commit:
 		delete(c.unanswered, id)
 	}
@@ -176,7 +180,7 @@ func stageOf(m epaxos.Message) (stage string, ballot epaxos.Ballot) {
 // replica need not request it yet, and its time in sinceRequest starts again (rule L15).
 func (c *checkedCore) noteReceived(e epaxos.Envelope) {
 	id := epaxos.InstanceOf(e.Message)
-	if answers(e.Message, c.lastRequest[id]) {
+	if answers(e.Message, c.unanswered[id][e.From].message) {
 		delete(c.unanswered[id], e.From)
 	}
 	switch m := e.Message.(type) {
