@@ -3,11 +3,7 @@ package process
 import (
 	"bytes"
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
-	"crypto/hkdf"
-	"crypto/sha256"
-	endian "encoding/binary"
+	"crypto/tls"
 	"encoding/hex"
 	"io"
 	"net"
@@ -24,7 +20,18 @@ import (
 
 // These attacks write their own QUIC packets. In their summary, "applied" counts packets.
 
-const pingFrame, ackFrame, retireIDFrame, pathChallengeFrame = 0x01, 0x02, 0x19, 0x1a // RFC 9000, section 19
+// The types of frames (RFC 9000, section 19).
+const (
+	paddingFrame       = 0x00
+	pingFrame          = 0x01
+	ackFrame           = 0x02
+	retireIDFrame      = 0x19
+	pathChallengeFrame = 0x1a
+	pathResponseFrame  = 0x1b
+)
+
+// ackOf returns an ACK frame for one packet.
+func ackOf(number uint64) []byte { return append(quicvarint.Append([]byte{ackFrame}, number), 0, 0, 0) }
 
 // tappedConn is the socket of a connection. It can delay or drop what quic-go sends, and send packets in its place.
 type tappedConn struct {
@@ -35,19 +42,17 @@ type tappedConn struct {
 	muted  atomic.Bool
 	connID atomic.Pointer[[4]byte]
 
-	quic                 *quic.Conn
-	stream               *quic.Stream
-	secret, serverSecret []byte
-	number               uint32
-	phase                byte
-
-	aead cipher.AEAD
-	mask cipher.Block
-	iv   []byte
+	quic    *quic.Conn
+	stream  *quic.Stream
+	out, in packetKeys
+	number  uint32
 }
 
-func (c *tappedConn) SetReadBuffer(n int) error { return c.PacketConn.(*net.UDPConn).SetReadBuffer(n) }
-func (c *tappedConn) SetWriteBuffer(int) error  { return nil }
+func (c *tappedConn) SetReadBuffer(n int) error {
+	return c.PacketConn.(interface{ SetReadBuffer(int) error }).SetReadBuffer(n)
+}
+
+func (c *tappedConn) SetWriteBuffer(int) error { return nil }
 
 func (c *tappedConn) WriteTo(p []byte, to net.Addr) (int, error) {
 	if c.muted.Load() {
@@ -68,26 +73,17 @@ func (c *tappedConn) WriteTo(p []byte, to net.Addr) (int, error) {
 func (c *tappedConn) Write(line []byte) (int, error) {
 	switch f := strings.Fields(string(line)); f[0] {
 	case "CLIENT_TRAFFIC_SECRET_0":
-		c.secret = orExit(hex.DecodeString(f[2]))
+		c.out = newPacketKeys(orExit(hex.DecodeString(f[2])))
 	case "SERVER_TRAFFIC_SECRET_0":
-		c.serverSecret = orExit(hex.DecodeString(f[2]))
+		c.in = newPacketKeys(orExit(hex.DecodeString(f[2])))
 	}
 	return len(line), nil
-}
-
-func (c *tappedConn) expand(label string, n int) []byte {
-	info := string([]byte{0, byte(n), byte(6 + len(label))}) + "tls13 " + label + "\x00"
-	return orExit(hkdf.Expand(sha256.New, c.secret, info, n))
-}
-
-func (c *tappedConn) deriveKeys() {
-	c.aead, c.iv = orExit(cipher.NewGCM(orExit(aes.NewCipher(c.expand("quic key", 16))))), c.expand("quic iv", 12)
 }
 
 func (a *attacker) dialTapped(addr string, delay time.Duration) *tappedConn {
 	c := &tappedConn{
 		PacketConn: orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP})), remote: orExit(net.ResolveUDPAddr("udp", addr)),
-		delay: delay, number: 1 << 20,
+		delay: delay,
 	}
 	if delay > 0 {
 		c.late = make(chan func(), 8192)
@@ -97,48 +93,45 @@ func (a *attacker) dialTapped(addr string, delay time.Duration) *tappedConn {
 			}
 		}()
 	}
-	config := a.profile.TLS.Clone()
-	config.KeyLogWriter = c
-	var err error
-	c.quic, err = (&quic.Transport{Conn: c}).Dial(context.Background(), c.remote, config, &quic.Config{
-		KeepAlivePeriod: time.Second, InitialStreamReceiveWindow: 64 << 20, InitialConnectionReceiveWindow: 64 << 20,
-	})
-	if err == nil {
-		c.stream, err = c.quic.OpenStream()
-	}
-	if err == nil {
-		hello := wire.ClientHello{FormatMin: wire.FormatMin, FormatMax: wire.Format}
-		c.stream.Write(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
-		_, err = c.stream.Read(make([]byte, 1))
-	}
-	if err != nil {
+	if c.dial(a.profile.TLS) != nil {
 		c.Close()
 		a.failed.Add(1)
 		time.Sleep(time.Second)
 		return nil
 	}
 	a.connects.Add(1)
-	c.mask = orExit(aes.NewCipher(c.expand("quic hp", 16)))
-	c.deriveKeys()
 	return c
 }
 
-// sendFrames sends a valid 1-RTT packet (RFC 9001, section 5).
+// dial connects, and waits for the first byte of the replica's hello.
+func (c *tappedConn) dial(config *tls.Config) (err error) {
+	config = config.Clone()
+	config.KeyLogWriter, c.number = c, 1<<20
+	c.quic, err = (&quic.Transport{Conn: c}).Dial(context.Background(), c.remote, config, &quic.Config{
+		KeepAlivePeriod: time.Second, InitialStreamReceiveWindow: 64 << 20, InitialConnectionReceiveWindow: 64 << 20,
+	})
+	if err != nil {
+		return err
+	}
+	if c.stream, err = c.quic.OpenStream(); err != nil {
+		return err
+	}
+	hello := wire.ClientHello{FormatMin: wire.FormatMin, FormatMax: wire.Format}
+	c.stream.Write(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
+	_, err = c.stream.Read(make([]byte, 1))
+	return err
+}
+
+// newPath continues the connection on another socket, without quic-go.
+func (c *tappedConn) newPath(socket net.PacketConn) *tappedConn {
+	path := &tappedConn{PacketConn: socket, remote: c.remote, out: c.out, in: c.in, number: c.number}
+	path.connID.Store(c.connID.Load())
+	return path
+}
+
 func (c *tappedConn) sendFrames(frames ...byte) {
 	c.number++
-	header := endian.BigEndian.AppendUint32(append([]byte{0x43 | c.phase<<2}, c.connID.Load()[:]...), c.number)
-	nonce := bytes.Clone(c.iv)
-	for i := range 4 {
-		nonce[8+i] ^= header[5+i]
-	}
-	p := c.aead.Seal(bytes.Clone(header), nonce, frames, header)
-	var mask [16]byte
-	c.mask.Encrypt(mask[:], p[9:25])
-	p[0] ^= mask[0] & 0x1f
-	for i := range 4 {
-		p[5+i] ^= mask[1+i]
-	}
-	c.PacketConn.WriteTo(p, c.remote)
+	c.PacketConn.WriteTo(c.out.seal(*c.connID.Load(), c.number, frames), c.remote)
 }
 
 // retireIDs sends RETIRE_CONNECTION_ID frames, each of which makes the replica issue the next ID. With a long round
@@ -192,9 +185,7 @@ func (a *attacker) stopAcknowledging(addr string) {
 		return
 	}
 	c.muted.Store(true)
-	c.secret = c.expand("quic ku", 32) // quic-go has updated the keys after 100 packets
-	c.deriveKeys()
-	c.phase = 1
+	c.out.update() // as quic-go has done after 100 packets
 	go func() {
 		for range time.Tick(time.Second) {
 			c.sendFrames(pingFrame)
@@ -213,24 +204,19 @@ func (a *attacker) scanHistory(addr string) {
 	time.Sleep(100 * time.Millisecond)
 	c.muted.Store(true)
 	c.quic.CloseWithError(0, "")
-	path := &tappedConn{
-		PacketConn: orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP})), remote: c.remote,
-		secret: c.serverSecret, aead: c.aead, mask: c.mask, iv: c.iv,
-	}
+	path := c.newPath(orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP})))
 	defer path.Close()
-	path.connID.Store(c.connID.Load())
 	var expired atomic.Uint64
 	go path.readProbes(&expired)
-	ack := func() []byte { return append(quicvarint.Append([]byte{ackFrame}, expired.Load()), 0, 0, 0) }
 	for i := range 14_000 {
 		switch c.number++; { // a gap is acknowledged at once
 		case i >= 6000:
-			c.sendFrames(bytes.Repeat(ack(), 4)...)
+			c.sendFrames(bytes.Repeat(ackOf(expired.Load()), 4)...)
 		case i%300 == 0:
 			path.number = c.number - 1
 			path.sendFrames(append([]byte{pathChallengeFrame}, make([]byte, 1200)...)...)
 		case i%300 == 1 && expired.Load() > 0:
-			c.sendFrames(ack()...)
+			c.sendFrames(ackOf(expired.Load())...)
 		default:
 			c.sendFrames(pingFrame)
 		}
@@ -241,16 +227,12 @@ func (a *attacker) scanHistory(addr string) {
 
 // readProbes stores the number of each path probe when the replica has given it up.
 func (c *tappedConn) readProbes(expired *atomic.Uint64) {
-	block, p, mask := orExit(aes.NewCipher(c.expand("quic hp", 16))), make([]byte, 1500), make([]byte, 16)
-	for {
-		if n, _, err := c.ReadFrom(p); err != nil || n < 1000 {
+	for packet := make([]byte, 1500); ; {
+		n, _, err := c.ReadFrom(packet)
+		if err != nil || n < 1000 {
 			return
 		}
-		block.Encrypt(mask, p[9:25])
-		number := uint64(0)
-		for i := range (p[0]^mask[0])&3 + 1 {
-			number = number<<8 | uint64(p[5+i]^mask[1+i])
-		}
+		number, _ := c.in.open(packet[:n])
 		time.AfterFunc(1300*time.Millisecond, func() { expired.Store(number) })
 	}
 }
