@@ -182,16 +182,23 @@ type admission struct {
 }
 
 // accountUsage is the number and the size of some commands of one account.
-type accountUsage struct{ commands, bytes int }
+type accountUsage struct {
+	commands, bytes int
+	scans           int // the commands that may scan
+}
 
 // addUsage adds a command to the usage of its account (sign 1), or removes it (sign -1).
 func addUsage(byAccount map[string]accountUsage, c *Command, sign, bytes int) {
 	account := c.Requests[0].Account()
-	if old := byAccount[account]; old.commands+sign == 0 {
+	usage := byAccount[account]
+	if usage.commands += sign; usage.commands == 0 {
 		delete(byAccount, account)
-	} else {
-		byAccount[account] = accountUsage{old.commands + sign, old.bytes + sign*bytes}
+		return
 	}
+	if usage.bytes += sign * bytes; c.Footprint.mayScan() {
+		usage.scans += sign
+	}
+	byAccount[account] = usage
 }
 
 // Limit is what a request had to wait for before it was proposed.

@@ -9,6 +9,7 @@ import (
 type LongScanUsers struct {
 	Running  []string // this replica is busy with their scans, so their further commands wait (rule X16)
 	Possible []string // their next scan may be long, so it must not precede a global command (rule L17)
+	Chained  []string // several of their scans together may be long, so only one may precede it
 }
 
 // SetLongScans replaces the users with long scans. The caller must not change the slices afterwards.
@@ -26,8 +27,16 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	}
 }
 
-func (s *LongScanUsers) areRunning() bool  { return len(s.Running) > 0 }
-func (s *LongScanUsers) arePossible() bool { return len(s.Possible) > 0 || s.areRunning() }
+func (s *LongScanUsers) areRunning() bool { return len(s.Running) > 0 }
+
+func (s *LongScanUsers) arePossible() bool {
+	return len(s.Possible) > 0 || len(s.Chained) > 0 || s.areRunning()
+}
+
+// mayBeLong reports whether another scan of a user may be long, together with those that it has in flight.
+func (s *LongScanUsers) mayBeLong(user string, inFlight int) bool {
+	return slices.Contains(s.Possible, user) || inFlight > 0 && slices.Contains(s.Chained, user)
+}
 
 // admitPastLongScans proposes what must not wait for the end of the running scans: keep-alives, or a lease would end,
 // and one short expiry, because others may need its keys. Their instances are adjacent, so they only leave one gap.
@@ -59,7 +68,7 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 	}
 	user := c.Requests[0].Account()
 	return a.byUser[user].bytes+c.Size() > a.reserveBytes() ||
-		slices.Contains(a.longScans.Possible, user) && c.Footprint.mayScan()
+		a.longScans.mayBeLong(user, a.byUser[user].scans) && c.Footprint.mayScan()
 }
 
 // mayScan reports whether all replicas may have to scan keys for a command.

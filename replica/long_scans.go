@@ -8,9 +8,11 @@ import (
 )
 
 const (
-	// A user may have long scans after deletesFactor times Config.TombstonesMax deletes. By default, skipping that many
-	// keys takes about 0.2 seconds.
-	deletesFactor = 4
+	// A scan may be long if its user has deleted this fraction of Config.TombstonesMax keys. So whoever causes a raise of
+	// the floor counts, even after a halving, and even if we have not seen its earlier deletes.
+	longScanDivisor = 2
+	// A chain of scans may be long after this fraction: a user may have 16 at each leader, over the same keys.
+	longChainDivisor = 16 * longScanDivisor
 	// deletesHalfLife is the time after which deletes count half. We do not know when Badger has compacted them.
 	deletesHalfLife = time.Hour
 	// scanIdleMax is how long interruptedScans are kept after their last command, while the replica has a backlog.
@@ -22,7 +24,7 @@ const (
 type deleteCounter struct {
 	deletes  map[string]uint64 // by user
 	halvesAt time.Duration     // when deletes is halved next
-	deleters []string          // the users with many deletes
+	deleters []string          // the users with enough deletes for a long chain
 }
 
 // interruptedScans describes the interrupted commands of a user (rule X14) that follow each other closely.
@@ -50,8 +52,9 @@ func (n *Node) mayHoldBack(user string) bool {
 	return user != "" && (n.config.Throttle == nil || n.config.Throttle.MayPause(user))
 }
 
-func (n *Node) hasManyDeletes(user string) bool {
-	return n.deleteCounter.deletes[user]/deletesFactor >= uint64(n.config.TombstonesMax)
+// hasDeleted reports whether a user has recently deleted a fraction of Config.TombstonesMax keys.
+func (n *Node) hasDeleted(user string, divisor uint64) bool {
+	return n.deleteCounter.deletes[user]*divisor >= uint64(n.config.TombstonesMax)
 }
 
 // noteDeletes counts the keys that a command of a user has deleted.
@@ -60,7 +63,7 @@ func (n *Node) noteDeletes(user string, count uint64) {
 	if t.deletes == nil {
 		t.deletes = map[string]uint64{}
 	}
-	if t.deletes[user] += count; !slices.Contains(t.deleters, user) && n.hasManyDeletes(user) {
+	if t.deletes[user] += count; !slices.Contains(t.deleters, user) && n.hasDeleted(user, longChainDivisor) {
 		t.deleters = append(t.deleters, user)
 	}
 }
@@ -96,7 +99,7 @@ func (n *Node) halveDeletesIfDue() {
 				delete(t.deletes, user)
 			}
 		}
-		t.deleters = slices.DeleteFunc(t.deleters, func(user string) bool { return !n.hasManyDeletes(user) })
+		t.deleters = slices.DeleteFunc(t.deleters, func(user string) bool { return !n.hasDeleted(user, longChainDivisor) })
 	}
 }
 
@@ -113,14 +116,18 @@ func (n *Node) reportLongScans() {
 		case s.duration(n.now) < saturatedAfter:
 			scans.Possible = append(scans.Possible, s.user)
 		default:
-			if scans.Running = append(scans.Running, s.user); !n.hasManyDeletes(s.user) {
-				n.noteDeletes(s.user, deletesFactor*uint64(n.config.TombstonesMax)) // it can repeat these scans
+			if scans.Running = append(scans.Running, s.user); !n.hasDeleted(s.user, longScanDivisor) {
+				n.noteDeletes(s.user, uint64(n.config.TombstonesMax)) // it can repeat these scans
 			}
 		}
 	}
 	for _, user := range n.deleteCounter.deleters {
-		if n.mayHoldBack(user) {
+		switch {
+		case !n.mayHoldBack(user):
+		case n.hasDeleted(user, longScanDivisor):
 			scans.Possible = append(scans.Possible, user)
+		default:
+			scans.Chained = append(scans.Chained, user)
 		}
 	}
 	n.epaxos.SetLongScans(n.now, scans)

@@ -14,8 +14,8 @@ import (
 
 var scanOfBob = wire.Op{Kind: wire.OpDeleteRange, Key: []byte("b/"), End: []byte("b0")}
 
-// newDeletersCluster returns three replicas at which these users have deleted many keys. The scans of eve's keys are
-// stuck at the third one.
+// newDeletersCluster returns three replicas at which these users have caused a raise of the floor. The scans of
+// eve's keys are stuck at the third one.
 func newDeletersCluster(t *testing.T, deleters ...string) (*testCluster, *stuckScanStore) {
 	const tombstonesMax = 8
 	c := newTestCluster(t, 3)
@@ -30,7 +30,7 @@ func newDeletersCluster(t *testing.T, deleters ...string) (*testCluster, *stuckS
 	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
 	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
 	for _, user := range deleters {
-		for i := range 4 * tombstonesMax {
+		for i := range tombstonesMax {
 			for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
 				c.proposeAs(user, wire.Op{Kind: kind, Key: fmt.Append(nil, user[:1], "/", i)})
 				c.runFor(0)
@@ -100,6 +100,26 @@ func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
 			c.mustAnswer(global)
 		})
 	}
+}
+
+// Rule L17: a user with few deletes goes on scanning during quiescence, but cannot put a chain before the command.
+func TestQuiescenceAdmitsOneScanAtATime(t *testing.T) {
+	c, _ := newDeletersCluster(t)
+	for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
+		c.proposeAs("bob", wire.Op{Kind: kind, Key: []byte("b/")})
+		c.runFor(time.Second)
+	}
+	global := c.snapshot(0, time.Minute)
+	c.runFor(100 * time.Millisecond)
+	c.proposeAtAs(1, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b/")})
+	first, second := c.proposeAtAs(1, "bob", scanOfBob), c.proposeAtAs(1, "bob", scanOfBob)
+	require.True(t, c.nodes[1].Cancel(c.proposeAtAs(1, "bob", scanOfBob)), "violation of boundedness: a chain is proposed")
+	require.False(t, c.nodes[1].Cancel(first), "violation of progress: a single scan waits")
+	c.runFor(0)
+	c.mustAnswer(second)
+	require.NotContains(t, c.answers, global)
+	c.runFor(time.Second)
+	c.mustAnswer(global)
 }
 
 // Rule L17: a replica that runs a long scan knows whom to hold back, even if it has not seen the deletes.
@@ -210,8 +230,10 @@ func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
 
 func TestOldDeletesNeedNoQuiescence(t *testing.T) {
 	c, _ := newDeletersCluster(t, "eve")
-	c.now += time.Hour
-	c.runFor(5 * time.Second)
+	for range 4 {
+		c.now += time.Hour
+		c.runFor(5 * time.Second)
+	}
 	global := c.snapshot(0, time.Minute)
 	c.runFor(0)
 	c.mustAnswer(global)

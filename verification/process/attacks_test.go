@@ -48,6 +48,7 @@ var attacks = []attack{
 	{withGlobals + "long-run", pinLongRun, []flood{counts}},
 	{"chain-renewal", prepareChain(750_000, expireLongKeys), []flood{coldChain}},
 	{"chain-gaps", prepareChain(1_000_000, expireSteadily), []flood{coldChain, unknownKeepAlives}},
+	{"chain-raise", raiseBehindChain, nil},
 	{"keys-times-ranges", nil, []flood{{conns: 1, depth: 4, request: always(command(keysUnderRanges()))}}},
 	{"tombstones", nil, []flood{tombstones}},
 	{"short-tombstones", func(c *rawConn) { mustDo(c, snapshotRequest(time.Hour)) }, []flood{shortTombstones}},

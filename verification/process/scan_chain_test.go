@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -53,8 +54,7 @@ func prepareChain(deletedKeys int, addExpiries func(*rawConn)) func(*rawConn) {
 func growWindows(c *rawConn) {
 	time.Sleep(3 * time.Second)
 	writeInParallel(c, 4000, func(int) wire.Op { return deleteOf("a/none") })
-	for _, addr := range c.profile.Endpoints {
-		conn := orExit(dialRaw(c.profile, addr, attackerIP))
+	for _, conn := range dialAll(c) {
 		for range 12 {
 			var batch []wire.ClientRequest
 			for range 32 {
@@ -139,3 +139,87 @@ var unknownKeepAlives = flood{conns: 1, run: func(a *attacker, addr string) {
 		c.send(sessionOp(epaxos.SessionID([]byte(randomKey(16))), wire.SessionKeepAlive, 0))
 	}
 }}
+
+// raiseBehindChain causes a raise of the floor, and lets it follow a chain of scans. It stays below every threshold of
+// heavy load except that for deletes (rule L17). It needs -rtt=70ms and -nice=0.
+func raiseBehindChain(c *rawConn) {
+	const cachedGaps = 260
+	mustDo(c, snapshotRequest(time.Hour))
+	writeInParallel(c, cachedGaps/10, func(n int) wire.Op {
+		return txn(30, func(i int) wire.Op {
+			key := longestKey(fmt.Sprintf("a/e/%04d%d", n*10+i/3, min(i%3, 1)))
+			return []wire.Op{put(key, 0), put(key, 0), deleteOf(key)}[i%3]
+		})
+	})
+	for version := range 4 {
+		writeInParallel(c, 380, func(n int) wire.Op {
+			return txn(500, func(i int) wire.Op {
+				key := fmt.Sprintf("a/d%d/k%06d", n%2, n*500+i)
+				return []wire.Op{put(key, 0), deleteOf(key)}[version/3]
+			})
+		})
+	}
+	mustDo(c, command(put(longestKey("a/d0/z"), 0)), command(put(longestKey("a/d1/z"), 0)))
+	time.Sleep(16 * time.Second) // until the tombstones are collected
+	for i := range 3 {
+		mustDo(c, countEverywhere(fmt.Sprintf("a/e/%04d", i*100), fmt.Sprintf("a/e/%04d", i*100+100)))
+	}
+	var chain []wire.ClientRequest
+	for n := range 24 {
+		from := fmt.Sprintf("a/d%d/c%06d", n%2, n)
+		evict := txn(50, func(i int) wire.Op { return put(fmt.Sprintf("%s/%02d", from, i), 0) })
+		for i := range 210 {
+			gap := fmt.Sprintf("a/e/%04d2", (n*210+i)%cachedGaps)
+			evict.Then = append(evict.Then, put(fmt.Sprint(gap, 499-n), 0), put(fmt.Sprint(gap, 500+n), 0))
+		}
+		evict.Then = append(evict.Then, put("a/a", 0))
+		chain = append(chain, countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2)), command(evict))
+	}
+	conns := dialAll(c)
+	postponeRaise(c)
+	var sending sync.WaitGroup
+	for r, conn := range conns {
+		sending.Go(func() {
+			time.Sleep(time.Duration(min(r, 1)) * 35 * time.Millisecond) // the announcements must arrive after the raise
+			mustDo(conn, chain[16*r:16*r+16]...)
+		})
+	}
+	sending.Wait()
+}
+
+// postponeRaise makes a raise of the floor due, and returns just before it is proposed.
+func postponeRaise(c *rawConn) {
+	writeInParallel(c, 264, func(n int) wire.Op {
+		return txn(500, func(i int) wire.Op {
+			key := fmt.Sprintf("a/d/x%06d", n*250+i/2)
+			return []wire.Op{put(key, 0), deleteOf(key)}[i%2]
+		})
+	})
+	withoutEffect := func(keys int, key func(int) string) wire.ClientRequest {
+		return command(wire.Op{Kind: wire.OpTxn, Else: txn(keys, func(i int) wire.Op { return deleteOf(key(i)) }).Then})
+	}
+	conns := dialAll(c)
+	for _, conn := range conns {
+		go io.Copy(io.Discard, conn.stream)
+	}
+	for range 20 { // until the windows have grown
+		time.Sleep(200 * time.Millisecond)
+		for r, conn := range conns {
+			conn.send(withoutEffect(2100, func(int) string { return fmt.Sprint("a/", r) }))
+		}
+	}
+	for n := range 181 { // they count as large, but are too short to be announced
+		time.Sleep(28 * time.Millisecond)
+		conns[n%3].send(withoutEffect(1024, func(i int) string {
+			return string([]byte{'a', '/', byte(128 + n%9*4 + i>>8), byte(i)})
+		}))
+	}
+	time.Sleep(45 * time.Millisecond)
+}
+
+func dialAll(c *rawConn) (conns []*rawConn) {
+	for _, addr := range c.profile.Endpoints {
+		conns = append(conns, orExit(dialRaw(c.profile, addr, attackerIP)))
+	}
+	return conns
+}
