@@ -65,19 +65,38 @@ func (c *testCluster) executeAs(user string, op wire.Op) error {
 	return err
 }
 
-func TestTimersAreShared(t *testing.T) {
-	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 2000})
-	for _, user := range []string{"greedy", "modest"} {
-		c.setUser(wire.User{Name: user, Write: []string{user}})
-		var err error
-		accepted := -1
-		for ; err == nil && accepted < 100; accepted++ {
-			err = c.executeAs(user, withTTL(wire.OpPut, fmt.Sprint(user, accepted), time.Hour))
-		}
-		if accepted == 0 || !errors.Is(err, ttl.ErrTooMany) {
-			t.Errorf("user %s has %d timers: %v", user, accepted, err)
+// fillTimers puts new keys with a TTL until the replica refuses one, and returns their number.
+func (c *testCluster) fillTimers(user, prefix string) int {
+	for accepted := range 100 {
+		if err := c.executeAs(user, withTTL(wire.OpPut, fmt.Sprint(prefix, accepted), time.Hour)); err != nil {
+			require.ErrorIs(c.t, err, ttl.ErrTooMany)
+			return accepted
 		}
 	}
+	c.t.Fatal("violation of boundedness: timers have no limit")
+	return 0
+}
+
+func TestTimersAreShared(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 2000})
+	for _, user := range []string{"first", "second", "third"} {
+		c.setUser(wire.User{Name: user, Write: []string{user}})
+		require.NotZero(t, c.fillTimers(user, user), "violation of progress: the %s user is locked out", user)
+	}
+}
+
+// Rule U15: a restart neither renews a share, nor takes that of another user.
+func TestTimersKeepTheirUserAfterARestart(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 8000})
+	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
+	c.fillTimers("eve", "e/old")
+	c.runFor(5 * time.Second)
+	c.crash(0)
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
+	require.Zero(t, c.fillTimers("eve", "e/new"), "violation of boundedness: eve has a second share")
+	require.Greater(t, c.fillTimers("bob", "b/"), 5)
 }
 
 func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {

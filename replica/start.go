@@ -179,9 +179,10 @@ func (n *Node) openState() {
 	n.sessions.SetState(n.state)
 	n.tombstoneCollector = tombstoneCollector{due: true, proposals: n.tombstoneCollector.proposals} // counters restart
 	n.usersChanged = true
-	n.timers = ttl.NewTimers(n.config.Expiry, n.state, n.clock)
+	users, err := n.state.Users()
+	n.timers = ttl.NewTimers(n.config.Expiry, n.state, users, n.clock)
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
-	n.fatalErr = cmp.Or(n.fatalErr, n.state.DetectTombstones())
+	n.fatalErr = cmp.Or(n.fatalErr, err, n.state.DetectTombstones())
 	if n.watchedMachine != nil {
 		n.state.RecordChanges()
 	}

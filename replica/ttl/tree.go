@@ -15,7 +15,7 @@ const never = time.Duration(math.MaxInt64)
 // empty tree.
 type timer struct {
 	wire.Timer
-	user      string // who first gave the key a TTL; empty if that was before our start
+	user      string // who first gave the key a TTL; see keyOwners if that was before our start
 	expiresAt time.Duration
 	batched   bool  // whether it belongs to an expiryBatch
 	heapIndex int32 // its place in Timers.unbatched, unless it is batched

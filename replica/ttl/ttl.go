@@ -45,6 +45,7 @@ type Timers struct {
 	count      int
 	memoryPool *share.Pool
 
+	owners     keyOwners
 	loadCursor string // where load continues; the timers of all earlier keys are in the tree
 	loaded     bool   // whether we have read all timers of the state
 
@@ -59,11 +60,11 @@ type Timers struct {
 	progress        uint64        // see Progress
 }
 
-// NewTimers returns an empty set of timers. Tick loads those of the state.
-func NewTimers(c Config, applied *state.State, clock *AgreedClock) *Timers {
+// NewTimers returns an empty set of timers. Tick loads those of the state, and assigns them to these users.
+func NewTimers(c Config, applied *state.State, users []wire.User, clock *AgreedClock) *Timers {
 	return &Timers{
 		applied: applied, clock: clock, unbatched: timersByUser{}, settlesAt: never,
-		memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)),
+		memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: newKeyOwners(users),
 	}
 }
 
@@ -114,7 +115,7 @@ func (ts *Timers) load(now time.Duration) error {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
 		}
-		ts.set(now, ts.startOf(now, &t), "", t)
+		ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), t)
 		return true
 	})
 	if rest != "" {
@@ -182,7 +183,7 @@ func (ts *Timers) Quiet(now time.Duration) bool {
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
 func (ts *Timers) Admit(u *wire.User, m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
-	if ts.memoryPool.Room(u.Name, u.Admin) > 0 {
+	if ts.memoryPool.Admits(u.Name, u.Admin, 1) {
 		return nil
 	}
 	untimed := func(a epaxos.Access) bool {

@@ -1,0 +1,43 @@
+package ttl
+
+import (
+	"slices"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// keyOwners assigns the timers that a replica loads to users, by their rights (rule U15). The state cannot record who
+// has started a timer, because replicas do not agree on which addition was the first (rule E3).
+type keyOwners struct {
+	byPrefix map[string]string // the restricted user who may write a prefix; empty if there are several
+	lengths  []int             // of these prefixes, ascending
+}
+
+func newKeyOwners(users []wire.User) keyOwners {
+	o := keyOwners{byPrefix: map[string]string{}}
+	for _, u := range users {
+		if u.Admin {
+			continue
+		}
+		for _, prefix := range u.Write {
+			if other, found := o.byPrefix[prefix]; !found {
+				o.byPrefix[prefix], o.lengths = u.Name, append(o.lengths, len(prefix))
+			} else if other != u.Name {
+				o.byPrefix[prefix] = ""
+			}
+		}
+	}
+	slices.Sort(o.lengths)
+	o.lengths = slices.Compact(o.lengths)
+	return o
+}
+
+// of returns the user with the longest prefix of a key. It returns the empty name if there are none or several.
+func (o keyOwners) of(key string) string {
+	for _, n := range slices.Backward(o.lengths) {
+		if user, found := o.byPrefix[key[:min(n, len(key))]]; found {
+			return user
+		}
+	}
+	return ""
+}
