@@ -121,7 +121,7 @@ func (s *stallingSocket) WriteTo(p []byte, to net.Addr) (int, error) {
 
 // call makes one call, and waits for its end. If stallAfter is not 0, it only sends that many bytes.
 func (a *attacker) call(addr string, config *tls.Config, request []byte, stallAfter int64) {
-	var socket net.PacketConn = orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP}))
+	var socket net.PacketConn = orExit(listenNear(addr, attackerIP))
 	defer socket.Close()
 	if stallAfter > 0 {
 		stalling := &stallingSocket{PacketConn: socket}

@@ -29,7 +29,7 @@ var (
 	isolationFlag = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
 	attackFlag    = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
 	niceFlag      = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
-	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation, until a new epoch")
+	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
 	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
 	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag    = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
@@ -64,7 +64,7 @@ func TestIsolation(t *testing.T) {
 func measureAttack(t *testing.T, name string) {
 	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB")}}
 	if *rttFlag > 0 {
-		o.Profile = cluster.UniformProfile(o.ReplicaCount, *rttFlag)
+		o.Profile, o.OwnRouter = cluster.UniformProfile(o.ReplicaCount, *rttFlag), true // relays would end at a renewal
 	}
 	if *cgroupFlag != "" {
 		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, isolationMemoryMiB*5/4)
@@ -81,6 +81,9 @@ func measureAttack(t *testing.T, name string) {
 	victim, err := profile.Load(filepath.Join(c.Dir(), "victim.yaml"))
 	require.NoError(t, err)
 
+	if o.OwnRouter {
+		exportNamespaces(t, c)
+	}
 	replicas := c.Replicas
 	if strings.HasPrefix(name, oneDown) {
 		require.NoError(t, replicas[2].Kill())
@@ -124,6 +127,16 @@ func measureAttack(t *testing.T, name string) {
 	case err := <-c.Crashes():
 		t.Error(err)
 	default:
+	}
+}
+
+// exportNamespaces tells listenNear the network namespaces of the replicas. They stay usable when a replica ends.
+func exportNamespaces(t *testing.T, c *cluster.Cluster) {
+	for _, r := range c.Replicas {
+		namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", r.PID()))
+		require.NoError(t, err)
+		t.Cleanup(func() { namespace.Close() })
+		t.Setenv(namespaceVariable+r.Addr, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd()))
 	}
 }
 

@@ -82,7 +82,7 @@ func (c *tappedConn) Write(line []byte) (int, error) {
 
 func (a *attacker) dialTapped(addr string, delay time.Duration) *tappedConn {
 	c := &tappedConn{
-		PacketConn: orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP})), remote: orExit(net.ResolveUDPAddr("udp", addr)),
+		PacketConn: orExit(listenNear(addr, attackerIP)), remote: orExit(net.ResolveUDPAddr("udp", addr)),
 		delay: delay,
 	}
 	if delay > 0 {
@@ -204,7 +204,7 @@ func (a *attacker) scanHistory(addr string) {
 	time.Sleep(100 * time.Millisecond)
 	c.muted.Store(true)
 	c.quic.CloseWithError(0, "")
-	path := c.newPath(orExit(net.ListenUDP("udp", &net.UDPAddr{IP: attackerIP})))
+	path := c.newPath(orExit(listenNear(addr, attackerIP)))
 	defer path.Close()
 	var expired atomic.Uint64
 	go path.readProbes(&expired)

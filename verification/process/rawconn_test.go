@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -20,6 +21,23 @@ import (
 
 // Replicas limit the rate of handshakes for each address, so the victim needs another address than the attacker.
 var victimIP, attackerIP = net.IPv4(127, 0, 0, 2), net.IPv4(127, 0, 0, 3)
+
+// namespaceVariable and the address of a replica name the environment variable with the path of its network namespace.
+const namespaceVariable = "NAMESPACE_OF_"
+
+// listenNear opens a socket that reaches a replica without the emulated network.
+func listenNear(addr string, from net.IP) (socket *net.UDPConn, err error) {
+	listen := func() (err error) {
+		socket, err = net.ListenUDP("udp", &net.UDPAddr{IP: from})
+		return err
+	}
+	if path := os.Getenv(namespaceVariable + addr); path != "" {
+		err = inNamespace(path, listen)
+	} else {
+		err = listen()
+	}
+	return socket, err
+}
 
 // rawConn is a connection to one replica, without the limits, retries and failovers of package clients.
 type rawConn struct {
@@ -40,7 +58,7 @@ func dialRaw(p *profile.Profile, addr string, from net.IP) (_ *rawConn, err erro
 	if err != nil {
 		return nil, err
 	}
-	if c.socket, err = net.ListenUDP("udp", &net.UDPAddr{IP: from}); err != nil {
+	if c.socket, err = listenNear(addr, from); err != nil {
 		return nil, err
 	}
 	defer func() {
