@@ -91,12 +91,31 @@ func TestTimersKeepTheirUserAfterARestart(t *testing.T) {
 	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
 	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
 	c.fillTimers("eve", "e/old")
+	c.reloadTimers()
+	require.Equal(t, 1, c.fillTimers("eve", "e/new"), "violation of boundedness: eve has a second share")
+	require.Greater(t, c.fillTimers("bob", "b/"), 5)
+}
+
+func (c *testCluster) reloadTimers() {
 	c.runFor(5 * time.Second)
 	c.crash(0)
 	c.exchangeHellos()
 	c.runFor(2 * time.Second)
-	require.Zero(t, c.fillTimers("eve", "e/new"), "violation of boundedness: eve has a second share")
-	require.Greater(t, c.fillTimers("bob", "b/"), 5)
+}
+
+func TestTimersOfTheWrongUserAreLimited(t *testing.T) {
+	c := newExpiryCluster(t, ttl.Config{MemoryBytes: 8000})
+	c.setUser(wire.User{Name: "eve", Write: []string{""}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b/"}})
+	c.fillTimers("eve", "b/eve")
+	c.reloadTimers()
+	require.NotZero(t, c.fillTimers("bob", "b/"), "violation of progress: bob is locked out")
+	for i := range 3 {
+		c.fillTimers("eve", fmt.Sprint("b/", i, "/"))
+		c.reloadTimers()
+	}
+	require.Zero(t, c.fillTimers("eve", "b/last"), "violation of boundedness: each restart adds a share")
+	require.Zero(t, c.fillTimers("bob", "b/last"), "violation of boundedness: each restart adds a 64th")
 }
 
 func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {

@@ -66,7 +66,7 @@ func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool
 	case end == from+"\x00":
 		t, err := ts.applied.Timer(from)
 		if err == nil {
-			ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), t)
+			ts.setLoaded(now, t)
 		}
 		return true, err
 	}

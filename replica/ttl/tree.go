@@ -15,8 +15,9 @@ const never = time.Duration(math.MaxInt64)
 // empty tree.
 type timer struct {
 	wire.Timer
-	user      string // who first gave the key a TTL; see keyOwners if that was before our start
+	user      string // who first gave the key a TTL, unless wasLoaded
 	expiresAt time.Duration
+	wasLoaded bool  // whether user comes from keyOwners
 	batched   bool  // whether it belongs to an expiryBatch
 	heapIndex int32 // its place in Timers.unbatched, unless it is batched
 

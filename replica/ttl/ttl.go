@@ -29,7 +29,6 @@ var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, o
 	"limits.expiry_bytes and limits.memory")
 
 const (
-	timerBytes          = 160  // memory for a timer, without its key
 	timersLoadedPerTick = 4096 // timers read from the state after a start
 	// lagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room for the
 	// interval of the queries, and a slow round trip.
@@ -38,12 +37,12 @@ const (
 
 // Timers contains a timer for each key that expires. After a state has been installed, it must be replaced.
 type Timers struct {
-	applied    *state.State
-	clock      *AgreedClock
-	root       *timer
-	unbatched  timersByUser
-	count      int
-	memoryPool *share.Pool
+	applied   *state.State
+	clock     *AgreedClock
+	root      *timer
+	unbatched timersByUser
+	count     int
+	memory    timerMemory
 
 	owners     keyOwners
 	loadCursor string // where load continues; the timers of all earlier keys are in the tree
@@ -64,7 +63,7 @@ type Timers struct {
 func NewTimers(c Config, applied *state.State, users []wire.User, clock *AgreedClock) *Timers {
 	return &Timers{
 		applied: applied, clock: clock, unbatched: timersByUser{}, settlesAt: never,
-		memoryPool: share.NewPool(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: newKeyOwners(users),
+		memory: newTimerMemory(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: newKeyOwners(users),
 	}
 }
 
@@ -115,13 +114,18 @@ func (ts *Timers) load(now time.Duration) error {
 			ts.loadCursor, ts.loaded = t.Key, false
 			return false
 		}
-		ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), t)
+		ts.setLoaded(now, t)
 		return true
 	})
 	if rest != "" {
 		ts.loadCursor, ts.loaded = rest, false
 	}
 	return err
+}
+
+// setLoaded starts a timer that was read from the state.
+func (ts *Timers) setLoaded(now time.Duration, t wire.Timer) {
+	ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), true, t)
 }
 
 // Update starts, changes or stops the timer of a key that a command has just written (rules E4 and E7).
@@ -133,7 +137,7 @@ func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	case now-ts.upToDateAt >= lagMin:
 		start = max(ts.startOf(now, &to), ts.upToDateAt)
 	}
-	ts.set(now, start, user, to)
+	ts.set(now, start, user, false, to)
 }
 
 // startOf returns when a TTL began according to the wall clocks, or now if that is unknown.
@@ -147,7 +151,7 @@ func (ts *Timers) startOf(now time.Duration, t *wire.Timer) time.Duration {
 }
 
 // set measures a TTL from the given start, or stops the timer if there is no TTL. It never postpones an expiry.
-func (ts *Timers) set(now, start time.Duration, user string, to wire.Timer) {
+func (ts *Timers) set(now, start time.Duration, user string, wasLoaded bool, to wire.Timer) {
 	old, end := ts.root.find(to.Key), start+time.Duration(to.TTLMillis)*time.Millisecond
 	if old != nil && old.SameExpiry(&to) {
 		if end < old.expiresAt {
@@ -159,20 +163,20 @@ func (ts *Timers) set(now, start time.Duration, user string, to wire.Timer) {
 	}
 	if old != nil {
 		ts.unbatched.remove(old)
-		if user = old.user; old.expiresAt <= now {
+		if user, wasLoaded = old.user, old.wasLoaded; old.expiresAt <= now {
 			ts.progress++
 		}
 	}
 	switch {
 	case to.TTLMillis > 0:
-		ts.put(&timer{Timer: to, user: user, expiresAt: end})
-		if old == nil {
+		t := &timer{Timer: to, user: user, wasLoaded: wasLoaded, expiresAt: end}
+		if ts.put(t); old == nil {
 			ts.count++
-			ts.memoryPool.Add(user, timerBytes+len(to.Key))
+			ts.memory.count(t, 1)
 		}
 	case old != nil:
 		ts.root, ts.count = ts.root.remove(to.Key), ts.count-1
-		ts.memoryPool.Add(user, -timerBytes-len(to.Key))
+		ts.memory.count(old, -1)
 	}
 }
 
@@ -183,7 +187,7 @@ func (ts *Timers) Quiet(now time.Duration) bool {
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.
 func (ts *Timers) Admit(u *wire.User, m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
-	if ts.memoryPool.Admits(u.Name, u.Admin, 1) {
+	if ts.memory.admits(u.Name, u.Admin) {
 		return nil
 	}
 	untimed := func(a epaxos.Access) bool {
