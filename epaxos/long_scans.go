@@ -9,7 +9,7 @@ import (
 type LongScanUsers struct {
 	Running  []string // this replica is busy with their scans, so their further commands wait (rule X16)
 	Possible []string // their next scan may be long, so it must not precede a global command (rule L17)
-	Chained  []string // several of their scans together may be long, so only one may precede it
+	Chained  []string // several of their scans together may be long, so only one may be in flight before it
 }
 
 // SetLongScans replaces the users with long scans. The caller must not change the slices afterwards.

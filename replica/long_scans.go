@@ -9,7 +9,7 @@ import (
 
 const (
 	// A scan may be long if its user has deleted this fraction of Config.TombstonesMax keys. So whoever causes a raise of
-	// the floor counts, even after a halving, and even if we have not seen its earlier deletes.
+	// the floor alone and within deletesHalfLife counts, even if we have not seen its earlier deletes.
 	longScanDivisor = 2
 	// A chain of scans may be long after this fraction: a user may have 16 at each leader, over the same keys.
 	longChainDivisor = 16 * longScanDivisor
@@ -116,7 +116,7 @@ func (n *Node) reportLongScans() {
 		case s.duration(n.now) < saturatedAfter:
 			scans.Possible = append(scans.Possible, s.user)
 		default:
-			if scans.Running = append(scans.Running, s.user); !n.hasDeleted(s.user, longScanDivisor) {
+			if scans.Running = append(scans.Running, s.user); !n.hasDeleted(s.user, 1) {
 				n.noteDeletes(s.user, uint64(n.config.TombstonesMax)) // it can repeat these scans
 			}
 		}

@@ -19,7 +19,7 @@ const (
 	// packetAgeMax limits how long a packet may stay unacknowledged, and thus the round trip. At about 40 minutes, the
 	// pacer of quic-go divides by zero, which ends the process (decision 0061).
 	packetAgeMax = 5 * time.Minute
-	// We only notice the age when a packet arrives. A client may be silent for up to 15 round trips, so rttMax limits
+	// We only notice the age when a packet arrives. A client may be silent for about 25 round trips, so rttMax limits
 	// how late that is.
 	rttMax = 30 * time.Second
 )
