@@ -24,7 +24,7 @@ func (m timerMemory) count(t *timer, sign int) {
 	}
 }
 
-// admits reports whether a user may start a timer. Neither many users nor many restarts can raise the total without end.
+// admits reports whether a user may start a timer. Neither many users nor many restarts raise the total without end.
 func (m timerMemory) admits(user string, admin bool) bool {
 	ceiling := m.capacity + m.capacity/4
 	if m.all.Room(user, admin) > 0 {
