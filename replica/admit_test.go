@@ -116,6 +116,7 @@ func TestTimersOfTheWrongUserAreLimited(t *testing.T) {
 	}
 	require.Zero(t, c.fillTimers("eve", "b/last"), "violation of boundedness: each restart adds a share")
 	require.Zero(t, c.fillTimers("bob", "b/last"), "violation of boundedness: each restart adds a 64th")
+	require.Zero(t, c.fillTimers(wire.FirstUser, "b/last"), "violation of boundedness: an administrator has no limit")
 }
 
 func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {

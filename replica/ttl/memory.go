@@ -28,7 +28,7 @@ func (m timerMemory) count(t *timer, sign int) {
 func (m timerMemory) admits(user string, admin bool) bool {
 	ceiling := m.capacity + m.capacity/4
 	if m.all.Room(user, admin) > 0 {
-		return admin || m.all.Total()-m.added.Total() < ceiling
+		return m.all.Total()-m.added.Total() < ceiling
 	}
 	return m.added.Held(user) < m.capacity/64 && m.all.Total() < ceiling
 }
