@@ -102,7 +102,7 @@ func TestGlobalCommandDoesNotFollowALongScan(t *testing.T) {
 	}
 }
 
-// Rule L17: a user with few deletes goes on scanning during quiescence, but cannot put a chain before the command.
+// Rule L17: a user with few deletes goes on scanning during quiescence, but only has one scan in flight.
 func TestQuiescenceAdmitsOneScanAtATime(t *testing.T) {
 	c, _ := newDeletersCluster(t)
 	for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
