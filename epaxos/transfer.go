@@ -23,7 +23,7 @@ type StateRequest struct {
 }
 
 // StateChunk is a part of the applied state: the changes between two groups of the sender's log. Chunks may arrive in
-// any order.
+// any order. One without writes that is neither Last nor Unavailable only says that the sender is still reading.
 type StateChunk struct {
 	SinceGroup  uint64 // 0 if the chunks contain the whole state
 	AtGroup     uint64

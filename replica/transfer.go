@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"cmp"
 	"time"
 
@@ -18,6 +19,10 @@ type TransferConfig struct {
 	BytesPerSecond int // rate to all peers together
 	// IsQueued reports whether chunks for a peer are still waiting to be sent. They are not repeated then. It may be nil.
 	IsQueued func(peer epaxos.ReplicaID) bool
+	// InBackground must call read on another goroutine, then call done on that of the node, and then run a turn. A chunk
+	// can take seconds to read, because the store must skip old versions and unchanged or deleted keys. If InBackground
+	// is nil, Save reads the chunks itself.
+	InBackground func(read, done func())
 }
 
 // With these defaults, a transfer uses a small part of the CPU time and of the network.
@@ -35,6 +40,9 @@ const (
 func (c TransferConfig) withDefaults() TransferConfig {
 	c.ChunkBytes = cmp.Or(c.ChunkBytes, transferChunkBytes)
 	c.BytesPerSecond = cmp.Or(c.BytesPerSecond, transferBytesPerSecond)
+	if c.InBackground == nil {
+		c.InBackground = func(read, done func()) { read(); done() }
+	}
 	return c
 }
 
@@ -48,6 +56,11 @@ func chunkBytes(c *epaxos.StateChunk) int {
 		size += writeOverheadBytes + len(w.Key) + len(w.Value)
 	}
 	return size
+}
+
+// haveSameStart reports whether two chunks begin at the same key of the same changes.
+func haveSameStart(a, b *epaxos.StateChunk) bool {
+	return a.SinceGroup == b.SinceGroup && a.AtGroup == b.AtGroup && bytes.Equal(a.AfterKey, b.AfterKey)
 }
 
 // TransferStatus describes the incoming and outgoing state transfers.

@@ -311,3 +311,27 @@ func dropChunksAfter(seen *int, limit int) func(e epaxos.Envelope) bool {
 		return false
 	}
 }
+
+// The store can need seconds for a chunk. Meanwhile, the source must serve its clients, and the receiver must wait.
+func TestSlowChunksDelayNobodyElse(t *testing.T) {
+	c := newTestCluster(t, 3)
+	var reads []func()
+	c.transfer = replica.TransferConfig{
+		ChunkBytes: 1000, InBackground: func(read, done func()) { reads = append(reads, func() { read(); done() }) },
+	}
+	c.restartAll(0)
+	c.putKeys(30, "some value that takes a few bytes")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.exchangeHellos()
+	for chunks := 0; c.role(3) != replica.Voter; chunks++ {
+		id := c.put(0, "meanwhile", "value")
+		c.runFor(time.Minute)
+		c.mustAnswer(id)
+		require.Len(t, reads, chunks+1, "violation of progress: the transfer has started over, or reads in a turn")
+		require.Less(t, chunks, 10)
+		reads[chunks]()
+		c.runFor(time.Second)
+	}
+	c.checkJoined()
+}

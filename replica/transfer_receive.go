@@ -319,6 +319,9 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 			r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 		}
 		return
+	case len(m.Writes) == 0 && !m.Last: // the source is still reading
+		r.answeredAt = now
+		return
 	case !isValidChunk(&m):
 		return
 	}
@@ -328,7 +331,7 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 	buffered := 0
 	for i := range r.chunks {
 		c := &r.chunks[i]
-		if c.SinceGroup == m.SinceGroup && c.AtGroup == m.AtGroup && bytes.Equal(c.AfterKey, m.AfterKey) {
+		if haveSameStart(c, &m) {
 			return
 		}
 		buffered += chunkBytes(c)
@@ -346,7 +349,7 @@ func (in *incoming) isSuperfluous(c epaxos.StateChunk) bool {
 		(c.SinceGroup != at.SinceGroup || c.AtGroup != at.Origin.Group || bytes.Compare(c.AfterKey, at.LastKey) < 0)
 }
 
-// isValidChunk reports whether a chunk advances its transfer, with keys in ascending order.
+// isValidChunk reports whether a chunk belongs to a state, and has its keys in ascending order.
 func isValidChunk(c *epaxos.StateChunk) bool {
 	after := c.AfterKey
 	for _, w := range c.Writes {
@@ -355,7 +358,7 @@ func isValidChunk(c *epaxos.StateChunk) bool {
 		}
 		after = w.Key
 	}
-	return c.AtGroup != 0 && (c.Last || len(c.Writes) > 0)
+	return c.AtGroup != 0
 }
 
 // continues reports whether a chunk is the next one of the transfer.

@@ -24,6 +24,7 @@ type stateSender struct {
 	creditBytes int // bytes that we can send now; a single chunk may exceed it
 	refilledAt  time.Duration
 	sentBytes   uint64
+	readErr     error // the error of a read, which is final
 }
 
 // outgoing is the current or last transfer to a peer.
@@ -37,7 +38,17 @@ type outgoing struct {
 	active       bool              // whether the last chunk has yet to be sent
 	unacked      []sentChunk       // chunks that are not acknowledged yet, oldest first
 	unackedBytes int
+	read         *chunkRead // the chunk that is being read or has not been sent yet; it need not be next any more
 }
+
+// chunkRead is the read of a chunk from the store.
+type chunkRead struct {
+	chunk      epaxos.StateChunk // belongs to the goroutine that reads, until done is set
+	done       bool
+	reportedAt time.Duration // when the read began, or we last told the receiver that it continues
+}
+
+func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
 
 type sentChunk struct {
 	lastKey []byte
@@ -55,6 +66,7 @@ func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.State
 	o.requestedAt, o.followedAt = now, now
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
+	case m.Repeat && m.AtGroup == 0 && o.isReading() && o.next.AfterKey == nil: // a newer target would start over
 	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
@@ -122,38 +134,71 @@ func (s *stateSender) isDue(p *peer) bool {
 	return p.isMember && p.outgoing.active && p.outgoing.unackedBytes < windowChunks*s.config.ChunkBytes
 }
 
-// hasChunksDue reports whether only the rate keeps us from sending more chunks.
+// hasChunksDue reports whether only the rate or a read keeps us from sending more chunks.
 func (s *stateSender) hasChunksDue() bool { return slices.ContainsFunc(s.peers.all, s.isDue) }
 
-// canSend reports whether serve would send a chunk now.
-func (s *stateSender) canSend() bool { return s.creditBytes > 0 && s.hasChunksDue() }
+// canSend reports whether serve would read or send a chunk now.
+func (s *stateSender) canSend() bool {
+	return s.creditBytes > 0 &&
+		slices.ContainsFunc(s.peers.all, func(p *peer) bool { return s.isDue(p) && !p.outgoing.isReading() })
+}
 
 // serve sends at most one chunk to each peer, without exceeding the configured rate.
 func (s *stateSender) serve(now time.Duration) error {
 	s.refillCredit(now)
 	for range s.peers.all {
 		if s.creditBytes <= 0 {
-			return nil
+			break
 		}
 		s.nextPeer = (s.nextPeer + 1) % len(s.peers.all)
-		p := s.peers.all[s.nextPeer]
-		if !s.isDue(p) {
-			continue
-		}
-		o := &p.outgoing
-		c, err := s.readChunk(o.next)
-		if err != nil {
-			return fmt.Errorf("read the state of group %d for replica %d: %w", c.AtGroup, p.Replica, err)
-		}
-		s.send(p.Replica, c)
-		size := chunkBytes(&c)
-		s.creditBytes -= size
-		if o.active = !c.Last && !c.Unavailable; o.active {
-			o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
-			o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
+		if p := s.peers.all[s.nextPeer]; s.isDue(p) {
+			s.servePeer(now, p)
 		}
 	}
-	return nil
+	return s.readErr
+}
+
+// servePeer sends the next chunk if it has been read, and begins to read the one after it. During a long read, it sends
+// empty chunks, so that the receiver does not give up.
+func (s *stateSender) servePeer(now time.Duration, p *peer) {
+	o := &p.outgoing
+	s.beginRead(now, p)
+	if o.isReading() {
+		if now-o.read.reportedAt >= requestTimeout/2 {
+			o.read.reportedAt = now
+			s.send(p.Replica, o.next)
+		}
+		return
+	}
+	c, read := o.next, &o.read.chunk
+	c.Writes, c.Last, c.Unavailable, o.read = read.Writes, read.Last, read.Unavailable, nil
+	s.send(p.Replica, c)
+	for _, w := range c.Writes {
+		s.sentBytes += uint64(len(w.Key) + len(w.Value))
+	}
+	size := chunkBytes(&c)
+	s.creditBytes -= size
+	if o.active = !c.Last && !c.Unavailable; o.active {
+		o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
+		o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
+		s.beginRead(now, p)
+	}
+}
+
+// beginRead begins to read the next chunk for a peer, unless we have it, or an earlier read is still running.
+func (s *stateSender) beginRead(now time.Duration, p *peer) {
+	o := &p.outgoing
+	if o.isReading() || o.read != nil && haveSameStart(&o.read.chunk, &o.next) {
+		return
+	}
+	r := &chunkRead{chunk: o.next, reportedAt: now}
+	o.read = r
+	var err error
+	s.config.InBackground(func() { err = readChunk(s.store, &r.chunk, s.config.ChunkBytes) }, func() {
+		if r.done = err == nil; err != nil {
+			s.readErr = fmt.Errorf("read the state of group %d for replica %d: %w", r.chunk.AtGroup, p.Replica, err)
+		}
+	})
 }
 
 func (s *stateSender) refillCredit(now time.Duration) {
@@ -163,19 +208,18 @@ func (s *stateSender) refillCredit(now time.Duration) {
 	s.refilledAt = now
 }
 
-// readChunk adds the writes to a chunk.
-func (s *stateSender) readChunk(c epaxos.StateChunk) (epaxos.StateChunk, error) {
+// readChunk adds the writes to a chunk. Any goroutine may call it.
+func readChunk(store storage.Versions, c *epaxos.StateChunk, bytesMax int) error {
 	if c.Unavailable {
-		return c, nil
+		return nil
 	}
 	size := 0
-	err := s.store.Changes(c.SinceGroup, c.AtGroup, c.AfterKey, func(w storage.Write) error {
+	err := store.Changes(c.SinceGroup, c.AtGroup, c.AfterKey, func(w storage.Write) error {
 		size += len(w.Key) + len(w.Value) + writeOverheadBytes
-		if len(c.Writes) > 0 && size > s.config.ChunkBytes {
+		if len(c.Writes) > 0 && size > bytesMax {
 			return errStopIteration
 		}
 		c.Writes = append(c.Writes, epaxos.StateWrite{Key: bytes.Clone(w.Key), Value: bytes.Clone(w.Value), Delete: w.Delete})
-		s.sentBytes += uint64(len(w.Key) + len(w.Value))
 		return nil
 	})
 	switch {
@@ -183,9 +227,9 @@ func (s *stateSender) readChunk(c epaxos.StateChunk) (epaxos.StateChunk, error) 
 	case errors.Is(err, storage.ErrGone):
 		c.Writes, c.Unavailable = nil, true
 	case err != nil:
-		return c, err
+		return err
 	default:
 		c.Last = true
 	}
-	return c, nil
+	return nil
 }

@@ -190,6 +190,12 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	c.SigningKey, c.Members = store.Secret("log positions"), s.dir.Record.Plan.Members.Members
 	c.NewCore, c.Store, c.Machine = s.newCore, store, s.machine
 	c.Transfer.IsQueued, c.IsAwaited = s.outbox.hasChunksFor, s.calls.isAwaited
+	c.Transfer.InBackground = func(read, done func()) {
+		go func() { // closing the store ends the read and waits for it
+			read()
+			s.inbox.runOnLoop(done)
+		}()
+	}
 	c.Stopwatch = s.now
 	c.Expiry.WallClock = s.wallClock
 	if s.config.adaptNodeConfig != nil {

@@ -176,6 +176,20 @@ func (sim *simulator) start(i int) {
 func (sim *simulator) transferConfig(i int) replica.TransferConfig {
 	c := sim.setup.transfer
 	c.IsQueued = func(peer epaxos.ReplicaID) bool { return sim.network.links[i][hostOf(peer)].bulkSentAt > sim.now }
+	boot := sim.hosts[i].bootCount
+	r := randomStream(sim.options.Seed, streamChunkReads, boot<<8|i)
+	delay := func() time.Duration {
+		if sim.faultsActive && r.IntN(32) == 0 {
+			return randomDuration(r, 0, 3*time.Second)
+		}
+		return randomDuration(r, 0, time.Millisecond)
+	}
+	c.InBackground = func(read, done func()) {
+		sim.scheduleAtHost(i, delay(), func() {
+			read()
+			sim.scheduleAtHost(i, delay(), func() { done(); sim.turn(i) })
+		})
+	}
 	return c
 }
 

@@ -29,6 +29,7 @@ const (
 	streamLocalReads
 	streamSlowCommands
 	streamThrottle
+	streamChunkReads
 )
 
 // randomStream returns a random number generator for one part of a run.

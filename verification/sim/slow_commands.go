@@ -164,11 +164,16 @@ func (sim *simulator) delayNextTurn(i int) bool {
 
 // scheduleTurn runs a turn later, unless the replica crashes before.
 func (sim *simulator) scheduleTurn(i int, delay time.Duration) {
+	sim.scheduleAtHost(i, delay, func() { sim.turn(i) })
+}
+
+// scheduleAtHost calls f later, between two turns, unless the replica crashes before.
+func (sim *simulator) scheduleAtHost(i int, delay time.Duration, f func()) {
 	boot := sim.hosts[i].bootCount
 	var due func()
 	due = func() {
 		if sim.canRun(i, boot, due) {
-			sim.turn(i)
+			f()
 		}
 	}
 	sim.schedule(delay, due)
