@@ -103,9 +103,10 @@ const idleGossipFactor = 8
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
-	last, saturated := &r.lastGossip, r.now < r.peers[r.column].saturatedUntil
+	last, self := &r.lastGossip, &r.peers[r.column]
+	saturated, sendsState := r.now < self.saturatedUntil, r.now < self.sendsStateUntil
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
-		!last.Stable.Equal(r.stable) || last.Saturated || saturated
+		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -116,7 +117,7 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
-		Stable: r.stable.Clone(), Saturated: saturated,
+		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -146,7 +147,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.typicalStall = m.TypicalStall
-	r.noteSaturated(from, m.Saturated)
+	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()

@@ -174,6 +174,7 @@ type Gossip struct {
 	RoundTrips   []time.Duration // the round-trip time to each voter; 0 if unknown
 	TypicalStall time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 	Saturated    bool            // whether the sender is behind with executing, or short of memory (rule U18)
+	SendsState   bool            // whether the sender is the source of a long state transfer (rule U20)
 }
 
 // Probe checks that a voter processes messages. The receiver returns it with IsReply set.

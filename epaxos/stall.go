@@ -64,22 +64,40 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 // (rule U18). The caller must repeat it before each Tick.
 func (r *Replica) SetSaturated(now time.Duration, saturated bool) {
 	r.advanceClock(now)
-	r.noteSaturated(r.column, saturated)
+	r.peers[r.column].saturatedUntil = r.reportExpiry(saturated)
 }
 
-// noteSaturated records the report of a voter. It expires, because a voter that fails or has a full disk sends no more.
-func (r *Replica) noteSaturated(column int, saturated bool) {
+// SetSendsState sets whether this replica is the source of a long state transfer (rule U20). It works like
+// SetSaturated.
+func (r *Replica) SetSendsState(now time.Duration, sends bool) {
+	r.advanceClock(now)
+	r.peers[r.column].sendsStateUntil = r.reportExpiry(sends)
+}
+
+// reportExpiry returns until when a flag that a voter reports now counts as set. Reports expire, because a voter that
+// fails or has a full disk sends no more.
+func (r *Replica) reportExpiry(set bool) time.Duration {
 	const gossipIntervals = 4
-	p := &r.peers[column]
-	if p.saturatedUntil = 0; saturated {
-		p.saturatedUntil = r.now + gossipIntervals*r.timing.Gossip
+	if !set {
+		return 0
 	}
+	return r.now + gossipIntervals*r.timing.Gossip
 }
 
 // AnySaturated reports whether a voter, which may be this replica, has recently reported that it is saturated.
 func (r *Replica) AnySaturated(now time.Duration) bool {
 	for i := range r.peers {
 		if now < r.peers[i].saturatedUntil {
+			return true
+		}
+	}
+	return false
+}
+
+// AnySendsState reports whether a voter, which may be this replica, has recently reported a long state transfer.
+func (r *Replica) AnySendsState(now time.Duration) bool {
+	for i := range r.peers {
+		if now < r.peers[i].sendsStateUntil {
 			return true
 		}
 	}

@@ -163,7 +163,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 
 // executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
-	workBefore, deletesBefore := n.state.Work(), n.state.KeysDeleted()
+	workBefore, deletesBefore, bytesBefore := n.state.Work(), n.state.KeysDeleted(), n.pendingTransferBytes()
 	results, err := n.apply(v)
 	interrupted := errors.Is(err, state.ErrInterrupted)
 	if n.noteAttempt(v.ID, v.Command, interrupted); interrupted {
@@ -183,6 +183,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		n.deferred.pause(n.now, r[0].Account(), n.state.Work()-workBefore)
 	}
 	_, led := n.led[v.ID]
+	if led {
+		n.paceWrites(v.Command, n.pendingTransferBytes()-bytesBefore)
+	}
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err
 		return nil, err

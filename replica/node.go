@@ -81,6 +81,7 @@ type Node struct {
 	bases              baseTracker
 	stateSender        stateSender
 	stateReceiver      stateReceiver
+	writePacer         writePacer
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
@@ -294,6 +295,7 @@ func (n *Node) Tick(now time.Duration) {
 		}
 		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.reportLongScans()
+		n.trackTransfers()
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

@@ -33,6 +33,8 @@ type outgoing struct {
 	isEpochStart bool          // whether target is the first state of its epoch
 	requestedAt  time.Duration // also advances while the peer runs and has no state; see transferBreakMax
 	followedAt   time.Duration // like requestedAt, but also advances while such a peer is down; see followerTimeout
+	beganAt      time.Duration
+	sentAt       time.Duration // when we last sent a chunk, including an empty one
 
 	next         epaxos.StateChunk // the next chunk, without its writes
 	active       bool              // whether the last chunk has yet to be sent
@@ -43,9 +45,8 @@ type outgoing struct {
 
 // chunkRead is the read of a chunk from the store.
 type chunkRead struct {
-	chunk      epaxos.StateChunk // belongs to the goroutine that reads, until done is set
-	done       bool
-	reportedAt time.Duration // when the read began, or we last told the receiver that it continues
+	chunk epaxos.StateChunk // belongs to the goroutine that reads, until done is set
+	done  bool
 }
 
 func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
@@ -70,6 +71,7 @@ func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.State
 	case m.AtGroup == 0 && s.mustWait(p, m): // it asks again
 	case m.AtGroup == 0:
 		o.continueWith(s.firstChunk(p, m))
+		o.beganAt, o.sentAt = now, now
 	case m.Repeat:
 		o.continueWith(epaxos.StateChunk{SinceGroup: m.SinceGroup, AtGroup: m.AtGroup, AfterKey: m.AfterKey})
 	case m.SinceGroup == o.next.SinceGroup && m.AtGroup == o.next.AtGroup:
@@ -162,16 +164,17 @@ func (s *stateSender) serve(now time.Duration) error {
 // empty chunks, so that the receiver does not give up.
 func (s *stateSender) servePeer(now time.Duration, p *peer) {
 	o := &p.outgoing
-	s.beginRead(now, p)
+	s.beginRead(p)
 	if o.isReading() {
-		if now-o.read.reportedAt >= requestTimeout/2 {
-			o.read.reportedAt = now
+		if now-o.sentAt >= requestTimeout/2 {
+			o.sentAt = now
 			s.send(p.Replica, o.next)
 		}
 		return
 	}
 	c, read := o.next, &o.read.chunk
 	c.Writes, c.Last, c.Unavailable, o.read = read.Writes, read.Last, read.Unavailable, nil
+	o.sentAt = now
 	s.send(p.Replica, c)
 	for _, w := range c.Writes {
 		s.sentBytes += uint64(len(w.Key) + len(w.Value))
@@ -181,17 +184,17 @@ func (s *stateSender) servePeer(now time.Duration, p *peer) {
 	if o.active = !c.Last && !c.Unavailable; o.active {
 		o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
 		o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
-		s.beginRead(now, p)
+		s.beginRead(p)
 	}
 }
 
 // beginRead begins to read the next chunk for a peer, unless we have it, or an earlier read is still running.
-func (s *stateSender) beginRead(now time.Duration, p *peer) {
+func (s *stateSender) beginRead(p *peer) {
 	o := &p.outgoing
 	if o.isReading() || o.read != nil && haveSameStart(&o.read.chunk, &o.next) {
 		return
 	}
-	r := &chunkRead{chunk: o.next, reportedAt: now}
+	r := &chunkRead{chunk: o.next}
 	o.read = r
 	var err error
 	s.config.InBackground(func() { err = readChunk(s.store, &r.chunk, s.config.ChunkBytes) }, func() {

@@ -86,7 +86,8 @@ var keys = []Key{
 	{Name: "limits.peer_queue_bytes", kind: kindBytes, Default: "8MiB",
 		Help: "queue of commands to one peer; when it is full, they are dropped and fetched later"},
 	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",
-		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up"},
+		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up; " +
+			"meanwhile, each restricted user may write a third of it"},
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
 		Help: "watches at this replica; further ones must use another replica"},
 	{Name: "limits.memory", kind: kindBytes, Default: "0",

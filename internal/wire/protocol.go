@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 7)
+	e.encodeMessageHeader(TypeGossip, 8)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -227,6 +227,7 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 	e.encodeRoundTrips(m.RoundTrips)
 	e.duration(m.TypicalStall)
 	e.bool(m.Saturated)
+	e.bool(m.SendsState)
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {
@@ -238,6 +239,7 @@ func (d *decoder) decodeGossip() epaxos.Message {
 		RoundTrips:   d.decodeRoundTrips("trips"),
 		TypicalStall: d.duration("stall"),
 		Saturated:    d.bool("saturated"),
+		SendsState:   d.bool("sends state"),
 	}
 }
 

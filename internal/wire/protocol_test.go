@@ -204,7 +204,7 @@ var gossipCodec = messageCodec("gossip",
 		return epaxos.Gossip{
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
-			Saturated: rapid.Bool().Draw(t, "saturated"),
+			Saturated: rapid.Bool().Draw(t, "saturated"), SendsState: rapid.Bool().Draw(t, "sends state"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{

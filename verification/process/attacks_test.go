@@ -111,6 +111,9 @@ var attacks = []attack{
 	{oneDown + "largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
 	{oneDown + "versions", nil, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
+	{withRejoin + "appends", putBallast, []flood{ballastAppends}},
+	{withRejoin + "versions", putBallast, []flood{chunkOverwrites}},
+	{withRejoin + "small-keys", nil, []flood{smallNewKeys}},
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
 	}},

@@ -89,6 +89,10 @@ func measureAttack(t *testing.T, name string) {
 		require.NoError(t, replicas[2].Kill())
 		replicas = replicas[:2]
 	}
+	meanwhile := func() { time.Sleep(*isolationFlag) }
+	if strings.HasPrefix(name, withRejoin) {
+		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim) }
+	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -114,7 +118,7 @@ func measureAttack(t *testing.T, name string) {
 	if *globalFlag > 0 || strings.HasPrefix(name, withGlobals) {
 		running.Go(func() { listUsersRegularly(ctx, t, c) })
 	}
-	summary := runAttacker(t, c, name)
+	summary := runAttacker(t, c, name, meanwhile)
 	cancel()
 	running.Wait()
 
@@ -152,8 +156,8 @@ func listUsersRegularly(ctx context.Context, t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// runAttacker runs attackerMain in another process, and returns its summary.
-func runAttacker(t *testing.T, c *cluster.Cluster, name string) string {
+// runAttacker runs attackerMain in another process until meanwhile returns, and returns its summary.
+func runAttacker(t *testing.T, c *cluster.Cluster, name string, meanwhile func()) string {
 	cmd := exec.CommandContext(t.Context(), "nice", "-n", fmt.Sprint(*niceFlag), os.Args[0], attackerCommand, name,
 		filepath.Join(c.Dir(), "attacker.yaml"))
 	cmd.Stderr = os.Stderr
@@ -165,7 +169,7 @@ func runAttacker(t *testing.T, c *cluster.Cluster, name string) string {
 	output := bufio.NewReader(pipe)
 	_, err = output.ReadString('\n')
 	require.NoError(t, err, "the attacker has not prepared its data")
-	time.Sleep(*isolationFlag)
+	meanwhile()
 	input.Close()
 	summary, _ := io.ReadAll(output)
 	require.NoError(t, cmd.Wait())

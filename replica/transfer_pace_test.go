@@ -1,0 +1,79 @@
+package replica_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// outrunCluster has a third replica that has just returned, and needs five seconds for the values of eve.
+type outrunCluster struct {
+	*testCluster
+	lastAppend  [2]epaxos.ProposalID
+	appendCount int
+}
+
+const outrunKeyCount = 50
+
+func newOutrunCluster(t *testing.T) *outrunCluster {
+	c := &outrunCluster{testCluster: newRenewingCluster(t, 3)}
+	c.transfer = replica.TransferConfig{ChunkBytes: valueBytes, BytesPerSecond: 20 * valueBytes}
+	for i := range c.configs {
+		c.configs[i].Throttle = &switchedThrottle{}
+	}
+	c.restartAll(0)
+	c.setUser(wire.User{Name: "eve", Write: []string{"key"}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b"}})
+	c.putKeys(outrunKeyCount, string(make([]byte, 2*valueBytes)))
+	c.isolate(3)
+	c.appendFor(5 * time.Second)
+	c.drop = nil
+	c.exchangeHellos()
+	return c
+}
+
+// appendFor lets eve rewrite up to 20 values per second at each of two replicas. It returns how many she has begun.
+func (c *outrunCluster) appendFor(d time.Duration) int {
+	before := c.appendCount
+	for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
+		for i, id := range c.lastAppend {
+			c.nodes[i].HoldUsers(c.now, nil)
+			if _, answered := c.answers[id]; answered || id == 0 {
+				c.appendCount++
+				key := fmt.Appendf(nil, "key%03d", c.appendCount%outrunKeyCount)
+				c.lastAppend[i] = c.proposeAtAs(i, "eve", wire.Op{Kind: wire.OpAppend, Key: key})
+			}
+		}
+	}
+	return c.appendCount - before
+}
+
+// Rule U20.
+func TestUserCannotOutrunATransfer(t *testing.T) {
+	c := newOutrunCluster(t)
+	c.appendFor(4 * time.Second)
+	require.InDelta(t, 12, c.appendFor(4*time.Second), 4, "violation of boundedness: eve must get a third of the rate")
+	id := c.proposeAtAs(0, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b")})
+	c.runFor(200 * time.Millisecond)
+	c.mustAnswer(id)
+
+	c.appendFor(30 * time.Second)
+	require.Equal(t, c.epochs()[0], c.epochs()[2], "violation of progress: the third replica is still behind")
+	require.Greater(t, c.appendFor(time.Second), 30, "violation of progress: eve is still limited")
+}
+
+// Rule U20: a receiver that hangs or has a full disk must not limit the writes for long.
+func TestStuckTransferLimitsNobody(t *testing.T) {
+	c := newOutrunCluster(t)
+	c.appendFor(4 * time.Second)
+	c.isolate(3)
+	require.Less(t, c.appendFor(2*time.Second), 10)
+	c.appendFor(20 * time.Second)
+	require.Greater(t, c.appendFor(2*time.Second), 20, "violation of progress: eve is still limited")
+}
