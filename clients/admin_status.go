@@ -35,6 +35,7 @@ type Status struct {
 	Formats    []uint32  `json:"formats"`           // lowest and highest supported format level
 	Admitted   bool      `json:"admitted"`          // whether the probation after its start has ended
 	Isolated   bool      `json:"isolated"`          // whether no quorum replies, so it refuses requests that need one
+	Rejoining  bool      `json:"rejoining"`         // whether it refuses these requests until it has caught up
 	DiskFull   string    `json:"no_room,omitempty"` // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
 	SlownessMS int64     `json:"slowness_ms"` // delay of each write due to being much slower than its peers, or 0
@@ -155,7 +156,7 @@ func (s *Status) NotReady() string {
 		return "disk full"
 	case s.Role == RoleJoining, s.Role == RoleRemoved:
 		return string(s.Role)
-	case s.IsCatchingUp():
+	case s.IsCatchingUp(), s.Rejoining && !s.Isolated:
 		return "catching up"
 	case !s.Admitted:
 		return "waiting for a quorum"

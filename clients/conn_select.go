@@ -67,6 +67,7 @@ type replicaHealth struct {
 	late            bool          // whether an operation takes much longer than usual there
 	draining        bool
 	isolated        bool      // whether the replica is cut off from a quorum
+	catchingUp      bool      // whether it is far behind the others
 	learner         bool      // whether it is a learner, which choose never returns
 	avoidUntil      time.Time // end of the penalty for failed requests, see penalize
 	penaltyCount    int       // number of consecutive penalties
@@ -120,6 +121,14 @@ func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 	}
 	lost, r.isolated = isolated && !r.isolated, isolated
 	return lost
+}
+
+// setCatchingUp records whether the replica is far behind the others. It reports whether this has just begun.
+func (s *selector) setCatchingUp(replica ReplicaID, catchingUp bool) (begun bool) {
+	if r := s.lookup(replica); r != nil {
+		begun, r.catchingUp = catchingUp && !r.catchingUp, catchingUp
+	}
+	return begun
 }
 
 // setSlowness records how much longer writes take because the replica is slow.
@@ -269,7 +278,7 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 // reachesQuorum reports whether any voter responds and claims to have a quorum.
 func (s *selector) reachesQuorum(now time.Time) bool {
 	for i := range s.replicas {
-		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= 1 {
+		if r := &s.replicas[i]; !r.learner && s.faultRank(r, now) <= rankCatchingUp {
 			return true
 		}
 	}
@@ -349,16 +358,26 @@ func (s *selector) moveTo(replica ReplicaID) {
 	}
 }
 
+// The results of faultRank for a replica that is not healthy.
+const (
+	rankPenalized = iota + 1
+	rankCatchingUp
+	rankRefusing
+	rankSilent
+)
+
 // faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because a
 // replica with any other fault can at least reject a request.
 func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	switch {
 	case r.probeAge >= s.policy.SuspectAfter:
-		return 3
+		return rankSilent
 	case r.draining, r.isolated:
-		return 2
+		return rankRefusing
+	case r.catchingUp:
+		return rankCatchingUp
 	case now.Before(r.avoidUntil):
-		return 1
+		return rankPenalized
 	default:
 		return 0
 	}

@@ -255,6 +255,7 @@ func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 		c.selector.recordRTT(replica, cn.helloRTT)
 		c.selector.setDraining(replica, cn.hello.Draining)
 		c.selector.setIsolated(replica, cn.hello.Isolated)
+		c.selector.setCatchingUp(replica, cn.hello.CatchingUp)
 		c.selector.setSlowness(replica, cn.hello.Slowness)
 	}
 	c.reselect(now)
@@ -297,7 +298,7 @@ func (c *Client) recordRTT(cn *conn, rtt time.Duration) {
 }
 
 // handleHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
-// found its quorum, that its slowness has changed, or that the members have changed.
+// found its quorum, that it is catching up or has caught up, or that its slowness or the members have changed.
 func (c *Client) handleHello(cn *conn, hello *wire.ServerHello) {
 	now, replica := time.Now(), cn.hello.Replica
 	reroute := false
@@ -306,7 +307,8 @@ func (c *Client) handleHello(cn *conn, hello *wire.ServerHello) {
 	if c.connTo(replica) == cn {
 		c.selector.setDraining(replica, hello.Draining)
 		c.selector.setSlowness(replica, hello.Slowness)
-		reroute = c.selector.setIsolated(replica, hello.Isolated) && c.selector.alternative(replica, now) != 0
+		lost, behind := c.selector.setIsolated(replica, hello.Isolated), c.selector.setCatchingUp(replica, hello.CatchingUp)
+		reroute = (lost || behind) && c.selector.alternative(replica, now) != 0
 		removed = c.updateMembers(hello)
 	}
 	c.reselect(now)

@@ -140,7 +140,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
-	if c.isFinalRefusal(f, err) {
+	// Only pollOtherReplicas names the replica of a poll, and it continues with the next one.
+	if c.isFinalRefusal(f, err) || f.isWatchPoll() && f.request.Replica != 0 && c.isUnavailable(f.request.Replica) {
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
@@ -148,6 +149,14 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 		c.penalizeReplica(err.Replica)
 	}
 	c.retry(f, err)
+}
+
+// isUnavailable reports whether a replica is disconnected or silent, or has announced that it refuses requests.
+func (c *Client) isUnavailable(replica ReplicaID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.selector.lookup(replica)
+	return r == nil || c.selector.faultRank(r, time.Now()) > rankPenalized
 }
 
 // classifyError determines the outcome of the request from the outcome of one copy, and decides whether to send another

@@ -303,7 +303,7 @@ func (w *Watch) pollOtherReplicas(
 	ctx context.Context, replica ReplicaID, resync wire.WatchResult,
 ) (wire.WatchResult, error) {
 	for _, info := range w.client.Replicas() {
-		if info.Replica == replica || info.Learner || info.Draining {
+		if info.Replica == replica || info.Learner || w.client.isUnavailable(info.Replica) {
 			continue
 		}
 		result, _, err := w.sendPoll(ctx, info.Replica, time.Millisecond, watchFallbackTimeout)

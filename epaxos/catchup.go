@@ -143,6 +143,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	}
 	// If the peer has made progress, clear behind, so that raiseWatermarks restarts behindSince.
 	p.behind = p.behind && p.executed.CoversAll(m.Executed)
+	p.hasGossiped = true
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
@@ -152,6 +153,26 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()
 	return true
+}
+
+// ExecutedByPeers returns the prefixes that this replica must execute so that a quorum is not ahead of it (rule L18).
+// Suspected peers do not count. It returns nil if too few others have sent gossip.
+func (r *Replica) ExecutedByPeers() Dependencies {
+	executed, quorum := make(Dependencies, len(r.peers)), r.members.SlowQuorum()
+	for column := range executed {
+		slots := []Slot{0} // for this replica
+		for i := range r.peers {
+			if p := &r.peers[i]; p.hasGossiped && !p.suspected {
+				slots = append(slots, p.executed[column])
+			}
+		}
+		if len(slots) < quorum {
+			return nil
+		}
+		slices.Sort(slots)
+		executed[column] = slots[quorum-1]
+	}
+	return executed
 }
 
 // slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than

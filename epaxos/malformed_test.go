@@ -210,3 +210,19 @@ func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
 		t.Errorf("it sends %v to other replicas", highest)
 	}
 }
+
+// The gossip of a single peer must not make a replica refuse requests, unless the quorum needs this peer (rule L18).
+func TestOnePeerDoesNotDecideWhatToCatchUpWith(t *testing.T) {
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
+	r := p.host(1)
+	require.Nil(t, r.ExecutedByPeers())
+	near, far := epaxos.Dependencies{0, 1, 0}, epaxos.Dependencies{0, 9, 9}
+	for from, executed := range map[epaxos.ReplicaID]epaxos.Dependencies{2: near, 3: far} {
+		r.Step(p.now, epaxos.Envelope{From: from, To: 1, Message: epaxos.Gossip{
+			Epoch: 1, Executed: executed, HighestSlots: executed, Stable: make(epaxos.Dependencies, 3),
+		}})
+	}
+	require.Equal(t, near, r.ExecutedByPeers())
+	r.Suspect(p.now, 2, true)
+	require.Equal(t, far, r.ExecutedByPeers())
+}

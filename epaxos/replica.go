@@ -148,6 +148,7 @@ type peer struct {
 	skippedSlot     Slot         // it reports its own slots up to here in every vote (rule S9)
 	behind          bool         // whether it has not executed everything that this replica has executed
 	behindSince     time.Duration
+	hasGossiped     bool     // whether any gossip of the peer has arrived
 	gap             gapState // what this replica lacks in the peer's column
 
 	// Requests that are sent at the end of the current input.

@@ -52,7 +52,7 @@ type Config struct {
 	// (rule U10). Zero disables this.
 	ReserveBytes uint64
 	// IsolationTimeout is the time without replies from a quorum after which a voter refuses requests (rule L16). Zero
-	// disables this.
+	// disables this, and also the refusals of a voter that is catching up (rule L18).
 	IsolationTimeout time.Duration
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.

@@ -25,6 +25,18 @@ type isolation struct {
 // Isolated reports whether this replica refuses all requests that need a quorum.
 func (n *Node) Isolated() bool { return n.isolation.isolated }
 
+// Refusal returns ErrIsolated or ErrCatchingUp if requests must not wait at this replica, and otherwise nil.
+func (n *Node) Refusal() error {
+	switch {
+	case n.Isolated():
+		return ErrIsolated
+	case n.CatchingUp():
+		return ErrCatchingUp
+	default:
+		return nil
+	}
+}
+
 // trackIsolation advances the silence of the other voters, and probes them if no quorum has replied for a while. The
 // silence continues in the next epoch, because a replica that only receives messages may still begin new epochs.
 func (n *Node) trackIsolation() {
@@ -87,10 +99,10 @@ func (n *Node) quorumRepliedWithin(d time.Duration) bool {
 	return replied >= n.peers.quorumSize
 }
 
-// refuseWaiting aborts the polls of an isolated replica, and its requests that have no instance. serveReads aborts its
+// refuseWaiting aborts the polls and the requests that have no instance, if there is a Refusal. serveReads aborts the
 // reads.
 func (n *Node) refuseWaiting(answers []Answer) []Answer {
-	if !n.isolation.isolated || n.core == nil {
+	if n.Refusal() == nil || n.core == nil {
 		return answers
 	}
 	waiting := n.epaxos.Cancellable()
@@ -99,7 +111,7 @@ func (n *Node) refuseWaiting(answers []Answer) []Answer {
 	}
 	for _, id := range waiting {
 		if id&internalProposal == 0 && n.Cancel(id) {
-			answers = append(answers, Answer{Proposal: id, Aborted: true, Cause: ErrIsolated})
+			answers = append(answers, Answer{Proposal: id, Aborted: true, Cause: n.Refusal()})
 		}
 	}
 	n.deferred.dropRemoved()

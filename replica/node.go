@@ -63,6 +63,7 @@ type Node struct {
 	diskFullErr   error // the error of the last save while the disk is full; otherwise nil
 	diskSpace     diskSpace
 	isolation     isolation
+	rejoin        rejoin
 
 	// The parts that the node coordinates.
 	peers              peerSet
@@ -164,9 +165,9 @@ func (n *Node) checkAvailable() error {
 	switch {
 	case n.core == nil:
 		return ErrNotVoter
-	case n.isolation.isolated && n.diskFullErr == nil:
+	case n.Refusal() != nil && n.diskFullErr == nil:
 		// A full disk also isolates a replica. In that case, we return the cause, ErrDiskFull, instead.
-		return ErrIsolated
+		return n.Refusal()
 	case !n.probationOver:
 		return ErrProbation
 	case n.diskFullErr != nil:
@@ -280,6 +281,7 @@ func (n *Node) Tick(now time.Duration) {
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
 	n.stateReceiver.tick(n.now)
+	n.trackRejoin() // after the receiver, because its transfer may end before the next tick
 	if !n.probationOver || n.nextMembers != nil {
 		return
 	}

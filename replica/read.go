@@ -126,8 +126,8 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return ErrNotVoter
 	case r.Consistency == wire.Linearizable && n.diskFullErr != nil:
 		return ErrDiskFull
-	case n.isolation.isolated && (r.Consistency == wire.Linearizable || !n.probationOver):
-		return ErrIsolated
+	case n.Refusal() != nil && (r.Consistency == wire.Linearizable || !n.probationOver):
+		return n.Refusal()
 	case !n.probationOver:
 		return ErrProbation
 	case n.peers.epochSuperseded():
@@ -293,9 +293,9 @@ const (
 func (n *Node) checkRead(r *pendingRead) (Answer, readStep) {
 	answer, ready := n.prepareRead(r)
 	switch {
-	case !ready && n.isolation.isolated && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency:
+	case !ready && n.Refusal() != nil && !r.isStalenessProbe && r.Consistency != wire.SnapshotConsistency:
 		n.CancelRead(r.Proposal) // the next turn ends its query
-		return Answer{Proposal: r.Proposal, Aborted: true, Cause: ErrIsolated}, readAborted
+		return Answer{Proposal: r.Proposal, Aborted: true, Cause: n.Refusal()}, readAborted
 	case n.mustRepeat(r, ready):
 		if waits, err := n.attemptRead(r); waits {
 			return Answer{}, readWaits

@@ -77,7 +77,7 @@ func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
 	case n.fromEarlierEpoch(r.Token) || n.graph.IsExecuted(r.Snapshot) ||
 		n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
 		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
-	case n.now-r.startedAt >= snapshotReadTimeout:
+	case n.now-r.startedAt >= snapshotReadTimeout, n.CatchingUp():
 		answer.SnapshotErr = snapshots.ErrNotExecuted
 	default:
 		return answer, false

@@ -133,6 +133,7 @@ var errorCodes = []struct {
 	{replica.ErrDiskFull, wire.CodeUnavailable, true},
 	{replica.ErrDiskLow, wire.CodeUnavailable, true},
 	{replica.ErrNotVoter, wire.CodeUnavailable, true},
+	{replica.ErrCatchingUp, wire.CodeUnavailable, true},
 	{replica.ErrBehind, wire.CodeUnavailable, true},
 	{errAborted, wire.CodeUnavailable, true},
 	{errDraining, wire.CodeUnavailable, true},

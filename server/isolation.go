@@ -1,9 +1,6 @@
 package server
 
-import (
-	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
-)
+import "github.com/epaxos/epaxos/internal/wire"
 
 // isolationFactor is the multiple of Timing.Suspect after which a replica without a quorum is isolated (rule L16). With
 // the default, a peer can restart in that time, and a lock of Consul with the shortest usual TTL cannot expire.
@@ -12,15 +9,16 @@ const isolationFactor = 5
 const isolatedWarning = "no quorum replies, so the replica refuses writes, linearizable reads and watches: " +
 	"start the other voters, or repair the network"
 
-// refuseIfIsolated refuses the calls that an isolated node cannot refuse itself. These are the open commands that only
-// read, and the calls that wait in the scheduler. The latter would never reach the node, because the windows are full
-// of calls that cannot end without a quorum.
-func (s *Server) refuseIfIsolated() {
-	if !s.node.Isolated() || s.node.DiskFull() != nil {
+// refuseWaiting refuses the calls that a node which is isolated or catching up cannot refuse itself. These are the open
+// commands that only read, and the calls that wait in the scheduler. The latter would not reach the node, because the
+// windows are full of calls that cannot end.
+func (s *Server) refuseWaiting() {
+	refusal := s.node.Refusal()
+	if refusal == nil || s.node.DiskFull() != nil {
 		return
 	}
 	for _, c := range s.scheduler.remove((*call).needsQuorum) {
-		s.calls.refuse(c.id, replica.ErrIsolated)
+		s.calls.refuse(c.id, refusal)
 	}
 	for id, c := range s.calls.open {
 		switch {
@@ -28,7 +26,7 @@ func (s *Server) refuseIfIsolated() {
 			s.node.CancelRead(id)
 			fallthrough
 		case c.footprint.ReadsOnly():
-			s.calls.refuse(id, replica.ErrIsolated)
+			s.calls.refuse(id, refusal)
 		}
 	}
 }

@@ -162,7 +162,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.node.Tick(now)
 	s.scheduler.setSaturated(s.node.AnySaturated())
 	s.expireCalls(time.Now())
-	s.refuseIfIsolated()
+	s.refuseWaiting()
 	s.refreshStatus(now)
 	s.publishHealth()
 	return s.checkShutdownAfterRemoval(now)

@@ -116,12 +116,13 @@ func (s *Server) redirectsClients() bool {
 	return role == replica.Joining || role == replica.Removed || s.draining.Load()
 }
 
-// publishHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
+// publishHealth notifies the clients whether this replica is catching up, is cut off from a quorum, or is slow.
 func (s *Server) publishHealth() {
 	f := &s.publishedMembers
 	if s.outbox.host == nil {
 		return
 	}
+	s.gateway.SetCatchingUp(s.node.CatchingUp())
 	if f.role != replica.Voter {
 		s.gateway.SetIsolated(false) // it may have been isolated as a voter
 		return

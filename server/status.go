@@ -70,7 +70,7 @@ func (s *Server) statusJSON() []byte {
 func (s *Server) refreshStatus(now time.Duration) {
 	last := s.status.Load()
 	if now.Milliseconds()-last.UptimeMS >= statusInterval.Milliseconds() || s.node.ProbationOver() != last.Admitted ||
-		s.node.Isolated() != last.Isolated || s.node.HasGrants() != last.HasGrants {
+		s.node.Isolated() != last.Isolated || s.node.HasGrants() != last.HasGrants || s.node.CatchingUp() != last.Rejoining {
 		s.publishStatus()
 	}
 }
@@ -98,7 +98,7 @@ func (s *Server) publishStatus() {
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
 	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Queued += s.scheduler.waitingCount
-	status.Name = s.dir.Record.Name
+	status.Name, status.Rejoining = s.dir.Record.Name, s.node.CatchingUp()
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {

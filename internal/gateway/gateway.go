@@ -163,6 +163,7 @@ type Gateway struct {
 
 	draining         atomic.Bool
 	isolated         atomic.Bool
+	catchingUp       atomic.Bool
 	slowness         atomic.Int64 // the duration that SetSlowness last announced
 	openRequestCount atomic.Int64 // requests that the proposer has
 	unsentBytes      atomic.Int64 // bytes of responses that clients have not read
@@ -268,6 +269,13 @@ func (g *Gateway) SetIsolated(isolated bool) {
 	}
 }
 
+// SetCatchingUp tells all clients whether the replica is far behind the others. They then prefer other replicas.
+func (g *Gateway) SetCatchingUp(catchingUp bool) {
+	if g.catchingUp.Swap(catchingUp) != catchingUp {
+		g.broadcastHello()
+	}
+}
+
 // SetSlowness informs all clients how much longer a write takes because this replica is slow, so that they can choose
 // another one. Changes by less than a factor of two are ignored.
 func (g *Gateway) SetSlowness(d time.Duration) {
@@ -349,6 +357,7 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 		Cluster: g.config.Cluster, Format: format, Replica: g.config.Replica,
 		Draining: g.draining.Load(), Members: g.members, Epoch: g.epoch,
 		HistoryID: g.config.HistoryID, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
+		CatchingUp: g.catchingUp.Load(),
 	}
 }
 

@@ -27,7 +27,8 @@ type ServerHello struct {
 	HistoryID epaxos.HistoryID
 	Isolated  bool // whether the replica is cut off from a quorum (rule L16)
 	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
-	Slowness time.Duration
+	Slowness   time.Duration
+	CatchingUp bool // whether the replica is far behind the others (rule L18)
 }
 
 // ClientRequest is a request of a client. No other open request of the same connection may use the same ID.
@@ -168,7 +169,7 @@ func (d *decoder) decodeClientHello() ClientHello {
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e := newEncoder(dst)
-	e.encodeMessageHeader(TypeServerHello, 9)
+	e.encodeMessageHeader(TypeServerHello, 10)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
 	e.uint(uint64(h.Replica))
@@ -178,6 +179,7 @@ func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e.encodeHistory(h.HistoryID)
 	e.bool(h.Isolated)
 	e.duration(h.Slowness)
+	e.bool(h.CatchingUp)
 	return e.finish()
 }
 
@@ -198,6 +200,10 @@ func (d *decoder) decodeServerHello() ServerHello {
 	h.Epoch, h.HistoryID = d.decodeEpochOrNone("epoch"), d.decodeHistory()
 	h.Isolated = d.bool("isolated")
 	h.Slowness = d.duration("slowness")
+	if extra > 0 {
+		h.CatchingUp = d.bool("catching up")
+		extra--
+	}
 	d.skip(extra)
 	return h
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -45,11 +46,12 @@ var serverHelloCodec = codec[ServerHello]{
 				{Replica: 4, Endpoint: "10.0.0.4:7100", Name: "virginia", Role: RoleLearner},
 			},
 		}},
+		{"catching up", ServerHello{Cluster: clusterID, Format: 1, Replica: 1, CatchingUp: true}},
 	},
 	generate: func(t *rapid.T) ServerHello {
 		return ServerHello{
 			Cluster: drawCluster(t), Format: uint32(drawNumber(t, 1, math.MaxUint32)), Replica: drawReplica(t),
-			Draining: rapid.Bool().Draw(t, "draining"),
+			Draining: rapid.Bool().Draw(t, "draining"), CatchingUp: rapid.Bool().Draw(t, "catching up"),
 			Slowness: time.Duration(drawNumber(t, 0, 1e9)) * time.Microsecond,
 			Members: drawList(t, 8, func(t *rapid.T) MemberInfo {
 				return MemberInfo{
@@ -264,4 +266,13 @@ func TestMergeReadTokens(t *testing.T) {
 			t.Errorf("got %v, want %v", c.a, c.want)
 		}
 	}
+}
+
+func TestServerHelloOfAnOlderReplica(t *testing.T) {
+	want := ServerHello{Cluster: clusterID, Format: 1, Replica: 1, Isolated: true}
+	body := AppendServerHello(nil, &want)
+	body[0]-- // the number of fields, without CatchingUp
+	got, err := DecodeServerHello(body[:len(body)-1])
+	require.NoError(t, err)
+	require.Equal(t, want, got)
 }
