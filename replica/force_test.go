@@ -147,8 +147,13 @@ func TestForceBeginsAHistory(t *testing.T) {
 // poll requests the changes of all keys. If there are none yet, an empty result is returned.
 func (c *testCluster) poll(i int, token []byte) wire.WatchResult {
 	c.t.Helper()
+	return c.pollWith(i, wire.WatchRequest{Token: token})
+}
+
+func (c *testCluster) pollWith(i int, request wire.WatchRequest) wire.WatchResult {
+	c.t.Helper()
 	c.lastProposal++
-	poll := replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{Token: token}}
+	poll := replica.Poll{Proposal: c.lastProposal, Request: request}
 	require.NoError(c.t, c.nodes[i].Watch(c.now, poll))
 	c.runFor(0)
 	answer, answered := c.answers[c.lastProposal]

@@ -180,6 +180,7 @@ func (n *Node) openState() {
 	n.tombstoneCollector = tombstoneCollector{due: true, proposals: n.tombstoneCollector.proposals} // counters restart
 	n.usersChanged = true
 	users, err := n.state.Users()
+	n.watches.SetUsers(users)
 	n.timers = ttl.NewTimers(n.config.Expiry, n.state, users, n.clock)
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
 	n.fatalErr = cmp.Or(n.fatalErr, err, n.state.DetectTombstones())

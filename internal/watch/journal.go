@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Journal contains the last executed instances and their changes. If its size limit is exceeded, the oldest ones are
-// dropped.
+// Journal contains the last executed instances and their changes. If its size limit is exceeded, the largest
+// partitions lose their oldest changes (rule H8).
 //
 // Invariant: there is at least one segment. Each segment starts where the previous one ends, and contains the set of
 // instances that were executed before it.
@@ -18,29 +18,53 @@ type Journal struct {
 	tokenBytesMax int
 	executed      wire.InstanceSet
 	segments      []segment
+	partitions    []partition // sorted; the first one has no keys, and counts the entries without changes
 	bytes         int
 	nextPosition  uint64 // number of the next entry
 }
 
-// segment contains consecutive entries of one epoch. Segments are always dropped as a whole, and a search starts at the
-// beginning of a segment.
+// segment contains entries of one epoch. They are consecutive, except for those that were dropped. A search starts at
+// the beginning of a segment.
 type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
 	firstPosition  uint64           // number of the first entry
 	entries        []entry
-	changes        []execution.Change // the changes of all entries
+	changes        []change // the changes of all entries
 	bytes          int
 }
 
 // entry is an executed instance. It must be small, because there is one for each command.
 type entry struct {
+	position   uint64
 	slot       epaxos.Slot
 	replica    epaxos.ReplicaID
 	changesEnd uint32 // end of its changes in segment.changes; they start at the end of the previous entry
 }
 
+// change is a change of an entry.
+type change struct {
+	execution.Change
+	index     uint32 // among all changes of its instance, including dropped ones
+	partition uint32 // index in Journal.partitions
+}
+
+func (c *change) bytes() int { return changeOverheadBytes + c.Size() }
+
+// search returns the number of entries before a position.
+func (s *segment) search(position uint64) int {
+	return sort.Search(len(s.entries), func(i int) bool { return s.entries[i].position >= position })
+}
+
+// setBytes returns the size of executedBefore.
+func (s *segment) setBytes() (bytes int) {
+	for i := range s.executedBefore.Columns {
+		bytes += runBytes * (2 + len(s.executedBefore.Columns[i].Above))
+	}
+	return bytes
+}
+
 // changesOf returns the changes of an entry.
-func (s *segment) changesOf(i int) []execution.Change {
+func (s *segment) changesOf(i int) []change {
 	begin := uint32(0)
 	if i > 0 {
 		begin = s.entries[i-1].changesEnd
@@ -50,14 +74,14 @@ func (s *segment) changesOf(i int) []execution.Change {
 
 const (
 	segmentEntriesMax   = 256
-	segmentsPerJournal  = 16 // a segment with several entries takes at most 1/16 of the size limit
-	entryBytes          = 24
-	changeOverheadBytes = 96 // overhead of a change
+	segmentsPerJournal  = 16  // a segment with several entries takes at most 1/16 of the size limit
+	entryBytes          = 24  // an entry without changes
+	changeOverheadBytes = 120 // overhead of a change, including its entry
 	runBytes            = 16
 )
 
 func newJournal(bytesMax int) Journal {
-	j := Journal{bytesMax: bytesMax, tokenBytesMax: tokenBytesMax, nextPosition: 1}
+	j := Journal{bytesMax: bytesMax, tokenBytesMax: tokenBytesMax, nextPosition: 1, partitions: make([]partition, 2)}
 	j.startSegment()
 	return j
 }
@@ -65,6 +89,9 @@ func newJournal(bytesMax int) Journal {
 // restart clears the journal, and sets the instances that have already been executed.
 func (j *Journal) restart(executed wire.InstanceSet) {
 	j.segments, j.bytes, j.executed = nil, 0, executed
+	for i := range j.partitions {
+		j.partitions[i].bytes = 0
+	}
 	j.startSegment()
 }
 
@@ -75,17 +102,14 @@ func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 	j.truncate()
 }
 
-// startSegment starts a segment. It must be kept even if it stays empty, because it is the start position for clients
-// that have received all changes up to an epoch.
+// startSegment starts a segment.
 func (j *Journal) startSegment() {
 	s := segment{executedBefore: j.executed.Clone(), firstPosition: j.nextPosition}
 	if last := len(j.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
-		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
+		s.changes = make([]change, 0, len(j.segments[last].changes))
 	}
-	for i := range s.executedBefore.Columns {
-		s.bytes += runBytes * (2 + len(s.executedBefore.Columns[i].Above))
-	}
+	s.bytes = s.setBytes()
 	j.bytes += s.bytes
 	j.segments = append(j.segments, s)
 }
@@ -100,13 +124,16 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	if !j.executed.Add(replica, slot) {
 		return false
 	}
-	bytes := entryBytes
-	for i := range changes {
-		bytes += changeOverheadBytes + changes[i].Size()
+	bytes := 0
+	if len(changes) == 0 {
+		bytes = entryBytes
+		j.partitions[0].bytes += bytes
 	}
-	s.changes = append(s.changes, changes...)
-
-	s.entries = append(s.entries, entry{slot: slot, replica: replica, changesEnd: uint32(len(s.changes))})
+	for i := range changes {
+		s.changes = append(s.changes, change{Change: changes[i], index: uint32(i)})
+		bytes += j.assign(&s.changes[len(s.changes)-1])
+	}
+	s.entries = append(s.entries, entry{j.nextPosition, slot, replica, uint32(len(s.changes))})
 	s.bytes += bytes
 	j.bytes += bytes
 	j.nextPosition++
@@ -114,23 +141,8 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	return true
 }
 
-// truncate drops the oldest segments until the limit is no longer exceeded.
-func (j *Journal) truncate() {
-	for j.bytes > j.bytesMax {
-		if len(j.segments) == 1 {
-			if len(j.segments[0].entries) == 0 {
-				return
-			}
-			j.startSegment()
-		}
-		j.bytes -= j.segments[0].bytes
-		j.segments[0] = segment{}
-		j.segments = j.segments[1:]
-	}
-}
-
 // locate returns the position at which to start a search for instances that are not in a set. It returns false if some
-// of them may have been dropped. We can use a binary search, because the instances that were executed before a segment
+// of them precede the journal. We can use a binary search, because the instances that were executed before a segment
 // are a subset of those before the next one.
 func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
 	beyond := sort.Search(len(j.segments), func(i int) bool { return !delivered.Covers(&j.segments[i].executedBefore) })
@@ -140,8 +152,16 @@ func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool)
 	return j.segments[beyond-1].firstPosition, true
 }
 
-// contains reports whether a position is still in the journal, or at its end.
-func (j *Journal) contains(position uint64) bool { return position >= j.segments[0].firstPosition }
+// contains reports whether the journal has all changes of the keys in [from, end) since a position.
+func (j *Journal) contains(position uint64, from, end string) bool {
+	return position >= max(j.segments[0].firstPosition, j.completeSince(from, end))
+}
+
+// lacksEntries reports whether entries were dropped from a segment.
+func (j *Journal) lacksEntries(i int) bool {
+	s := &j.segments[i]
+	return i+1 < len(j.segments) && s.firstPosition+uint64(len(s.entries)) < j.segments[i+1].firstPosition
+}
 
 // segmentOf returns the index of the segment that contains a position. For the end of the journal it is the last
 // segment.
@@ -149,33 +169,34 @@ func (j *Journal) segmentOf(position uint64) int {
 	return sort.Search(len(j.segments), func(i int) bool { return j.segments[i].firstPosition > position }) - 1
 }
 
-// executedBefore returns a new set of all instances that were executed before a position.
+// executedBefore returns a new set of the instances that were executed before a position, except for those that were
+// dropped from its segment.
 func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 	if position >= j.nextPosition {
 		return j.executed.Clone()
 	}
 	s := &j.segments[j.segmentOf(position)]
 	set := s.executedBefore.Clone()
-	for i := range position - s.firstPosition {
+	for i := range s.search(position) {
 		set.Add(s.entries[i].replica, s.entries[i].slot)
 	}
 	return set
 }
 
 // entryVisitor is called for each entry. It returns false to stop.
-type entryVisitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
+type entryVisitor func(position uint64, id epaxos.InstanceID, changes []change) bool
 
 // visit calls f for the entries in [from, to).
 func (j *Journal) visit(from, to uint64, f entryVisitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]
-		for k := max(from, s.firstPosition) - s.firstPosition; k < uint64(len(s.entries)); k++ {
-			if s.firstPosition+k >= to {
+		for k := s.search(from); k < len(s.entries); k++ {
+			e := &s.entries[k]
+			if e.position >= to {
 				return
 			}
-			e := &s.entries[k]
 			id := epaxos.InstanceID{Epoch: s.executedBefore.Epoch, Replica: e.replica, Slot: e.slot}
-			if !f(s.firstPosition+k, id, s.changesOf(int(k))) {
+			if !f(e.position, id, s.changesOf(k)) {
 				return
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -110,7 +111,7 @@ func newModel(t *testing.T, seed uint64) *model {
 	for i := range 2 + w.IntN(5) {
 		w.keys = append(w.keys, fmt.Sprintf("k%d", i))
 	}
-	bytesMax := []int{1, 600, 3000, 1 << 20}[w.IntN(4)]
+	bytesMax := []int{1, 600, 1500, 3000, 6000, 1 << 20}[w.IntN(6)]
 	tokens := []int{20, 40, tokenBytesMax}[w.IntN(3)]
 	for i := range modelReplicas {
 		r := &modelReplica{
@@ -119,12 +120,20 @@ func newModel(t *testing.T, seed uint64) *model {
 		r.watches = New(bytesMax, 1000)
 		r.watches.journal.tokenBytesMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
+		r.setRandomUsers()
 		w.replicas = append(w.replicas, r)
 	}
 	for i := range 4 {
 		w.watchers = append(w.watchers, newWatcher(w, i))
 	}
 	return w
+}
+
+// setRandomUsers changes the partitions of the journal. They need not be the same on all replicas (rule H8).
+func (r *modelReplica) setRandomUsers() {
+	prefixes := slices.DeleteFunc(slices.Clone(r.model.keys), func(string) bool { return r.model.IntN(2) == 0 })
+	r.watches.SetUsers([]wire.User{{Write: prefixes}})
+	r.model.tracef("replica %d has partitions for %q", r.index, prefixes)
 }
 
 func newState() *state.State {
@@ -152,7 +161,7 @@ func (w *model) randomOp() wire.Op {
 	case 2, 3, 4:
 		return wire.Op{Kind: wire.OpAdd, Key: key, Delta: int64(w.IntN(9)) - 4}
 	case 5:
-		return wire.Op{Kind: wire.OpPut, Key: key, Value: []byte("no number")}
+		return wire.Op{Kind: wire.OpPut, Key: key, Value: bytes.Repeat([]byte("no number"), 1+w.IntN(2)*w.IntN(100))}
 	default:
 		return wire.Op{Kind: wire.OpPut, Key: key, Value: strconv.AppendInt(nil, w.Int64N(100), 10)}
 	}
@@ -249,6 +258,7 @@ func (r *modelReplica) executeRandom() bool {
 func (r *modelReplica) execute(at int) {
 	item := &r.model.instances[at]
 	r.watches.Executed(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
+	checkSizes(r.model.t, &r.watches.journal)
 	r.isExecuted[at] = true
 	r.executed = append(r.executed, at)
 	r.model.tracef("replica %d executes %v", r.index, item.id)
@@ -619,6 +629,8 @@ func (w *model) randomStep() {
 		r.restart()
 	case k < 114:
 		r.install(w.replicas[w.IntN(len(w.replicas))])
+	case k < 116:
+		r.setRandomUsers()
 	case k < 125:
 		r.savedCount = r.savedCount + w.IntN(len(r.executed)-r.savedCount+1)
 	case k < 160:

@@ -79,7 +79,7 @@ func (b *responseBuilder) build() pollOutcome {
 		}
 		p.journalPosition = position
 	}
-	if !j.contains(p.journalPosition) {
+	if !j.contains(p.journalPosition, p.From, b.rangeEnd) {
 		return b.resync()
 	}
 	return b.addChanges(j.nextPosition)
@@ -131,7 +131,7 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	j.visit(p.journalPosition, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+	j.visit(p.journalPosition, to, func(position uint64, id epaxos.InstanceID, changes []change) bool {
 		if delivered.Has(id) {
 			return true
 		}
@@ -168,7 +168,7 @@ func (b *responseBuilder) resumePartial(
 	}
 	next, full := 0, false
 	b.journal.visit(b.poll.journalPosition, b.journal.nextPosition,
-		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
+		func(_ uint64, at epaxos.InstanceID, changes []change) bool {
 			if found = at == id; found {
 				next, full = b.addInstance(id, changes, int(part.NextChange))
 			}
@@ -195,7 +195,7 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	executed := b.journal.executedBefore(position)
 	token.Delivered.Merge(&executed)
 	if index > 0 {
-		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
+		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []change) bool {
 			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, NextChange: uint32(index)}
 			return false
 		})
@@ -203,7 +203,11 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 	if b.journal.fitsInToken(&token.Delivered) {
 		return b.finish(token)
 	}
-	return b.shrinkToken(delivered, token, position)
+	outcome := b.shrinkToken(delivered, token, position)
+	if outcome == outcomeStall && b.journal.lacksEntries(b.journal.segmentOf(position)) {
+		return b.resync() // waiting does not close the gaps that dropped entries leave
+	}
+	return outcome
 }
 
 // shrinkToken finishes a response whose token is too large. A token grows with each gap in its set of instances.
@@ -249,12 +253,12 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 // addInstance adds the changes of an instance, starting at an index. If the response is full, the index of the next
 // change is returned.
 func (b *responseBuilder) addInstance(
-	id epaxos.InstanceID, changes []execution.Change, from int,
+	id epaxos.InstanceID, changes []change, from int,
 ) (next int, full bool) {
 	added := false
-	for i := from; i < len(changes); i++ {
-		c := &changes[i]
-		if !inRange(c.Key, b.poll.From, b.rangeEnd) {
+	for k := range changes {
+		c, i := &changes[k].Change, int(changes[k].index)
+		if i < from || !inRange(c.Key, b.poll.From, b.rangeEnd) {
 			continue
 		}
 		e, ok, err := b.state.Event(c)
@@ -277,7 +281,7 @@ func (b *responseBuilder) addInstance(
 	if added {
 		b.completeInstances = append(b.completeInstances, id)
 	}
-	return len(changes), false
+	return 0, false
 }
 
 var eventKinds = [...]wire.WatchEventKind{

@@ -73,6 +73,7 @@ var attacks = []attack{
 	{"large-tokens", fillJournal(20_000), []flood{largeTokens}},
 	{"many-segments", fillJournal(640_000), []flood{largeTokens}},
 	{"long-journal", fillJournalWithLongKeys, []flood{longKeyPolls}},
+	{"journal", putValuesForAppends, []flood{emptyAppends}},
 	{"repeated-keys", nil, []flood{repeatedKeys}},
 	{"long-errors", nil, []flood{longErrors}},
 	{"full-leases", fillLeases, nil},
@@ -586,6 +587,17 @@ func fillJournal(commands int) func(*rawConn) {
 		mustDo(c, command(put("a/watched", 1)))
 	}
 }
+
+func putValuesForAppends(c *rawConn) {
+	for _, addr := range c.profile.Endpoints {
+		mustDo(c, command(put("a/"+addr, 255<<10)))
+	}
+}
+
+// emptyAppends adds a large value to the journal with each small request.
+var emptyAppends = commands(64, func(c *rawConn) wire.Op {
+	return wire.Op{Kind: wire.OpAppend, Key: []byte("a/" + c.addr)}
+})
 
 var longPrefix = "a/" + strings.Repeat("p", wire.KeyMax-3)
 

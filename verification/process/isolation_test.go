@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -187,6 +188,7 @@ var probes = map[string]func(c *rawConn) error{
 		return c.do(command(wire.Op{Kind: wire.OpDeleteRange, Key: []byte("v/x" + c.addr), End: []byte("v/x" + c.addr + "0")}))
 	},
 	"keep-alive": func(c *rawConn) error { return c.do(sessionOp(c.lease, wire.SessionKeepAlive, 0)) },
+	"watch":      pollWatch,
 	"connect": func(c *rawConn) error {
 		fresh, err := dialRaw(c.profile, c.addr, victimIP)
 		if err == nil {
@@ -194,6 +196,20 @@ var probes = map[string]func(c *rawConn) error{
 		}
 		return err
 	},
+}
+
+// pollWatch continues a watch of the keys that the other probes write.
+func pollWatch(c *rawConn) error {
+	poll := wire.WatchRequest{From: []byte("v/"), End: []byte("v0"), Token: c.watchToken, WaitMillis: 100}
+	body, err := c.call(wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)})
+	if err != nil {
+		return err
+	}
+	result, err := wire.DecodeWatchResult(body)
+	if c.watchToken = result.Token; result.Resync {
+		return errors.New("the watch must resync")
+	}
+	return err
 }
 
 // writeLarge writes keys that the other probes do not read.

@@ -50,6 +50,8 @@ type rawConn struct {
 	hello   wire.ServerHello
 	lease   epaxos.SessionID // see openLease
 	lastID  uint64
+
+	watchToken []byte // see pollWatch
 }
 
 func dialRaw(p *profile.Profile, addr string, from net.IP) (_ *rawConn, err error) {
