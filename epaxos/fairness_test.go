@@ -343,6 +343,26 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 	require.True(t, b.led[held])
 }
 
+// Rule U17: this also holds if its commands were waiting for a key when the hold began.
+func TestHeldUserReleasesItsWindows(t *testing.T) {
+	b := newAdmissionFixture(t)
+	var held epaxos.ProposalID
+	for range 60 {
+		held = b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Read, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "b"})
+	}
+	b.replica.HoldUsers(0, []string{"greedy"})
+	b.execute()
+	modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "b"})
+	b.replica.HoldUsers(0, []string{"greedy"})
+	b.processReady()
+	require.True(t, b.led[modest] && !b.led[held], "violation of progress: a held command keeps its window")
+	b.replica.HoldUsers(0, nil)
+	for b.processReady(); len(b.inFlight) > 0; {
+		b.execute()
+	}
+	require.True(t, b.led[held])
+}
+
 func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {
 	b := newAdmissionFixture(t)
 	b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Write, Key: strings.Repeat("a", 4<<20)})

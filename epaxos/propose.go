@@ -93,14 +93,20 @@ func (r *Replica) Cancel(id ProposalID) bool {
 	r.admission.countQueued(p, -1)
 	p.command = nil
 	p.queue.cancel(p)
+	r.releaseWindows(p)
+	r.admitFromQueue() // a smaller command behind it may fit
+	return true
+}
+
+// releaseWindows passes the windows that a queued command has acquired to those that wait for them.
+func (r *Replica) releaseWindows(p *pendingCommand) {
 	for _, w := range p.windows[:p.windowsAcquired] {
 		r.admission.leaveWindow(w)
 	}
+	p.windowsAcquired = 0
 	for _, w := range p.windows {
 		r.admitKeyWaiters(w.key)
 	}
-	r.admitFromQueue() // a smaller command behind it may fit
-	return true
 }
 
 // Cancellable returns the proposals for which Cancel returns true, in ascending order.
@@ -124,12 +130,22 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 }
 
 // HoldUsers keeps the commands of these users in the queue until the next call, except for their keep-alives and
-// expiries (rule U17). The caller must not change the slice afterwards.
+// expiries (rule U17). The caller must repeat it with each Tick, and must not change the slice afterwards.
 func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	mayRelease := len(r.admission.heldUsers) > 0
 	if r.admission.heldUsers = users; mayRelease {
 		r.admitFromQueue()
+	}
+	// A command that has waited for a key before must not keep other users from it for as long as it is held. The queues
+	// grow meanwhile, because the next waiter may be held, too.
+	for i := 0; i < len(r.admission.queue.users); i++ {
+		q := r.admission.queue.users[i]
+		for k := 0; k < len(q.entries) && slices.Contains(users, q.user); k++ {
+			if p := q.entries[k]; p.windowsAcquired > 0 {
+				r.releaseWindows(p)
+			}
+		}
 	}
 }
 
