@@ -335,3 +335,19 @@ func TestSlowChunksDelayNobodyElse(t *testing.T) {
 	}
 	c.checkJoined()
 }
+
+func TestSourceWhoseReadHangsIsReplaced(t *testing.T) {
+	c, readCount := newTestCluster(t, 3), 0
+	c.transfer.InBackground = func(read, done func()) {
+		if readCount++; readCount > 1 {
+			read()
+			done()
+		}
+	}
+	c.restartAll(0)
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.exchangeHellos()
+	c.runFor(7 * time.Minute)
+	c.checkJoined()
+}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -29,19 +28,23 @@ type writePacer struct {
 	paidAt      map[string]time.Duration // when the rate of a user covers all that it has written
 }
 
-// isLongTransfer reports whether a member is receiving or installing a state from us that takes long. We expect the
+// hasLongTransfer reports whether a member is receiving or installing a state from us that takes long. We expect the
 // installation to take no longer than the transfer. That also ends the limit if the member makes no progress.
-func (s *stateSender) isLongTransfer(now time.Duration, p *peer) bool {
-	took := p.outgoing.sentAt - p.outgoing.beganAt
-	return took >= longTransferMin && now < p.outgoing.sentAt+took && p.isMember && !p.suspected &&
-		(!p.isVoter || p.epoch < s.epoch.members.Epoch)
+func (s *stateSender) hasLongTransfer(now time.Duration) (found bool) {
+	for _, p := range s.peers.all {
+		o := &p.outgoing
+		if p.isVoter && p.epoch >= s.epoch.members.Epoch {
+			o.beganAt = o.sentAt // it has caught up, so the transfer must not count again in the next epoch
+		}
+		took := o.sentAt - o.beganAt
+		found = found || took >= longTransferMin && now < o.sentAt+took && p.isMember && !p.suspected
+	}
+	return found
 }
 
 // trackTransfers tells the other voters of our long transfers, and begins or ends the limit for writes.
 func (n *Node) trackTransfers() {
-	n.epaxos.SetSendsState(n.now, slices.ContainsFunc(n.peers.all, func(p *peer) bool {
-		return n.stateSender.isLongTransfer(n.now, p)
-	}))
+	n.epaxos.SetSendsState(n.now, n.stateSender.hasLongTransfer(n.now))
 	w := &n.writePacer
 	if n.epaxos.AnySendsState(n.now) {
 		w.activeUntil = n.now + writePacingLinger
@@ -59,11 +62,11 @@ func (n *Node) pendingTransferBytes() int {
 	return n.state.PendingBytes() + n.state.PendingCount()*keyTransferBytes
 }
 
-// paceWrites charges the user of a command that this replica has led. If the commands of other leaders counted too, the
+// paceWrites charges the users of a command that this replica has led. If the commands of other leaders counted too, a
 // user's clients at one replica could starve those at another.
 func (n *Node) paceWrites(c *epaxos.Command, writtenBytes int) {
-	w, user := &n.writePacer, c.Requests[0].User
-	if n.now >= w.activeUntil || n.config.Throttle == nil || !n.config.Throttle.MayPause(user) {
+	w := &n.writePacer
+	if n.now >= w.activeUntil || n.config.Throttle == nil {
 		return
 	}
 	if w.paidAt == nil {
@@ -75,9 +78,13 @@ func (n *Node) paceWrites(c *epaxos.Command, writtenBytes int) {
 			leaders++
 		}
 	}
-	bytes := max(writtenBytes, c.Size()) * leaders * writeRateDivisor
-	cost := time.Duration(bytes) * time.Second / time.Duration(n.stateSender.config.BytesPerSecond)
-	w.paidAt[user] = max(w.paidAt[user], n.now) + cost
+	for i := range c.Requests {
+		if r := &c.Requests[i]; n.config.Throttle.MayPause(r.User) {
+			bytes := max(writtenBytes/len(c.Requests), len(r.Payload)) * leaders * writeRateDivisor
+			cost := time.Duration(bytes) * time.Second / time.Duration(n.stateSender.config.BytesPerSecond)
+			w.paidAt[r.User] = max(w.paidAt[r.User], n.now) + cost
+		}
+	}
 }
 
 // appendHeld appends the users who have exceeded their rate, in any order.

@@ -28,7 +28,7 @@ func newOutrunCluster(t *testing.T) *outrunCluster {
 		c.configs[i].Throttle = &switchedThrottle{}
 	}
 	c.restartAll(0)
-	c.setUser(wire.User{Name: "eve", Write: []string{"key"}})
+	c.setUser(wire.User{Name: "eve", Write: []string{"key", "b/shared"}})
 	c.setUser(wire.User{Name: "bob", Write: []string{"b"}})
 	c.putKeys(outrunKeyCount, string(make([]byte, 2*valueBytes)))
 	c.isolate(3)
@@ -76,4 +76,21 @@ func TestStuckTransferLimitsNobody(t *testing.T) {
 	require.Less(t, c.appendFor(2*time.Second), 10)
 	c.appendFor(20 * time.Second)
 	require.Greater(t, c.appendFor(2*time.Second), 20, "violation of progress: eve is still limited")
+}
+
+// Rule U20: requests on one key share a command (rule L6), but not its cost.
+func TestUsersPayForTheirOwnWrites(t *testing.T) {
+	c := newOutrunCluster(t)
+	c.runFor(4 * time.Second)
+	small := wire.Op{Kind: wire.OpPut, Key: []byte("b/shared")}
+	for range 17 {
+		c.proposeAtAs(0, "bob", small)
+	}
+	for range 10 {
+		c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: small.Key, Value: make([]byte, 2*valueBytes)})
+	}
+	c.appendFor(time.Second / 2)
+	id := c.proposeAtAs(0, "bob", small)
+	c.appendFor(time.Second / 2)
+	c.mustAnswer(id)
 }

@@ -45,9 +45,13 @@ type outgoing struct {
 
 // chunkRead is the read of a chunk from the store.
 type chunkRead struct {
-	chunk epaxos.StateChunk // belongs to the goroutine that reads, until done is set
-	done  bool
+	chunk   epaxos.StateChunk // belongs to the goroutine that reads, until done is set
+	done    bool
+	beganAt time.Duration
 }
+
+// chunkReadTimeout is the time after which we assume that a read hangs, and let the receiver try another source.
+const chunkReadTimeout = 5 * time.Minute
 
 func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
 
@@ -74,6 +78,7 @@ func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.State
 		o.beganAt, o.sentAt = now, now
 	case m.Repeat:
 		o.continueWith(epaxos.StateChunk{SinceGroup: m.SinceGroup, AtGroup: m.AtGroup, AfterKey: m.AfterKey})
+		o.beganAt, o.sentAt = o.beganAt+now-o.sentAt, now // the break does not count for the duration
 	case m.SinceGroup == o.next.SinceGroup && m.AtGroup == o.next.AtGroup:
 		o.acknowledge(m.AfterKey)
 	}
@@ -164,9 +169,9 @@ func (s *stateSender) serve(now time.Duration) error {
 // empty chunks, so that the receiver does not give up.
 func (s *stateSender) servePeer(now time.Duration, p *peer) {
 	o := &p.outgoing
-	s.beginRead(p)
+	s.beginRead(now, p)
 	if o.isReading() {
-		if now-o.sentAt >= requestTimeout/2 {
+		if now-o.sentAt >= requestTimeout/2 && now-o.read.beganAt < chunkReadTimeout {
 			o.sentAt = now
 			s.send(p.Replica, o.next)
 		}
@@ -184,17 +189,17 @@ func (s *stateSender) servePeer(now time.Duration, p *peer) {
 	if o.active = !c.Last && !c.Unavailable; o.active {
 		o.next.AfterKey = c.Writes[len(c.Writes)-1].Key
 		o.unacked, o.unackedBytes = append(o.unacked, sentChunk{o.next.AfterKey, size}), o.unackedBytes+size
-		s.beginRead(p)
+		s.beginRead(now, p)
 	}
 }
 
 // beginRead begins to read the next chunk for a peer, unless we have it, or an earlier read is still running.
-func (s *stateSender) beginRead(p *peer) {
+func (s *stateSender) beginRead(now time.Duration, p *peer) {
 	o := &p.outgoing
 	if o.isReading() || o.read != nil && haveSameStart(&o.read.chunk, &o.next) {
 		return
 	}
-	r := &chunkRead{chunk: o.next}
+	r := &chunkRead{chunk: o.next, beganAt: now}
 	o.read = r
 	var err error
 	s.config.InBackground(func() { err = readChunk(s.store, &r.chunk, s.config.ChunkBytes) }, func() {

@@ -87,7 +87,7 @@ var keys = []Key{
 		Help: "queue of commands to one peer; when it is full, they are dropped and fetched later"},
 	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",
 		Help: "maximum rate per second at which this replica sends its state to replicas that join or catch up; " +
-			"meanwhile, each restricted user may write a third of it"},
+			"meanwhile, each restricted user may write at most a third of it, divided among the voters"},
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
 		Help: "watches at this replica; further ones must use another replica"},
 	{Name: "limits.memory", kind: kindBytes, Default: "0",

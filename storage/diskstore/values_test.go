@@ -212,6 +212,39 @@ func TestScanStagedWhileAdopting(t *testing.T) {
 	}
 }
 
+// The source of a transfer reads its chunks while the store moves values and replaces the state.
+func TestChangesWhileSaving(t *testing.T) {
+	const keyCount = 30
+	values := func(count, version int) (writes []storage.Write) {
+		for i := range count {
+			writes = append(writes, storage.Write{Key: []byte{byte(i)}, Value: bytes.Repeat([]byte{byte(version)}, 30_000)})
+		}
+		return writes
+	}
+	b, readErr := testStore(t, 0), make(chan error, 1)
+	mustSave(t, b, storage.Batch{Writes: values(keyCount, 0)})
+	go func() {
+		var err error
+		for err == nil || errors.Is(err, storage.ErrGone) {
+			visited := 0
+			err = b.Changes(0, b.LastGroup(), nil, func(storage.Write) error { visited++; return nil })
+			if err == nil && visited != keyCount {
+				err = fmt.Errorf("visited %d keys", visited)
+			}
+		}
+		readErr <- err
+	}()
+	for round := range 4 {
+		for i := range 20 {
+			mustSave(t, b, storage.Batch{Writes: values(10, i), KeepFrom: b.LastGroup(), CollectEagerly: true})
+		}
+		require.NoError(t, b.Stage(values(keyCount, round), []byte("note")))
+		mustSave(t, b, storage.Batch{Adopt: round%2 == 0, Merge: round%2 == 1})
+	}
+	require.NoError(t, b.Close())
+	require.ErrorIs(t, <-readErr, storage.ErrClosed)
+}
+
 // TestCrashWhileCollecting simulates a power failure at each step of a Save that also copies values to the end of the
 // value log.
 func TestCrashWhileCollecting(t *testing.T) {
