@@ -110,21 +110,25 @@ func (j *Journal) trimPartitions(limit int) {
 	j.mergeSegments(trimmed, limit/4)
 }
 
-// trimSegment drops the changes of partitions above a limit, and the entries that lose all their changes. end is the
+// trimSegment drops the changes of partitions above a limit, and all entries that then have no changes. end is the
 // position after the segment.
 func (j *Journal) trimSegment(s *segment, end uint64, limit int) {
+	free := func(p *partition, bytes int) { p.bytes, s.bytes, j.bytes = p.bytes-bytes, s.bytes-bytes, j.bytes-bytes }
 	drop := func(p *partition, bytes int) bool {
 		if p.bytes <= limit {
 			return false
 		}
 		p.oldest = s.firstPosition
 		p.completeSince = max(p.completeSince, end)
-		p.bytes, s.bytes, j.bytes = p.bytes-bytes, s.bytes-bytes, j.bytes-bytes
+		free(p, bytes)
 		return true
 	}
 	entries, changes, next := 0, 0, uint32(0)
 	for _, e := range s.entries {
-		keep := next == e.changesEnd && !drop(&j.partitions[0], entryBytes)
+		if p := &j.partitions[0]; next == e.changesEnd && !drop(p, entryBytes) {
+			free(p, entryBytes) // or such entries would outlast the changes, and take half of the journal
+		}
+		keep := false
 		for ; next < e.changesEnd; next++ {
 			if c := &s.changes[next]; !drop(&j.partitions[c.partition], c.bytes()) {
 				s.changes[changes], keep = *c, true
