@@ -165,6 +165,7 @@ type admission struct {
 	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
 	heldUsers        []string // see HoldUsers
 	queuedCount      int
+	copyCount        int // the part of queuedCount that are copies of forwarded requests
 	inFlightCount    int
 	inFlightBytes    int
 	byUser           map[string]accountUsage // of the accounts with commands in flight or in batch
@@ -230,6 +231,9 @@ func newAdmission(limits Limits) admission {
 // countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
 func (a *admission) countQueued(p *pendingCommand, sign int) {
 	a.queuedCount += sign * len(p.proposals)
+	if p.isCopy {
+		a.copyCount += sign
+	}
 	if c := p.command; p.isCopy || c.Requests[0].isSessionOpOnBehalf() {
 		const queuedAccessBytes = 128 // an Access and its window, besides the key
 		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)

@@ -327,6 +327,7 @@ var IgnoredFields = map[string]string{
 	"admission.inFlightBytes":    reasonAdmission,
 	"admission.byUser":           reasonAdmission,
 	"admission.withoutClient":    reasonAdmission,
+	"admission.copyCount":        reasonAdmission,
 	"admission.keys":             reasonAdmission,
 	"admission.queue":            reasonAdmission,
 	"admission.batch":            reasonTurn,

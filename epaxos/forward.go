@@ -39,8 +39,8 @@ func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
 // forwardTracker contains the requests that this replica has forwarded, until it has executed one of their copies.
 type forwardTracker struct {
 	open         map[requestID]*openForward
-	awaitingHome []*openForward  // open requests of which this replica has not led a copy yet, oldest first
-	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded to that voter
+	awaitingHome []*openForward                // open requests of which this replica has not led a copy yet, oldest first
+	progressAt   map[forwardFlow]time.Duration // when we last executed one of its requests
 	sequence     uint64
 	readSession  SessionID // see nextReadID
 }
@@ -53,6 +53,16 @@ type openForward struct {
 	sentAt     time.Duration
 }
 
+// forwardFlow identifies the requests of one user that were forwarded to one home.
+type forwardFlow struct {
+	user       string
+	homeColumn int
+}
+
+func (f *openForward) flow() forwardFlow {
+	return forwardFlow{f.command.Requests[0].User, f.homeColumn}
+}
+
 // isSameRequest reports whether another request is a copy of this one. A client may reuse a request ID, but only the
 // first request with that ID takes effect (rule O2).
 func (f *openForward) isSameRequest(other *Request) bool {
@@ -60,8 +70,8 @@ func (f *openForward) isSameRequest(other *Request) bool {
 	return own.User == other.User && own.CertIssuedAt == other.CertIssuedAt && bytes.Equal(own.Payload, other.Payload)
 }
 
-func newForwardTracker(n int) forwardTracker {
-	return forwardTracker{open: map[requestID]*openForward{}, progressAt: make([]time.Duration, n)}
+func newForwardTracker() forwardTracker {
+	return forwardTracker{open: map[requestID]*openForward{}, progressAt: map[forwardFlow]time.Duration{}}
 }
 
 // homeOf returns the column that is to lead a command with this request. It is another replica only if the request has
@@ -131,23 +141,26 @@ func (r *Replica) nextReadID() (SessionID, uint64) {
 	return w.readSession, w.sequence
 }
 
-// onForward leads a command for another replica. If the queue is half full or has no room for copies of this user, the
-// command is dropped, and the sender leads it after a timeout. The other half is for the clients of this replica.
+// onForward leads a command for another replica. If the queue has no room for copies of this user, the command is
+// dropped, and the sender leads it after a timeout.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
 		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
 		return false
 	}
-	if 2*r.admission.queuedCount < r.admission.limits.Queue && r.hasRoomForCopy(m.Command) {
+	if r.hasRoomForCopy(m.Command) {
 		r.leadForwarded(from, m.Command)
 	}
 	return true
 }
 
-// hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7).
+// hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7). Copies may
+// fill half of it, and those of one user three quarters of what the others leave of this.
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
-	return a.withoutClient[command.Requests[0].Account()].bytes/len(r.members.Voters) < a.limits.InFlightBytes
+	own := a.withoutClient[command.Requests[0].Account()]
+	left := (a.limits.Queue+1)/2 - (a.copyCount - own.commands)
+	return 4*own.commands < 3*left && own.bytes/len(r.members.Voters) < a.limits.InFlightBytes
 }
 
 // leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has
@@ -162,15 +175,18 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 }
 
 // leadOverdueForwards leads the requests whose home is late (rule N4). The home gets more time as long as other
-// requests that we have forwarded to it are being executed. Otherwise, our copies would add work for a home that is
+// forwarded requests of the same user are being executed. Otherwise, our copies would add work for a home that is
 // only busy, and make it even slower.
 func (r *Replica) leadOverdueForwards() {
 	w := &r.forwards
+	if len(w.open) == 0 {
+		clear(w.progressAt)
+	}
 	w.awaitingHome = slices.DeleteFunc(w.awaitingHome, func(f *openForward) bool {
 		if w.open[requestIDOf(&f.command.Requests[0])] != f {
 			return true
 		}
-		waits := r.now-max(f.sentAt, w.progressAt[f.homeColumn]) < r.timing.Resend &&
+		waits := r.now-max(f.sentAt, w.progressAt[f.flow()]) < r.timing.Resend &&
 			r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
 		if waits && r.isAlive(f.homeColumn) || !r.hasRoomForCopy(f.command) {
 			return false
@@ -204,7 +220,7 @@ func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i
 			continue
 		}
 		delete(w.open, name)
-		w.progressAt[f.homeColumn] = r.now
+		w.progressAt[f.flow()] = r.now
 		in := r.lookup(id)
 		fast := in != nil && in.accepted.IsZero() && in.deps.Equal(in.initialDeps)
 		taken = append(taken, ForwardedRequest{Index: i, Proposal: f.proposal, Fast: fast})

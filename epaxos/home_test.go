@@ -279,19 +279,6 @@ func TestRequestsAreForwardedOnce(t *testing.T) {
 	}
 }
 
-func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
-	r, limit := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue
-	for n := range uint64(limit) {
-		command := &epaxos.Command{
-			Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: writeFootprint("x"),
-		}
-		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
-	}
-	if queued := r.Stats().Queued; queued != limit/2 {
-		t.Errorf("%d forwarded requests wait, want %d", queued, limit/2)
-	}
-}
-
 // Rule N7.
 func TestForwardedRequestsAreLimitedInBytes(t *testing.T) {
 	r, payload := newContendedWAN(t).replicas[1], make([]byte, 32<<10)
@@ -315,6 +302,32 @@ func TestForwardedRequestsAreLimitedInBytes(t *testing.T) {
 	if forward("modest") != queued+1 {
 		t.Error("violation of progress: the request of another user is dropped")
 	}
+}
+
+// Rule N7: neither the small copies of one user nor its own requests at the home keep out the requests of another.
+func TestQueueForCopiesIsShared(t *testing.T) {
+	r, half, number := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue/2, uint64(0)
+	forward := func(user string, count int) (queued int) {
+		before := r.Stats().Queued
+		for range count {
+			number++
+			r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
+				Requests:  []epaxos.Request{{Session: epaxos.SessionID{2}, Number: number, User: user}},
+				Footprint: writeFootprint("x"),
+			}}})
+		}
+		return r.Stats().Queued - before
+	}
+	copies := forward("greedy", half)
+	for i := range epaxos.ProposalID(half * 3 / 4) {
+		require.NoError(t, r.Propose(0, 1<<20+i, epaxos.Request{User: "greedy"}, writeFootprint("x")))
+	}
+	modest := forward("modest", half/8)
+	require.Equal(t, half/8, modest, "violation of progress: the requests of another user are dropped")
+	for _, user := range []string{"a", "b", "c"} {
+		copies += forward(user, half)
+	}
+	require.LessOrEqual(t, copies+modest, half, "violation of boundedness: copies take the places of clients")
 }
 
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.

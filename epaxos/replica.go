@@ -200,7 +200,7 @@ func New(config Config) (*Replica, error) {
 		highestSlots: make(Dependencies, n), decidedPrefix: make(Dependencies, n), executedDurably: make(Dependencies, n),
 		appliedPrefix: make(Dependencies, n), scratchDeps: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
 		peers: make([]peer, n), admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
-		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
+		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(),
 		grants:     grantTracker{ranges: newLocalRanges(config.Membership)},
 		quiescence: quiescenceState{announced: make(Dependencies, n)},
 	}

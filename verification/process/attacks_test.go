@@ -115,6 +115,7 @@ var attacks = []attack{
 	{withRejoin + "appends", putBallast, []flood{ballastAppends}},
 	{withRejoin + "versions", putBallast, []flood{chunkOverwrites}},
 	{withRejoin + "small-keys", nil, []flood{smallNewKeys}},
+	{"copies", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).multiplyCopies}}},
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
 	}},

@@ -86,6 +86,9 @@ func measureAttack(t *testing.T, name string) {
 		exportNamespaces(t, c)
 	}
 	replicas := c.Replicas
+	for _, r := range replicas {
+		awaitService(t, r, &victim) // the last one to start may have missed the new users
+	}
 	if strings.HasPrefix(name, oneDown) {
 		require.NoError(t, replicas[2].Kill())
 		replicas = replicas[:2]

@@ -59,6 +59,13 @@ func killAndAwaitRejoin(t *testing.T, r *cluster.Replica, victim *profile.Profil
 	time.Sleep(*isolationFlag)
 	require.NoError(t, r.Start(t.Context()))
 	began := time.Now()
+	time.Sleep(2 * time.Second) // it may serve a request before it knows that it is behind
+	awaitService(t, r, victim)
+	t.Logf("replica %d has caught up after %.0f s", r.ID, time.Since(began).Seconds())
+}
+
+// awaitService waits until a replica has executed a write of the victim.
+func awaitService(t *testing.T, r *cluster.Replica, victim *profile.Profile) {
 	require.Eventually(t, func() bool {
 		conn, err := dialRaw(victim, r.Addr, victimIP)
 		if err != nil {
@@ -67,5 +74,4 @@ func killAndAwaitRejoin(t *testing.T, r *cluster.Replica, victim *profile.Profil
 		defer conn.close()
 		return probes["put"](conn) == nil
 	}, 90*time.Second, probeInterval, "the replica does not catch up")
-	t.Logf("replica %d has caught up after %.0f s", r.ID, time.Since(began).Seconds())
 }
