@@ -31,6 +31,7 @@ type segment struct {
 	entries        []entry
 	changes        []change // the changes of all entries
 	bytes          int
+	isOld          bool // whether its changes count for their partitions, and may be dropped; old segments come first
 }
 
 // entry is an executed instance. It must be small, because there is one for each command.
@@ -45,7 +46,7 @@ type entry struct {
 type change struct {
 	execution.Change
 	index     uint32 // among all changes of its instance, including dropped ones
-	partition uint32 // index in Journal.partitions
+	partition uint32 // index in Journal.partitions, if its segment is old
 }
 
 func (c *change) bytes() int { return changeOverheadBytes + c.Size() }
@@ -127,11 +128,10 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	bytes := 0
 	if len(changes) == 0 {
 		bytes = entryBytes
-		j.partitions[0].bytes += bytes
 	}
 	for i := range changes {
 		s.changes = append(s.changes, change{Change: changes[i], index: uint32(i)})
-		bytes += j.assign(&s.changes[len(s.changes)-1])
+		bytes += s.changes[len(s.changes)-1].bytes()
 	}
 	s.entries = append(s.entries, entry{j.nextPosition, slot, replica, uint32(len(s.changes))})
 	s.bytes += bytes

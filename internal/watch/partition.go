@@ -11,7 +11,7 @@ import (
 // partition is a range of keys that the same users may write (rule H8). It ends where the next one begins.
 type partition struct {
 	from   string
-	bytes  int    // size of its changes in the journal
+	bytes  int    // size of its changes in old segments
 	oldest uint64 // the journal has none of its changes before this position
 	// No change at or after this position was dropped. It is never inside a segment, so Journal.executedBefore does not
 	// omit an instance with changes that a watch has received.
@@ -29,15 +29,13 @@ func (w *Watches) SetUsers(users []wire.User) {
 	slices.Sort(bounds)
 	bounds = append(slices.Compact(bounds), "") // the last partition has no upper bound
 	j := &w.journal
-	partitions := []partition{j.partitions[0]}
+	partitions := make([]partition, 1)
 	for i, end := range bounds[1:] {
 		partitions = append(partitions, partition{from: bounds[i], completeSince: j.completeSince(bounds[i], end)})
 	}
 	j.partitions = partitions
-	for _, s := range j.segments {
-		for i := range s.changes {
-			j.assign(&s.changes[i])
-		}
+	for i := 0; j.segments[i].isOld; i++ { // the last one is never old
+		j.markOld(&j.segments[i])
 	}
 }
 
@@ -47,11 +45,19 @@ func (j *Journal) partitionOf(key string) int {
 	return 1 + sort.Search(len(later), func(i int) bool { return later[i].from > key })
 }
 
-// assign counts a change for its partition, and returns its size.
-func (j *Journal) assign(c *change) int {
-	c.partition = uint32(j.partitionOf(c.Key))
-	j.partitions[c.partition].bytes += c.bytes()
-	return c.bytes()
+// markOld counts the changes of a segment for their partitions.
+func (j *Journal) markOld(s *segment) {
+	s.isOld = true
+	for i := range s.entries {
+		if len(s.changesOf(i)) == 0 {
+			j.partitions[0].bytes += entryBytes
+		}
+	}
+	for i := range s.changes {
+		c := &s.changes[i]
+		c.partition = uint32(j.partitionOf(c.Key))
+		j.partitions[c.partition].bytes += c.bytes()
+	}
 }
 
 // completeSince returns a position since which no change of a key in [from, end) was dropped.
@@ -73,10 +79,16 @@ func (j *Journal) truncate() {
 	if len(j.segments[len(j.segments)-1].entries) > 0 {
 		j.startSegment() // the last segment is never trimmed or merged
 	}
+	// The newest half is not divided, or the history of idle users would leave a large write no room at all.
+	for i, bytes := len(j.segments)-2, 0; i >= 0 && !j.segments[i].isOld; i-- {
+		if bytes += j.segments[i].bytes; bytes > j.bytesMax/2 {
+			j.markOld(&j.segments[i])
+		}
+	}
 	for target := j.bytesMax - j.bytesMax/16; j.bytes > target && len(j.segments) > 1; {
 		if j.bytesAbove(0) > 0 {
 			j.trimPartitions(sort.Search(j.bytes, func(limit int) bool { return j.bytesAbove(limit+1) < j.bytes-target }))
-		} else { // only sets of instances are left
+		} else { // the old segments only have their sets of instances left
 			j.bytes -= j.segments[0].bytes
 			j.segments = slices.Delete(j.segments, 0, 1)
 		}

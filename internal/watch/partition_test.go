@@ -18,18 +18,22 @@ func checkSizes(t *testing.T, j *Journal) {
 	total, sizes := 0, make([]int, len(j.partitions))
 	for _, s := range j.segments {
 		total += s.setBytes()
+		count := func(partition, bytes int) {
+			if total += bytes; s.isOld {
+				sizes[partition] += bytes
+			}
+		}
 		for i := range s.entries {
 			if len(s.changesOf(i)) == 0 {
-				sizes[0] += entryBytes
+				count(0, entryBytes)
 			}
 		}
 		for _, c := range s.changes {
-			sizes[j.partitionOf(c.Key)] += c.bytes()
+			count(j.partitionOf(c.Key), c.bytes())
 		}
 	}
 	for i, p := range j.partitions {
 		require.Equal(t, sizes[i], p.bytes)
-		total += p.bytes
 	}
 	require.Equal(t, total, j.bytes)
 	require.LessOrEqual(t, total, max(j.bytesMax, j.segments[0].setBytes()), "violation of boundedness")
@@ -114,4 +118,23 @@ func TestGapsOfDroppedEntriesDoNotStallAWatch(t *testing.T) {
 	p := pollOf(1, "v", "w")
 	p.BytesMax = 50 * wire.PairOverhead
 	require.True(t, pollOnce(t, w, &p).Resync)
+}
+
+// Rule H8: a watch that keeps up gets a value that is larger than the share of its partition.
+func TestIdleUsersLeaveRoomForALargeWrite(t *testing.T) {
+	w, users, slot := newTestWatches(1), make([]wire.User, 50), epaxos.Slot(0)
+	for i := range users {
+		users[i].Write = []string{fmt.Sprint("u", i, "/")}
+	}
+	w.SetUsers(users)
+	for i := range 2000 {
+		slot++
+		w.Executed(1, slot, putOf(users[i%len(users)].Write[0], 1000))
+	}
+	p := pollOf(1, "v", "w")
+	for range 20 {
+		slot++
+		w.Executed(1, slot, putOf("v", 100<<10))
+		require.Len(t, pollOnce(t, w, &p).Events, 1, "violation of progress: the change is dropped at once")
+	}
 }
