@@ -345,15 +345,15 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 
 // Rule U17: this also holds if its commands were waiting for a key when the hold began.
 func TestHeldUserReleasesItsWindows(t *testing.T) {
-	b := newAdmissionFixture(t)
+	b, users := newAdmissionFixture(t), []string{"eve", "mallory"}
 	var held epaxos.ProposalID
-	for range 60 {
-		held = b.proposeAs("greedy", epaxos.Access{Mode: epaxos.Read, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "b"})
+	for i := range 60 {
+		held = b.proposeAs(users[i%2], epaxos.Access{Mode: epaxos.Read, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "b"})
 	}
-	b.replica.HoldUsers(0, []string{"greedy"})
+	b.replica.HoldUsers(0, users)
 	b.execute()
-	modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "b"})
-	b.replica.HoldUsers(0, []string{"greedy"})
+	modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "a"})
+	b.replica.HoldUsers(0, users)
 	b.processReady()
 	require.True(t, b.led[modest] && !b.led[held], "violation of progress: a held command keeps its window")
 	b.replica.HoldUsers(0, nil)

@@ -60,7 +60,7 @@ type forwardFlow struct {
 }
 
 func (f *openForward) flow() forwardFlow {
-	return forwardFlow{f.command.Requests[0].User, f.homeColumn}
+	return forwardFlow{f.command.Requests[0].Account(), f.homeColumn}
 }
 
 // isSameRequest reports whether another request is a copy of this one. A client may reuse a request ID, but only the

@@ -216,6 +216,22 @@ func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 	}
 }
 
+// Rule N4: the progress of another user does not show that the home has received a request.
+func TestOtherUsersDoNotProlongTheWaitForAHome(t *testing.T) {
+	w := newContendedWAN(t)
+	w.shouldDrop = func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.Forward)
+		return ok && m.Command.Requests[0].User == "bob"
+	}
+	lost := epaxos.Request{Session: epaxos.SessionID{2}, Number: 1, User: "bob"}
+	require.NoError(t, w.replicas[0].Propose(w.now, 1<<20, lost, writeFootprint("x")))
+	for range 10 {
+		w.write(0)
+		w.runFor(epaxos.DefaultTiming().Resend / 5)
+	}
+	require.EqualValues(t, 1, w.replicas[0].Stats().ForwardTimeouts, "violation of progress: bob still waits")
+}
+
 // Nothing that was forwarded takes effect after the end of the epoch, because only the sender proposes it again. So the
 // sender may report that it was aborted.
 func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {

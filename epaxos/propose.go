@@ -137,15 +137,25 @@ func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	if r.admission.heldUsers = users; mayRelease {
 		r.admitFromQueue()
 	}
-	// A command that has waited for a key before must not keep other users from it for as long as it is held. The queues
-	// grow meanwhile, because the next waiter may be held, too.
+	r.releaseHeldWindows()
+}
+
+// releaseHeldWindows releases the windows of held commands that have waited for a key before. They would keep other
+// users from it. The queues grow meanwhile, because the next waiter may be held, too.
+func (r *Replica) releaseHeldWindows() {
+	visited := map[*userQueue]int{}
 	for i := 0; i < len(r.admission.queue.users); i++ {
 		q := r.admission.queue.users[i]
-		for k := 0; k < len(q.entries) && slices.Contains(users, q.user); k++ {
+		if !slices.Contains(r.admission.heldUsers, q.user) {
+			continue
+		}
+		for k := visited[q]; k < len(q.entries); k++ {
 			if p := q.entries[k]; p.windowsAcquired > 0 {
 				r.releaseWindows(p)
+				i = -1 // continue with the first queue
 			}
 		}
+		visited[q] = len(q.entries)
 	}
 }
 
