@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -13,6 +14,10 @@ var ErrCatchingUp = errors.New("the replica is catching up with the others: use 
 // rejoinLagMax is the time in which a voter that rejoins must execute what its peers have reported as executed.
 const rejoinLagMax = 250 * time.Millisecond
 
+// rejoinTimeout ends a rejoin this long after the start or the last state transfer. Otherwise, a user whose commands
+// keep the voter behind could make it refuse all others for any time.
+const rejoinTimeout = 15 * time.Second
+
 // rejoin tracks whether a voter has caught up since its start or its last state transfer. A later backlog does not
 // count, because users take turns in it (rule X13), and one of them could otherwise make the replica refuse all others.
 type rejoin struct {
@@ -21,6 +26,7 @@ type rejoin struct {
 	target      epaxos.Dependencies // what the peers had executed at targetAt; nil if unknown
 	targetEpoch epaxos.Epoch
 	targetAt    time.Duration
+	deadline    time.Duration // see rejoinTimeout; 0 until a target is missed
 }
 
 // CatchingUp reports whether this replica refuses all requests that need a quorum, because it is far behind.
@@ -31,14 +37,16 @@ func (n *Node) trackRejoin() {
 	switch {
 	case n.core == nil || n.config.IsolationTimeout == 0:
 		*r = rejoin{}
-	case n.peers.epochSuperseded() && (!r.done || n.stateReceiver.source != 0):
+	case n.peers.epochSuperseded() && n.stateReceiver.source != 0:
 		*r = rejoin{catchingUp: true}
 	case r.done:
+	case n.peers.epochSuperseded():
+		r.catchingUp, r.target = true, nil
 	case r.target == nil || r.targetEpoch != n.members.Epoch:
 		r.target, r.targetEpoch, r.targetAt = n.epaxos.ExecutedByPeers(), n.members.Epoch, n.now
-	case n.graph.Executed().CoversAll(r.target):
+	case n.graph.Executed().CoversAll(r.target), r.deadline != 0 && n.now >= r.deadline:
 		*r = rejoin{done: true}
 	case n.now-r.targetAt >= rejoinLagMax:
-		*r = rejoin{catchingUp: true}
+		r.catchingUp, r.target, r.deadline = true, nil, cmp.Or(r.deadline, n.now+rejoinTimeout)
 	}
 }

@@ -78,3 +78,21 @@ func TestOrdinaryLagIsNotCatchingUp(t *testing.T) {
 		})
 	}
 }
+
+// Rule L18: the scan of one user does not make a restarted voter refuse the others for as long as it takes.
+func TestRejoinEndsDespiteALongScan(t *testing.T) {
+	c := newIsolatingCluster(t)
+	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
+	c.runFor(3 * time.Second)
+	c.drop = decisionsForFirst
+	c.proposeAtAs(1, "eve", scanOfEve)
+	c.runFor(time.Second)
+	c.stores[0] = c.stores[0].Crash(false)
+	c.configs[0].Store, c.drop = &stuckScanStore{Store: c.stores[0], stuck: true, prefix: "e/"}, nil
+	c.start(0)
+	c.exchangeHellos()
+	c.runFor(10 * time.Second)
+	require.ErrorIs(t, c.nodes[0].Refusal(), replica.ErrCatchingUp)
+	c.runFor(10 * time.Second)
+	require.NoError(t, c.nodes[0].Refusal(), "violation of progress")
+}

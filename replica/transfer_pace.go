@@ -33,8 +33,8 @@ type writePacer struct {
 func (s *stateSender) hasLongTransfer(now time.Duration) (found bool) {
 	for _, p := range s.peers.all {
 		o := &p.outgoing
-		if p.isVoter && p.epoch >= s.epoch.members.Epoch {
-			o.beganAt = o.sentAt // it has caught up, so the transfer must not count again in the next epoch
+		if p.isVoter && p.epoch >= s.epoch.members.Epoch || o.readHangs(now) {
+			o.beganAt = o.sentAt // the transfer is over, and must not count again in the next epoch
 		}
 		took := o.sentAt - o.beganAt
 		found = found || took >= longTransferMin && now < o.sentAt+took && p.isMember && !p.suspected

@@ -55,6 +55,10 @@ const chunkReadTimeout = 5 * time.Minute
 
 func (o *outgoing) isReading() bool { return o.read != nil && !o.read.done }
 
+func (o *outgoing) readHangs(now time.Duration) bool {
+	return o.isReading() && now-o.read.beganAt >= chunkReadTimeout
+}
+
 type sentChunk struct {
 	lastKey []byte
 	bytes   int
@@ -171,7 +175,7 @@ func (s *stateSender) servePeer(now time.Duration, p *peer) {
 	o := &p.outgoing
 	s.beginRead(now, p)
 	if o.isReading() {
-		if now-o.sentAt >= requestTimeout/2 && now-o.read.beganAt < chunkReadTimeout {
+		if now-o.sentAt >= requestTimeout/2 && !o.readHangs(now) {
 			o.sentAt = now
 			s.send(p.Replica, o.next)
 		}
