@@ -159,11 +159,12 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits           Limits
-	paused           bool     // whether there is a Reconfigure whose outcome is not known yet
-	held             bool     // whether HoldProposals keeps all requests in the queue
-	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
-	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
-	heldUsers        []string // see HoldUsers
+	paused           bool        // whether there is a Reconfigure whose outcome is not known yet
+	held             bool        // whether HoldProposals keeps all requests in the queue
+	awaitsQuiescence bool        // whether global commands wait until the voters are quiesced (rule L17)
+	quiescing        bool        // whether each account may only have reserveBytes in flight (rule L17)
+	heldUsers        []string    // see HoldUsers
+	pauses           []userPause // see EndChains
 	queuedCount      int
 	copyCount        int // the part of queuedCount that are copies of forwarded requests
 	inFlightCount    int
@@ -208,8 +209,8 @@ type Limit uint8
 const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
-	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, long scans, HoldUsers
-	// or HoldProposals.
+	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, long scans, HoldUsers,
+	// EndChains or HoldProposals.
 	LimitInFlight
 )
 
@@ -262,6 +263,8 @@ func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
 	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal(), a.waitsForLongScans(c):
+		return false
+	case a.waitsForChain(c):
 		return false
 	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
 		return false

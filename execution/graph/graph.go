@@ -72,6 +72,8 @@ type vertex struct {
 
 	resolvedCount int // how often isMissing has turned from true to false; see waitRoot
 	delay         *Delay
+	knownAt       time.Duration
+	chainBeganAt  time.Duration // since when it, or a command of its user that depends on it, has waited; 0 if never
 
 	index, lowLink int32 // Tarjan's numbers in the current search
 }
@@ -400,7 +402,7 @@ func (g *Graph) columnOf(id epaxos.InstanceID) (column int, ok bool) {
 
 // addVertex adds an undecided vertex.
 func (g *Graph) addVertex(id epaxos.InstanceID, column int, cmd *epaxos.Command) *vertex {
-	v := &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided}
+	v := &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided, knownAt: g.now}
 	c := &g.columns[column]
 	c.set(id.Slot, v)
 	g.addToIndex(v)

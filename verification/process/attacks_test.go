@@ -116,6 +116,9 @@ var attacks = []attack{
 	{withRejoin + "versions", putBallast, []flood{chunkOverwrites}},
 	{withRejoin + "small-keys", nil, []flood{smallNewKeys}},
 	{"copies", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).multiplyCopies}}},
+	{withGlobals + "session-cycle", nil, []flood{sessionCycle}},
+	{withGlobals + "key-cycle", nil, []flood{keyCycle}},
+	{"cycle-gaps", nil, []flood{sessionCycle}},
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
 	}},

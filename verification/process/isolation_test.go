@@ -192,6 +192,7 @@ var probes = map[string]func(c *rawConn) error{
 	},
 	"keep-alive": func(c *rawConn) error { return c.do(sessionOp(c.lease, wire.SessionKeepAlive, 0)) },
 	"watch":      pollWatch,
+	"new watch":  func(c *rawConn) error { c.watchToken = nil; return pollWatch(c) },
 	"connect": func(c *rawConn) error {
 		fresh, err := dialRaw(c.profile, c.addr, victimIP)
 		if err == nil {
@@ -204,6 +205,9 @@ var probes = map[string]func(c *rawConn) error{
 // pollWatch continues a watch of the keys that the other probes write.
 func pollWatch(c *rawConn) error {
 	poll := wire.WatchRequest{From: []byte("v/"), End: []byte("v0"), Token: c.watchToken, WaitMillis: 100}
+	if c.watchToken == nil {
+		poll.WaitMillis = 30_000 // the first response does not wait for a change
+	}
 	body, err := c.call(wire.ClientRequest{Kind: wire.RequestWatch, Payload: wire.AppendWatchRequest(nil, &poll)})
 	if err != nil {
 		return err
