@@ -10,8 +10,9 @@ import (
 
 // userPause keeps all commands of a user in the queue, including its keep-alives and expiries.
 type userPause struct {
-	user  string
-	until time.Duration
+	user     string
+	until    time.Duration
+	deadline time.Duration // limits until, because another user may be the one who keeps the chain growing
 }
 
 // ChainAgeMax returns for how long a chain of dependencies may grow.
@@ -26,12 +27,14 @@ func (r *Replica) EndChains(now time.Duration, users []string) {
 	r.advanceClock(now)
 	a := &r.admission
 	mayRelease := len(a.pauses) > 0
-	a.pauses = slices.DeleteFunc(a.pauses, func(p userPause) bool {
-		return r.now >= p.until || slices.Contains(users, p.user)
-	})
 	for _, user := range users {
-		a.pauses = append(a.pauses, userPause{user, r.now + r.ChainAgeMax()/2})
+		i := slices.IndexFunc(a.pauses, func(p userPause) bool { return p.user == user })
+		if i < 0 {
+			i, a.pauses = len(a.pauses), append(a.pauses, userPause{user: user, deadline: r.now + 3*r.ChainAgeMax()})
+		}
+		a.pauses[i].until = min(r.now+r.ChainAgeMax()/2, a.pauses[i].deadline)
 	}
+	a.pauses = slices.DeleteFunc(a.pauses, func(p userPause) bool { return r.now >= p.until })
 	if mayRelease {
 		r.admitFromQueue()
 	}
