@@ -63,7 +63,7 @@ type Node struct {
 	diskFullErr   error // the error of the last save while the disk is full; otherwise nil
 	diskSpace     diskSpace
 	isolation     isolation
-	rejoin        rejoin
+	rejoin        rejoinTracker
 
 	// The parts that the node coordinates.
 	peers              peerSet

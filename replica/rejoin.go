@@ -14,13 +14,13 @@ var ErrCatchingUp = errors.New("the replica is catching up with the others: use 
 // rejoinLagMax is the time in which a voter that rejoins must execute what its peers have reported as executed.
 const rejoinLagMax = 250 * time.Millisecond
 
-// rejoinTimeout ends a rejoin this long after the start or the last state transfer. Otherwise, a user whose commands
+// rejoinTimeout ends a rejoin this long after the voter has first missed a target. Otherwise, a user whose commands
 // keep the voter behind could make it refuse all others for any time.
 const rejoinTimeout = 15 * time.Second
 
-// rejoin tracks whether a voter has caught up since its start or its last state transfer. A later backlog does not
+// rejoinTracker notes whether a voter has caught up since its start or its last transfer. A later backlog does not
 // count, because users take turns in it (rule X13), and one of them could otherwise make the replica refuse all others.
-type rejoin struct {
+type rejoinTracker struct {
 	done        bool
 	catchingUp  bool
 	target      epaxos.Dependencies // what the peers had executed at targetAt; nil if unknown
@@ -36,16 +36,16 @@ func (n *Node) trackRejoin() {
 	r := &n.rejoin
 	switch {
 	case n.core == nil || n.config.IsolationTimeout == 0:
-		*r = rejoin{}
+		*r = rejoinTracker{}
 	case n.peers.epochSuperseded() && n.stateReceiver.source != 0:
-		*r = rejoin{catchingUp: true}
+		*r = rejoinTracker{catchingUp: true}
 	case r.done:
 	case n.peers.epochSuperseded():
 		r.catchingUp, r.target = true, nil
 	case r.target == nil || r.targetEpoch != n.members.Epoch:
 		r.target, r.targetEpoch, r.targetAt = n.epaxos.ExecutedByPeers(), n.members.Epoch, n.now
 	case n.graph.Executed().CoversAll(r.target), r.deadline != 0 && n.now >= r.deadline:
-		*r = rejoin{done: true}
+		*r = rejoinTracker{done: true}
 	case n.now-r.targetAt >= rejoinLagMax:
 		r.catchingUp, r.target, r.deadline = true, nil, cmp.Or(r.deadline, n.now+rejoinTimeout)
 	}
