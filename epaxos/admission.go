@@ -9,13 +9,15 @@ import (
 
 // Admission limits the instances that can be in flight: their number, their size, and the number per key.
 
-// pointKey identifies the key of a point access.
-type pointKey struct {
-	space Space
-	key   string
+// windowKey identifies a window. Accounts share none, because a command keeps its places while it waits for the other
+// limits of its account (rule L5).
+type windowKey struct {
+	account string
+	space   Space
+	key     string
 }
 
-// These spaces contain a pseudo-key for each user, which all its wide commands, multi-reads or global commands share.
+// These spaces contain one pseudo-key, which all wide commands, multi-reads or global commands use.
 const (
 	wideSpace      Space = math.MaxUint8
 	multiReadSpace Space = math.MaxUint8 - 1
@@ -43,10 +45,10 @@ func (f Footprint) isWide() bool {
 	return false
 }
 
-// keyAdmission contains the instances in flight on a key, and the commands that wait for it.
+// keyAdmission contains the instances of one account in flight on a key, and its commands that wait for the key.
 type keyAdmission struct {
 	inFlightByMode [Everything]int // instance counts by mode
-	queue          fairQueue
+	queue          userQueue
 }
 
 // conflictingCount returns the number of instances in flight that do not commute with the mode.
@@ -108,46 +110,21 @@ type fairQueue struct {
 	users []*userQueue // one queue per user and kind, in the order of their turns
 }
 
-func (q *fairQueue) push(p *pendingCommand, limit Limit) {
-	user, kind := p.command.Requests[0].Account(), ordinaryCommand
-	if limit == LimitInFlight {
-		kind = p.command.kind()
-	}
+func (q *fairQueue) push(p *pendingCommand) {
+	user, kind := p.command.Requests[0].Account(), p.command.kind()
 	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user && u.kind == kind })
 	if at < 0 {
 		at = len(q.users)
-		q.users = append(q.users, &userQueue{awaitedLimit: limit, user: user, kind: kind})
+		q.users = append(q.users, &userQueue{awaitedLimit: LimitInFlight, user: user, kind: kind})
 	}
 	q.users[at].push(p)
 }
 
-// head returns the oldest command of the user whose turn it is, or nil. The result only changes when that command is
-// popped or cancelled.
-func (q *fairQueue) head() *pendingCommand {
-	for len(q.users) > 0 {
-		if next := q.users[0].head(); next != nil {
-			return next
-		}
-		q.users = slices.Delete(q.users, 0, 1)
-	}
-	return nil
-}
-
-// pop removes the head and ends the turn of its user.
-func (q *fairQueue) pop() {
-	user := q.users[0]
-	user.pop()
-	copy(q.users, q.users[1:])
-	q.users[len(q.users)-1] = user
-}
-
 // popFirst removes and returns the oldest command of the next user for whom it fits, or nil.
 func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
-	if q.head() == nil {
-		return nil
-	}
+	q.users = slices.DeleteFunc(q.users, func(u *userQueue) bool { return u.head() == nil })
 	for i, user := range q.users {
-		if next := user.head(); next != nil && fits(next.command) {
+		if next := user.head(); fits(next.command) {
 			user.pop()
 			q.users = append(slices.Delete(q.users, i, i+1), user)
 			return next
@@ -170,7 +147,7 @@ type admission struct {
 	inFlightCount    int
 	inFlightBytes    int
 	byUser           map[string]accountUsage // of the accounts with commands in flight or in batch
-	keys             map[pointKey]*keyAdmission
+	keys             map[windowKey]*keyAdmission
 	queue            fairQueue                      // commands that wait until hasRoom is true
 	batch            []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable      map[ProposalID]*pendingCommand // proposals that can still be cancelled
@@ -224,7 +201,7 @@ func delayingLimit(p *pendingCommand) Limit {
 
 func newAdmission(limits Limits) admission {
 	return admission{
-		limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
+		limits: limits, keys: map[windowKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
 		withoutClient: map[string]accountUsage{}, byUser: map[string]accountUsage{},
 	}
 }
@@ -355,28 +332,28 @@ func (a *admission) countInFlight(c *Command, sign int) {
 // keyWindow is what a command needs on one key in order to be proposed: one of the Limits.InFlightPerKey places for
 // instances in flight.
 type keyWindow struct {
-	key  pointKey
+	key  windowKey
 	mode Mode
 }
 
 // windows returns the windows that are required for a command, one per key. They are always taken in the same order, so
 // that no two commands wait for each other (rule L5).
 func (c *Command) windows() []keyWindow {
-	f := c.Footprint
+	f, account := c.Footprint, c.Requests[0].Account()
 	if f.isMultiRead() {
 		return []keyWindow{{c.key(), Write}}
 	}
 	if f.isGlobal() && f.isWide() { // it must not wait for the wide commands that its quiescence holds back (rule L17)
-		return []keyWindow{{pointKey{globalSpace, c.Requests[0].Account()}, Write}}
+		return []keyWindow{{windowKey{account: account, space: globalSpace}, Write}}
 	}
 	var all []keyWindow
 	for i := range f {
 		if a := &f[i]; a.needsWindow() {
-			all = append(all, keyWindow{pointKey{a.Space, a.Key}, a.Mode})
+			all = append(all, keyWindow{windowKey{account, a.Space, a.Key}, a.Mode})
 		}
 	}
 	if f.isWide() {
-		all = append(all, keyWindow{pointKey{wideSpace, c.Requests[0].Account()}, Write})
+		all = append(all, keyWindow{windowKey{account: account, space: wideSpace}, Write})
 	}
 	if len(all) < 2 {
 		return all
@@ -451,7 +428,7 @@ func (a *admission) reserve(command *Command) {
 func (a *admission) enterWindow(w keyWindow) {
 	key := a.keys[w.key]
 	if key == nil {
-		key = &keyAdmission{}
+		key = &keyAdmission{queue: userQueue{awaitedLimit: LimitPerKey}}
 		a.keys[w.key] = key
 	}
 	key.inFlightByMode[w.mode]++
@@ -473,7 +450,7 @@ func (a *admission) leaveWindow(w keyWindow) {
 	a.deleteIfIdle(w.key, key)
 }
 
-func (a *admission) deleteIfIdle(name pointKey, key *keyAdmission) {
+func (a *admission) deleteIfIdle(name windowKey, key *keyAdmission) {
 	if key.conflictingCount(Write) == 0 && key.queue.head() == nil {
 		delete(a.keys, name)
 	}

@@ -70,9 +70,7 @@ func (a *admission) takeWaiting() []Unfinished {
 	}
 	//lint:ordered the results are sorted below
 	for _, key := range a.keys {
-		for _, user := range key.queue.users {
-			waiting = append(waiting, user.entries...)
-		}
+		waiting = append(waiting, key.queue.entries...)
 	}
 	*a = newAdmission(a.limits)
 	a.paused = true

@@ -197,16 +197,14 @@ func TestL5UsersTakeTurns(t *testing.T) {
 	}
 }
 
-// Rules L5 and L10: users also take turns at a key, and at the window that all wide commands share.
-func TestL5UsersTakeTurnsAtAWindow(t *testing.T) {
+// Rules L5 and L10: each user has its own window at a key, and for wide commands.
+func TestL5UsersShareNoWindow(t *testing.T) {
 	for _, access := range []epaxos.Access{{Mode: epaxos.Write, Key: "k"}, {Mode: epaxos.Write, Range: true}} {
 		b := newAdmissionFixture(t)
 		for range 100 {
 			b.proposeAs("greedy", access)
 		}
 		one := b.proposeAs("modest", access)
-		b.execute()
-		b.execute()
 		if !b.led[one] {
 			t.Errorf("violation of progress: %+v waits for the backlog of another user", access)
 		}
@@ -340,26 +338,6 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 	b.execute()
 	b.replica.HoldUsers(0, nil)
 	b.processReady()
-	require.True(t, b.led[held])
-}
-
-// Rule U17: this also holds if its commands were waiting for a key when the hold began.
-func TestHeldUserReleasesItsWindows(t *testing.T) {
-	b, users := newAdmissionFixture(t), []string{"eve", "mallory"}
-	var held epaxos.ProposalID
-	for i := range 60 {
-		held = b.proposeAs(users[i%2], epaxos.Access{Mode: epaxos.Read, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "b"})
-	}
-	b.replica.HoldUsers(0, users)
-	b.execute()
-	modest := b.proposeAs("modest", epaxos.Access{Mode: epaxos.Write, Key: "a"})
-	b.replica.HoldUsers(0, users)
-	b.processReady()
-	require.True(t, b.led[modest] && !b.led[held], "violation of progress: a held command keeps its window")
-	b.replica.HoldUsers(0, nil)
-	for b.processReady(); len(b.inFlight) > 0; {
-		b.execute()
-	}
 	require.True(t, b.led[held])
 }
 

@@ -315,6 +315,9 @@ func TestForwardedRequestsAreLimitedInBytes(t *testing.T) {
 	if queued*len(payload) > 5*epaxos.DefaultLimits().InFlightBytes {
 		t.Errorf("violation of boundedness: %d forwarded requests wait", queued)
 	}
+	for range epaxos.DefaultLimits().InFlightPerKey {
+		forward("modest")
+	}
 	if forward("modest") != queued+1 {
 		t.Error("violation of progress: the request of another user is dropped")
 	}
@@ -338,6 +341,7 @@ func TestQueueForCopiesIsShared(t *testing.T) {
 	for i := range epaxos.ProposalID(half * 3 / 4) {
 		require.NoError(t, r.Propose(0, 1<<20+i, epaxos.Request{User: "greedy"}, writeFootprint("x")))
 	}
+	forward("modest", epaxos.DefaultLimits().InFlightPerKey)
 	modest := forward("modest", half/8)
 	require.Equal(t, half/8, modest, "violation of progress: the requests of another user are dropped")
 	for _, user := range []string{"a", "b", "c"} {

@@ -98,12 +98,11 @@ func (r *Replica) Cancel(id ProposalID) bool {
 	return true
 }
 
-// releaseWindows passes the windows that a queued command has acquired to those that wait for them.
+// releaseWindows passes the windows that a cancelled command has acquired to those that wait for them.
 func (r *Replica) releaseWindows(p *pendingCommand) {
 	for _, w := range p.windows[:p.windowsAcquired] {
 		r.admission.leaveWindow(w)
 	}
-	p.windowsAcquired = 0
 	for _, w := range p.windows {
 		r.admitKeyWaiters(w.key)
 	}
@@ -130,32 +129,12 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 }
 
 // HoldUsers keeps the commands of these users in the queue until the next call, except for their keep-alives and
-// expiries (rule U17). The caller must repeat it with each Tick, and must not change the slice afterwards.
+// expiries (rule U17). The caller must not change the slice afterwards.
 func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	mayRelease := len(r.admission.heldUsers) > 0
 	if r.admission.heldUsers = users; mayRelease {
 		r.admitFromQueue()
-	}
-	r.releaseHeldWindows()
-}
-
-// releaseHeldWindows releases the windows of held commands that have waited for a key before. They would keep other
-// users from it. The queues grow meanwhile, because the next waiter may be held, too.
-func (r *Replica) releaseHeldWindows() {
-	visited := map[*userQueue]int{}
-	for i := 0; i < len(r.admission.queue.users); i++ {
-		q := r.admission.queue.users[i]
-		if !slices.Contains(r.admission.heldUsers, q.user) {
-			continue
-		}
-		for k := visited[q]; k < len(q.entries); k++ {
-			if p := q.entries[k]; p.windowsAcquired > 0 {
-				r.releaseWindows(p)
-				i = -1 // continue with the first queue
-			}
-		}
-		visited[q] = len(q.entries)
 	}
 }
 
@@ -165,12 +144,12 @@ func (r *Replica) admit(p *pendingCommand) {
 	a := &r.admission
 	if !a.hasRoom(p.command) {
 		a.markCancellable(p)
-		a.queue.push(p, LimitInFlight)
+		a.queue.push(p)
 		return
 	}
 	if key := r.acquireWindows(p); key != nil {
 		a.markCancellable(p)
-		key.queue.push(p, LimitPerKey)
+		key.queue.push(p)
 		return
 	}
 	a.markAdmitted(p)
@@ -178,7 +157,7 @@ func (r *Replica) admit(p *pendingCommand) {
 }
 
 // leadWaiting proposes the first command in the queue of a key. It is combined with the following ones that only use
-// the same key (rule L6), or that are multi-reads of the same user.
+// the same key (rule L6), or that are multi-reads like it.
 func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 	r.admission.markAdmitted(first)
 	g := newCommandGroup(first)
@@ -206,7 +185,7 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 // requires messages, votes and records. Commands with a single key can be combined if their keys are cold, i.e. all
 // known interfering commands have been executed. Commands on the same hot key share a separate instance. They are not
 // combined with other commands, which would then have to wait for the same conflicts. For the same reason, commands
-// only share an instance if they wait for the same local readers, and those on cold keys if they have the same user.
+// only share an instance if they wait for the same local readers and have the same user.
 func (r *Replica) leadBatch() {
 	batch := r.admission.batch
 	if len(batch) == 0 {
@@ -220,7 +199,7 @@ func (r *Replica) leadBatch() {
 	}
 	packed := map[packKey]*commandGroup{}
 	type hotKey struct {
-		pointKey
+		windowKey
 		first Access // for multi-reads, so that the conflicts of one range do not reach the writes of another
 	}
 	hot := map[hotKey]*commandGroup{}
@@ -238,7 +217,7 @@ func (r *Replica) leadBatch() {
 			packed[key] = newCommandGroup(p)
 			groups = append(groups, packed[key])
 		default:
-			key := hotKey{pointKey: p.command.key()}
+			key := hotKey{windowKey: p.command.key()}
 			if key.space == multiReadSpace {
 				key.first = p.command.Footprint[0]
 			}
@@ -352,11 +331,12 @@ func (c *Command) isCombinable() bool {
 
 // key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
 // the keys of the session.
-func (c *Command) key() pointKey {
+func (c *Command) key() windowKey {
+	account := c.Requests[0].Account()
 	if c.Footprint.isMultiRead() {
-		return pointKey{multiReadSpace, c.Requests[0].Account()}
+		return windowKey{account: account, space: multiReadSpace}
 	}
-	return pointKey{c.Footprint[0].Space, c.Footprint[0].Key}
+	return windowKey{account, c.Footprint[0].Space, c.Footprint[0].Key}
 }
 
 // isUncontended reports whether this replica has executed all known commands that interfere with a footprint.
@@ -405,7 +385,7 @@ func (r *Replica) releaseCommand(command *Command) {
 	}
 }
 
-func (r *Replica) admitKeyWaiters(name pointKey) {
+func (r *Replica) admitKeyWaiters(name windowKey) {
 	if key := r.admission.keys[name]; key != nil {
 		r.admitFromKeyQueue(key)
 		r.admission.deleteIfIdle(name, key)

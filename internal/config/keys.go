@@ -76,7 +76,7 @@ var keys = []Key{
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",
 		Help: "commands that this replica leads at the same time; further requests wait"},
 	{Name: "limits.in_flight_per_key", kind: kindCount, Default: "16",
-		Help: "the same for one key; requests that wait for it are packed into one command"},
+		Help: "the same for one key and user; requests that wait for it are packed into one command"},
 	{Name: "limits.queue", kind: kindCount, Default: "16384",
 		Help: "requests that can wait, three quarters of them from one user; further ones are rejected, and clients retry"},
 	{Name: "limits.homes", kind: kindCount, Default: "4096",

@@ -118,6 +118,7 @@ var attacks = []attack{
 	{"copies", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).multiplyCopies}}},
 	{withGlobals + "session-cycle", nil, []flood{sessionCycle}},
 	{withGlobals + "key-cycle", nil, []flood{keyCycle}},
+	{asReader + "windows", nil, []flood{queuedReads}},
 	{"cycle-gaps", nil, []flood{sessionCycle}},
 	{"slow-replica", deleteKeys(30_000, 20), []flood{ // the first replica has little time for what the others commit
 		writes, longKeys, newSessions, counts, snapshots, watches.atFirst(), statuses.atFirst(),
@@ -1064,3 +1065,10 @@ func (a *attacker) readSteadily(addr string) {
 		a.applied.Add(1)
 	}
 }
+
+// queuedReads take a place in the window of the victim's key, and then wait for the window of wide commands.
+var queuedReads = commands(256, func(c *rawConn) wire.Op {
+	return wire.Op{Kind: wire.OpTxn, Else: []wire.Op{
+		get("v/" + c.addr), {Kind: wire.OpDeleteRange, Key: []byte("a/x"), End: []byte("a/y")},
+	}}
+})

@@ -75,7 +75,11 @@ func measureAttack(t *testing.T, name string) {
 		require.NoError(t, c.Network.SetLinks(wan.Link{Loss: *lossFlag, BitsPerSecond: *mbitsFlag * 1e6}))
 	}
 	for user, prefix := range map[string]string{"attacker": "a/", "victim": "v"} {
-		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
+		args := []string{"access", "add", user, "--write", prefix}
+		if user == "attacker" && strings.HasPrefix(name, asReader) {
+			args = append(args, "--read", "v")
+		}
+		result, err := c.Command(t.Context(), args...)
 		require.NoError(t, err)
 		require.NoError(t, result.Err())
 	}
@@ -147,6 +151,9 @@ func exportNamespaces(t *testing.T, c *cluster.Cluster) {
 		t.Setenv(namespaceVariable+r.Addr, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), namespace.Fd()))
 	}
 }
+
+// asReader begins the name of an attack whose user may read the keys of the victim.
+const asReader = "reader-"
 
 // withGlobals begins the name of an attack that needs listUsersRegularly even without -global.
 const withGlobals = "global-"

@@ -15,11 +15,17 @@ type boundsChecker struct {
 type hostBounds struct {
 	limits          epaxos.Limits
 	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writerCounts    map[pointKey]int                      // commands of inFlight that write a key, not counting adds
+	writerCounts    map[windowKey]int                     // commands of inFlight that write a key, not counting adds
 	multiReadCounts map[string]int                        // by user: commands of inFlight for which isMultiRead holds
 	deferredCount   int                                   // deferred requests since the queue last had room
 	lastStats       epaxos.Stats
 	highestSlots    epaxos.Dependencies
+}
+
+// windowKey identifies the window of an account at a key.
+type windowKey struct {
+	pointKey
+	account string
 }
 
 func newBoundsChecker() *boundsChecker { return &boundsChecker{} }
@@ -31,7 +37,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 		b.hosts = append(b.hosts, nil)
 	}
 	b.hosts[host] = &hostBounds{
-		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[pointKey]int{},
+		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[windowKey]int{},
 		highestSlots: make(epaxos.Dependencies, m.N()), multiReadCounts: map[string]int{},
 	}
 }
@@ -95,11 +101,11 @@ func isMultiRead(c *epaxos.Command) bool {
 }
 
 // modesOf returns the keys that a command changes, without ranges.
-func modesOf(command *epaxos.Command) map[pointKey]epaxos.Mode {
-	keys := map[pointKey]epaxos.Mode{}
+func modesOf(command *epaxos.Command) map[windowKey]epaxos.Mode {
+	keys := map[windowKey]epaxos.Mode{}
 	for i := range command.Footprint {
 		a := &command.Footprint[i]
-		key := pointKey{a.Space, a.Key}
+		key := windowKey{pointKey{a.Space, a.Key}, command.Requests[0].Account()}
 		if isWide(a) || a.Mode == epaxos.Read || a.Space == epaxos.SpaceSession || keys[key] == epaxos.Write {
 			continue // the keys of a session have no limit
 		}
