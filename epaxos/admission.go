@@ -136,12 +136,12 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits           Limits
-	paused           bool         // whether there is a Reconfigure whose outcome is not known yet
-	held             bool         // whether HoldProposals keeps all requests in the queue
-	awaitsQuiescence bool         // whether global commands wait until the voters are quiesced (rule L17)
-	quiescing        bool         // whether each account may only have reserveBytes in flight (rule L17)
-	heldUsers        []string     // see HoldUsers
-	pauses           []chainPause // see EndChains
+	paused           bool     // whether there is a Reconfigure whose outcome is not known yet
+	held             bool     // whether HoldProposals keeps all requests in the queue
+	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
+	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
+	heldUsers        []string // see HoldUsers
+	pausedUsers      []string // see PauseUsers
 	queuedCount      int
 	copyCount        int // the part of queuedCount that are copies of forwarded requests
 	inFlightCount    int
@@ -187,7 +187,7 @@ const (
 	// LimitPerKey is Limits.InFlightPerKey.
 	LimitPerKey Limit = iota + 1
 	// LimitInFlight is Limits.InFlight, Limits.InFlightBytes, the end of the epoch, quiescence, long scans, HoldUsers,
-	// EndChains or HoldProposals.
+	// PauseUsers or HoldProposals.
 	LimitInFlight
 )
 
@@ -241,7 +241,7 @@ func (a *admission) hasRoom(c *Command) bool {
 	switch l := &a.limits; {
 	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal(), a.waitsForLongScans(c):
 		return false
-	case a.waitsForChain(c):
+	case slices.Contains(a.pausedUsers, c.Requests[0].Originator()):
 		return false
 	case instances > 0 && (instances >= l.InFlight || a.usesUpInstances(&c.Requests[0])):
 		return false

@@ -288,7 +288,7 @@ var IgnoredFields = map[string]string{
 	"Replica.stats":              reasonDiagnostic,
 	"Replica.tickedAt":           reasonTime,
 	"Replica.slotsAtLastTick":    reasonTime,
-	"admission.pauses":           reasonTime,
+	"admission.pausedUsers":      reasonTime,
 	"admission.heldUsers":        reasonTime,
 	"Replica.quiescence":         reasonTime,
 	"admission.awaitsQuiescence": reasonTime,

@@ -350,17 +350,3 @@ func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {
 		require.Equal(t, i < 64, b.led[id], "command %d", i)
 	}
 }
-
-// Rule X17: a pause ends even if the chain does not.
-func TestPauseForAChainIsLimited(t *testing.T) {
-	b, users := newAdmissionFixture(t), []string{"bob"}
-	b.replica.EndChains(0, users)
-	id := b.proposeAs("bob", epaxos.Access{Mode: epaxos.Write, Key: "k"})
-	require.False(t, b.led[id])
-	step := b.replica.ChainAgeMax() / 4
-	for now := step; now <= 13*step; now += step {
-		b.replica.EndChains(now, users)
-		b.processReady()
-	}
-	require.True(t, b.led[id], "violation of progress: the user is still paused")
-}

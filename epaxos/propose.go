@@ -138,6 +138,16 @@ func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	}
 }
 
+// PauseUsers is like HoldUsers, but also keeps their keep-alives and expiries in the queue, because any command can
+// extend a chain of dependencies (rule X17).
+func (r *Replica) PauseUsers(now time.Duration, users []string) {
+	r.advanceClock(now)
+	mayRelease := len(r.admission.pausedUsers) > 0
+	if r.admission.pausedUsers = users; mayRelease {
+		r.admitFromQueue()
+	}
+}
+
 // admit adds a command to the current batch. If a limit has been reached, the command is added to the queue of this
 // limit.
 func (r *Replica) admit(p *pendingCommand) {

@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -10,34 +11,96 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Rule X17: keep-alives of one session at all replicas depend on later ones, but are executed all the same.
-func TestGrowingChainEnds(t *testing.T) {
+const chainStep = 10 * time.Millisecond
+
+// chainLoad proposes the requests of a step at replica i.
+type chainLoad func(c *testCluster, i, step int)
+
+// slowestAnswers runs a load while each message takes delaySteps. It returns the most round trips that a request of the
+// load has waited, and the most for a put of a new key by bob.
+func slowestAnswers(t *testing.T, delaySteps int, load chainLoad) (loaded, unrelated int) {
 	c := newTestCluster(t, 3)
-	c.setUser(wire.User{Name: "eve", Write: []string{"e/"}})
-	const step, delaySteps, answerSteps = 10 * time.Millisecond, 3, 100
-	var sent [][]epaxos.Envelope // by step
+	for _, name := range []string{"bob", "eve", "mallory"} {
+		c.setUser(wire.User{Name: name, Write: []string{"e/"}})
+	}
+	arrivals, step := map[int][]epaxos.Envelope{}, 0
 	c.drop = func(e epaxos.Envelope) bool {
-		sent[len(sent)-1] = append(sent[len(sent)-1], e)
+		arrivals[step+delaySteps] = append(arrivals[step+delaySteps], e)
 		return true
 	}
-	var proposals []epaxos.ProposalID
-	for k := range 3 * answerSteps {
-		c.now, sent = c.now+step, append(sent, nil)
-		if k >= delaySteps {
-			for _, e := range sent[k-delaySteps] {
-				c.nodes[e.To-1].Deliver(c.now, e.From, wire.FrameHeader{}, []epaxos.Message{e.Message})
-			}
+	type request struct {
+		step    int
+		slowest *int
+	}
+	open := map[epaxos.ProposalID]request{}
+	for ; step < 60*delaySteps; step++ {
+		c.now += chainStep
+		for _, e := range arrivals[step] {
+			c.nodes[e.To-1].Deliver(c.now, e.From, wire.FrameHeader{}, []epaxos.Message{e.Message})
 		}
 		for i, n := range c.nodes {
 			n.Tick(c.now)
-			c.keepAliveOfEve(i, sessionOf(1))
+			load(c, i, step)
+			open[c.lastProposal] = request{step, &loaded}
 		}
-		proposals = append(proposals, c.lastProposal)
-		if c.runFor(0); k >= answerSteps {
-			_, answered := c.answers[proposals[k-answerSteps]]
-			require.True(t, answered, "violation of progress: the chain is still growing after %d steps", k)
+		c.runFor(0)
+		open[c.proposeAtAs(0, "bob", chainOp(wire.OpPut, -100-step))] = request{step, &unrelated}
+		c.runFor(0)
+		for id, r := range open {
+			*r.slowest = max(*r.slowest, (step-r.step)/(2*delaySteps))
+			if _, answered := c.answers[id]; answered {
+				delete(open, id)
+			}
 		}
 	}
+	return loaded, unrelated
+}
+
+func chainOp(kind wire.OpKind, key int) wire.Op {
+	return wire.Op{Kind: kind, Key: fmt.Append(nil, "e/", key)}
+}
+
+// overlappingTxns lets one user at each replica write two keys, which change before their windows are full.
+func overlappingTxns(users ...string) chainLoad {
+	return func(c *testCluster, i, step int) {
+		puts := []wire.Op{chainOp(wire.OpPut, step/5), chainOp(wire.OpPut, step/5+1)}
+		c.proposeAtAs(i, users[i], wire.Op{Kind: wire.OpTxn, Then: puts})
+	}
+}
+
+// Rule X17: commands that keep depending on later ones are executed all the same, and other users do not notice.
+func TestGrowingChainEnds(t *testing.T) {
+	for name, load := range map[string]chainLoad{
+		"keep-alives":   func(c *testCluster, i, _ int) { c.keepAliveOfEve(i, sessionOf(1)) },
+		"one user":      overlappingTxns("eve", "eve", "eve"),
+		"no user":       overlappingTxns("", "", ""),
+		"several users": overlappingTxns("eve", "mallory", ""),
+		"a reader": func(c *testCluster, i, step int) {
+			if i == 0 {
+				c.proposeAtAs(i, "mallory", chainOp(wire.OpPut, step))
+				return
+			}
+			ops := []wire.Op{chainOp(wire.OpPut, i<<20+step)}
+			for key := step - 6; key <= step+6; key++ {
+				ops = append(ops, chainOp(wire.OpGet, key))
+			}
+			c.proposeAtAs(i, "eve", wire.Op{Kind: wire.OpTxn, Then: ops})
+		},
+	} {
+		for _, delaySteps := range []int{3, 7} {
+			t.Run(fmt.Sprint(name, "/", delaySteps), func(t *testing.T) {
+				loaded, unrelated := slowestAnswers(t, delaySteps, load)
+				require.LessOrEqual(t, loaded, 12, "violation of progress: the chain keeps growing")
+				require.Equal(t, 1, unrelated, "violation of progress: another user is paused")
+			})
+		}
+	}
+}
+
+// Rule X17: the window of a busy key ends its chain before the user is paused.
+func TestHotKeyPausesNobody(t *testing.T) {
+	_, unrelated := slowestAnswers(t, 3, func(c *testCluster, i, _ int) { c.proposeAtAs(i, "bob", chainOp(wire.OpPut, 0)) })
+	require.Equal(t, 1, unrelated, "violation of progress: a hot key delays the other keys of its user")
 }
 
 // Rule X17: a user whose commands wait for a stuck one can still use its other keys.

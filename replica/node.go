@@ -298,7 +298,7 @@ func (n *Node) Tick(now time.Duration) {
 		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.reportLongScans()
 		n.trackTransfers()
-		n.endChains()
+		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -51,17 +50,6 @@ func (n *Node) HoldUsers(now time.Duration, users []string) {
 	if n.core != nil {
 		n.epaxos.HoldUsers(n.now, n.writePacer.appendHeld(users, n.now))
 	}
-}
-
-// endChains pauses the restricted users who keep a chain of dependencies growing (rule X17). It does not ask the
-// throttle, because a pause only helps if all leaders choose the same users.
-func (n *Node) endChains() {
-	users := slices.DeleteFunc(n.graph.GrowingChains(n.epaxos.ChainAgeMax()), func(user string) bool {
-		u, err := n.state.User(user)
-		n.fatalErr = cmp.Or(n.fatalErr, err)
-		return err != nil || u.Admin
-	})
-	n.epaxos.EndChains(n.now, users)
 }
 
 // MayRead reports whether a user may read what an access contains, as far as this replica has executed.

@@ -1,41 +1,62 @@
 package graph
 
 import (
-	"cmp"
 	"slices"
-	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
 )
 
 // A committed command can depend on one that was proposed later, and that one on a still later one. Nothing in such a
 // chain is executed for as long as it grows (rule X17).
 
-// extendChain records that the vertices on the stack wait for a missing one.
-func (g *Graph) extendChain(missing *vertex) {
-	for _, v := range g.stack {
-		v.chainBeganAt = cmp.Or(v.chainBeganAt, g.now)
-		if v.originator() == missing.originator() {
-			missing.chainBeganAt = min(cmp.Or(missing.chainBeganAt, g.now), v.chainBeganAt)
+// extensionsMax is the number of extensions from which a command is starved. Each takes about as long as a commit.
+const extensionsMax = 3
+
+// chainTracker follows what the commands of one leader wait for.
+type chainTracker struct {
+	chains      []chain // one for each command that is not ordered yet
+	trackedUpTo epaxos.Slot
+}
+
+// chain counts how often the wait of a command was extended by an instance that was unknown at the previous extension.
+// An instance that is slow or stuck counts at most once, and so does a whole backlog.
+type chain struct {
+	waiter     *vertex
+	extensions int
+	knownCount uint64 // Graph.knownCount at the last extension
+}
+
+// StarvedUsers returns the users of those commands of a leader that keep having to wait for newer instances. Such a
+// command counts until it is ordered. The caller must always pass the same leader, and call it regularly, because only
+// these calls notice that a chain has grown. The caller owns the slice.
+func (g *Graph) StarvedUsers(leader epaxos.ReplicaID) (users []string) {
+	column, ok := g.membership.Column(leader)
+	if !ok {
+		return nil
+	}
+	g.chainTracker.update(&g.columns[column])
+	g.searchID++ // isBlocked must not use the results of the last search
+	for i := range g.chainTracker.chains {
+		c := &g.chainTracker.chains[i]
+		if v := c.waiter; !v.isMissing() && g.isBlocked(v) && v.root.vertex.number > c.knownCount {
+			c.extensions, c.knownCount = c.extensions+1, g.knownCount
 		}
-	}
-}
-
-// originator returns the user of the first request. It is empty for an announcement.
-func (v *vertex) originator() string {
-	if len(v.command.Requests) == 0 {
-		return ""
-	}
-	return v.command.Requests[0].Originator()
-}
-
-// GrowingChains returns the users who have extended a chain of their commands that was older than age, within the last
-// age. Commands that only wait for a stuck instance do not count, however long it takes.
-func (g *Graph) GrowingChains(age time.Duration) (users []string) {
-	g.pruneBlockers()
-	for _, v := range g.blockers {
-		grows := v.chainBeganAt != 0 && v.knownAt-v.chainBeganAt > age && g.now-v.knownAt < age
-		if user := v.originator(); grows && user != "" && !slices.Contains(users, user) {
+		if c.extensions < extensionsMax {
+			continue
+		}
+		if user := originatorOf(c.waiter.command); !slices.Contains(users, user) {
 			users = append(users, user)
 		}
 	}
 	return users
+}
+
+// update adds the new commands of a column, and removes the ordered ones.
+func (t *chainTracker) update(c *column) {
+	for slot := max(t.trackedUpTo, c.orderedUpTo) + 1; slot <= c.knownUpTo; slot++ {
+		v := c.vertexAt(slot)
+		t.chains = append(t.chains, chain{waiter: v, knownCount: v.number})
+	}
+	t.trackedUpTo = c.knownUpTo
+	t.chains = slices.DeleteFunc(t.chains, func(c chain) bool { return c.waiter.state >= ordered })
 }

@@ -38,6 +38,8 @@ type Graph struct {
 	blockers      []*vertex // undecided vertices that others wait for; may also contain committed ones
 	pendingCount  int
 	gaps          gapTable
+	knownCount    uint64 // number of instances that have become known or announced
+	chainTracker  chainTracker
 
 	sequences     []sequence // the ordered commands; the first sequence has its turn
 	newlyOrdered  []Vertex   // what the current search has ordered
@@ -72,8 +74,7 @@ type vertex struct {
 
 	resolvedCount int // how often isMissing has turned from true to false; see waitRoot
 	delay         *Delay
-	knownAt       time.Duration
-	chainBeganAt  time.Duration // since when it, or a command of its user that depends on it, has waited; 0 if never
+	number        uint64 // Graph.knownCount when the instance became known or announced
 
 	index, lowLink int32 // Tarjan's numbers in the current search
 }
@@ -402,8 +403,14 @@ func (g *Graph) columnOf(id epaxos.InstanceID) (column int, ok bool) {
 
 // addVertex adds an undecided vertex.
 func (g *Graph) addVertex(id epaxos.InstanceID, column int, cmd *epaxos.Command) *vertex {
-	v := &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided, knownAt: g.now}
+	v := &vertex{id: id, column: column, command: cmd, footprint: cmd.Footprint.Index(), state: undecided}
 	c := &g.columns[column]
+	if announced := c.vertexAt(id.Slot); announced != nil {
+		v.number = announced.number
+	} else {
+		g.knownCount++
+		v.number = g.knownCount
+	}
 	c.set(id.Slot, v)
 	g.addToIndex(v)
 	g.advanceColumn(c)

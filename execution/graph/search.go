@@ -216,7 +216,6 @@ func (g *Graph) blockStackOn(dependency *vertex) {
 		}
 		g.blockers = append(g.blockers, dependency)
 	}
-	g.extendChain(end.vertex)
 	missing := end.vertex.id
 	if end.vertex.awaitsUnknownSlot {
 		missing = end.vertex.delay.CurrentBlocker
