@@ -136,12 +136,13 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits           Limits
-	paused           bool     // whether there is a Reconfigure whose outcome is not known yet
-	held             bool     // whether HoldProposals keeps all requests in the queue
-	awaitsQuiescence bool     // whether global commands wait until the voters are quiesced (rule L17)
-	quiescing        bool     // whether each account may only have reserveBytes in flight (rule L17)
-	heldUsers        []string // see HoldUsers
-	pausedUsers      []string // see PauseUsers
+	paused           bool      // whether there is a Reconfigure whose outcome is not known yet
+	held             bool      // whether HoldProposals keeps all requests in the queue
+	awaitsQuiescence bool      // whether global commands wait until the voters are quiesced (rule L17)
+	quiescing        bool      // whether each account may only have reserveBytes in flight (rule L17)
+	pendingGlobal    *instance // the global command whose execution ends quiescing, or nil
+	heldUsers        []string  // see HoldUsers
+	pausedUsers      []string  // see PauseUsers
 	queuedCount      int
 	copyCount        int // the part of queuedCount that are copies of forwarded requests
 	inFlightCount    int

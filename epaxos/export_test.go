@@ -295,6 +295,7 @@ var IgnoredFields = map[string]string{
 	"admission.longScans":        reasonTime,
 	"admission.nextPassAt":       reasonTime,
 	"admission.passesLongScans":  reasonTime,
+	"admission.pendingGlobal":    reasonAdmission,
 	"admission.quiescing":        reasonTime,
 	"Replica.grants":             reasonTime,
 	"instance.knownBy":           reasonTime,

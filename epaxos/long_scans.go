@@ -60,11 +60,15 @@ func (a *admission) waitsForLongScans(c *Command) bool {
 		(a.passesLongScans == nil || !a.passesLongScans(c))
 }
 
-// waitsForQuiescence reports whether an ordinary command must wait for the end of quiescence (rule L17). None does
-// while long scans are running, or it would wait for those of another user.
+// waitsForQuiescence reports whether an ordinary command must wait for the end of quiescence (rule L17).
 func (a *admission) waitsForQuiescence(c *Command) bool {
-	if !a.quiescing || a.longScans.areRunning() {
+	switch {
+	case !a.quiescing:
 		return false
+	case a.pendingGlobal == nil && a.longScans.areRunning():
+		return false // it must not wait for the scans of another user
+	case a.pendingGlobal != nil && a.pendingGlobal.phase == Committed && !a.pendingGlobal.noOp:
+		return true // it could not be executed sooner, but it could extend the chain that the global command waits for
 	}
 	user := c.Requests[0].Account()
 	return a.byUser[user].bytes+c.Size() > a.reserveBytes() ||

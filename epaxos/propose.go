@@ -371,6 +371,7 @@ func (r *Replica) Executed(now time.Duration, ids []InstanceID) {
 		}
 	}
 	r.updatePause()
+	r.endQuiescenceIfDue()
 	r.admitFromQueue()
 }
 

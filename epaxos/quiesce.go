@@ -41,9 +41,14 @@ func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everyt
 
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 
-// noteGlobalCommand ends the quiescence of this replica, because a known command cannot wait for what we propose
-// from now on. The other voters do the same, so their replies no longer count.
-func (r *Replica) noteGlobalCommand() { r.quiescence.endsAt, r.quiescence.quiesced = r.now, 0 }
+// noteGlobalCommand keeps this replica quiescent until it has executed a global command. The dependencies of that
+// command may still come to depend on what we propose. The other voters resume after it, so their replies no longer
+// count. A second global command does not extend the wait, or a series of them would keep heavy users out.
+func (r *Replica) noteGlobalCommand(in *instance) {
+	if r.quiescence.quiesced = 0; r.admission.pendingGlobal == nil {
+		r.admission.pendingGlobal, r.admission.quiescing = in, true
+	}
+}
 
 // quiesceIfHeavy keeps global commands in the queue until the voters are quiesced, if the load has been heavy.
 // f is the footprint of a new one.
@@ -86,8 +91,13 @@ func (r *Replica) quiesceFor(requester int) {
 }
 
 func (r *Replica) endQuiescenceIfDue() {
-	if r.admission.quiescing && r.now >= r.quiescence.endsAt {
-		r.admission.quiescing = false
+	a := &r.admission
+	isDue := a.quiescing && r.now >= r.quiescence.endsAt
+	if in := a.pendingGlobal; in != nil {
+		isDue = in.executed || in.id.Slot <= r.appliedPrefix[in.column]
+	}
+	if isDue {
+		a.quiescing, a.pendingGlobal = false, nil
 		r.admitFromQueue()
 	}
 }
@@ -101,7 +111,7 @@ func (r *Replica) tickQuiescence() {
 		r.quiesceFor(r.column)
 	}
 	switch r.endQuiescenceIfDue(); {
-	case !a.quiescing:
+	case !a.quiescing || a.pendingGlobal != nil:
 	case a.longScans.areRunning():
 		q.backlogEndsAt = r.now + r.timing.Resend/3 // other users may begin scans meanwhile
 	case r.now < q.backlogEndsAt:

@@ -87,9 +87,12 @@ func TestL17LightLoadNeedsNoQuiescence(t *testing.T) {
 func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 	for name, end := range map[string]func(l *singleReplica){
 		"the requester fails": func(l *singleReplica) { l.tickWithPeers(epaxos.DefaultTiming().Resend) },
-		"the command and the next request arrive": func(l *singleReplica) {
+		"the command is executed and the next request arrives": func(l *singleReplica) {
 			command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
 			l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+			l.deliver(2, quiesceRequest)
+			l.wantSlots("before the global command is executed", 1, 2)
+			l.Executed(0, []epaxos.InstanceID{reconfigureID})
 			l.deliver(2, quiesceRequest)
 		},
 	} {
@@ -108,6 +111,22 @@ func TestL17QuiescenceOnlyHoldsBackHeavyUsers(t *testing.T) {
 			l.wantSlots("after the quiescence", 1, 2, 3)
 		})
 	}
+}
+
+// A global command also waits for what its dependencies come to depend on.
+func TestL17NothingSlowJoinsAKnownGlobalCommand(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.propose(1, globalFootprint)
+	l.proposeLarge(2)
+	l.propose(3, writeFootprint("early"))
+	l.propose(4, globalFootprint)
+	require.Equal(t, []epaxos.ProposalID{2}, l.Cancellable(), "violation of progress: a large command joins")
+	l.commit(ownInstance(1))
+	l.propose(5, writeFootprint("late"))
+	l.tickWithPeers(epaxos.DefaultTiming().Resend)
+	require.Equal(t, []epaxos.ProposalID{2, 5}, l.Cancellable(), "violation of progress: the chain can grow")
+	l.Executed(0, []epaxos.InstanceID{ownInstance(1)})
+	require.Empty(t, l.Cancellable(), "violation of progress: the next global command extends the wait")
 }
 
 // The leases of a heavy user must not expire while its large commands wait for the end of quiescence.
@@ -172,6 +191,7 @@ func TestL17AnotherGlobalCommandVoidsTheReplies(t *testing.T) {
 	l.deliver(2, quiesceReply)
 	command := &epaxos.Command{Requests: []epaxos.Request{{}}, Footprint: globalFootprint}
 	l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: command, Initial: make(epaxos.Dependencies, 3)})
+	l.Executed(0, []epaxos.InstanceID{reconfigureID})
 	l.deliver(3, quiesceReply)
 	l.tickWithPeers(0)
 	require.Equal(t, []epaxos.ProposalID{global}, l.Cancellable())

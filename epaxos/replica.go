@@ -481,7 +481,7 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	in.command = command
 	r.retainedBytes += command.retainedBytes()
 	if command.Footprint.isGlobal() {
-		r.noteGlobalCommand()
+		r.noteGlobalCommand(in)
 	}
 	if command.Footprint.EndsEpoch() {
 		r.reconfigures = append(r.reconfigures, in)
