@@ -41,7 +41,9 @@ type tombstoneCollector struct {
 	highestVersion    []byte        // the largest of them
 	newFloor          []byte        // the floor that is still to be proposed, or nil
 
-	proposals []epaxos.ProposalID // proposals of the last round
+	proposals []epaxos.ProposalID // the steps of the last round
+	// lastRaise may wait for quiescence (rule L17) during further rounds, so only the next raise cancels it.
+	lastRaise epaxos.ProposalID
 }
 
 // collectTombstones scans the next part of the tombstones, and proposes to delete those up to the version floor. If a
@@ -52,7 +54,10 @@ func (n *Node) collectTombstones() error {
 		if n.delaysGlobalCommand(c.nextRoundAt) {
 			return nil
 		}
-		n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.newFloor})
+		if c.lastRaise != 0 {
+			n.core.Cancel(c.lastRaise)
+		}
+		c.lastRaise, _ = n.proposeControl("", &wire.Control{Kind: wire.ControlRaiseFloor, VersionFloor: c.newFloor})
 		c.newFloor, c.nextRoundAt = nil, n.now+collectPause
 	}
 	if c.cursor == "" {

@@ -222,6 +222,28 @@ func TestRaiseOfTheFloorIsPostponedForALargeWrite(t *testing.T) {
 	}
 }
 
+// The next round must not cancel a raise that waits for quiescence, or the tombstones would never be collected.
+func TestRaiseOfTheFloorOutlastsASlowQuiescence(t *testing.T) {
+	const keys = 2000
+	c, _ := newDeletersCluster(t, "bob")
+	raised := false
+	c.drop = func(e epaxos.Envelope) bool {
+		if m, ok := e.Message.(epaxos.PreAccept); ok {
+			raised = raised || isRaiseOfTheFloor(m.Command)
+		}
+		_, isQuiesce := e.Message.(epaxos.Quiesce)
+		return isQuiesce
+	}
+	for _, kind := range []wire.OpKind{wire.OpPut, wire.OpDelete} {
+		for i := range keys { // long keys, so that a round takes longer than the quiescence
+			c.proposeAs("bob", wire.Op{Kind: kind, Key: fmt.Appendf(nil, "b/%04090d", i)})
+		}
+		c.runFor(0)
+	}
+	c.runFor(20 * time.Second)
+	require.True(t, raised, "violation of boundedness: the floor is never raised")
+}
+
 func isRaiseOfTheFloor(c *epaxos.Command) bool {
 	control, err := wire.DecodeControl(c.Requests[0].Payload)
 	return c.Footprint.IsControl() && err == nil && control.Kind == wire.ControlRaiseFloor
