@@ -139,7 +139,7 @@ type admission struct {
 	paused           bool      // whether there is a Reconfigure whose outcome is not known yet
 	held             bool      // whether HoldProposals keeps all requests in the queue
 	awaitsQuiescence bool      // whether global commands wait until the voters are quiesced (rule L17)
-	quiescing        bool      // whether each account may only have reserveBytes in flight (rule L17)
+	quiescing        bool      // whether waitsForQuiescence holds back commands (rule L17)
 	pendingGlobal    *instance // the global command whose execution ends quiescing, or nil
 	heldUsers        []string  // see HoldUsers
 	pausedUsers      []string  // see PauseUsers
@@ -240,7 +240,7 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.isGlobal(), a.waitsForLongScans(c):
+	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.IsGlobal(), a.waitsForLongScans(c):
 		return false
 	case slices.Contains(a.pausedUsers, c.Requests[0].Originator()):
 		return false
@@ -270,7 +270,7 @@ const (
 func (c *Command) kind() commandKind {
 	const shortBytesMax = 64
 	switch r := &c.Requests[0]; {
-	case c.Footprint.isGlobal():
+	case c.Footprint.IsGlobal():
 		return globalCommand
 	case r.Number == 0 && !r.Session.IsZero() && c.Size() <= shortBytesMax:
 		return shortSessionOp
@@ -344,7 +344,7 @@ func (c *Command) windows() []keyWindow {
 	if f.isMultiRead() {
 		return []keyWindow{{c.key(), Write}}
 	}
-	if f.isGlobal() && f.isWide() { // it must not wait for the wide commands that its quiescence holds back (rule L17)
+	if f.IsGlobal() && f.isWide() { // it must not wait for the wide commands that its quiescence holds back (rule L17)
 		return []keyWindow{{windowKey{account: account, space: globalSpace}, Write}}
 	}
 	var all []keyWindow

@@ -350,3 +350,18 @@ func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {
 		require.Equal(t, i < 64, b.led[id], "command %d", i)
 	}
 }
+
+// Rule X17: a lease must not end because its keep-alive was paused.
+func TestKeepAlivesGoFirstAfterAPause(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	limits.InFlight = 1
+	b, lease := newAdmissionFixtureWith(t, limits), epaxos.SessionID{1}
+	access := epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: lease.Key()}
+	b.replica.PauseUsers(0, []string{"bob"})
+	expiry := b.proposeRequest(epaxos.Request{OnBehalfOf: "bob", Session: lease}, access)
+	keepAlive := b.proposeRequest(epaxos.Request{User: "bob", Session: lease}, access)
+	require.Empty(t, b.led)
+	b.replica.PauseUsers(0, nil)
+	b.processReady()
+	require.True(t, b.led[keepAlive] && !b.led[expiry], "violation of progress: the expiry overtakes")
+}

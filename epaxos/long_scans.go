@@ -38,12 +38,16 @@ func (s *LongScanUsers) mayBeLong(user string, inFlight int) bool {
 	return slices.Contains(s.Possible, user) || inFlight > 0 && slices.Contains(s.Chained, user)
 }
 
+// isKeepAlive reports whether a command is a short operation of a user on its own session.
+func isKeepAlive(c *Command) bool {
+	return c.Requests[0].OnBehalfOf == "" && c.kind() == shortSessionOp
+}
+
 // admitPastLongScans proposes what must not wait for the end of the running scans: keep-alives, or a lease would end,
 // and one short expiry, because others may need its keys. Their instances are adjacent, so they only leave one gap.
 func (r *Replica) admitPastLongScans() {
 	const expiryBytesMax = 1 << 10
 	a := &r.admission
-	isKeepAlive := func(c *Command) bool { return c.Requests[0].OnBehalfOf == "" && c.kind() == shortSessionOp }
 	isShortExpiry := func(c *Command) bool { return c.Requests[0].OnBehalfOf != "" && c.Size() <= expiryBytesMax }
 	a.passesLongScans = isKeepAlive
 	r.admitFromQueue()

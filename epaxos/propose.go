@@ -59,7 +59,7 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 
 // enqueue counts a new command as queued, and admits it if possible.
 func (r *Replica) enqueue(p *pendingCommand) {
-	if p.command.Footprint.isGlobal() {
+	if p.command.Footprint.IsGlobal() {
 		r.quiesceIfHeavy(p.command.Footprint)
 	}
 	r.admission.countQueued(p, 1)
@@ -142,8 +142,11 @@ func (r *Replica) HoldUsers(now time.Duration, users []string) {
 // extend a chain of dependencies (rule X17).
 func (r *Replica) PauseUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
-	mayRelease := len(r.admission.pausedUsers) > 0
-	if r.admission.pausedUsers = users; mayRelease {
+	a := &r.admission
+	mayRelease := len(a.pausedUsers) > 0
+	if a.pausedUsers = users; mayRelease {
+		// Keep-alives go first, or the expiry of their lease could overtake them.
+		r.admitFitting(func(c *Command) bool { return isKeepAlive(c) && a.hasRoom(c) })
 		r.admitFromQueue()
 	}
 }
@@ -421,9 +424,12 @@ func (r *Replica) admitFromKeyQueue(key *keyAdmission) {
 }
 
 // admitFromQueue proposes waiting commands until a limit is reached.
-func (r *Replica) admitFromQueue() {
-	a := &r.admission
-	for next := a.queue.popFirst(a.hasRoom); next != nil; next = a.queue.popFirst(a.hasRoom) {
+func (r *Replica) admitFromQueue() { r.admitFitting(r.admission.hasRoom) }
+
+// admitFitting proposes the waiting commands that fit. fits must imply hasRoom.
+func (r *Replica) admitFitting(fits func(*Command) bool) {
+	q := &r.admission.queue
+	for next := q.popFirst(fits); next != nil; next = q.popFirst(fits) {
 		r.admit(next)
 	}
 }

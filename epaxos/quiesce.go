@@ -36,8 +36,8 @@ const quiescenceGrowthFactor = 8
 // longScanWaitFactor times Timing.Recover is how long a global command waits for the long scans at its leader.
 const longScanWaitFactor = 15
 
-// isGlobal reports whether a command belongs to the service and interferes with everything.
-func (f Footprint) isGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
+// IsGlobal reports whether a command belongs to the service and interferes with everything.
+func (f Footprint) IsGlobal() bool { return f.IsControl() && f[0].Mode == Everything }
 
 func (r *Replica) noteHeavyLoad() { r.quiescence.heavyUntil = r.now + 2*r.timing.Recover }
 

@@ -480,7 +480,7 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	}
 	in.command = command
 	r.retainedBytes += command.retainedBytes()
-	if command.Footprint.isGlobal() {
+	if command.Footprint.IsGlobal() {
 		r.noteGlobalCommand(in)
 	}
 	if command.Footprint.EndsEpoch() {

@@ -18,8 +18,8 @@ type chainLoad func(c *testCluster, i, step int)
 
 // slowestAnswers runs a load while each message takes delaySteps. It returns the most round trips that a request of the
 // load has waited, and the most for a put of a new key by bob.
-func slowestAnswers(t *testing.T, delaySteps int, load chainLoad) (loaded, unrelated int) {
-	c := newTestCluster(t, 3)
+func slowestAnswers(t *testing.T, replicas, delaySteps int, load chainLoad) (loaded, unrelated int) {
+	c := newTestCluster(t, replicas)
 	for _, name := range []string{"bob", "eve", "mallory"} {
 		c.setUser(wire.User{Name: name, Write: []string{"e/"}})
 	}
@@ -40,8 +40,10 @@ func slowestAnswers(t *testing.T, delaySteps int, load chainLoad) (loaded, unrel
 		}
 		for i, n := range c.nodes {
 			n.Tick(c.now)
-			load(c, i, step)
-			open[c.lastProposal] = request{step, &loaded}
+			before := c.lastProposal
+			if load(c, i, step); c.lastProposal != before {
+				open[c.lastProposal] = request{step, &loaded}
+			}
 		}
 		c.runFor(0)
 		open[c.proposeAtAs(0, "bob", chainOp(wire.OpPut, -100-step))] = request{step, &unrelated}
@@ -89,18 +91,34 @@ func TestGrowingChainEnds(t *testing.T) {
 	} {
 		for _, delaySteps := range []int{3, 7} {
 			t.Run(fmt.Sprint(name, "/", delaySteps), func(t *testing.T) {
-				loaded, unrelated := slowestAnswers(t, delaySteps, load)
-				require.LessOrEqual(t, loaded, 12, "violation of progress: the chain keeps growing")
+				loaded, unrelated := slowestAnswers(t, 3, delaySteps, load)
+				require.LessOrEqual(t, loaded, 18, "violation of progress: the chain keeps growing")
 				require.Equal(t, 1, unrelated, "violation of progress: another user is paused")
 			})
 		}
 	}
 }
 
-// Rule X17: the window of a busy key ends its chain before the user is paused.
+// Rule X17: all users wait for a global command, and that waits for the chain.
+func TestChainEndsSoonerBeforeAGlobalCommand(t *testing.T) {
+	_, unrelated := slowestAnswers(t, 3, 3, func(c *testCluster, i, step int) {
+		if c.keepAliveOfEve(i, sessionOf(1)); i == 0 && step == 1 {
+			c.snapshot(i, time.Minute)
+		}
+	})
+	require.LessOrEqual(t, unrelated, 10, "violation of progress: all users wait for a long chain")
+}
+
+// Rule X17: the window of a hot key ends its chain before the user is paused, even if it fills slowly.
 func TestHotKeyPausesNobody(t *testing.T) {
-	_, unrelated := slowestAnswers(t, 3, func(c *testCluster, i, _ int) { c.proposeAtAs(i, "bob", chainOp(wire.OpPut, 0)) })
-	require.Equal(t, 1, unrelated, "violation of progress: a hot key delays the other keys of its user")
+	for _, interval := range []int{1, 2, 3} {
+		_, unrelated := slowestAnswers(t, 5, 4, func(c *testCluster, i, step int) {
+			if (step+i)%interval == 0 {
+				c.proposeAtAs(i, "bob", chainOp(wire.OpPut, 0))
+			}
+		})
+		require.Equal(t, 1, unrelated, "violation of progress: a hot key delays the other keys of its user")
+	}
 }
 
 // Rule X17: a user whose commands wait for a stuck one can still use its other keys.

@@ -177,7 +177,8 @@ func (n *Node) openState() {
 	n.state.SetBudgets(n.config.Budgets)
 	n.state.SetHistory(n.members.HistoryID)
 	n.sessions.SetState(n.state)
-	n.tombstoneCollector = tombstoneCollector{due: true, proposals: n.tombstoneCollector.proposals} // counters restart
+	c := &n.tombstoneCollector
+	*c = tombstoneCollector{due: true, proposals: c.proposals, lastRaise: c.lastRaise} // counters restart
 	n.usersChanged = true
 	users, err := n.state.Users()
 	n.watches.SetUsers(users)

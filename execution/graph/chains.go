@@ -9,8 +9,12 @@ import (
 // A committed command can depend on one that was proposed later, and that one on a still later one. Nothing in such a
 // chain is executed for as long as it grows (rule X17).
 
-// extensionsMax is the number of extensions from which a command is starved. Each takes about as long as a commit.
-const extensionsMax = 3
+// A command is starved after this many extensions, each of which takes about as long as a commit. The chains of
+// ordinary contention end by themselves before extensionsMax.
+const (
+	extensionsMax       = 6
+	urgentExtensionsMax = 3 // while a chain may delay all users
+)
 
 // chainTracker follows what the commands of one leader wait for.
 type chainTracker struct {
@@ -23,6 +27,7 @@ type chainTracker struct {
 type chain struct {
 	waiter     *vertex
 	extensions int
+	starved    bool
 	knownCount uint64 // Graph.knownCount at the last extension
 }
 
@@ -35,13 +40,17 @@ func (g *Graph) StarvedUsers(leader epaxos.ReplicaID) (users []string) {
 		return nil
 	}
 	g.chainTracker.update(&g.columns[column])
+	limit := extensionsMax
+	if g.globalCount > 0 || len(g.gaps.users) > gapsMax/2 {
+		limit = urgentExtensionsMax
+	}
 	g.searchID++ // isBlocked must not use the results of the last search
 	for i := range g.chainTracker.chains {
 		c := &g.chainTracker.chains[i]
 		if v := c.waiter; !v.isMissing() && g.isBlocked(v) && v.root.vertex.number > c.knownCount {
 			c.extensions, c.knownCount = c.extensions+1, g.knownCount
 		}
-		if c.extensions < extensionsMax {
+		if c.starved = c.starved || c.extensions >= limit; !c.starved {
 			continue
 		}
 		if user := originatorOf(c.waiter.command); !slices.Contains(users, user) {

@@ -26,12 +26,13 @@ type Vertex struct {
 //
 // Instances of other epochs, and of replicas that are not voters in this one, are ignored.
 type Graph struct {
-	membership epaxos.Membership
-	columns    []column
-	keys       keyTable
-	wideCount  int // number of unexecuted vertices that access ranges or everything
-	largeCount int // number of large commands that are known and not ordered
-	turnWork   uint64
+	membership  epaxos.Membership
+	columns     []column
+	keys        keyTable
+	wideCount   int // number of unexecuted vertices that access ranges or everything
+	largeCount  int // number of large commands that are known and not ordered
+	globalCount int // the same for global commands
+	turnWork    uint64
 
 	searchQueue   share.Queue[searchEntry] // committed vertices from which a search has yet to start
 	enqueuedCount uint64
@@ -461,6 +462,9 @@ func (g *Graph) addToIndex(v *vertex) {
 	if g.IsLarge(v.command) {
 		g.largeCount++
 	}
+	if v.command.Footprint.IsGlobal() {
+		g.globalCount++
+	}
 	v.wide = isWide(v.command.Footprint)
 	if v.wide {
 		g.wideCount++
@@ -477,6 +481,9 @@ func (g *Graph) addToIndex(v *vertex) {
 func (g *Graph) removeFromIndex(v *vertex) {
 	if g.IsLarge(v.command) {
 		g.largeCount--
+	}
+	if v.command.Footprint.IsGlobal() {
+		g.globalCount--
 	}
 	if v.wide {
 		g.wideCount--

@@ -36,7 +36,7 @@ type TLS struct {
 // Limits contains the limits of a replica.
 type Limits struct {
 	InFlight       int   `mapstructure:"in_flight"`         // own commands that are not executed yet
-	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key
+	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key and user
 	Queue          int   `mapstructure:"queue"`             // waiting requests
 	ClientRequests int   `mapstructure:"client_requests"`   // open requests per connection
 	PeerQueueBytes Bytes `mapstructure:"peer_queue_bytes"`  // queued messages per peer

@@ -12,7 +12,7 @@ import (
 // These floods keep one dependency cycle growing without filling the window of a key. They need -rtt=70ms.
 var (
 	// Each empty transaction overtakes a keep-alive and leaves a gap, which the token of a new watch must contain.
-	sessionCycle = steadily(5*time.Millisecond, func(time.Time) []wire.ClientRequest {
+	sessionCycle = steadily(2*time.Millisecond, func(time.Time) []wire.ClientRequest {
 		return []wire.ClientRequest{sessionOp(epaxos.SessionID{1}, wire.SessionKeepAlive, 0), command(txn(0, nil))}
 	})
 	// Each transaction shares a key with its neighbours in time.
