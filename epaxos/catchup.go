@@ -106,7 +106,8 @@ func (r *Replica) gossip() {
 	last, self := &r.lastGossip, &r.peers[r.column]
 	saturated, sendsState := r.now < self.saturatedUntil, r.now < self.sendsStateUntil
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
-		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState
+		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState ||
+		len(last.LongScans)+len(self.longScans) > 0
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -117,7 +118,7 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
-		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState,
+		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, LongScans: self.longScans,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -149,6 +150,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.typicalStall = m.TypicalStall
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
+	p.longScans, p.longScansUntil = m.LongScans, r.reportExpiry(true)
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()

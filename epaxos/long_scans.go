@@ -7,15 +7,18 @@ import (
 
 // LongScanUsers names the users whose short commands execute slowly, because they scan many deleted keys.
 type LongScanUsers struct {
-	Running  []string // this replica is busy with their scans, so their further commands wait (rule X16)
+	Running  []string // a voter is busy with their scans, so their further commands wait (rule X16)
 	Possible []string // their next scan may be long, so it must not precede a global command (rule L17)
 	Chained  []string // several of their scans together may be long, so only one may be in flight before it
 }
 
-// SetLongScans replaces the users with long scans. The caller must not change the slices afterwards.
+// SetLongScans replaces the users with long scans at this replica. Its peers learn the running ones from gossip. The
+// caller must repeat it before each Tick, and must not change the slices afterwards.
 func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	r.advanceClock(now)
 	a := &r.admission
+	r.peers[r.column].longScans = s.Running[:min(len(s.Running), GossipUsersMax)]
+	s.Running = r.withScansOfPeers(s.Running)
 	wereRunning := a.longScans.areRunning()
 	// When scans end, the keep-alives must also go first, or the expiry of their lease could overtake them.
 	if wereRunning && (r.now >= a.nextPassAt || !slices.Equal(s.Running, a.longScans.Running)) {
@@ -25,6 +28,19 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	if a.longScans = s; wereRunning || a.quiescing {
 		r.admitFromQueue()
 	}
+}
+
+// withScansOfPeers returns the users together with those that other voters report, sorted. A scan may be long at one
+// voter only, because the others remember its deleted keys or have compacted them.
+func (r *Replica) withScansOfPeers(users []string) []string {
+	users = slices.Clone(users)
+	for i := range r.peers {
+		if p := &r.peers[i]; r.now < p.longScansUntil {
+			users = append(users, p.longScans...)
+		}
+	}
+	slices.Sort(users)
+	return slices.Compact(users)
 }
 
 func (s *LongScanUsers) areRunning() bool { return len(s.Running) > 0 }

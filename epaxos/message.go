@@ -175,7 +175,11 @@ type Gossip struct {
 	TypicalStall time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 	Saturated    bool            // whether the sender is behind with executing, or short of memory (rule U18)
 	SendsState   bool            // whether the sender is the source of a long state transfer (rule U20)
+	LongScans    []string        // up to GossipUsersMax users whose scans are running at the sender (rule X16)
 }
+
+// GossipUsersMax limits the length of Gossip.LongScans.
+const GossipUsersMax = 64
 
 // Probe checks that a voter processes messages. The receiver returns it with IsReply set.
 type Probe struct {

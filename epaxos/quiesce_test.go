@@ -168,6 +168,27 @@ func TestL17GlobalCommandPassesTheLargeOnesOfItsUser(t *testing.T) {
 	require.Equal(t, []epaxos.ProposalID{5}, l.Cancellable(), "violation of progress")
 }
 
+func TestL17GlobalCommandWaitsForASaturatedVoter(t *testing.T) {
+	l, global := newQuiescingReplica(t)
+	l.SetLongScans(0, epaxos.LongScanUsers{Chained: []string{"eve"}})
+	none := make(epaxos.Dependencies, 3)
+	l.deliver(3, epaxos.Gossip{Epoch: 1, Executed: none, HighestSlots: none, Stable: none, Saturated: true})
+	l.deliver(2, quiesceReply)
+	l.tickWithPeers(epaxos.DefaultTiming().Resend)
+	require.Contains(t, l.Cancellable(), global, "violation of progress: it follows the backlog of the third voter")
+}
+
+func TestL17ReplyWaitsForAScanOnItsWay(t *testing.T) {
+	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
+	l.SetLongScans(0, epaxos.LongScanUsers{Possible: []string{"eve"}})
+	l.deliver(3, quiesceRequest)
+	scan := &epaxos.Command{Requests: []epaxos.Request{{User: "eve"}}, Footprint: epaxos.Footprint{{Mode: epaxos.Write, Range: true}}}
+	l.deliver(2, epaxos.PreAccept{ID: reconfigureID, Command: scan, Initial: make(epaxos.Dependencies, 3)})
+	l.tickWithPeers(0)
+	l.tickWithPeers(epaxos.DefaultTiming().Resend / 2)
+	require.False(t, l.hasSent(3, quiesceReply), "violation of progress: the global command would follow the scan")
+}
+
 func TestL17RetryDoesNotExtendQuiescence(t *testing.T) {
 	l, global := newQuiescingReplica(t)
 	require.True(t, l.Cancel(global))

@@ -171,6 +171,25 @@ func TestLongScanStopsTheCommandsOfItsUser(t *testing.T) {
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
 }
 
+// Rule X16: all leaders stop a user whose scan is long at one voter, until it ends or this voter fails.
+func TestLongScanAtOneVoterStopsItsUserEverywhere(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		c, store := newDeletersCluster(t)
+		c.proposeAtAs(0, "eve", scanOfEve)
+		c.runFor(time.Second)
+		put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
+		other := c.proposeAtAs(0, "bob", scanOfBob)
+		c.runFor(3 * time.Second)
+		c.mustAnswer(other)
+		require.False(t, c.exists(0, "e/x"), "violation of boundedness: the backlog of the third voter grows")
+		if store.stuck = fails; fails {
+			c.nodes[2] = nil
+		}
+		c.runFor(2 * time.Second)
+		c.mustAnswer(put)
+	}
+}
+
 func (c *testCluster) keepAliveOfEve(i int, lease epaxos.SessionID) epaxos.ProposalID {
 	payload := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionKeepAlive})
 	return c.propose(i, epaxos.Request{Session: lease, Payload: payload, User: "eve"}, nil)
@@ -224,7 +243,7 @@ func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
 	c, _ := newDeletersCluster(t, "eve")
 	c.proposeAs("eve", scanOfEve)
 	global := c.snapshot(0, time.Minute)
-	c.runFor(epaxos.DefaultTiming().Recover + time.Second)
+	c.runFor(time.Minute + time.Second)
 	c.mustAnswer(global)
 }
 

@@ -436,7 +436,7 @@ var messageDecoders = [...]struct {
 	TypeRefusal:        {"Refusal", 2, (*decoder).decodeRefusal},
 	TypeTryRecover:     {"TryRecover", 1, (*decoder).decodeTryRecover},
 	TypeFetch:          {"Fetch", 2, (*decoder).decodeFetch},
-	TypeGossip:         {"Gossip", 8, (*decoder).decodeGossip},
+	TypeGossip:         {"Gossip", 9, (*decoder).decodeGossip},
 	TypeTruncated:      {"Truncated", 1, (*decoder).decodeTruncated},
 	TypeEnded:          {"Ended", 2, (*decoder).decodeEnded},
 	TypeStateRequest:   {"StateRequest", 6, (*decoder).decodeStateRequest},

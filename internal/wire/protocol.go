@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 8)
+	e.encodeMessageHeader(TypeGossip, 9)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -228,6 +228,10 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 	e.duration(m.TypicalStall)
 	e.bool(m.Saturated)
 	e.bool(m.SendsState)
+	e.array(len(m.LongScans))
+	for _, user := range m.LongScans {
+		e.text(user)
+	}
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {
@@ -240,7 +244,15 @@ func (d *decoder) decodeGossip() epaxos.Message {
 		TypicalStall: d.duration("stall"),
 		Saturated:    d.bool("saturated"),
 		SendsState:   d.bool("sends state"),
+		LongScans:    d.decodeGossipUsers("long scans"),
 	}
+}
+
+func (d *decoder) decodeGossipUsers(field string) (users []string) {
+	for n := d.array(field, 1, epaxos.GossipUsersMax); n > 0 && d.ok(); n-- {
+		users = append(users, d.decodeUserName(field))
+	}
+	return users
 }
 
 func (e *encoder) encodeTruncated(m *epaxos.Truncated) {

@@ -205,6 +205,7 @@ var gossipCodec = messageCodec("gossip",
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
 			Saturated: rapid.Bool().Draw(t, "saturated"), SendsState: rapid.Bool().Draw(t, "sends state"),
+			LongScans: rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
