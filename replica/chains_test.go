@@ -106,7 +106,7 @@ func TestChainEndsSoonerBeforeAGlobalCommand(t *testing.T) {
 			c.snapshot(i, time.Minute)
 		}
 	})
-	require.LessOrEqual(t, unrelated, 10, "violation of progress: all users wait for a long chain")
+	require.LessOrEqual(t, unrelated, 8, "violation of progress: all users wait for a long chain")
 }
 
 // Rule X17: the window of a hot key ends its chain before the user is paused, even if it fills slowly.

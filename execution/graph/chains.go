@@ -13,7 +13,7 @@ import (
 // ordinary contention end by themselves before extensionsMax.
 const (
 	extensionsMax       = 6
-	urgentExtensionsMax = 3 // while a chain may delay all users
+	urgentExtensionsMax = 2 // while all users may be waiting behind a global command
 )
 
 // chainTracker follows what the commands of one leader wait for.
@@ -41,7 +41,7 @@ func (g *Graph) StarvedUsers(leader epaxos.ReplicaID) (users []string) {
 	}
 	g.chainTracker.update(&g.columns[column])
 	limit := extensionsMax
-	if g.globalCount > 0 || len(g.gaps.users) > gapsMax/2 {
+	if g.globalCount > 0 {
 		limit = urgentExtensionsMax
 	}
 	g.searchID++ // isBlocked must not use the results of the last search

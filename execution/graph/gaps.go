@@ -5,19 +5,24 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// gapsMax is the number of gaps in the executed instances that the users share. A watch token only has room for about
-// twice as many.
-const gapsMax = 1024
+// gapCapacity returns the number of gaps in the executed instances that the users share. Each command that waits can
+// be a gap, so it exceeds what all leaders have in flight by default (rule L5). A watch token has room for about twice
+// the largest result.
+func gapCapacity(voters int) int {
+	const gapsPerVoter, votersMax = 1024, 7
+	return gapsPerVoter * (min(voters, votersMax) + 1)
+}
 
 // gapTable counts the gaps in the executed instances (rule X13). A gap counts for the user of the command that follows
 // it, because this command has overtaken it.
 type gapTable struct {
-	users  map[epaxos.InstanceID]string // by the last instance of each gap
-	shares *share.Pool
+	users    map[epaxos.InstanceID]string // by the last instance of each gap
+	shares   *share.Pool
+	capacity int
 }
 
-func newGapTable() gapTable {
-	return gapTable{users: map[epaxos.InstanceID]string{}, shares: share.NewPool(gapsMax)}
+func newGapTable(capacity int) gapTable {
+	return gapTable{users: map[epaxos.InstanceID]string{}, shares: share.NewPool(capacity), capacity: capacity}
 }
 
 // noteExecuted updates the gaps for an instance of a column. The command of a no-op is nil.

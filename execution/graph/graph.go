@@ -102,7 +102,7 @@ const (
 var executedVertex = &vertex{state: done}
 
 func New(m epaxos.Membership) *Graph {
-	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork, gaps: newGapTable()}
+	g := &Graph{membership: m, columns: make([]column, m.N()), turnWork: TurnWork, gaps: newGapTable(gapCapacity(m.N()))}
 	for i := range g.columns {
 		g.columns[i].pages = make(map[epaxos.Slot]*page)
 	}
@@ -196,7 +196,7 @@ func (g *Graph) enqueue(v *vertex) {
 // mayOvertake reports whether a search may begin before those that were scheduled earlier. A short backlog cannot
 // leave many gaps.
 func (g *Graph) mayOvertake(e searchEntry) bool {
-	return g.pendingCount <= gapsMax || g.gaps.hasRoom(e.vertex.command)
+	return g.pendingCount <= g.gaps.capacity || g.gaps.hasRoom(e.vertex.command)
 }
 
 // isOldest reports whether no search was scheduled before this one.

@@ -47,7 +47,7 @@ func (g *Graph) Yield() {
 // DelaysOnly reports whether all commands that are ordered behind the result of Peek belong to this account, like the
 // result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
 func (g *Graph) DelaysOnly(account string) bool {
-	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > gapsMax {
+	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > g.gaps.capacity {
 		return false
 	}
 	isOther := func(r epaxos.Request) bool { return r.Account() != account }
@@ -65,7 +65,7 @@ func (g *Graph) mayOrderEarly(e searchEntry) bool {
 		}
 	}
 	// Even the oldest entry overtakes the commands in the sequences, and each of these can become a gap.
-	return g.mayOvertake(e) || total < gapsMax && g.isOldest(e)
+	return g.mayOvertake(e) || total < g.gaps.capacity && g.isOldest(e)
 }
 
 // orderFrom searches from a vertex of the search queue, and adds what it can order to a sequence. It returns the number

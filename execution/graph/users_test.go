@@ -48,6 +48,23 @@ func TestLargeBacklogLeavesFewGaps(t *testing.T) {
 	}
 }
 
+// gapsMax is the gapCapacity of three voters.
+const gapsMax = 4096
+
+// However the commands that one user has in flight are scattered, those of another one overtake them.
+func TestCommandsInFlightDoNotUseUpTheGaps(t *testing.T) {
+	g := New(threeVoters())
+	for slot := 1; slot < 2*epaxos.DefaultLimits().InFlight; slot += 2 {
+		for replica := 1; replica <= 3; replica++ {
+			g.Commit(id(replica, slot), &epaxos.Command{Requests: []epaxos.Request{{User: "stuck"}}}, nil)
+			g.Commit(id(replica, slot+1), &epaxos.Command{Requests: []epaxos.Request{{User: "modest"}}}, nil)
+			g.Peek()
+			g.Yield()
+			require.Equal(t, id(replica, slot+1), g.Pop().ID, "violation of progress")
+		}
+	}
+}
+
 func TestBurstDoesNotEndTheTurnsOfOthers(t *testing.T) {
 	const backlog = 3 * gapsMax
 	g := New(threeVoters())
@@ -109,7 +126,7 @@ func TestGapsOfOneUserLeaveRoomForOthers(t *testing.T) {
 	for g.Pop() != nil {
 	}
 	require.Zero(t, g.Pending())
-	require.Equal(t, newGapTable(), g.gaps, "violation of boundedness")
+	require.Equal(t, newGapTable(gapsMax), g.gaps, "violation of boundedness")
 }
 
 // After Yield, neither the commands nor the reads of a user wait for a component of another one (rule X13).

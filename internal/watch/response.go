@@ -8,8 +8,8 @@ import (
 
 const (
 	// tokenBytesMax limits the size of the tokens that a replica creates. Clients may extend them while a response is
-	// being processed.
-	tokenBytesMax = 4 << 10
+	// being processed. A gap in the executed instances takes about two bytes (rule X13).
+	tokenBytesMax = 32 << 10
 	// scanKeysMax limits the number of keys read for a response with current values, because no commands can be executed
 	// in the meantime.
 	scanKeysMax = 4 << 10

@@ -291,3 +291,18 @@ func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	})
 	require.Less(t, allocs, float64(2*segments), "violation of boundedness")
 }
+
+// Rule X13: all commands that one user has in flight at seven leaders may be gaps.
+func TestWatchBeginsDespiteTheGapsOfAllLeaders(t *testing.T) {
+	w := newTestWatches(1)
+	for replica := range epaxos.ReplicaID(7) {
+		for gap := range epaxos.Slot(epaxos.DefaultLimits().InFlight) {
+			w.Executed(replica+1, 2*gap+2, nil)
+		}
+	}
+	require.NoError(t, w.Open(Poll{ID: 1, From: "a", End: "b"}))
+	responses := serve(t, w)
+	require.Len(t, responses, 1, "violation of progress")
+	_, err := wire.DecodeWatchResult(responses[0].Result)
+	require.NoError(t, err)
+}

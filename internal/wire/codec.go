@@ -48,7 +48,7 @@ const (
 	MembersMax     = 256  // members in a message to a client
 	ReadTokenMax   = 1024 // bytes of a token
 
-	WatchTokenMax  = 12 << 10  // bytes of a watch token
+	WatchTokenMax  = 40 << 10  // bytes of a watch token
 	WatchEventsMax = 512       // events in a response to a watch
 	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
 

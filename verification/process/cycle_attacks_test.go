@@ -15,6 +15,12 @@ var (
 	sessionCycle = steadily(2*time.Millisecond, func(time.Time) []wire.ClientRequest {
 		return []wire.ClientRequest{sessionOp(epaxos.SessionID{1}, wire.SessionKeepAlive, 0), command(txn(0, nil))}
 	})
+	// These puts join sessionCycle, and slow down its commits with -mbits=20.
+	valuesInCycle = commands(16, func(*rawConn) wire.Op {
+		op := put(randomKey(16), 30<<10)
+		op.Lease = epaxos.SessionID{1}
+		return op
+	})
 	// Each transaction shares a key with its neighbours in time.
 	keyCycle = steadily(20*time.Millisecond, func(now time.Time) []wire.ClientRequest {
 		first := int(now.UnixMilli() / 100)

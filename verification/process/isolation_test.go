@@ -27,15 +27,16 @@ import (
 )
 
 var (
-	isolationFlag = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
-	attackFlag    = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
-	niceFlag      = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
-	rttFlag       = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
-	lossFlag      = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
-	mbitsFlag     = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
-	globalFlag    = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
-	cgroupFlag    = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
-	victimKiBFlag = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
+	isolationFlag  = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
+	attackFlag     = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
+	niceFlag       = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
+	rttFlag        = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
+	lossFlag       = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
+	mbitsFlag      = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
+	globalFlag     = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
+	cgroupFlag     = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
+	victimRateFlag = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
+	victimKiBFlag  = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
 const (
@@ -120,6 +121,12 @@ func measureAttack(t *testing.T, name string) {
 			require.NoError(t, err)
 			defer conn.close()
 			running.Go(func() { worst.probe(ctx, fmt.Sprint("large write at ", r.ID), 2*time.Second, conn, writeLarge) })
+		}
+		if *victimRateFlag > 0 {
+			conn, err := dialRaw(&victim, r.Addr, victimIP)
+			require.NoError(t, err)
+			defer conn.close()
+			running.Go(func() { putSteadily(ctx, conn) })
 		}
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
@@ -224,6 +231,15 @@ func pollWatch(c *rawConn) error {
 		return errors.New("the watch must resync")
 	}
 	return err
+}
+
+// putSteadily sends puts at -victim-rate, without waiting. The probes share their window, and so measure their delay.
+func putSteadily(ctx context.Context, c *rawConn) {
+	go func() { _, _ = io.Copy(io.Discard, c.stream) }() // send fails too
+	ticks := time.Tick(time.Second / time.Duration(*victimRateFlag))
+	for n := 0; ctx.Err() == nil && c.send(command(put(fmt.Sprint("v-load/", c.addr, n%10_000), 8))) == nil; n++ {
+		<-ticks
+	}
 }
 
 // writeLarge writes keys that the other probes do not read.

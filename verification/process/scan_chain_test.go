@@ -143,7 +143,31 @@ var unknownKeepAlives = flood{conns: 1, run: func(a *attacker, addr string) {
 // raiseBehindChain causes a raise of the floor, and lets it follow a chain of scans. It stays below every threshold of
 // heavy load except that for deletes (rule L17). It needs -rtt=70ms and -nice=0.
 func raiseBehindChain(c *rawConn) {
-	const cachedGaps = 260
+	deleteRuns(c)
+	for i := range 3 {
+		mustDo(c, countEverywhere(fmt.Sprintf("a/e/%04d", i*100), fmt.Sprintf("a/e/%04d", i*100+100)))
+	}
+	var chain []wire.ClientRequest
+	for n := range 24 {
+		chain = append(chain, scanAndSplitRuns(n, 50)...)
+	}
+	conns := dialAll(c)
+	postponeRaise(c)
+	var sending sync.WaitGroup
+	for r, conn := range conns {
+		sending.Go(func() {
+			time.Sleep(time.Duration(min(r, 1)) * 35 * time.Millisecond) // the announcements must arrive after the raise
+			mustDo(conn, chain[16*r:16*r+16]...)
+		})
+	}
+	sending.Wait()
+}
+
+// cachedGaps is a number of runs between the longest keys that fills the cache of deleted keys.
+const cachedGaps = 260
+
+// deleteRuns leaves two long runs of deleted keys, and cachedGaps short ones.
+func deleteRuns(c *rawConn) {
 	mustDo(c, snapshotRequest(time.Hour))
 	writeInParallel(c, cachedGaps/10, func(n int) wire.Op {
 		return txn(30, func(i int) wire.Op {
@@ -161,30 +185,18 @@ func raiseBehindChain(c *rawConn) {
 	}
 	mustDo(c, command(put(longestKey("a/d0/z"), 0)), command(put(longestKey("a/d1/z"), 0)))
 	time.Sleep(16 * time.Second) // until the tombstones are collected
-	for i := range 3 {
-		mustDo(c, countEverywhere(fmt.Sprintf("a/e/%04d", i*100), fmt.Sprintf("a/e/%04d", i*100+100)))
+}
+
+// scanAndSplitRuns returns a scan of a long run, and a transaction that splits runs until a full cache drops this one.
+func scanAndSplitRuns(n, splits int) []wire.ClientRequest {
+	from := fmt.Sprintf("a/d%d/c%06d", n%2, n)
+	evict := txn(splits, func(i int) wire.Op { return put(fmt.Sprintf("%s/%02d", from, i), 0) })
+	for i := range 210 {
+		gap := fmt.Sprintf("a/e/%04d2", (n*210+i)%cachedGaps)
+		evict.Then = append(evict.Then, put(fmt.Sprint(gap, 499-n), 0), put(fmt.Sprint(gap, 500+n), 0))
 	}
-	var chain []wire.ClientRequest
-	for n := range 24 {
-		from := fmt.Sprintf("a/d%d/c%06d", n%2, n)
-		evict := txn(50, func(i int) wire.Op { return put(fmt.Sprintf("%s/%02d", from, i), 0) })
-		for i := range 210 {
-			gap := fmt.Sprintf("a/e/%04d2", (n*210+i)%cachedGaps)
-			evict.Then = append(evict.Then, put(fmt.Sprint(gap, 499-n), 0), put(fmt.Sprint(gap, 500+n), 0))
-		}
-		evict.Then = append(evict.Then, put("a/a", 0))
-		chain = append(chain, countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2)), command(evict))
-	}
-	conns := dialAll(c)
-	postponeRaise(c)
-	var sending sync.WaitGroup
-	for r, conn := range conns {
-		sending.Go(func() {
-			time.Sleep(time.Duration(min(r, 1)) * 35 * time.Millisecond) // the announcements must arrive after the raise
-			mustDo(conn, chain[16*r:16*r+16]...)
-		})
-	}
-	sending.Wait()
+	evict.Then = append(evict.Then, put("a/a", 0))
+	return []wire.ClientRequest{countEverywhere(from, fmt.Sprintf("a/d%d/y", n%2)), command(evict)}
 }
 
 // postponeRaise makes a raise of the floor due, and returns just before it is proposed.
