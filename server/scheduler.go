@@ -132,8 +132,8 @@ type window struct {
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
-// time for which the event loop has computed since the call started. Waiting for peers or the log does not count,
-// because a smaller window would not shorten it. A save of many writes does. As in TCP, the size at most
+// time for which the event loop has computed since the call started, see busyTimeFor. Waiting for peers or the log does
+// not count, because a smaller window would not shorten it. A save of many writes does. As in TCP, the size at most
 // doubles or halves in a round trip.
 //
 // If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
@@ -194,6 +194,16 @@ func newScheduler(recentBytes int, measure func(*call) cost, isAdmin func(user s
 // addBusyTime adds the duration of work that includes some saves. Each may have synced both our log and that of Badger.
 func (s *scheduler) addBusyTime(took time.Duration, saves uint64) {
 	s.busyTime += max(took-2*time.Duration(saves)*s.syncTime, 0)
+}
+
+// busyTimeFor returns the part of the busy time since the start of a call for which its user answers. A smaller window
+// would not shorten the work for a heavier user, and would only add to the delay.
+func (s *scheduler) busyTimeFor(c *call) time.Duration {
+	busyTime := s.busyTime - c.startBusyTime
+	if busyTime < delayTarget/2 {
+		return busyTime // less makes no difference to a window
+	}
+	return time.Duration(float64(busyTime) * s.throttle.relativeUsage(c.user()))
 }
 
 // push queues a call behind the others of its user and class, and sets c.window.

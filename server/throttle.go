@@ -42,6 +42,7 @@ type throttle struct {
 	rights         userTable                // of the last turn
 	now            time.Duration            // the start of the current turn
 	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
+	highestUsage   time.Duration            // of any user
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
@@ -79,10 +80,26 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 		t.users[user] = u
 	}
 	u.recent += took
+	t.highestUsage = max(t.highestUsage, u.recent)
 	if t.saturated {
 		u.whileSaturated += took
 	}
 	return u.windowLimit
+}
+
+// relativeUsage returns the usage of a user as a fraction of the highest one.
+func (t *throttle) relativeUsage(user string) float64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.users[user].relativeTo(t.highestUsage)
+}
+
+// relativeTo returns the usage as a fraction of another one. u is nil for an idle user.
+func (u *userThrottle) relativeTo(usage time.Duration) float64 {
+	if u == nil || usage == 0 {
+		return 0
+	}
+	return float64(u.recent) / float64(usage)
 }
 
 // Paused implements share.Throttle.
@@ -128,6 +145,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
+	t.highestUsage >>= halvings
 	for name, u := range t.users {
 		if u.recent >>= halvings; now < u.pausedUntil {
 			continue
@@ -138,9 +156,9 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 }
 
-// endTurn divides the pause for a long turn between the users, in proportion to their usage. It returns the users who
-// are paused and had no limit before. The service itself and administrators have their part, but are not paused. Nor is
-// the only restricted user of a cluster, unless an administrator is active.
+// endTurn divides the pause for a long turn between the users, in proportion to their usage, and reduces each part by
+// relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
+// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
 //
 // waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
 // garbage. It only counts for heavy users, because pausing a light one would free no processor.
@@ -170,8 +188,8 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		if excess <= 0 {
 			continue
 		}
-		before := u.windowLimit
-		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*float64(u.recent)/float64(total)))
+		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.highestUsage)
+		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*part))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
 		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
 			throttled = append(throttled, name)

@@ -225,3 +225,28 @@ func TestPausesForASaturatedVoterAreShort(t *testing.T) {
 	}
 	require.Equal(t, []string{"greedy"}, throttled, "the user must be reported once")
 }
+
+// Rule U8: the full window of a user does not pause for the long commands of another one.
+func TestWindowOnlyPausesForItsOwnUser(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(2, "greedy", classCommand, cost{keyCount: windowMax})
+	s.send(2, "modest", classCommand, cost{keyCount: windowMax})
+	started := s.wantStarts(0, map[string]int{"greedy": 1, "modest": 1})
+	s.addBusyTime(4*delayTarget, 0)
+	s.throttle.Charge("greedy", 3*delayTarget)
+	s.throttle.Charge("modest", delayTarget/2)
+	for _, c := range started {
+		c.window.adjust(0, 3, c.load, s.busyTimeFor(c))
+		c.window.load -= c.load
+	}
+	s.wantStarts(0, map[string]int{"modest": 1})
+}
+
+func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	for range 10 {
+		used := map[string]time.Duration{"greedy": 350 * time.Millisecond, "modest": 50 * time.Millisecond}
+		require.NotContains(t, th.turn(400*time.Millisecond, used), "modest")
+	}
+	require.True(t, th.Paused("greedy"))
+}

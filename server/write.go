@@ -317,7 +317,7 @@ func (s *Server) respond(answers []replica.Answer) {
 			}
 			continue
 		}
-		c.window.adjust(executed, voters, c.load, s.scheduler.busyTime-c.startBusyTime)
+		c.window.adjust(executed, voters, c.load, s.scheduler.busyTimeFor(c))
 		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome, local: a.Local}
