@@ -64,6 +64,12 @@ func (s *segment) setBytes() (bytes int) {
 	return bytes
 }
 
+// hasEnoughEntries reports whether the next segment should begin. Many gaps make segments longer, because their sets
+// count for no partition, and would otherwise displace the changes of all users (rule H8).
+func (s *segment) hasEnoughEntries() bool {
+	return len(s.entries) >= segmentEntries && len(s.entries)*entryBytes >= s.setBytes()
+}
+
 // changesOf returns the changes of an entry.
 func (s *segment) changesOf(i int) []change {
 	begin := uint32(0)
@@ -74,7 +80,7 @@ func (s *segment) changesOf(i int) []change {
 }
 
 const (
-	segmentEntriesMax   = 256
+	segmentEntries      = 256
 	segmentsPerJournal  = 16  // a segment with several entries takes at most 1/16 of the size limit
 	entryBytes          = 24  // an entry without changes
 	changeOverheadBytes = 120 // overhead of a change, including its entry
@@ -118,7 +124,7 @@ func (j *Journal) startSegment() {
 // add appends an executed instance. It returns false if the instance is already in the journal.
 func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	s := &j.segments[len(j.segments)-1]
-	if len(s.entries) >= segmentEntriesMax || s.bytes >= j.bytesMax/segmentsPerJournal && len(s.entries) > 0 {
+	if s.hasEnoughEntries() || s.bytes >= j.bytesMax/segmentsPerJournal && len(s.entries) > 0 {
 		j.startSegment()
 		s = &j.segments[len(j.segments)-1]
 	}

@@ -112,7 +112,7 @@ func newModel(t *testing.T, seed uint64) *model {
 		w.keys = append(w.keys, fmt.Sprintf("k%d", i))
 	}
 	bytesMax := []int{1, 600, 1500, 3000, 6000, 1 << 20}[w.IntN(6)]
-	tokens := []int{20, 40, tokenBytesMax}[w.IntN(3)]
+	tokens := []int{31, 50, tokenBytesMax}[w.IntN(3)] // the smallest has no room for a gap
 	for i := range modelReplicas {
 		r := &modelReplica{
 			model: w, index: i, epoch: 1, isExecuted: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},

@@ -174,7 +174,7 @@ func (j *Journal) mergeSegments(n, bytesMax int) {
 	for _, s := range j.segments[1:n] {
 		last, bytes := &merged[len(merged)-1], s.bytes-s.setBytes()
 		fits := len(s.entries) == 0 || last.executedBefore.Epoch == s.executedBefore.Epoch &&
-			len(last.entries)+len(s.entries) <= segmentEntriesMax && last.bytes-last.setBytes()+bytes <= bytesMax
+			len(last.entries)+len(s.entries) <= segmentEntries && last.bytes-last.setBytes()+bytes <= bytesMax
 		if !fits || mustStart[s.firstPosition] {
 			merged = append(merged, s)
 			continue

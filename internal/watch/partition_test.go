@@ -138,3 +138,17 @@ func TestIdleUsersLeaveRoomForALargeWrite(t *testing.T) {
 		require.Len(t, pollOnce(t, w, &p).Events, 1, "violation of progress: the change is dropped at once")
 	}
 }
+
+func TestGapsDoNotDisplaceChanges(t *testing.T) {
+	w := New(16<<20, 1)
+	w.Restart(wire.InstanceSet{Epoch: 1})
+	w.SetUsers([]wire.User{{Write: []string{"v"}}})
+	w.Executed(3, 1, putOf("v", 1))
+	for gap := range epaxos.Slot(8192) {
+		w.Executed(1, 2*gap+2, nil)
+	}
+	for slot := range epaxos.Slot(500_000) {
+		w.Executed(2, slot+1, nil)
+	}
+	require.True(t, w.journal.contains(1, "v", "w"), "violation of progress: the watch must resync")
+}

@@ -17,7 +17,7 @@ const (
 
 // fitsInToken reports whether a set is small enough for a token.
 func (j *Journal) fitsInToken(delivered *wire.InstanceSet) bool {
-	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *delivered})) <= j.tokenBytesMax
+	return delivered.EncodedBytes() <= j.tokenBytesMax
 }
 
 // pollOutcome is the next state of a poll.

@@ -276,7 +276,7 @@ func TestShrinkingATokenTakesFewAttempts(t *testing.T) {
 	const segments = 1000
 	w := New(64<<20, 1)
 	w.Restart(wire.InstanceSet{Epoch: 1})
-	for slot := range epaxos.Slot(segments * segmentEntriesMax) {
+	for slot := range epaxos.Slot(segments * segmentEntries) {
 		w.Executed(1, slot+1, nil)
 	}
 	w.Executed(2, 1, putOf("a", 1))

@@ -254,6 +254,34 @@ func (e *encoder) encodeInstanceColumns(columns []InstanceColumn) {
 	}
 }
 
+// EncodedBytes returns about how many bytes the set takes in a token, without encoding it. It never returns too few.
+func (s *InstanceSet) EncodedBytes() int {
+	const arrayBytesMax = 5
+	bytes := uintBytes(s.Epoch) + arrayBytesMax
+	for i := range s.Columns {
+		c := &s.Columns[i]
+		bytes += 1 + uintBytes(c.Replica) + uintBytes(c.Prefix) + arrayBytesMax
+		end := c.Prefix
+		for _, run := range c.Above {
+			bytes += uintBytes(run.First-end) + uintBytes(run.Last-run.First)
+			end = run.Last
+		}
+	}
+	return bytes
+}
+
+// uintBytes returns an upper bound for the size of a number in MessagePack.
+func uintBytes[T ~uint32 | ~uint64](n T) int {
+	switch {
+	case n <= math.MaxInt8:
+		return 1
+	case n <= math.MaxUint16:
+		return 3
+	default:
+		return 9
+	}
+}
+
 func (d *decoder) decodeInstanceColumns() []InstanceColumn {
 	n := d.array("columns", instanceColumnMinBytes, epaxos.VotersMax)
 	if n == 0 {

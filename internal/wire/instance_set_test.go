@@ -143,3 +143,16 @@ func TestSlotsBeyondTheLastAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestEncodedBytesIsAnUpperBound(t *testing.T) {
+	s := InstanceSet{Epoch: 1}
+	for bit := range 60 {
+		s.AddRange(epaxos.ReplicaID(1+bit%3), 2<<bit, 3<<bit)
+		e := newEncoder(nil)
+		e.uint(uint64(s.Epoch))
+		e.encodeInstanceColumns(s.Columns)
+		if got, exact := s.EncodedBytes(), len(e.finish()); got < exact {
+			t.Fatalf("%d bytes for %v, which takes %d", got, s, exact)
+		}
+	}
+}
