@@ -203,7 +203,8 @@ func (s *scheduler) busyTimeFor(c *call) time.Duration {
 	if busyTime < delayTarget/2 {
 		return busyTime // less makes no difference to a window
 	}
-	return time.Duration(float64(busyTime) * s.throttle.relativeUsage(c.user()))
+	part := time.Duration(float64(busyTime) * s.throttle.relativeUsage(c.user()))
+	return max(part, delayTarget/2) // no window may grow meanwhile, because some work counts for no user
 }
 
 // push queues a call behind the others of its user and class, and sets c.window.
