@@ -157,6 +157,7 @@ type admission struct {
 	withoutClient map[string]accountUsage
 
 	longScans       LongScanUsers
+	scansAtPeers    []string            // the last result of reportedScans
 	nextPassAt      time.Duration       // when admitPastLongScans is due
 	passesLongScans func(*Command) bool // nil outside of admitPastLongScans
 }

@@ -103,11 +103,11 @@ const idleGossipFactor = 8
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
-	last, self := &r.lastGossip, &r.peers[r.column]
+	last, self, scans := &r.lastGossip, &r.peers[r.column], r.admission.longScans.Running
 	saturated, sendsState := r.now < self.saturatedUntil, r.now < self.sendsStateUntil
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
 		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState ||
-		len(last.LongScans)+len(self.longScans) > 0
+		len(last.LongScans)+len(scans) > 0
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -118,7 +118,8 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
-		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, LongScans: self.longScans,
+		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState,
+		LongScans:  scans[:min(len(scans), GossipUsersMax)],
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -150,7 +151,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.typicalStall = m.TypicalStall
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
-	p.longScans, p.longScansUntil = m.LongScans, r.reportExpiry(true)
+	r.updateScanReport(&p.longScans, m.LongScans)
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()

@@ -293,6 +293,7 @@ var IgnoredFields = map[string]string{
 	"Replica.quiescence":         reasonTime,
 	"admission.awaitsQuiescence": reasonTime,
 	"admission.longScans":        reasonTime,
+	"admission.scansAtPeers":     reasonTime,
 	"admission.nextPassAt":       reasonTime,
 	"admission.passesLongScans":  reasonTime,
 	"admission.pendingGlobal":    reasonAdmission,

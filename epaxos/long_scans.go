@@ -7,7 +7,7 @@ import (
 
 // LongScanUsers names the users whose short commands execute slowly, because they scan many deleted keys.
 type LongScanUsers struct {
-	Running  []string // a voter is busy with their scans, so their further commands wait (rule X16)
+	Running  []string // this replica is busy with their scans, so their further commands wait (rule X16)
 	Possible []string // their next scan may be long, so it must not precede a global command (rule L17)
 	Chained  []string // several of their scans together may be long, so only one may be in flight before it
 }
@@ -17,30 +17,42 @@ type LongScanUsers struct {
 func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	r.advanceClock(now)
 	a := &r.admission
-	r.peers[r.column].longScans = s.Running[:min(len(s.Running), GossipUsersMax)]
-	s.Running = r.withScansOfPeers(s.Running)
-	wereRunning := a.longScans.areRunning()
+	wereRunning, wereReported := a.longScans.areRunning(), len(a.scansAtPeers) > 0
+	a.scansAtPeers = r.reportedScans()
 	// When scans end, the keep-alives must also go first, or the expiry of their lease could overtake them.
 	if wereRunning && (r.now >= a.nextPassAt || !slices.Equal(s.Running, a.longScans.Running)) {
 		a.nextPassAt = r.now + r.timing.Resend/2
 		r.admitPastLongScans()
 	}
-	if a.longScans = s; wereRunning || a.quiescing {
+	if a.longScans = s; wereRunning || wereReported || a.quiescing {
 		r.admitFromQueue()
 	}
 }
 
-// withScansOfPeers returns the users together with those that other voters report, sorted. A scan may be long at one
-// voter only, because the others remember its deleted keys or have compacted them.
-func (r *Replica) withScansOfPeers(users []string) []string {
-	users = slices.Clone(users)
+// scanReport holds the Gossip.LongScans of a voter. A scan may be long at one voter only, because the others remember
+// its deleted keys or have compacted them.
+type scanReport struct {
+	users     []string
+	beganAt   time.Duration // since when all gossip of the voter has named some user
+	expiresAt time.Duration
+}
+
+// updateScanReport replaces the users of a report. A lasting one is ignored, because one sick voter must not stop them.
+func (r *Replica) updateScanReport(s *scanReport, users []string) {
+	if len(s.users) == 0 {
+		s.beganAt = r.now
+	}
+	s.users, s.expiresAt = users, min(r.reportExpiry(true), s.beganAt+r.timing.Recover)
+}
+
+// reportedScans returns the users whose scans are running at other voters, perhaps with duplicates.
+func (r *Replica) reportedScans() (users []string) {
 	for i := range r.peers {
-		if p := &r.peers[i]; r.now < p.longScansUntil {
-			users = append(users, p.longScans...)
+		if s := &r.peers[i].longScans; r.now < s.expiresAt {
+			users = append(users, s.users...)
 		}
 	}
-	slices.Sort(users)
-	return slices.Compact(users)
+	return users
 }
 
 func (s *LongScanUsers) areRunning() bool { return len(s.Running) > 0 }
@@ -76,6 +88,9 @@ func (r *Replica) admitPastLongScans() {
 
 // waitsForLongScans reports whether a command must wait because of the scans of its user (rule X16).
 func (a *admission) waitsForLongScans(c *Command) bool {
+	if slices.Contains(a.scansAtPeers, c.Requests[0].User) && c.Footprint.mayScan() {
+		return true
+	}
 	return slices.Contains(a.longScans.Running, c.Requests[0].Originator()) &&
 		(a.passesLongScans == nil || !a.passesLongScans(c))
 }

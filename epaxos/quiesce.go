@@ -33,7 +33,7 @@ type quiescenceState struct {
 // Reconfigure waits for quiescence. It may be the renewal that frees them (rule M16).
 const quiescenceGrowthFactor = 8
 
-// longScanWaitFactor times Timing.Recover is how long a global command waits for long scans.
+// longScanWaitFactor times Timing.Recover is how long a global command waits for the long scans at its leader.
 const longScanWaitFactor = 15
 
 // IsGlobal reports whether a command belongs to the service and interferes with everything.
@@ -126,7 +126,7 @@ func (r *Replica) tickQuiescence() {
 	if a.longScans.areRunning() { // the command could not be executed before their end anyway
 		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
 	}
-	// A saturated voter may have a backlog of scans that are too short to count as running.
+	// A scan may be long at one voter only, see scanReport.
 	if q.quiesced.count() < r.members.SlowQuorum() || a.longScans.arePossible() && r.AnySaturated(r.now) {
 		q.noQuorumAt = r.now
 	}

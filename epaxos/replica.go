@@ -138,8 +138,7 @@ type peer struct {
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
 	sendsStateUntil time.Duration // see SetSendsState
-	longScans       []string      // see Gossip.LongScans
-	longScansUntil  time.Duration // when that report expires
+	longScans       scanReport
 	typicalStall    time.Duration // how long it usually stalls; 0 if unknown
 	down            bool          // whether the caller has reported it with Suspect
 	suspected       bool          // whether it is down or silent

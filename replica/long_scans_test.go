@@ -171,22 +171,28 @@ func TestLongScanStopsTheCommandsOfItsUser(t *testing.T) {
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
 }
 
-// Rule X16: all leaders stop a user whose scan is long at one voter, until it ends or this voter fails.
-func TestLongScanAtOneVoterStopsItsUserEverywhere(t *testing.T) {
-	for _, fails := range []bool{false, true} {
-		c, store := newDeletersCluster(t)
-		c.proposeAtAs(0, "eve", scanOfEve)
-		c.runFor(time.Second)
-		put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
-		other := c.proposeAtAs(0, "bob", scanOfBob)
-		c.runFor(3 * time.Second)
-		c.mustAnswer(other)
-		require.False(t, c.exists(0, "e/x"), "violation of boundedness: the backlog of the third voter grows")
-		if store.stuck = fails; fails {
-			c.nodes[2] = nil
-		}
-		c.runFor(2 * time.Second)
-		c.mustAnswer(put)
+// Rule X16: a scan that is long at one voter delays the next scans of its user at all leaders, but nothing else, and
+// not for good.
+func TestLongScanAtOneVoterDelaysFurtherScans(t *testing.T) {
+	for name, end := range map[string]func(c *testCluster, store *stuckScanStore){
+		"the scan ends":   func(_ *testCluster, store *stuckScanStore) { store.stuck = false },
+		"the voter fails": func(c *testCluster, _ *stuckScanStore) { c.nodes[2] = nil },
+		"the scan lasts":  func(c *testCluster, _ *stuckScanStore) { c.runFor(2 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, store := newDeletersCluster(t)
+			c.proposeAtAs(0, "eve", scanOfEve)
+			c.runFor(time.Second)
+			scan, other := c.proposeAtAs(0, "eve", scanOfEve), c.proposeAtAs(0, "bob", scanOfBob)
+			put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
+			c.runFor(time.Second)
+			c.mustAnswer(other)
+			c.mustAnswer(put)
+			require.NotContains(t, c.answers, scan, "violation of boundedness: scans pile up at the third voter")
+			end(c, store)
+			c.runFor(1500 * time.Millisecond)
+			c.mustAnswer(scan)
+		})
 	}
 }
 
@@ -243,7 +249,7 @@ func TestEndlessScanDoesNotKeepOutAGlobalCommand(t *testing.T) {
 	c, _ := newDeletersCluster(t, "eve")
 	c.proposeAs("eve", scanOfEve)
 	global := c.snapshot(0, time.Minute)
-	c.runFor(time.Minute + time.Second)
+	c.runFor(epaxos.DefaultTiming().Recover + time.Second)
 	c.mustAnswer(global)
 }
 
