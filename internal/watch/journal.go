@@ -64,10 +64,11 @@ func (s *segment) setBytes() (bytes int) {
 	return bytes
 }
 
-// hasEnoughEntries reports whether the next segment should begin. Many gaps make segments longer, because their sets
+// isFull reports whether the next segment should begin. Many gaps make segments longer, because their sets
 // count for no partition, and would otherwise displace the changes of all users (rule H8).
-func (s *segment) hasEnoughEntries() bool {
-	return len(s.entries) >= segmentEntries && len(s.entries)*entryBytes >= s.setBytes()
+func (s *segment) isFull(bytesMax int) bool {
+	count, setBytes := len(s.entries), s.setBytes()
+	return count >= segmentEntries && count*entryBytes >= setBytes || count > 0 && s.bytes-setBytes >= bytesMax
 }
 
 // changesOf returns the changes of an entry.
@@ -81,7 +82,7 @@ func (s *segment) changesOf(i int) []change {
 
 const (
 	segmentEntries      = 256
-	segmentsPerJournal  = 16  // a segment with several entries takes at most 1/16 of the size limit
+	segmentsPerJournal  = 16  // a segment ends when its entries take 1/16 of the size limit
 	entryBytes          = 24  // an entry without changes
 	changeOverheadBytes = 120 // overhead of a change, including its entry
 	runBytes            = 16
@@ -124,7 +125,7 @@ func (j *Journal) startSegment() {
 // add appends an executed instance. It returns false if the instance is already in the journal.
 func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	s := &j.segments[len(j.segments)-1]
-	if s.hasEnoughEntries() || s.bytes >= j.bytesMax/segmentsPerJournal && len(s.entries) > 0 {
+	if s.isFull(j.bytesMax / segmentsPerJournal) {
 		j.startSegment()
 		s = &j.segments[len(j.segments)-1]
 	}

@@ -152,3 +152,14 @@ func TestGapsDoNotDisplaceChanges(t *testing.T) {
 	}
 	require.True(t, w.journal.contains(1, "v", "w"), "violation of progress: the watch must resync")
 }
+
+// Each segment copies the executed set, so the size of that set must not end a segment.
+func TestGapsDoNotShortenSegments(t *testing.T) {
+	w := newTestWatches(1)
+	for gap := range epaxos.Slot(8192) {
+		w.Executed(1, 2*gap+2, nil)
+	}
+	slot := epaxos.Slot(0)
+	allocs := testing.AllocsPerRun(100, func() { slot++; w.Executed(2, slot, nil) })
+	require.Zero(t, allocs, "violation of boundedness: each command copies the set")
+}
