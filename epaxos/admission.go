@@ -9,9 +9,9 @@ import (
 
 // Admission limits the instances that can be in flight: their number, their size, and the number per key.
 
-// windowKey identifies a window. Accounts share none, because a command keeps its places while it waits for the other
+// windowID identifies a window. Accounts share none, because a command keeps its places while it waits for the other
 // limits of its account (rule L5).
-type windowKey struct {
+type windowID struct {
 	account string
 	space   Space
 	key     string
@@ -148,7 +148,7 @@ type admission struct {
 	inFlightCount    int
 	inFlightBytes    int
 	byUser           map[string]accountUsage // of the accounts with commands in flight or in batch
-	keys             map[windowKey]*keyAdmission
+	keys             map[windowID]*keyAdmission
 	queue            fairQueue                      // commands that wait until hasRoom is true
 	batch            []*pendingCommand              // admitted in this turn; Ready proposes them
 	cancellable      map[ProposalID]*pendingCommand // proposals that can still be cancelled
@@ -203,7 +203,7 @@ func delayingLimit(p *pendingCommand) Limit {
 
 func newAdmission(limits Limits) admission {
 	return admission{
-		limits: limits, keys: map[windowKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
+		limits: limits, keys: map[windowID]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
 		withoutClient: map[string]accountUsage{}, byUser: map[string]accountUsage{},
 	}
 }
@@ -334,7 +334,7 @@ func (a *admission) countInFlight(c *Command, sign int) {
 // keyWindow is what a command needs on one key in order to be proposed: one of the Limits.InFlightPerKey places for
 // instances in flight.
 type keyWindow struct {
-	key  windowKey
+	key  windowID
 	mode Mode
 }
 
@@ -346,16 +346,16 @@ func (c *Command) windows() []keyWindow {
 		return []keyWindow{{c.key(), Write}}
 	}
 	if f.IsGlobal() && f.isWide() { // it must not wait for the wide commands that its quiescence holds back (rule L17)
-		return []keyWindow{{windowKey{account: account, space: globalSpace}, Write}}
+		return []keyWindow{{windowID{account: account, space: globalSpace}, Write}}
 	}
 	var all []keyWindow
 	for i := range f {
 		if a := &f[i]; a.needsWindow() {
-			all = append(all, keyWindow{windowKey{account, a.Space, a.Key}, a.Mode})
+			all = append(all, keyWindow{windowID{account, a.Space, a.Key}, a.Mode})
 		}
 	}
 	if f.isWide() {
-		all = append(all, keyWindow{windowKey{account: account, space: wideSpace}, Write})
+		all = append(all, keyWindow{windowID{account: account, space: wideSpace}, Write})
 	}
 	if len(all) < 2 {
 		return all
@@ -452,7 +452,7 @@ func (a *admission) leaveWindow(w keyWindow) {
 	a.deleteIfIdle(w.key, key)
 }
 
-func (a *admission) deleteIfIdle(name windowKey, key *keyAdmission) {
+func (a *admission) deleteIfIdle(name windowID, key *keyAdmission) {
 	if key.conflictingCount(Write) == 0 && key.queue.head() == nil {
 		delete(a.keys, name)
 	}

@@ -29,16 +29,17 @@ func (r *Replica) SetLongScans(now time.Duration, s LongScanUsers) {
 	}
 }
 
-// scanReport holds the Gossip.LongScans of a voter. A scan may be long at one voter only, because the others remember
-// its deleted keys or have compacted them.
-type scanReport struct {
+// longScanReport holds the Gossip.LongScans of a voter. A scan may be long at one voter only, because the others
+// remember its deleted keys or have compacted them.
+type longScanReport struct {
 	users     []string
 	beganAt   time.Duration // since when all gossip of the voter has named some user
 	expiresAt time.Duration
 }
 
-// updateScanReport replaces the users of a report. A lasting one is ignored, because one sick voter must not stop them.
-func (r *Replica) updateScanReport(s *scanReport, users []string) {
+// updateScanReport replaces the users of a report. It expires at most Timing.Recover after it began, so that a stuck
+// voter cannot stop these users for good.
+func (r *Replica) updateScanReport(s *longScanReport, users []string) {
 	if len(s.users) == 0 {
 		s.beganAt = r.now
 	}

@@ -212,7 +212,7 @@ func (r *Replica) leadBatch() {
 	}
 	packed := map[packKey]*commandGroup{}
 	type hotKey struct {
-		windowKey
+		windowID
 		first Access // for multi-reads, so that the conflicts of one range do not reach the writes of another
 	}
 	hot := map[hotKey]*commandGroup{}
@@ -230,7 +230,7 @@ func (r *Replica) leadBatch() {
 			packed[key] = newCommandGroup(p)
 			groups = append(groups, packed[key])
 		default:
-			key := hotKey{windowKey: p.command.key()}
+			key := hotKey{windowID: p.command.key()}
 			if key.space == multiReadSpace {
 				key.first = p.command.Footprint[0]
 			}
@@ -344,12 +344,12 @@ func (c *Command) isCombinable() bool {
 
 // key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
 // the keys of the session.
-func (c *Command) key() windowKey {
+func (c *Command) key() windowID {
 	account := c.Requests[0].Account()
 	if c.Footprint.isMultiRead() {
-		return windowKey{account: account, space: multiReadSpace}
+		return windowID{account: account, space: multiReadSpace}
 	}
-	return windowKey{account, c.Footprint[0].Space, c.Footprint[0].Key}
+	return windowID{account, c.Footprint[0].Space, c.Footprint[0].Key}
 }
 
 // isUncontended reports whether this replica has executed all known commands that interfere with a footprint.
@@ -399,7 +399,7 @@ func (r *Replica) releaseCommand(command *Command) {
 	}
 }
 
-func (r *Replica) admitKeyWaiters(name windowKey) {
+func (r *Replica) admitKeyWaiters(name windowID) {
 	if key := r.admission.keys[name]; key != nil {
 		r.admitFromKeyQueue(key)
 		r.admission.deleteIfIdle(name, key)

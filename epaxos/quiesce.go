@@ -126,7 +126,7 @@ func (r *Replica) tickQuiescence() {
 	if a.longScans.areRunning() { // the command could not be executed before their end anyway
 		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
 	}
-	// A scan may be long at one voter only, see scanReport.
+	// A scan may be long at one voter only, see longScanReport.
 	if q.quiesced.count() < r.members.SlowQuorum() || a.longScans.arePossible() && r.AnySaturated(r.now) {
 		q.noQuorumAt = r.now
 	}

@@ -138,7 +138,7 @@ type peer struct {
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
 	sendsStateUntil time.Duration // see SetSendsState
-	longScans       scanReport
+	longScans       longScanReport
 	typicalStall    time.Duration // how long it usually stalls; 0 if unknown
 	down            bool          // whether the caller has reported it with Suspect
 	suspected       bool          // whether it is down or silent

@@ -16,16 +16,16 @@ const (
 	urgentExtensionsMax = 2 // while all users may be waiting behind a global command
 )
 
-// chainTracker follows what the commands of one leader wait for.
-type chainTracker struct {
-	chains      []chain // one for each command that is not ordered yet
+// starvationTracker follows what the commands of one leader wait for.
+type starvationTracker struct {
+	commands    []trackedCommand // those that are not ordered yet
 	trackedUpTo epaxos.Slot
 }
 
-// chain counts how often the wait of a command was extended by an instance that was unknown at the previous extension.
-// An instance that is slow or stuck counts at most once, and so does a whole backlog.
-type chain struct {
-	waiter     *vertex
+// trackedCommand counts how often the wait of a command was extended by an instance that was unknown at the previous
+// extension. An instance that is slow or stuck counts at most once, and so does a whole backlog.
+type trackedCommand struct {
+	vertex     *vertex
 	extensions int
 	starved    bool
 	knownCount uint64 // Graph.knownCount at the last extension
@@ -39,21 +39,21 @@ func (g *Graph) StarvedUsers(leader epaxos.ReplicaID) (users []string) {
 	if !ok {
 		return nil
 	}
-	g.chainTracker.update(&g.columns[column])
+	g.starvationTracker.update(&g.columns[column])
 	limit := extensionsMax
 	if g.globalCount > 0 {
 		limit = urgentExtensionsMax
 	}
 	g.searchID++ // isBlocked must not use the results of the last search
-	for i := range g.chainTracker.chains {
-		c := &g.chainTracker.chains[i]
-		if v := c.waiter; !v.isMissing() && g.isBlocked(v) && v.root.vertex.number > c.knownCount {
+	for i := range g.starvationTracker.commands {
+		c := &g.starvationTracker.commands[i]
+		if v := c.vertex; !v.isMissing() && g.isBlocked(v) && v.root.vertex.number > c.knownCount {
 			c.extensions, c.knownCount = c.extensions+1, g.knownCount
 		}
 		if c.starved = c.starved || c.extensions >= limit; !c.starved {
 			continue
 		}
-		if user := originatorOf(c.waiter.command); !slices.Contains(users, user) {
+		if user := originatorOf(c.vertex.command); !slices.Contains(users, user) {
 			users = append(users, user)
 		}
 	}
@@ -61,11 +61,11 @@ func (g *Graph) StarvedUsers(leader epaxos.ReplicaID) (users []string) {
 }
 
 // update adds the new commands of a column, and removes the ordered ones.
-func (t *chainTracker) update(c *column) {
+func (t *starvationTracker) update(c *column) {
 	for slot := max(t.trackedUpTo, c.orderedUpTo) + 1; slot <= c.knownUpTo; slot++ {
 		v := c.vertexAt(slot)
-		t.chains = append(t.chains, chain{waiter: v, knownCount: v.number})
+		t.commands = append(t.commands, trackedCommand{vertex: v, knownCount: v.number})
 	}
 	t.trackedUpTo = c.knownUpTo
-	t.chains = slices.DeleteFunc(t.chains, func(c chain) bool { return c.waiter.state >= ordered })
+	t.commands = slices.DeleteFunc(t.commands, func(c trackedCommand) bool { return c.vertex.state >= ordered })
 }

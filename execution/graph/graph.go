@@ -34,13 +34,13 @@ type Graph struct {
 	globalCount int // the same for global commands
 	turnWork    uint64
 
-	searchQueue   share.Queue[searchEntry] // committed vertices from which a search has yet to start
-	enqueuedCount uint64
-	blockers      []*vertex // undecided vertices that others wait for; may also contain committed ones
-	pendingCount  int
-	gaps          gapTable
-	knownCount    uint64 // number of instances that have become known or announced
-	chainTracker  chainTracker
+	searchQueue       share.Queue[searchEntry] // committed vertices from which a search has yet to start
+	enqueuedCount     uint64
+	blockers          []*vertex // undecided vertices that others wait for; may also contain committed ones
+	pendingCount      int
+	gaps              gapTable
+	knownCount        uint64 // number of instances that have become known or announced
+	starvationTracker starvationTracker
 
 	sequences     []sequence // the ordered commands; the first sequence has its turn
 	newlyOrdered  []Vertex   // what the current search has ordered

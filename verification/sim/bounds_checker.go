@@ -15,15 +15,15 @@ type boundsChecker struct {
 type hostBounds struct {
 	limits          epaxos.Limits
 	inFlight        map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writerCounts    map[windowKey]int                     // commands of inFlight that write a key, not counting adds
+	writerCounts    map[windowID]int                      // commands of inFlight that write a key, not counting adds
 	multiReadCounts map[string]int                        // by user: commands of inFlight for which isMultiRead holds
 	deferredCount   int                                   // deferred requests since the queue last had room
 	lastStats       epaxos.Stats
 	highestSlots    epaxos.Dependencies
 }
 
-// windowKey identifies the window of an account at a key.
-type windowKey struct {
+// windowID identifies the window of an account at a key.
+type windowID struct {
 	pointKey
 	account string
 }
@@ -37,7 +37,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 		b.hosts = append(b.hosts, nil)
 	}
 	b.hosts[host] = &hostBounds{
-		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[windowKey]int{},
+		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writerCounts: map[windowID]int{},
 		highestSlots: make(epaxos.Dependencies, m.N()), multiReadCounts: map[string]int{},
 	}
 }
@@ -101,11 +101,11 @@ func isMultiRead(c *epaxos.Command) bool {
 }
 
 // modesOf returns the keys that a command changes, without ranges.
-func modesOf(command *epaxos.Command) map[windowKey]epaxos.Mode {
-	keys := map[windowKey]epaxos.Mode{}
+func modesOf(command *epaxos.Command) map[windowID]epaxos.Mode {
+	keys := map[windowID]epaxos.Mode{}
 	for i := range command.Footprint {
 		a := &command.Footprint[i]
-		key := windowKey{pointKey{a.Space, a.Key}, command.Requests[0].Account()}
+		key := windowID{pointKey{a.Space, a.Key}, command.Requests[0].Account()}
 		if isWide(a) || a.Mode == epaxos.Read || a.Space == epaxos.SpaceSession || keys[key] == epaxos.Write {
 			continue // the keys of a session have no limit
 		}
