@@ -109,15 +109,17 @@ func (r *Replica) isHealthy(column int) bool {
 // forwardBytesMax limits forwarded requests. They cross a link twice, and large ones would often exceed the timeout.
 const forwardBytesMax = 64 << 10
 
-// forward sends a request to its home. It returns false if the request is large, or if a copy was already forwarded.
+// forward sends a request to its home. It returns false if the request is large or held back (rules L16 and U17), or if
+// a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
-	if command.Size() > forwardBytesMax {
+	a, request := &r.admission, &command.Requests[0]
+	if command.Size() > forwardBytesMax || a.held || slices.Contains(a.heldUsers, request.Account()) {
 		return false
 	}
-	if request := &command.Requests[0]; !request.hasID() {
+	if !request.hasID() {
 		request.Session, request.Number = r.nextReadID()
 	}
-	name := requestIDOf(&command.Requests[0])
+	name := requestIDOf(request)
 	if r.forwards.open[name] != nil {
 		return false
 	}

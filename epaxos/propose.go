@@ -50,7 +50,7 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 		return ErrOverloaded
 	}
 	command := &Command{Requests: []Request{request}, Footprint: footprint}
-	if home := r.homeOf(&request, footprint); home != r.column && !r.admission.held && r.forward(home, id, command) {
+	if home := r.homeOf(&request, footprint); home != r.column && r.forward(home, id, command) {
 		return nil
 	}
 	r.enqueue(newPendingCommand(command, []ProposalID{id}))
@@ -129,7 +129,7 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 }
 
 // HoldUsers keeps the commands of these users in the queue until the next call, except for their keep-alives and
-// expiries (rule U17). The caller must not change the slice afterwards.
+// expiries, and forwards none (rule U17). The caller must not change the slice afterwards.
 func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	mayRelease := len(r.admission.heldUsers) > 0

@@ -116,6 +116,7 @@ var attacks = []attack{
 	{withRejoin + "versions", putBallast, []flood{chunkOverwrites}},
 	{withRejoin + "small-keys", nil, []flood{smallNewKeys}},
 	{"copies", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).multiplyCopies}}},
+	{"forward-overflow", nil, forwardOverflow},
 	{withGlobals + "session-cycle", nil, []flood{sessionCycle}},
 	{withGlobals + "key-cycle", nil, []flood{keyCycle}},
 	{asReader + "windows", nil, []flood{queuedReads}},
@@ -164,6 +165,17 @@ func (f flood) during(from, to time.Duration) flood {
 func (f flood) atFirst() flood {
 	f.firstOnly = true
 	return f
+}
+
+// atSecond returns a flood that only attacks the second replica.
+func (f flood) atSecond() flood {
+	return flood{conns: f.conns, firstOnly: true, run: func(a *attacker, _ string) {
+		if addr := a.profile.Endpoints[1]; f.run != nil {
+			f.run(a, addr)
+		} else {
+			a.runOnce(f, addr)
+		}
+	}}
 }
 
 var (

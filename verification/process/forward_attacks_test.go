@@ -62,3 +62,45 @@ func (a *attacker) reuseRequestIDs(c *rawConn, ops []wire.Op) {
 		}
 	}
 }
+
+// forwardOverflow fills the link from the second replica to the first with forwarded requests, so that it drops the
+// keep-alives of the attacker. It needs -rtt=70ms, -mbits=20, -nice=0 and -isolation=20s.
+var forwardOverflow = []flood{
+	commands(16, func(*rawConn) wire.Op { return deleteOf("a/hot") }).atFirst(), // makes this replica the home
+	flood{conns: 1, run: (*attacker).contendOnce}.atSecond(),
+	flood{conns: 1, run: (*attacker).repeatRequests}.atFirst().during(2*time.Second, time.Hour),
+	flood{conns: 1, run: (*attacker).repeatRequests}.atSecond().during(2*time.Second, time.Hour),
+	longKeyGets.atSecond().during(2*time.Second, time.Hour),
+	steadily(20*time.Millisecond, func(time.Time) []wire.ClientRequest {
+		return []wire.ClientRequest{sessionOp(epaxos.SessionID([]byte(randomKey(16))), wire.SessionKeepAlive, 0)}
+	}).atSecond(),
+}
+
+func (a *attacker) contendOnce(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	for range 5 {
+		mustDo(c, command(deleteOf("a/hot")))
+	}
+	select {}
+}
+
+// repeatRequests keeps a fixed set of requests open. Each copy that the home executes also ends the request at the
+// sender, whose Forward is still in the queue.
+func (a *attacker) repeatRequests(addr string) {
+	c, numberByID := orExit(dialRaw(&a.profile, addr, attackerIP)), map[uint64]uint64{}
+	send := func(number uint64) {
+		r := command(wire.Op{Kind: wire.OpPut, Key: []byte("a/hot"), Value: make([]byte, 30<<10)})
+		r.Session, r.Number = epaxos.SessionID{1}, number
+		_ = c.send(r) // receive fails too
+		numberByID[c.lastID] = number
+	}
+	for number := range uint64(24) {
+		send(number + 1)
+	}
+	for {
+		r := orExit(c.receive())
+		a.applied.Add(1)
+		send(numberByID[r.ID])
+		delete(numberByID, r.ID)
+	}
+}
