@@ -242,6 +242,16 @@ func TestWindowOnlyPausesForItsOwnUser(t *testing.T) {
 	s.wantStarts(0, map[string]int{"modest": 1})
 }
 
+func TestWindowOfALightUserDoesNotGrowDuringAnOverload(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(1, "modest", classCommand, cost{keyCount: windowInitial})
+	c := s.wantStarts(0, map[string]int{"modest": 1})[0]
+	s.addBusyTime(4*delayTarget, 0)
+	s.throttle.Charge("greedy", 3*delayTarget)
+	c.window.adjust(0, 3, c.load, s.busyTimeFor(c))
+	require.Equal(t, windowInitial, c.window.size)
+}
+
 func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 10 {
