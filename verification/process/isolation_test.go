@@ -36,6 +36,7 @@ var (
 	globalFlag     = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 	cgroupFlag     = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
 	victimRateFlag = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
+	victimTxnsFlag = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimKiBFlag  = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
@@ -108,25 +109,29 @@ func measureAttack(t *testing.T, name string) {
 	defer running.Wait()
 	defer cancel()
 	worst := worstCase{startedAt: time.Now()}
-	for _, r := range replicas {
-		for kind, probe := range probes {
+	for i, r := range replicas {
+		dial := func() *rawConn {
 			conn, err := dialRaw(&victim, r.Addr, victimIP)
 			require.NoError(t, err)
-			defer conn.close()
+			t.Cleanup(conn.close)
+			return conn
+		}
+		for kind, probe := range probes {
+			conn := dial()
 			require.NoError(t, conn.openLease())
 			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), probeInterval, conn, probe) })
 		}
 		if *victimKiBFlag > 0 {
-			conn, err := dialRaw(&victim, r.Addr, victimIP)
-			require.NoError(t, err)
-			defer conn.close()
+			conn := dial()
 			running.Go(func() { worst.probe(ctx, fmt.Sprint("large write at ", r.ID), 2*time.Second, conn, writeLarge) })
 		}
 		if *victimRateFlag > 0 {
-			conn, err := dialRaw(&victim, r.Addr, victimIP)
-			require.NoError(t, err)
-			defer conn.close()
-			running.Go(func() { putSteadily(ctx, conn) })
+			conn := dial()
+			running.Go(func() { writeSteadily(ctx, conn, *victimRateFlag, 1) })
+		}
+		if *victimTxnsFlag > 0 && i == 0 {
+			conn := dial()
+			running.Go(func() { writeSteadily(ctx, conn, *victimTxnsFlag, 2) })
 		}
 		running.Go(func() { worst.sampleMemory(ctx, r.PID()) })
 	}
@@ -233,12 +238,19 @@ func pollWatch(c *rawConn) error {
 	return err
 }
 
-// putSteadily sends puts at -victim-rate, without waiting. The probes share their window, and so measure their delay.
-func putSteadily(ctx context.Context, c *rawConn) {
+// writeSteadily sends transactions of keyCount independent puts, or plain puts for 1. It does not wait for answers.
+// The probes share their window, and so measure their delay.
+func writeSteadily(ctx context.Context, c *rawConn, perSecond, keyCount int) {
 	go func() { _, _ = io.Copy(io.Discard, c.stream) }() // send fails too
-	ticks := time.Tick(time.Second / time.Duration(*victimRateFlag))
-	for n := 0; ctx.Err() == nil && c.send(command(put(fmt.Sprint("v-load/", c.addr, n%10_000), 8))) == nil; n++ {
-		<-ticks
+	for n, began := 0, time.Now(); ctx.Err() == nil; n++ {
+		op := txn(keyCount, func(i int) wire.Op { return put(fmt.Sprint("v-load/", c.addr, n%10_000, i), 8) })
+		if keyCount == 1 {
+			op = op.Then[0]
+		}
+		time.Sleep(time.Until(began.Add(time.Duration(n) * time.Second / time.Duration(perSecond))))
+		if c.send(command(op)) != nil {
+			return
+		}
 	}
 }
 
