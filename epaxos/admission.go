@@ -141,7 +141,7 @@ type admission struct {
 	awaitsQuiescence bool      // whether global commands wait until the voters are quiesced (rule L17)
 	quiescing        bool      // whether waitsForQuiescence holds back commands (rule L17)
 	pendingGlobal    *instance // the global command whose execution ends quiescing, or nil
-	heldUsers        []string  // see HoldUsers
+	hold             userHold  // see HoldUsers
 	pausedUsers      []string  // see PauseUsers
 	queuedCount      int
 	copyCount        int // the part of queuedCount that are copies of forwarded requests
@@ -205,6 +205,7 @@ func newAdmission(limits Limits) admission {
 	return admission{
 		limits: limits, keys: map[windowID]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{},
 		withoutClient: map[string]accountUsage{}, byUser: map[string]accountUsage{},
+		hold: userHold{sparedBytes: map[string]int{}},
 	}
 }
 
@@ -241,7 +242,7 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.IsGlobal(), a.waitsForLongScans(c):
+	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.IsGlobal(), a.waitsForLongScans(c), a.waitsForHold(c):
 		return false
 	case slices.Contains(a.pausedUsers, c.Requests[0].Originator()):
 		return false
@@ -249,7 +250,7 @@ func (a *admission) hasRoom(c *Command) bool {
 		return false
 	case c.kind() != ordinaryCommand:
 		return true
-	case a.waitsForQuiescence(c), slices.Contains(a.heldUsers, user):
+	case a.waitsForQuiescence(c):
 		return false
 	case instances == 0 || a.inFlightBytes < l.InFlightBytes:
 		return true
@@ -413,6 +414,7 @@ func (a *Access) needsWindow() bool {
 // command cannot be cancelled.
 func (a *admission) markAdmitted(p *pendingCommand) {
 	a.countInFlight(p.command, 1)
+	a.hold.countAdmitted(p.command)
 	a.countQueued(p, -1)
 	if len(p.proposals) == 1 {
 		delete(a.cancellable, p.proposals[0])

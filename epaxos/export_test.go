@@ -289,7 +289,7 @@ var IgnoredFields = map[string]string{
 	"Replica.tickedAt":           reasonTime,
 	"Replica.slotsAtLastTick":    reasonTime,
 	"admission.pausedUsers":      reasonTime,
-	"admission.heldUsers":        reasonTime,
+	"admission.hold":             reasonTime,
 	"Replica.quiescence":         reasonTime,
 	"admission.awaitsQuiescence": reasonTime,
 	"admission.longScans":        reasonTime,

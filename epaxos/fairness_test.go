@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -339,6 +340,33 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 	b.replica.HoldUsers(0, nil)
 	b.processReady()
 	require.True(t, b.led[held])
+}
+
+// Rule U17: keep-alives and expiries pass a hold, but cannot fill a link. Neither uses up the rate of the other.
+func TestHoldOnlySparesALowRate(t *testing.T) {
+	const count = 2000
+	b, period := newAdmissionFixture(t), epaxos.DefaultTiming().Resend
+	hold := func(now time.Duration, users ...string) (led int) {
+		b.replica.HoldUsers(now, users)
+		for b.processReady(); len(b.inFlight) > 0; led++ {
+			b.execute()
+		}
+		return led
+	}
+	flood := func(request epaxos.Request) (led int) {
+		for i := range count {
+			b.proposeRequest(request, epaxos.Access{Mode: epaxos.Write, Key: fmt.Sprint(i + count)})
+		}
+		return hold(0, "greedy")
+	}
+	hold(0, "greedy")
+	expiries := flood(epaxos.Request{OnBehalfOf: "greedy", Payload: make([]byte, 4000)})
+	require.Equal(t, 16, expiries, "violation of boundedness: a hold must spare 64 KiB of expiries")
+	keepAlives := flood(epaxos.Request{User: "greedy", Session: epaxos.SessionID{1}})
+	require.InDelta(t, 1000, keepAlives, 100, "violation of boundedness: a hold must spare 64 KiB of keep-alives")
+	require.Equal(t, expiries+keepAlives, hold(period, "greedy"))
+	hold(period)
+	require.Len(t, b.led, 2*count)
 }
 
 func TestL5ShortCommandsPassALargeOneOfTheirUser(t *testing.T) {

@@ -128,29 +128,6 @@ func (r *Replica) HoldProposals(now time.Duration, held bool) {
 	}
 }
 
-// HoldUsers keeps the commands of these users in the queue until the next call, except for their keep-alives and
-// expiries, and forwards none (rule U17). The caller must not change the slice afterwards.
-func (r *Replica) HoldUsers(now time.Duration, users []string) {
-	r.advanceClock(now)
-	mayRelease := len(r.admission.heldUsers) > 0
-	if r.admission.heldUsers = users; mayRelease {
-		r.admitFromQueue()
-	}
-}
-
-// PauseUsers is like HoldUsers, but also keeps their keep-alives and expiries in the queue, because any command can
-// extend a chain of dependencies (rule X17).
-func (r *Replica) PauseUsers(now time.Duration, users []string) {
-	r.advanceClock(now)
-	a := &r.admission
-	mayRelease := len(a.pausedUsers) > 0
-	if a.pausedUsers = users; mayRelease {
-		// Keep-alives go first, or the expiry of their lease could overtake them.
-		r.admitFitting(func(c *Command) bool { return isKeepAlive(c) && a.hasRoom(c) })
-		r.admitFromQueue()
-	}
-}
-
 // admit adds a command to the current batch. If a limit has been reached, the command is added to the queue of this
 // limit.
 func (r *Replica) admit(p *pendingCommand) {

@@ -84,7 +84,7 @@ func (sim *simulator) noteTurnTimes(i int) {
 	}
 }
 
-// holdUsers lets a host that measures times hold back one account for one second in four (rule U17), and the users who
+// holdUsers lets a host that measures times hold back two accounts for one second in four (rule U17), and the users who
 // outrun a transfer (rule U20).
 func (sim *simulator) holdUsers(i int) {
 	if !sim.setup.speeds[i].timed {
@@ -92,7 +92,7 @@ func (sim *simulator) holdUsers(i int) {
 	}
 	var held []string
 	if sim.faultsActive && sim.now/time.Second%4 == 0 {
-		held = append(held, (&epaxos.Request{OnBehalfOf: "u1"}).Account())
+		held = append(held, (&epaxos.Request{OnBehalfOf: "u1"}).Account(), "u2") // u2 only beyond what is spared
 	}
 	sim.hosts[i].node.HoldUsers(sim.localTime(i), held)
 }

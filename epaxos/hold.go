@@ -1,0 +1,75 @@
+package epaxos
+
+import (
+	"slices"
+	"time"
+)
+
+// userHold stops users who outrun a link or a state transfer (docs/protocol.md, rules U17 and U20). It spares their
+// keep-alives and expiries, but only at a low rate, because these can fill a link as well.
+type userHold struct {
+	users        []string
+	sparedBytes  map[string]int // by account: what was admitted during a hold in this period
+	periodEndsAt time.Duration
+}
+
+const (
+	// sparedBytesDivisor is the ratio of Limits.InFlightBytes to what an account is spared in each Timing.Resend.
+	sparedBytesDivisor = 32
+	// sparedOverheadBytes is about what a short command takes on a link besides its Size.
+	sparedOverheadBytes = 64
+)
+
+// HoldUsers keeps the commands of these users in the queue, and forwards none. Their keep-alives and expiries pass at a
+// low rate (rule U17). The caller must repeat it before each Tick, and must not change the slice afterwards.
+func (r *Replica) HoldUsers(now time.Duration, users []string) {
+	r.advanceClock(now)
+	h := &r.admission.hold
+	if r.now >= h.periodEndsAt {
+		clear(h.sparedBytes)
+		h.periodEndsAt = r.now + r.timing.Resend
+	}
+	mayRelease := len(h.users) > 0
+	if h.users = users; mayRelease {
+		r.admitKeepAlivesFirst()
+	}
+}
+
+// PauseUsers keeps all commands of these users in the queue until the next call, including their keep-alives and
+// expiries, because any command can extend a chain of dependencies (rule X17). The caller must not change the slice
+// afterwards.
+func (r *Replica) PauseUsers(now time.Duration, users []string) {
+	r.advanceClock(now)
+	mayRelease := len(r.admission.pausedUsers) > 0
+	if r.admission.pausedUsers = users; mayRelease {
+		r.admitKeepAlivesFirst()
+	}
+}
+
+// admitKeepAlivesFirst is like admitFromQueue, but no expiry overtakes a keep-alive that fits.
+func (r *Replica) admitKeepAlivesFirst() {
+	r.admitFitting(func(c *Command) bool { return isKeepAlive(c) && r.admission.hasRoom(c) })
+	r.admitFromQueue()
+}
+
+func (h *userHold) includes(user string) bool { return slices.Contains(h.users, user) }
+
+// waitsForHold reports whether HoldUsers keeps a command in the queue.
+func (a *admission) waitsForHold(c *Command) bool {
+	h, r := &a.hold, &c.Requests[0]
+	switch {
+	case len(h.users) == 0:
+		return false
+	case h.includes(r.Account()) && c.kind() == ordinaryCommand:
+		return true
+	default:
+		return h.includes(r.Originator()) && h.sparedBytes[r.Account()]+c.Size() > a.limits.InFlightBytes/sparedBytesDivisor
+	}
+}
+
+// countAdmitted counts a command as spared if its user is held.
+func (h *userHold) countAdmitted(c *Command) {
+	if r := &c.Requests[0]; h.includes(r.Originator()) {
+		h.sparedBytes[r.Account()] += c.Size() + sparedOverheadBytes
+	}
+}
