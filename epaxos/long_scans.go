@@ -58,8 +58,9 @@ func (r *Replica) reportedScans() (users []string) {
 
 func (s *LongScanUsers) areRunning() bool { return len(s.Running) > 0 }
 
-func (s *LongScanUsers) arePossible() bool {
-	return len(s.Possible) > 0 || len(s.Chained) > 0 || s.areRunning()
+func (a *admission) longScansArePossible() bool {
+	s := &a.longScans
+	return len(s.Possible) > 0 || len(s.Chained) > 0 || s.areRunning() || len(a.scansAtPeers) > 0
 }
 
 // mayBeLong reports whether another scan of a user may be long, together with those that it has in flight.

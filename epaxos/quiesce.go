@@ -54,7 +54,7 @@ func (r *Replica) noteGlobalCommand(in *instance) {
 // f is the footprint of a new one.
 func (r *Replica) quiesceIfHeavy(f Footprint) {
 	a, q := &r.admission, &r.quiescence
-	if (r.now < q.heavyUntil || a.longScans.arePossible()) && !a.awaitsQuiescence {
+	if (r.now < q.heavyUntil || a.longScansArePossible()) && !a.awaitsQuiescence {
 		a.awaitsQuiescence = true
 		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
 		q.beganAt, q.retainedBytesMax = r.now, math.MaxInt
@@ -83,7 +83,7 @@ func (r *Replica) quiesceFor(requester int) {
 		r.admission.quiescing = true
 		q.requesters, q.backlog = 0, r.highestSlots.Clone()
 		q.backlog.Raise(q.announced)
-		if q.backlogEndsAt = r.now; r.admission.longScans.arePossible() {
+		if q.backlogEndsAt = r.now; r.admission.longScansArePossible() {
 			q.backlogEndsAt += r.timing.Resend / 3 // a scan may be on its way from a voter that was not quiescing yet
 		}
 	}
@@ -127,7 +127,7 @@ func (r *Replica) tickQuiescence() {
 		q.quiesced, q.deadline = 0, min(r.now+r.timing.Recover, q.beganAt+longScanWaitFactor*r.timing.Recover)
 	}
 	// A scan may be long at one voter only, see longScanReport.
-	if q.quiesced.count() < r.members.SlowQuorum() || a.longScans.arePossible() && r.AnySaturated(r.now) {
+	if q.quiesced.count() < r.members.SlowQuorum() || a.longScansArePossible() && r.AnySaturated(r.now) {
 		q.noQuorumAt = r.now
 	}
 	deadline := min(q.deadline, q.noQuorumAt+r.timing.Resend) // the voters beyond a quorum may stay behind for good

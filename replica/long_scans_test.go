@@ -263,3 +263,18 @@ func TestOldDeletesNeedNoQuiescence(t *testing.T) {
 	c.runFor(0)
 	c.mustAnswer(global)
 }
+
+// Rule L17: a leader that has not seen the deletes, for example after a restart, relies on the report of a voter.
+func TestGlobalCommandWaitsForAReportedScan(t *testing.T) {
+	c, store := newDeletersCluster(t)
+	c.proposeAtAs(0, "eve", scanOfEve)
+	c.runFor(time.Second)
+	global := c.snapshot(0, time.Minute)
+	c.runFor(2 * time.Second)
+	other := c.proposeAtAs(2, "bob", scanOfBob)
+	c.runFor(300 * time.Millisecond)
+	require.Contains(t, c.answers, other, "violation of progress: bob waits for the scan of eve")
+	store.stuck = false
+	c.runFor(time.Second)
+	c.mustAnswer(global)
+}
