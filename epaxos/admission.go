@@ -66,9 +66,8 @@ func (c *keyAdmission) conflictingCount(mode Mode) int {
 // they are the majority. Otherwise, the queue would grow without limit if the replica is unable to commit commands
 // while clients time out and retry.
 type userQueue struct {
-	awaitedLimit   Limit // the limit that its entries wait for
-	user           string
-	kind           commandKind
+	awaitedLimit   Limit   // the limit that its entries wait for
+	id             queueID // only in a fairQueue
 	entries        []*pendingCommand
 	cancelledCount int
 }
@@ -107,15 +106,22 @@ func (q *userQueue) cancel(p *pendingCommand) {
 
 // fairQueue is a queue in which users take turns, so that a flood of requests mainly delays its own user.
 type fairQueue struct {
-	users []*userQueue // one queue per user and kind, in the order of their turns
+	users []*userQueue // one for each queueID, in the order of their turns
+}
+
+// queueID separates the commands that hasRoom treats differently, and that must therefore not wait behind each other.
+type queueID struct {
+	account string
+	kind    commandKind
+	mayScan bool
 }
 
 func (q *fairQueue) push(p *pendingCommand) {
-	user, kind := p.command.Requests[0].Account(), p.command.kind()
-	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user && u.kind == kind })
+	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.Footprint.mayScan()}
+	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.id == id })
 	if at < 0 {
 		at = len(q.users)
-		q.users = append(q.users, &userQueue{awaitedLimit: LimitInFlight, user: user, kind: kind})
+		q.users = append(q.users, &userQueue{awaitedLimit: LimitInFlight, id: id})
 	}
 	q.users[at].push(p)
 }
@@ -259,8 +265,7 @@ func (a *admission) hasRoom(c *Command) bool {
 	}
 }
 
-// commandKind tells apart the commands that hasRoom treats differently, and that must therefore not wait behind each
-// other. Limits of bytes only hold back ordinary ones.
+// commandKind decides which limits apply to a command. Limits.InFlightBytes only holds back ordinary ones.
 type commandKind uint8
 
 const (

@@ -278,3 +278,16 @@ func TestGlobalCommandWaitsForAReportedScan(t *testing.T) {
 	c.runFor(time.Second)
 	c.mustAnswer(global)
 }
+
+// Rule X16: only the scans wait, even if another limit has queued a put behind them.
+func TestPutDoesNotQueueBehindADelayedScan(t *testing.T) {
+	c, _ := newDeletersCluster(t)
+	c.proposeAtAs(0, "eve", scanOfEve)
+	c.runFor(time.Second)
+	c.proposeAtAs(0, "eve", scanOfEve)
+	c.nodes[0].HoldUsers(c.now, []string{"eve"})
+	put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/x")})
+	c.nodes[0].HoldUsers(c.now, nil)
+	c.runFor(300 * time.Millisecond)
+	c.mustAnswer(put)
+}
