@@ -144,7 +144,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		if err != nil {
 			return err
 		}
-		core.HoldUsers(n.now, n.writePacer.appendHeld(nil, n.now)) // or each renewal would release their queued commands
+		core.HoldUsers(n.now, n.heldUsers) // or each renewal would release their queued commands
 		g := graph.New(e.membership)
 		g.SetTurnWork(n.config.TurnWork)
 		e.core, e.order, e.epaxos, e.graph = core, g, core, g

@@ -83,6 +83,7 @@ type Node struct {
 	stateSender        stateSender
 	stateReceiver      stateReceiver
 	writePacer         writePacer
+	heldUsers          []string // see HoldUsers
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes

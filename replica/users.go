@@ -43,12 +43,13 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	return forbids
 }
 
-// HoldUsers is epaxos.Replica.HoldUsers for the current epoch. It adds the users who write too fast for a state
+// HoldUsers is epaxos.Replica.HoldUsers for this and later epochs. It adds the users who write too fast for a state
 // transfer (rule U20), so it must be called with each Tick.
 func (n *Node) HoldUsers(now time.Duration, users []string) {
 	n.advanceClock(now)
+	n.heldUsers = n.writePacer.appendHeld(users, n.now)
 	if n.core != nil {
-		n.epaxos.HoldUsers(n.now, n.writePacer.appendHeld(users, n.now))
+		n.epaxos.HoldUsers(n.now, n.heldUsers)
 	}
 }
 
