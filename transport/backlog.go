@@ -47,7 +47,7 @@ func (h *Host) BackloggedUsers(voters []wire.Member, mayHold func(user string) b
 }
 
 func backloggedUsers(queues []*queue, quorumLinks int, mayHold func(user string) bool) (users []string) {
-	if quorumLinks < 1 || quorumLinks >= len(queues) || !slices.ContainsFunc(queues, (*queue).isBacklogged) {
+	if quorumLinks < 1 || quorumLinks > len(queues) || !slices.ContainsFunc(queues, (*queue).isBacklogged) {
 		return nil
 	}
 	speeds := make([]float64, len(queues))

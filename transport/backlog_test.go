@@ -46,6 +46,15 @@ func TestOnlyComparableLinksHoldBackUsers(t *testing.T) {
 	require.Empty(t, usersAt(1024, 0), "nor must a peer that hangs")
 }
 
+// The windows of a user do not limit its forwarded requests, even on a link that every quorum needs.
+func TestTheOnlyLinkHoldsBackUsers(t *testing.T) {
+	q := newConnectedQueue(8 << 20)
+	q.push(Flow{Small, "heavy"}, make([]byte, 3<<20))
+	q.take(nil, 0, 16<<10)
+	q.takeBusyTime()
+	require.Equal(t, []string{"heavy"}, backloggedUsers([]*queue{q}, 1, func(string) bool { return true }))
+}
+
 // twoLinkConn sends to replica 3 over a link of its own.
 type twoLinkConn struct {
 	*fakeConn
