@@ -270,13 +270,17 @@ func (s *InstanceSet) EncodedBytes() int {
 	return bytes
 }
 
-// uintBytes returns an upper bound for the size of a number in MessagePack.
+// uintBytes returns the size of a number in MessagePack.
 func uintBytes[T ~uint32 | ~uint64](n T) int {
 	switch {
 	case n <= math.MaxInt8:
 		return 1
+	case n <= math.MaxUint8:
+		return 2
 	case n <= math.MaxUint16:
 		return 3
+	case n <= math.MaxUint32:
+		return 5
 	default:
 		return 9
 	}
