@@ -56,6 +56,9 @@ const keyBytesPerEntry = 128
 // entriesPerYield is the number of entries between two calls of scanner.yield, about 100 µs.
 const entriesPerYield = 256
 
+// entriesPerIterator is the number of entries between two calls of scanner.reopen, about 6 ms.
+const entriesPerIterator = 64 * entriesPerYield
+
 // gapSkippedMin is the value of scanner.skippedCount from which a scan remembers a gap.
 var gapSkippedMin = entriesPerSeek
 
@@ -155,6 +158,9 @@ type scanner struct {
 	foundGaps []gap  // gaps that this scan has found
 	yield     func() // lets other goroutines run; may be nil
 	skipsLeft *int   // see Store.ScanHeadsPart; may be nil
+	// reopen replaces it, and may be nil. An iterator keeps Badger's memory tables from being freed after their flush, so
+	// each slow scan would otherwise hold its own.
+	reopen func() error
 
 	rest         []byte // where the scan has stopped for lack of skipsLeft, or nil
 	position     []byte // all keys before it are done
@@ -162,6 +168,11 @@ type scanner struct {
 	skippedCount int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
 	seekCount    int    // seeks since gapFrom
 	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
+	openedAt     int    // entryCount at the last call of reopen
+}
+
+func (s *scanner) isReopenDue() bool {
+	return s.reopen != nil && s.entryCount-s.openedAt >= entriesPerIterator
 }
 
 // visitRange visits the keys in [from, to), ascending.
@@ -172,6 +183,12 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 		if ended || to != nil && bytes.Compare(next, to) >= 0 {
 			s.recordGap(next, ended)
 			return nil
+		}
+		if s.isReopenDue() {
+			if err := s.reopen(); err != nil {
+				return err
+			}
+			s.openedAt = s.entryCount
 		}
 		s.position = slices.Clone(next)
 		s.countEntries(entriesPerSeek)
@@ -188,7 +205,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 
 // visitUntilSeek visits keys until it is faster to seek, and reports whether that is why it stopped.
 func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
-	ended, versions := true, 0
+	ended, versions, start := true, 0, slices.Concat(s.prefix, s.position)
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	step := func(item *badger.Item, stored []byte) error {
@@ -208,6 +225,9 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			s.rest = slices.Clone(key)
 			s.recordGap(key, false)
 			return errStop
+		case s.isReopenDue() && bytes.Compare(item.Key(), start) > 0: // a seek returns to the newest version of a key
+			s.position, needsSeek = append(s.position[:0], key...), true
+			return nil
 		case item.Version() > s.version:
 			s.skippedCount += entries
 			s.position, versions = append(s.position[:0], key...), 0
@@ -232,7 +252,7 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		}
 		return visit(key, head, size, load)
 	}
-	err = walkItems(s.it, slices.Concat(s.prefix, s.position), func(item *badger.Item, stored []byte) error {
+	err = walkItems(s.it, start, func(item *badger.Item, stored []byte) error {
 		err := step(item, stored)
 		if needsSeek = needsSeek && err == nil; needsSeek {
 			err = errStop

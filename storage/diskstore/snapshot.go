@@ -99,7 +99,6 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	if err != nil {
 		return err
 	}
-	defer it.Close()
 	if snap.gaps == nil {
 		snap.gaps = snap.firstGaps.Value()
 	}
@@ -107,7 +106,16 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
 		group: snap.group, values: valueReader{log: s.values.log}, yield: snap.yield,
 	}
+	defer func() { scan.it.Close() }()
 	defer scan.values.close()
+	scan.reopen = func() error {
+		next, _, err := s.newStateIterator(txn, 0, snap.group, true)
+		if err == nil {
+			scan.it.Close()
+			scan.it = next
+		}
+		return err
+	}
 	err = scan.visitRange(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
 		if err := s.readers.err(); err != nil {
 			return err
