@@ -377,8 +377,8 @@ func (g *Graph) Blockers() []epaxos.InstanceID {
 	}
 	for i := range g.columns {
 		c := &g.columns[i]
-		listed := 0
-		for slot := c.knownUpTo + 1; slot <= c.highestAwaited() && listed < unknownBlockersMax; slot++ {
+		listed, last := 0, c.highestAwaited()
+		for slot := c.knownUpTo + 1; slot <= last && listed < unknownBlockersMax; slot++ {
 			if c.vertexAt(slot) == nil {
 				blocked = append(blocked, g.membership.ID(i, slot))
 				listed++
