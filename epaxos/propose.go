@@ -94,6 +94,7 @@ func (r *Replica) Cancel(id ProposalID) bool {
 	p.command = nil
 	p.queue.cancel(p)
 	r.releaseWindows(p)
+	p.windows = nil    // they hold its keys, and the queue may keep p for long
 	r.admitFromQueue() // a smaller command behind it may fit
 	return true
 }
