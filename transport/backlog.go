@@ -12,6 +12,9 @@ const (
 	speedDecay = 0.8
 	// comparableSpeedFactor is how much slower than those of a quorum a link may be, and still count in BackloggedUsers.
 	comparableSpeedFactor = 3
+	// backlogEntryBytes is what each body adds to a backlog besides its size. The peer must remember the announcement of
+	// each command that waits (rule X15), which takes much more memory than a short command itself.
+	backlogEntryBytes = 2 << 10
 )
 
 // linkSpeed estimates what a link can carry. As in BBR (Cardwell et al., 2016), an interval in which the sender has run
@@ -65,7 +68,26 @@ func backloggedUsers(queues []*queue, quorumLinks int, mayHold func(user string)
 
 func (q *queue) backlogBytesMin() int64 { return q.commandBytesMax / 4 }
 
-func (q *queue) isBacklogged() bool { return q.bytes(Small)+q.bytes(Large) >= q.backlogBytesMin() }
+// backlogBytes returns what a flow adds to the backlog of commands.
+func (f *fifo) backlogBytes() int64 {
+	if f.Class != Small && f.Class != Large {
+		return 0
+	}
+	return f.bytes + int64(f.entryCount)*backlogEntryBytes
+}
+
+func totalBacklogBytes(flows []fifo) (total int64) {
+	for i := range flows {
+		total += flows[i].backlogBytes()
+	}
+	return total
+}
+
+func (q *queue) isBacklogged() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return totalBacklogBytes(q.flows) >= q.backlogBytesMin()
+}
 
 // bytesPerSecond returns the speed of the link, or 0 if it is not connected.
 func (q *queue) bytesPerSecond() float64 {
@@ -83,13 +105,10 @@ func (q *queue) appendHeavyUsers(users []string, mayHold func(user string) bool)
 	q.mu.Lock()
 	flows := slices.Clone(q.flows)
 	q.mu.Unlock()
-	flows = slices.DeleteFunc(flows, func(f fifo) bool { return f.Class != Small && f.Class != Large || !mayHold(f.User) })
-	var total int64
+	flows = slices.DeleteFunc(flows, func(f fifo) bool { return f.backlogBytes() == 0 || !mayHold(f.User) })
+	total := totalBacklogBytes(flows)
 	for _, f := range flows {
-		total += f.bytes
-	}
-	for _, f := range flows {
-		if total >= q.backlogBytesMin() && f.bytes*int64(len(flows)) >= total {
+		if total >= q.backlogBytesMin() && f.backlogBytes()*int64(len(flows)) >= total {
 			users = append(users, f.User)
 		}
 	}

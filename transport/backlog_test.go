@@ -55,6 +55,21 @@ func TestTheOnlyLinkHoldsBackUsers(t *testing.T) {
 	require.Equal(t, []string{"heavy"}, backloggedUsers([]*queue{q}, 1, func(string) bool { return true }))
 }
 
+// Rule U17: the announcements of these commands would fill the memory of the peer long before they fill the queue.
+func TestManyShortCommandsAreABacklog(t *testing.T) {
+	q := newConnectedQueue(8 << 20)
+	for range 1100 {
+		q.push(Flow{Small, "heavy"}, make([]byte, 50))
+	}
+	usersAfterSending := func(bytes int) []string {
+		q.take(nil, 0, bytes)
+		q.takeBusyTime()
+		return backloggedUsers([]*queue{q}, 1, func(string) bool { return true })
+	}
+	require.Equal(t, []string{"heavy"}, usersAfterSending(1<<10), "violation of boundedness: announcements pile up")
+	require.Empty(t, usersAfterSending(16<<10))
+}
+
 // twoLinkConn sends to replica 3 over a link of its own.
 type twoLinkConn struct {
 	*fakeConn

@@ -83,6 +83,7 @@ func (e *entry) bytes() int64 { return int64(len(e.body) + entryOverheadBytes) }
 type fifo struct {
 	Flow
 	head, tail *entry
+	entryCount int
 	bytes      int64
 	turnBytes  int // what it has had in its turn, including the excess of the previous one
 }
@@ -164,8 +165,9 @@ func (q *queue) push(flow Flow, body []byte, spans ...wire.Span) bool {
 	e.number = q.pushCount
 	if f := q.find(flow); f != nil {
 		f.tail.next, f.tail, f.bytes = e, e, f.bytes+e.bytes()
+		f.entryCount++
 	} else {
-		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, bytes: e.bytes()})
+		q.flows = append(q.flows, fifo{Flow: flow, head: e, tail: e, entryCount: 1, bytes: e.bytes()})
 	}
 	q.classBytes[flow.Class].Add(e.bytes())
 	if q.entryCount++; q.entryCount == 1 {
@@ -331,6 +333,7 @@ func (q *queue) takePiece(f *fifo, pieceBytes int) piece {
 			q.split.add(f, -1)
 		}
 		f.head, f.bytes = e.next, f.bytes-e.bytes()
+		f.entryCount--
 		q.classBytes[f.Class].Add(-e.bytes())
 		if q.entryCount--; q.entryCount == 0 {
 			q.busyTime += time.Since(q.busySince)

@@ -2,8 +2,8 @@ package graph
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// announcedBytesMax limits the announcements of a column. It is enough for all windows of a user (rule U8), but not
-// for a replica that stays behind.
+// announcedBytesMax limits the announcements of a column. It is enough for all windows of a user (rule U8) and for
+// the backlog at which it is held (rule U17), but not for a replica that stays behind.
 const announcedBytesMax = 8 << 20
 
 // Announce adds a footprint that interferes with everything that the command of an unknown instance interferes with.
