@@ -63,17 +63,31 @@ func (a *attacker) reuseRequestIDs(c *rawConn, ops []wire.Op) {
 	}
 }
 
-// forwardOverflow fills the link from the second replica to the first with forwarded requests, so that it drops the
-// keep-alives of the attacker. It needs -rtt=70ms, -mbits=20, -nice=0 and -isolation=20s.
-var forwardOverflow = []flood{
-	commands(16, func(*rawConn) wire.Op { return deleteOf("a/hot") }).atFirst(), // makes this replica the home
-	flood{conns: 1, run: (*attacker).contendOnce}.atSecond(),
-	flood{conns: 1, run: (*attacker).repeatRequests}.atFirst().during(2*time.Second, time.Hour),
-	flood{conns: 1, run: (*attacker).repeatRequests}.atSecond().during(2*time.Second, time.Hour),
-	longKeyGets.atSecond().during(2*time.Second, time.Hour),
-	steadily(20*time.Millisecond, func(time.Time) []wire.ClientRequest {
+// behindForwards fills the link from the second replica to the first with forwarded requests. The commands of f wait
+// behind these, but commit over the other link. It needs -rtt=70ms, -mbits=10 or 20, -nice=0 and -isolation=20s.
+func behindForwards(f flood) []flood {
+	return []flood{
+		commands(16, func(*rawConn) wire.Op { return deleteOf("a/hot") }).atFirst(), // makes this replica the home
+		flood{conns: 1, run: (*attacker).contendOnce}.atSecond(),
+		flood{conns: 1, run: (*attacker).repeatRequests}.atFirst().during(2*time.Second, time.Hour),
+		flood{conns: 1, run: (*attacker).repeatRequests}.atSecond().during(2*time.Second, time.Hour),
+		longKeyGets.atSecond().during(2*time.Second, time.Hour),
+		f.atSecond().during(2*time.Second, time.Hour),
+	}
+}
+
+func keepAlivesEvery(interval time.Duration) flood {
+	return steadily(interval, func(time.Time) []wire.ClientRequest {
 		return []wire.ClientRequest{sessionOp(epaxos.SessionID([]byte(randomKey(16))), wire.SessionKeepAlive, 0)}
-	}).atSecond(),
+	})
+}
+
+// shortKeyTxns has commands whose announcements take several times their size.
+func shortKeyTxns(keyCount int) flood {
+	return commands(500, func(*rawConn) wire.Op {
+		deletes := txn(keyCount, func(int) wire.Op { return deleteOf(fmt.Sprintf("a/%03x", rand.IntN(4096))) })
+		return wire.Op{Kind: wire.OpTxn, Else: deletes.Then}
+	})
 }
 
 func (a *attacker) contendOnce(addr string) {

@@ -3,6 +3,7 @@ package process
 import (
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -63,3 +64,36 @@ var (
 		return []wire.ClientRequest{command(put(randomKey(16), 0))}
 	})
 )
+
+// slowScans keeps scans of a snapshot running while Badger flushes its memory tables, and fills many shares. It needs
+// -nice=0 and -isolation=45s.
+var slowScans = []flood{
+	{conns: 1, depth: 7, firstOnly: true, request: func(*rawConn) wire.ClientRequest {
+		from := fmt.Appendf(nil, "a/d/%08d", rand.IntN(300_000))
+		r := read(wire.SnapshotConsistency, wire.Op{Kind: wire.OpRange, Key: from, End: []byte("a0"), Options: wire.RangeCount})
+		r.Token = snapshotID
+		return r
+	}},
+	rewrites, longTTLs, mediumValues, unread.atFirst(), futureReads.atFirst(), stalledChains,
+	{conns: 80, firstOnly: true, run: (*attacker).pingBytewise},
+}
+
+// prepareSlowScans adds many keys and sessions after a snapshot.
+func prepareSlowScans(c *rawConn) {
+	putLargeValue(c)
+	putSmallValues(c)
+	snapshotID = orExit(c.call(snapshotRequest(time.Hour)))
+	for n := range 600 {
+		mustDo(c, command(txn(1000, func(i int) wire.Op { return put(fmt.Sprintf("a/d/%08d", n*1000+i), 0) })))
+	}
+	for _, kind := range slices.Repeat([]wire.SessionOpKind{wire.SessionOpen, wire.SessionGrantLease}, 14) {
+		var checkpoints []wire.ClientRequest
+		for _, id := range openSessions(c, kind, 800, time.Hour) {
+			checkpoints = append(checkpoints, sessionOp(id, wire.SessionCheckpoint, 0))
+		}
+		_ = c.send(checkpoints...) // receive fails too
+		for range checkpoints {
+			orExit(c.receive())
+		}
+	}
+}

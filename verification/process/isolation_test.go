@@ -145,7 +145,11 @@ func measureAttack(t *testing.T, name string) {
 	t.Logf("%-18s delay %5d ms (%s), memory %d MiB, anonymous %d MiB; %s",
 		name, worst.delay.Milliseconds(), worst.delayed, worst.totalMiB, worst.anonymousMiB, summary)
 	assert.NoError(t, worst.err)
-	assert.LessOrEqual(t, worst.delay, victimDelayMax)
+	if !assert.LessOrEqual(t, worst.delay, victimDelayMax) {
+		slow, err := c.Command(t.Context(), "slow")
+		assert.NoError(t, err)
+		t.Logf("the slowest writes:\n%s", slow.Stdout)
+	}
 	assert.LessOrEqual(t, worst.anonymousMiB, isolationMemoryMiB*5/4)
 	select {
 	case err := <-c.Crashes():
