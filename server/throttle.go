@@ -1,6 +1,7 @@
 package server
 
 import (
+	"math"
 	"sync"
 	"time"
 )
@@ -22,6 +23,10 @@ const (
 	outsideDivisor = runningQueriesMax
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
 	usageHalfLife = 250 * time.Millisecond
+	// peakDecay is what remains of a usagePeak after each usageHalfLife, so that it halves in about 2.5 seconds.
+	peakDecay = 0.93
+	// peakUsageMax is the usage of the whole event loop. A stall of the machine must not set a higher peak.
+	peakUsageMax = 2 * usageHalfLife
 	// heavyUsageMin is the usage from which a user answers for busy processors. It is about a tenth of the event loop.
 	heavyUsageMin = usageHalfLife / 6
 	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
@@ -43,9 +48,17 @@ type throttle struct {
 	now            time.Duration            // the start of the current turn
 	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
 	highestUsage   time.Duration            // of any user
-	halvedAt       time.Duration            // when usage was last halved
-	pausedUntil    time.Duration            // the end of the last pause of any user
-	saturated      bool                     // see setSaturated
+	peak           usagePeak
+	halvedAt       time.Duration // when usage was last halved
+	pausedUntil    time.Duration // the end of the last pause of any user
+	saturated      bool          // see setSaturated
+}
+
+// usagePeak is the highest usage of the last seconds. It outlasts the pause of its user, in which the replica still
+// saves, compacts and collects what this user has left. Otherwise, the next busiest user would be paused for that work.
+type usagePeak struct {
+	user  string
+	usage time.Duration
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
@@ -81,17 +94,34 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	}
 	u.recent += took
 	t.highestUsage = max(t.highestUsage, u.recent)
+	if u.recent > t.peak.usage {
+		t.peak = usagePeak{user, min(u.recent, peakUsageMax)}
+	}
 	if t.saturated {
 		u.whileSaturated += took
 	}
 	return u.windowLimit
 }
 
-// relativeUsage returns the usage of a user as a fraction of the highest one.
+// relativeUsage returns the usage of a user as a fraction of its referenceUsage.
 func (t *throttle) relativeUsage(user string) float64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.users[user].relativeTo(t.highestUsage)
+	return t.users[user].relativeTo(t.referenceUsage(user))
+}
+
+// referenceUsage returns the highest usage, or the peak if that is higher and belongs to another user. mu must be held.
+func (t *throttle) referenceUsage(user string) time.Duration {
+	if user == t.peak.user {
+		return t.highestUsage
+	}
+	return max(t.highestUsage, t.peak.usage)
+}
+
+// isLight reports whether a user has less than half of the peak of another one, who may be paused instead. mu must be
+// held.
+func (t *throttle) isLight(user string) bool {
+	return user != t.peak.user && 2*t.users[user].recent < t.peak.usage && t.mayPause(t.peak.user)
 }
 
 // relativeTo returns the usage as a fraction of another one. u is nil for an idle user.
@@ -146,6 +176,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
 	t.highestUsage >>= halvings
+	t.peak.usage = time.Duration(float64(t.peak.usage) * math.Pow(peakDecay, float64(halvings)))
 	for name, u := range t.users {
 		if u.recent >>= halvings; now < u.pausedUntil {
 			continue
@@ -178,7 +209,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	}
 	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
-		if !t.mayPause(name) {
+		if !t.mayPause(name) || t.isLight(name) {
 			continue
 		}
 		excess := busyTime - turnTarget
@@ -188,7 +219,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		if excess <= 0 {
 			continue
 		}
-		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.highestUsage)
+		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.referenceUsage(name))
 		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*part))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
 		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
