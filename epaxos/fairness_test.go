@@ -344,7 +344,7 @@ func TestHeldUserWaitsAlone(t *testing.T) {
 
 // Rule U17: keep-alives and expiries pass a hold, but cannot fill a link. Neither uses up the rate of the other.
 func TestHoldOnlySparesALowRate(t *testing.T) {
-	const count = 2000
+	const count = 4000
 	b, period := newAdmissionFixture(t), epaxos.DefaultTiming().Resend
 	hold := func(now time.Duration, users ...string) (led int) {
 		b.replica.HoldUsers(now, users)
@@ -360,11 +360,11 @@ func TestHoldOnlySparesALowRate(t *testing.T) {
 		return hold(0, "greedy")
 	}
 	hold(0, "greedy")
-	expiries := flood(epaxos.Request{OnBehalfOf: "greedy", Payload: make([]byte, 4000)})
-	require.Equal(t, 16, expiries, "violation of boundedness: a hold must spare 64 KiB of expiries")
+	expiries := flood(epaxos.Request{OnBehalfOf: "greedy", Payload: make([]byte, 70<<10)})
+	require.Equal(t, 3, expiries, "violation of boundedness: a hold must spare 192 KiB of expiries")
 	keepAlives := flood(epaxos.Request{User: "greedy", Session: epaxos.SessionID{1}})
-	require.InDelta(t, 1000, keepAlives, 100, "violation of boundedness: a hold must spare 64 KiB of keep-alives")
-	require.Equal(t, expiries+keepAlives, hold(period, "greedy"))
+	require.InDelta(t, 3000, keepAlives, 200, "violation of boundedness: a hold must spare 192 KiB of keep-alives")
+	require.InDelta(t, (expiries+keepAlives)/3, hold(period, "greedy"), 1)
 	hold(period)
 	require.Len(t, b.led, 2*count)
 }

@@ -9,13 +9,15 @@ import (
 // keep-alives and expiries, but only at a low rate, because these can fill a link as well.
 type userHold struct {
 	users        []string
-	sparedBytes  map[string]int // by account: what was admitted during a hold in this period
+	sparedBytes  map[string]int // by account: what has passed a hold, and the rate has not covered yet
 	periodEndsAt time.Duration
 }
 
 const (
 	// sparedBytesDivisor is the ratio of Limits.InFlightBytes to what an account is spared in each Timing.Resend.
 	sparedBytesDivisor = 32
+	// sparedBurstPeriods is for how many such periods an account can save up its rate.
+	sparedBurstPeriods = 3
 	// sparedOverheadBytes is about what a short command takes on a link besides its Size.
 	sparedOverheadBytes = 64
 )
@@ -26,7 +28,12 @@ func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	h := &r.admission.hold
 	if r.now >= h.periodEndsAt {
-		clear(h.sparedBytes)
+		//lint:ordered each entry is handled independently
+		for account := range h.sparedBytes {
+			if h.sparedBytes[account] -= r.admission.sparedBytesPerPeriod(); h.sparedBytes[account] <= 0 {
+				delete(h.sparedBytes, account)
+			}
+		}
 		h.periodEndsAt = r.now + r.timing.Resend
 	}
 	mayRelease := len(h.users) > 0
@@ -54,6 +61,10 @@ func (r *Replica) admitKeepAlivesFirst() {
 
 func (h *userHold) includes(user string) bool { return slices.Contains(h.users, user) }
 
+func (a *admission) sparedBytesPerPeriod() int {
+	return max(a.limits.InFlightBytes/sparedBytesDivisor, 1)
+}
+
 // waitsForHold reports whether HoldUsers keeps a command in the queue.
 func (a *admission) waitsForHold(c *Command) bool {
 	h, r := &a.hold, &c.Requests[0]
@@ -62,8 +73,8 @@ func (a *admission) waitsForHold(c *Command) bool {
 		return false
 	case h.includes(r.Account()) && c.kind() == ordinaryCommand:
 		return true
-	default:
-		return h.includes(r.Originator()) && h.sparedBytes[r.Account()]+c.Size() > a.limits.InFlightBytes/sparedBytesDivisor
+	default: // the last command may exceed the burst, or a large one would never pass
+		return h.includes(r.Originator()) && h.sparedBytes[r.Account()] >= sparedBurstPeriods*a.sparedBytesPerPeriod()
 	}
 }
 
