@@ -158,21 +158,21 @@ type scanner struct {
 	foundGaps []gap  // gaps that this scan has found
 	yield     func() // lets other goroutines run; may be nil
 	skipsLeft *int   // see Store.ScanHeadsPart; may be nil
-	// reopen replaces it, and may be nil. An iterator keeps Badger's memory tables from being freed after their flush, so
-	// each slow scan would otherwise hold its own.
+	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
+	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
 
-	rest         []byte // where the scan has stopped for lack of skipsLeft, or nil
-	position     []byte // all keys before it are done
-	gapFrom      []byte // start of the current gap: right after the last key that exists
-	skippedCount int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
-	seekCount    int    // seeks since gapFrom
-	entryCount   int    // all entries that the scan has read, and entriesPerSeek for each seek
-	openedAt     int    // entryCount at the last call of reopen
+	rest             []byte // where the scan has stopped for lack of skipsLeft, or nil
+	position         []byte // all keys before it are done
+	gapFrom          []byte // start of the current gap: right after the last key that exists
+	skippedCount     int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
+	seekCount        int    // seeks since gapFrom
+	entryCount       int    // all entries that the scan has read, and entriesPerSeek for each seek
+	entryCountAtOpen int    // entryCount at the last call of reopen
 }
 
 func (s *scanner) isReopenDue() bool {
-	return s.reopen != nil && s.entryCount-s.openedAt >= entriesPerIterator
+	return s.reopen != nil && s.entryCount-s.entryCountAtOpen >= entriesPerIterator
 }
 
 // visitRange visits the keys in [from, to), ascending.
@@ -188,7 +188,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 			if err := s.reopen(); err != nil {
 				return err
 			}
-			s.openedAt = s.entryCount
+			s.entryCountAtOpen = s.entryCount
 		}
 		s.position = slices.Clone(next)
 		s.countEntries(entriesPerSeek)
@@ -203,7 +203,7 @@ func (s *scanner) visitRange(from, to []byte, visit storage.HeadVisitor) error {
 	}
 }
 
-// visitUntilSeek visits keys until it is faster to seek, and reports whether that is why it stopped.
+// visitUntilSeek visits keys until it is faster to seek or time to reopen, and reports whether that is why it stopped.
 func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
 	ended, versions, start := true, 0, slices.Concat(s.prefix, s.position)
 	var storedKey, storedValue []byte
@@ -225,7 +225,7 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			s.rest = slices.Clone(key)
 			s.recordGap(key, false)
 			return errStop
-		case s.isReopenDue() && bytes.Compare(item.Key(), start) > 0: // a seek returns to the newest version of a key
+		case s.isReopenDue() && bytes.Compare(item.Key(), start) > 0: // seeking start again could loop forever
 			s.position, needsSeek = append(s.position[:0], key...), true
 			return nil
 		case item.Version() > s.version:
