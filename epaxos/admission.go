@@ -106,7 +106,7 @@ func (q *userQueue) cancel(p *pendingCommand) {
 
 // fairQueue is a queue in which users take turns, so that a flood of requests mainly delays its own user.
 type fairQueue struct {
-	users []*userQueue // one for each queueID, in the order of their turns
+	queues []*userQueue // one for each queueID, in the order of their turns
 }
 
 // queueID separates the commands that hasRoom treats differently, and that must therefore not wait behind each other.
@@ -118,21 +118,21 @@ type queueID struct {
 
 func (q *fairQueue) push(p *pendingCommand) {
 	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.Footprint.mayScan()}
-	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.id == id })
+	at := slices.IndexFunc(q.queues, func(u *userQueue) bool { return u.id == id })
 	if at < 0 {
-		at = len(q.users)
-		q.users = append(q.users, &userQueue{awaitedLimit: LimitInFlight, id: id})
+		at = len(q.queues)
+		q.queues = append(q.queues, &userQueue{awaitedLimit: LimitInFlight, id: id})
 	}
-	q.users[at].push(p)
+	q.queues[at].push(p)
 }
 
 // popFirst removes and returns the oldest command of the next user for whom it fits, or nil.
 func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
-	q.users = slices.DeleteFunc(q.users, func(u *userQueue) bool { return u.head() == nil })
-	for i, user := range q.users {
+	q.queues = slices.DeleteFunc(q.queues, func(u *userQueue) bool { return u.head() == nil })
+	for i, user := range q.queues {
 		if next := user.head(); fits(next.command) {
 			user.pop()
-			q.users = append(slices.Delete(q.users, i, i+1), user)
+			q.queues = append(slices.Delete(q.queues, i, i+1), user)
 			return next
 		}
 	}
@@ -143,7 +143,7 @@ func (q *fairQueue) popFirst(fits func(*Command) bool) *pendingCommand {
 type admission struct {
 	limits           Limits
 	paused           bool      // whether there is a Reconfigure whose outcome is not known yet
-	held             bool      // whether HoldProposals keeps all requests in the queue
+	allHeld          bool      // whether HoldProposals keeps all requests in the queue
 	awaitsQuiescence bool      // whether global commands wait until the voters are quiesced (rule L17)
 	quiescing        bool      // whether waitsForQuiescence holds back commands (rule L17)
 	pendingGlobal    *instance // the global command whose execution ends quiescing, or nil
@@ -248,7 +248,7 @@ func (a *admission) markCancellable(p *pendingCommand) {
 func (a *admission) hasRoom(c *Command) bool {
 	instances, user := a.inFlightCount+len(a.batch), c.Requests[0].Account()
 	switch l := &a.limits; {
-	case a.paused || a.held || a.awaitsQuiescence && c.Footprint.IsGlobal(), a.waitsForLongScans(c), a.waitsForHold(c):
+	case a.paused || a.allHeld || a.awaitsQuiescence && c.Footprint.IsGlobal(), a.waitsForLongScans(c), a.waitsForHold(c):
 		return false
 	case slices.Contains(a.pausedUsers, c.Requests[0].Originator()):
 		return false

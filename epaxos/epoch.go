@@ -65,7 +65,7 @@ func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinishe
 func (a *admission) takeWaiting() []Unfinished {
 	var waiting []*pendingCommand
 	waiting = append(waiting, a.batch...)
-	for _, user := range a.queue.users {
+	for _, user := range a.queue.queues {
 		waiting = append(waiting, user.entries...)
 	}
 	//lint:ordered the results are sorted below

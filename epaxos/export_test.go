@@ -325,7 +325,7 @@ var IgnoredFields = map[string]string{
 	"Replica.reads":              "the explorer reads nothing",
 	"Replica.reconfigures":       reasonReconfigure,
 	"admission.paused":           reasonReconfigure,
-	"admission.held":             "the explorer never calls HoldProposals",
+	"admission.allHeld":          "the explorer never calls HoldProposals",
 	"admission.limits":           reasonConstant,
 	"admission.inFlightBytes":    reasonAdmission,
 	"admission.byUser":           reasonAdmission,

@@ -113,7 +113,7 @@ const forwardBytesMax = 64 << 10
 // or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	a, request := &r.admission, &command.Requests[0]
-	if command.Size() > forwardBytesMax || a.held || a.hold.includes(request.Account()) {
+	if command.Size() > forwardBytesMax || a.allHeld || a.hold.includes(request.Account()) {
 		return false
 	}
 	if !request.hasID() {

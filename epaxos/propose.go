@@ -123,8 +123,8 @@ func (r *Replica) Cancellable() []ProposalID {
 // HoldProposals keeps requests in the queue, where they can be cancelled, or releases them (rule L16).
 func (r *Replica) HoldProposals(now time.Duration, held bool) {
 	r.advanceClock(now)
-	released := r.admission.held && !held
-	if r.admission.held = held; released {
+	released := r.admission.allHeld && !held
+	if r.admission.allHeld = held; released {
 		r.admitFromQueue()
 	}
 }
