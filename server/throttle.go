@@ -54,8 +54,8 @@ type throttle struct {
 	saturated      bool          // see setSaturated
 }
 
-// usagePeak is the highest usage of the last seconds. It outlasts the pause of its user, in which the replica still
-// saves, compacts and collects what this user has left. Otherwise, the next busiest user would be paused for that work.
+// usagePeak is the highest usage with which a user was recently paused. It outlasts the pause, in which the replica
+// still saves and compacts what this user has written. Otherwise, the next busiest user would be paused for that work.
 type usagePeak struct {
 	user  string
 	usage time.Duration
@@ -94,9 +94,6 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	}
 	u.recent += took
 	t.highestUsage = max(t.highestUsage, u.recent)
-	if u.recent > t.peak.usage {
-		t.peak = usagePeak{user, min(u.recent, peakUsageMax)}
-	}
 	if t.saturated {
 		u.whileSaturated += took
 	}
@@ -118,10 +115,9 @@ func (t *throttle) referenceUsage(user string) time.Duration {
 	return max(t.highestUsage, t.peak.usage)
 }
 
-// isLight reports whether a user has less than half of the peak of another one, who may be paused instead. mu must be
-// held.
+// isLight reports whether a user has less than half of the peak of another one. mu must be held.
 func (t *throttle) isLight(user string) bool {
-	return user != t.peak.user && 2*t.users[user].recent < t.peak.usage && t.mayPause(t.peak.user)
+	return user != t.peak.user && 2*t.users[user].recent < t.peak.usage
 }
 
 // relativeTo returns the usage as a fraction of another one. u is nil for an idle user.
@@ -189,10 +185,11 @@ func (t *throttle) beginTurn(now time.Duration) {
 
 // endTurn divides the pause for a long turn between the users, in proportion to their usage, and reduces each part by
 // relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
-// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
+// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active,
+// or a user for whom isLight is true.
 //
 // waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
-// garbage. It only counts for heavy users, because pausing a light one would free no processor.
+// garbage. It only counts for heavy users, because pausing another one would free no processor.
 func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -222,6 +219,9 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.referenceUsage(name))
 		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*part))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
+		if now < u.pausedUntil && u.recent == t.highestUsage && u.recent > t.peak.usage {
+			t.peak = usagePeak{name, min(u.recent, peakUsageMax)}
+		}
 		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
 			throttled = append(throttled, name)
 		}

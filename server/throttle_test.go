@@ -271,6 +271,16 @@ func TestBusyUserIsNotThrottledDuringThePauseOfAHeavyOne(t *testing.T) {
 	require.Less(t, th.throttle.users["modest"].windowLimit, windowMax, "an old peak protects nobody")
 }
 
+func TestOnlyPausedUsersLeaveAPeak(t *testing.T) {
+	for _, other := range []string{"modest", "root", ""} {
+		th := throttleTest{throttle: newThrottle(), users: twoUsers}
+		th.turn(peakUsageMax, map[string]time.Duration{other: peakUsageMax}) // a single stall pauses nobody
+		th.idle(time.Second)
+		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
+		require.InDelta(t, 1, th.relativeUsage("greedy"), 0.01, "the stall of %q protects another user", other)
+	}
+}
+
 func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 10 {
