@@ -1,7 +1,6 @@
 package server
 
 import (
-	"math"
 	"sync"
 	"time"
 )
@@ -23,10 +22,6 @@ const (
 	outsideDivisor = runningQueriesMax
 	// usageHalfLife is the time after which usage counts half, and the limit for the windows doubles.
 	usageHalfLife = 250 * time.Millisecond
-	// peakDecay is what remains of a usagePeak after each usageHalfLife, so that it halves in about 2.5 seconds.
-	peakDecay = 0.93
-	// peakUsageMax is the usage of the whole event loop. A stall of the machine must not set a higher peak.
-	peakUsageMax = 2 * usageHalfLife
 	// heavyUsageMin is the usage from which a user answers for busy processors. It is about a tenth of the event loop.
 	heavyUsageMin = usageHalfLife / 6
 	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
@@ -48,17 +43,9 @@ type throttle struct {
 	now            time.Duration            // the start of the current turn
 	recentBusyTime time.Duration            // decays like usage, and includes the work that counts for no user
 	highestUsage   time.Duration            // of any user
-	peak           usagePeak
-	halvedAt       time.Duration // when usage was last halved
-	pausedUntil    time.Duration // the end of the last pause of any user
-	saturated      bool          // see setSaturated
-}
-
-// usagePeak is the highest usage with which a user was recently paused. It outlasts the pause, in which the replica
-// still saves and compacts what this user has written. Otherwise, the next busiest user would be paused for that work.
-type usagePeak struct {
-	user  string
-	usage time.Duration
+	halvedAt       time.Duration            // when usage was last halved
+	pausedUntil    time.Duration            // the end of the last pause of any user
+	saturated      bool                     // see setSaturated
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
@@ -100,24 +87,11 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	return u.windowLimit
 }
 
-// relativeUsage returns the usage of a user as a fraction of its referenceUsage.
+// relativeUsage returns the usage of a user as a fraction of the highest one.
 func (t *throttle) relativeUsage(user string) float64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.users[user].relativeTo(t.referenceUsage(user))
-}
-
-// referenceUsage returns the highest usage, or the peak if that is higher and belongs to another user. mu must be held.
-func (t *throttle) referenceUsage(user string) time.Duration {
-	if user == t.peak.user {
-		return t.highestUsage
-	}
-	return max(t.highestUsage, t.peak.usage)
-}
-
-// isLight reports whether a user has less than half of the peak of another one. mu must be held.
-func (t *throttle) isLight(user string) bool {
-	return user != t.peak.user && 2*t.users[user].recent < t.peak.usage
+	return t.users[user].relativeTo(t.highestUsage)
 }
 
 // relativeTo returns the usage as a fraction of another one. u is nil for an idle user.
@@ -172,7 +146,6 @@ func (t *throttle) beginTurn(now time.Duration) {
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
 	t.highestUsage >>= halvings
-	t.peak.usage = time.Duration(float64(t.peak.usage) * math.Pow(peakDecay, float64(halvings)))
 	for name, u := range t.users {
 		if u.recent >>= halvings; now < u.pausedUntil {
 			continue
@@ -185,11 +158,10 @@ func (t *throttle) beginTurn(now time.Duration) {
 
 // endTurn divides the pause for a long turn between the users, in proportion to their usage, and reduces each part by
 // relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
-// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active,
-// or a user for whom isLight is true.
+// have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
 //
 // waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
-// garbage. It only counts for heavy users, because pausing another one would free no processor.
+// garbage. It only counts for heavy users, because pausing a light one would free no processor.
 func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -206,7 +178,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	}
 	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
-		if !t.mayPause(name) || t.isLight(name) {
+		if !t.mayPause(name) {
 			continue
 		}
 		excess := busyTime - turnTarget
@@ -216,12 +188,9 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		if excess <= 0 {
 			continue
 		}
-		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.referenceUsage(name))
+		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.highestUsage)
 		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*part))
 		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
-		if now < u.pausedUntil && u.recent == t.highestUsage && u.recent > t.peak.usage {
-			t.peak = usagePeak{name, min(u.recent, peakUsageMax)}
-		}
 		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
 			throttled = append(throttled, name)
 		}

@@ -252,35 +252,6 @@ func TestWindowOfALightUserDoesNotGrowDuringAnOverload(t *testing.T) {
 	require.Equal(t, windowInitial, c.window.size)
 }
 
-// While a heavy user is paused, turns are still long because of its saves and compactions.
-func TestBusyUserIsNotThrottledDuringThePauseOfAHeavyOne(t *testing.T) {
-	th := throttleTest{throttle: newThrottle(), users: twoUsers}
-	th.setSaturated(true) // its short pauses use up pauseTolerance
-	runModest := func(d time.Duration) {
-		for range d / longTurn {
-			th.turn(longTurn, map[string]time.Duration{"modest": longTurn / 4})
-		}
-	}
-	for range 10 {
-		th.turn(4*longTurn, map[string]time.Duration{"greedy": 4 * longTurn})
-		runModest(pauseMax)
-		require.Equal(t, windowMax, th.throttle.users["modest"].windowLimit)
-		require.Less(t, th.relativeUsage("modest"), 0.5)
-	}
-	runModest(10 * time.Second)
-	require.Less(t, th.throttle.users["modest"].windowLimit, windowMax, "an old peak protects nobody")
-}
-
-func TestOnlyPausedUsersLeaveAPeak(t *testing.T) {
-	for _, other := range []string{"modest", "root", ""} {
-		th := throttleTest{throttle: newThrottle(), users: twoUsers}
-		th.turn(peakUsageMax, map[string]time.Duration{other: peakUsageMax}) // a single stall pauses nobody
-		th.idle(time.Second)
-		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
-		require.InDelta(t, 1, th.relativeUsage("greedy"), 0.01, "the stall of %q protects another user", other)
-	}
-}
-
 func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 10 {
