@@ -28,7 +28,7 @@ func encodeCommand(args []string) string {
 func FuzzReadCommand(f *testing.F) {
 	for _, seed := range []string{
 		"*2\r\n$3\r\nGET\r\n$1\r\nk", `set k "a\x00" nx get px 5`, "getrange k -3 7", "setrange k 3 'x'", "setbit k 9 1",
-		"expire k 5 gt", "incrbyfloat k 1e3", "epaxos.add k 1 ex 1", "getex k persist",
+		"expire k 5 gt", "incrbyfloat k 1e3", "epaxos.add k 1 ex 1", "getex k persist", "set k ''", "del k",
 		`eval "local t = {1, a = 2} t[3] = ('x'):rep(2) .. 1 return t" 0`, "config get [a-c]*", "msetnx a 1", "*-1",
 	} {
 		f.Add(seed + "\r\n")
@@ -46,7 +46,9 @@ func FuzzReadCommand(f *testing.F) {
 		if cmd, err := s.lookupCommand(args); err == nil && cmd.flags&flagBarrier == 0 {
 			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().Reserve("")}
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
-			v := view{ctx: t.Context(), memory: c.workMemory, entries: map[string]*entry{}}
+			v := new(batch).newView(nil)
+			v.ctx = t.Context()
+			v.beginStep(c.workMemory, budgetBytes)
 			for _, key := range parsed.keys {
 				v.entries[key] = &entry{found: true, value: []byte("12345")}
 			}
