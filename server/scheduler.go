@@ -136,15 +136,14 @@ type window struct {
 // not count, because a smaller window would not shorten it. A save of many writes does. As in TCP, the size at most
 // doubles or halves in a round trip.
 //
-// If the smallest window or a single call is too much, the window pauses. Otherwise, expensive calls would follow each
-// other without a gap, and another user would wait for one of them in each of the turns that a write takes. After a
-// single call, the pause is multiplied by the voters, because the user can fill it with such calls at the other ones.
+// If a single call is too much, the window pauses. Otherwise, expensive calls would follow each other without a gap,
+// and another user would wait for one of them in each of the turns that a write takes. The pause is multiplied by the
+// voters, because the user can fill it with such calls at the other ones. Small calls never pause their window: those
+// that arrive meanwhile would fill it at once, and cause the next pause. The throttle limits them if they are slow.
 func (w *window) adjust(now time.Duration, voters, load int, busyTime time.Duration) {
 	switch {
 	case busyTime > delayTarget && load >= w.size:
 		w.size, w.pausedUntil = windowMin, now+min(2*time.Duration(voters)*busyTime, pauseMax)
-	case busyTime > delayTarget && w.size == windowMin && w.load >= w.size:
-		w.pausedUntil = max(w.pausedUntil, now+min(2*busyTime, pauseMax))
 	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
 	case busyTime < delayTarget/2 && w.load > w.size/2:

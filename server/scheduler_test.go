@@ -128,6 +128,18 @@ func TestExpensiveCallsLeaveTimeForOthers(t *testing.T) {
 	s.wantStarts(5*busy, map[string]int{"greedy": 1})
 }
 
+// The background work for another user can keep a replica busy. Pauses would then halve the rate of a steady writer.
+func TestSmallCallsDoNotPauseTheirWindow(t *testing.T) {
+	s := newSchedulerTest(t, 1<<30)
+	s.send(2*windowMin, "steady", classCommand, cost{keyCount: 1})
+	s.windows["steady"][classCommand].size = windowMin
+	for _, c := range s.wantStarts(0, map[string]int{"steady": windowMin}) {
+		c.window.adjust(0, 3, c.load, 2*delayTarget)
+		c.window.load -= c.load
+	}
+	s.wantStarts(0, map[string]int{"steady": windowMin})
+}
+
 func TestSlowInspectionsLeaveTimeForOthers(t *testing.T) {
 	s := newSchedulerTest(t, 1<<30)
 	s.send(1, "greedy", classImmediate, cost{})
