@@ -309,20 +309,23 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, err)
 		return
 	}
-	wait := watchWaitDefault
-	if request.WaitMillis > 0 {
-		highest := uint64(watchWaitMax.Milliseconds())
-		wait = time.Duration(min(request.WaitMillis, highest)) * time.Millisecond
-	}
-	deadline := time.Now().Add(wait)
-	if r.Deadline.Before(deadline) {
-		deadline = r.Deadline
-	}
-	s.enqueue(&call{poll: poll, deadline: deadline, clientNotReading: r.ClientNotReading, done: done})
+	s.enqueue(&call{poll: poll, deadline: r.Deadline, clientNotReading: r.ClientNotReading, done: done})
 }
 
-// startPoll passes the poll of a watch to the node, or refuses it while the replica is draining.
+// waitOf returns how long a poll waits for a change.
+func waitOf(r *wire.WatchRequest) time.Duration {
+	if r.WaitMillis == 0 {
+		return watchWaitDefault
+	}
+	return time.Duration(min(r.WaitMillis, uint64(watchWaitMax.Milliseconds()))) * time.Millisecond
+}
+
+// startPoll passes the poll of a watch to the node, or refuses it while the replica is draining. Its wait only begins
+// now, because a poll whose wait ends in a queue would fail.
 func (s *Server) startPoll(now time.Duration, c *call) {
+	if end := time.Now().Add(waitOf(&c.poll.Request)); end.Before(c.deadline) {
+		c.deadline = end
+	}
 	err := errDraining
 	if !s.draining.Load() {
 		c.poll.Proposal = c.id
