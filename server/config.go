@@ -55,6 +55,7 @@ type Config struct {
 	Limits         epaxos.Limits
 	MemoryBytes    int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
 	ClientRequests int   // requests in flight per client connection
+	RequestKeys    int   // different keys, ranges and leases in a request; 0 means 4000, which is also the maximum
 	PeerQueueBytes int   // bytes of commands that can be queued for each member
 	Watches        int   // maximum number of open watch requests; 0 means 16384
 	ExpiryBytes    int   // memory for the timers of keys with a TTL; 0 means 512 MiB; at most MemoryBytes/8
@@ -112,8 +113,8 @@ func fromSettings(s config.Config) Config {
 		FormatMax: uint32(s.FormatMax),
 		CAFile:    s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
 		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
-		PeerQueueBytes: int(s.Limits.PeerQueueBytes),
-		Watches:        s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
+		PeerQueueBytes: int(s.Limits.PeerQueueBytes), RequestKeys: s.Limits.RequestKeys,
+		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
 		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
@@ -161,6 +162,10 @@ func (c *Config) checkFormatMax() error {
 }
 
 func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
+
+func (c *Config) requestKeysMax() int {
+	return min(cmp.Or(c.RequestKeys, config.RequestKeysMax), config.RequestKeysMax)
+}
 
 // loadCredential loads the replica's certificate and key.
 func (c *Config) loadCredential() (*identity.Credential, error) {

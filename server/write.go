@@ -26,8 +26,6 @@ const (
 	// FootprintBytesMax limits the keys and the bounds of ranges in the footprint of a request. They cost much more than
 	// values, because each replica compares them with those of all recent commands.
 	FootprintBytesMax = 512 << 10
-	// footprintKeysMax limits their number, and leaves room in a command for the keys of the session.
-	footprintKeysMax = 4000
 )
 
 // Outcome specifies whether a request took effect.
@@ -127,8 +125,9 @@ func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
 	if size := footprint.Size(); size > FootprintBytesMax {
 		return nil, fmt.Errorf("its keys have %d bytes, and the limit is %d: split it", size, FootprintBytesMax)
 	}
-	if len(footprint) > footprintKeysMax {
-		return nil, fmt.Errorf("it has %d different keys, and the limit is %d: split it", len(footprint), footprintKeysMax)
+	if limit := s.config.requestKeysMax(); len(footprint) > limit {
+		return nil, fmt.Errorf("it has %d different keys, ranges and leases, and limits.request_keys is %d: split it",
+			len(footprint), limit)
 	}
 	if err := checkAccesses(footprint); err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -31,6 +32,25 @@ func startRestricted(t *testing.T) (restricted, admin *fixture) {
 	user := clients.User{Name: "shop", Write: []string{"redis/0/hot"}, Read: []string{"redis/0/ro"}}
 	check(t, admin.users.Default().Client.Admin().SetUser(t.Context(), user))
 	return startFixtureWithProfile(t, shop, options), admin
+}
+
+// The agent does not know limits.request_keys, so it must split what the cluster refuses.
+func TestPipelineAboveTheKeyLimitOfTheCluster(t *testing.T) {
+	const limit = 256
+	cluster := servertest.NewCluster(t, 1)
+	cluster.Configure = func(c *server.Config) { c.RequestKeys = limit }
+	cluster.StartAll()
+	c := startFixtureWithProfile(t, cluster.Profile, Options{Timeout: time.Minute}).dialPipe()
+	var pipeline, pairs []string
+	for i := range limit + 1 {
+		pipeline, pairs = append(pipeline, "incr "+strconv.Itoa(i)), append(pairs, strconv.Itoa(i)+" 7")
+	}
+	c.send("mset " + strings.Join(pairs, " "))
+	require.Contains(t, c.readReplies(1), "ERR")
+	c.send(strings.Join(pipeline, ";"))
+	for range pipeline {
+		require.Equal(t, "1", c.readReplies(1))
+	}
 }
 
 // startTwoAgents returns an agent, and a connection to another agent of the same cluster.

@@ -33,12 +33,19 @@ type TLS struct {
 	Key  string `mapstructure:"key"`
 }
 
+// These are the bounds of Limits.RequestKeys.
+const (
+	requestKeysMin = 256  // the largest transaction of Consul must fit
+	RequestKeysMax = 4000 // a command also needs room for the keys of the session
+)
+
 // Limits contains the limits of a replica.
 type Limits struct {
 	InFlight       int   `mapstructure:"in_flight"`         // own commands that are not executed yet
 	InFlightPerKey int   `mapstructure:"in_flight_per_key"` // like InFlight, for one key and user
 	Queue          int   `mapstructure:"queue"`             // waiting requests
 	ClientRequests int   `mapstructure:"client_requests"`   // open requests per connection
+	RequestKeys    int   `mapstructure:"request_keys"`      // different keys, ranges and leases in a request
 	PeerQueueBytes Bytes `mapstructure:"peer_queue_bytes"`  // queued messages per peer
 	TransferRate   Bytes `mapstructure:"transfer_rate"`     // bytes of state per second
 	Homes          int   `mapstructure:"homes"`             // contended keys with a home; 0 disables homes

@@ -70,7 +70,7 @@ log: {level: warn, format: json}
 		Name: "virginia", Dir: filepath.Join(dir, "data"), Listen: ":7000", Advertise: "b.example:7000",
 		Join: []string{"a.example:7000", "b.example:7000", "c.example:7000"}, AutoReplace: true, FormatMax: 2,
 		TLS:     TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
-		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
+		Limits:  Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, RequestKeys: 4000, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:   Watch{JournalBytes: 16 * MiB},
 		Timing:  Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
 		Storage: Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},
@@ -89,7 +89,7 @@ func TestDefaults(t *testing.T) {
 	if c.Limits != d.Limits || c.Timing != d.Timing || c.Storage != d.Storage || c.Log != d.Log {
 		t.Errorf("a file without settings differs from Default: %+v, %+v", c, d)
 	}
-	if want := (Limits{1024, 16, 16384, 4096, 8 * MiB, 32 * MiB, 4096, 16384, 512 * MiB, 0}); d.Limits != want {
+	if want := (Limits{1024, 16, 16384, 4096, 4000, 8 * MiB, 32 * MiB, 4096, 16384, 512 * MiB, 0}); d.Limits != want {
 		t.Errorf("limits: %+v, want %+v", d.Limits, want)
 	}
 	l, timing := epaxos.DefaultLimits(), epaxos.DefaultTiming()
@@ -137,7 +137,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"name": "virginia", "dir": "data", "listen": ":7000", "join": "a:1, [::1]:1,", "advertise": "a:1",
 		"auto_replace": "true", "format_max": "4", "tls.ca": "ca.pem", "tls.cert": "r.pem", "tls.key": "r.key",
 		"limits.in_flight": "7", "limits.in_flight_per_key": "2", "limits.queue": "9",
-		"limits.client_requests": "11", "limits.peer_queue_bytes": "3MiB",
+		"limits.client_requests": "11", "limits.request_keys": "300", "limits.peer_queue_bytes": "3MiB",
 		"timing.tick": "2ms", "timing.heartbeat": "20ms", "timing.suspect": "2s", "timing.resend": "200ms",
 		"timing.recover_stagger": "300ms", "storage.reserve_bytes": "1GiB",
 		"limits.expiry_bytes": "2MiB",

@@ -83,6 +83,8 @@ var keys = []Key{
 		Help: "keys written in several regions whose writes one replica leads, which is faster; 0 disables it"},
 	{Name: "limits.client_requests", kind: kindCount, Default: "4096",
 		Help: "open requests per client connection"},
+	{Name: "limits.request_keys", kind: kindCount, Default: "4000",
+		Help: "different keys, ranges and leases in one request; a lower limit shortens the wait behind a large transaction"},
 	{Name: "limits.peer_queue_bytes", kind: kindBytes, Default: "8MiB",
 		Help: "queue of commands to one peer; when it is full, they are dropped and fetched later"},
 	{Name: "limits.transfer_rate", kind: kindBytes, Default: "32MiB",

@@ -134,6 +134,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"limits.in_flight_per_key": {[]string{"0", "65537"}, "between 1 and 65536"},
 		"limits.queue":             {[]string{"0", "1048577"}, "between 1 and 1048576"},
 		"limits.client_requests":   {[]string{"0", "65537"}, "between 1 and 65536"},
+		"limits.request_keys":      {[]string{"255", "4001"}, "between 256 and 4000"},
 		"limits.peer_queue_bytes":  {[]string{"1023KiB", "1025MiB"}, "between 1MiB and 1GiB"},
 		"limits.homes":             {[]string{"1048577"}, "between 0 and 1048576"},
 		"limits.watches":           {[]string{"0", "1048577"}, "between 1 and 1048576"},

@@ -113,6 +113,7 @@ func (c Config) checkLimits(ch *checker) {
 	ch.requireBetween("limits.queue", c.Limits.Queue, 1, 1<<20)
 	ch.requireBetween("limits.homes", c.Limits.Homes, 0, 1<<20)
 	ch.requireBetween("limits.client_requests", c.Limits.ClientRequests, 1, 1<<16)
+	ch.requireBetween("limits.request_keys", c.Limits.RequestKeys, requestKeysMin, RequestKeysMax)
 	ch.requireBytesBetween("limits.peer_queue_bytes", c.Limits.PeerQueueBytes, peerQueueBytesMin, 1*GiB)
 	ch.requireBetween("limits.watches", c.Limits.Watches, 1, 1<<20)
 	ch.require(c.Limits.Memory == 0 || c.Limits.Memory >= memoryMin, "limits.memory",

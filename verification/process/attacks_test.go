@@ -64,6 +64,7 @@ var attacks = []attack{
 	{"many-keys", nil, []flood{manyKeys}},
 	{"bursts", openManyLeases, []flood{{conns: 1, run: (*attacker).sendBursts}}},
 	{"largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
+	{withKeyLimit + "txns", openLeasesAndDeleteKeys, largestWithinKeyLimit},
 	{"long-keys", nil, []flood{longKeys}},
 	{"long-key-reads", nil, []flood{longKeys, longKeyReads}},
 	{"ranges", nil, []flood{manyRanges}},
@@ -516,10 +517,13 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 }
 
 // largestTxn returns a transaction that is near all limits at once.
-func largestTxn() wire.Op {
-	op := txn(3400, func(i int) wire.Op {
-		op := put(randomKey(120), 500)
-		if op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds()); i < wire.TxnLeaseOpsMax {
+func largestTxn() wire.Op { return expensiveTxn(3400, wire.TxnLeaseOpsMax, 120, 500) }
+
+// expensiveTxn compares new keys, and writes them with a TTL. It attaches the first ones to different leases.
+func expensiveTxn(keyCount, leaseCount, keyBytes, valueBytes int) wire.Op {
+	op := txn(keyCount, func(i int) wire.Op {
+		op := put(randomKey(keyBytes), valueBytes)
+		if op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds()); i < leaseCount {
 			op.Lease = manyLeases[rand.IntN(len(manyLeases))]
 		}
 		return op
@@ -538,6 +542,11 @@ func openLeasesAndDeleteKeys(c *rawConn) {
 }
 
 var largestAndDeletes = []flood{commands(1, func(*rawConn) wire.Op { return largestTxn() }), shortTombstones.atFirst()}
+
+var largestWithinKeyLimit = []flood{
+	commands(4, func(*rawConn) wire.Op { return expensiveTxn(lowKeyLimit, 0, 2000, 1900) }),
+	commands(4, func(*rawConn) wire.Op { return expensiveTxn(lowKeyLimit/2, lowKeyLimit/2, 3800, 1900) }),
+}
 
 // sendBursts gives all leaders the largest transaction at the same moments. In between, it rests until the throttle has
 // forgotten the last one.

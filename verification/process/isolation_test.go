@@ -69,6 +69,9 @@ func measureAttack(t *testing.T, name string) {
 	if *rttFlag > 0 {
 		o.Profile, o.OwnRouter = cluster.UniformProfile(o.ReplicaCount, *rttFlag), true // relays would end at a renewal
 	}
+	if strings.HasPrefix(name, withKeyLimit) {
+		o.Flags = append(o.Flags, "--limits-request-keys", fmt.Sprint(lowKeyLimit))
+	}
 	if *cgroupFlag != "" {
 		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, isolationMemoryMiB*5/4)
 	}
@@ -170,6 +173,12 @@ func exportNamespaces(t *testing.T, c *cluster.Cluster) {
 
 // asReader begins the name of an attack whose user may read the keys of the victim.
 const asReader = "reader-"
+
+// withKeyLimit begins the name of an attack on replicas whose limits.request_keys is lowKeyLimit.
+const (
+	withKeyLimit = "limited-"
+	lowKeyLimit  = 256
+)
 
 // withGlobals begins the name of an attack that needs listUsersRegularly even without -global.
 const withGlobals = "global-"
