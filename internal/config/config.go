@@ -35,7 +35,7 @@ type TLS struct {
 
 // These are the bounds of Limits.RequestKeys.
 const (
-	requestKeysMin = 256  // the largest transaction of Consul must fit
+	requestKeysMin = 256  // room for 64 operations of Consul with four keys each
 	RequestKeysMax = 4000 // a command also needs room for the keys of the session
 )
 
