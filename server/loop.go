@@ -124,10 +124,12 @@ func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 	return nil
 }
 
-// inLongTurn reports whether the current turn has already taken longer than turnTarget. Any goroutine may call it.
-func (s *Server) inLongTurn() bool {
-	start := time.Duration(s.turnStart.Load())
-	return start != 0 && s.now()-start > turnTarget
+// hasLongTurns reports whether the current turn or a recent one has taken longer than turnTarget. Any goroutine may
+// call it.
+func (s *Server) hasLongTurns() bool {
+	const recent = 500 * time.Millisecond
+	now, start := s.now(), time.Duration(s.turnStart.Load())
+	return start != 0 && now-start > turnTarget || now-time.Duration(s.longTurnEnd.Load()) < recent
 }
 
 // step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick
@@ -207,8 +209,14 @@ func (s *Server) endTurn(start, saved time.Duration, responded bool) {
 	if s.node.Busy() && s.node.DiskFull() == nil || responded && s.scheduler.waitingCount > 0 {
 		s.inbox.wake()
 	}
-	s.lastTurnEnd = s.now()
+	s.noteTurnEnd(start)
 	s.lastExecuteTime = s.lastTurnEnd - saved
+}
+
+func (s *Server) noteTurnEnd(start time.Duration) {
+	if s.lastTurnEnd = s.now(); s.lastTurnEnd-start > turnTarget {
+		s.longTurnEnd.Store(int64(s.lastTurnEnd))
+	}
 }
 
 // now returns the time for the node: monotonic, since the start of the replica.

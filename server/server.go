@@ -47,6 +47,7 @@ type Server struct {
 	credential       *identity.Credential
 	congested        atomic.Bool  // whether requests wait for this replica
 	turnStart        atomic.Int64 // a value of now, or 0 between turns
+	longTurnEnd      atomic.Int64 // a value of now, see hasLongTurns
 	queries          *queryPool
 	scheduler        scheduler        // owned by the event loop
 	publishedMembers publishedMembers // owned by the event loop
@@ -146,7 +147,7 @@ func (s *Server) loadIdentity() (err error) {
 func (s *Server) openStore() (*diskstore.Store, error) {
 	store, err := diskstore.Open(diskstore.Options{
 		Dir: s.config.Dir, Identity: s.dir.Identity, FreeReserveBytes: s.config.FreeReserveBytes, Logger: s.config.Logger,
-		Busy: s.inLongTurn,
+		Busy: s.hasLongTurns,
 	})
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package server
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -259,4 +260,23 @@ func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 		require.NotContains(t, th.turn(400*time.Millisecond, used), "modest")
 	}
 	require.True(t, th.Paused("greedy"))
+}
+
+// Compactions must also wait between long turns, or they would make the next one long.
+func TestLongTurnIsRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{startedAt: time.Now().Add(-time.Hour)}
+		turn := func(length time.Duration) {
+			start := s.now()
+			time.Sleep(length)
+			s.noteTurnEnd(start)
+		}
+		turn(turnTarget)
+		require.False(t, s.hasLongTurns())
+		turn(2 * turnTarget)
+		turn(turnTarget)
+		require.True(t, s.hasLongTurns())
+		time.Sleep(time.Second)
+		require.False(t, s.hasLongTurns())
+	})
 }

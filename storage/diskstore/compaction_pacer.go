@@ -46,27 +46,35 @@ func (p *compactionPacer) Debugf(format string, args ...any) {
 	p.Logger.Debugf(format, args...)
 }
 
-// isUrgent reports whether level 0 is close to the size at which Badger blocks writes.
-func (p *compactionPacer) isUrgent() bool {
+// busyPause returns how long a table may wait for a busy caller. It halves with each table that level 0 has in excess,
+// so that compactions keep up with any load. It is 0 if Badger is close to blocking writes.
+func (p *compactionPacer) busyPause() time.Duration {
 	const spareTables = 3
 	db := p.db.Load()
-	return db != nil && db.Levels()[0].NumTables+spareTables >= db.Opts().NumLevelZeroTablesStall
+	if db == nil {
+		return compactionPauseMax
+	}
+	tables, o := db.Levels()[0].NumTables, db.Opts()
+	if tables+spareTables >= o.NumLevelZeroTablesStall {
+		return 0
+	}
+	return compactionPauseMax >> max(tables-o.NumLevelZeroTables-1, 0)
 }
 
 // pause waits until the other goroutines have run, and then as long again. It also keeps the ends of pauses so far
 // apart that only p.processors tables are built at a time. While the caller of the store is busy, a pause lasts up to
-// compactionPauseMax. Otherwise, a single builder with an idle processor does not wait.
+// busyPause. Otherwise, a single builder with an idle processor does not wait.
 func (p *compactionPacer) pause(buildTime time.Duration) {
 	resumedAt := <-p.resumedAt
 	yieldedAt := time.Now()
 	p.yield()
-	sleep, urgent := time.Since(yieldedAt), p.isUrgent()
-	if !urgent {
+	sleep, busyPause := time.Since(yieldedAt), p.busyPause()
+	if busyPause > 0 {
 		sleep = max(sleep, time.Until(resumedAt.Add(buildTime/time.Duration(p.processors))))
 	}
-	deadline := time.Now().Add(compactionPauseMax)
+	deadline := time.Now().Add(busyPause)
 	time.Sleep(min(sleep, compactionPauseMax))
-	for !urgent && p.busy != nil && p.busy() && time.Now().Before(deadline) {
+	for p.busy != nil && p.busy() && time.Now().Before(deadline) {
 		time.Sleep(busyPollInterval)
 	}
 	p.resumedAt <- time.Now()

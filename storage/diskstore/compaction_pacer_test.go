@@ -97,6 +97,23 @@ func TestUrgentCompactionsUseAllProcessors(t *testing.T) {
 	}
 }
 
+// A caller that is always busy must not drive level 0 to the size at which Badger blocks writes.
+func TestCompactionsWaitLessWhenTheyFallBehind(t *testing.T) {
+	options := badger.DefaultOptions(t.TempDir()).WithLogger(nil).WithNumCompactors(0).
+		WithNumLevelZeroTables(1).WithNumLevelZeroTablesStall(8)
+	const full = compactionPauseMax
+	for tables, want := range []time.Duration{full, full, full, full / 2, full / 4, 0} {
+		db, err := badger.Open(options)
+		require.NoError(t, err)
+		p := newCompactionPacer(&badgerLogger{})
+		p.db.Store(db)
+		got := p.busyPause()
+		require.NoError(t, db.Update(func(txn *badger.Txn) error { return txn.Set([]byte("k"), nil) }))
+		require.NoError(t, db.Close()) // it adds a table to level 0
+		require.Equal(t, want, got, "with %d tables in level 0", tables)
+	}
+}
+
 // The pacer depends on the arguments of a message of Badger.
 func TestBadgerLogsTheBuildTime(t *testing.T) {
 	log := &buildTimeLogger{}
