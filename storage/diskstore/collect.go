@@ -15,9 +15,8 @@ type collectedPrefix struct {
 	sinceGroup uint64
 }
 
-// collectBytesMin is the minimum amount of the value log that is read with each change of the state if there is too
-// much garbage.
-const collectBytesMin = 256 << 10
+// collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
+const collectWorkMin = 256 << 10
 
 // collectedPrefixesMax limits how many collected prefixes may wait for their deletion because an old state still needs
 // them. At the limit, collectValues pauses. Copying more values would free nothing, and the copies would take space and
@@ -25,11 +24,10 @@ const collectBytesMin = 256 << 10
 const collectedPrefixesMax = 8
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
-// needed are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group
-// that was just saved. It must be called before other goroutines learn of this group, because it writes the new
-// pointers in the Badger version of this group. If eager is set, it already starts when a ninth of the value log is
-// garbage. If eager or idle is set, the steps are larger.
-func (s *Store) collectValues(number uint64, written int, eager, idle bool) error {
+// needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,
+// because it writes the new pointers in the Badger version of this group. With CollectEagerly, it already starts when a
+// ninth of the value log is garbage.
+func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 	v := &s.values
 	for len(v.collectedPrefixes) > 0 && v.collectedPrefixes[0].firstKept <= s.meta.values.firstRecord {
 		// No readable state needs the values before firstKept any more.
@@ -38,16 +36,13 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 		}
 		v.collectedPrefixes = v.collectedPrefixes[1:]
 	}
-	if !s.mayCollectValues(eager) {
+	if !s.mayCollectValues(batch.CollectEagerly) {
 		return nil
 	}
-	step := collectStep{bytesLeft: 2*written + collectBytesMin}
-	if eager {
-		step.extraWorkLeft = int(s.opts.MemTableBytes)
-	} else if idle {
-		step.extraWorkLeft = int(s.opts.MemTableBytes / 2)
+	if v.workLeft = min(v.workLeft, 0) + s.collectBudget(batch); v.workLeft <= 0 {
+		return nil
 	}
-	next, rewrites, err := s.findLiveValues(step)
+	next, rewrites, err := s.findLiveValues()
 	if err != nil {
 		return translateLogError(err)
 	}
@@ -68,10 +63,26 @@ func (s *Store) collectValues(number uint64, written int, eager, idle bool) erro
 	return nil
 }
 
-// collectStep is one step of collectValues. It continues while either of its budgets is left.
-type collectStep struct {
-	bytesLeft     int // in the value log; this budget lets the collection keep up with the writes
-	extraWorkLeft int // see collectWork
+// collectBudget returns the collectWork that may follow the save of a batch. It is a multiple of the work for the new
+// values, so the time depends on the batch, and not on what others have stored. Twice this work keeps up if the live
+// values are as cheap to move as the new ones. If they have much longer keys, garbage piles up, and we do more.
+func (s *Store) collectBudget(batch *storage.Batch) int {
+	work, factor := collectWorkMin, 2
+	if s.hasGarbageAbove(s.liveValueBytes() * 3 / 2) {
+		factor = 5
+	}
+	for i := range batch.Writes {
+		if w := &batch.Writes[i]; isLargeValue(w) {
+			work += factor * collectWork(w.Key, w.Value)
+		}
+	}
+	switch {
+	case batch.CollectEagerly:
+		return max(work, int(s.opts.MemTableBytes))
+	case len(batch.Writes) == 0 && (s.opts.Busy == nil || !s.opts.Busy()):
+		return int(s.opts.MemTableBytes / 2)
+	}
+	return work
 }
 
 // collectWork returns the time for collecting a value, as the number of bytes that could be copied instead. Each value
@@ -81,13 +92,12 @@ func collectWork(key, value []byte) int {
 	return lookupWork + keyFactor*len(key) + len(value)
 }
 
-// findLiveValues reads on in the value log until the step or the log ends. It returns the record with which the next
-// step begins, and the live values by generation.
-func (s *Store) findLiveValues(step collectStep) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
+// findLiveValues reads on in the value log until workLeft is used up or the log ends. It returns the record with which
+// the next step begins, and the live values by generation.
+func (s *Store) findLiveValues() (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
 	next, live = s.values.collectFrom, map[byte][]storage.Write{}
 	visit := func(storedKey []byte, at segment.Location, value []byte) error {
-		step.bytesLeft -= entryHeaderBytes + len(storedKey) + len(value)
-		step.extraWorkLeft -= collectWork(storedKey, value)
+		s.values.workLeft -= collectWork(storedKey, value)
 		generation, staged := storedKey[1], &s.stagedState.record
 		if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
 			return nil
@@ -99,8 +109,8 @@ func (s *Store) findLiveValues(step collectStep) (next segment.ScrubCursor, live
 		}
 		return err
 	}
-	for atEnd := false; err == nil && !atEnd && (step.bytesLeft > 0 || step.extraWorkLeft > 0); {
-		next, atEnd, err = s.values.log.Scrub(next, collectBytesMin/4, func(at segment.Location, body []byte) error {
+	for atEnd := false; err == nil && !atEnd && s.values.workLeft > 0; {
+		next, atEnd, err = s.values.log.Scrub(next, collectWorkMin/4, func(at segment.Location, body []byte) error {
 			return eachValue(at, body, visit)
 		})
 	}
@@ -109,14 +119,22 @@ func (s *Store) findLiveValues(step collectStep) (next segment.ScrubCursor, live
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
 func (s *Store) mayCollectValues(eager bool) bool {
-	live := s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
-	tolerated := live
+	tolerated := s.liveValueBytes()
 	if eager {
-		tolerated = live / 8
+		tolerated /= 8
 	}
+	return len(s.values.collectedPrefixes) < collectedPrefixesMax && s.hasGarbageAbove(tolerated)
+}
+
+func (s *Store) liveValueBytes() uint64 {
+	return s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
+}
+
+// hasGarbageAbove reports whether the part of the value log that is not collected yet has more garbage than this, and
+// a constant.
+func (s *Store) hasGarbageAbove(bytes uint64) bool {
 	v := &s.values
-	return len(v.collectedPrefixes) < collectedPrefixesMax &&
-		uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
+	return uint64(v.log.BytesFrom(v.collectFrom)) > s.liveValueBytes()+bytes+uint64(8*s.opts.MemTableBytes)
 }
 
 // commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It

@@ -49,8 +49,8 @@ type Options struct {
 	SaveBytesMax int
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
-	// Busy reports whether the caller has work that others are waiting for. Compactions then leave the processors to
-	// it, unless Badger is about to block writes. It is called by other goroutines, and may be nil.
+	// Busy reports whether the caller is short of processor time. Compactions and the collection of values then
+	// slow down, unless they fall behind. It is also called by other goroutines, and may be nil.
 	Busy func() bool
 
 	stepHook func() error // called before each transaction of Save and Stage, for tests

@@ -46,7 +46,7 @@ func (s *Store) Save(batch storage.Batch) error {
 		before := s.tableBytes()
 		err := s.applyBatch(number, &batch, c)
 		if err == nil {
-			err = s.collectValues(number, batch.Bytes(), batch.CollectEagerly, len(batch.Writes) == 0)
+			err = s.collectValues(number, &batch)
 		}
 		if err == nil {
 			err = s.padIfNeeded(number)

@@ -19,6 +19,8 @@ const valuesDirName = "values"
 // largeValueBytesMin is the size from which a value is stored in the value log.
 const largeValueBytesMin = storage.LargeValueBytesMin
 
+func isLargeValue(w *storage.Write) bool { return len(w.Value) >= largeValueBytesMin && !w.Delete }
+
 // valueLog is the value log. It contains the large values of the state, to avoid that they are copied again and again
 // by Badger, which just contains pointers to them. A record of the value log consists of several values and their
 // keys.
@@ -29,6 +31,7 @@ type valueLog struct {
 	recordWorkMax int
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
+	workLeft          int                 // negative if the last record of a step has exceeded its budget
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 
@@ -117,7 +120,7 @@ func (s *Store) saveValues(generation byte, writes []storage.Write) (all []store
 	var large []*storedWrite
 	all = make([]storedWrite, len(writes))
 	for i := range writes {
-		if all[i].Write = writes[i]; len(writes[i].Value) >= largeValueBytesMin && !writes[i].Delete {
+		if all[i].Write = writes[i]; isLargeValue(&writes[i]) {
 			large = append(large, &all[i])
 		}
 	}

@@ -75,6 +75,15 @@ func TestLargeValuesShareARecord(t *testing.T) {
 
 // Moving a value writes its key again, which takes much longer than copying as many bytes of the value.
 func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
+	for name, batch := range map[string]storage.Batch{
+		"eagerly":            {CollectEagerly: true},
+		"after large writes": {Writes: []storage.Write{{Key: []byte("large"), Value: make([]byte, 300_000)}}},
+	} {
+		t.Run(name, func(t *testing.T) { testMovesOfLongKeys(t, batch) })
+	}
+}
+
+func testMovesOfLongKeys(t *testing.T, trigger storage.Batch) {
 	b := testStore(t, 0)
 	var keys [][]byte
 	for range 25 {
@@ -105,11 +114,43 @@ func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
 	}
 	for step, moved := 0, countMoved(); moved < len(keys); step++ {
 		require.Less(t, step, len(keys), "violation of progress: values are left behind")
-		mustSave(t, b, storage.Batch{CollectEagerly: true})
+		mustSave(t, b, trigger)
 		before := moved
 		moved = countMoved()
-		require.LessOrEqual(t, moved-before, 2*collectBytesMin/6000, "violation of boundedness: a step is too large")
+		require.LessOrEqual(t, moved-before, 40, "violation of boundedness: a step is too large")
 	}
+}
+
+// Many batches have no writes although the caller is not idle.
+func TestCollectionSlowsDownForABusyCaller(t *testing.T) {
+	batchesToCollect := func(busy bool) (count int) {
+		b := testStore(t, 0)
+		b.opts.Busy = func() bool { return busy }
+		var deletes storage.Batch
+		for i := range 40 {
+			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(i)}, Value: make([]byte, 1<<20)}}})
+			deletes.Writes = append(deletes.Writes, storage.Write{Key: []byte{byte(i)}, Delete: true})
+		}
+		for mustSave(t, b, deletes); b.mayCollectValues(false); count++ {
+			require.Less(t, count, 1000, "violation of progress: the garbage stays")
+			mustSave(t, b, storage.Batch{KeepFrom: b.LastGroup()})
+		}
+		return count
+	}
+	require.Greater(t, batchesToCollect(true), batchesToCollect(false)*3/2)
+}
+
+// Garbage with long keys takes long to examine, so its writers must pay more than its bytes.
+func TestCollectionKeepsUpWithLongKeys(t *testing.T) {
+	b := testStore(t, 0)
+	var batch storage.Batch
+	for i := range 100 {
+		batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "%04000d", i), Value: make([]byte, 2048)})
+	}
+	for range 50 {
+		mustSave(t, b, batch)
+	}
+	require.Less(t, b.values.log.Bytes(), 16*b.opts.MemTableBytes, "violation of boundedness: garbage piles up")
 }
 
 // TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end

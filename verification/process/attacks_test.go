@@ -93,6 +93,8 @@ var attacks = []attack{
 	{"failed-expiries", nil, []flood{{conns: 8, run: (*attacker).outrunExpiries}}},
 	{"long-tombstones", deleteManyLongKeys, []flood{repeatedDeletes}},
 	{"moved-values", leaveGarbageInValueLog, nil},
+	{"moved-appends", putLongKeysAndLargeValues, []flood{appendsToLargeValues}},
+	{"moved-overwrites", nil, []flood{longKeyOverwrites}},
 	{"ttl-txns", nil, []flood{{conns: 1, run: (*attacker).putAndDeleteExpiring}}},
 	{"watches", nil, []flood{watches, futureReads, writes}},
 	{"connections", nil, []flood{pings, statuses}},
@@ -1050,10 +1052,35 @@ var repeatedDeletes = commands(1, func(*rawConn) wire.Op {
 // leaveGarbageInValueLog makes the replicas move values with long keys, which rewrites these keys in Badger.
 func leaveGarbageInValueLog(c *rawConn) {
 	const large = 256
-	writeInParallel(c, 1000, func(int) wire.Op { return txn(16, func(int) wire.Op { return put(randomLongKey(), 2048) }) })
+	putLongKeysInValueLog(c)
 	writeInParallel(c, large, func(i int) wire.Op { return put(fmt.Sprint("a/v/", i), wire.ValueMax) })
 	mustDo(c, command(wire.Op{Kind: wire.OpDeleteRange, Key: []byte("a/v/"), End: []byte("a/v0")}))
 }
+
+func putLongKeysInValueLog(c *rawConn) {
+	writeInParallel(c, 1000, func(int) wire.Op { return txn(16, func(int) wire.Op { return put(randomLongKey(), 2048) }) })
+}
+
+const appendedValues = 64
+
+func putLongKeysAndLargeValues(c *rawConn) {
+	putLongKeysInValueLog(c)
+	writeInParallel(c, appendedValues, func(i int) wire.Op { return put(fmt.Sprint("a/v/", i), 255<<10) })
+}
+
+var (
+	// appendsToLargeValues cheaply fills the value log with garbage, so that the long keys are moved again and again.
+	appendsToLargeValues = commands(64, func(*rawConn) wire.Op {
+		return wire.Op{Kind: wire.OpAppend, Key: fmt.Append(nil, "a/v/", rand.IntN(appendedValues))}
+	})
+	// longKeyOverwrites makes garbage that is as expensive to examine as the values between it are to move.
+	longKeyOverwrites = commands(4, func(*rawConn) wire.Op {
+		return txn(16, func(int) wire.Op {
+			i := rand.IntN(8000)
+			return put(fmt.Sprintf("a/%04d%s", i, randomValue()[i:][:wire.KeyMax-6]), 2048)
+		})
+	})
+)
 
 // slowLargeTxns stay in flight for long: they interfere, and each interruption of their scans repeats their puts.
 var slowLargeTxns = commands(1, func(*rawConn) wire.Op {
