@@ -24,7 +24,7 @@ const (
 	// Steps are collectStepInterval apart, because all replicas delete their keys on the event loop. To keep up with the
 	// clients, a round may take further steps, up to earlyWeightFactor times the weight of the keys that they delete
 	// meanwhile (state.TombstoneWeight).
-	collectStepInterval = 100 * time.Millisecond
+	collectStepInterval = 400 * time.Millisecond
 	earlyWeightFactor   = 4
 )
 

@@ -137,7 +137,7 @@ func TestCollectionIsPaced(t *testing.T) {
 	}
 	c.runFor(0)
 	for left, deadline := keys, c.now+10*time.Second; left > 0; {
-		c.runFor(50 * time.Millisecond)
+		c.runFor(350 * time.Millisecond)
 		before := left
 		if left = c.countTombstones(0); before-left > 1<<10 || c.now > deadline {
 			t.Fatalf("violation of boundedness: %d tombstones of %d are left at %v", left, before, c.now)
