@@ -241,6 +241,9 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
+		if c.isLargeCommand() && !s.throttle.allowsLarge(c.user()) {
+			return false
+		}
 		return !c.class.countsAsRecent() || s.admitsRecent(c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
@@ -344,6 +347,11 @@ func (s *Server) operationCount(payload []byte) int {
 		return m.Operations(payload)
 	}
 	return 0
+}
+
+// isLargeCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
+func (c *call) isLargeCommand() bool {
+	return (c.class == classCommand || c.class == classContended) && c.cost.load() >= windowMin
 }
 
 // isSessionOp reports whether a call is an operation on a session or a lease.

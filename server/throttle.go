@@ -31,6 +31,8 @@ const (
 	saturatedPauseFactor = 4
 	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
 	saturatedPauseMax = 300 * time.Millisecond
+	// largePauseMax limits the pause of a user's large commands. It is well below the default timeout of clients.
+	largePauseMax = 4 * time.Second
 )
 
 // throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
@@ -50,33 +52,48 @@ type throttle struct {
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
-	recent                time.Duration
-	whileSaturated        time.Duration // the usage of this turn, if a voter is saturated
-	pausedAt, pausedUntil time.Duration // pausedUntil is in the past while pauses are within pauseTolerance
-	forgivenAt            time.Duration // see stallInterval
-	episodeEnd            time.Duration // see beginsEpisode
-	windowLimit           int           // limits the size of each window of the user
+	recent         time.Duration
+	whileSaturated time.Duration // the usage of this turn, if a voter is saturated
+	pause          pause         // of all calls
+	largePause     pause         // of large commands, see Charge
+	forgivenAt     time.Duration // see stallInterval
+	episodeEnd     time.Duration // see beginsEpisode
+	windowLimit    int           // limits the size of each window of the user
+}
+
+// pause is a period in which calls of a user must not start.
+type pause struct {
+	start time.Duration
+	end   time.Duration // it is in the past while pauses are within pauseTolerance
 }
 
 func newThrottle() *throttle { return &throttle{users: map[string]*userThrottle{}} }
 
-// Charge implements share.Throttle.
-func (t *throttle) Charge(user string, took time.Duration) { t.addUsage(user, took) }
+// Charge implements share.Throttle. A single piece of work that exceeds turnTarget also pauses the large commands of
+// its user. This pause may be longer than that for a turn, because it cannot hit the wrong user.
+func (t *throttle) Charge(user string, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if u := t.addUsage(user, took); took > turnTarget && t.mayPause(user) {
+		u.largePause.extend(t.now, t.now, pauseFactor*(took-turnTarget), largePauseMax)
+	}
+}
 
 // pace records time that a goroutine other than the event loop has spent for a user. The goroutine must then sleep for
 // the returned time, which grows as the windows of the user shrink.
 func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
-	factor := min(windowMax/t.addUsage(user, took/outsideDivisor)-1, sleepFactorMax)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	factor := min(windowMax/t.addUsage(user, took/outsideDivisor).windowLimit-1, sleepFactorMax)
 	return min(took*time.Duration(factor), sleepMax)
 }
 
-// addUsage adds to the usage of a user, and returns the limit for its windows.
-func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// addUsage adds to the usage of a user, and returns its entry. mu must be held.
+func (t *throttle) addUsage(user string, took time.Duration) *userThrottle {
 	u := t.users[user]
 	if u == nil {
-		u = &userThrottle{windowLimit: windowMax, pausedUntil: -pauseTolerance, forgivenAt: -stallInterval}
+		none := pause{end: -pauseTolerance}
+		u = &userThrottle{windowLimit: windowMax, pause: none, largePause: none, forgivenAt: -stallInterval}
 		t.users[user] = u
 	}
 	u.recent += took
@@ -84,7 +101,7 @@ func (t *throttle) addUsage(user string, took time.Duration) (windowLimit int) {
 	if t.saturated {
 		u.whileSaturated += took
 	}
-	return u.windowLimit
+	return u
 }
 
 // relativeUsage returns the usage of a user as a fraction of the highest one.
@@ -117,7 +134,15 @@ func (t *throttle) allows(user string, load int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
-	return u == nil || t.now >= u.pausedUntil && load < u.windowLimit
+	return u == nil || t.now >= u.pause.end && load < u.windowLimit
+}
+
+// allowsLarge reports whether the pause of a user's large commands is over.
+func (t *throttle) allowsLarge(user string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.users[user]
+	return u == nil || t.now >= u.largePause.end
 }
 
 // anyPaused reports whether a user is paused, whose work a later turn must resume.
@@ -147,10 +172,11 @@ func (t *throttle) beginTurn(now time.Duration) {
 	t.recentBusyTime >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
-		if u.recent >>= halvings; now < u.pausedUntil {
+		if u.recent >>= halvings; now < u.pause.end {
 			continue
 		}
-		if u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax); u.recent == 0 && u.windowLimit == windowMax {
+		u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax)
+		if u.recent == 0 && u.windowLimit == windowMax && now >= u.largePause.end {
 			delete(t.users, name)
 		}
 	}
@@ -190,7 +216,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		}
 		before, part := u.windowLimit, u.relativeTo(total)*u.relativeTo(t.highestUsage)
 		u.addPause(t.now, now, time.Duration(float64(pauseFactor*excess)*part))
-		t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
+		t.pausedUntil = max(t.pausedUntil, u.pause.end)
 		if before == windowMax && u.windowLimit < before && u.beginsEpisode(now) {
 			throttled = append(throttled, name)
 		}
@@ -203,11 +229,11 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 	for name, u := range t.users {
 		if u.whileSaturated > 0 && t.mayPause(name) {
-			u.extendPause(t.now, now, saturatedPauseFactor*u.whileSaturated, saturatedPauseMax)
-			if now < u.pausedUntil && u.beginsEpisode(now) {
+			u.pause.extend(t.now, now, saturatedPauseFactor*u.whileSaturated, saturatedPauseMax)
+			if now < u.pause.end && u.beginsEpisode(now) {
 				throttled = append(throttled, name)
 			}
-			t.pausedUntil = max(t.pausedUntil, u.pausedUntil)
+			t.pausedUntil = max(t.pausedUntil, u.pause.end)
 		}
 		u.whileSaturated = 0
 	}
@@ -236,25 +262,25 @@ func (u *userThrottle) beginsEpisode(now time.Duration) bool {
 }
 
 // addPause begins or extends a pause after a long turn, and shrinks windowLimit.
-func (u *userThrottle) addPause(turnBegan, now, pause time.Duration) {
-	if pause > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
-		pause, u.forgivenAt = pauseTolerance/2, now
+func (u *userThrottle) addPause(turnBegan, now, length time.Duration) {
+	if length > pauseTolerance/2 && u.windowLimit == windowMax && now-u.forgivenAt >= stallInterval {
+		length, u.forgivenAt = pauseTolerance/2, now
 	}
 	if u.windowLimit == windowLimitMin { // smaller windows cannot help any more
-		pause *= 3
+		length *= 3
 	}
-	if u.extendPause(turnBegan, now, pause, pauseMax); now < u.pausedUntil {
+	if u.pause.extend(turnBegan, now, length, pauseMax); now < u.pause.end {
 		u.windowLimit = max(u.windowLimit/4, windowLimitMin)
 	}
 }
 
-// extendPause begins or extends a pause. It ends after limit even if its cause continues. That may be the user's
+// extend begins or extends a pause. It ends after limit even if its cause continues. That may be the user's
 // commands at other replicas, and its clients here must not starve.
-func (u *userThrottle) extendPause(turnBegan, now, pause, limit time.Duration) {
-	if turnBegan >= u.pausedUntil { // otherwise, the user has had no turn since the last pause
-		u.pausedAt = now
+func (p *pause) extend(turnBegan, now, by, limit time.Duration) {
+	if turnBegan >= p.end { // otherwise, the user has had no turn since the last pause
+		p.start = now
 	}
-	u.pausedUntil = min(max(u.pausedUntil, now-pauseTolerance)+pause, max(u.pausedUntil, u.pausedAt+limit))
+	p.end = min(max(p.end, now-pauseTolerance)+by, max(p.end, p.start+limit))
 }
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.

@@ -262,6 +262,35 @@ func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 	require.True(t, th.Paused("greedy"))
 }
 
+// The pause for a turn ends after a second, which is too short for the most expensive commands.
+func TestSlowCommandPausesTheLargeCommandsOfItsUser(t *testing.T) {
+	const took = turnTarget + 300*time.Millisecond
+	for _, user := range []string{"heavy", "root"} {
+		s := newSchedulerTest(t, 1<<30)
+		startsAt := func(now time.Duration, want map[string]int) {
+			t.Helper()
+			s.throttle.beginTurn(now)
+			s.wantStarts(now, want)
+		}
+		s.throttle.endTurn(0, 0, 0, userTable{"heavy": {}, "light": {}, "root": {Admin: true}})
+		s.throttle.Charge(user, took)
+		s.send(1, user, classCommand, cost{keyCount: windowMin - 1})
+		s.send(1, user, classCommand, cost{keyCount: windowMin})
+		s.send(1, "light", classCommand, cost{keyCount: windowMin})
+		if user == "root" {
+			startsAt(0, map[string]int{user: 2, "light": 1})
+			continue
+		}
+		startsAt(0, map[string]int{user: 1, "light": 1})
+		startsAt(2*time.Second, nil)
+		for range 10 { // its commands at other leaders must not keep it out for ever
+			s.throttle.Charge(user, took)
+		}
+		startsAt(largePauseMax-1, nil)
+		startsAt(largePauseMax, map[string]int{user: 1})
+	}
+}
+
 // Compactions must also wait between long turns, or they would make the next one long.
 func TestLongTurnIsRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
