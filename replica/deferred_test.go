@@ -598,3 +598,35 @@ func TestInterruptedScansOfTheServiceMissNothing(t *testing.T) {
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
 	require.Zero(t, c.countTombstones(0))
 }
+
+// lookupCounter is a store with an unlimited cache, and counts the lookups that miss it.
+type lookupCounter struct {
+	storage.Store
+	cached map[string]bool
+}
+
+func (s *lookupCounter) Head(key []byte) ([]byte, int, bool, error) {
+	s.cached[string(key)] = true
+	return s.Store.Head(key)
+}
+
+// Rule X13: the lookups of a large command take several turns, in which other users get their answers.
+func TestKeysOfALargeCommandArePrefetched(t *testing.T) {
+	const keys, turnWork = 2000, 4096
+	c := newTestCluster(t, 1)
+	store := &lookupCounter{Store: c.stores[0], cached: map[string]bool{}}
+	c.configs[0].Store, c.configs[0].Throttle, c.configs[0].TurnWork = store, &switchedThrottle{}, turnWork
+	c.start(0)
+	c.runFor(time.Second)
+	large := c.proposePuts("greedy", "a", keys)
+	c.turn(0)
+	c.turnUntilAnswered(t, c.proposePuts("modest", "b", 1))
+	require.NotContains(t, c.answers, large, "violation of progress: the other user has waited")
+	for turns := 0; c.answers[large].Proposal != large; turns++ {
+		before := len(store.cached)
+		c.turn(0)
+		require.Less(t, len(store.cached)-before, keys/2, "violation of boundedness: one turn has too many lookups")
+		require.Less(t, turns, 100, "violation of progress: no answer")
+	}
+	require.GreaterOrEqual(t, len(store.cached), keys, "the test does not see the lookups")
+}

@@ -146,6 +146,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		}
 		core.HoldUsers(n.now, n.heldUsers) // or each renewal would release their queued commands
 		g := graph.New(e.membership)
+		n.large.prefetched = map[epaxos.InstanceID]int{}
 		g.SetTurnWork(n.config.TurnWork)
 		e.core, e.order, e.epaxos, e.graph = core, g, core, g
 		if n.config.WrapCore != nil {

@@ -132,6 +132,11 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		switch n.chooseStep(v) {
 		case stepEndTurn:
 			return answers, nil
+		case stepPrefetch:
+			if err := n.prefetch(v, &b); err != nil {
+				return answers, err
+			}
+			continue
 		case stepYield:
 			n.graph.Yield()
 			b.lap()
@@ -174,6 +179,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		return nil, n.fatalErr
 	}
 	n.order.Pop()
+	delete(n.large.prefetched, v.ID)
 	if deletes := n.state.KeysDeleted() - deletesBefore; deletes > 0 {
 		n.noteDeletes(v.Command.Requests[0].Originator(), deletes)
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ type largeCommands struct {
 	postponed []epaxos.InstanceID // the large commands that others could overtake since the last one began
 	isNext    bool                // whether the next turn begins with a large command
 	admitted  bool                // whether this turn has begun with one, and has executed no small one since
+
+	prefetched map[epaxos.InstanceID]int // the number of accesses, for each large command that is not executed yet
 
 	slowUser    string                   // whose command has made the last turn slow, if it may be paused
 	pauseEnds   map[string]time.Duration // by user
@@ -58,7 +61,8 @@ type nextStep uint8
 
 const (
 	stepExecute nextStep = iota
-	stepYield            // let the commands of another user overtake it
+	stepPrefetch
+	stepYield // let the commands of another user overtake it
 	stepEndTurn
 )
 
@@ -66,6 +70,9 @@ const (
 // so that they get their answers, and the next one begins with the large command.
 func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
+	if isLarge && l.prefetched[v.ID] < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
+		return stepPrefetch
+	}
 	if isLarge && n.isPaused(v.Command) {
 		if slices.Contains(l.skipped, v.ID) {
 			return stepEndTurn // nothing else is left, and a tick ends the pause
@@ -90,12 +97,32 @@ func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	}
 }
 
+// prefetch continues to read the keys of a large command into the cache of the store, until the turn is used up. These
+// lookups are the part of its work that can be spread over several turns.
+func (n *Node) prefetch(v *graph.Vertex, b *turnBudget) error {
+	const accessesPerLap = 64
+	f, next := v.Command.Footprint, n.large.prefetched[v.ID]
+	for next < len(f) && !b.exhausted() {
+		for end := min(next+accessesPerLap, len(f)); next < end; next++ {
+			if err := n.state.Prefetch(&f[next]); err != nil {
+				n.fatalErr = fmt.Errorf("prefetch the keys of %v: %w", v.ID, err)
+				return n.fatalErr
+			}
+		}
+		n.chargeUsers(v.Command, b.lap())
+	}
+	n.large.prefetched[v.ID] = next
+	return nil
+}
+
+// mayPauseUserOf reports whether a command belongs to a user who may be throttled (rule U14).
+func (n *Node) mayPauseUserOf(c *epaxos.Command) bool {
+	return n.config.Throttle != nil && len(c.Requests) > 0 && n.config.Throttle.MayPause(c.Requests[0].Account())
+}
+
 // noteCommandTime ends the turn after a slow attempt at a large command, and remembers its user for pauseSlowUser.
 func (n *Node) noteCommandTime(b *turnBudget, c *epaxos.Command, took time.Duration) {
-	if took < slowCommandTime || !n.graph.IsLarge(c) || n.config.Throttle == nil || len(c.Requests) == 0 {
-		return
-	}
-	if user := c.Requests[0].Account(); n.config.Throttle.MayPause(user) {
-		n.large.slowUser, b.timeLeft = user, 0
+	if took >= slowCommandTime && n.graph.IsLarge(c) && n.mayPauseUserOf(c) {
+		n.large.slowUser, b.timeLeft = c.Requests[0].Account(), 0
 	}
 }

@@ -1,0 +1,31 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Prefetch reads the entries that executing and saving an access may look up, so that the store has them in its cache.
+// It does not change the state, and ignores ranges and the keys of the service.
+func (s *State) Prefetch(a *epaxos.Access) error {
+	if a.Space != epaxos.SpaceState || a.Range || a.Mode == epaxos.Everything {
+		return nil
+	}
+	found, err := s.prefetchKey(epaxos.SpaceState, a.Key)
+	if err == nil && !found && !s.noTombstones {
+		_, err = s.prefetchKey(epaxos.SpaceTombstones, a.Key)
+	}
+	if err == nil && a.Mode != epaxos.Read {
+		_, err = s.prefetchKey(epaxos.SpaceTimers, a.Key)
+	}
+	return err
+}
+
+func (s *State) prefetchKey(space epaxos.Space, key string) (found bool, err error) {
+	s.work += loadWork
+	if _, _, found, err = s.reader.Head(s.storageKey(space, key)); err != nil {
+		return false, fmt.Errorf("read key %q: %w", key, err)
+	}
+	return found, nil
+}
