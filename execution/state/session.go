@@ -77,6 +77,7 @@ type attempt struct {
 	*epaxos.Request
 	footprint epaxos.Footprint // footprint of the whole command
 	budget    int
+	alone     bool // whether the command has no other request
 }
 
 // SessionFootprint returns the footprint of a request of a session, including the footprint of its payload. For an
@@ -112,7 +113,7 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) (results []Re
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
 		s.currentUser, s.requestUnixMillis = request.User, request.UnixMillis
-		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
+		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i), len(results) == 1}
 		u, err := s.SenderRights(request)
 		switch {
 		case err != nil:
@@ -135,7 +136,7 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) (results []Re
 
 // executeIfPermitted executes a request if the user is allowed to do this.
 func (s *State) executeIfPermitted(m execution.StateMachine, request attempt) (r Result, err error) {
-	if denied, err := s.DeniesRequest(m, request.User, request.Payload); err != nil || denied {
+	if denied, err := s.deniesAttempt(m, request); err != nil || denied {
 		return Result{Status: Forbidden}, err
 	}
 	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)

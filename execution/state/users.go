@@ -161,6 +161,21 @@ func (s *State) DeniesRequest(m execution.StateMachine, user string, payload []b
 	return s.DeniesFootprint(u, footprint)
 }
 
+// deniesAttempt is like DeniesRequest. If the user may access the footprint of the whole command, it need not compute
+// that of the request, which is a part of it.
+func (s *State) deniesAttempt(m execution.StateMachine, a attempt) (bool, error) {
+	if a.alone {
+		u, err := s.User(a.User)
+		if err != nil {
+			return false, err
+		}
+		if denied, err := s.DeniesFootprint(u, a.footprint); err != nil || !denied {
+			return false, err
+		}
+	}
+	return s.DeniesRequest(m, a.User, a.Payload)
+}
+
 // DeniesFootprint reports whether a footprint contains a key, a lease or a session that a user may not access.
 func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool, error) {
 	if u.Admin {
