@@ -152,8 +152,11 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// checkFormatMax returns an error if this program cannot pretend to support the level FormatMax.
-func (c *Config) checkFormatMax() error {
+// checkRanges returns an error if RequestKeys is invalid, or if this program cannot pretend to support FormatMax.
+func (c *Config) checkRanges() error {
+	if c.RequestKeys < 0 || c.RequestKeys > config.RequestKeysMax {
+		return fmt.Errorf("RequestKeys is %d, but must be between 0 and %d", c.RequestKeys, config.RequestKeysMax)
+	}
 	if highest := c.formatMax(); highest < wire.FormatMin || highest > wire.Format+1 {
 		return fmt.Errorf("format level %d: this program supports %d to %d: correct format_max", highest, wire.FormatMin,
 			wire.Format)
@@ -163,9 +166,7 @@ func (c *Config) checkFormatMax() error {
 
 func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
 
-func (c *Config) requestKeysMax() int {
-	return min(cmp.Or(c.RequestKeys, config.RequestKeysMax), config.RequestKeysMax)
-}
+func (c *Config) requestKeysMax() int { return cmp.Or(c.RequestKeys, config.RequestKeysMax) }
 
 // loadCredential loads the replica's certificate and key.
 func (c *Config) loadCredential() (*identity.Credential, error) {

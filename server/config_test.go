@@ -15,3 +15,10 @@ func TestHandshakesFollowTheMemory(t *testing.T) {
 		require.Equal(t, want, (&Config{MemoryBytes: memory}).handshakesMax(), "with %d bytes", memory)
 	}
 }
+
+func TestInvalidLimitForKeysIsRejected(t *testing.T) {
+	for _, keys := range []int{-1, 4001} {
+		_, err := Open(Config{RequestKeys: keys}, nil)
+		require.ErrorContains(t, err, "RequestKeys")
+	}
+}

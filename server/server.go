@@ -102,7 +102,7 @@ var errWrongReplica = errors.New("the hello names another replica than the conne
 // The state machine must be the one that was used to write the directory. The same process can run several replicas.
 func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	config.setDefaults()
-	if err := config.checkFormatMax(); err != nil {
+	if err := config.checkRanges(); err != nil {
 		return nil, err
 	}
 	s := &Server{
