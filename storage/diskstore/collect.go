@@ -39,10 +39,10 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 	if !s.mayCollectValues(batch.CollectEagerly) {
 		return nil
 	}
-	if v.workLeft = min(v.workLeft, 0) + s.collectBudget(batch); v.workLeft <= 0 {
-		return nil
-	}
-	next, rewrites, err := s.findLiveValues()
+	step := s.collectBudget(batch)
+	step.work -= v.excessWork
+	next, rewrites, err := s.findLiveValues(&step)
+	v.excessWork = max(-step.work, 0)
 	if err != nil {
 		return translateLogError(err)
 	}
@@ -63,26 +63,32 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 	return nil
 }
 
-// collectBudget returns the collectWork that may follow the save of a batch. It is a multiple of the work for the new
-// values, so the time depends on the batch, and not on what others have stored. Twice this work keeps up if the live
-// values are as cheap to move as the new ones. If they have much longer keys, garbage piles up, and we do more.
-func (s *Store) collectBudget(batch *storage.Batch) int {
-	work, factor := collectWorkMin, 2
-	if s.hasGarbageAbove(s.liveValueBytes() * 3 / 2) {
-		factor = 5
-	}
-	for i := range batch.Writes {
-		if w := &batch.Writes[i]; isLargeValue(w) {
-			work += factor * collectWork(w.Key, w.Value)
-		}
-	}
+// collectStep is the budget for one step of collectValues, which ends when either part is used up.
+type collectStep struct {
+	bytes int // in the value log; the live values of a step are in memory at the same time
+	work  int // see collectWork
+}
+
+// collectBudget returns the step that may follow the save of a batch. It depends on the new values, and not on what
+// others have stored. Twice their bytes keep up with the writes. The limit for the work only applies to old values that
+// are much more expensive than the new ones, so that more garbage piles up meanwhile.
+func (s *Store) collectBudget(batch *storage.Batch) collectStep {
+	const bytesFactor, workFactor = 2, 5
+	least := collectWorkMin
 	switch {
 	case batch.CollectEagerly:
-		return max(work, int(s.opts.MemTableBytes))
+		least = int(s.opts.MemTableBytes)
 	case len(batch.Writes) == 0 && (s.opts.Busy == nil || !s.opts.Busy()):
-		return int(s.opts.MemTableBytes / 2)
+		least = int(s.opts.MemTableBytes / 2)
 	}
-	return work
+	step := collectStep{bytes: least, work: least}
+	for i := range batch.Writes {
+		if w := &batch.Writes[i]; isLargeValue(w) {
+			step.bytes += bytesFactor * w.Bytes()
+			step.work += workFactor * collectWork(w.Key, w.Value)
+		}
+	}
+	return step
 }
 
 // collectWork returns the time for collecting a value, as the number of bytes that could be copied instead. Each value
@@ -92,12 +98,13 @@ func collectWork(key, value []byte) int {
 	return lookupWork + keyFactor*len(key) + len(value)
 }
 
-// findLiveValues reads on in the value log until workLeft is used up or the log ends. It returns the record with which
+// findLiveValues reads on in the value log until the step is used up or the log ends. It returns the record with which
 // the next step begins, and the live values by generation.
-func (s *Store) findLiveValues() (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
+func (s *Store) findLiveValues(step *collectStep) (next segment.ScrubCursor, live map[byte][]storage.Write, err error) {
 	next, live = s.values.collectFrom, map[byte][]storage.Write{}
 	visit := func(storedKey []byte, at segment.Location, value []byte) error {
-		s.values.workLeft -= collectWork(storedKey, value)
+		step.bytes -= entryBytes(storedKey, len(value))
+		step.work -= collectWork(storedKey, value)
 		generation, staged := storedKey[1], &s.stagedState.record
 		if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
 			return nil
@@ -109,7 +116,7 @@ func (s *Store) findLiveValues() (next segment.ScrubCursor, live map[byte][]stor
 		}
 		return err
 	}
-	for atEnd := false; err == nil && !atEnd && s.values.workLeft > 0; {
+	for atEnd := false; err == nil && !atEnd && step.bytes > 0 && step.work > 0; {
 		next, atEnd, err = s.values.log.Scrub(next, collectWorkMin/4, func(at segment.Location, body []byte) error {
 			return eachValue(at, body, visit)
 		})
@@ -119,22 +126,14 @@ func (s *Store) findLiveValues() (next segment.ScrubCursor, live map[byte][]stor
 
 // mayCollectValues reports whether the value log has enough garbage, and the space would be freed soon.
 func (s *Store) mayCollectValues(eager bool) bool {
-	tolerated := s.liveValueBytes()
+	live := s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
+	tolerated := live
 	if eager {
-		tolerated /= 8
+		tolerated = live / 8
 	}
-	return len(s.values.collectedPrefixes) < collectedPrefixesMax && s.hasGarbageAbove(tolerated)
-}
-
-func (s *Store) liveValueBytes() uint64 {
-	return s.meta.values.liveBytes + s.stagedState.total.valueLogBytes
-}
-
-// hasGarbageAbove reports whether the part of the value log that is not collected yet has more garbage than this, and
-// a constant.
-func (s *Store) hasGarbageAbove(bytes uint64) bool {
 	v := &s.values
-	return uint64(v.log.BytesFrom(v.collectFrom)) > s.liveValueBytes()+bytes+uint64(8*s.opts.MemTableBytes)
+	return len(v.collectedPrefixes) < collectedPrefixesMax &&
+		uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
 }
 
 // commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It

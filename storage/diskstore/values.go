@@ -31,7 +31,7 @@ type valueLog struct {
 	recordWorkMax int
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
-	workLeft          int                 // negative if the last record of a step has exceeded its budget
+	excessWork        int                 // by which earlier steps have exceeded their budgets to finish a record
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/segment"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -77,7 +78,7 @@ func TestLargeValuesShareARecord(t *testing.T) {
 func TestCollectionMovesFewLongKeysAtATime(t *testing.T) {
 	for name, batch := range map[string]storage.Batch{
 		"eagerly":            {CollectEagerly: true},
-		"after large writes": {Writes: []storage.Write{{Key: []byte("large"), Value: make([]byte, 300_000)}}},
+		"after large writes": {Writes: []storage.Write{{Key: []byte("large"), Value: make([]byte, 400_000)}}},
 	} {
 		t.Run(name, func(t *testing.T) { testMovesOfLongKeys(t, batch) })
 	}
@@ -117,7 +118,44 @@ func testMovesOfLongKeys(t *testing.T, trigger storage.Batch) {
 		mustSave(t, b, trigger)
 		before := moved
 		moved = countMoved()
-		require.LessOrEqual(t, moved-before, 40, "violation of boundedness: a step is too large")
+		require.LessOrEqual(t, moved-before, 50, "violation of boundedness: a step is too large")
+	}
+}
+
+// Values with long keys earn much work, which would move a large amount of other values at once.
+func TestCollectionMovesFewBytesAtATime(t *testing.T) {
+	b := testStore(t, 0)
+	var deletes, longKeys storage.Batch
+	for i := range 60 {
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(i)}, Value: make([]byte, 1<<20)}}})
+		if i >= 15 {
+			deletes.Writes = append(deletes.Writes, storage.Write{Key: []byte{byte(i)}, Delete: true})
+		}
+	}
+	mustSave(t, b, deletes)
+	for i := range 100 {
+		longKeys.Writes = append(longKeys.Writes, storage.Write{Key: fmt.Appendf(nil, "%04000d", i), Value: make([]byte, 2048)})
+	}
+	before := b.values.log.BytesFrom(segment.ScrubCursor{})
+	mustSave(t, b, longKeys)
+	moved := b.values.log.BytesFrom(segment.ScrubCursor{}) - before - int64(longKeys.Bytes())
+	require.InDelta(t, 2<<20, moved, 1<<20, "violation of boundedness: the step has a wrong size")
+}
+
+// Live values with long keys slow down the collection, but docs/decisions/0030-value-log.md promises a limit.
+func TestGarbageBetweenLongKeysIsLimited(t *testing.T) {
+	b := testStore(t, 0)
+	for first := 0; first < 2000; first += 100 {
+		var batch storage.Batch
+		for i := range 100 {
+			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "%04090d", first+i), Value: make([]byte, 2048)})
+		}
+		mustSave(t, b, batch)
+	}
+	for range 120 {
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte("large"), Value: make([]byte, 1<<20)}}})
+		require.Less(t, b.values.log.Bytes(), 11*int64(b.meta.values.liveBytes)/2+8*b.opts.MemTableBytes,
+			"violation of boundedness: garbage piles up")
 	}
 }
 
