@@ -128,8 +128,8 @@ func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 // call it.
 func (s *Server) hasLongTurns() bool {
 	const recent = 500 * time.Millisecond
-	now, start := s.now(), time.Duration(s.turnStart.Load())
-	return start != 0 && now-start > turnTarget || now-time.Duration(s.longTurnEnd.Load()) < recent
+	start, end := time.Duration(s.turnStart.Load()), time.Duration(s.longTurnEnd.Load())
+	return start != 0 && s.now()-start > turnTarget || end != 0 && s.now()-end < recent // now may not work before a turn
 }
 
 // step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick

@@ -47,7 +47,7 @@ type Server struct {
 	credential       *identity.Credential
 	congested        atomic.Bool  // whether requests wait for this replica
 	turnStart        atomic.Int64 // a value of now, or 0 between turns
-	longTurnEnd      atomic.Int64 // a value of now, see hasLongTurns
+	longTurnEnd      atomic.Int64 // a value of now, or 0 before the first long turn
 	queries          *queryPool
 	scheduler        scheduler        // owned by the event loop
 	publishedMembers publishedMembers // owned by the event loop

@@ -294,7 +294,7 @@ func TestSlowCommandPausesTheLargeCommandsOfItsUser(t *testing.T) {
 // Compactions must also wait between long turns, or they would make the next one long.
 func TestLongTurnIsRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{startedAt: time.Now().Add(-time.Hour)}
+		s := &Server{startedAt: time.Now()}
 		turn := func(length time.Duration) {
 			start := s.now()
 			time.Sleep(length)
