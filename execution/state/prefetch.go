@@ -7,9 +7,12 @@ import (
 )
 
 // Prefetch reads the entries that executing and saving an access may look up, so that the store has them in its cache.
-// It does not change the state, and ignores ranges and the keys of the service.
+// It does not change the state, and ignores ranges, the keys of the service and those that were used recently.
 func (s *State) Prefetch(a *epaxos.Access) error {
 	if a.Space != epaxos.SpaceState || a.Range || a.Mode == epaxos.Everything {
+		return nil
+	}
+	if s.entries[string(s.storageKey(a.Space, a.Key))] != nil {
 		return nil
 	}
 	found, err := s.prefetchKey(epaxos.SpaceState, a.Key)
