@@ -77,7 +77,7 @@ type attempt struct {
 	*epaxos.Request
 	footprint epaxos.Footprint // footprint of the whole command
 	budget    int
-	alone     bool // whether the command has no other request
+	alone     bool // whether the command has no other request, which makes deniesAttempt faster
 }
 
 // SessionFootprint returns the footprint of a request of a session, including the footprint of its payload. For an

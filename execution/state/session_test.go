@@ -313,6 +313,22 @@ func TestSessionsHoldNoKeys(t *testing.T) {
 	}
 }
 
+// The footprint of a command can have more keys than its only request, see takeUnfinished in package epaxos.
+func TestOnlyTheKeysOfTheRequestNeedRights(t *testing.T) {
+	s := state.New(emptyReader{})
+	_, err := s.SetUser(&wire.User{Name: "eve", Write: []string{"e/"}})
+	require.NoError(t, err)
+	footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: "a"}, {Mode: epaxos.Write, Key: "e/1"}}
+	for key, want := range map[string]state.Status{"a": state.Forbidden, "e/1": state.Executed} {
+		request := epaxos.Request{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)}), User: "eve"}
+		results, err := s.Execute(kv.Machine{}, &graph.Vertex{Command: &epaxos.Command{
+			Requests: []epaxos.Request{request}, Footprint: footprint,
+		}})
+		require.NoError(t, err)
+		require.Equal(t, want, results[0].Status, key)
+	}
+}
+
 // TestRequestsUseCurrentRights changes rights, and checks that each request is executed with the rights at its
 // position.
 func TestRequestsUseCurrentRights(t *testing.T) {
