@@ -492,6 +492,8 @@ func TestLargeCommandsPauseAfterASlowOne(t *testing.T) {
 		step = turn
 		c.turnUntilAnswered(t, first)
 		step = 0
+		slowUser, took := c.nodes[0].TakeSlowCommand()
+		require.Equal(t, user != "exempt", slowUser == "+"+user && took >= turn, "the slow command that is reported")
 		c.nodes[0].NoteTurnTimes(turn, 0)
 		return c, second
 	}
@@ -599,7 +601,7 @@ func TestInterruptedScansOfTheServiceMissNothing(t *testing.T) {
 	require.Zero(t, c.countTombstones(0))
 }
 
-// lookupCounter is a store with an unlimited cache, and counts the lookups that miss it.
+// lookupCounter records which keys a store with an unlimited cache would have had to look up.
 type lookupCounter struct {
 	storage.Store
 	cached map[string]bool
@@ -620,6 +622,7 @@ func TestKeysOfALargeCommandArePrefetched(t *testing.T) {
 	c.runFor(time.Second)
 	large := c.proposePuts("greedy", "a", keys)
 	c.turn(0)
+	require.Less(t, len(store.cached), keys/2, "violation of boundedness: the first turn has too many lookups")
 	c.turnUntilAnswered(t, c.proposePuts("modest", "b", 1))
 	require.NotContains(t, c.answers, large, "violation of progress: the other user has waited")
 	for turns := 0; c.answers[large].Proposal != large; turns++ {

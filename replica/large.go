@@ -21,9 +21,10 @@ type largeCommands struct {
 	isNext    bool                // whether the next turn begins with a large command
 	admitted  bool                // whether this turn has begun with one, and has executed no small one since
 
-	prefetched map[epaxos.InstanceID]int // the number of accesses, for each large command that is not executed yet
+	prefetched map[epaxos.InstanceID]int // how many accesses of each unexecuted large command have been read
 
 	slowUser    string                   // whose command has made the last turn slow, if it may be paused
+	slowTime    time.Duration            // of that command, until TakeSlowCommand
 	pauseEnds   map[string]time.Duration // by user
 	pausedUntil time.Duration            // the latest of pauseEnds
 	skipped     []epaxos.InstanceID      // the paused commands that this turn has seen since it has seen any other
@@ -123,6 +124,13 @@ func (n *Node) mayPauseUserOf(c *epaxos.Command) bool {
 // noteCommandTime ends the turn after a slow attempt at a large command, and remembers its user for pauseSlowUser.
 func (n *Node) noteCommandTime(b *turnBudget, c *epaxos.Command, took time.Duration) {
 	if took >= slowCommandTime && n.graph.IsLarge(c) && n.mayPauseUserOf(c) {
-		n.large.slowUser, b.timeLeft = c.Requests[0].Account(), 0
+		n.large.slowUser, n.large.slowTime, b.timeLeft = c.Requests[0].Account(), took, 0
 	}
+}
+
+// TakeSlowCommand returns the time of a large command that has made the last call to Execute slow, with the estimate
+// for its save. It is 0 if there was none, or if its user must not be throttled. It must follow each call to Execute.
+func (n *Node) TakeSlowCommand() (user string, took time.Duration) {
+	took, n.large.slowTime = n.large.slowTime, 0
+	return n.large.slowUser, took
 }

@@ -241,7 +241,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.cost.load() > windowMax && c.window.load > 0 {
 			return false // it is too much for any window, so it runs alone
 		}
-		if c.isLargeCommand() && !s.throttle.allowsLarge(c.user()) {
+		if c.isBulkCommand() && !s.throttle.allowsBulk(c.user()) {
 			return false
 		}
 		return !c.class.countsAsRecent() || s.admitsRecent(c.user(), voters*c.cost.bytes)
@@ -349,8 +349,8 @@ func (s *Server) operationCount(payload []byte) int {
 	return 0
 }
 
-// isLargeCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
-func (c *call) isLargeCommand() bool {
+// isBulkCommand reports whether a call is a command that fills the smallest window. Its cost must be set.
+func (c *call) isBulkCommand() bool {
 	return (c.class == classCommand || c.class == classContended) && c.cost.load() >= windowMin
 }
 

@@ -31,8 +31,10 @@ const (
 	saturatedPauseFactor = 4
 	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
 	saturatedPauseMax = 300 * time.Millisecond
-	// largePauseMax limits the pause of a user's large commands. It is well below the default timeout of clients.
-	largePauseMax = 4 * time.Second
+	// bulkPauseMax limits the pause of a user's bulk commands. It is well below the default timeout of clients.
+	bulkPauseMax = 4 * time.Second
+	// A slow command is forgiven if its user has had none for slowCommandInterval, because it may be a stall.
+	slowCommandInterval = 2 * bulkPauseMax
 )
 
 // throttle slows down the users who cause long turns (rule U14). A window only limits the estimated load of one class
@@ -55,7 +57,8 @@ type userThrottle struct {
 	recent         time.Duration
 	whileSaturated time.Duration // the usage of this turn, if a voter is saturated
 	pause          pause         // of all calls
-	largePause     pause         // of large commands, see Charge
+	bulkPause      pause         // see pauseBulk
+	slowCommandAt  time.Duration // see slowCommandInterval
 	forgivenAt     time.Duration // see stallInterval
 	episodeEnd     time.Duration // see beginsEpisode
 	windowLimit    int           // limits the size of each window of the user
@@ -63,20 +66,38 @@ type userThrottle struct {
 
 // pause is a period in which calls of a user must not start.
 type pause struct {
-	start time.Duration
-	end   time.Duration // it is in the past while pauses are within pauseTolerance
+	turnBefore time.Duration // the start of the last turn before it
+	start      time.Duration
+	end        time.Duration // it is in the past while pauses are within pauseTolerance
 }
 
 func newThrottle() *throttle { return &throttle{users: map[string]*userThrottle{}} }
 
-// Charge implements share.Throttle. A single piece of work that exceeds turnTarget also pauses the large commands of
-// its user. This pause may be longer than that for a turn, because it cannot hit the wrong user.
+// Charge implements share.Throttle.
 func (t *throttle) Charge(user string, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if u := t.addUsage(user, took); took > turnTarget && t.mayPause(user) {
-		u.largePause.extend(t.now, t.now, pauseFactor*(took-turnTarget), largePauseMax)
+	t.addUsage(user, took)
+}
+
+// pauseBulk pauses the bulk commands of a user after one of its large commands has taken this long. The pause for a
+// turn is too short for that, but it cannot be longer, because it stops all calls. It returns beginsEpisode.
+func (t *throttle) pauseBulk(user string, now, took time.Duration) (throttled bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.addUsage(user, 0)
+	if now-u.slowCommandAt >= slowCommandInterval {
+		took = 0
 	}
+	u.slowCommandAt = now
+	// The pause only begins again after a turn in which neither pause has applied. Otherwise, they could alternate.
+	unpausedAt := t.now
+	if t.now < u.pause.end {
+		unpausedAt = u.pause.turnBefore
+	}
+	excess := float64(max(took-turnTarget, 0)) * u.relativeTo(t.highestUsage)
+	u.bulkPause.extend(unpausedAt, now, time.Duration(pauseFactor*excess), bulkPauseMax)
+	return now < u.bulkPause.end && u.beginsEpisode(now)
 }
 
 // pace records time that a goroutine other than the event loop has spent for a user. The goroutine must then sleep for
@@ -93,7 +114,10 @@ func (t *throttle) addUsage(user string, took time.Duration) *userThrottle {
 	u := t.users[user]
 	if u == nil {
 		none := pause{end: -pauseTolerance}
-		u = &userThrottle{windowLimit: windowMax, pause: none, largePause: none, forgivenAt: -stallInterval}
+		u = &userThrottle{
+			windowLimit: windowMax, pause: none, bulkPause: none, forgivenAt: -stallInterval,
+			slowCommandAt: -slowCommandInterval,
+		}
 		t.users[user] = u
 	}
 	u.recent += took
@@ -137,12 +161,12 @@ func (t *throttle) allows(user string, load int) bool {
 	return u == nil || t.now >= u.pause.end && load < u.windowLimit
 }
 
-// allowsLarge reports whether the pause of a user's large commands is over.
-func (t *throttle) allowsLarge(user string) bool {
+// allowsBulk reports whether the pause of a user's bulk commands is over.
+func (t *throttle) allowsBulk(user string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
-	return u == nil || t.now >= u.largePause.end
+	return u == nil || t.now >= u.bulkPause.end
 }
 
 // anyPaused reports whether a user is paused, whose work a later turn must resume.
@@ -176,7 +200,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 			continue
 		}
 		u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax)
-		if u.recent == 0 && u.windowLimit == windowMax && now >= u.largePause.end {
+		if u.recent == 0 && u.windowLimit == windowMax && now-u.slowCommandAt >= slowCommandInterval {
 			delete(t.users, name)
 		}
 	}
@@ -278,14 +302,19 @@ func (u *userThrottle) addPause(turnBegan, now, length time.Duration) {
 // commands at other replicas, and its clients here must not starve.
 func (p *pause) extend(turnBegan, now, by, limit time.Duration) {
 	if turnBegan >= p.end { // otherwise, the user has had no turn since the last pause
-		p.start = now
+		p.turnBefore, p.start = turnBegan, now
 	}
 	p.end = min(max(p.end, now-pauseTolerance)+by, max(p.end, p.start+limit))
 }
 
 // throttleUsers ends the turn of the throttle, and tells the operator whom it begins to slow down.
 func (s *Server) throttleUsers(now, busyTime, waitTime time.Duration) {
-	for _, user := range s.scheduler.throttle.endTurn(now, busyTime, waitTime, *s.users.Load()) {
+	t := s.scheduler.throttle
+	throttled := t.endTurn(now, busyTime, waitTime, *s.users.Load())
+	if user, took := s.node.TakeSlowCommand(); took > 0 && t.pauseBulk(user, now, took) {
+		throttled = append(throttled, user)
+	}
+	for _, user := range throttled {
 		s.throttleCounter.Inc()
 		s.log.Warn("a user is throttled, because its requests make the replica slow for others", "user", user)
 	}

@@ -263,31 +263,48 @@ func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 }
 
 // The pause for a turn ends after a second, which is too short for the most expensive commands.
-func TestSlowCommandPausesTheLargeCommandsOfItsUser(t *testing.T) {
+func TestSlowCommandsPauseBulkCommands(t *testing.T) {
 	const took = turnTarget + 300*time.Millisecond
-	for _, user := range []string{"heavy", "root"} {
-		s := newSchedulerTest(t, 1<<30)
-		startsAt := func(now time.Duration, want map[string]int) {
-			t.Helper()
-			s.throttle.beginTurn(now)
-			s.wantStarts(now, want)
+	s := newSchedulerTest(t, 1<<30)
+	startsAt := func(now time.Duration, want map[string]int) {
+		t.Helper()
+		s.throttle.beginTurn(now)
+		s.wantStarts(now, want)
+	}
+	s.throttle.Charge("heavy", took)
+	require.False(t, s.throttle.pauseBulk("heavy", 0, took), "a single slow command may be a stall")
+	require.True(t, s.throttle.pauseBulk("heavy", 0, took))
+	s.throttle.Charge("light", took/20)
+	for range 2 {
+		require.False(t, s.throttle.pauseBulk("light", 0, took), "the other user has made its commands slow")
+	}
+	s.send(1, "heavy", classCommand, cost{keyCount: windowMin - 1})
+	s.send(1, "heavy", classCommand, cost{keyCount: windowMin})
+	s.send(1, "light", classCommand, cost{keyCount: windowMin})
+	startsAt(0, map[string]int{"heavy": 1, "light": 1})
+	startsAt(2*time.Second, nil)
+	startsAt(3*time.Second, map[string]int{"heavy": 1})
+}
+
+// The slow commands of a user at other leaders cause both kinds of pauses, but must not keep it out for ever.
+func TestBulkCommandsDoNotStarve(t *testing.T) {
+	for took := 80 * time.Millisecond; took <= 300*time.Millisecond; took += 10 * time.Millisecond {
+		for _, gap := range []time.Duration{5 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond} {
+			throttle := newThrottle()
+			var now, nextAt, allowedAt time.Duration
+			for ; now < time.Minute; now += 5 * time.Millisecond {
+				if throttle.beginTurn(now); throttle.allows("heavy", 0) && throttle.allowsBulk("heavy") {
+					allowedAt = now
+				}
+				require.Less(t, now-allowedAt, bulkPauseMax+3*pauseMax, "violation of progress: %v every %v", took, gap)
+				if now >= nextAt {
+					now, nextAt = now+took, now+took+gap
+					throttle.Charge("heavy", took)
+					throttle.endTurn(now, took, 0, userTable{"heavy": {}, "light": {}})
+					throttle.pauseBulk("heavy", now, took)
+				}
+			}
 		}
-		s.throttle.endTurn(0, 0, 0, userTable{"heavy": {}, "light": {}, "root": {Admin: true}})
-		s.throttle.Charge(user, took)
-		s.send(1, user, classCommand, cost{keyCount: windowMin - 1})
-		s.send(1, user, classCommand, cost{keyCount: windowMin})
-		s.send(1, "light", classCommand, cost{keyCount: windowMin})
-		if user == "root" {
-			startsAt(0, map[string]int{user: 2, "light": 1})
-			continue
-		}
-		startsAt(0, map[string]int{user: 1, "light": 1})
-		startsAt(2*time.Second, nil)
-		for range 10 { // its commands at other leaders must not keep it out for ever
-			s.throttle.Charge(user, took)
-		}
-		startsAt(largePauseMax-1, nil)
-		startsAt(largePauseMax, map[string]int{user: 1})
 	}
 }
 
