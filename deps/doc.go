@@ -19,15 +19,16 @@
 // of the size of the index. The last entry is cached, because an Insert of the same command usually follows a Raise.
 //
 // Ranges use the same kind of entry. Keys and ranges are also stored in sorted chunks that contain the maximum slots of
-// their entries, for ranges also by their ends. A query can thus use the maximums of most chunks, and only needs to
-// check single entries where an access begins or ends. The keys are not sorted until the first range is inserted or
-// queried, so that programs without ranges do not pay for it. There is a single entry for commands that interfere with
-// all others, and runs of consecutive slots list all instances.
+// their entries. A query for a range can thus use the maximums of most chunks of keys, and only needs to check single
+// entries where it begins or ends. The keys are not sorted until there are very many, or a range is inserted or
+// queried, so that programs without ranges rarely pay for it. Raise finds ranges in an interval map for each mode and
+// column. There is a single entry for commands that interfere with all others, and runs of consecutive slots list all
+// instances.
 //
 // With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key if there are no ranges. Otherwise,
-// Raise visits O(r/128) chunks once for each footprint, and the entries of one chunk for each access, however the
-// ranges overlap. For a range, it also visits O(k/128) chunks of keys. Above visits the entries of all these chunks
-// that have instances above the floor, so it does not depend on the history below the floor.
+// Raise takes O(c log r) for a key, however the ranges overlap. For a range, Insert and Raise also visit the chunks
+// within it, which are O((k+r)/128). Above, which only recoveries need, visits O(r/128) chunks for each footprint, and
+// the entries of those that have instances above the floor.
 //
 // # Guarantees
 //

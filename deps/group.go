@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// accessGroup contains accesses with the same space and mode. A query visits each range of the index at most once for
+// accessGroup contains accesses with the same space and mode. A query visits each entry of the index at most once for
 // a group, instead of once for each of its accesses.
 //
 // Invariant: the accesses are sorted, and have no key in common. Only a group with a single access may have an empty

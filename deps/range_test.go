@@ -3,6 +3,7 @@ package deps
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -74,15 +75,98 @@ func indexWithBroadRanges(ranges int) *Index {
 	return index
 }
 
-// One broad range must not make a query compare its key with the other ranges of the chunk.
-func TestRaiseSkipsTheRangesOfEarlierChunks(t *testing.T) {
-	index := indexWithBroadRanges(4 * chunkEntriesMax)
-	for _, c := range index.spaces[0].sortedRanges.chunks {
-		clear(c.entries[1 : len(c.entries)-1]) // so that a visit panics
-	}
+// The time for a key must not depend on the ranges before it, even if some of them are broad.
+func TestRaiseOnlySearchesTheRanges(t *testing.T) {
+	index := indexWithBroadRanges(32 * chunkIntervalsMax)
+	s := &index.spaces[0]
+	clear(s.sortedRanges.chunks) // so that a visit panics
+	chunks := s.rangeSlots[epaxos.Write].chunks
+	clear(chunks[:len(chunks)/2-1])
 	got := epaxos.Dependencies{0}
-	require.NotPanics(t, func() { index.Raise(keyFootprint(epaxos.Read, "a/z"), got) })
+	require.NotPanics(t, func() { index.Raise(keyFootprint(epaxos.Read, "a/z"), got) }, "violation of boundedness")
 	require.Equal(t, epaxos.Dependencies{1}, got)
+}
+
+// TestRangeSlotsAgreeWithAnArray has enough intervals for many chunks, and lets their number grow and shrink.
+func TestRangeSlotsAgreeWithAnArray(t *testing.T) {
+	const keys = 4000
+	type insertion struct {
+		access epaxos.Access
+		slot   epaxos.Slot
+	}
+	for seed := range uint64(20) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		draw := func() (a epaxos.Access, from, to int) {
+			from = random.IntN(keys)
+			to = min(from+1+random.IntN(1<<(random.IntN(13)*random.IntN(13)/12)), keys)
+			a = epaxos.Access{Range: true, Key: fmt.Sprintf("%04d", from), End: fmt.Sprintf("%04d", to)}
+			if from == 0 {
+				a.Key = ""
+			}
+			if to == keys {
+				a.End = ""
+			}
+			return a, from, to
+		}
+		var m rangeSlots
+		var live []insertion
+		var floor epaxos.Slot
+		want := make([]epaxos.Slot, keys)
+		for step := range epaxos.Slot(4000) {
+			a, from, to := draw()
+			if slot := step + epaxos.Slot(random.IntN(50)); slot > floor {
+				m.insert(&a, slot)
+				live = append(live, insertion{a, slot})
+				for i := from; i < to; i++ {
+					want[i] = max(want[i], slot)
+				}
+			}
+			if random.IntN(500) == 0 {
+				floor += (step - floor) * epaxos.Slot(1+random.IntN(10)) / 10
+				live = slices.DeleteFunc(live, func(i insertion) bool {
+					if i.slot <= floor {
+						m.joinAt(i.access.Key, floor)
+						m.joinAt(i.access.End, floor)
+					}
+					return i.slot <= floor
+				})
+				require.LessOrEqual(t, countIntervals(&m), 2*len(live)+1, "violation of boundedness: intervals are left")
+			}
+			if a, from, to = draw(); step%2 == 0 {
+				a.Range, to = false, from+1
+			}
+			require.Equal(t, max(floor, slices.Max(want[from:to])), m.raise(&a, floor), "violation of visibility: seed %d", seed)
+		}
+	}
+}
+
+func countIntervals(m *rangeSlots) (count int) {
+	for _, c := range m.chunks {
+		count += len(c.intervals)
+	}
+	return count
+}
+
+// While a voter is down, the index can have a million keys.
+func TestFirstRangeSortsFewKeys(t *testing.T) {
+	index := New(1)
+	for i := range unsortedKeysMax {
+		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, fmt.Sprintf("%06d", i)))
+	}
+	require.True(t, index.spaces[0].sorted, "violation of boundedness: the first range must sort all keys")
+	got := epaxos.Dependencies{0}
+	index.Raise(rangeFootprint(epaxos.Read, "1", "2"), got)
+	require.Equal(t, epaxos.Dependencies{unsortedKeysMax}, got)
+}
+
+func TestTruncateRemovesIntervals(t *testing.T) {
+	index := indexWithBroadRanges(2 * shrinkEntriesMin)
+	index.Insert(0, 1<<20, rangeFootprint(epaxos.Write, "a/001", "a/002"))
+	require.True(t, index.Truncate(epaxos.Dependencies{1<<20 - 1}, 1<<20))
+	require.Equal(t, 3, countIntervals(&index.spaces[0].rangeSlots[epaxos.Write]))
+	got := epaxos.Dependencies{0}
+	index.Raise(keyFootprint(epaxos.Read, "a/0015"), got)
+	require.Equal(t, epaxos.Dependencies{1 << 20}, got, "violation of visibility: shrink has lost a range")
 }
 
 func TestGroupAccesses(t *testing.T) {
@@ -106,5 +190,13 @@ func BenchmarkManyKeysUnderBroadRanges(b *testing.B) {
 	}
 	for b.Loop() {
 		index.Raise(keys, epaxos.Dependencies{0})
+	}
+}
+
+// BenchmarkKeyAfterRanges measures Raise for a key that follows 200,000 ranges.
+func BenchmarkKeyAfterRanges(b *testing.B) {
+	index, key := indexWithBroadRanges(200_000), keyFootprint(epaxos.Write, "c")
+	for b.Loop() {
+		index.Raise(key, epaxos.Dependencies{0})
 	}
 }

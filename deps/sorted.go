@@ -20,12 +20,11 @@ type sortedEntries struct {
 
 // chunk contains neighbouring entries.
 //
-// Invariants: entries is sorted and not empty. highestSlots and rangeSlots are exact above the floor. At or below
-// it, they may have slots that Truncate has removed, and rangeSlots may lack slots that it has not removed yet.
+// Invariants: entries is sorted and not empty. highestSlots is exact above the floor. At or below it, it may have slots
+// that Truncate has removed.
 type chunk struct {
 	entries      []*entry
-	highestSlots []epaxos.Slot       // highest slot by mode and column
-	rangeSlots   []highestSlotsByEnd // by mode and column; nil if the entries are single keys
+	highestSlots []epaxos.Slot // highest slot by mode and column
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
@@ -68,9 +67,6 @@ func (s *sortedEntries) remove(e *entry) {
 		panic("deps: an indexed entry is missing from its chunk")
 	}
 	c.entries = slices.Delete(c.entries, position, position+1)
-	for i := range c.rangeSlots {
-		c.rangeSlots[i].remove(e)
-	}
 	if len(c.entries) == 0 {
 		s.chunks = slices.Delete(s.chunks, at, at+1)
 		return
@@ -92,27 +88,24 @@ func (s *sortedEntries) mergeIfSmall(at int) {
 
 // noteInstance updates the maximums of the chunk that contains e.
 func (s *sortedEntries) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
-	s.chunks[s.chunkOf(e)].noteInstance(e, column, slot, mode)
+	s.chunks[s.chunkOf(e)].noteInstance(column, slot, mode)
 }
 
-// raise raises into to the highest instances of all entries that overlap the group. It only visits the entries of a
-// chunk if an access ends within the chunk, or, for single keys, begins there.
-func (s *sortedEntries) raise(group accessGroup, into epaxos.Dependencies) {
-	mode := group[0].Mode
-	for _, c := range s.chunks[s.firstChunk(&group[0]):] {
-		if group = group.from(c.entries[0].key); len(group) == 0 {
+// raise raises into to the highest instances of the entries in a range, which must be single keys. It only visits the
+// entries of a chunk if the range begins or ends within the chunk.
+func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
+	for _, c := range s.chunks[s.firstChunk(access):] {
+		switch first, last := c.entries[0], c.entries[len(c.entries)-1]; {
+		case endsBefore(access, first.key):
 			return
-		}
-		if !c.mayHaveAbove(mode, into) {
-			continue
-		}
-		if c.hasMaximumsFor(&group[0]) {
-			c.raise(&group[0], into) // an entry that overlaps a later access also overlaps this one
-			continue
-		}
-		for _, e := range c.entries {
-			if group.overlaps(e) {
-				e.raise(mode, into)
+		case !c.mayHaveAbove(access.Mode, into):
+		case first.overlaps(access) && last.overlaps(access):
+			c.raise(access.Mode, into)
+		default:
+			for _, e := range c.entries {
+				if e.overlaps(access) {
+					e.raise(access.Mode, into)
+				}
 			}
 		}
 	}
@@ -167,9 +160,6 @@ func (s *sortedEntries) chunkOf(e *entry) int {
 
 func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columnCount)}
-	if !s.pointsOnly {
-		c.rangeSlots = make([]highestSlotsByEnd, len(c.highestSlots))
-	}
 	for _, e := range entries {
 		c.noteEntry(e)
 	}
@@ -179,19 +169,16 @@ func (s *sortedEntries) newChunk(entries []*entry) *chunk {
 // noteEntry updates the maximums for a new entry.
 func (c *chunk) noteEntry(e *entry) {
 	if l := &e.firstList; l.last > 0 {
-		c.noteInstance(e, int(l.column), l.last, l.mode)
+		c.noteInstance(int(l.column), l.last, l.mode)
 	}
 	for _, l := range e.otherLists {
-		c.noteInstance(e, int(l.column), l.last, l.mode)
+		c.noteInstance(int(l.column), l.last, l.mode)
 	}
 }
 
-func (c *chunk) noteInstance(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
+func (c *chunk) noteInstance(column int, slot epaxos.Slot, mode epaxos.Mode) {
 	i := modeIndex(mode)*(len(c.highestSlots)/modesMax) + column
 	c.highestSlots[i] = max(c.highestSlots[i], slot)
-	if c.rangeSlots != nil {
-		c.rangeSlots[i].add(e, slot)
-	}
 }
 
 // modeIndex returns the row of a mode in chunk.highestSlots. Unknown modes are treated as Write, which does not commute
@@ -214,23 +201,12 @@ func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 	return false
 }
 
-// hasMaximumsFor reports whether the maximums are sufficient for an access. All entries must begin before it ends.
-// Ranges then overlap it if they end after its key. Single keys have no such list, so they must all be within it.
-func (c *chunk) hasMaximumsFor(access *epaxos.Access) bool {
-	first, last := c.entries[0], c.entries[len(c.entries)-1]
-	return !endsBefore(access, last.key) && (c.rangeSlots != nil || access.Key <= first.key)
-}
-
-// raise raises into to the highest instances that interfere with an access, for which hasMaximumsFor must be true.
-func (c *chunk) raise(access *epaxos.Access, into epaxos.Dependencies) {
+// raise raises into to the highest instances of the chunk that do not commute with mode.
+func (c *chunk) raise(mode epaxos.Mode, into epaxos.Dependencies) {
 	columns := len(c.highestSlots) / modesMax
 	for i, highest := range c.highestSlots {
-		if highest <= into[i%columns] || epaxos.Mode(i/columns).CommutesWith(access.Mode) {
-			continue
+		if !epaxos.Mode(i / columns).CommutesWith(mode) {
+			into[i%columns] = max(into[i%columns], highest)
 		}
-		if c.rangeSlots != nil {
-			highest = c.rangeSlots[i].after(access.Key)
-		}
-		into[i%columns] = max(into[i%columns], highest)
 	}
 }

@@ -32,6 +32,7 @@ type spaceIndex struct {
 
 	sortedKeys   sortedEntries // all keys, if sorted is true
 	sortedRanges sortedEntries // all ranges
+	rangeSlots   []rangeSlots  // by mode and column, like chunk.highestSlots; nil before the first range
 	sorted       bool          // whether sortedKeys and sortedRanges have been built
 }
 
@@ -49,6 +50,8 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		e.insert(column, slot, access.Mode)
 		if s.sorted {
 			s.sortedKeys.noteInstance(e, column, slot, access.Mode)
+		} else if len(s.keys) >= unsortedKeysMax {
+			s.sortEntries()
 		}
 	case !isEmptyRange(access):
 		s.sortEntries()
@@ -58,6 +61,10 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		}
 		e.insert(column, slot, access.Mode)
 		s.sortedRanges.noteInstance(e, column, slot, access.Mode)
+		if s.rangeSlots == nil {
+			s.rangeSlots = make([]rangeSlots, modesMax*s.columnCount)
+		}
+		s.rangeSlots[modeIndex(access.Mode)*s.columnCount+column].insert(access, slot)
 	}
 }
 
@@ -68,12 +75,25 @@ func (s *spaceIndex) raise(group accessGroup, into epaxos.Dependencies) {
 	for i := range group {
 		if group[i].Range {
 			s.sortEntries()
-			s.sortedKeys.raise(group[i:i+1], into)
+			s.sortedKeys.raise(&group[i], into)
 		} else if e := s.lookupKey(group[i].Key); e != nil {
 			e.raise(group[i].Mode, into)
 		}
 	}
-	s.sortedRanges.raise(group, into)
+	if len(s.ranges) > 0 {
+		s.raiseToRanges(group, into)
+	}
+}
+
+// raiseToRanges raises into to the highest instances of the ranges that overlap the group.
+func (s *spaceIndex) raiseToRanges(group accessGroup, into epaxos.Dependencies) {
+	for i := range s.rangeSlots {
+		if column := i % s.columnCount; !epaxos.Mode(i / s.columnCount).CommutesWith(group[0].Mode) {
+			for k := range group {
+				into[column] = s.rangeSlots[i].raise(&group[k], into[column])
+			}
+		}
+	}
 }
 
 func (s *spaceIndex) above(
@@ -116,6 +136,10 @@ func (s *spaceIndex) addKey(key string) *entry {
 	return e
 }
 
+// unsortedKeysMax is the number of keys from which they are sorted even without a range. Otherwise, the first range
+// could stop the replica for a second.
+const unsortedKeysMax = 1 << 17
+
 func (s *spaceIndex) addRange(from, to string) *entry {
 	e := s.allocate()
 	e.key, e.end = from, &to
@@ -153,6 +177,10 @@ func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
 	}
 	if e.end != nil {
 		s.sortedRanges.remove(e)
+		for i := range s.rangeSlots {
+			s.rangeSlots[i].joinAt(e.key, floor[i%s.columnCount])
+			s.rangeSlots[i].joinAt(*e.end, floor[i%s.columnCount])
+		}
 		delete(s.ranges, keyRange{e.key, *e.end})
 	} else {
 		if s.sorted {
@@ -174,6 +202,7 @@ func (s *spaceIndex) shrink() {
 		return
 	}
 	smaller := newSpaceIndex(s.columnCount)
+	smaller.rangeSlots = s.rangeSlots
 	for i := range s.allocatedCount {
 		e := s.entry(i)
 		if !e.inUse() {

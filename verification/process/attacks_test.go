@@ -32,6 +32,7 @@ const oneDown = "down-"
 
 var attacks = []attack{
 	{"none", nil, nil},
+	{oneDown + "none", nil, nil},
 	{"writes", nil, []flood{writes}},
 	{"reconnects", putLargeValue, []flood{reconnects, unread.atFirst(), writes}},
 	{"mixture", putLargeValue, []flood{longKeys, unread, newSessions}},
@@ -70,6 +71,8 @@ var attacks = []attack{
 	{"ranges", nil, []flood{manyRanges}},
 	{"nested-ranges", nil, []flood{nestedRanges, writes}},
 	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
+	{"range-walk", nil, []flood{rangeWalk{steps: 100, bursts: 1, puts: 4096, gets: 4096, atOnce: true}.flood()}},
+	{oneDown + "range-walk", nil, []flood{rangeWalk{steps: 360, bursts: 3, puts: 4096}.flood()}}, // needs -isolation=22s
 	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
 	{"large-tokens", fillJournal(20_000), []flood{largeTokens}},
 	{"many-segments", fillJournal(640_000), []flood{largeTokens}},

@@ -35,15 +35,15 @@ var (
 	mbitsFlag      = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag     = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 	cgroupFlag     = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
+	memoryFlag     = flag.Int("memory", 256, "limits.memory of the replicas of TestIsolation, in MiB")
 	victimRateFlag = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimKiBFlag  = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
 const (
-	isolationMemoryMiB = 256
-	victimDelayMax     = time.Second
-	probeInterval      = 100 * time.Millisecond
+	victimDelayMax = time.Second
+	probeInterval  = 100 * time.Millisecond
 )
 
 // TestIsolation lets a restricted user attack three replicas, while another user probes each of them. No replica may
@@ -65,7 +65,7 @@ func TestIsolation(t *testing.T) {
 }
 
 func measureAttack(t *testing.T, name string) {
-	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(isolationMemoryMiB, "MiB")}}
+	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(*memoryFlag, "MiB")}}
 	if *rttFlag > 0 {
 		o.Profile, o.OwnRouter = cluster.UniformProfile(o.ReplicaCount, *rttFlag), true // relays would end at a renewal
 	}
@@ -73,7 +73,7 @@ func measureAttack(t *testing.T, name string) {
 		o.Flags = append(o.Flags, "--limits-request-keys", fmt.Sprint(lowKeyLimit))
 	}
 	if *cgroupFlag != "" {
-		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, isolationMemoryMiB*5/4)
+		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, *memoryFlag*5/4)
 	}
 	c := startClusterWith(t, o)
 	if c.Network != nil {
@@ -153,7 +153,7 @@ func measureAttack(t *testing.T, name string) {
 		assert.NoError(t, err)
 		t.Logf("the slowest writes:\n%s", slow.Stdout)
 	}
-	assert.LessOrEqual(t, worst.anonymousMiB, isolationMemoryMiB*5/4)
+	assert.LessOrEqual(t, worst.anonymousMiB, *memoryFlag*5/4)
 	select {
 	case err := <-c.Crashes():
 		t.Error(err)
