@@ -38,11 +38,12 @@ func (s *linkSpeed) endInterval(now time.Time, busyTime time.Duration) {
 
 // BackloggedUsers returns the users whose commands pile up on the link to a voter, unless this link is much slower than
 // those of the fastest majority. If the caller holds back their further commands, the link keeps up with the others
-// (rule U17). Only users for whom mayHold is true count. A user may be listed twice.
+// (rule U17). Only users for whom mayHold is true count. A user may be listed twice. A voter that has missed a
+// heartbeat does not count, because the estimate for its link would need seconds to show a crash.
 func (h *Host) BackloggedUsers(voters []wire.Member, mayHold func(user string) bool) []string {
 	queues, peers := make([]*queue, 0, 8), h.peerTable.Load().peers
 	for i := range voters {
-		if p, found := peers[voters[i].Replica]; found {
+		if p, found := peers[voters[i].Replica]; found && !p.silentFor(h.config.HeartbeatInterval*3/2) {
 			queues = append(queues, p.queue)
 		}
 	}

@@ -84,7 +84,10 @@ func (c twoLinkConn) WriteTo(p []byte, to net.Addr) (int, error) {
 }
 
 // sendOverTwoLinks lets a user send to two peers for ten seconds unless it is held back. Speeds are bytes per second.
-func sendOverTwoLinks(t *testing.T, fast, slow, bodyBytes int, every time.Duration) (held time.Duration, queued int64) {
+// If crashAt is not 0, the slow peer is unreachable from then on.
+func sendOverTwoLinks(
+	t *testing.T, fast, slow, bodyBytes int, every, crashAt time.Duration,
+) (held time.Duration, queued int64) {
 	synctest.Test(t, func(t *testing.T) {
 		c, network := newFakeCluster(t, 3)
 		network.latency = 10 * time.Millisecond
@@ -104,6 +107,10 @@ func sendOverTwoLinks(t *testing.T, fast, slow, bodyBytes int, every time.Durati
 		const tick = 10 * time.Millisecond
 		voters := []wire.Member{{Replica: 1}, {Replica: 2}, {Replica: 3}}
 		for now, next := tick, tick; now < 10*time.Second; now += tick {
+			if now == crashAt {
+				network.setDown("127.0.0.1:40003", true)
+				slowNetwork.setDown("127.0.0.1:40003", true)
+			}
 			if len(one.BackloggedUsers(voters, func(string) bool { return true })) > 0 {
 				held += tick
 			} else if now >= next {
@@ -119,11 +126,17 @@ func sendOverTwoLinks(t *testing.T, fast, slow, bodyBytes int, every time.Durati
 }
 
 func TestLinkOfHalfTheSpeedKeepsUp(t *testing.T) {
-	_, queued := sendOverTwoLinks(t, 2500e3, 1250e3, 20e3, 10*time.Millisecond)
+	_, queued := sendOverTwoLinks(t, 2500e3, 1250e3, 20e3, 10*time.Millisecond, 0)
 	require.Less(t, queued, int64(DefaultQueueBytes/2))
 }
 
 func TestPoorLinkHoldsNobodyForLong(t *testing.T) {
-	held, _ := sendOverTwoLinks(t, 12e6, 300e3, 4<<20, 8*time.Second)
+	held, _ := sendOverTwoLinks(t, 12e6, 300e3, 4<<20, 8*time.Second, 0)
 	require.Less(t, held, time.Second)
+}
+
+// The queue to a crashed voter fills up while its link still seems fast.
+func TestCrashedVoterHoldsNobodyForLong(t *testing.T) {
+	held, _ := sendOverTwoLinks(t, 50e6, 50e6, 100e3, 10*time.Millisecond, 2*time.Second)
+	require.Less(t, held, 200*time.Millisecond, "violation of progress: a crash stops the users of other replicas")
 }
