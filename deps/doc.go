@@ -25,10 +25,10 @@
 // column. There is a single entry for commands that interfere with all others, and runs of consecutive slots list all
 // instances.
 //
-// With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key if there are no ranges. Otherwise,
-// Raise takes O(c log r) for a key, however the ranges overlap. For a range, Insert and Raise also visit the chunks
-// within it, which are O((k+r)/128). Above, which only recoveries need, visits O(r/128) chunks for each footprint, and
-// the entries of those that have instances above the floor.
+// With k keys, r distinct ranges and c columns, Insert takes O(c) for a key, and O(log k) more if the keys are sorted.
+// Raise takes O(c log r), however the ranges overlap. For the ranges of a footprint, both also visit the chunks within
+// them, each of which stands for about a hundred keys or ranges. Above, which only recoveries need, visits all chunks
+// of ranges up to its last key, and the entries of those that have instances above the floor.
 //
 // # Guarantees
 //

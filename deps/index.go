@@ -34,6 +34,7 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 		return
 	}
 	x.allSlots[column].add(slot)
+	var ranges epaxos.Footprint
 	for i := range footprint {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
@@ -41,6 +42,12 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 			continue
 		}
 		x.space(access.Space).insert(column, slot, access)
+		if access.Range && !isEmptyRange(access) {
+			ranges = append(ranges, *access)
+		}
+	}
+	for group := range x.groups(ranges) { // or ranges that overlap would each visit the same intervals
+		x.spaces[group[0].Space].insertRangeSlots(column, slot, group)
 	}
 }
 

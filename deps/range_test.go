@@ -150,13 +150,27 @@ func countIntervals(m *rangeSlots) (count int) {
 // While a voter is down, the index can have a million keys.
 func TestFirstRangeSortsFewKeys(t *testing.T) {
 	index := New(1)
-	for i := range unsortedKeysMax {
-		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, fmt.Sprintf("%06d", i)))
+	const keys = unsortedWeightMax / 4
+	for i := range keys {
+		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, fmt.Sprintf("%0800d", i*7919%keys)))
 	}
 	require.True(t, index.spaces[0].sorted, "violation of boundedness: the first range must sort all keys")
 	got := epaxos.Dependencies{0}
-	index.Raise(rangeFootprint(epaxos.Read, "1", "2"), got)
-	require.Equal(t, epaxos.Dependencies{unsortedKeysMax}, got)
+	index.Raise(rangeFootprint(epaxos.Read, "0", "1"), got)
+	require.Equal(t, epaxos.Dependencies{keys}, got)
+	require.True(t, index.Truncate(got, 2*keys))
+	require.False(t, index.spaces[0].sorted, "later keys must not pay for the sorting")
+}
+
+// Each range visits the intervals within it.
+func TestOverlappingRangesAreInsertedAsOne(t *testing.T) {
+	var footprint epaxos.Footprint
+	for i := range 100 {
+		footprint = append(footprint, rangeFootprint(epaxos.Write, fmt.Sprint("a", i), fmt.Sprint("b", i))...)
+	}
+	index := New(1)
+	index.Insert(0, 1, footprint)
+	require.Equal(t, 3, countIntervals(&index.spaces[0].rangeSlots[epaxos.Write]))
 }
 
 func TestTruncateRemovesIntervals(t *testing.T) {

@@ -23,6 +23,7 @@ type keyRange struct{ from, to string }
 type spaceIndex struct {
 	columnCount int
 	keys        map[string]*entry
+	keysWeight  int // sum of keyWeight
 	ranges      map[keyRange]*entry
 	lastUsed    *entry // the entry of the last key, cached because Insert usually follows Raise
 
@@ -50,7 +51,7 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		e.insert(column, slot, access.Mode)
 		if s.sorted {
 			s.sortedKeys.noteInstance(e, column, slot, access.Mode)
-		} else if len(s.keys) >= unsortedKeysMax {
+		} else if s.keysWeight >= unsortedWeightMax {
 			s.sortEntries()
 		}
 	case !isEmptyRange(access):
@@ -61,10 +62,16 @@ func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access)
 		}
 		e.insert(column, slot, access.Mode)
 		s.sortedRanges.noteInstance(e, column, slot, access.Mode)
-		if s.rangeSlots == nil {
-			s.rangeSlots = make([]rangeSlots, modesMax*s.columnCount)
-		}
-		s.rangeSlots[modeIndex(access.Mode)*s.columnCount+column].insert(access, slot)
+	}
+}
+
+// insertRangeSlots must follow insert for the ranges of a group.
+func (s *spaceIndex) insertRangeSlots(column int, slot epaxos.Slot, group accessGroup) {
+	if s.rangeSlots == nil {
+		s.rangeSlots = make([]rangeSlots, modesMax*s.columnCount)
+	}
+	for i := range group {
+		s.rangeSlots[modeIndex(group[i].Mode)*s.columnCount+column].insert(&group[i], slot)
 	}
 }
 
@@ -129,6 +136,7 @@ func (s *spaceIndex) addKey(key string) *entry {
 	e := s.allocate()
 	e.key = key
 	s.keys[key] = e
+	s.keysWeight += keyWeight(key)
 	s.lastUsed = e
 	if s.sorted {
 		s.sortedKeys.add(e)
@@ -136,9 +144,12 @@ func (s *spaceIndex) addKey(key string) *entry {
 	return e
 }
 
-// unsortedKeysMax is the number of keys from which they are sorted even without a range. Otherwise, the first range
-// could stop the replica for a second.
-const unsortedKeysMax = 1 << 17
+// unsortedWeightMax is the weight of the keys from which they are sorted even without a range, which takes about 0.1 s.
+// Otherwise, the first range could stop the replica for a second.
+const unsortedWeightMax = 1 << 17
+
+// keyWeight returns the time for sorting a key, relative to a short one.
+func keyWeight(key string) int { return 1 + len(key)/256 }
 
 func (s *spaceIndex) addRange(from, to string) *entry {
 	e := s.allocate()
@@ -187,6 +198,7 @@ func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
 			s.sortedKeys.remove(e)
 		}
 		delete(s.keys, e.key)
+		s.keysWeight -= keyWeight(e.key)
 	}
 	if s.lastUsed == e {
 		s.lastUsed = nil
@@ -202,7 +214,7 @@ func (s *spaceIndex) shrink() {
 		return
 	}
 	smaller := newSpaceIndex(s.columnCount)
-	smaller.rangeSlots = s.rangeSlots
+	smaller.rangeSlots, smaller.keysWeight = s.rangeSlots, s.keysWeight
 	for i := range s.allocatedCount {
 		e := s.entry(i)
 		if !e.inUse() {
@@ -216,7 +228,7 @@ func (s *spaceIndex) shrink() {
 			smaller.keys[e.key] = moved
 		}
 	}
-	if s.sorted {
+	if len(s.ranges) > 0 {
 		smaller.sortEntries()
 	}
 	*s = smaller
