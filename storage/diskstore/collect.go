@@ -70,10 +70,12 @@ type collectStep struct {
 }
 
 // collectBudget returns the step that may follow the save of a batch. It depends on the new values, and not on what
-// others have stored. Twice their bytes keep up with the writes. The limit for the work only applies to old values that
-// are much more expensive than the new ones, so that more garbage piles up meanwhile.
+// others have stored. The limit for the work only applies to old values that are much more expensive than the new
+// ones, so that more garbage piles up meanwhile.
 func (s *Store) collectBudget(batch *storage.Batch) collectStep {
-	const bytesFactor, workFactor = 2, 5
+	// Their product must exceed the highest work for a byte, which is 14.5 with the longest keys. Otherwise, a writer who
+	// always chooses the other kind of values than those being collected could let the log grow without a limit.
+	const bytesFactor, workFactor = 3, 5
 	least := collectWorkMin
 	switch {
 	case batch.CollectEagerly:

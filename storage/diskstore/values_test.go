@@ -139,7 +139,7 @@ func TestCollectionMovesFewBytesAtATime(t *testing.T) {
 	before := b.values.log.BytesFrom(segment.ScrubCursor{})
 	mustSave(t, b, longKeys)
 	moved := b.values.log.BytesFrom(segment.ScrubCursor{}) - before - int64(longKeys.Bytes())
-	require.InDelta(t, 2<<20, moved, 1<<20, "violation of boundedness: the step has a wrong size")
+	require.InDelta(t, 3<<20, moved, 3<<19, "violation of boundedness: the step has a wrong size")
 }
 
 // Live values with long keys slow down the collection, but docs/decisions/0030-value-log.md promises a limit.
