@@ -303,7 +303,7 @@ func (n *Node) Tick(now time.Duration) {
 		n.core.Tick(n.now)
 		n.renewIfDue()
 		n.deferred.needsCheck = true // the queue of the core may have room again
-		if err := n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.config.Throttle, n.proposeSessionOp); err != nil {
+		if err := n.sessions.ProposeExpiry(n.now, n.peers.ownRank(), n.newSharedBudget(), n.proposeSessionOp); err != nil {
 			n.fatalErr = fmt.Errorf("end silent sessions: %w", err)
 		}
 		if err := n.compareStates(); err != nil {

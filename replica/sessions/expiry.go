@@ -2,6 +2,7 @@ package sessions
 
 import (
 	"cmp"
+	"container/heap"
 	"slices"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 // If thousands of sessions expire at once, they must neither keep the replicas busy nor delay the end of other users'
 // leases. So we limit the load of the expiries that we have proposed. A unit is one key to delete.
 const (
-	expiryLoadMax    = 1024 // for one expiryLimitKey
+	expiryLoadMax    = 1024 // for one expiryQueue
 	expiryLoadMin    = 4    // a session counts as at least this much, and is small if it needs no more
 	bytesPerLoadUnit = wire.LeaseBytesMax / wire.LeaseKeysMax
 )
@@ -24,86 +25,87 @@ const (
 	lookupWork = 16       // for each session, even if it is cached
 )
 
-// expiryLimitKey identifies the sessions that share a limit. The small ones of a user have their own, so that a lock
-// does not wait for large leases.
-type expiryLimitKey struct {
-	user  string
-	small bool
-}
-
-func (t *sessionTimer) limitKey() expiryLimitKey {
-	return expiryLimitKey{t.user, t.expiryLoad == expiryLoadMin}
-}
-
-// ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest first. Replicas do this in
-// the order of their rank, so that usually only one of them has to. throttle may be nil.
-func (t *Tracker) ProposeExpiry(now time.Duration, rank int, throttle share.Throttle, propose ProposeFunc) (err error) {
+// ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest of each user first.
+// Replicas do this in the order of their rank, so that usually only one of them has to. It only visits the sessions
+// whose end it is proposing, however many are overdue.
+func (t *Tracker) ProposeExpiry(now time.Duration, rank int, budget share.Budget, propose ProposeFunc) error {
 	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
 		return nil
 	}
-	silent, inFlight := t.scan(now, rank)
-	var budget share.Budget
-	obeysPauses := len(silent) > 0 && t.exemption.PausesApply(now, throttle)
-	for _, id := range silent {
-		timer := t.open[id]
-		if obeysPauses && throttle.Paused(timer.user) { // only its small sessions end now (rule U15)
-			inFlight[expiryLimitKey{user: timer.user}] = expiryLoadMax
+	if started := t.scannedAt == 0; started || rank != t.rank {
+		t.rank = rank
+		//lint:ordered the heaps have a total order
+		for _, timer := range t.open {
+			if started {
+				t.renew(now, timer)
+			} else {
+				t.schedule(timer)
+			}
 		}
-		if inFlight[timer.limitKey()] >= expiryLoadMax || !budget.Allows(timer.user) {
-			t.expiryNear = true
-			continue
+	}
+	t.scannedAt, t.expiryNear = now, false
+	t.expiries = slices.DeleteFunc(t.expiries, func(u *userExpiries) bool { return u.small.Len()+u.large.Len() == 0 })
+	anyDue := slices.ContainsFunc(t.expiries, func(u *userExpiries) bool { return u.endsBefore(now) })
+	obeysPauses := anyDue && t.exemption.PausesApply(now, budget.Throttle)
+	for _, u := range t.expiries {
+		u.small.updateLoad(now)
+		u.large.updateLoad(now)
+		if obeysPauses && budget.Paused(u.user) { // only its small sessions end now (rule U15)
+			u.large.load = expiryLoadMax
 		}
-		before := t.state.Work()
-		if timer.expiryLoad, err = t.readExpiryLoad(id); err != nil {
-			return err
+		for timer := u.next(now); timer != nil && budget.Allows(u.user); timer = u.next(now) {
+			before := t.state.Work()
+			budget.Begin()
+			if err := t.proposeEnd(now, timer, propose); err != nil {
+				return err
+			}
+			budget.Spend(u.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys
 		}
-		fits := inFlight[timer.limitKey()] < expiryLoadMax
-		if fits && !propose(timer.user, id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
-			inFlight[timer.limitKey()], fits = expiryLoadMax, false // other users may still have room
-		}
-		budget.Spend(timer.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys
-		if !fits {
-			t.expiryNear = true
-			continue
-		}
-		inFlight[timer.limitKey()] += timer.expiryLoad
-		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
+		t.expiryNear = t.expiryNear || u.endsBefore(now+2*scanInterval)
 	}
 	return nil
 }
 
-// scan returns the sessions whose end this replica is to propose, and the load of those for which it has done so.
-func (t *Tracker) scan(now time.Duration, rank int) (silent []epaxos.SessionID, inFlight map[expiryLimitKey]int) {
-	if t.scannedAt == 0 {
-		//lint:ordered each entry is handled independently
-		for _, timer := range t.open {
-			t.renew(now, timer)
+// proposeEnd proposes to end a session, unless its actual load moves it to a queue without room.
+func (t *Tracker) proposeEnd(now time.Duration, timer *sessionTimer, propose ProposeFunc) (err error) {
+	if timer.expiryLoad, err = t.readExpiryLoad(timer.id); err != nil {
+		return err
+	}
+	t.schedule(timer)
+	switch q := timer.queue; {
+	case q.load >= expiryLoadMax:
+	case !propose(timer.user, timer.id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}):
+		q.load = expiryLoadMax // other users may still have room
+	default:
+		q.load, q.proposed = q.load+timer.expiryLoad, append(q.proposed, timer)
+		timer.proposedAt, timer.retryAt = now, now+max(timer.ttl/4*time.Duration(t.voterCount), expiryRetryDelay)
+		t.schedule(timer)
+	}
+	return nil
+}
+
+// schedule must follow each change of the fields that determine endsAt and the queue of a timer.
+func (t *Tracker) schedule(timer *sessionTimer) {
+	if timer.owner == nil {
+		at, found := slices.BinarySearchFunc(t.expiries, timer.user, func(u *userExpiries, user string) int {
+			return cmp.Compare(u.user, user)
+		})
+		if !found {
+			t.expiries = slices.Insert(t.expiries, at, &userExpiries{user: timer.user})
 		}
+		timer.owner = t.expiries[at]
 	}
-	t.scannedAt, t.expiryNear = now, false
-	type deadline struct {
-		id epaxos.SessionID
-		at time.Duration
+	timer.endsAt = max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(t.rank)*min(timer.ttl/4, takeoverDelayMax))
+	q := &timer.owner.large
+	if timer.expiryLoad == expiryLoadMin {
+		q = &timer.owner.small
 	}
-	var passed []deadline
-	inFlight = map[expiryLimitKey]int{}
-	//lint:ordered the results are sorted below
-	for id, timer := range t.open {
-		if timer.retryAt > now && now-timer.proposedAt < expiryRetryDelay { // an older proposal may be lost
-			inFlight[timer.limitKey()] += timer.expiryLoad
-		}
-		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
-		if now > ends {
-			passed = append(passed, deadline{id, ends})
-		} else if ends-now < 2*scanInterval {
-			t.expiryNear = true
-		}
+	if q == timer.queue {
+		heap.Fix(q, timer.position)
+		return
 	}
-	slices.SortFunc(passed, func(a, b deadline) int { return cmp.Or(cmp.Compare(a.at, b.at), a.id.Compare(b.id)) })
-	for _, d := range passed {
-		silent = append(silent, d.id)
-	}
-	return silent, inFlight
+	timer.unschedule()
+	heap.Push(q, timer)
 }
 
 // readExpiryLoad returns the current load of ending a session.

@@ -69,6 +69,8 @@ type Tracker struct {
 	open        map[epaxos.SessionID]*sessionTimer
 	sessionPool *share.Pool // counts the open sessions that are not leases
 	leasePool   *share.Pool
+	expiries    []*userExpiries      // sorted by user
+	rank        int                  // of this replica at the last scan
 	scannedAt   time.Duration        // when we last looked for silent sessions; 0 after a start
 	expiryNear  bool                 // whether the last scan found a session that is about to end
 	exemption   share.PauseExemption // for expiries
@@ -77,12 +79,19 @@ type Tracker struct {
 
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
 type sessionTimer struct {
+	id       epaxos.SessionID
 	user     string
 	isLease  bool
 	ttl      time.Duration
 	version  uint64
 	activeAt time.Duration
 	retryAt  time.Duration // we do not propose to end the session again before this time
+
+	// These are set by schedule.
+	endsAt   time.Duration // after this time, we propose to end the session
+	owner    *userExpiries
+	queue    *expiryQueue // nil when the session has ended
+	position int          // in queue
 
 	proposedAt time.Duration // when we last proposed to end the session
 	expiryLoad int           // an estimate, because keys and records may have changed since; see loadOfEnding
@@ -120,6 +129,7 @@ func (t *Tracker) Quiet() bool { return !t.expiryNear && t.cleanUps.queue.Empty(
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
+	t.expiries = nil
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	t.recordedBytes, t.cleanUps = map[string]int{}, cleanUps{pending: map[string][]pendingInspection{}}
@@ -197,12 +207,13 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		t.addToPool(timer, -1)
 		t.addRecordedBytes(timer, -timer.recordedBytes)
 		delete(t.open, id)
+		timer.unschedule()
 		t.dropEndedChecks(timer)
 		return nil
 	case !found:
 		return nil
 	case !known:
-		timer = &sessionTimer{user: session.User, isLease: session.IsLease}
+		timer = &sessionTimer{id: id, user: session.User, isLease: session.IsLease}
 		t.addToPool(timer, 1)
 		t.open[id] = timer
 	}
@@ -225,9 +236,11 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	case kind == wire.SessionInspect && known: // anyone can inspect a session, so this is not a sign of life
 	case !usable && known:
 	default:
-		t.renew(now, timer)
 		timer.expiryLoad = loadOfEnding(&session, 0)
+		t.renew(now, timer)
+		return nil
 	}
+	t.schedule(timer)
 	return nil
 }
 
@@ -237,6 +250,7 @@ func (t *Tracker) Revoke(user string) {
 	for _, timer := range t.open {
 		if timer.user == user {
 			timer.ttl = min(timer.ttl, revokedTTLMax)
+			t.schedule(timer)
 		}
 	}
 }
@@ -252,6 +266,7 @@ func (t *Tracker) addToPool(timer *sessionTimer, more int) {
 // renew postpones the end of a session.
 func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
 	timer.activeAt, timer.retryAt = now, now
+	t.schedule(timer)
 }
 
 // Page returns a page of the sessions or leases. It is small enough to be created within one turn.

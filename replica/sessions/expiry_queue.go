@@ -1,0 +1,87 @@
+package sessions
+
+import (
+	"cmp"
+	"container/heap"
+	"slices"
+	"time"
+)
+
+// userExpiries contains the timers of one user. The small sessions have their own queue and limit, so that a lock does
+// not wait for large leases.
+type userExpiries struct {
+	user         string
+	small, large expiryQueue
+}
+
+// endsBefore reports whether any session ends before a time.
+func (u *userExpiries) endsBefore(at time.Duration) bool {
+	return u.small.endsBefore(at) || u.large.endsBefore(at)
+}
+
+// next returns the oldest overdue session whose queue has room, or nil.
+func (u *userExpiries) next(now time.Duration) (oldest *sessionTimer) {
+	for _, q := range [...]*expiryQueue{&u.small, &u.large} {
+		if q.load < expiryLoadMax && q.endsBefore(now) && (oldest == nil || q.timers[0].precedes(oldest)) {
+			oldest = q.timers[0]
+		}
+	}
+	return oldest
+}
+
+// expiryQueue is a heap of timers, with the earliest end first.
+type expiryQueue struct {
+	timers   []*sessionTimer
+	proposed []*sessionTimer // those whose end may be in flight
+	load     int             // of proposed; expiryLoadMax if the current scan must not propose any more
+}
+
+func (q *expiryQueue) endsBefore(at time.Duration) bool {
+	return len(q.timers) > 0 && q.timers[0].endsAt < at
+}
+
+// updateLoad forgets the proposals that have been executed or may be lost, and sets load to that of the others.
+func (q *expiryQueue) updateLoad(now time.Duration) {
+	q.proposed = slices.DeleteFunc(q.proposed, func(timer *sessionTimer) bool {
+		return timer.queue != q || timer.retryAt <= now || now-timer.proposedAt >= expiryRetryDelay
+	})
+	q.load = 0
+	for _, timer := range q.proposed {
+		q.load += timer.expiryLoad
+	}
+}
+
+func (q *expiryQueue) Len() int           { return len(q.timers) }
+func (q *expiryQueue) Less(i, j int) bool { return q.timers[i].precedes(q.timers[j]) }
+
+func (q *expiryQueue) Swap(i, j int) {
+	q.timers[i], q.timers[j] = q.timers[j], q.timers[i]
+	q.timers[i].position, q.timers[j].position = i, j
+}
+
+func (q *expiryQueue) Push(x any) {
+	timer, _ := x.(*sessionTimer)
+	timer.queue, timer.position = q, len(q.timers)
+	q.timers = append(q.timers, timer)
+}
+
+func (q *expiryQueue) Pop() any {
+	last := len(q.timers) - 1
+	timer := q.timers[last]
+	timer.queue, q.timers[last] = nil, nil
+	if q.timers = q.timers[:last]; 4*last < cap(q.timers)-16 { // or each user would keep the memory of its peak
+		q.timers = slices.Clone(q.timers)
+	}
+	return timer
+}
+
+func (t *sessionTimer) precedes(other *sessionTimer) bool {
+	return cmp.Or(cmp.Compare(t.endsAt, other.endsAt), t.id.Compare(other.id)) < 0
+}
+
+// unschedule removes the timer from its queue, if it has one.
+func (t *sessionTimer) unschedule() {
+	if t.queue != nil {
+		heap.Remove(t.queue, t.position)
+	}
+}
