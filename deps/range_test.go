@@ -160,6 +160,7 @@ func TestFirstRangeSortsFewKeys(t *testing.T) {
 	require.Equal(t, epaxos.Dependencies{keys}, got)
 	require.True(t, index.Truncate(got, 2*keys))
 	require.False(t, index.spaces[0].sorted, "later keys must not pay for the sorting")
+	require.Zero(t, index.spaces[0].keysWeight)
 }
 
 // Each range visits the intervals within it.
@@ -181,6 +182,7 @@ func TestTruncateRemovesIntervals(t *testing.T) {
 	got := epaxos.Dependencies{0}
 	index.Raise(keyFootprint(epaxos.Read, "a/0015"), got)
 	require.Equal(t, epaxos.Dependencies{1 << 20}, got, "violation of visibility: shrink has lost a range")
+	require.Len(t, index.Above(keyFootprint(epaxos.Read, "a/0015"), epaxos.Dependencies{0}), 1, "violation of visibility")
 }
 
 func TestGroupAccesses(t *testing.T) {
