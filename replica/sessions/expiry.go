@@ -27,7 +27,7 @@ const (
 
 // ProposeExpiry proposes to end the sessions that have been silent for too long, the oldest of each user first.
 // Replicas do this in the order of their rank, so that usually only one of them has to. It only visits the sessions
-// whose end it is proposing, however many are overdue.
+// whose end it is proposing, however many are overdue, except after a start or a change of the rank.
 func (t *Tracker) ProposeExpiry(now time.Duration, rank int, budget share.Budget, propose ProposeFunc) error {
 	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
 		return nil
@@ -45,23 +45,42 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, budget share.Budget
 	}
 	t.scannedAt, t.expiryNear = now, false
 	t.expiries = slices.DeleteFunc(t.expiries, func(u *userExpiries) bool { return u.small.Len()+u.large.Len() == 0 })
-	anyDue := slices.ContainsFunc(t.expiries, func(u *userExpiries) bool { return u.endsBefore(now) })
-	obeysPauses := anyDue && t.exemption.PausesApply(now, budget.Throttle)
+	anyEndsBefore := func(at time.Duration) bool {
+		return slices.ContainsFunc(t.expiries, func(u *userExpiries) bool { return u.endsBefore(at) })
+	}
+	obeysPauses := anyEndsBefore(now) && t.exemption.PausesApply(now, budget.Throttle)
 	for _, u := range t.expiries {
 		u.small.updateLoad(now)
 		u.large.updateLoad(now)
 		if obeysPauses && budget.Paused(u.user) { // only its small sessions end now (rule U15)
 			u.large.load = expiryLoadMax
 		}
-		for timer := u.next(now); timer != nil && budget.Allows(u.user); timer = u.next(now) {
+	}
+	if err := t.proposeInRounds(now, budget, propose); err != nil {
+		return err
+	}
+	t.expiryNear = anyEndsBefore(now + 2*scanInterval)
+	return nil
+}
+
+// proposeInRounds lets users take turns, until none has both an overdue session and room for it.
+func (t *Tracker) proposeInRounds(now time.Duration, budget share.Budget, propose ProposeFunc) error {
+	for round := t.expiries; len(round) > 0; {
+		var nextRound []*userExpiries
+		for _, u := range round {
+			timer := u.next(now)
+			if timer == nil || !budget.Allows(u.user) {
+				continue
+			}
 			before := t.state.Work()
 			budget.Begin()
 			if err := t.proposeEnd(now, timer, propose); err != nil {
 				return err
 			}
 			budget.Spend(u.user, float64(lookupWork+t.state.Work()-before)/scanBudget) // propose reads the lease's keys
+			nextRound = append(nextRound, u)
 		}
-		t.expiryNear = t.expiryNear || u.endsBefore(now+2*scanInterval)
+		round = nextRound
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 type emptyReader struct{}
@@ -47,4 +48,83 @@ func TestScanOnlyVisitsTheSessionsThatItEnds(t *testing.T) {
 		tracker.open[id].unschedule()
 	}
 	require.Equal(t, want[perScan:], scanAt(4*time.Second))
+}
+
+// trackerTest is a tracker whose sessions the test writes to the state.
+type trackerTest struct {
+	*Tracker
+	t *testing.T
+}
+
+func newTrackerTest(t *testing.T) trackerTest {
+	tt := trackerTest{NewTracker(nil, 0, 0), t}
+	tt.SetState(state.New(emptyReader{}))
+	tt.BeginEpoch(0, 3)
+	tt.load()
+	return tt
+}
+
+// load installs a state without sessions.
+func (tt trackerTest) load() { require.NoError(tt.t, tt.Load(memstore.New(memstore.Options{}))) }
+
+func (tt trackerTest) openLease(user string, ttl time.Duration) (id epaxos.SessionID) {
+	_, err := tt.state.SetUser(&wire.User{Name: user, Write: []string{user}})
+	require.NoError(tt.t, err)
+	binary.BigEndian.PutUint32(id[len(id)-4:], uint32(1+len(tt.open)))
+	lease := wire.Session{User: user, IsLease: true, TTLMillis: uint64(ttl.Milliseconds()), Version: 1, Floor: 1}
+	tt.state.Put(epaxos.SpaceSession, id.Key(), wire.AppendSession(nil, &lease))
+	require.NoError(tt.t, tt.updateSession(0, id, wire.SessionGrantLease))
+	return id
+}
+
+// scan counts the proposed ends by user. Each takes 50 µs.
+func (tt trackerTest) scan(now time.Duration) map[string]int {
+	counts, clock := map[string]int{}, time.Hour
+	budget := share.Budget{Stopwatch: func() time.Duration { return clock }, Time: 10 * time.Millisecond}
+	require.NoError(tt.t, tt.ProposeExpiry(now, 0, budget, func(user string, _ epaxos.SessionID, _ wire.SessionOp) bool {
+		counts[user]++
+		clock += 50 * time.Microsecond
+		return true
+	}))
+	return counts
+}
+
+func TestUsersTakeTurnsAtExpiry(t *testing.T) {
+	tt := newTrackerTest(t)
+	for range 500 {
+		tt.openLease("a", time.Second)
+		tt.openLease("z", time.Second)
+	}
+	tt.scan(1)
+	counts := tt.scan(2 * time.Second)
+	require.InDelta(t, 100, counts["a"], 2)
+	require.InDelta(t, 100, counts["z"], 2)
+}
+
+func TestRevokedLeaseEndsSoon(t *testing.T) {
+	tt := newTrackerTest(t)
+	tt.openLease("user", time.Hour)
+	tt.scan(1)
+	tt.Revoke("user")
+	require.Empty(t, tt.scan(revokedTTLMax))
+	require.Len(t, tt.scan(revokedTTLMax+time.Second), 1)
+}
+
+func TestFailedExpiryIsRepeatedAtOnce(t *testing.T) {
+	tt := newTrackerTest(t)
+	id := tt.openLease("user", time.Second)
+	tt.scan(1)
+	require.Len(t, tt.scan(2*time.Second), 1)
+	require.Empty(t, tt.scan(3*time.Second))
+	require.NoError(t, tt.updateSession(3*time.Second, id, wire.SessionExpire))
+	require.Len(t, tt.scan(4*time.Second), 1)
+}
+
+// Rule T6.
+func TestInstalledStateEndsOldTimers(t *testing.T) {
+	tt := newTrackerTest(t)
+	tt.openLease("user", time.Second)
+	tt.scan(1)
+	tt.load()
+	require.Empty(t, tt.scan(2*time.Second))
 }
