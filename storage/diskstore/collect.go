@@ -73,8 +73,8 @@ type collectStep struct {
 // others have stored. The limit for the work only applies to old values that are much more expensive than the new
 // ones, so that more garbage piles up meanwhile.
 func (s *Store) collectBudget(batch *storage.Batch) collectStep {
-	// Their product must exceed the highest work for a byte, which is 14.5 with the longest keys. Otherwise, a writer who
-	// always chooses the other kind of values than those being collected could let the log grow without a limit.
+	// Their product must exceed the highest work for a byte, which is 14.5 with execution.KeyBytesMax. Otherwise, a
+	// writer who always chooses the other kind of values than those being collected could let the log grow for ever.
 	const bytesFactor, workFactor = 3, 5
 	least := collectWorkMin
 	switch {
