@@ -5,13 +5,19 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-const lockFileName = "lock"
+const (
+	lockFileName = "lock"
+
+	lockWaitMax      = 2 * time.Second
+	lockPollInterval = 5 * time.Millisecond
+)
 
 // listDir returns the names of all files in a directory, sorted. lost+found is ignored, as well as temporary files
 // that we have left behind, and the files that Create writes before the identity.
@@ -61,6 +67,19 @@ func syncDir(dir string) error {
 	return nil
 }
 
+// lockFile takes an exclusive lock, or returns unix.EWOULDBLOCK after lockWaitMax. It waits because a lock can outlast
+// its release: a child process that is being started shares all descriptors until it executes its program.
+func lockFile(file *os.File) error {
+	deadline := time.Now().Add(lockWaitMax)
+	for {
+		err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if !errors.Is(err, unix.EWOULDBLOCK) || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(lockPollInterval)
+	}
+}
+
 // lockDir locks the directory until the file is closed. It must precede any access to other files, although Badger has
 // a lock of its own.
 func lockDir(dir string) (*os.File, error) {
@@ -68,8 +87,7 @@ func lockDir(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the lock: %w", err)
 	}
-	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if err == nil {
+	if err = lockFile(file); err == nil {
 		return file, nil
 	}
 	if errors.Is(err, unix.EWOULDBLOCK) {
@@ -88,8 +106,8 @@ func checkBadgerStopped(dir string) error {
 		return fmt.Errorf("storage: open the data directory: %w", err)
 	}
 	defer file.Close()
-	if err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-		// Unlock explicitly. Close would not release the lock if a child process that is being started shares the descriptor.
+	if err = lockFile(file); err == nil {
+		// Unlock explicitly, because Badger does not wait for a lock that outlasts our Close.
 		err = unix.Flock(int(file.Fd()), unix.LOCK_UN)
 	}
 	switch {

@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/storage"
@@ -122,6 +124,22 @@ func TestOneProcessAtATime(t *testing.T) {
 	}
 	if err := s.Save(storage.Batch{}); err != nil {
 		t.Fatalf("the store that has it open fails: %v", err)
+	}
+}
+
+// A child process that is being started keeps the locks of a closed store for a moment, both ours and Badger's.
+func TestOpenWaitsForAReleasedLock(t *testing.T) {
+	for _, name := range []string{"lock", "."} {
+		options := testOptions(filepath.Join(t.TempDir(), "data"))
+		require.NoError(t, createStore(t, options).Close())
+		inherited, err := os.Open(filepath.Join(options.Dir, name))
+		require.NoError(t, err)
+		require.NoError(t, unix.Flock(int(inherited.Fd()), unix.LOCK_EX))
+		time.AfterFunc(50*time.Millisecond, func() { _ = inherited.Close() })
+
+		s, err := diskstore.Open(options)
+		require.NoError(t, err, name)
+		require.NoError(t, s.Close())
 	}
 }
 
