@@ -58,7 +58,8 @@ type conn struct {
 	openRequests     map[uint64]*request
 	openRequestsPeak int             // the largest size that this map has had
 	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
-	outbox           []outgoingFrame // frames not yet taken by the writer
+	outbox           []outgoingFrame // frames for the writer
+	takenFrames      int             // the writer has taken and cleared this many at the start of outbox
 	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
 	closeReason      error           // checkTimeouts closes the connection for this reason
 	lingerTimer      *time.Timer

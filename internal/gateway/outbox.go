@@ -92,7 +92,7 @@ func (c *conn) scheduleClose(why error) {
 // discardOutbox drops the unsent frames and subtracts their bytes from the counters. mu must be held.
 func (c *conn) discardOutbox() {
 	c.discarding.Store(true)
-	c.outbox = nil
+	c.outbox, c.takenFrames = nil, 0
 	c.addUnsent(-int(c.unsentBytes.Load()))
 }
 
@@ -197,17 +197,19 @@ func (c *conn) writeOutbox() (state connState, err error) {
 func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next, bytes := 0, 0
-	for ; next < len(c.outbox) && bytes < writeBytesMax; next++ {
-		bytes += c.outbox[next].size()
+	first := c.takenFrames
+	for bytes := 0; c.takenFrames < len(c.outbox) && bytes < writeBytesMax; c.takenFrames++ {
+		bytes += c.outbox[c.takenFrames].size()
 	}
-	batch = append(batch[:0], c.outbox[:next]...)
-	left := copy(c.outbox, c.outbox[next:])
-	clear(c.outbox[left:])
-	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytesMax/outgoingOverheadBytes {
-		c.outbox = append([]outgoingFrame(nil), c.outbox...) // shrink it after a burst, since no limit counts its capacity
+	batch = append(batch[:0], c.outbox[first:c.takenFrames]...)
+	clear(c.outbox[first:c.takenFrames])
+	if 2*c.takenFrames >= len(c.outbox) { // the event loop needs mu, so we must not move a long outbox for each write
+		c.outbox, c.takenFrames = slices.Delete(c.outbox, 0, c.takenFrames), 0
+		if cap(c.outbox) > 2*len(c.outbox)+writeBytesMax/outgoingOverheadBytes {
+			c.outbox = append([]outgoingFrame(nil), c.outbox...) // shrink it after a burst, since no limit counts its capacity
+		}
 	}
-	if next > 0 {
+	if len(batch) > 0 {
 		c.writeStartedAt = time.Now()
 	}
 	return batch, c.state

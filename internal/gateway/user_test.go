@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -223,6 +224,28 @@ func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
 		greedy.largeFrameTurn <- struct{}{}
 		(&conn{gateway: g, user: greedy}).paceLargeFrame(1 << 20) // must not wait for ever
 	})
+}
+
+func TestLongOutboxIsRarelyMoved(t *testing.T) {
+	const frames = 100_000
+	c := &conn{outbox: make([]outgoingFrame, frames)}
+	for i := range c.outbox {
+		c.outbox[i].response.ID = uint64(i)
+	}
+	taken, moved := uint64(0), 0
+	for taken < frames {
+		batch, _ := c.takeFrames(nil)
+		require.NotEmpty(t, batch)
+		for i := range batch {
+			require.Equal(t, taken, batch[i].response.ID)
+			taken++
+		}
+		if len(c.outbox) > 0 && c.outbox[0].response.ID == taken {
+			moved += len(c.outbox)
+		}
+		require.LessOrEqual(t, cap(c.outbox), 4*int(frames-taken)+writeBytesMax/outgoingOverheadBytes)
+	}
+	require.LessOrEqual(t, moved, frames)
 }
 
 func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
