@@ -30,6 +30,8 @@ const (
 	gapBytes     = 112
 	// ownGapsBytesMax is the limit for Store.ownGaps. It has room for all that one request to kv.Machine can find.
 	ownGapsBytesMax = 16 << 20
+	// snapshotGapsBytesMax is the limit for snapshot.gaps.
+	snapshotGapsBytesMax = 2 * gapsBytesMax
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )

@@ -137,10 +137,33 @@ func (g *gapCache) addFound(group uint64, found []gap, entryCount int) {
 	g.publish()
 }
 
-// bestGaps returns the sharedGapsMax gaps of the highest ranks. It reorders found.
-func bestGaps(found []gap) []gap {
-	slices.SortFunc(found, func(a, b gap) int { return b.rank() - a.rank() })
-	return found[:min(len(found), sharedGapsMax)]
+// gapList collects the gaps of one scan. Above bytesMax, it drops those of the lowest ranks.
+type gapList struct {
+	gaps            []gap
+	bytes, bytesMax int
+}
+
+func (l *gapList) add(g gap) {
+	l.gaps, l.bytes = append(l.gaps, g), l.bytes+g.bytes()
+	if l.bytes <= l.bytesMax {
+		return
+	}
+	l.sortByRank()
+	kept := len(l.gaps)
+	for ; l.bytes > l.bytesMax/4*3; kept-- { // make room for many, so that we rarely sort
+		l.bytes -= l.gaps[kept-1].bytes()
+	}
+	l.gaps = slices.Delete(l.gaps, kept, len(l.gaps))
+}
+
+// best returns up to count gaps of the highest ranks.
+func (l *gapList) best(count int) []gap {
+	l.sortByRank()
+	return l.gaps[:min(len(l.gaps), count)]
+}
+
+func (l *gapList) sortByRank() {
+	slices.SortFunc(l.gaps, func(a, b gap) int { return b.rank() - a.rank() })
 }
 
 // scanner visits the keys of a state.
@@ -155,9 +178,9 @@ type scanner struct {
 	values    valueReader
 	group     uint64 // the group of the state
 	knownGaps *gapSet
-	foundGaps []gap  // gaps that this scan has found
-	yield     func() // lets other goroutines run; may be nil
-	skipsLeft *int   // see Store.ScanHeadsPart; may be nil
+	foundGaps gapList // gaps that this scan has found
+	yield     func()  // lets other goroutines run; may be nil
+	skipsLeft *int    // see Store.ScanHeadsPart; may be nil
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
@@ -284,6 +307,6 @@ func (s *scanner) countEntries(n int) {
 func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
 	if s.skippedCount >= gapSkippedMin && (ended || len(key) > 0) {
-		s.foundGaps = append(s.foundGaps, newGap(string(s.gapFrom), string(key), s.skippedCount, s.group))
+		s.foundGaps.add(newGap(string(s.gapFrom), string(key), s.skippedCount, s.group))
 	}
 }

@@ -275,6 +275,16 @@ func TestGapsAreLimitedInBytes(t *testing.T) {
 	require.LessOrEqual(t, len(g.known.list())*4096, gapsBytesMax)
 }
 
+func TestScanKeepsFewOfTheGapsThatItFinds(t *testing.T) {
+	scan := scanner{foundGaps: gapList{bytesMax: 1 << 20}, gapFrom: make([]byte, 4096), skippedCount: 1 << 20}
+	for i := range 1000 {
+		scan.recordGap(fmt.Appendf(nil, "%04096d", i), false)
+		scan.skippedCount = entriesPerSeek
+		require.LessOrEqual(t, len(scan.foundGaps.gaps)*2*4096, 1<<20)
+	}
+	require.Equal(t, fmt.Sprintf("%04096d", 0), scan.foundGaps.best(1)[0].to, "the longest gap")
+}
+
 // Otherwise, reads could displace a gap between the scans of one write, which would then read it hundreds of times.
 func TestShortGapsDoNotDisplaceLongOnes(t *testing.T) {
 	s := storeWithGaps(t, 1, 5000)

@@ -102,13 +102,14 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 	scan := scanner{
 		it: it, version: newestVersion, prefix: prefix, knownGaps: cmp.Or(s.ownGaps, s.gaps.atGroup(group)),
 		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
+		foundGaps: gapList{bytesMax: ownGapsBytesMax},
 	}
 	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
-	if len(scan.foundGaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
-		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps, ownGapsBytesMax)
+	if len(scan.foundGaps.gaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
+		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps.gaps, ownGapsBytesMax)
 	}
-	s.gaps.addFound(group, scan.foundGaps, scan.entryCount)
+	s.gaps.addFound(group, scan.foundGaps.gaps, scan.entryCount)
 	s.scannedEntries += uint64(scan.entryCount)
 	return scan.rest, err
 }

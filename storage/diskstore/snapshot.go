@@ -105,6 +105,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	scan := scanner{
 		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
 		group: snap.group, values: valueReader{log: s.values.log}, yield: snap.yield,
+		foundGaps: gapList{bytesMax: snapshotGapsBytesMax},
 	}
 	defer func() { scan.it.Close() }()
 	defer scan.values.close()
@@ -128,8 +129,8 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
-	snap.gaps = snap.gaps.addAll(scan.foundGaps, 2*gapsBytesMax) // a transaction can scan the same range many times
-	s.gaps.addFound(snap.group, bestGaps(scan.foundGaps), scan.entryCount)
+	snap.gaps = snap.gaps.addAll(scan.foundGaps.gaps, snapshotGapsBytesMax) // a transaction can scan the same range many times
+	s.gaps.addFound(snap.group, scan.foundGaps.best(sharedGapsMax), scan.entryCount)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
