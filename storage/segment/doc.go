@@ -11,7 +11,8 @@
 //
 // A sync is only fast if no metadata of the file system must be written. Therefore, each segment is filled with zeros
 // before it is used, or an old segment is renamed, which then contains records with smaller numbers. There is always
-// one such spare segment after the last one. A goroutine prepares it.
+// one such spare segment after the last one. A goroutine prepares it. Another one deletes the segments that are not
+// reused.
 //
 // # Records
 //

@@ -116,6 +116,7 @@ func (l *Log) stopUnlessFull(err error) error {
 func (l *Log) rotate(size int64) error {
 	s := <-l.spare
 	if isNoSpace(s.err) { // there may be room in the meantime
+		l.remover.running.Wait()
 		l.prepareSpare()
 		s = <-l.spare
 	}
@@ -142,8 +143,8 @@ func (l *Log) rotate(size int64) error {
 // many new ones are needed soon.
 const unusedSegmentsMax = 4
 
-// discardSegments deletes segments, but keeps some of them for reuse.
-func (l *Log) discardSegments(segments []segment) error {
+// discardSegments passes segments to the remover, but keeps some of them for reuse.
+func (l *Log) discardSegments(segments []segment) {
 	limit := unusedSegmentsMax
 	if l.options.Sparse {
 		limit = 1 // a new sparse segment is almost as cheap as a reused one
@@ -151,11 +152,10 @@ func (l *Log) discardSegments(segments []segment) error {
 	for _, s := range segments {
 		if len(l.spareSegments) < limit {
 			l.spareSegments = append(l.spareSegments, s)
-		} else if err := os.Remove(l.path(s.sequence)); err != nil {
-			return fmt.Errorf("segment: %w", err)
+		} else {
+			l.remover.add(l.path(s.sequence))
 		}
 	}
-	return nil
 }
 
 func isNoSpace(err error) bool {

@@ -38,6 +38,7 @@ type Log struct {
 	lastTag       uint64            // tag of the last record
 	spare         chan spareSegment // receives the next segment, if it is being prepared
 	spareSegments []segment         // files that can become the next segments
+	remover       remover           // deletes the other dropped files
 	stopErr       error             // why the log cannot be used any more
 
 	mu       sync.Mutex  // guards what other goroutines read
@@ -143,8 +144,8 @@ type Location struct {
 // or before the first record.
 func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
-// OpenSegment opens the file of a location for reading. If the segment has been dropped, the error wraps
-// os.ErrNotExist, or the file has been reused and contains other records. A file that is already open can also be
+// OpenSegment opens the file of a location for reading. If the segment has been dropped, the error may wrap
+// os.ErrNotExist, or the file may have been reused and contain other records. A file that is already open can also be
 // reused in this way.
 func (l *Log) OpenSegment(p Location) (*os.File, error) {
 	file, err := os.Open(l.path(p.Segment))
@@ -161,15 +162,16 @@ func (l *Log) RemoveLast() error {
 	if last == 0 || last == first && first > 1 {
 		return fmt.Errorf("segment: there is no record before record %d", last)
 	}
-	if err := errors.Join(l.eraseHeader(l.lastOffset), l.file.Close()); err != nil {
+	if err := errors.Join(l.remover.wait(), l.eraseHeader(l.lastOffset), l.file.Close()); err != nil {
 		l.stopErr = err
 		return err
 	}
 	return l.load(first, last-1)
 }
 
-// Drop releases the records before first. Segments that only contain such records are deleted or reused. The last
-// record is always kept, so that its number isn't lost.
+// Drop releases the records before first. Segments that only contain such records are reused, or deleted in the
+// background. If that fails, a later Drop or Close returns the error. The last record is always kept, so that its
+// number isn't lost.
 func (l *Log) Drop(first uint64) error {
 	if l.stopErr != nil {
 		return l.stopErr
@@ -183,7 +185,8 @@ func (l *Log) Drop(first uint64) error {
 	dropped := l.segments[:n]
 	l.segments = slices.Clone(l.segments[n:])
 	l.mu.Unlock()
-	return l.discardSegments(dropped)
+	l.discardSegments(dropped)
+	return l.remover.failure()
 }
 
 // First returns the number of the oldest record that can be read, or 1 if there is none.
@@ -227,9 +230,9 @@ func (l *Log) BytesFrom(p ScrubCursor) int64 {
 	return total
 }
 
-// Close releases the files. Everything that was appended is already durable.
+// Close releases the files, and waits until the dropped ones are deleted. Everything that was appended is already durable.
 func (l *Log) Close() error {
-	err := l.file.Close()
+	err := errors.Join(l.file.Close(), l.remover.wait())
 	if l.spare != nil {
 		if s := <-l.spare; s.err == nil {
 			err = errors.Join(err, s.file.Close())

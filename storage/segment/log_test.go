@@ -152,7 +152,6 @@ func TestReadAtLocation(t *testing.T) {
 	wantBodies(1)
 	closeLog(t, l)
 	l = open(t, o, 1, 200)
-	defer closeLog(t, l)
 	wantBodies(1)
 	number, at := uint64(0), segment.ScrubCursor{}
 	for done := false; !done; {
@@ -169,6 +168,7 @@ func TestReadAtLocation(t *testing.T) {
 	}
 	require.NoError(t, l.Drop(190))
 	wantBodies(190)
+	closeLog(t, l) // this waits for the removals
 	if _, err := l.OpenSegment(locations[100]); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a dropped record: %v", err)
 	}

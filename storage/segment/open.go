@@ -92,7 +92,8 @@ func (l *Log) load(first, durable uint64) error {
 		return l.load(first, durable)
 	}
 	l.segments, l.spareSegments = slices.Clone(segments[begin:tail+1]), nil
-	if err := l.discardSegments(segments[:begin]); err != nil {
+	l.discardSegments(segments[:begin])
+	if err := l.remover.wait(); err != nil {
 		return err
 	}
 	for _, s := range segments[tail+1:] { // delete the unused segments after the end, because new ones get their names
