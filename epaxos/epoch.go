@@ -84,6 +84,12 @@ func (a *admission) takeWaiting() []Unfinished {
 	return left
 }
 
+// InheritLoad makes global commands wait for quiescence if they had to in the previous epoch (rule L17). It must
+// precede ProposeUnfinished.
+func (r *Replica) InheritLoad(previous *Replica) {
+	r.quiescence.heavyUntil = previous.quiescence.heavyUntil
+}
+
 // ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply,
 // because the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {

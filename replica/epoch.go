@@ -145,6 +145,9 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			return err
 		}
 		core.HoldUsers(n.now, n.heldUsers) // or each renewal would release their queued commands
+		if n.epaxos != nil {
+			core.InheritLoad(n.epaxos)
+		}
 		g := graph.New(e.membership)
 		n.large.prefetched = map[epaxos.InstanceID]int{}
 		g.SetTurnWork(n.config.TurnWork)

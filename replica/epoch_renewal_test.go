@@ -265,3 +265,23 @@ func TestOpenCommandsAloneCauseNoRenewal(t *testing.T) {
 	c.runFor(5 * time.Second)
 	c.mustAnswer(id)
 }
+
+// Rule L17. Heavy load causes renewals, and continues after them.
+func TestNewEpochKnowsThatTheLoadIsHeavy(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "large", strings.Repeat("v", 600<<10))
+	c.runFor(time.Second)
+	c.reconfigure(0, func(*wire.Members) {})
+	c.runFor(2 * time.Second)
+	require.Equal(t, []epaxos.Epoch{2, 2, 2}, c.epochs())
+
+	quiesced := false
+	c.drop = func(e epaxos.Envelope) bool {
+		quiesced = quiesced || e.Message == epaxos.Quiesce{Epoch: 2}
+		return false
+	}
+	global := c.snapshot(0, time.Minute)
+	c.runFor(time.Second)
+	c.mustAnswer(global)
+	require.True(t, quiesced, "violation of progress: a global command does not wait for quiescence")
+}
