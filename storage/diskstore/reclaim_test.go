@@ -3,6 +3,8 @@ package diskstore
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -136,4 +138,20 @@ func TestNoPaddingWithoutSpaceForAllTables(t *testing.T) {
 	s.flattener.needsPadding = true
 	mustSave(t, s, storage.Batch{KeepFrom: s.LastGroup()})
 	require.Less(t, s.committedVersion.Load(), lastVersion(s.LastGroup()), "the padding was written")
+}
+
+func TestSaveWaitsForTheSpaceOfDroppedGroups(t *testing.T) {
+	s := testStore(t, 0)
+	const groups = 40
+	for range groups {
+		mustSave(t, s, storage.Batch{Group: make([]byte, memTableBytesMin/3)})
+	}
+	mustSave(t, s, storage.Batch{Group: []byte("drops"), DropGroups: groups})
+	s.freeBytes = func() (uint64, error) { // the disk is full until the last of them is gone
+		if _, err := os.Stat(filepath.Join(s.opts.Dir, logDirName, fmt.Sprintf("%016x.log", groups-1))); err == nil {
+			return 0, nil
+		}
+		return 1 << 30, nil
+	}
+	mustSave(t, s, storage.Batch{Group: []byte("next")})
 }

@@ -182,6 +182,11 @@ func (s *Store) requireSpace(bytes int) error {
 
 func (s *Store) requireSpaceAbove(reserve uint64, bytes int) error {
 	err := s.checkSpace(reserve, bytes)
+	if errors.Is(err, storage.ErrNoSpace) { // the caller would give up snapshots, although we may be freeing enough
+		if err = errors.Join(s.log.AwaitRemovals(), s.values.log.AwaitRemovals()); err == nil {
+			err = s.checkSpace(reserve, bytes)
+		}
+	}
 	if err != nil && !errors.Is(err, storage.ErrNoSpace) {
 		return s.fail(err)
 	}

@@ -129,7 +129,8 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // another state may have been adopted
 		})
 	})
-	snap.gaps = snap.gaps.addAll(scan.foundGaps.gaps, snapshotGapsBytesMax) // a transaction can scan the same range many times
+	// A transaction can scan the same range many times.
+	snap.gaps = snap.gaps.addAll(scan.foundGaps.gaps, snapshotGapsBytesMax)
 	s.gaps.addFound(snap.group, scan.foundGaps.best(sharedGapsMax), scan.entryCount)
 	if errors.Is(err, storage.ErrDamaged) {
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)

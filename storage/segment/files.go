@@ -116,7 +116,6 @@ func (l *Log) stopUnlessFull(err error) error {
 func (l *Log) rotate(size int64) error {
 	s := <-l.spare
 	if isNoSpace(s.err) { // there may be room in the meantime
-		l.remover.running.Wait()
 		l.prepareSpare()
 		s = <-l.spare
 	}

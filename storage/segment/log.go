@@ -38,7 +38,7 @@ type Log struct {
 	lastTag       uint64            // tag of the last record
 	spare         chan spareSegment // receives the next segment, if it is being prepared
 	spareSegments []segment         // files that can become the next segments
-	remover       remover           // deletes the other dropped files
+	remover       *remover          // deletes the other dropped files
 	stopErr       error             // why the log cannot be used any more
 
 	mu       sync.Mutex  // guards what other goroutines read
@@ -156,13 +156,13 @@ func (l *Log) OpenSegment(p Location) (*os.File, error) {
 }
 
 // RemoveLast removes the newest record. This is durable when it returns. It must be called between Open and Append,
-// and the previous record must not have been dropped.
+// before any Drop, and the previous record must not have been dropped.
 func (l *Log) RemoveLast() error {
 	first, last := l.First(), l.Last()
 	if last == 0 || last == first && first > 1 {
 		return fmt.Errorf("segment: there is no record before record %d", last)
 	}
-	if err := errors.Join(l.remover.wait(), l.eraseHeader(l.lastOffset), l.file.Close()); err != nil {
+	if err := errors.Join(l.eraseHeader(l.lastOffset), l.file.Close()); err != nil {
 		l.stopErr = err
 		return err
 	}
@@ -188,6 +188,9 @@ func (l *Log) Drop(first uint64) error {
 	l.discardSegments(dropped)
 	return l.remover.failure()
 }
+
+// AwaitRemovals waits until the segments that Drop deletes are gone, so that their space is free.
+func (l *Log) AwaitRemovals() error { return l.remover.wait() }
 
 // First returns the number of the oldest record that can be read, or 1 if there is none.
 func (l *Log) First() uint64 {
@@ -230,7 +233,8 @@ func (l *Log) BytesFrom(p ScrubCursor) int64 {
 	return total
 }
 
-// Close releases the files, and waits until the dropped ones are deleted. Everything that was appended is already durable.
+// Close releases the files, and waits until the dropped ones are deleted. Everything that was appended is already
+// durable.
 func (l *Log) Close() error {
 	err := errors.Join(l.file.Close(), l.remover.wait())
 	if l.spare != nil {

@@ -10,28 +10,30 @@ import (
 const queuedRemovalsMax = 256
 
 // remover deletes files in the background. That can take tens of milliseconds for each, and one Drop can release many.
-// Its methods must not be called concurrently.
 type remover struct {
-	running sync.WaitGroup
+	removeFile func(path string) error // tests replace it
 
-	mu    sync.Mutex
-	paths []string // a goroutine is running as long as there are any; it is deleting the first one
-	err   error    // the first failure
+	mu      sync.Mutex
+	removed sync.Cond // signals that paths has become shorter
+	paths   []string  // a goroutine is running as long as there are any; it is deleting the first one
+	err     error     // the first failure
 }
 
-// removeFile is os.Remove. Tests replace it.
-var removeFile = os.Remove
+func newRemover() *remover {
+	r := &remover{removeFile: os.Remove}
+	r.removed.L = &r.mu
+	return r
+}
 
 // add queues a file. It only waits if the queue is full.
 func (r *remover) add(path string) {
 	r.mu.Lock()
-	r.paths = append(r.paths, path)
-	queued := len(r.paths)
-	r.mu.Unlock()
-	if queued == 1 {
-		r.running.Go(r.run)
-	} else if queued > queuedRemovalsMax {
-		r.running.Wait()
+	defer r.mu.Unlock()
+	for len(r.paths) >= queuedRemovalsMax {
+		r.removed.Wait()
+	}
+	if r.paths = append(r.paths, path); len(r.paths) == 1 {
+		go r.run()
 	}
 }
 
@@ -41,11 +43,12 @@ func (r *remover) run() {
 	for len(r.paths) > 0 {
 		path := r.paths[0]
 		r.mu.Unlock()
-		err := removeFile(path)
+		err := r.removeFile(path)
 		r.mu.Lock()
 		if r.paths = r.paths[1:]; err != nil && r.err == nil {
 			r.err = fmt.Errorf("segment: %w", err)
 		}
+		r.removed.Broadcast()
 	}
 }
 
@@ -58,6 +61,10 @@ func (r *remover) failure() error {
 
 // wait returns the first error when the queue is empty.
 func (r *remover) wait() error {
-	r.running.Wait()
-	return r.failure()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.paths) > 0 {
+		r.removed.Wait()
+	}
+	return r.err
 }
