@@ -84,15 +84,19 @@ func (a *admission) takeWaiting() []Unfinished {
 	return left
 }
 
-// InheritLoad makes global commands wait for quiescence if they had to in the previous epoch (rule L17). It must
-// precede ProposeUnfinished.
-func (r *Replica) InheritLoad(previous *Replica) {
-	r.quiescence.heavyUntil = previous.quiescence.heavyUntil
+// InheritQuiescence tells a new core whether the load is heavy, and how long its unfinished global commands may still
+// wait (rule L17). It must precede ProposeUnfinished.
+func (r *Replica) InheritQuiescence(previous *Replica) {
+	q, old := &r.quiescence, &previous.quiescence
+	q.heavyUntil, q.beganAt, q.deadline = old.heavyUntil, old.beganAt, old.deadline
 }
 
 // ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply,
 // because the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
 	r.advanceClock(now)
+	q := &r.quiescence
+	beganAt, deadline := q.beganAt, q.deadline
 	r.enqueue(newPendingCommand(u.Command, u.Proposals))
+	q.beganAt, q.deadline = beganAt, deadline // or a global command could wait for as long as epochs are short
 }

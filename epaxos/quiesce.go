@@ -54,8 +54,8 @@ func (r *Replica) noteGlobalCommand(in *instance) {
 // f is the footprint of a new one.
 func (r *Replica) quiesceIfHeavy(f Footprint) {
 	a, q := &r.admission, &r.quiescence
-	if (r.now < q.heavyUntil || a.longScansArePossible()) && !a.awaitsQuiescence {
-		a.awaitsQuiescence = true
+	if !a.awaitsQuiescence { // a light load also sets the times, because the command may wait in the next epoch
+		a.awaitsQuiescence = r.now < q.heavyUntil || a.longScansArePossible()
 		q.quiesced, q.repeatAt, q.noQuorumAt, q.deadline = 0, r.now, r.now, r.now+r.timing.Recover
 		q.beganAt, q.retainedBytesMax = r.now, math.MaxInt
 	}

@@ -146,7 +146,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		}
 		core.HoldUsers(n.now, n.heldUsers) // or each renewal would release their queued commands
 		if n.epaxos != nil {
-			core.InheritLoad(n.epaxos)
+			core.InheritQuiescence(n.epaxos)
 		}
 		g := graph.New(e.membership)
 		n.large.prefetched = map[epaxos.InstanceID]int{}
