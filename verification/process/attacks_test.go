@@ -119,6 +119,7 @@ var attacks = []attack{
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
 	{oneDown + "large-txns", nil, []flood{largeTxns}},
 	{oneDown + "largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},
+	{oneDown + "random-requests", nil, []flood{randomRequests, largeTxns}},
 	{oneDown + "versions", nil, []flood{{conns: 1, run: (*attacker).addVersions}}},
 	{oneDown + "memory", putLargeValue, []flood{{conns: 1, run: (*attacker).holdSessions}, longTTLs, unread}},
 	{oneDown + "slow-scans", prepareSlowScans, slowScans},
