@@ -96,8 +96,8 @@ var keys = []Key{
 		Help: "memory of the process, which limits its caches and buffers; close to it, garbage is collected more often; " +
 			"a full heap may exceed it by a sixth; 0 is three quarters of the memory of the machine or container"},
 	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
-		Help: "memory for the keys with a TTL, 160 bytes and the name for each, at most an eighth of limits.memory; " +
-			"users with few such keys may exceed it by a quarter in all; further ones are rejected"},
+		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most an eighth of " +
+			"limits.memory; users with few such keys may exceed it by a quarter in all; further ones are rejected"},
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
 		Help: "memory for recent changes, at most 1/16 of limits.memory; a watch that is further behind gets a resync"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",

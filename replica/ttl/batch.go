@@ -2,6 +2,7 @@ package ttl
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -68,7 +69,8 @@ func (ts *Timers) ProposeBatches(propose ProposeFunc) {
 		}
 		control := &wire.Control{Kind: wire.ControlExpire}
 		for _, t := range b.timers {
-			control.Timers = append(control.Timers, wire.Timer{Key: t.Key, Stamp: t.Stamp, TTLMillis: t.TTLMillis})
+			key := strings.Clone(t.Key) // or the command would keep its whole block
+			control.Timers = append(control.Timers, wire.Timer{Key: key, Stamp: t.Stamp, TTLMillis: t.TTLMillis})
 		}
 		if id, ok := propose(b.timers[0].user, control); ok {
 			b.proposal = id

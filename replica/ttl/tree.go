@@ -15,7 +15,8 @@ const never = time.Duration(math.MaxInt64)
 // empty tree.
 type timer struct {
 	wire.Timer
-	user      string // who first gave the key a TTL, unless wasLoaded
+	block     *keyBlock // contains Key
+	user      string    // who first gave the key a TTL, unless wasLoaded
 	expiresAt time.Duration
 	wasLoaded bool  // whether user comes from keyOwners
 	batched   bool  // whether it belongs to an expiryBatch

@@ -21,7 +21,7 @@ type Config struct {
 	WallClock   WallClock // if it is nil, each start of the replica measures all TTLs from their beginning
 }
 
-// DefaultBytes is enough for about three million short keys.
+// DefaultBytes is enough for almost three million short keys.
 const DefaultBytes = 512 << 20
 
 // ErrTooMany means that this replica cannot keep track of more keys with a TTL.
@@ -40,6 +40,7 @@ type Timers struct {
 	applied   *state.State
 	clock     *AgreedClock
 	root      *timer
+	keys      keyStore
 	unbatched timersByUser
 	count     int
 	memory    timerMemory
@@ -170,12 +171,17 @@ func (ts *Timers) set(now, start time.Duration, user string, wasLoaded bool, to 
 	switch {
 	case to.TTLMillis > 0:
 		t := &timer{Timer: to, user: user, wasLoaded: wasLoaded, expiresAt: end}
-		if ts.put(t); old == nil {
+		if old != nil {
+			t.Key, t.block = old.Key, old.block
+		} else {
+			ts.keys.add(t, ts.root)
 			ts.count++
 			ts.memory.count(t, 1)
 		}
+		ts.put(t)
 	case old != nil:
 		ts.root, ts.count = ts.root.remove(to.Key), ts.count-1
+		ts.keys.remove(old)
 		ts.memory.count(old, -1)
 	}
 }

@@ -86,6 +86,7 @@ var attacks = []attack{
 	{oneDown + "clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"lease-history", leaveLongGaps, []flood{{conns: 1, firstOnly: true, run: (*attacker).inspectLongHistory}}},
+	{"fragments", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).fragmentHeap}}},
 	{"silent-sessions", openSilentSessions, nil},
 	{"silent-largest", openSilentSessions, []flood{largestWithoutLeases}},
 	{"session-backlog", nil, sessionBacklog},
