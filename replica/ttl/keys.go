@@ -2,78 +2,108 @@ package ttl
 
 import "strings"
 
-const (
-	// keyBlockBytes is above the sizes for which Go's allocator lets objects share pages, and four times the longest key.
-	keyBlockBytes  = 64 << 10
-	keyLengthBytes = 2
-)
+// keyBlockBytes is above the sizes for which Go's allocator lets objects share pages, and four times the longest key.
+const keyBlockBytes = 64 << 10
 
 // keyStore holds the keys of timers in large blocks. Go frees the pages for small objects only when all of them are
-// garbage, and only reuses them for objects of the same size. As separate strings, keys could thus each keep several KiB
+// garbage, and only reuses them for objects of the same size. As separate strings, keys could thus each keep 8 KiB
 // for as long as their TTL, in sizes that a user chooses.
 //
-// The store only grows while all its full blocks are at least half in use.
+// The store only grows while all its full blocks are at least half in use. It shrinks with each call of compact.
 type keyStore struct {
 	open   *keyBlock   // gets the next key
 	sparse []*keyBlock // full blocks of which less than half is in use
 }
 
-// keyBlock contains keys, each after its length. It never changes those that it has.
+// keyBlock contains keys. It never changes those that it has.
 type keyBlock struct {
 	text      strings.Builder
-	liveBytes int // of the keys that timers use, with their lengths
+	first     *timer // begins the list of the timers that use the block
+	liveBytes int    // of their keys
 	isSparse  bool
 }
 
-// add replaces the key of a new timer by a copy. root is the tree with all other timers of the store.
-func (s *keyStore) add(t, root *timer) {
-	if full := s.open; full == nil || full.text.Len()+keyLengthBytes+len(t.Key) > keyBlockBytes {
+// keyLink is the place of a timer in a keyStore.
+type keyLink struct {
+	block          *keyBlock // contains the key
+	previous, next *timer    // in the list of the block
+}
+
+// add replaces the key of a new timer by a copy.
+func (s *keyStore) add(t *timer) {
+	before := s.open
+	if s.copyKey(t); s.open != before {
+		s.compact()
+	}
+}
+
+// replace passes the key of a timer to its successor. The caller must then remove the old timer.
+func (s *keyStore) replace(old, t *timer) {
+	t.Key = old.Key
+	old.block.link(t)
+}
+
+// remove releases the key of a timer. t.Key stays valid, but keeps the block in memory.
+func (s *keyStore) remove(t *timer) {
+	b := t.block
+	if b.unlink(t); b != s.open {
+		s.noteUsage(b)
+	}
+}
+
+// compact frees one sparse block, if there is any.
+func (s *keyStore) compact() {
+	for moved := false; !moved && len(s.sparse) > 0; {
+		last := len(s.sparse) - 1
+		b := s.sparse[last]
+		s.sparse[last], s.sparse = nil, s.sparse[:last]
+		for ; b.first != nil; moved = true { // the block may have become unused meanwhile
+			t := b.first
+			b.unlink(t)
+			s.copyKey(t)
+		}
+	}
+}
+
+// copyKey makes a timer use a copy of its key in the open block, which is replaced if it is full.
+func (s *keyStore) copyKey(t *timer) {
+	if full := s.open; full == nil || full.text.Len()+len(t.Key) > keyBlockBytes {
 		s.open = &keyBlock{}
 		s.open.text.Grow(keyBlockBytes)
 		if full != nil {
 			s.noteUsage(full)
 		}
-		s.emptySparseBlock(root)
 	}
-	s.open.append(t)
-}
-
-// remove releases the key of a timer. t.Key stays valid.
-func (s *keyStore) remove(t *timer) {
-	if t.block.liveBytes -= keyLengthBytes + len(t.Key); t.block != s.open {
-		s.noteUsage(t.block)
-	}
+	text := &s.open.text
+	text.WriteString(t.Key)
+	t.Key = text.String()[text.Len()-len(t.Key):]
+	s.open.link(t)
 }
 
 // noteUsage frees a full block if it is unused, and otherwise remembers it if it has become sparse.
 func (s *keyStore) noteUsage(b *keyBlock) {
-	if b.liveBytes == 0 {
+	if b.first == nil {
 		b.text.Reset()
 	} else if b.liveBytes < keyBlockBytes/2 && !b.isSparse {
 		b.isSparse, s.sparse = true, append(s.sparse, b)
 	}
 }
 
-// emptySparseBlock moves the keys of one sparse block to the open one, which must be empty.
-func (s *keyStore) emptySparseBlock(root *timer) {
-	for len(s.sparse) > 0 && s.open.liveBytes == 0 { // blocks may have become unused meanwhile
-		last := len(s.sparse) - 1
-		b := s.sparse[last]
-		s.sparse[last], s.sparse = nil, s.sparse[:last]
-		for rest := b.text.String(); rest != ""; {
-			end := keyLengthBytes + int(rest[0])<<8 + int(rest[1])
-			if t := root.find(rest[keyLengthBytes:end]); t != nil && t.block == b {
-				s.open.append(t)
-			}
-			rest = rest[end:]
-		}
+func (b *keyBlock) link(t *timer) {
+	if t.keyLink = (keyLink{block: b, next: b.first}); t.next != nil {
+		t.next.previous = t
 	}
+	b.first, b.liveBytes = t, b.liveBytes+len(t.Key)
 }
 
-// append copies the key of a timer, and makes the timer use the copy.
-func (b *keyBlock) append(t *timer) {
-	b.text.Write([]byte{byte(len(t.Key) >> 8), byte(len(t.Key))})
-	b.text.WriteString(t.Key)
-	b.liveBytes += keyLengthBytes + len(t.Key)
-	t.Key, t.block = b.text.String()[b.text.Len()-len(t.Key):], b
+func (b *keyBlock) unlink(t *timer) {
+	if t.next != nil {
+		t.next.previous = t.previous
+	}
+	if t.previous != nil {
+		t.previous.next = t.next
+	} else {
+		b.first = t.next
+	}
+	t.keyLink, b.liveBytes = keyLink{}, b.liveBytes-len(t.Key)
 }

@@ -56,12 +56,62 @@ func TestKeyStoreKeepsAllKeysInFewBlocks(t *testing.T) {
 		require.Equal(t, len(model), ts.Len())
 		liveBytes := map[*keyBlock]int{}
 		for key := range model {
-			liveBytes[ts.root.find(key).block] += keyLengthBytes + len(key)
+			liveBytes[ts.root.find(key).block] += len(key)
 		}
 		for b, want := range liveBytes {
 			require.Equal(t, want, b.liveBytes)
 			require.LessOrEqual(t, b.text.Len(), keyBlockBytes)
+			for linked := b.first; linked != nil; linked = linked.next {
+				require.Same(t, ts.root.find(linked.Key), linked)
+				want -= len(linked.Key)
+			}
+			require.Zero(t, want)
 		}
-		require.LessOrEqual(t, (len(liveBytes)-1)*keyBlockBytes, peakBytes, "violation of boundedness")
+		require.LessOrEqual(t, (len(liveBytes)-2)*keyBlockBytes, peakBytes, "violation of boundedness")
+	}
+}
+
+// Each block has a short key that stays, or whose timer stops while it is in a batch.
+func TestNearlyUnusedBlocksAreFreed(t *testing.T) {
+	for _, stops := range []bool{false, true} {
+		ts, before := NewTimers(Config{}, nil, nil, nil), heapInUse()
+		const blocks = 256
+		long := func(i int) string { return fmt.Sprintf("%016000d", i) }
+		for i := range 4 * blocks {
+			ts.set(0, 0, "eve", false, wire.Timer{Key: long(i), TTLMillis: 1})
+			ts.set(0, 0, "eve", false, wire.Timer{Key: fmt.Sprint(i / 4), TTLMillis: 1})
+		}
+		for i := range 4 * blocks {
+			ts.set(0, 0, "eve", false, wire.Timer{Key: long(i)})
+		}
+		for i := range blocks {
+			if key := fmt.Sprint(i); stops {
+				require.True(t, ts.addToBatch(batchOwner{}, ts.root.find(key)))
+				ts.set(0, 0, "eve", false, wire.Timer{Key: key})
+			} else {
+				require.NoError(t, ts.tickWithoutState())
+			}
+		}
+		require.Less(t, heapInUse()-before, blocks*keyBlockBytes/4, "violation of boundedness")
+		runtime.KeepAlive(ts)
+	}
+}
+
+// tickWithoutState calls Tick before any timer is due.
+func (ts *Timers) tickWithoutState() error {
+	ts.loaded, ts.clock = true, NewAgreedClock(nil)
+	return ts.Tick(0, 0, nil, nil)
+}
+
+// The worst case for the event loop: a few long keys move blocks with many short ones.
+func BenchmarkCompactShortKeys(b *testing.B) {
+	ts := NewTimers(Config{}, nil, nil, nil)
+	for i := range 1 << 20 {
+		ts.set(0, 0, "eve", false, wire.Timer{Key: string([]byte{byte(i), byte(i >> 8), byte(i >> 16)}), TTLMillis: 1})
+	}
+	full := ts.root.find("\x00\x00\x00")
+	for b.Loop() {
+		ts.keys.open, ts.keys.sparse = nil, []*keyBlock{full.block}
+		ts.keys.compact()
 	}
 }

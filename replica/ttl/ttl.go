@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -81,6 +82,7 @@ func (ts *Timers) Tick(now time.Duration, rank int, throttle share.Throttle, pro
 	}
 	ts.batchBacklog(now, rank, throttle)
 	ts.ProposeBatches(propose)
+	ts.keys.compact()
 	ts.progress++
 	return nil
 }
@@ -172,17 +174,26 @@ func (ts *Timers) set(now, start time.Duration, user string, wasLoaded bool, to 
 	case to.TTLMillis > 0:
 		t := &timer{Timer: to, user: user, wasLoaded: wasLoaded, expiresAt: end}
 		if old != nil {
-			t.Key, t.block = old.Key, old.block
+			ts.keys.replace(old, t)
 		} else {
-			ts.keys.add(t, ts.root)
+			ts.keys.add(t)
 			ts.count++
 			ts.memory.count(t, 1)
 		}
 		ts.put(t)
 	case old != nil:
 		ts.root, ts.count = ts.root.remove(to.Key), ts.count-1
-		ts.keys.remove(old)
 		ts.memory.count(old, -1)
+	}
+	if old != nil {
+		ts.release(old)
+	}
+}
+
+// release frees the memory of a timer that has left the tree. A batch may still refer to it.
+func (ts *Timers) release(t *timer) {
+	if ts.keys.remove(t); t.batched {
+		t.Key, t.left, t.right = strings.Clone(t.Key), nil, nil
 	}
 }
 
