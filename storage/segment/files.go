@@ -116,6 +116,7 @@ func (l *Log) stopUnlessFull(err error) error {
 func (l *Log) rotate(size int64) error {
 	s := <-l.spare
 	if isNoSpace(s.err) { // there may be room in the meantime
+		_ = l.AwaitRemovals() // Drop reports a failure
 		l.prepareSpare()
 		s = <-l.spare
 	}
