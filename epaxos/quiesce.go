@@ -120,7 +120,7 @@ func (r *Replica) tickQuiescence() {
 		r.broadcast(^q.requesters, Quiesce{Epoch: r.members.Epoch, IsReply: true})
 		q.requesters, q.quiesced = 0, q.quiesced.with(r.column)
 	}
-	if !a.awaitsQuiescence {
+	if !a.awaitsQuiescence || a.paused { // if the wait ended during a pause, a later command would begin a new one
 		return
 	}
 	if a.longScans.areRunning() { // the command could not be executed before their end anyway

@@ -234,3 +234,26 @@ func TestL17ReplyWaitsForCommandsWithoutAnInstance(t *testing.T) {
 		require.False(t, l.hasSent(3, quiesceReply), name)
 	}
 }
+
+// The deadline passes while the Reconfigure of a peer pauses all proposals.
+func TestL17LaterGlobalCommandDoesNotExtendTheWait(t *testing.T) {
+	l, deadline := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.DefaultTiming().Recover
+	l.proposeLarge(1)
+	l.propose(2, globalFootprint)
+	l.executeOwn(1)
+	l.deliver(2, epaxos.PreAccept{
+		ID: reconfigureID, Command: &epaxos.Command{Footprint: reconfigureFootprint}, Initial: make(epaxos.Dependencies, 3),
+	})
+	l.tickWithPeers(deadline)
+	l.propose(3, globalFootprint)
+	require.True(t, l.Cancel(3))
+
+	next := newSingleReplica(t, 2, epaxos.DefaultLimits())
+	next.InheritQuiescence(l.Replica)
+	for _, u := range l.EndEpoch(deadline, []epaxos.InstanceID{reconfigureID}) {
+		next.ProposeUnfinished(deadline, u)
+	}
+	require.Equal(t, []epaxos.ProposalID{2}, next.Cancellable())
+	next.Tick(deadline)
+	require.Empty(t, next.Cancellable(), "violation of progress")
+}
