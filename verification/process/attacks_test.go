@@ -86,6 +86,7 @@ var attacks = []attack{
 	{oneDown + "clean-ups", fillLeasesBeyondTheCache, []flood{detachedKeys}},
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"lease-history", leaveLongGaps, []flood{{conns: 1, firstOnly: true, run: (*attacker).inspectLongHistory}}},
+	{"spanning-table", nil, []flood{spanningPuts()}},
 	{"fragments", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).fragmentHeap}}},
 	{"silent-sessions", openSilentSessions, nil},
 	{"silent-largest", openSilentSessions, []flood{largestWithoutLeases}},
@@ -528,6 +529,22 @@ func openSessions(c *rawConn, kind wire.SessionOpKind, count int, ttl time.Durat
 
 // largestTxn returns a transaction that is near all limits at once.
 func largestTxn() wire.Op { return expensiveTxn(3400, wire.TxnLeaseOpsMax, 120, 500) }
+
+// spanningPuts writes ascending keys with values that just stay in Badger. After each 128 MB, it writes 4 MB of keys
+// below all earlier ones, so that one table overlaps all older data.
+func spanningPuts() flood {
+	const period, lowKeys = 64 << 10, 2 << 10
+	var count atomic.Int64
+	return commands(8, func(*rawConn) wire.Op {
+		return txn(48, func(int) wire.Op {
+			n := count.Add(1)
+			if n%period < lowKeys {
+				n = -n
+			}
+			return put(fmt.Sprintf("a/%010d", 5_000_000_000+n), 2000)
+		})
+	})
+}
 
 // expensiveTxn compares new keys, and writes them with a TTL. It attaches the first ones to different leases.
 func expensiveTxn(keyCount, leaseCount, keyBytes, valueBytes int) wire.Op {
