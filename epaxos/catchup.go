@@ -105,9 +105,10 @@ const idleGossipFactor = 8
 func (r *Replica) gossip() {
 	last, self, scans := &r.lastGossip, &r.peers[r.column], r.admission.longScans.Running
 	saturated, sendsState := r.now < self.saturatedUntil, r.now < self.sendsStateUntil
+	writeRateMax := self.writeRate.at(r.now)
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
 		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState ||
-		len(last.LongScans)+len(scans) > 0
+		len(last.LongScans)+len(scans) > 0 || last.WriteRateMax > 0 || writeRateMax > 0
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -118,7 +119,7 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
-		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState,
+		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
 		LongScans:  scans[:min(len(scans), GossipUsersMax)],
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
@@ -151,6 +152,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.typicalStall = m.TypicalStall
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
+	p.writeRate = writeRateReport{m.WriteRateMax, r.reportExpiry(m.WriteRateMax > 0)}
 	r.updateScanReport(&p.longScans, m.LongScans)
 	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)

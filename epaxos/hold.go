@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// userHold stops users who outrun a link or a state transfer (docs/protocol.md, rules U17 and U20). It spares their
-// keep-alives and expiries, but only at a low rate, because these can fill a link as well.
+// userHold stops users who outrun a link, a state transfer or a store (docs/protocol.md, rules U17, U20 and U21). It
+// spares their keep-alives and expiries, but only at a low rate, because these can fill a link as well.
 type userHold struct {
 	users        []string
 	sparedBytes  map[string]int // by account: what has passed a hold, and the rate has not covered yet

@@ -175,6 +175,7 @@ type Gossip struct {
 	TypicalStall time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 	Saturated    bool            // whether the sender is behind with executing, or short of memory (rule U18)
 	SendsState   bool            // whether the sender is the source of a long state transfer (rule U20)
+	WriteRateMax uint64          // the bytes per second to which the store of the sender limits writers, or 0 (rule U21)
 	LongScans    []string        // up to GossipUsersMax users whose scans are running at the sender (rule X16)
 }
 

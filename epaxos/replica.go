@@ -138,6 +138,7 @@ type peer struct {
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
 	sendsStateUntil time.Duration // see SetSendsState
+	writeRate       writeRateReport
 	longScans       longScanReport
 	typicalStall    time.Duration // how long it usually stalls; 0 if unknown
 	down            bool          // whether the caller has reported it with Suspect

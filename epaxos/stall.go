@@ -103,3 +103,48 @@ func (r *Replica) AnySendsState(now time.Duration) bool {
 	}
 	return false
 }
+
+// writeRateReport holds the Gossip.WriteRateMax of a voter.
+type writeRateReport struct {
+	bytesPerSecond uint64
+	expiresAt      time.Duration
+}
+
+// at returns the limit, or 0 if there is none.
+func (w writeRateReport) at(now time.Duration) uint64 {
+	if now >= w.expiresAt {
+		return 0
+	}
+	return w.bytesPerSecond
+}
+
+// peerWriteRateMin is the lowest rate to which another voter can limit our writers, in bytes per second.
+const peerWriteRateMin = 256 << 10
+
+// SetWriteRateMax sets the bytes per second to which the store of this replica limits writers, or 0 for no limit (rule
+// U21). It works like SetSaturated.
+func (r *Replica) SetWriteRateMax(now time.Duration, bytesPerSecond uint64) {
+	r.advanceClock(now)
+	r.peers[r.column].writeRate = writeRateReport{bytesPerSecond, r.reportExpiry(bytesPerSecond > 0)}
+}
+
+// WriteRateMax returns the lowest limit that the voters have recently reported, or 0 if there is none. One bad disk must
+// not slow down the cluster, so the report of another voter does not count if that is suspected or slow.
+func (r *Replica) WriteRateMax(now time.Duration) (lowest uint64) {
+	for column, id := range r.members.Voters {
+		rate := r.peers[column].writeRate.at(now)
+		if rate == 0 {
+			continue
+		}
+		if column != r.column {
+			if r.peers[column].suspected || r.Slowness(id) > 0 {
+				continue
+			}
+			rate = max(rate, peerWriteRateMin)
+		}
+		if lowest == 0 || rate < lowest {
+			lowest = rate
+		}
+	}
+	return lowest
+}

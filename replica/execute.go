@@ -168,7 +168,8 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 
 // executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
-	workBefore, deletesBefore, bytesBefore := n.state.Work(), n.state.KeysDeleted(), n.pendingTransferBytes()
+	workBefore, deletesBefore := n.state.Work(), n.state.KeysDeleted()
+	countBefore, bytesBefore := n.state.PendingCount(), n.state.PendingBytes()
 	results, err := n.apply(v)
 	interrupted := errors.Is(err, state.ErrInterrupted)
 	if n.noteAttempt(v.ID, v.Command, interrupted); interrupted {
@@ -190,7 +191,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	}
 	_, led := n.led[v.ID]
 	if led {
-		n.paceWrites(v.Command, n.pendingTransferBytes()-bytesBefore)
+		count, bytes := n.state.PendingCount()-countBefore, n.state.PendingBytes()-bytesBefore
+		n.paceWrites(v.Command, bytes+count*keyTransferBytes)
+		n.paceForStore(v.Command, count, bytes)
 	}
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err

@@ -83,6 +83,7 @@ type Node struct {
 	stateSender        stateSender
 	stateReceiver      stateReceiver
 	writePacer         writePacer
+	storePacer         storePacer
 	heldUsers          []string // see HoldUsers
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
@@ -299,6 +300,7 @@ func (n *Node) Tick(now time.Duration) {
 		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.reportLongScans()
 		n.trackTransfers()
+		n.trackStores()
 		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))
 		n.core.Tick(n.now)
 		n.renewIfDue()

@@ -57,11 +57,6 @@ func (n *Node) trackTransfers() {
 	}
 }
 
-// pendingTransferBytes returns what the unsaved writes would cost in a transfer.
-func (n *Node) pendingTransferBytes() int {
-	return n.state.PendingBytes() + n.state.PendingCount()*keyTransferBytes
-}
-
 // paceWrites charges the users of a command that this replica has led. If the commands of other leaders counted too, a
 // user's clients at one replica could starve those at another.
 func (n *Node) paceWrites(c *epaxos.Command, writtenBytes int) {

@@ -44,10 +44,10 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 }
 
 // HoldUsers is epaxos.Replica.HoldUsers for this and later epochs. It adds the users who write too fast for a state
-// transfer (rule U20), so it must be called with each Tick.
+// transfer or for the store (rules U20 and U21), so it must be called with each Tick.
 func (n *Node) HoldUsers(now time.Duration, users []string) {
 	n.advanceClock(now)
-	n.heldUsers = n.writePacer.appendHeld(users, n.now)
+	n.heldUsers = n.storePacer.appendHeld(n.writePacer.appendHeld(users, n.now))
 	if n.core != nil {
 		n.epaxos.HoldUsers(n.now, n.heldUsers)
 	}

@@ -413,7 +413,12 @@ func (d *decoder) decodePeerMessage() epaxos.Message {
 		return nil
 	}
 	m := known.read(d)
-	d.skip(fields - known.fields)
+	extra := fields - known.fields
+	if gossip, ok := m.(epaxos.Gossip); ok && extra > 0 { // early versions of format 1 have no write rate
+		gossip.WriteRateMax = d.uint("write rate", 0, math.MaxInt32)
+		m, extra = gossip, extra-1
+	}
+	d.skip(extra)
 	return m
 }
 

@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 9)
+	e.encodeMessageHeader(TypeGossip, 10)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -232,6 +232,7 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 	for _, user := range m.LongScans {
 		e.text(user)
 	}
+	e.uint(m.WriteRateMax)
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {

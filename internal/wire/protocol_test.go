@@ -205,13 +205,15 @@ var gossipCodec = messageCodec("gossip",
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
 			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
 			Saturated: rapid.Bool().Draw(t, "saturated"), SendsState: rapid.Bool().Draw(t, "sends state"),
-			LongScans: rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
+			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
+			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
 		Epoch: 1, Executed: epaxos.Dependencies{40, 300, 7}, HighestSlots: epaxos.Dependencies{44, 310, 7},
 		Stable: epaxos.Dependencies{40, 290, 6},
 	}},
+	messageSample{"write rate", epaxos.Gossip{Epoch: 1, WriteRateMax: 4 << 20}},
 	messageSample{"round trips", epaxos.Gossip{
 		Epoch: 1, Executed: epaxos.Dependencies{40, 300}, HighestSlots: epaxos.Dependencies{44, 310},
 		Stable: epaxos.Dependencies{40, 290}, RoundTrips: []time.Duration{0, 70 * time.Millisecond},

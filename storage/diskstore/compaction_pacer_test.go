@@ -136,3 +136,16 @@ func (l *buildTimeLogger) Debugf(format string, args ...any) {
 		l.found.Store(ok)
 	}
 }
+
+// Rule U21.
+func TestWriteRateHalvesWithEachTableInLevelZero(t *testing.T) {
+	s := testStore(t, 0)
+	require.Zero(t, s.WriteRateMax())
+	options := s.db.Opts()
+	require.Zero(t, writeRateMax(options.NumLevelZeroTables+1, 8<<20), "a compaction that has just begun")
+	require.Equal(t, 4<<20, writeRateMax(7, 8<<20))
+	require.Equal(t, 32<<10, writeRateMax(options.NumLevelZeroTablesStall-1, 8<<20))
+	require.Positive(t, writeRateMax(1000, memTableBytesMin))
+	require.NoError(t, s.Close())
+	require.Zero(t, s.WriteRateMax())
+}

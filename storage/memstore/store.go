@@ -228,6 +228,9 @@ func (s *Store) Checksum() (checksum uint64) {
 // StateBytes implements storage.Store.
 func (s *Store) StateBytes() uint64 { return s.stateBytes }
 
+// WriteRateMax implements storage.Store. There is no limit.
+func (s *Store) WriteRateMax() int { return 0 }
+
 // Groups implements storage.Store.
 func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	if err := s.checkRunning(); err != nil {

@@ -1,0 +1,74 @@
+package replica
+
+import (
+	"math"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// A store whose compactions fall too far behind blocks all writes, and with them the event loop. So its heavy writers
+// must slow down before that (rule U21 in docs/protocol.md).
+
+const (
+	// tableEntryBytes is what a write adds to the tables of the store besides its size.
+	tableEntryBytes = 96
+	// writeCostMax limits what a write counts. Compactions do not move large values.
+	writeCostMax = 6 << 10
+)
+
+// storePacer limits the rate at which each user writes through this leader while the store of a voter
+// asks for it.
+type storePacer struct {
+	rate      int // in bytes per second; 0 means no limit
+	updatedAt time.Duration
+	debtBytes map[string]int // by user: what the rate has not covered yet
+}
+
+// update reduces the debts by what the previous rate has covered, and sets the next one.
+func (p *storePacer) update(now time.Duration, rate int) {
+	covered := p.bytesIn(now - p.updatedAt)
+	//lint:ordered each entry is handled independently
+	for user := range p.debtBytes {
+		if p.debtBytes[user] -= covered; p.debtBytes[user] <= 0 || rate == 0 {
+			delete(p.debtBytes, user)
+		}
+	}
+	p.rate, p.updatedAt = rate, now
+}
+
+func (p *storePacer) bytesIn(d time.Duration) int { return int(float64(p.rate) * d.Seconds()) }
+
+// appendHeld appends the users who have exceeded the rate, in any order.
+func (p *storePacer) appendHeld(users []string) []string {
+	//lint:ordered the core only searches the result
+	for user, debt := range p.debtBytes {
+		if debt > p.bytesIn(writeBurst) {
+			users = append(users, user)
+		}
+	}
+	return users
+}
+
+// trackStores tells the other voters of the limit of our store, and applies the lowest one of all.
+func (n *Node) trackStores() {
+	n.epaxos.SetWriteRateMax(n.now, uint64(min(n.config.Store.WriteRateMax(), math.MaxInt32)))
+	n.storePacer.update(n.now, int(n.epaxos.WriteRateMax(n.now)))
+}
+
+// paceForStore charges the users of a command that this replica has led with what it has added to the next save.
+func (n *Node) paceForStore(c *epaxos.Command, writeCount, writtenBytes int) {
+	p := &n.storePacer
+	if p.rate == 0 || writeCount <= 0 || n.config.Throttle == nil {
+		return
+	}
+	if p.debtBytes == nil {
+		p.debtBytes = map[string]int{}
+	}
+	cost := min(max(writtenBytes, 0)+writeCount*tableEntryBytes, writeCount*writeCostMax)
+	for i := range c.Requests {
+		if user := c.Requests[i].User; n.config.Throttle.MayPause(user) {
+			p.debtBytes[user] += cost / len(c.Requests)
+		}
+	}
+}
