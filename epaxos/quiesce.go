@@ -105,7 +105,7 @@ func (r *Replica) endQuiescenceIfDue() {
 // tickQuiescence sends the requests and replies that are due, and proposes the commands that need not wait any longer.
 func (r *Replica) tickQuiescence() {
 	a, q := &r.admission, &r.quiescence
-	if a.awaitsQuiescence && r.now >= q.repeatAt {
+	if a.awaitsQuiescence && r.now >= q.repeatAt && (!a.paused || r.now < q.deadline) {
 		q.repeatAt = r.now + r.timing.Resend/3
 		r.broadcast(0, Quiesce{Epoch: r.members.Epoch})
 		r.quiesceFor(r.column)

@@ -247,6 +247,10 @@ func TestL17LaterGlobalCommandDoesNotExtendTheWait(t *testing.T) {
 	l.tickWithPeers(deadline)
 	l.propose(3, globalFootprint)
 	require.True(t, l.Cancel(3))
+	l.sent = nil
+	deadline += time.Second
+	l.tickWithPeers(deadline)
+	require.False(t, l.hasSent(2, quiesceRequest), "violation of progress: a paused replica keeps the others quiescent")
 
 	next := newSingleReplica(t, 2, epaxos.DefaultLimits())
 	next.InheritQuiescence(l.Replica)
