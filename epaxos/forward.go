@@ -109,7 +109,7 @@ func (r *Replica) isHealthy(column int) bool {
 // forwardBytesMax limits forwarded requests. They cross a link twice, and large ones would often exceed the timeout.
 const forwardBytesMax = 64 << 10
 
-// forward sends a request to its home. It returns false if the request is large or held back (rules L16, U17 and U20),
+// forward sends a request to its home. It returns false if the request is large or held (L16, U17, U20 and U21),
 // or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	a, request := &r.admission, &command.Requests[0]

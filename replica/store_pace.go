@@ -15,22 +15,33 @@ const (
 	tableEntryBytes = 96
 	// writeCostMax limits what a write counts. Compactions do not move large values.
 	writeCostMax = 6 << 10
+	// storePacingLinger is how long a limit outlasts its reports. A new epoch begins without any.
+	storePacingLinger = time.Second
 )
 
 // storePacer limits the rate at which each user writes through this leader while the store of a voter
 // asks for it.
 type storePacer struct {
-	rate      int // in bytes per second; 0 means no limit
-	updatedAt time.Duration
-	debtBytes map[string]int // by user: what the rate has not covered yet
+	rate       int // in bytes per second; 0 means no limit
+	updatedAt  time.Duration
+	reportedAt time.Duration
+	debtBytes  map[string]int // by user: what the rate has not covered yet
 }
 
 // update reduces the debts by what the previous rate has covered, and sets the next one.
 func (p *storePacer) update(now time.Duration, rate int) {
+	if rate > 0 {
+		p.reportedAt = now
+	} else if now < p.reportedAt+storePacingLinger {
+		rate = p.rate
+	}
 	covered := p.bytesIn(now - p.updatedAt)
 	//lint:ordered each entry is handled independently
-	for user := range p.debtBytes {
-		if p.debtBytes[user] -= covered; p.debtBytes[user] <= 0 || rate == 0 {
+	for user, debt := range p.debtBytes {
+		if debt -= covered; rate < p.rate { // a lower rate must not prolong the wait for earlier writes
+			debt = int(float64(debt) * float64(rate) / float64(p.rate))
+		}
+		if p.debtBytes[user] = debt; debt <= 0 {
 			delete(p.debtBytes, user)
 		}
 	}
@@ -59,13 +70,14 @@ func (n *Node) trackStores() {
 // paceForStore charges the users of a command that this replica has led with what it has added to the next save.
 func (n *Node) paceForStore(c *epaxos.Command, writeCount, writtenBytes int) {
 	p := &n.storePacer
-	if p.rate == 0 || writeCount <= 0 || n.config.Throttle == nil {
+	if p.rate == 0 || n.config.Throttle == nil {
 		return
 	}
 	if p.debtBytes == nil {
 		p.debtBytes = map[string]int{}
 	}
-	cost := min(max(writtenBytes, 0)+writeCount*tableEntryBytes, writeCount*writeCostMax)
+	keyCount := max(writeCount, len(c.Footprint)) // a key that was already unsaved adds no write, but can add bytes
+	cost := min(max(writtenBytes+writeCount*tableEntryBytes, 0), keyCount*writeCostMax)
 	for i := range c.Requests {
 		if user := c.Requests[i].User; n.config.Throttle.MayPause(user) {
 			p.debtBytes[user] += cost / len(c.Requests)

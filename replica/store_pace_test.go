@@ -20,18 +20,22 @@ type laggingStore struct {
 
 func (s *laggingStore) WriteRateMax() int { return s.rate }
 
-// putsOfEve lets eve send up to 20 transactions of 200 KiB per second to the first replica, and counts them.
+// putsOfEve lets eve send up to 20 transactions of 200 KiB per second to the first replica, and counts them. Each
+// overwrites short values that are not saved yet.
 func (c *testCluster) putsOfEve(d time.Duration) (count int) {
 	var last epaxos.ProposalID
 	for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
 		c.nodes[0].HoldUsers(c.now, nil)
 		if _, answered := c.answers[last]; answered || last == 0 {
-			op := wire.Op{Kind: wire.OpTxn}
-			for i := range 100 {
-				key := fmt.Appendf(nil, "e%d/%d", c.now, i)
-				op.Then = append(op.Then, wire.Op{Kind: wire.OpPut, Key: key, Value: make([]byte, 1930)})
+			for _, valueBytes := range []int{1, 1930} {
+				op := wire.Op{Kind: wire.OpTxn}
+				for i := range 100 {
+					key := fmt.Appendf(nil, "e%d/%d", c.now, i)
+					op.Then = append(op.Then, wire.Op{Kind: wire.OpPut, Key: key, Value: make([]byte, valueBytes)})
+				}
+				last = c.proposeAtAs(0, "eve", op)
 			}
-			last, count = c.proposeAtAs(0, "eve", op), count+1
+			count++
 		}
 	}
 	return count
@@ -68,7 +72,7 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 			c.mustAnswer(id)
 
 			store.rate = 0
-			require.Greater(t, c.putsOfEve(time.Second), 10, "violation of progress: eve is still limited")
+			require.Greater(t, c.putsOfEve(2*time.Second), 10, "violation of progress: eve is still limited")
 		})
 	}
 }
