@@ -66,7 +66,8 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 			c.setUser(wire.User{Name: "bob", Write: []string{"b"}})
 			c.nodes[0].Suspect(c.now, 3, test.suspected)
 			c.putsOfEve(time.Second)
-			require.InDelta(t, test.want, c.putsOfEve(4*time.Second), 1+float64(test.want)/10, "violation of boundedness")
+			require.InDelta(t, test.want, c.putsOfEve(4*time.Second), 1+float64(test.want)/10,
+				"violation of boundedness: eve must get the rate")
 			id := c.proposeAtAs(0, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b")})
 			c.runFor(200 * time.Millisecond)
 			c.mustAnswer(id)
