@@ -356,18 +356,21 @@ func (c *checker) noteGuessedBase(host int, e epaxos.Envelope) {
 			c.guessedBases[stateTransfer{from: e.To, to: e.From}] = true
 		}
 	case epaxos.StateChunk:
-		changesSource := c.guessedBases[stateTransfer{from: e.From, to: e.To}]
-		if m.SinceGroup > 0 && (changesSource || m.SinceGroup <= c.sim.hosts[host].keptAtStart) {
+		if m.SinceGroup > 0 && m.SinceGroup <= c.sim.hosts[host].keptAtStart {
 			c.guessedBases[stateTransfer{e.From, e.To, m.AtGroup}] = true
 		}
 	}
 }
 
 // onChecksumMismatch checks a received state that the store has refused. Changes must lead to the state of their source
-// (rule M17), unless the source had to guess their base.
+// (rule M17), unless the source had to guess their base. A learner that returns to a source may also receive a late
+// copy of changes that it has requested before.
 func (c *checker) onChecksumMismatch(host int, batch storage.Batch) {
 	g, err := wire.DecodeGroup(batch.Group)
-	if err != nil || batch.Adopt || !c.guessedBases[stateTransfer{g.Origin.Replica, c.replicaID(host), g.Origin.Group}] {
+	isGuessed := func(atGroup uint64) bool {
+		return c.guessedBases[stateTransfer{g.Origin.Replica, c.replicaID(host), atGroup}]
+	}
+	if err != nil || batch.Adopt || !isGuessed(0) && !isGuessed(g.Origin.Group) {
 		c.sim.failf("order", "r%d receives a state with the wrong checksum: %+v, %v", c.replicaID(host), g.Origin, err)
 	}
 }
