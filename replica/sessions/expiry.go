@@ -44,9 +44,11 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, budget share.Budget
 		}
 	}
 	t.scannedAt, t.expiryNear = now, false
-	t.expiries = slices.DeleteFunc(t.expiries, func(u *userExpiries) bool { return u.small.Len()+u.large.Len() == 0 })
+	t.expiries = slices.DeleteFunc(t.expiries, func(u *userExpiryQueues) bool {
+		return u.small.Len()+u.large.Len() == 0
+	})
 	anyEndsBefore := func(at time.Duration) bool {
-		return slices.ContainsFunc(t.expiries, func(u *userExpiries) bool { return u.endsBefore(at) })
+		return slices.ContainsFunc(t.expiries, func(u *userExpiryQueues) bool { return u.endsBefore(at) })
 	}
 	obeysPauses := anyEndsBefore(now) && t.exemption.PausesApply(now, budget.Throttle)
 	for _, u := range t.expiries {
@@ -66,7 +68,7 @@ func (t *Tracker) ProposeExpiry(now time.Duration, rank int, budget share.Budget
 // proposeInRounds lets users take turns, until none has both an overdue session and room for it.
 func (t *Tracker) proposeInRounds(now time.Duration, budget share.Budget, propose ProposeFunc) error {
 	for round := t.expiries; len(round) > 0; {
-		var nextRound []*userExpiries
+		var nextRound []*userExpiryQueues
 		for _, u := range round {
 			timer := u.next(now)
 			if timer == nil || !budget.Allows(u.user) {
@@ -106,11 +108,11 @@ func (t *Tracker) proposeEnd(now time.Duration, timer *sessionTimer, propose Pro
 // schedule must follow each change of the fields that determine endsAt and the queue of a timer.
 func (t *Tracker) schedule(timer *sessionTimer) {
 	if timer.owner == nil {
-		at, found := slices.BinarySearchFunc(t.expiries, timer.user, func(u *userExpiries, user string) int {
+		at, found := slices.BinarySearchFunc(t.expiries, timer.user, func(u *userExpiryQueues, user string) int {
 			return cmp.Compare(u.user, user)
 		})
 		if !found {
-			t.expiries = slices.Insert(t.expiries, at, &userExpiries{user: timer.user})
+			t.expiries = slices.Insert(t.expiries, at, &userExpiryQueues{user: timer.user})
 		}
 		timer.owner = t.expiries[at]
 	}

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// userExpiries contains the timers of one user. The small sessions have their own queue and limit, so that a lock does
-// not wait for large leases.
-type userExpiries struct {
+// userExpiryQueues contains the timers of one user. The small sessions have their own queue and limit, so that a lock
+// does not wait for large leases.
+type userExpiryQueues struct {
 	user         string
 	small, large expiryQueue
 }
 
 // endsBefore reports whether any session ends before a time.
-func (u *userExpiries) endsBefore(at time.Duration) bool {
+func (u *userExpiryQueues) endsBefore(at time.Duration) bool {
 	return u.small.endsBefore(at) || u.large.endsBefore(at)
 }
 
 // next returns the oldest overdue session whose queue has room, or nil.
-func (u *userExpiries) next(now time.Duration) (oldest *sessionTimer) {
+func (u *userExpiryQueues) next(now time.Duration) (oldest *sessionTimer) {
 	for _, q := range [...]*expiryQueue{&u.small, &u.large} {
 		if q.load < expiryLoadMax && q.endsBefore(now) && (oldest == nil || q.timers[0].precedes(oldest)) {
 			oldest = q.timers[0]

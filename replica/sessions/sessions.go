@@ -69,7 +69,7 @@ type Tracker struct {
 	open        map[epaxos.SessionID]*sessionTimer
 	sessionPool *share.Pool // counts the open sessions that are not leases
 	leasePool   *share.Pool
-	expiries    []*userExpiries      // sorted by user
+	expiries    []*userExpiryQueues  // sorted by user
 	rank        int                  // of this replica at the last scan
 	scannedAt   time.Duration        // when we last looked for silent sessions; 0 after a start
 	expiryNear  bool                 // whether the last scan found a session that is about to end
@@ -89,7 +89,7 @@ type sessionTimer struct {
 
 	// These are set by schedule.
 	endsAt   time.Duration // after this time, we propose to end the session
-	owner    *userExpiries
+	owner    *userExpiryQueues
 	queue    *expiryQueue // nil when the session has ended
 	position int          // in queue
 

@@ -5,12 +5,12 @@ import "strings"
 // keyBlockBytes is above the sizes for which Go's allocator lets objects share pages, and four times the longest key.
 const keyBlockBytes = 64 << 10
 
-// keyStore holds the keys of timers in large blocks. Go frees the pages for small objects only when all of them are
+// keyArena holds the keys of timers in large blocks. Go frees the pages for small objects only when all of them are
 // garbage, and only reuses them for objects of the same size. As separate strings, keys could thus each keep 8 KiB
 // for as long as their TTL, in sizes that a user chooses.
 //
-// The store only grows while all its full blocks are at least half in use. It shrinks with each call of compact.
-type keyStore struct {
+// The arena only grows while all its full blocks are at least half in use. It shrinks with each call of compact.
+type keyArena struct {
 	open   *keyBlock   // gets the next key
 	sparse []*keyBlock // full blocks of which less than half is in use
 }
@@ -23,14 +23,14 @@ type keyBlock struct {
 	isSparse  bool
 }
 
-// keyLink is the place of a timer in a keyStore.
+// keyLink is the place of a timer in a keyArena.
 type keyLink struct {
 	block          *keyBlock // contains the key
 	previous, next *timer    // in the list of the block
 }
 
 // add replaces the key of a new timer by a copy.
-func (s *keyStore) add(t *timer) {
+func (s *keyArena) add(t *timer) {
 	before := s.open
 	if s.copyKey(t); s.open != before {
 		s.compact()
@@ -38,13 +38,13 @@ func (s *keyStore) add(t *timer) {
 }
 
 // replace passes the key of a timer to its successor. The caller must then remove the old timer.
-func (s *keyStore) replace(old, t *timer) {
+func (s *keyArena) replace(old, t *timer) {
 	t.Key = old.Key
 	old.block.link(t)
 }
 
 // remove releases the key of a timer. t.Key stays valid, but keeps the block in memory.
-func (s *keyStore) remove(t *timer) {
+func (s *keyArena) remove(t *timer) {
 	b := t.block
 	if b.unlink(t); b != s.open {
 		s.noteUsage(b)
@@ -52,7 +52,7 @@ func (s *keyStore) remove(t *timer) {
 }
 
 // compact frees one sparse block, if there is any.
-func (s *keyStore) compact() {
+func (s *keyArena) compact() {
 	for moved := false; !moved && len(s.sparse) > 0; {
 		last := len(s.sparse) - 1
 		b := s.sparse[last]
@@ -66,7 +66,7 @@ func (s *keyStore) compact() {
 }
 
 // copyKey makes a timer use a copy of its key in the open block, which is replaced if it is full.
-func (s *keyStore) copyKey(t *timer) {
+func (s *keyArena) copyKey(t *timer) {
 	if full := s.open; full == nil || full.text.Len()+len(t.Key) > keyBlockBytes {
 		s.open = &keyBlock{}
 		s.open.text.Grow(keyBlockBytes)
@@ -81,7 +81,7 @@ func (s *keyStore) copyKey(t *timer) {
 }
 
 // noteUsage frees a full block if it is unused, and otherwise remembers it if it has become sparse.
-func (s *keyStore) noteUsage(b *keyBlock) {
+func (s *keyArena) noteUsage(b *keyBlock) {
 	if b.first == nil {
 		b.text.Reset()
 	} else if b.liveBytes < keyBlockBytes/2 && !b.isSparse {

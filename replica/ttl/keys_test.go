@@ -38,7 +38,7 @@ func TestKeysDoNotFragmentTheHeap(t *testing.T) {
 	runtime.KeepAlive(ts)
 }
 
-func TestKeyStoreKeepsAllKeysInFewBlocks(t *testing.T) {
+func TestKeyArenaKeepsAllKeysInFewBlocks(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	ts, model, peakBytes := NewTimers(Config{}, nil, nil, nil), map[string]bool{}, 0
 	for step := range 50_000 {

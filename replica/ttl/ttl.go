@@ -41,7 +41,7 @@ type Timers struct {
 	applied   *state.State
 	clock     *AgreedClock
 	root      *timer
-	keys      keyStore
+	keys      keyArena
 	unbatched timersByUser
 	count     int
 	memory    timerMemory

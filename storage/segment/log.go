@@ -38,7 +38,7 @@ type Log struct {
 	lastTag       uint64            // tag of the last record
 	spare         chan spareSegment // receives the next segment, if it is being prepared
 	spareSegments []segment         // files that can become the next segments
-	remover       *remover          // deletes the other dropped files
+	remover       *fileRemover      // deletes the other dropped files
 	stopErr       error             // why the log cannot be used any more
 
 	mu       sync.Mutex  // guards what other goroutines read

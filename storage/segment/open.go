@@ -15,7 +15,7 @@ func newLog(o Options) *Log {
 	if o.SegmentBytes <= 0 {
 		o.SegmentBytes = 16 << 20
 	}
-	return &Log{options: o, identitySum: checksum64(0, o.Identity), remover: newRemover()}
+	return &Log{options: o, identitySum: checksum64(0, o.Identity), remover: newFileRemover()}
 }
 
 // Create creates an empty log, and the directory if it does not exist. Both are durable when it returns. It can be

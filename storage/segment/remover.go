@@ -9,8 +9,8 @@ import (
 // queuedRemovalsMax limits the files that wait for their removal, so that a slow disk cannot fall behind for good.
 const queuedRemovalsMax = 256
 
-// remover deletes files in the background. That can take tens of milliseconds for each, and one Drop can release many.
-type remover struct {
+// fileRemover deletes files in the background. Each can take tens of milliseconds, and one Drop can release many.
+type fileRemover struct {
 	removeFile func(path string) error // tests replace it
 
 	mu      sync.Mutex
@@ -19,14 +19,14 @@ type remover struct {
 	err     error     // the first failure
 }
 
-func newRemover() *remover {
-	r := &remover{removeFile: os.Remove}
+func newFileRemover() *fileRemover {
+	r := &fileRemover{removeFile: os.Remove}
 	r.removed.L = &r.mu
 	return r
 }
 
 // add queues a file. It only waits if the queue is full.
-func (r *remover) add(path string) {
+func (r *fileRemover) add(path string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.paths) >= queuedRemovalsMax {
@@ -37,7 +37,7 @@ func (r *remover) add(path string) {
 	}
 }
 
-func (r *remover) run() {
+func (r *fileRemover) run() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.paths) > 0 {
@@ -53,14 +53,14 @@ func (r *remover) run() {
 }
 
 // failure returns the first error so far.
-func (r *remover) failure() error {
+func (r *fileRemover) failure() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
 // wait returns the first error when the queue is empty.
-func (r *remover) wait() error {
+func (r *fileRemover) wait() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.paths) > 0 {

@@ -53,7 +53,7 @@ func TestFailedRemovalIsReportedAndRepeatedByOpen(t *testing.T) {
 
 func TestFullQueueWaitsForOneRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, disk := newRemover(), make(chan struct{})
+		r, disk := newFileRemover(), make(chan struct{})
 		r.removeFile = func(string) error { <-disk; return nil }
 		var added atomic.Int64
 		go func() {
