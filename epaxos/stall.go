@@ -128,8 +128,8 @@ func (r *Replica) SetWriteRateMax(now time.Duration, bytesPerSecond uint64) {
 	r.peers[r.column].writeRate = writeRateReport{bytesPerSecond, r.reportExpiry(bytesPerSecond > 0)}
 }
 
-// WriteRateMax returns the lowest limit that the voters have recently reported, or 0 if there is none. The report of
-// another voter does not count if that is suspected or slow, or a failing disk would slow down the cluster.
+// WriteRateMax returns the lowest limit that the voters have recently reported, or 0 if there is none. It ignores other
+// voters that are suspected or slow. Otherwise, one failing disk would slow down the cluster.
 func (r *Replica) WriteRateMax(now time.Duration) (lowest uint64) {
 	for column, id := range r.members.Voters {
 		rate := r.peers[column].writeRate.at(now)

@@ -22,8 +22,8 @@ type Store interface {
 	Checksum() uint64
 	// StateBytes returns the size of the keys and values of the saved state.
 	StateBytes() uint64
-	// WriteRateMax returns how many bytes per second a writer should add at most, because the background work of the store
-	// has fallen behind. It returns 0 if there is no limit. Save may block for long if callers ignore it.
+	// WriteRateMax returns how many bytes per second each writer may add while the background work of the store
+	// is behind. It returns 0 if there is no limit. Save may block for long if callers ignore it.
 	WriteRateMax() int
 	// Groups calls visit for each group of the log, beginning with the oldest. The group is only valid during the call.
 	// ErrDamaged is returned if a group is missing or has been changed.
