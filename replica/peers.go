@@ -16,7 +16,7 @@ type peer struct {
 	isMember         bool             // whether it is a member of this epoch
 	isVoter          bool             // whether it is a voter in this epoch
 	wasMember        bool             // whether it was a member of the previous epoch
-	newcomer         bool             // whether it is unknown in this epoch, and claims to belong to a later one
+	newcomer         bool             // whether it is unknown in this epoch, and belongs to a later one, or claims to
 	reportsUsRemoved bool             // whether it claims that this replica was removed
 	hasDecisions     bool             // whether it can still send the decisions of the epoch before its own
 	lacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
@@ -60,7 +60,8 @@ func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 }
 
 // beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they
-// may not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
+// may not have learned yet that it has ended. Peers whose IDs are still unused are kept as newcomers. A joining
+// replica gets them if it installs an earlier epoch than the one that it was started with.
 func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
 	ps.all, ps.epoch, ps.voters, ps.quorumSize = nil, m.Epoch, m.Voters, m.SlowQuorum()
@@ -78,10 +79,9 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
-		if p.isMember {
-			p.wasMember, p.isMember, p.isVoter = true, false, false
-			ps.all = append(ps.all, p)
-		} else if p.newcomer && p.epoch > ps.epoch {
+		p.newcomer = p.Replica >= members.NextReplica
+		p.wasMember, p.isMember, p.isVoter = p.isMember && !p.newcomer, false, false
+		if p.newcomer || p.wasMember {
 			ps.all = append(ps.all, p)
 		}
 	}

@@ -140,6 +140,33 @@ func TestVoterRejoinsAfterItsPeerWasDemoted(t *testing.T) {
 	}
 }
 
+// A joining replica may get its first state from a member that is behind. The members that this state does not contain
+// yet are not removed, so their log positions must be kept (rule S8).
+func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.putKeys(3, "before")
+	joiner := c.addReplica()
+	c.nodes[3] = nil
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, joiner) }))
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	later := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, later) }))
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
+
+	c.configs[3].Members, _ = c.nodes[0].Members()
+	c.start(3)
+	c.drop = func(e epaxos.Envelope) bool { return e.From+e.To != 3+4 || e.From < 3 || e.To < 3 }
+	c.exchangeHellos()
+	position := c.nodes[3].Hello(later.Replica).PeerLogPosition
+	require.NotZero(t, position.Group)
+	c.runFor(2 * time.Minute)
+	require.EqualValues(t, 2, c.epochs()[3])
+	require.Equal(t, position, c.nodes[3].Hello(later.Replica).PeerLogPosition,
+		"violation of durability: the position of the later member is forgotten")
+}
+
 // TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it
 // has refused the replica before, but accepts it again.
 func TestHelloClearsEarlierRejection(t *testing.T) {

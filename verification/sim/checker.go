@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -294,6 +295,10 @@ func (c *checker) reloadDisk(host int, d *disk) {
 	}
 	if after := c.epochOnDisk(host, d); c.sim.err == nil && after != c.diskEpoch[host] {
 		c.onDiskEpochChange(host, after, adopted)
+	}
+	if saved := c.diskEpoch[host]; saved > 0 { // a restarted replica does not know the members of later epochs
+		next := c.epoch(saved).wireMembers.NextReplica
+		maps.DeleteFunc(c.peerLogPositions[host], func(id epaxos.ReplicaID, _ uint64) bool { return id >= next })
 	}
 	c.checkLearnerState(host, epoch, nil)
 	d.onMismatch = func(b storage.Batch) { c.onChecksumMismatch(host, b) }
