@@ -191,9 +191,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	}
 	_, led := n.led[v.ID]
 	if led {
-		count, bytes := n.state.PendingCount()-countBefore, n.state.PendingBytes()-bytesBefore
-		n.paceWrites(v.Command, bytes+count*keyTransferBytes)
-		n.paceForStore(v.Command, count, bytes)
+		n.chargeWrites(v.Command, n.state.PendingCount()-countBefore, n.state.PendingBytes()-bytesBefore)
 	}
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err

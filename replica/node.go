@@ -82,9 +82,9 @@ type Node struct {
 	bases              baseTracker
 	stateSender        stateSender
 	stateReceiver      stateReceiver
-	writePacer         writePacer
-	storePacer         storePacer
-	heldUsers          []string // see HoldUsers
+	transferPacer      writePacer // rule U20
+	storePacer         writePacer // rule U21
+	heldUsers          []string   // see HoldUsers
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes
@@ -299,8 +299,7 @@ func (n *Node) Tick(now time.Duration) {
 		}
 		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
 		n.reportLongScans()
-		n.trackTransfers()
-		n.trackStores()
+		n.updateWriteRates()
 		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))
 		n.core.Tick(n.now)
 		n.renewIfDue()

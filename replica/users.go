@@ -47,7 +47,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 // transfer or for the store (rules U20 and U21), so it must be called with each Tick.
 func (n *Node) HoldUsers(now time.Duration, users []string) {
 	n.advanceClock(now)
-	n.heldUsers = n.storePacer.appendHeld(n.writePacer.appendHeld(users, n.now))
+	n.heldUsers = n.storePacer.appendHeld(n.transferPacer.appendHeld(users))
 	if n.core != nil {
 		n.epaxos.HoldUsers(n.now, n.heldUsers)
 	}

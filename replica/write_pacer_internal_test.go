@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStorePacerFollowsItsRate(t *testing.T) {
+func TestWritePacerFollowsItsRate(t *testing.T) {
 	const tick = 100 * time.Millisecond
-	p := storePacer{debtBytes: map[string]int{}}
+	p := newWritePacer(time.Second)
 	p.update(0, 4<<20)
 	p.debtBytes["eve"] = 8 << 20
 	p.update(tick, 0)
