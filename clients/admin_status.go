@@ -81,6 +81,9 @@ type Status struct {
 	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last scrub
 	DiskBytes     uint64           `json:"disk_bytes"`
 	DiskFree      uint64           `json:"disk_free"`
+	// WriteRateMax is the bytes per second that each restricted user may write through this replica while a state
+	// transfer or the compactions of a voter are behind. It is 0 if there is no limit.
+	WriteRateMax int `json:"write_rate_max,omitempty"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// CertificateExpiry is the time when the certificate of the replica or that of its authority expires, whichever is

@@ -46,12 +46,12 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 	for name, test := range map[string]struct {
 		lagging, rate int
 		suspected     bool
-		want          int
+		want, limit   int
 	}{
-		"own store":                  {0, 100 << 10, false, 2},
-		"another voter":              {2, 1 << 20, false, 20},
-		"another voter is very slow": {2, 1, false, 5},
-		"a suspected voter":          {2, 1, true, 80},
+		"own store":                  {0, 100 << 10, false, 2, 100 << 10},
+		"another voter":              {2, 1 << 20, false, 20, 1 << 20},
+		"another voter is very slow": {2, 1, false, 5, 256 << 10},
+		"a suspected voter":          {2, 1, true, 80, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newTestCluster(t, 3)
@@ -68,6 +68,7 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 			c.putsOfEve(time.Second)
 			require.InDelta(t, test.want, c.putsOfEve(4*time.Second), 1+float64(test.want)/10,
 				"violation of boundedness: eve must get the rate")
+			require.Equal(t, test.limit, c.nodes[0].Status().WriteRateMax)
 			id := c.proposeAtAs(0, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b")})
 			c.runFor(200 * time.Millisecond)
 			c.mustAnswer(id)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -108,6 +109,13 @@ func (n *Node) writeRateForTransfers() int {
 		}
 	}
 	return max(n.stateSender.config.BytesPerSecond/(leaders*transferRateDivisor), 1)
+}
+
+// lowestWriteRate returns the bytes per second that each restricted user may write through this leader, or 0 if there
+// is no limit.
+func (n *Node) lowestWriteRate() int {
+	transfer, store := n.transferPacer.rate, n.storePacer.rate
+	return cmp.Or(min(transfer, store), transfer, store)
 }
 
 // chargeWrites charges the users of a command that this replica has led with what it has added to the next save. If the

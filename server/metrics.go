@@ -154,6 +154,9 @@ var metrics = []metric{
 	gauge("sessions", "Open sessions of clients, without leases.", singleValue(func(s *Status) int { return s.Sessions })),
 	gauge("leases", "Leases.", singleValue(func(s *Status) int { return s.Leases })),
 	gauge("expiring_keys", "Keys with a TTL.", singleValue(func(s *Status) int { return s.ExpiringKeys })),
+	gauge("write_rate_limit_bytes_per_second",
+		"What each restricted user may write here while a state transfer or compactions are behind; 0 if unlimited.",
+		singleValue(func(s *Status) int { return s.WriteRateMax })),
 	gauge("snapshots", "Snapshots that clients can read.", singleValue(func(s *Status) int { return len(s.Snapshots) })),
 
 	gauge("disk_used_bytes", "Size of the data directory.", singleValue(func(s *Status) uint64 { return s.DiskBytes })),

@@ -91,8 +91,8 @@ func (s *Server) publishStatus() {
 		Forwarded: n.Stats.Forwarded, HasGrants: n.HasGrants, LocalReads: s.localReadCount, ReaderWaits: n.Stats.ReaderWaits,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
 		Watches: n.OpenPolls, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
-		ExpiringKeys: n.ExpiringKeys,
-		Malformed:    n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		ExpiringKeys: n.ExpiringKeys, WriteRateMax: n.WriteRateMax,
+		Malformed: n.Stats.Malformed, Groups: n.LastGroup, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.FirstGroup, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
