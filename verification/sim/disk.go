@@ -22,6 +22,7 @@ type disk struct {
 	onSync     func(storage.Batch)    // called for each durable batch
 	onMismatch func(storage.Batch)    // called for a received state that has the wrong checksum
 	crashAt    func(crashPoint) error // returns an error if the replica is to crash now
+	writeRate  func() int             // returns the limit for writers; may be nil
 	stopsScan  func() bool            // reports whether a scan stops at its current position; may be nil
 }
 

@@ -119,6 +119,7 @@ func (sim *simulator) start(i int) {
 	h.core, h.conflictIndex, h.keptAtStart = nil, nil, h.disk.Kept()
 	sim.armTransitionFaults(i)
 	sim.injectScanStops(i)
+	sim.injectStoreLag(i)
 	sim.checker.hellosFrom[i] = map[int]bool{}
 	sim.hashEvent(eventStart, i, nil)
 	sim.tracef("start of r%d", id)

@@ -85,7 +85,7 @@ func (sim *simulator) noteTurnTimes(i int) {
 }
 
 // holdUsers lets a host that measures times hold back two accounts for one second in four (rule U17), and the users who
-// outrun a transfer (rule U20).
+// outrun a transfer or a store (rules U20 and U21).
 func (sim *simulator) holdUsers(i int) {
 	if !sim.setup.speeds[i].timed {
 		return
@@ -133,6 +133,28 @@ func (sim *simulator) injectScanStops(i int) {
 		sim.report.InterruptedScans++
 		return true
 	}
+}
+
+// injectStoreLag lets the store of a host that is starting limit writers for one second in eight (rule U21), if the
+// host measures times.
+func (sim *simulator) injectStoreLag(i int) {
+	if !sim.setup.speeds[i].timed {
+		return
+	}
+	sim.hosts[i].disk.writeRate = func() int {
+		if sim.faultsActive && int(sim.now/time.Second)%8 == i {
+			return 256 // about one small write per second
+		}
+		return 0
+	}
+}
+
+// WriteRateMax implements storage.Store.
+func (d *disk) WriteRateMax() int {
+	if d.writeRate == nil {
+		return 0
+	}
+	return d.writeRate()
 }
 
 var errScanStopped = errors.New("simulated end of the keys that a scan may skip")
