@@ -60,7 +60,7 @@ type vertex struct {
 	command           *epaxos.Command
 	footprint         epaxos.FootprintIndex // of command
 	deps              epaxos.Dependencies
-	keys              []*keyEntry  // one entry for each access; nil if wide
+	keys              []*keyEntry  // one entry for each access; nil if wide, or pending in the keyTable
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
 	state             vertexState
 	announced         bool // whether command only holds the footprint of Announce; the state is then undecided
@@ -471,10 +471,7 @@ func (g *Graph) addToIndex(v *vertex) {
 		g.columns[v.column].wideVertices.insert(v)
 		return
 	}
-	v.keys = v.inlineKeys[:0]
-	for i := range v.command.Footprint {
-		v.keys = append(v.keys, g.keys.add(v, &v.command.Footprint[i]))
-	}
+	g.keys.addVertex(v)
 }
 
 // removeFromIndex removes a vertex from the lists in which searches find dependencies.
@@ -490,10 +487,7 @@ func (g *Graph) removeFromIndex(v *vertex) {
 		g.columns[v.column].wideVertices.remove(v)
 		return
 	}
-	for i := range v.keys {
-		g.keys.remove(v, v.keys[i], &v.command.Footprint[i])
-	}
-	v.keys = nil
+	g.keys.removeVertex(v)
 }
 
 func isWide(footprint epaxos.Footprint) bool {

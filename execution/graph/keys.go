@@ -9,7 +9,12 @@ import (
 )
 
 // keyTable finds the unexecuted vertices that access a key. Vertices that access ranges or everything are not included.
+//
+// Most vertices are ordered without a search, so new ones only get their entries when flush is called.
 type keyTable struct {
+	pending         []*vertex // vertices without entries, oldest first
+	pendingAccesses int
+
 	spaces []map[string]*keyEntry // indexed by epaxos.Space
 	free   []*keyEntry            // unused keys whose memory we reuse
 }
@@ -32,7 +37,39 @@ type accessList struct {
 const (
 	freeKeysMax    = 4096 // unused keys that we keep
 	freeListCapMax = 64   // maximum capacity of a list in an unused key
+
+	pendingAccessesMax = 1024 // limits the time for a flush, and for removing a pending vertex
 )
+
+func (t *keyTable) addVertex(v *vertex) {
+	t.pending = append(t.pending, v)
+	if t.pendingAccesses += max(len(v.command.Footprint), 1); t.pendingAccesses > pendingAccessesMax {
+		t.flush()
+	}
+}
+
+// flush adds the entries of the pending vertices. It must be called before vertex.keys is used.
+func (t *keyTable) flush() {
+	for _, v := range t.pending {
+		v.keys = v.inlineKeys[:0]
+		for i := range v.command.Footprint {
+			v.keys = append(v.keys, t.add(v, &v.command.Footprint[i]))
+		}
+	}
+	t.pending, t.pendingAccesses = slices.Delete(t.pending, 0, len(t.pending)), 0
+}
+
+func (t *keyTable) removeVertex(v *vertex) {
+	if v.keys == nil {
+		i := slices.Index(t.pending, v)
+		t.pending = slices.Delete(t.pending, i, i+1)
+		t.pendingAccesses -= max(len(v.command.Footprint), 1)
+	}
+	for i := range v.keys {
+		t.remove(v, v.keys[i], &v.command.Footprint[i])
+	}
+	v.keys = nil
+}
 
 func (t *keyTable) add(v *vertex, access *epaxos.Access) *keyEntry {
 	for len(t.spaces) <= int(access.Space) {
@@ -52,6 +89,7 @@ func (t *keyTable) add(v *vertex, access *epaxos.Access) *keyEntry {
 
 // find returns the entry for the key of an access, or nil if no unexecuted vertex accesses the key.
 func (t *keyTable) find(access *epaxos.Access) *keyEntry {
+	t.flush()
 	if int(access.Space) >= len(t.spaces) {
 		return nil
 	}

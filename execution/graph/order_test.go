@@ -494,6 +494,9 @@ func (r *orderChecker) checkMemoryReleased(t failer) {
 	if slices.ContainsFunc(r.graph.columns, func(c column) bool { return c.announcedBytes != 0 }) {
 		t.Fatalf("an announcement still counts")
 	}
+	if keys := &r.graph.keys; len(keys.pending) != 0 || keys.pendingAccesses != 0 {
+		t.Fatalf("%d vertices with %d accesses are pending", len(keys.pending), keys.pendingAccesses)
+	}
 	for i := range r.graph.keys.spaces {
 		if n := len(r.graph.keys.spaces[i]); n != 0 {
 			t.Fatalf("%d keys kept", n)

@@ -25,6 +25,7 @@ func (g *Graph) search(root *vertex) {
 		g.orderComponent(0)
 		return
 	}
+	g.keys.flush()
 	stopped := g.visit(root)
 	for !stopped && len(g.path) > 0 {
 		next := g.nextDependency(&g.path[len(g.path)-1])
