@@ -84,7 +84,9 @@ type Node struct {
 	stateReceiver      stateReceiver
 	transferPacer      writePacer // rule U20
 	storePacer         writePacer // rule U21
-	heldUsers          []string   // see HoldUsers
+	storeWriteRate     int        // the last result of Store.WriteRateMax
+	nextStorePollAt    time.Duration
+	heldUsers          []string // see HoldUsers
 
 	internalProposalCount epaxos.ProposalID   // number of requests that this replica has proposed itself
 	watchedMachine        execution.Watchable // the state machine, or nil if it does not report changes

@@ -27,6 +27,8 @@ const (
 	// the limit.
 	keyTransferBytes = 256
 
+	// storePollInterval is the time between two questions to the store, which are too expensive for each tick.
+	storePollInterval = 100 * time.Millisecond
 	// storeLinger is how long the limit of a store outlasts its reports. A new epoch begins without any.
 	storeLinger = time.Second
 	// tableEntryBytes is what a write adds to the tables of the store besides its size.
@@ -93,7 +95,10 @@ func (p *writePacer) appendHeld(users []string) []string {
 func (n *Node) updateWriteRates() {
 	n.epaxos.SetSendsState(n.now, n.stateSender.hasLongTransfer(n.now))
 	n.transferPacer.update(n.now, n.writeRateForTransfers())
-	n.epaxos.SetWriteRateMax(n.now, uint64(min(n.config.Store.WriteRateMax(), math.MaxInt32)))
+	if n.now >= n.nextStorePollAt {
+		n.storeWriteRate, n.nextStorePollAt = min(n.config.Store.WriteRateMax(), math.MaxInt32), n.now+storePollInterval
+	}
+	n.epaxos.SetWriteRateMax(n.now, uint64(n.storeWriteRate))
 	n.storePacer.update(n.now, int(n.epaxos.WriteRateMax(n.now)))
 }
 

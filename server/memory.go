@@ -6,6 +6,8 @@ import (
 )
 
 const (
+	// heapCheckInterval is the time between two checks of the heap, which are too expensive for each tick.
+	heapCheckInterval = 50 * time.Millisecond
 	// shortageMin is how long a shortage of memory lasts after the heap has shrunk. The heap is only measured by a
 	// collection, so users would otherwise fill their shares again before the next one.
 	shortageMin = 5 * time.Second
@@ -18,6 +20,7 @@ const (
 // heapMonitor decides whether the replica is short of memory (rule U19). Only the event loop uses it.
 type heapMonitor struct {
 	short       bool
+	nextCheckAt time.Duration
 	shortUntil  time.Duration
 	liveBytes   int64         // the last measurement
 	measuredAt  time.Duration // when liveBytes has changed, or a collection was requested
@@ -46,9 +49,10 @@ func (m *heapMonitor) update(now time.Duration, liveBytes, limit int64) (collect
 // "epaxos check" fail, and so stop a rolling upgrade.
 func (s *Server) checkMemory(now time.Duration) {
 	c, wasShort := &s.config, s.heap.short
-	if c.LiveHeapBytes == nil || c.MemoryBytes <= 0 {
+	if c.LiveHeapBytes == nil || c.MemoryBytes <= 0 || now < s.heap.nextCheckAt {
 		return
 	}
+	s.heap.nextCheckAt = now + heapCheckInterval
 	if s.heap.update(now, c.LiveHeapBytes(), c.MemoryBytes) {
 		go runtime.GC()
 	}
