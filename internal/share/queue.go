@@ -7,11 +7,13 @@ type Queue[T any] struct {
 	byUser map[string]*fifo[T]
 	order  []*fifo[T] // the non-empty queues, in the order of their turns
 	next   int        // index in order of the queue to serve next; len(order) stands for 0
+	spare  *fifo[T]   // a zeroed queue for the next user; may be nil
 }
 
 type fifo[T any] struct {
-	user  string
-	items []T
+	user   string
+	items  []T
+	inline [1]T // holds items until there is a second one
 }
 
 // Push appends an item to the queue of a user. A user without items gets its turn after all who are already waiting.
@@ -21,7 +23,10 @@ func (q *Queue[T]) Push(user string, item T) {
 		if q.byUser == nil {
 			q.byUser = map[string]*fifo[T]{}
 		}
-		f = &fifo[T]{user: user}
+		if f, q.spare = q.spare, nil; f == nil {
+			f = &fifo[T]{}
+		}
+		f.user, f.items = user, f.inline[:0]
 		q.byUser[user], q.order = f, slices.Insert(q.order, q.next, f)
 		q.next++
 	}
@@ -39,9 +44,11 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 		}
 		item = f.items[0]
 		clear(f.items[:1])
+		clear(f.inline[:])
 		if f.items = f.items[1:]; len(f.items) == 0 {
 			delete(q.byUser, f.user)
 			q.order, q.next = slices.Delete(q.order, at, at+1), at
+			*f, q.spare = fifo[T]{}, f
 		}
 		return item, true
 	}

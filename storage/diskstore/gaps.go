@@ -100,7 +100,11 @@ func (g *gapCache) publish() {
 		copy(g.recentSets[1:], g.recentSets[:])
 		g.recentSets[0] = g.known
 	}
-	g.published.Store(&gapsAtGroup{g.newestGroup, g.known})
+	if g.known == nil {
+		g.published.Store(nil)
+	} else {
+		g.published.Store(&gapsAtGroup{g.newestGroup, g.known})
+	}
 }
 
 // atGroup returns the gaps if group is the newest one.

@@ -31,6 +31,7 @@ type durableMark struct {
 	group         uint64
 	sequence      uint64 // determines the next slot
 	unsyncedCount int
+	slot          [markSlotBytes]byte // the buffer of set
 }
 
 // createMark creates or resets the mark of a directory without groups.
@@ -94,7 +95,7 @@ func readMark(file io.ReaderAt) (number, sequence uint64, err error) {
 // from a healthy directory. The new mark survives a crash of the process. After it has been synced, it also survives a
 // power failure.
 func (m *durableMark) set(number uint64) error {
-	var b [markSlotBytes]byte
+	b := &m.slot
 	binary.BigEndian.PutUint64(b[:], number)
 	binary.BigEndian.PutUint64(b[8:], m.sequence+1)
 	binary.BigEndian.PutUint32(b[16:], crc32.Checksum(b[:16], castagnoli))

@@ -40,6 +40,7 @@ type Log struct {
 	spareSegments []segment         // files that can become the next segments
 	remover       *fileRemover      // deletes the other dropped files
 	stopErr       error             // why the log cannot be used any more
+	page          [pageBytes]byte   // the buffer for the header of a record, and for a short body
 
 	mu       sync.Mutex  // guards what other goroutines read
 	segments []segment   // segments in use, never empty
@@ -65,7 +66,7 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 		return 0, err
 	}
 	var err error
-	head := h.encode(l.identitySum, body)
+	head := h.encode(l.page[:], l.identitySum, body)
 	if !l.options.Sparse && l.end.offset%pageBytes+h.size() <= pageBytes {
 		for _, part := range body {
 			head = append(head, part...)

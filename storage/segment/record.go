@@ -44,9 +44,9 @@ func (h header) size() int64 {
 	return (headerBytes + h.bodyLength + alignment - 1) / alignment * alignment
 }
 
-// encode sets the sum and returns the header. identity is the sum of the log's identity.
-func (h *header) encode(identity uint64, body [][]byte) []byte {
-	b := make([]byte, headerBytes)
+// encode sets the sum and returns the header, which it writes to buffer. identity is the sum of the log's identity.
+func (h *header) encode(buffer []byte, identity uint64, body [][]byte) []byte {
+	b := buffer[:headerBytes]
 	binary.LittleEndian.PutUint32(b[4:], uint32(h.bodyLength))
 	binary.LittleEndian.PutUint64(b[8:], h.number)
 	binary.LittleEndian.PutUint64(b[16:], h.tag)
