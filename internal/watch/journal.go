@@ -1,7 +1,9 @@
 package watch
 
 import (
+	"slices"
 	"sort"
+	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -30,6 +32,7 @@ type segment struct {
 	firstPosition  uint64           // number of the first entry
 	entries        []entry
 	changes        []change // the changes of all entries
+	packedCount    int      // number of changes at the beginning that are packed
 	bytes          int
 	isOld          bool // whether its changes count for their partitions, and may be dropped; old segments come first
 }
@@ -80,7 +83,34 @@ func (s *segment) changesOf(i int) []change {
 	return s.changes[begin:s.entries[i].changesEnd]
 }
 
+// pack copies the keys and the small values of the changes that are not packed yet into one block each. Go only frees
+// a span of small objects when all of them are garbage, so a separate key could keep a hundred times its size.
+func (s *segment) pack() {
+	changes, keyBytes, valueBytes := s.changes[s.packedCount:], 0, 0
+	for i := range changes {
+		if keyBytes += len(changes[i].Key); len(changes[i].Value) <= packedValueBytesMax {
+			valueBytes += len(changes[i].Value)
+		}
+	}
+	var keys strings.Builder
+	keys.Grow(keyBytes)
+	values := make([]byte, 0, valueBytes)
+	for i := range changes {
+		c := &changes[i]
+		keys.WriteString(c.Key)
+		c.Key = keys.String()[keys.Len()-len(c.Key):]
+		if c.Value != nil && len(c.Value) <= packedValueBytesMax {
+			values = append(values, c.Value...)
+			c.Value = slices.Clip(values[len(values)-len(c.Value):])
+		}
+	}
+	s.packedCount = len(s.changes)
+}
+
 const (
+	unpackedChangesMax  = 256
+	packedValueBytesMax = 32 << 10 // Go gives each larger object its own span
+
 	segmentEntries      = 256
 	segmentsPerJournal  = 16  // a segment ends when its entries take 1/16 of the size limit
 	entryBytes          = 24  // an entry without changes
@@ -114,6 +144,7 @@ func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 func (j *Journal) startSegment() {
 	s := segment{executedBefore: j.executed.Clone(), firstPosition: j.nextPosition}
 	if last := len(j.segments) - 1; last >= 0 { // the new segment probably grows as large as the last one
+		j.segments[last].pack()
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
 		s.changes = make([]change, 0, len(j.segments[last].changes))
 	}
@@ -139,6 +170,9 @@ func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []exec
 	for i := range changes {
 		s.changes = append(s.changes, change{Change: changes[i], index: uint32(i)})
 		bytes += s.changes[len(s.changes)-1].bytes()
+	}
+	if len(s.changes)-s.packedCount > unpackedChangesMax {
+		s.pack()
 	}
 	s.entries = append(s.entries, entry{j.nextPosition, slot, replica, uint32(len(s.changes))})
 	s.bytes += bytes

@@ -152,6 +152,9 @@ func (j *Journal) trimSegment(s *segment, end uint64, limit int) {
 			entries++
 		}
 	}
+	if changes < len(s.changes) {
+		s.packedCount = 0 // the others would keep the blocks of the dropped ones
+	}
 	s.entries, s.changes = shorten(s.entries, entries), shorten(s.changes, changes)
 }
 
@@ -164,7 +167,7 @@ func shorten[T any](s []T, n int) []T {
 }
 
 // mergeSegments merges neighbours among the first n segments, up to a size. Otherwise, the sets of instances in almost
-// empty segments would fill the journal.
+// empty segments would fill the journal. It leaves all of them packed.
 func (j *Journal) mergeSegments(n, bytesMax int) {
 	mustStart := map[uint64]bool{}
 	for _, p := range j.partitions {
@@ -183,9 +186,14 @@ func (j *Journal) mergeSegments(n, bytesMax int) {
 			e.changesEnd += uint32(len(last.changes))
 			last.entries = append(last.entries, e)
 		}
-		last.changes = append(last.changes, s.changes...)
+		if len(s.changes) > 0 {
+			last.changes, last.packedCount = append(last.changes, s.changes...), 0
+		}
 		last.bytes += bytes
 		j.bytes -= s.setBytes()
+	}
+	for i := range merged {
+		merged[i].pack()
 	}
 	j.segments = slices.Delete(j.segments, len(merged), n)
 }

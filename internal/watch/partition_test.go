@@ -2,6 +2,7 @@ package watch
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -37,6 +38,41 @@ func checkSizes(t *testing.T, j *Journal) {
 	}
 	require.Equal(t, total, j.bytes)
 	require.LessOrEqual(t, total, max(j.bytesMax, j.segments[0].setBytes()), "violation of boundedness")
+}
+
+func heapInUse() int {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapInuse)
+}
+
+// The heap must not keep more than the journal counts, whatever was allocated next to its changes.
+func TestChangesDoNotFragmentTheHeap(t *testing.T) {
+	const bytesMax = 4 << 20
+	for name, test := range map[string]struct{ neighbours, dropped int }{
+		"garbage between the changes":     {neighbours: 15},
+		"dropped changes of another user": {dropped: 15},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before := heapInUse()
+			w := &Watches{journal: newJournal(bytesMax)}
+			w.SetUsers([]wire.User{{Write: []string{"a", "b"}}})
+			var garbage []execution.Change
+			for slot := range epaxos.Slot(2000) {
+				var changes []execution.Change
+				for i := range 1 + test.neighbours + test.dropped {
+					key := "ab"[min(i, 1):][:1] + strings.Repeat("x", 400)
+					changes = append(changes, execution.Change{Key: key, Value: make([]byte, 500)})
+				}
+				garbage = append(garbage, changes...)
+				w.journal.add(1, slot+1, changes[:1+test.dropped])
+			}
+			clear(garbage)
+			require.Less(t, heapInUse()-before, 2*bytesMax, "violation of boundedness")
+			checkSizes(t, &w.journal)
+		})
+	}
 }
 
 // pollOnce returns the result of a poll, and advances its token.

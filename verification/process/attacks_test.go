@@ -87,6 +87,7 @@ var attacks = []attack{
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"lease-history", leaveLongGaps, []flood{{conns: 1, firstOnly: true, run: (*attacker).inspectLongHistory}}},
 	{"spanning-table", nil, []flood{spanningPuts()}},
+	{"journal-fragments", fragmentWithJournal, unchangingFloods},
 	{"fragments", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).fragmentHeap}}},
 	{"silent-sessions", openSilentSessions, nil},
 	{"silent-largest", openSilentSessions, []flood{largestWithoutLeases}},

@@ -2,11 +2,14 @@ package process
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -54,4 +57,109 @@ func (a *attacker) fragmentHeap(string) {
 		running.Wait()
 	}
 	time.Sleep(time.Hour)
+}
+
+// fillTimersAndSessions takes most of the user's shares of timers, sessions and leases.
+func fillTimersAndSessions(c *rawConn) {
+	writeInParallel(c, 60, func(n int) wire.Op {
+		return txn(2000, func(i int) wire.Op {
+			op := put("a/t"+strconv.Itoa(n*2000+i), 0)
+			op.Expiry.TTLMillis = 3_600_000
+			return op
+		})
+	})
+	for _, kind := range []wire.SessionOpKind{wire.SessionOpen, wire.SessionGrantLease} {
+		for range 11 {
+			ids := openSessions(c, kind, 1000, time.Hour)
+			(&attacker{}).exchange(c, requestsOf(len(ids), func(i int) wire.ClientRequest {
+				return sessionOp(ids[i], wire.SessionCheckpoint, 0)
+			}))
+		}
+	}
+}
+
+// journalClasses are size classes in which the keys of the journal are to stay.
+func journalClasses() (classes []sizeClass) {
+	for _, bytes := range []int{
+		128, 144, 160, 176, 192, 208, 224, 240, 256, 288, 320, 352, 384, 416, 448, 480, 512, 576, 640, 704, 768, 896, 1024,
+	} {
+		classes = append(classes, sizeClass{bytesMax: bytes, spanBytes: 8192})
+	}
+	return append(classes, sizeClasses[9:14]...)
+}
+
+// fragmentWithJournal tries to leave one key of the watch journal in each span of a size class, between the copies that
+// gets make. At the first replica, the keys of waiting reads then fill the holes, so that the next keys need new spans.
+func fragmentWithJournal(c *rawConn) {
+	const stepBytes, classBytes, journalBytesMax = 1700 << 10, 6500 << 10, 15500 << 10
+	putLargeValue(c)
+	fillTimersAndSessions(c)
+	future := wire.AppendReadToken(nil, &wire.ReadToken{
+		HistoryID: c.hello.HistoryID, Epoch: c.hello.Epoch, Deps: epaxos.Dependencies{1 << 30, 0, 0},
+	})
+	writer := orExit(dialRaw(c.profile, c.profile.Endpoints[1], attackerIP)) // the reads use up the share at the first
+	journalBytes := 0
+	for n, class := range journalClasses() {
+		size, perSpan := class.bytesMax, class.spanBytes/class.bytesMax
+		key := "a/" + strings.Repeat("x", size-4)
+		spans := min(wire.OpsMax/(perSpan-1), stepBytes/class.spanBytes)
+		oneSpan := append(slices.Repeat([]wire.Op{get(key)}, perSpan-2), put(key, 0))
+		fillerKeys := min(4000, 430<<10/size)
+		filler := read(wire.SessionConsistency, txn(fillerKeys, func(i int) wire.Op {
+			return get(key[:len(key)-4] + strconv.Itoa(1000+i))
+		}))
+		filler.Token = future
+		reader, filled := orExit(dialRaw(c.profile, c.addr, attackerIP)), 0
+		for kept := 0; kept < classBytes && journalBytes < journalBytesMax; {
+			_ = writer.do(command(wire.Op{Kind: wire.OpTxn, Then: slices.Repeat(oneSpan, spans)}))
+			kept, journalBytes = kept+spans*class.spanBytes, journalBytes+spans*(size+128)
+			if n < 4 || kept >= classBytes { // the smallest classes stay unfilled
+				continue
+			}
+			time.Sleep(150 * time.Millisecond) // for the collector
+			for ; filled < kept*9/8; filled += fillerKeys * size {
+				reader.send(filler)
+			}
+			_ = reader.do(wire.ClientRequest{Kind: wire.RequestPing})
+		}
+		reader.close()
+	}
+}
+
+// unchangingFloods take memory without changing a key, so that the journal keeps its changes.
+var unchangingFloods = []flood{
+	commands(2, func(*rawConn) wire.Op {
+		compare := wire.Compare{
+			Target: wire.CompareValue, Relation: wire.Equal, Key: []byte("a/none"), Value: randomValue()[:1000<<10],
+		}
+		return wire.Op{Kind: wire.OpTxn, Compares: slices.Repeat([]wire.Compare{compare}, 4)}
+	}),
+	unread.atFirst(), flood{conns: 1, depth: 1000, request: largeTokens.request}.atFirst(),
+	{conns: 1, run: (*attacker).recordResults}, flood{conns: 80, run: (*attacker).pingBytewise}.atFirst(), longKeyGets,
+}
+
+// recordResults sends short requests that may write, so that their large results are recorded.
+func (a *attacker) recordResults(addr string) {
+	c, err := dialRaw(&a.profile, addr, attackerIP)
+	if err != nil {
+		return
+	}
+	defer c.close()
+	body, err := c.call(sessionOp(epaxos.SessionID{}, wire.SessionOpen, 5*time.Second))
+	if err != nil {
+		return
+	}
+	id := orExit(wire.DecodeSessionResult(body)).ID
+	const batch = 3
+	for first := uint64(1); ; first += batch {
+		a.exchange(c, requestsOf(batch, func(i int) wire.ClientRequest {
+			r := command(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("a/large")}, Else: []wire.Op{put(randomKey(16), 0)}})
+			r.Session, r.Number = id, first+uint64(i)
+			return r
+		}))
+		checkpoint := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionCheckpoint, Number: first + batch})
+		if c.do(wire.ClientRequest{Kind: wire.RequestSession, Session: id, Payload: checkpoint}) != nil {
+			return
+		}
+	}
 }
