@@ -237,6 +237,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	}
 	switch {
 	case !n.probationOver:
+	case e > n.members.Epoch && p.newcomer: // we would vote without having noted its log position (rule S8)
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
 		n.nextEpochBuffer.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
@@ -282,6 +283,7 @@ func (n *Node) Tick(now time.Duration) {
 		return
 	}
 	n.peers.trackQuorum(n.now, n.role == Joining)
+	n.dropNewcomers()
 	n.snapshots.Expire(n.now)
 	n.releasePreviousEpoch()
 	n.stateReceiver.tick(n.now)

@@ -16,7 +16,8 @@ type peer struct {
 	isMember         bool             // whether it is a member of this epoch
 	isVoter          bool             // whether it is a voter in this epoch
 	wasMember        bool             // whether it was a member of the previous epoch
-	newcomer         bool             // whether it is unknown in this epoch, and belongs to a later one, or claims to
+	isLaterMember    bool             // whether we know that it is added in a later epoch; see beginEpoch
+	newcomer         bool             // whether it is unknown in this epoch, and claims to belong to a later one
 	reportsUsRemoved bool             // whether it claims that this replica was removed
 	hasDecisions     bool             // whether it can still send the decisions of the epoch before its own
 	lacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
@@ -35,6 +36,8 @@ type peer struct {
 	silenceTime time.Duration   // time since its last reply, without our own pauses; 0 unless both of us vote
 	checksum    epaxos.Checksum // the last checksum that it has reported
 }
+
+func (p *peer) isRemoved() bool { return !p.isMember && !p.isLaterMember && !p.newcomer }
 
 // peerSet contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
 // newcomers, and for a while the members of the previous epoch.
@@ -60,8 +63,8 @@ func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 }
 
 // beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they
-// may not have learned yet that it has ended. Peers whose IDs are still unused are kept as newcomers. A joining
-// replica gets them if it installs an earlier epoch than the one that it was started with.
+// may not have learned yet that it has ended. Newcomers that are ahead of us are kept as well. So are the members of
+// the epoch that a joining replica was started with, if it installs an earlier one.
 func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
 	ps.all, ps.epoch, ps.voters, ps.quorumSize = nil, m.Epoch, m.Voters, m.SlowQuorum()
@@ -75,13 +78,14 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
-		p.Member, p.isVoter, p.isMember, p.newcomer = member, votes, true, false
+		p.Member, p.isVoter, p.isMember, p.isLaterMember, p.newcomer = member, votes, true, false, false
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
-		p.newcomer = p.Replica >= members.NextReplica
-		p.wasMember, p.isMember, p.isVoter = p.isMember && !p.newcomer, false, false
-		if p.newcomer || p.wasMember {
+		unassigned := p.Replica >= members.NextReplica
+		p.isLaterMember = unassigned && (p.isMember || p.isLaterMember)
+		p.wasMember, p.isMember, p.isVoter = p.isMember && !unassigned, false, false
+		if p.wasMember || p.isLaterMember || unassigned && p.newcomer && p.epoch > ps.epoch {
 			ps.all = append(ps.all, p)
 		}
 	}
@@ -99,10 +103,11 @@ func (ps *peerSet) sort() {
 }
 
 // dropRemoved drops the replicas that the last membership change removed.
-func (ps *peerSet) dropRemoved() {
-	removed := func(p *peer) bool { return !p.isMember && !p.newcomer }
-	if slices.ContainsFunc(ps.all, removed) {
-		ps.all = slices.DeleteFunc(ps.all, removed)
+func (ps *peerSet) dropRemoved() { ps.dropFunc((*peer).isRemoved) }
+
+func (ps *peerSet) dropFunc(drop func(*peer) bool) {
+	if slices.ContainsFunc(ps.all, drop) {
+		ps.all = slices.DeleteFunc(ps.all, drop)
 		ps.version++
 	}
 }
@@ -110,7 +115,7 @@ func (ps *peerSet) dropRemoved() {
 // noteEpoch records that a peer has reached an epoch. A removed replica takes no part in later epochs, so its claim is
 // capped at our epoch.
 func (ps *peerSet) noteEpoch(p *peer, e epaxos.Epoch) {
-	if !p.isMember && !p.newcomer {
+	if p.isRemoved() {
 		e = min(e, ps.epoch)
 	}
 	p.epoch = max(p.epoch, e)

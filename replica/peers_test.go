@@ -165,6 +165,36 @@ func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
 	require.EqualValues(t, 2, c.epochs()[3])
 	require.Equal(t, position, c.nodes[3].Hello(later.Replica).PeerLogPosition,
 		"violation of durability: the position of the later member is forgotten")
+	position.Group++
+	c.nodes[3].Deliver(c.now, later.Replica, wire.FrameHeader(position), nil)
+	require.Equal(t, position, c.nodes[3].Hello(later.Replica).PeerLogPosition,
+		"violation of durability: a newer position of the later member is ignored")
+}
+
+// Rule M13: a claim that was accepted without a quorum must not outlast its return.
+func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.putKeys(3, "before")
+	claim := func(id epaxos.ReplicaID) error {
+		hello := c.nodes[1].Hello(1)
+		members := hello.Members.Clone()
+		members.Epoch++
+		addLearner(&members, wire.Member{Replica: id, Incarnation: 1})
+		hello.Members, hello.Replica = &members, id
+		return c.nodes[0].HandleHello(c.now, hello)
+	}
+	setQuorum := func(reachable bool) {
+		c.drop = func(e epaxos.Envelope) bool { return !reachable || e.To > 3 }
+		c.nodes[0].Suspect(c.now, 2, !reachable)
+		c.nodes[0].Suspect(c.now, 3, !reachable)
+		c.runFor(20 * time.Second)
+	}
+	setQuorum(false)
+	require.NoError(t, claim(98))
+	require.NoError(t, claim(99))
+	setQuorum(true)
+	require.Len(t, c.nodes[0].Peers(), 3, "violation of integrity: the newcomers are still peers")
+	require.Error(t, claim(99))
 }
 
 // TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it

@@ -117,6 +117,14 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 	n.peers.add(&peer{Member: sender, newcomer: true})
 }
 
+// dropNewcomers drops the newcomers once we can reach a quorum of known members again, because nothing has confirmed
+// their claims. The source of a running transfer stays, or a member that comes and goes could keep it from finishing.
+func (n *Node) dropNewcomers() {
+	if n.peers.quorumSeenAt == n.now {
+		n.peers.dropFunc(func(p *peer) bool { return p.newcomer && p.Replica != n.stateReceiver.source })
+	}
+}
+
 func (n *Node) validateHello(h *wire.Hello) error {
 	p := n.peers.find(h.Replica)
 	switch {
