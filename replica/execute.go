@@ -169,7 +169,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 // executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).
 func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	workBefore, deletesBefore := n.state.Work(), n.state.KeysDeleted()
-	countBefore, bytesBefore := n.state.PendingCount(), n.state.PendingBytes()
+	writesBefore := n.countWrites()
 	results, err := n.apply(v)
 	interrupted := errors.Is(err, state.ErrInterrupted)
 	if n.noteAttempt(v.ID, v.Command, interrupted); interrupted {
@@ -191,7 +191,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	}
 	_, led := n.led[v.ID]
 	if led {
-		n.chargeWrites(v.Command, n.state.PendingCount()-countBefore, n.state.PendingBytes()-bytesBefore)
+		n.chargeWrites(v.Command, writesBefore)
 	}
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err

@@ -21,14 +21,18 @@ type laggingStore struct {
 func (s *laggingStore) WriteRateMax() int { return s.rate }
 
 // putsOfEve lets eve send up to 20 transactions of 200 KiB per second to the first replica, and counts them. Each
-// overwrites short values that are not saved yet.
+// overwrites short values that are not saved yet, and empties a large one.
 func (c *testCluster) putsOfEve(d time.Duration) (count int) {
 	var last epaxos.ProposalID
 	for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
 		c.nodes[0].HoldUsers(c.now, nil)
 		if _, answered := c.answers[last]; answered || last == 0 {
-			for _, valueBytes := range []int{1, 1930} {
+			c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("elarge"), Value: make([]byte, 210<<10)})
+			for _, valueBytes := range []int{1, 1870} {
 				op := wire.Op{Kind: wire.OpTxn}
+				if valueBytes > 1 {
+					op.Then = append(op.Then, wire.Op{Kind: wire.OpPut, Key: []byte("elarge")})
+				}
 				for i := range 100 {
 					key := fmt.Appendf(nil, "e%d/%d", c.now, i)
 					op.Then = append(op.Then, wire.Op{Kind: wire.OpPut, Key: key, Value: make([]byte, valueBytes)})

@@ -14,7 +14,7 @@ import (
 // behind, a writePacer limits what each user writes (rules U20 and U21 in docs/protocol.md).
 
 const (
-	// writeBurst is the time for which a user can save up its rate.
+	// writeBurst is how far a user may be ahead of its rate.
 	writeBurst = time.Second
 
 	// longTransferMin is the duration from which a transfer limits the writes.
@@ -33,8 +33,6 @@ const (
 	storeLinger = time.Second
 	// tableEntryBytes is what a write adds to the tables of the store besides its size.
 	tableEntryBytes = 96
-	// tableEntryBytesMax limits what a write counts for the store. Compactions do not move large values.
-	tableEntryBytesMax = 6 << 10
 )
 
 // writePacer limits the rate at which each user writes through this leader.
@@ -123,15 +121,23 @@ func (n *Node) lowestWriteRate() int {
 	return cmp.Or(min(transfer, store), transfer, store)
 }
 
+// writeCounters holds the counters of the state from which chargeWrites computes what a command has written.
+type writeCounters struct{ pendingCount, pendingBytes, grownBytes int }
+
+func (n *Node) countWrites() writeCounters {
+	return writeCounters{n.state.PendingCount(), n.state.PendingBytes(), n.state.GrownBytes()}
+}
+
 // chargeWrites charges the users of a command that this replica has led with what it has added to the next save. If the
 // commands of other leaders counted too, a user's clients at one replica could starve those at another.
-func (n *Node) chargeWrites(c *epaxos.Command, writeCount, writtenBytes int) {
+func (n *Node) chargeWrites(c *epaxos.Command, before writeCounters) {
 	if n.transferPacer.rate == 0 && n.storePacer.rate == 0 || n.config.Throttle == nil {
 		return
 	}
-	transferBytes := writtenBytes + writeCount*keyTransferBytes
-	keyCount := max(writeCount, len(c.Footprint)) // a key that was already unsaved adds no write, but can add bytes
-	tableBytes := min(max(writtenBytes+writeCount*tableEntryBytes, 0), keyCount*tableEntryBytesMax)
+	after := n.countWrites()
+	writeCount := after.pendingCount - before.pendingCount
+	transferBytes := after.pendingBytes - before.pendingBytes + writeCount*keyTransferBytes
+	tableBytes := after.grownBytes - before.grownBytes + writeCount*tableEntryBytes
 	for i := range c.Requests {
 		if r := &c.Requests[i]; n.config.Throttle.MayPause(r.User) {
 			n.transferPacer.charge(r.User, max(transferBytes/len(c.Requests), len(r.Payload)))

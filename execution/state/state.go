@@ -80,6 +80,7 @@ type State struct {
 
 	dirty        []*cacheEntry // entries written since TakeWrites, in the order of their first write
 	pendingBytes int
+	grownBytes   int           // see GrownBytes
 	saving       []*cacheEntry // entries that TakeWrites has returned, until MarkSaved
 	unsavedCopy  Unsaved       // copies of dirty and saving; nil after a change
 	index        unsavedIndex
@@ -213,6 +214,13 @@ func (s *State) Delete(space epaxos.Space, key string) {
 // PendingBytes returns the size of the writes that TakeWrites would return now.
 func (s *State) PendingBytes() int { return s.pendingBytes }
 
+// grownEntryBytesMax is the size up to which a write counts for GrownBytes. Compactions do not move large values.
+const grownEntryBytesMax = 6 << 10
+
+// GrownBytes returns by how much the unsaved writes have grown since New, with up to 6 KiB for each. It never
+// falls: a write that shrinks, is saved or is undone does not reduce it.
+func (s *State) GrownBytes() int { return s.grownBytes }
+
 // PendingCount returns the number of writes that TakeWrites would return now.
 func (s *State) PendingCount() int { return len(s.dirty) }
 
@@ -310,6 +318,11 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 	if s.undo.active {
 		s.undo.writes = append(s.undo.writes, undoEntry{c, c.value, c.found, c.dirty})
 	}
+	grown := min(len(c.key)+len(value), grownEntryBytesMax)
+	if c.dirty {
+		grown -= len(c.key) + len(c.value)
+	}
+	s.grownBytes += max(grown, 0)
 	if !c.dirty {
 		c.dirty = true
 		s.dirty = append(s.dirty, c)
