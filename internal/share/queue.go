@@ -30,7 +30,9 @@ func (q *Queue[T]) Push(user string, item T) {
 		q.byUser[user], q.order = f, slices.Insert(q.order, q.next, f)
 		q.next++
 	}
-	f.items = append(f.items, item)
+	if f.items = append(f.items, item); len(f.items) > 1 {
+		clear(f.inline[:])
+	}
 }
 
 // Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready. ok is false if no
@@ -44,7 +46,6 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 		}
 		item = f.items[0]
 		clear(f.items[:1])
-		clear(f.inline[:])
 		if f.items = f.items[1:]; len(f.items) == 0 {
 			delete(q.byUser, f.user)
 			q.order, q.next = slices.Delete(q.order, at, at+1), at
