@@ -60,7 +60,7 @@ type vertex struct {
 	command           *epaxos.Command
 	footprint         epaxos.FootprintIndex // of command
 	deps              epaxos.Dependencies
-	keys              []*keyEntry  // one entry for each access; nil if wide, or pending in the keyTable
+	keys              []*keyEntry  // one entry for each access; nil if wide, or not indexed yet
 	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
 	state             vertexState
 	announced         bool // whether command only holds the footprint of Announce; the state is then undecided

@@ -12,8 +12,8 @@ import (
 //
 // Most vertices are ordered without a search, so new ones only get their entries when flush is called.
 type keyTable struct {
-	pending         []*vertex // vertices without entries, oldest first
-	pendingAccesses int
+	unindexed         []*vertex // vertices without entries, oldest first
+	unindexedAccesses int
 
 	spaces []map[string]*keyEntry // indexed by epaxos.Space
 	free   []*keyEntry            // unused keys whose memory we reuse
@@ -38,32 +38,32 @@ const (
 	freeKeysMax    = 4096 // unused keys that we keep
 	freeListCapMax = 64   // maximum capacity of a list in an unused key
 
-	pendingAccessesMax = 1024 // limits the time for a flush, and for removing a pending vertex
+	unindexedAccessesMax = 1024 // limits the time for a flush, and for removing an unindexed vertex
 )
 
 func (t *keyTable) addVertex(v *vertex) {
-	t.pending = append(t.pending, v)
-	if t.pendingAccesses += max(len(v.command.Footprint), 1); t.pendingAccesses > pendingAccessesMax {
+	t.unindexed = append(t.unindexed, v)
+	if t.unindexedAccesses += max(len(v.command.Footprint), 1); t.unindexedAccesses > unindexedAccessesMax {
 		t.flush()
 	}
 }
 
-// flush adds the entries of the pending vertices. It must be called before vertex.keys is used.
+// flush adds the entries of the unindexed vertices. It must be called before vertex.keys is used.
 func (t *keyTable) flush() {
-	for _, v := range t.pending {
+	for _, v := range t.unindexed {
 		v.keys = v.inlineKeys[:0]
 		for i := range v.command.Footprint {
 			v.keys = append(v.keys, t.add(v, &v.command.Footprint[i]))
 		}
 	}
-	t.pending, t.pendingAccesses = slices.Delete(t.pending, 0, len(t.pending)), 0
+	t.unindexed, t.unindexedAccesses = slices.Delete(t.unindexed, 0, len(t.unindexed)), 0
 }
 
 func (t *keyTable) removeVertex(v *vertex) {
 	if v.keys == nil {
-		i := slices.Index(t.pending, v)
-		t.pending = slices.Delete(t.pending, i, i+1)
-		t.pendingAccesses -= max(len(v.command.Footprint), 1)
+		i := slices.Index(t.unindexed, v)
+		t.unindexed = slices.Delete(t.unindexed, i, i+1)
+		t.unindexedAccesses -= max(len(v.command.Footprint), 1)
 	}
 	for i := range v.keys {
 		t.remove(v, v.keys[i], &v.command.Footprint[i])

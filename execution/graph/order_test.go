@@ -494,8 +494,8 @@ func (r *orderChecker) checkMemoryReleased(t failer) {
 	if slices.ContainsFunc(r.graph.columns, func(c column) bool { return c.announcedBytes != 0 }) {
 		t.Fatalf("an announcement still counts")
 	}
-	if keys := &r.graph.keys; len(keys.pending) != 0 || keys.pendingAccesses != 0 {
-		t.Fatalf("%d vertices with %d accesses are pending", len(keys.pending), keys.pendingAccesses)
+	if keys := &r.graph.keys; len(keys.unindexed) != 0 || keys.unindexedAccesses != 0 {
+		t.Fatalf("%d vertices with %d accesses are not indexed", len(keys.unindexed), keys.unindexedAccesses)
 	}
 	for i := range r.graph.keys.spaces {
 		if n := len(r.graph.keys.spaces[i]); n != 0 {
