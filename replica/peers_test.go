@@ -175,6 +175,7 @@ func TestJoinerKeepsTheMembersOfALaterEpoch(t *testing.T) {
 func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(3, "before")
+	c.nodes = append(c.nodes, make([]*replica.Node, 96)...) // the newcomers never answer
 	claim := func(id epaxos.ReplicaID) error {
 		hello := c.nodes[1].Hello(1)
 		members := hello.Members.Clone()
@@ -184,7 +185,7 @@ func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
 		return c.nodes[0].HandleHello(c.now, hello)
 	}
 	setQuorum := func(reachable bool) {
-		c.drop = func(e epaxos.Envelope) bool { return !reachable || e.To > 3 }
+		c.drop = func(epaxos.Envelope) bool { return !reachable }
 		c.nodes[0].Suspect(c.now, 2, !reachable)
 		c.nodes[0].Suspect(c.now, 3, !reachable)
 		c.runFor(20 * time.Second)
