@@ -38,15 +38,11 @@ func followLiveHeap(limit int64) {
 	}, struct{}{})
 }
 
-// liveHeapBytes returns the size of the objects that have survived the last collection, and of the gaps between them
-// as far as they exceed the usual quarter. Go does not move objects, so a user who chooses their sizes and lifetimes
-// can make each of them keep many times its size.
+// liveHeapBytes returns the size of the objects that have survived the last collection.
 func liveHeapBytes() int64 {
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
-	metrics.Read(samples)
-	live, gaps := int64(samples[0].Value.Uint64()), int64(samples[1].Value.Uint64())
-	const step = 4 << 20 // the result of an idle process must not change between collections
-	return live + max(gaps-live/4, 0)/step*step
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	return int64(live[0].Value.Uint64())
 }
 
 // collectorLimit returns the limit of the collector. If there would be little room for garbage, it gives up the

@@ -5,8 +5,6 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -26,20 +24,4 @@ func TestCollectorGetsTheReserveIfTheHeapIsNearlyFull(t *testing.T) {
 	awaitLimit("the largest limit", limit+limit/6)
 	runtime.KeepAlive(live)
 	awaitLimit("the reserve again", withReserve)
-}
-
-func TestFragmentationCountsAsLiveHeap(t *testing.T) {
-	const heapBytes, objectBytes = 64 << 20, 1 << 10
-	runtime.GC()
-	before := liveHeapBytes()
-	objects := make([]*[objectBytes]byte, heapBytes/objectBytes)
-	for i := range objects {
-		objects[i] = new([objectBytes]byte)
-	}
-	for i := range objects {
-		objects[i] = objects[i/8*8] // one for each span
-	}
-	runtime.GC()
-	require.Greater(t, liveHeapBytes()-before, int64(heapBytes/2))
-	runtime.KeepAlive(objects)
 }
