@@ -85,6 +85,9 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 		unassigned := p.Replica >= members.NextReplica
 		p.isLaterMember = unassigned && (p.isMember || p.isLaterMember)
 		p.wasMember, p.isMember, p.isVoter = p.isMember && !unassigned, false, false
+		if p.wasMember {
+			p.epoch = min(p.epoch, ps.epoch) // as in noteEpoch
+		}
 		if p.wasMember || p.isLaterMember || unassigned && p.newcomer && p.epoch > ps.epoch {
 			ps.all = append(ps.all, p)
 		}

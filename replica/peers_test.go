@@ -79,6 +79,30 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	}
 }
 
+// Rule M14: a claim of a later epoch must not make a replica the source of a state after its removal.
+func TestRemovedReplicaIsNoSource(t *testing.T) {
+	for name, claimAge := range map[string]time.Duration{"not chosen yet": 0, "already chosen": 1500 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			c := newTestCluster(t, 3)
+			learner := c.addReplica()
+			c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, learner) }))
+			c.exchangeHellos()
+			c.runFor(2 * time.Second)
+			c.nodes[3] = nil
+			send := func(m epaxos.Message) { c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{m}) }
+			send(epaxos.Ended{Epoch: 1000})
+			c.runFor(claimAge)
+			c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
+			for range 20 {
+				c.runFor(500 * time.Millisecond)
+				require.Zero(t, c.nodes[0].Status().Transfer.Source, "violation of integrity: a removed source")
+				require.False(t, c.nodes[0].CatchingUp(), "violation of progress: its claim still counts")
+				send(epaxos.StateChunk{})
+			}
+		})
+	}
+}
+
 // A voter must be able to return even if all members that it has seen were replaced while it was down (rule M13).
 func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c := newTestCluster(t, 3)

@@ -98,13 +98,15 @@ func (r *stateReceiver) tick(now time.Duration) {
 		r.startedAt, r.answeredAt = now, now
 	}
 	r.trackProgress(now)
-	switch {
+	switch source := r.peers.find(r.source); {
 	case r.source == 0:
 		if now >= r.nextTransferAt && r.needsState(now) {
 			r.beginTransfer(now)
 		}
 	case r.isObsolete(r.progress.Epoch):
 		r.abortTransfer(now, "")
+	case source != nil && source.isRemoved():
+		r.abortTransfer(now, fmt.Sprintf("replica %d was removed", r.source))
 	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.timeout:
 		r.retryChunk(now)
 	}
