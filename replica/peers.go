@@ -50,7 +50,8 @@ type peerSet struct {
 	voters     []epaxos.ReplicaID // the voters of this epoch
 	quorumSize int                // size of a slow quorum in this epoch
 
-	quorumSeenAt time.Duration // when we could last reach a quorum of the epoch
+	quorumSeenAt   time.Duration // when we could last reach a quorum of the epoch
+	quorumMissedAt time.Duration // when we last could not
 }
 
 func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
@@ -211,5 +212,7 @@ func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 	}
 	if up >= ps.quorumSize || up > 0 && joining {
 		ps.quorumSeenAt = now
+	} else {
+		ps.quorumMissedAt = now
 	}
 }

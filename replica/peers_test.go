@@ -212,14 +212,41 @@ func TestNewcomersAreDroppedWhenTheQuorumReturns(t *testing.T) {
 		c.drop = func(epaxos.Envelope) bool { return !reachable }
 		c.nodes[0].Suspect(c.now, 2, !reachable)
 		c.nodes[0].Suspect(c.now, 3, !reachable)
-		c.runFor(20 * time.Second)
+		for range 20 {
+			c.nodes[0].Deliver(c.now, 98, wire.FrameHeader{}, []epaxos.Message{epaxos.StateChunk{}}) // "still reading"
+			c.runFor(time.Second)
+		}
 	}
 	setQuorum(false)
 	require.NoError(t, claim(98))
 	require.NoError(t, claim(99))
+	c.runFor(1500 * time.Millisecond)
+	require.EqualValues(t, 98, c.nodes[0].Status().Transfer.Source)
 	setQuorum(true)
 	require.Len(t, c.nodes[0].Peers(), 3, "violation of integrity: the newcomers are still peers")
 	require.Error(t, claim(99))
+	require.Zero(t, c.nodes[0].Status().Transfer.Source)
+}
+
+// The one member that a joining replica has reached may fail before it has sent a state.
+func TestJoinerKeepsItsNewcomers(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 4 || e.To == 4 }
+	joiner := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, joiner) }))
+	c.configs[3].Members, _ = c.nodes[0].Members()
+	c.start(3)
+	c.runFor(6 * time.Second)
+	newcomer := c.addReplica()
+	hello := c.nodes[0].Hello(4)
+	members := hello.Members.Clone()
+	members.Epoch++
+	addLearner(&members, newcomer)
+	hello.Members, hello.Replica = &members, newcomer.Replica
+	require.NoError(t, c.nodes[3].HandleHello(c.now, hello))
+	require.NoError(t, c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)))
+	c.runFor(20 * time.Second)
+	require.Len(t, c.nodes[3].Peers(), 5, "violation of progress: the newcomer is dropped")
 }
 
 // TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it

@@ -117,11 +117,12 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 	n.peers.add(&peer{Member: sender, newcomer: true})
 }
 
-// dropNewcomers drops the newcomers once we can reach a quorum of known members again, because nothing has confirmed
-// their claims. The source of a running transfer stays, or a member that comes and goes could keep it from finishing.
+// dropNewcomers drops the newcomers once a quorum of known members has been back for newcomerTimeout, because nothing
+// has confirmed their claims. A joining replica keeps them: a single member counts as its quorum, and the transport
+// would take the dropped ones for removed.
 func (n *Node) dropNewcomers() {
-	if n.peers.quorumSeenAt == n.now {
-		n.peers.dropFunc(func(p *peer) bool { return p.newcomer && p.Replica != n.stateReceiver.source })
+	if n.role != Joining && n.now-n.peers.quorumMissedAt >= newcomerTimeout {
+		n.peers.dropFunc(func(p *peer) bool { return p.newcomer })
 	}
 }
 
