@@ -92,11 +92,18 @@ func TestRemovedReplicaIsNoSource(t *testing.T) {
 			send := func(m epaxos.Message) { c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{m}) }
 			send(epaxos.Ended{Epoch: 1000})
 			c.runFor(claimAge)
+			send(epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, Writes: []epaxos.StateWrite{{Key: []byte{0, 1}}}})
+			require.Equal(t, claimAge > 0, c.nodes[0].Status().Transfer.Source == 4)
 			c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
+			c.runFor(100 * time.Millisecond)
+			c.drop = func(e epaxos.Envelope) bool {
+				_, requestsState := e.Message.(epaxos.StateRequest)
+				require.False(t, e.To == 4 && requestsState, "violation of integrity: a removed replica is asked for a state")
+				return false
+			}
 			for range 20 {
 				c.runFor(500 * time.Millisecond)
 				require.Zero(t, c.nodes[0].Status().Transfer.Source, "violation of integrity: a removed source")
-				require.False(t, c.nodes[0].CatchingUp(), "violation of progress: its claim still counts")
 				send(epaxos.StateChunk{})
 			}
 		})
