@@ -118,6 +118,12 @@ func ackOnlyNewest(m *Meter) {
 	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: newest, Largest: newest}}})
 }
 
+func loseAll(m *Meter) {
+	newest := qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: m.sent.highestSent}
+	m.RecordEvent(qlog.PacketLost{Header: newest, Trigger: qlog.PacketLossTimeThreshold})
+	m.RecordEvent(qlog.MetricsUpdated{})
+}
+
 // ackAll acknowledges all packets, even if quic-go has queued their frames for a retransmission.
 func ackAll(m *Meter) {
 	m.RecordEvent(qlog.MetricsUpdated{})
@@ -213,6 +219,9 @@ func TestMissingPacketsCountUntilTheyAreLost(t *testing.T) {
 		ackOnlyNewest(m)
 		require.Positive(t, *held, "violation of boundedness: a path probe has released them")
 		send(m, 0, 0)
+		ackOnlyNewest(m)
+		require.Positive(t, *held, "violation of boundedness: an ACK that quic-go may have ignored has released them")
+		loseAll(m)
 		ackOnlyNewest(m)
 		require.Zero(t, *held)
 	})

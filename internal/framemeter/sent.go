@@ -47,11 +47,14 @@ type sentPacket struct {
 	sentAt      time.Duration
 	frames      int32
 	isPathProbe bool // its acknowledgement may have no effect
-	isMTUProbe  bool // it outlives later packets that a timeout gives up
+	// A timeout gives up the oldest packets without an event, except for MTU probes and those that elicit no ACK. An
+	// ACK frame for a packet that was given up starts no loss detection, so it does not show that these are gone.
+	survivesTimeouts bool
 }
 
 func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
-	packet := sentPacket{number: e.Header.PacketNumber, sentAt: now, isMTUProbe: e.IsMTUProbePacket}
+	packet := sentPacket{number: e.Header.PacketNumber, sentAt: now}
+	packet.survivesTimeouts = e.IsMTUProbePacket || !slices.ContainsFunc(e.Frames, elicitsAck)
 	offsetBefore := s.highestOffset
 	for _, frame := range e.Frames {
 		switch f := frame.Frame.(type) {
@@ -70,6 +73,15 @@ func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
 	}
 }
 
+func elicitsAck(frame qlog.Frame) bool {
+	switch frame.Frame.(type) {
+	case *qlog.AckFrame, *qlog.PaddingFrame:
+		return false
+	default:
+		return true
+	}
+}
+
 // noteAcked removes the packets that an ACK frame acknowledges or shows to be lost. It returns the number of earlier
 // ones that remain.
 func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing int) {
@@ -80,7 +92,7 @@ func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing 
 			laterIsAcked = true
 			return true
 		}
-		return laterIsAcked && !p.isMTUProbe && now-p.sentAt > lossRoundTrips*s.rtt
+		return laterIsAcked && !p.survivesTimeouts && now-p.sentAt > lossRoundTrips*s.rtt
 	})
 }
 

@@ -112,6 +112,7 @@ var attacks = []attack{
 	{"ping-frames", nil, []flood{{conns: 100, run: (*attacker).repeatPings}}},
 	{"unacknowledged", putLargeValue, []flood{{conns: 6, firstOnly: true, run: (*attacker).stopAcknowledging}}},
 	{"ack-history", nil, []flood{{conns: 40, firstOnly: true, run: (*attacker).scanHistory}}},
+	{"hidden-scans", nil, []flood{{conns: 118, firstOnly: true, run: (*attacker).scanHiddenHistory}}},
 	{"coalesced", nil, []flood{{conns: 110, firstOnly: true, run: (*attacker).coalescePackets}}},
 	{"refusals", nil, []flood{forbidden, malformed}},
 	{"large-chains", nil, []flood{largeChains}},
