@@ -159,6 +159,22 @@ func TestSentFramesCountUntilTheyAreAcknowledged(t *testing.T) {
 	requireAll("our acknowledgements")
 }
 
+func TestLostFramesCountUntilTheyAreSentAgain(t *testing.T) {
+	const frames = 1000
+	m, held := limitedMeter()
+	for i := range int64(frames) {
+		send(m, i, 1)
+	}
+	for range 3 {
+		loseAll(m)
+		require.InEpsilon(t, frames*bufferedFrameBytes, *held, 0.1, "violation of boundedness: nothing is in flight")
+		send(m, 0, 1)
+	}
+	send(m, 1, frames-1)
+	ackAll(m)
+	require.Zero(t, *held)
+}
+
 func TestFramesWithoutDataAreLimited(t *testing.T) {
 	for name, event := range map[string]func(*Meter){
 		"pings":       func(m *Meter) { receiveCopies(m, 200, &qlog.PingFrame{}) },

@@ -40,6 +40,7 @@ type sentHistory struct {
 
 	retransmitting  bool
 	framesAtNewData int
+	lostFrames      int // reported as lost and not sent again yet, which can take long if quic-go paces its packets
 }
 
 type sentPacket struct {
@@ -68,8 +69,10 @@ func (s *sentHistory) noteSent(e *qlog.PacketSent, now time.Duration) {
 	if s.peakSpan = max(s.peakSpan, s.spanUpTo(s.highestSent)); packet.frames == 0 {
 		return
 	}
-	if s.highestWithData, s.retransmitting = packet.number, s.highestOffset == offsetBefore; !s.retransmitting {
-		s.framesAtNewData = s.frames
+	if s.highestWithData, s.retransmitting = packet.number, s.highestOffset == offsetBefore; s.retransmitting {
+		s.lostFrames = max(s.lostFrames-int(packet.frames), 0)
+	} else {
+		s.framesAtNewData, s.lostFrames = s.frames, 0
 	}
 }
 
@@ -98,7 +101,9 @@ func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing 
 
 // noteLost removes a packet and all earlier ones, because quic-go gives them up in order.
 func (s *sentHistory) noteLost(number qlog.PacketNumber) {
+	before := s.frames
 	s.removeUpTo(number, func(sentPacket) bool { return true })
+	s.lostFrames += before - s.frames
 }
 
 // removeUpTo calls isGone for the packets up to a number, newest first, and returns how many of them remain.
@@ -145,7 +150,7 @@ func (s *sentHistory) hasLittleData() bool {
 
 // bytes returns the memory without that of fewFrames, which waiting cannot avoid.
 func (s *sentHistory) bytes() int {
-	frames := s.frames
+	frames := s.frames + s.lostFrames
 	if s.retransmitting {
 		frames = max(frames, s.framesAtNewData)
 	}
