@@ -272,7 +272,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		}
 	case qlog.TupleAssigned:
 		if m.overhead.add(pathChangeCost); e.TupleID == "" { // the connection has moved to the new address
-			m.sent.noteLost(m.sent.highestSent)
+			m.sent.noteMigration()
 		}
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)

@@ -118,9 +118,15 @@ func ackOnlyNewest(m *Meter) {
 	receiveCopies(m, 1, &qlog.AckFrame{AckRanges: []qlog.AckRange{{Smallest: newest, Largest: newest}}})
 }
 
+func lose(m *Meter, number qlog.PacketNumber) {
+	header := qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: number}
+	m.RecordEvent(qlog.PacketLost{Header: header, Trigger: qlog.PacketLossTimeThreshold})
+}
+
 func loseAll(m *Meter) {
-	newest := qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: m.sent.highestSent}
-	m.RecordEvent(qlog.PacketLost{Header: newest, Trigger: qlog.PacketLossTimeThreshold})
+	for _, p := range slices.Clone(m.sent.packets) {
+		lose(m, p.number)
+	}
 	m.RecordEvent(qlog.MetricsUpdated{})
 }
 
@@ -173,6 +179,19 @@ func TestLostFramesCountUntilTheyAreSentAgain(t *testing.T) {
 	send(m, 1, frames-1)
 	ackAll(m)
 	require.Zero(t, *held)
+}
+
+// quic-go reports a loss before the ACK frame that reveals it.
+func TestAcknowledgedFramesBeforeALossDoNotCount(t *testing.T) {
+	const frames = 1000
+	m, held := limitedMeter()
+	for i := range int64(frames) {
+		send(m, i, 1)
+	}
+	lose(m, m.sent.highestSent)
+	send(m, frames-1, 1)
+	ackAll(m)
+	require.Zero(t, *held, "violation of progress: an idle connection stays charged")
 }
 
 func TestFramesWithoutDataAreLimited(t *testing.T) {

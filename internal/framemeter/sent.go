@@ -101,9 +101,18 @@ func (s *sentHistory) noteAcked(ack *qlog.AckFrame, now time.Duration) (missing 
 
 // noteLost removes a packet and all earlier ones, because quic-go gives them up in order.
 func (s *sentHistory) noteLost(number qlog.PacketNumber) {
-	before := s.frames
-	s.removeUpTo(number, func(sentPacket) bool { return true })
-	s.lostFrames += before - s.frames
+	s.removeUpTo(number, func(p sentPacket) bool {
+		if p.number == number { // the others may be acknowledged by the frame that quic-go is handling
+			s.lostFrames += int(p.frames)
+		}
+		return true
+	})
+}
+
+// noteMigration removes all packets, because quic-go gives them up when the connection moves to another address.
+func (s *sentHistory) noteMigration() {
+	s.lostFrames += s.frames
+	s.removeUpTo(s.highestSent, func(sentPacket) bool { return true })
 }
 
 // removeUpTo calls isGone for the packets up to a number, newest first, and returns how many of them remain.
