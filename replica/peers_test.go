@@ -110,6 +110,32 @@ func TestRemovedReplicaIsNoSource(t *testing.T) {
 	}
 }
 
+// Rule M14: a source can hold back its last chunk until just after its removal.
+func TestStateOfARemovedSourceIsNotInstalled(t *testing.T) {
+	c := newTestCluster(t, 3)
+	learner := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, learner) }))
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
+	c.nodes[3] = nil
+	n, key := c.nodes[0], []byte{0, 1}
+	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{epaxos.Ended{Epoch: 1000}})
+	c.runFor(1500 * time.Millisecond)
+	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
+		epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, Writes: []epaxos.StateWrite{{Key: key}}},
+	})
+	c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
+	for c.runFor(0); c.epochs()[0] == 2; {
+		c.runFor(50 * time.Millisecond)
+	}
+	require.EqualValues(t, 4, n.Status().Transfer.Source, "a tick has already aborted the transfer")
+	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
+		epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, AfterKey: key, Last: true},
+	})
+	c.runFor(0)
+	require.Contains(t, n.Status().Transfer.LastError, "no longer a peer", "violation of integrity: its state is examined")
+}
+
 // A voter must be able to return even if all members that it has seen were replaced while it was down (rule M13).
 func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c := newTestCluster(t, 3)
