@@ -3,6 +3,7 @@ package transport
 import (
 	"bytes"
 	"encoding/binary"
+	"hash/maphash"
 	"net"
 
 	"golang.org/x/net/ipv4"
@@ -19,16 +20,45 @@ const (
 	// longHeadersMax limits coalesced packets (RFC 9000, section 12.2). A handshake needs three. There is room for 120,
 	// and quic-go would parse each of them.
 	longHeadersMax = 4
+
+	longHeaderBit   = 0x80
+	resetTokenBytes = 16 // a stateless reset ends with its token (RFC 9000, section 10.3)
 )
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
-// each of which quic-go would allocate a new buffer.
+// each of which quic-go would allocate a new buffer, and repeated stateless resets.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
 	buffers     []ipv4.Message
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
+	resets      resetFilter
+}
+
+// resetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until the
+// connection has ended, and a client can delay that. A reset looks like any packet with a short header, but the others
+// end with an authentication tag, and so only repeat their end if they are duplicates.
+type resetFilter struct {
+	seed   maphash.Seed
+	recent []uint32 // parts of the hashes of recent ends
+}
+
+func newResetFilter() resetFilter {
+	// A sender needs about this many other packets to make us forget one.
+	return resetFilter{seed: maphash.MakeSeed(), recent: make([]uint32, 1<<16)}
+}
+
+// isRepeated reports whether a packet has a short header and the same end as a recent one. It remembers this end.
+func (f *resetFilter) isRepeated(packet []byte) bool {
+	if packet[0]&longHeaderBit != 0 || len(packet) < resetTokenBytes {
+		return false
+	}
+	hash := maphash.Bytes(f.seed, packet[len(packet)-resetTokenBytes:])
+	slot, tag := &f.recent[hash%uint64(len(f.recent))], uint32(hash>>32)
+	repeated := *slot == tag
+	*slot = tag
+	return repeated
 }
 
 // enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
@@ -47,6 +77,7 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) })
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
+		resets: newResetFilter(),
 	}
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
@@ -73,7 +104,9 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			end = from.N // no later packet of the datagram is longer
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
-			n++
+			if !s.resets.isRepeated(to.Buffers[0][:to.N]) {
+				n++
+			}
 		}
 		if s.offset = end; end == from.N {
 			s.unread, s.offset = s.unread[1:], 0
@@ -86,7 +119,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 // connection ID of the first. data must have at least packetBytesMin bytes.
 func countLongHeaders(data []byte) int {
 	const idOffset = 6 // after the flags, the version and the length of the ID (RFC 8999)
-	if data[0]&0x80 == 0 {
+	if data[0]&longHeaderBit == 0 {
 		return 0
 	}
 	return bytes.Count(data, data[1:min(idOffset+int(data[idOffset-1]), packetBytesMin)])

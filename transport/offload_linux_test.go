@@ -50,8 +50,11 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 		{"", 0, nil},
 		{"too long", 0, []string{"too "}},
 		{"abcdefghij", 5, []string{"abcd", "fghi"}},
-		{"a1b", 1, []string{"a", "b"}}, // "1" lacks quicBits
+		{"a1b", 1, []string{"a", "b"}},            // "1" lacks quicBits
+		{"aababc", 1, []string{"a", "b", "c"}},    // repeated ends may be stateless resets
+		{"abcdexbcdfg", 5, []string{"abcd", "g"}}, // quic-go only sees the truncated packet
 	} {
+		receiver.resets = newResetFilter()
 		send(stretch("short"), packetBytesMin-1)
 		send(strings.Repeat("\xe0\x00\x00\x00\x01\x04abcd\x00\x00", longHeadersMax+1), 0)
 		send(stretch(c.sent), c.size*packetBytesMin)
