@@ -45,6 +45,8 @@ const (
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
+	// abusivePauseMax limits the pause after a packet of an abusive connection.
+	abusivePauseMax = 250 * time.Millisecond
 )
 
 // Abusive is passed to a Limit for a connection with too many frames or changes of address, an oversized handshake,
@@ -62,6 +64,8 @@ type Meter struct {
 	handshakeTimeout time.Duration
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
+	abusiveTurn      chan struct{} // holds a token during a pause of any abusive connection of this Tracer; may be nil
+	resumedAt        time.Time     // the end of our last such pause; only RecordEvent uses it
 
 	mu             sync.Mutex
 	limit          Limit // nil until SetLimit
@@ -92,9 +96,11 @@ type run struct {
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
+	abusiveTurn := make(chan struct{}, 1)
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 		return &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
+			abusiveTurn: abusiveTurn,
 		}
 	}
 }
@@ -185,6 +191,7 @@ func (m *Meter) noteRead(bytes int) {
 func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 	before, cost, now := m.count, -packetCredit, time.Since(m.createdAt)
 	m.overdue = m.overdue || m.sent.isOverdue(now)
+	ackCount := 0
 	for _, frame := range frames {
 		switch f := frame.Frame.(type) {
 		case *qlog.StreamFrame:
@@ -193,6 +200,12 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 		case *qlog.CryptoFrame:
 			m.cryptoCount, m.cryptoOffset = m.cryptoCount+1, max(m.cryptoOffset, f.Offset+f.Length)
 		case *qlog.AckFrame:
+			if ackCount++; ackCount > 1 {
+				cost += furtherAckCost
+			}
+			if m.overhead.overflowed() || cost > overheadMax {
+				continue // the connection is being closed, and the scan would only take more time
+			}
 			missing := m.sent.noteAcked(f, now)
 			cost += controlFrameCost + missing/missingPacketsPerCost + m.sent.spanUpTo(f.LargestAcked())/slotsPerCost
 		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
@@ -287,13 +300,37 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	switch {
 	case m.noteEvent(e):
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
-		time.Sleep(refusedPacketDelay)
+		m.pauseAfterRefusal()
 	default:
 		select {
 		case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
 		case <-m.cancelled:
 		}
 	}
+}
+
+// pauseAfterRefusal pauses a connection after a packet above the limit. quic-go handles up to 32 queued packets before
+// it notices a close, and each can take milliseconds. So abusive connections pause one after the other, each for as
+// long as its last packet has taken. Together, they then need about one processor at most.
+func (m *Meter) pauseAfterRefusal() {
+	m.mu.Lock()
+	abusive := m.isAbusive()
+	m.mu.Unlock()
+	if !abusive || m.abusiveTurn == nil {
+		time.Sleep(refusedPacketDelay)
+		return
+	}
+	pause := refusedPacketDelay
+	if !m.resumedAt.IsZero() {
+		pause = min(max(pause, time.Since(m.resumedAt)), abusivePauseMax)
+	}
+	select {
+	case m.abusiveTurn <- struct{}{}:
+		time.Sleep(pause)
+		<-m.abusiveTurn
+	case <-m.cancelled:
+	}
+	m.resumedAt = time.Now()
 }
 
 // AddProducer implements qlogwriter.Trace.

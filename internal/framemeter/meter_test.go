@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -197,7 +198,7 @@ func TestAcknowledgedFramesBeforeALossDoNotCount(t *testing.T) {
 func TestFramesWithoutDataAreLimited(t *testing.T) {
 	for name, event := range map[string]func(*Meter){
 		"pings":       func(m *Meter) { receiveCopies(m, 200, &qlog.PingFrame{}) },
-		"acks":        func(m *Meter) { receiveCopies(m, 200, &qlog.AckFrame{AckRanges: []qlog.AckRange{{}}}) },
+		"acks":        func(m *Meter) { receiveCopies(m, 2, &qlog.AckFrame{AckRanges: []qlog.AckRange{{}}}) },
 		"old data":    func(m *Meter) { receiveCopies(m, 400, &qlog.StreamFrame{}) },
 		"empty data":  func(m *Meter) { receiveCopies(m, 400, &qlog.StreamFrame{Offset: m.readOffset + 1}); m.noteRead(1) },
 		"new IDs":     func(m *Meter) { receiveCopies(m, 1, &qlog.NewConnectionIDFrame{}) },
@@ -272,6 +273,26 @@ func TestScansOfMissingPacketsAreLimited(t *testing.T) {
 			ackOnlyNewest(m)
 		}
 		require.Equal(t, Abusive, *held, "violation of boundedness")
+	})
+}
+
+func TestAbusiveConnectionsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const conns, packets, packetTime = 20, 32, 10 * time.Millisecond
+		newTrace, began := Tracer(t.Context(), time.Minute), time.Now()
+		var running sync.WaitGroup
+		for range conns {
+			m := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)
+			m.overdue = true
+			running.Go(func() {
+				for range packets {
+					time.Sleep(packetTime) // stands for the work of quic-go
+					receiveCopies(m, 1, &qlog.PingFrame{})
+				}
+			})
+		}
+		running.Wait()
+		require.Greater(t, time.Since(began), conns*(packets-1)*packetTime, "violation of boundedness: they run together")
 	})
 }
 

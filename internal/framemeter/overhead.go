@@ -7,6 +7,9 @@ const (
 	controlFrameCost = 8
 	// pathChangeCost is for a change of an address or of a connection ID. quic-go queues a frame in reply to each.
 	pathChangeCost = 1024
+	// furtherAckCost is added for each ACK frame after the first one of a packet. One is enough, and each can make
+	// quic-go scan its history.
+	furtherAckCost = 1024
 	// For each ACK frame, quic-go visits the earlier packets that are still missing, and the slots between them.
 	missingPacketsPerCost, slotsPerCost = 64, 512
 

