@@ -40,13 +40,17 @@ type datagramSplitter struct {
 // connection has ended, and a client can delay that. A reset looks like any packet with a short header, but the others
 // end with an authentication tag, and so only repeat their end if they are duplicates.
 type resetFilter struct {
-	seed   maphash.Seed
-	recent []uint32 // parts of the hashes of recent ends
+	seed maphash.Seed
+	// The hashes of recent ends. In a table with fixed slots, a sender could find two ends that displace each other.
+	newer, older map[uint64]struct{}
 }
 
+// resetFilterEntries is the size at which the newer set replaces the older one. A sender needs this many other packets
+// to make us forget one.
+const resetFilterEntries = 1 << 14
+
 func newResetFilter() resetFilter {
-	// A sender needs about this many other packets to make us forget one.
-	return resetFilter{seed: maphash.MakeSeed(), recent: make([]uint32, 1<<16)}
+	return resetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
 }
 
 // isRepeated reports whether a packet has a short header and the same end as a recent one. It remembers this end.
@@ -55,9 +59,13 @@ func (f *resetFilter) isRepeated(packet []byte) bool {
 		return false
 	}
 	hash := maphash.Bytes(f.seed, packet[len(packet)-resetTokenBytes:])
-	slot, tag := &f.recent[hash%uint64(len(f.recent))], uint32(hash>>32)
-	repeated := *slot == tag
-	*slot = tag
+	_, repeated := f.older[hash]
+	count := len(f.newer)
+	f.newer[hash] = struct{}{}
+	if repeated = repeated || len(f.newer) == count; len(f.newer) >= resetFilterEntries {
+		clear(f.older)
+		f.newer, f.older = f.older, f.newer
+	}
 	return repeated
 }
 

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -70,4 +71,14 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestResetFilterRemembersAllRecentEnds(t *testing.T) {
+	f := newResetFilter()
+	packet := func(i int) []byte { return fmt.Appendf(nil, "a%020d", i) }
+	for i := range 5 * resetFilterEntries {
+		require.False(t, f.isRepeated(packet(i)))
+		require.True(t, f.isRepeated(packet(max(i-resetFilterEntries/4, 0))), "violation of boundedness: a repeat passes")
+	}
+	require.LessOrEqual(t, len(f.newer)+len(f.older), 2*resetFilterEntries)
 }
