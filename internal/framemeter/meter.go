@@ -45,8 +45,6 @@ const (
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
-	// abusivePauseMax limits the pause after a packet of an abusive connection.
-	abusivePauseMax = 250 * time.Millisecond
 )
 
 // Abusive is passed to a Limit for a connection with too many frames or changes of address, an oversized handshake,
@@ -64,8 +62,6 @@ type Meter struct {
 	handshakeTimeout time.Duration
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
-	abusiveTurn      chan struct{} // holds a token during a pause of any abusive connection of this Tracer; may be nil
-	resumedAt        time.Time     // the end of our last such pause; only RecordEvent uses it
 
 	mu             sync.Mutex
 	limit          Limit // nil until SetLimit
@@ -96,11 +92,9 @@ type run struct {
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
-	abusiveTurn := make(chan struct{}, 1)
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 		return &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
-			abusiveTurn: abusiveTurn,
 		}
 	}
 }
@@ -300,37 +294,13 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	switch {
 	case m.noteEvent(e):
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
-		m.pauseAfterRefusal()
+		time.Sleep(refusedPacketDelay)
 	default:
 		select {
 		case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
 		case <-m.cancelled:
 		}
 	}
-}
-
-// pauseAfterRefusal pauses a connection after a packet above the limit. quic-go handles up to 32 queued packets before
-// it notices a close, and each can take milliseconds. So abusive connections pause one after the other, each for as
-// long as its last packet has taken. Together, they then need about one processor at most.
-func (m *Meter) pauseAfterRefusal() {
-	m.mu.Lock()
-	abusive := m.isAbusive()
-	m.mu.Unlock()
-	if !abusive || m.abusiveTurn == nil {
-		time.Sleep(refusedPacketDelay)
-		return
-	}
-	pause := refusedPacketDelay
-	if !m.resumedAt.IsZero() {
-		pause = min(max(pause, time.Since(m.resumedAt)), abusivePauseMax)
-	}
-	select {
-	case m.abusiveTurn <- struct{}{}:
-		time.Sleep(pause)
-		<-m.abusiveTurn
-	case <-m.cancelled:
-	}
-	m.resumedAt = time.Now()
 }
 
 // AddProducer implements qlogwriter.Trace.

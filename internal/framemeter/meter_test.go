@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"io"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -273,26 +272,6 @@ func TestScansOfMissingPacketsAreLimited(t *testing.T) {
 			ackOnlyNewest(m)
 		}
 		require.Equal(t, Abusive, *held, "violation of boundedness")
-	})
-}
-
-func TestAbusiveConnectionsTakeTurns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const conns, packets, packetTime = 20, 32, 10 * time.Millisecond
-		newTrace, began := Tracer(t.Context(), time.Minute), time.Now()
-		var running sync.WaitGroup
-		for range conns {
-			m := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)
-			m.overdue = true
-			running.Go(func() {
-				for range packets {
-					time.Sleep(packetTime) // stands for the work of quic-go
-					receiveCopies(m, 1, &qlog.PingFrame{})
-				}
-			})
-		}
-		running.Wait()
-		require.Greater(t, time.Since(began), conns*(packets-1)*packetTime, "violation of boundedness: they run together")
 	})
 }
 
