@@ -237,7 +237,8 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	}
 	switch {
 	case !n.probationOver:
-	case e > n.members.Epoch && p.newcomer: // we would vote without having noted its log position (rule S8)
+	case e > n.members.Epoch && p.newcomer:
+		// Dropped: we ignore the log positions of newcomers, and must not vote for a message without one (rule S8).
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
 		n.nextEpochBuffer.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})

@@ -33,13 +33,13 @@ type datagramSplitter struct {
 	buffers     []ipv4.Message
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
-	resets      resetFilter
+	resets      statelessResetFilter
 }
 
-// resetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until the
-// connection has ended, and a client can delay that. A reset looks like any packet with a short header, but the others
-// end with an authentication tag, and so only repeat their end if they are duplicates.
-type resetFilter struct {
+// statelessResetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until
+// the connection has ended, and a client can delay that. A reset looks like any packet with a short header. But it ends
+// with its token, whereas other packets end with an authentication tag, which only a duplicate repeats.
+type statelessResetFilter struct {
 	seed maphash.Seed
 	// The hashes of recent ends. In a table with fixed slots, a sender could find two ends that displace each other.
 	newer, older map[uint64]struct{}
@@ -49,12 +49,12 @@ type resetFilter struct {
 // to make us forget one.
 const resetFilterEntries = 1 << 14
 
-func newResetFilter() resetFilter {
-	return resetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
+func newStatelessResetFilter() statelessResetFilter {
+	return statelessResetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
 }
 
 // isRepeated reports whether a packet has a short header and the same end as a recent one. It remembers this end.
-func (f *resetFilter) isRepeated(packet []byte) bool {
+func (f *statelessResetFilter) isRepeated(packet []byte) bool {
 	if packet[0]&longHeaderBit != 0 || len(packet) < resetTokenBytes {
 		return false
 	}
@@ -85,7 +85,7 @@ func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) })
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
-		resets: newResetFilter(),
+		resets: newStatelessResetFilter(),
 	}
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}

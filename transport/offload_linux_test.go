@@ -55,7 +55,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 		{"aababc", 1, []string{"a", "b", "c"}},    // repeated ends may be stateless resets
 		{"abcdexbcdfg", 5, []string{"abcd", "g"}}, // quic-go only sees the truncated packet
 	} {
-		receiver.resets = newResetFilter()
+		receiver.resets = newStatelessResetFilter()
 		send(stretch("short"), packetBytesMin-1)
 		send(strings.Repeat("\xe0\x00\x00\x00\x01\x04abcd\x00\x00", longHeadersMax+1), 0)
 		send(stretch(c.sent), c.size*packetBytesMin)
@@ -74,7 +74,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 }
 
 func TestResetFilterRemembersAllRecentEnds(t *testing.T) {
-	f := newResetFilter()
+	f := newStatelessResetFilter()
 	packet := func(i int) []byte { return fmt.Appendf(nil, "a%020d", i) }
 	for i := range 5 * resetFilterEntries {
 		require.False(t, f.isRepeated(packet(i)))
