@@ -79,16 +79,22 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	}
 }
 
+// newClusterWithFalseLearner returns three voters and the learner 4, whose messages the test must send itself.
+func newClusterWithFalseLearner(t *testing.T) *testCluster {
+	c := newTestCluster(t, 3)
+	learner := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, learner) }))
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
+	c.nodes[3] = nil
+	return c
+}
+
 // Rule M14: a claim of a later epoch must not make a replica the source of a state after its removal.
 func TestRemovedReplicaIsNoSource(t *testing.T) {
 	for name, claimAge := range map[string]time.Duration{"not chosen yet": 0, "already chosen": 1500 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
-			c := newTestCluster(t, 3)
-			learner := c.addReplica()
-			c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, learner) }))
-			c.exchangeHellos()
-			c.runFor(2 * time.Second)
-			c.nodes[3] = nil
+			c := newClusterWithFalseLearner(t)
 			send := func(m epaxos.Message) { c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{m}) }
 			send(epaxos.Ended{Epoch: 1000})
 			c.runFor(claimAge)
@@ -112,12 +118,7 @@ func TestRemovedReplicaIsNoSource(t *testing.T) {
 
 // Rule M14: a source can hold back its last chunk until just after its removal.
 func TestStateOfARemovedSourceIsNotInstalled(t *testing.T) {
-	c := newTestCluster(t, 3)
-	learner := c.addReplica()
-	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, learner) }))
-	c.exchangeHellos()
-	c.runFor(2 * time.Second)
-	c.nodes[3] = nil
+	c := newClusterWithFalseLearner(t)
 	n, key := c.nodes[0], []byte{0, 1}
 	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{epaxos.Ended{Epoch: 1000}})
 	c.runFor(1500 * time.Millisecond)
@@ -125,8 +126,9 @@ func TestStateOfARemovedSourceIsNotInstalled(t *testing.T) {
 		epaxos.StateChunk{Epoch: 1000, AtGroup: 5, EpochStart: true, Writes: []epaxos.StateWrite{{Key: key}}},
 	})
 	c.reconfigure(0, func(m *wire.Members) { m.Learners = nil })
-	for c.runFor(0); c.epochs()[0] == 2; {
-		c.runFor(50 * time.Millisecond)
+	c.runFor(0)
+	for deadline := c.now + 10*time.Second; c.epochs()[0] == 2; c.runFor(50 * time.Millisecond) {
+		require.Less(t, c.now, deadline, "the learner is not removed")
 	}
 	require.EqualValues(t, 4, n.Status().Transfer.Source, "a tick has already aborted the transfer")
 	n.Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
