@@ -45,6 +45,9 @@ func TestLargestRequests(t *testing.T) {
 	if err := txn(value); err == nil || !strings.Contains(err.Error(), fmt.Sprint(server.PayloadBytesMax)) {
 		t.Errorf("a transaction above the limit: %v", err)
 	}
+	same := clients.CompareValue("k0", clients.Equal, value)
+	_, err := client.Txn(ctx).If(same, same, same, same).Then(clients.OpGet("z")).Commit()
+	require.ErrorContains(t, err, fmt.Sprint(server.PayloadBytesMax), "a read above the limit")
 	require.NoError(t, txn(value[200:]))
 	event, err := watch.Next(ctx)
 	check("watch", event.Value, err)

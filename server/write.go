@@ -83,7 +83,7 @@ func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
 // submit validates a command, computes its footprint and passes it to the event loop. The caller must set request,
 // deadline, clientNotReading and done in c. done is called once and must not block.
 func (s *Server) submit(c *call) {
-	err := checkRequest(&c.request)
+	err := checkSession(&c.request)
 	if err == nil {
 		c.footprint, err = s.footprint(c.request.Payload)
 	}
@@ -104,20 +104,19 @@ func (s *Server) submit(c *call) {
 // wrapInvalid returns an error that wraps ErrInvalid.
 func wrapInvalid(err error) error { return fmt.Errorf("%w: %w", ErrInvalid, err) }
 
-// checkRequest returns an error if a request is too large, or if only one of session and number is set.
-func checkRequest(r *epaxos.Request) error {
-	switch {
-	case len(r.Payload) > PayloadBytesMax:
-		return fmt.Errorf("it has %d bytes, and the limit is %d", len(r.Payload), PayloadBytesMax)
-	case (r.Number == 0) != r.Session.IsZero():
+// checkSession returns an error if only one of session and number is set.
+func checkSession(r *epaxos.Request) error {
+	if (r.Number == 0) != r.Session.IsZero() {
 		return fmt.Errorf("it has number %d and session %v, but needs both or neither", r.Number, r.Session)
-	default:
-		return nil
 	}
+	return nil
 }
 
 // footprint returns the footprint of a request. It returns an error if the cluster must not execute the request.
 func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
+	if len(payload) > PayloadBytesMax {
+		return nil, fmt.Errorf("it has %d bytes, and the limit is %d", len(payload), PayloadBytesMax)
+	}
 	footprint, err := s.machine.Footprint(payload)
 	if err != nil {
 		return nil, err
