@@ -50,11 +50,12 @@ func limitFrames(conn *quic.Conn) {
 }
 
 // enqueueClient passes a client's connection to AcceptClient, or closes it with CloseBusy if Config.ClientsMax clients
-// are connected.
+// are connected. It does not wait for the end of a connection, which the client can delay.
 func (h *Host) enqueueClient(conn *quic.Conn) {
 	if h.openClientCount.Add(1) > int64(h.config.ClientsMax) {
 		h.openClientCount.Add(-1)
-		closeConn(conn, CloseBusy, fmt.Sprintf("%d clients are already connected", h.config.ClientsMax))
+		reason := fmt.Sprintf("%d clients are already connected", h.config.ClientsMax)
+		h.wg.Go(func() { closeConn(conn, CloseBusy, reason) })
 		return
 	}
 	h.wg.Go(func() {
@@ -68,7 +69,7 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 	select {
 	case h.acceptedClients <- conn:
 	default:
-		closeConn(conn, CloseBusy, "too many clients are connecting at the same time")
+		h.wg.Go(func() { closeConn(conn, CloseBusy, "too many clients are connecting at the same time") })
 	}
 }
 

@@ -72,9 +72,9 @@ func (p *Port) acceptLoop(ctx context.Context) {
 		case identity.CallProtocol:
 			p.wg.Go(func() { p.calls.serve(ctx, conn) })
 		case identity.PeerProtocol:
-			closeConn(conn, CloseHelloRefused, reason)
+			p.wg.Go(func() { closeConn(conn, CloseHelloRefused, reason) })
 		default:
-			clientproto.Close(conn, clientproto.CloseWaiting, reason)
+			p.wg.Go(func() { clientproto.Close(conn, clientproto.CloseWaiting, reason) })
 		}
 	}
 }
