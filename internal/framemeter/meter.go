@@ -64,7 +64,8 @@ type Meter struct {
 	received         chan struct{} // holds a token after a packet has arrived
 
 	mu             sync.Mutex
-	limit          Limit // nil until SetLimit
+	limit          Limit  // nil until SetLimit
+	onRefused      func() // nil if it is not set or was called
 	stopped        bool
 	allowed        int   // the bytes that limit has last accepted
 	refused        bool  // whether limit has returned false
@@ -114,6 +115,17 @@ func (m *Meter) SetLimit(limit Limit) {
 	defer m.mu.Unlock()
 	m.limit, m.allowed = limit, 0
 	m.checkLimit()
+}
+
+// OnRefused sets a function that is called once, after the first packet that exceeds a limit which has returned false.
+// It may block. The connection then neither handles packets nor ends.
+func (m *Meter) OnRefused(wait func()) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.onRefused = wait
 }
 
 // Stop ends the measurement. The limit is not called after Stop has returned.
@@ -294,13 +306,26 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	switch {
 	case m.noteEvent(e):
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
-		time.Sleep(refusedPacketDelay)
+		m.pauseAfterRefusal()
 	default:
 		select {
 		case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
 		case <-m.cancelled:
 		}
 	}
+}
+
+func (m *Meter) pauseAfterRefusal() {
+	var wait func()
+	m.mu.Lock()
+	if m.refused {
+		wait, m.onRefused = m.onRefused, nil
+	}
+	m.mu.Unlock()
+	if wait != nil {
+		wait()
+	}
+	time.Sleep(refusedPacketDelay)
 }
 
 // AddProducer implements qlogwriter.Trace.

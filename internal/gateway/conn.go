@@ -123,6 +123,7 @@ func (c *conn) serve() error {
 	input, err := c.exchangeHellos()
 	if err != nil {
 		c.close(err)
+		<-c.ended
 		return err
 	}
 	written := make(chan struct{})
@@ -133,6 +134,7 @@ func (c *conn) serve() error {
 	err = c.readLoop(input)
 	c.close(err)
 	<-written
+	<-c.ended
 	c.stopTimer()
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseDone {
 		return nil
@@ -427,9 +429,6 @@ func (c *conn) checkTimeouts(now time.Time) {
 		}
 	}
 	reason := c.closeReason
-	if c.state == connClosed {
-		reason = nil
-	}
 	c.mu.Unlock()
 	if timedOut {
 		c.flush()

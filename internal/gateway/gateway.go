@@ -203,10 +203,11 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	}
 	defer g.wg.Done()
 	frames := framemeter.Of(qc)
+	frames.OnRefused(c.awaitClosingSlot)
 	frames.SetLimit(c.limitFrames)
 	err := c.serve()
 	frames.Stop()
-	c.limitFrames(0)
+	c.releaseFrames()
 	g.mu.Lock()
 	delete(g.conns, qc)
 	g.shares.release(c.user.name, connections, 1)

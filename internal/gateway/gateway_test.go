@@ -97,12 +97,30 @@ func (r *lossyRouter) SendPacket(p simnet.Packet) error {
 	return r.PerfectRouter.SendPacket(p)
 }
 
+// stallingSocket blocks the writes to some addresses, which keeps their connections from ending.
+type stallingSocket struct {
+	net.PacketConn
+	stalls sync.Map // by address, a channel that is closed when the stall ends
+}
+
+func (s *stallingSocket) WriteTo(p []byte, to net.Addr) (int, error) {
+	if end, ok := s.stalls.Load(to.String()); ok {
+		<-end.(<-chan struct{})
+	}
+	return s.PacketConn.WriteTo(p, to)
+}
+
+func (*stallingSocket) SetReadBuffer(int) error  { return nil }
+func (*stallingSocket) SetWriteBuffer(int) error { return nil }
+
 // fixture is a gateway on a simulated network. It must run inside a synctest bubble.
 type fixture struct {
 	t               *testing.T
 	gateway         *gateway.Gateway
 	address         *net.UDPAddr
 	router          lossyRouter
+	serverSocket    stallingSocket
+	serverConns     sync.Map // by address of the client
 	sockets         []net.PacketConn
 	userCertificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // see asUser
 	delay           atomic.Int64                                                // of the packets to the gateway, in nanoseconds
@@ -122,7 +140,8 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	}
 	config.Cluster, config.Replica = clusterID, 7
 	r.gateway = gateway.New(config)
-	transport := &quic.Transport{Conn: server}
+	r.serverSocket.PacketConn = server
+	transport := &quic.Transport{Conn: &r.serverSocket}
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
 	}, &quic.Config{Tracer: framemeter.Tracer(t.Context(), 0)})
@@ -134,6 +153,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 			if err != nil {
 				return
 			}
+			r.serverConns.Store(conn.RemoteAddr().String(), conn)
 			wg.Go(func() { r.serveErrs <- r.gateway.Serve(conn) })
 		}
 	})

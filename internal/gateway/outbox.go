@@ -79,8 +79,8 @@ func (c *conn) addUnsent(bytes int) {
 	c.gateway.unsentBytes.Add(int64(bytes))
 }
 
-// scheduleClose makes the next checkTimeouts close the connection. Closing can block, and the caller may be the
-// replica's event loop. mu must be held.
+// scheduleClose makes the next checkTimeouts close the connection. Closing visits all open requests, and the caller may
+// be the replica's event loop. mu must be held.
 func (c *conn) scheduleClose(why error) {
 	if c.state != connClosed && c.closeReason == nil {
 		c.closeReason = closeError{clientproto.CloseTooSlow, why}
@@ -260,20 +260,24 @@ func (c *conn) closeGracefully() {
 	<-c.quic.Context().Done()
 }
 
-// close closes the connection immediately. The first reason is sent to the client.
+// close begins to close the connection. The first reason is sent to the client. It does not wait for the end, because
+// the client can delay that.
 func (c *conn) close(reason error) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.state == connClosed {
+		return
+	}
 	c.state = connClosed
 	c.discardOutbox()
 	for _, r := range c.openRequests {
 		c.detachRequest(r)
 	}
-	c.mu.Unlock()
 	code, detail := clientproto.CloseDone, ""
 	if why, ok := errors.AsType[closeError](reason); ok {
 		code, detail = why.code, reason.Error()
 	}
-	clientproto.Close(c.quic, code, detail)
+	go clientproto.Close(c.quic, code, detail)
 }
 
 // malformedFrame gives the error of an invalid frame the code CloseMalformed. It returns other errors unchanged, which

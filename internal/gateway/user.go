@@ -29,6 +29,7 @@ type user struct {
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots    chan struct{}
 	largeFrameTurn chan struct{} // a semaphore, see conn.paceLargeFrame
+	closingSlot    chan struct{} // a semaphore, see conn.awaitClosingSlot
 	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
 	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
 
@@ -39,7 +40,7 @@ type user struct {
 func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeFrameTurn: make(chan struct{}, 1),
+		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
 	}
 }
 

@@ -1,0 +1,107 @@
+package gateway_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/qlog"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/gateway"
+)
+
+// stall keeps the gateway's side of a connection from ending until resume is called or the test ends.
+func (f *fixture) stall(c *rawClient) (resume func()) {
+	synctest.Wait()
+	ctx, resume := context.WithCancel(f.t.Context())
+	f.serverSocket.stalls.Store(c.conn.LocalAddr().String(), ctx.Done())
+	return resume
+}
+
+// receive shows the meter of a connection a packet with copies of a frame. The result is closed when quic-go could
+// handle the next packet.
+func (f *fixture) receive(c *rawClient, copies int, frame any) <-chan struct{} {
+	conn, _ := f.serverConns.Load(c.conn.LocalAddr().String())
+	handled := make(chan struct{})
+	go func() {
+		defer close(handled)
+		framemeter.Of(conn.(*quic.Conn)).RecordEvent(qlog.PacketReceived{
+			Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT},
+			Frames: slices.Repeat([]qlog.Frame{{Frame: frame}}, copies),
+		})
+	}()
+	return handled
+}
+
+func endsSoon(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	case <-time.After(100 * ms):
+		return false
+	}
+}
+
+func TestEvictedConnectionsOfAUserEndOneAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{})
+		first, second, third := r.asUser("greedy").handshake(), r.handshake(), r.handshake()
+		other := r.asUser("other").handshake()
+		abuse := func(c *rawClient) <-chan struct{} { return r.receive(c, 100, &qlog.PathChallengeFrame{}) }
+		resumeFirst := r.stall(first)
+		r.stall(second)
+		require.True(t, endsSoon(abuse(first)))
+		require.True(t, endsSoon(abuse(first)), "violation of progress: a connection waits for itself")
+		waiting := abuse(second)
+		require.False(t, endsSoon(waiting), "violation of boundedness: two connections handle their last packets")
+		require.True(t, endsSoon(abuse(other)), "violation of progress: a connection waits for another user")
+
+		resumeFirst()
+		require.True(t, endsSoon(waiting), "violation of progress: the slot is not released")
+		waiting = abuse(third)
+		require.False(t, endsSoon(waiting))
+		go r.gateway.Close()
+		require.True(t, endsSoon(waiting), "violation of progress: a connection waits during the shutdown")
+	})
+}
+
+func TestFramesOfEvictedConnectionsCountUntilTheyEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, frameBytes = 1 << 20, 1536
+		r := newFixture(t, gateway.Config{QUICFrameBytesMax: limit})
+		first, second, third := r.asUser("greedy").handshake(), r.handshake(), r.handshake()
+		modest := r.asUser("modest").handshake()
+		survives := func(c *rawClient, bytes int) bool {
+			handled := r.receive(c, bytes/frameBytes, &qlog.StreamFrame{Offset: 1000, Length: 200})
+			return endsSoon(handled) && !endsSoon(c.conn.Context().Done())
+		}
+		resume := r.stall(first)
+		survives(first, 2*limit)
+		require.False(t, survives(second, limit/4), "violation of boundedness: an evicted connection does not count")
+		require.True(t, survives(modest, limit/4), "violation of progress: another user is disconnected")
+
+		resume()
+		<-r.serveErrs
+		<-r.serveErrs
+		require.True(t, survives(third, limit/2), "violation of progress: ended connections still count")
+	})
+}
+
+func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}, RequestTimeout: 100 * ms})
+		r.stall(r.asUser("removed").handshake())
+		r.gateway.Disconnect(func(string, uint64) error { return errors.New("it was removed") })
+		other := r.asUser("other").handshake()
+		other.sendRequest(command(1))
+		require.NoError(t, other.stream.SetReadDeadline(time.Now().Add(time.Second)))
+		_, err := other.frameReader.Next()
+		require.NoError(t, err, "violation of progress: the timer waits for a connection")
+	})
+}
