@@ -42,7 +42,7 @@ func (n *Node) deliverBuffered() {
 		return
 	}
 	for _, e := range waiting.messages {
-		if p := n.peers.find(e.From); p != nil && p.isMember {
+		if p := n.peers.find(e.From); p != nil && p.isMember() {
 			n.step(p, e.Message)
 		}
 	}

@@ -71,7 +71,7 @@ func (n *Node) tickExpiry() {
 func (n *Node) stepClock(p *peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.ClockQuery:
-		if reply, ok := n.clock.Answer(n.now, m); ok && n.probationOver && p.isMember && n.core != nil {
+		if reply, ok := n.clock.Answer(n.now, m); ok && n.probationOver && p.isMember() && n.core != nil {
 			reply.Epoch, reply.HighestSlots = n.members.Epoch, n.core.HighestSlots()
 			n.send(p.Replica, reply)
 		}

@@ -226,7 +226,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	case epaxos.Ended:
 		n.peers.noteEpoch(p, m.Epoch)
 		p.hasDecisions = m.ServesFetch
-		if p.wasMember && !p.isMember && n.probationOver && n.now-p.endedSentAt >= endedMessageInterval {
+		if p.isRemoved() && n.probationOver && n.now-p.endedSentAt >= endedMessageInterval {
 			n.sendEnded(p, false) // the peer was removed and waits for this message (rule M12)
 		}
 		return
@@ -237,7 +237,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	}
 	switch {
 	case !n.probationOver:
-	case e > n.members.Epoch && p.newcomer:
+	case e > n.members.Epoch && p.kind == newcomer:
 		// Dropped: we ignore the log positions of newcomers, and must not vote for a message without one (rule S8).
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.

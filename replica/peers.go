@@ -13,11 +13,9 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	isMember         bool             // whether it is a member of this epoch
+	kind             peerKind
 	isVoter          bool             // whether it is a voter in this epoch
 	wasMember        bool             // whether it was a member of the previous epoch
-	isLaterMember    bool             // whether we know that it is added in a later epoch; see beginEpoch
-	newcomer         bool             // whether it is unknown in this epoch, and claims to belong to a later one
 	reportsUsRemoved bool             // whether it claims that this replica was removed
 	hasDecisions     bool             // whether it can still send the decisions of the epoch before its own
 	lacksState       bool             // whether it is in a later epoch, and could not send us a state of that one
@@ -37,7 +35,18 @@ type peer struct {
 	checksum    epaxos.Checksum // the last checksum that it has reported
 }
 
-func (p *peer) isRemoved() bool { return !p.isMember && !p.isLaterMember && !p.newcomer }
+// peerKind is the reason why a replica is a peer.
+type peerKind uint8
+
+const (
+	removedMember peerKind = iota // it was a member of the previous epoch, and is none of this one
+	currentMember                 // it is a member of this epoch
+	laterMember                   // we know that it is added in a later epoch; see beginEpoch
+	newcomer                      // it is unknown in this epoch, and claims to belong to a later one
+)
+
+func (p *peer) isMember() bool  { return p.kind == currentMember }
+func (p *peer) isRemoved() bool { return p.kind == removedMember }
 
 // peerSet contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
 // newcomers, and for a while the members of the previous epoch.
@@ -75,23 +84,25 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 			return p.Replica == member.Replica && p.Incarnation == member.Incarnation
 		}); i >= 0 {
 			p = before[i]
-			p.wasMember, p.lacksState = p.isMember, false
+			p.wasMember, p.lacksState = p.isMember(), false
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
-		p.Member, p.isVoter, p.isMember, p.isLaterMember, p.newcomer = member, votes, true, false, false
+		p.Member, p.isVoter, p.kind = member, votes, currentMember
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
-		unassigned := p.Replica >= members.NextReplica
-		p.isLaterMember = unassigned && (p.isMember || p.isLaterMember)
-		p.wasMember, p.isMember, p.isVoter = p.isMember && !unassigned, false, false
-		if p.wasMember {
-			p.epoch = min(p.epoch, ps.epoch) // as in noteEpoch
+		p.wasMember, p.isVoter = false, false
+		switch unassigned := p.Replica >= members.NextReplica; {
+		case unassigned && (p.kind == currentMember || p.kind == laterMember):
+			p.kind = laterMember
+		case unassigned && p.kind == newcomer && p.epoch > ps.epoch:
+		case p.kind == currentMember:
+			p.kind, p.wasMember, p.epoch = removedMember, true, min(p.epoch, ps.epoch) // as in noteEpoch
+		default:
+			continue
 		}
-		if p.wasMember || p.isLaterMember || unassigned && p.newcomer && p.epoch > ps.epoch {
-			ps.all = append(ps.all, p)
-		}
+		ps.all = append(ps.all, p)
 	}
 	ps.sort()
 }
@@ -163,7 +174,8 @@ func (ps *peerSet) epochSuperseded() bool {
 // notePosition keeps the newest log position of a peer's current incarnation. Newcomers are ignored until we have
 // reached an epoch in which they are members.
 func (ps *peerSet) notePosition(id epaxos.ReplicaID, incarnation uint64, position wire.LogPosition) {
-	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.logPosition.Group {
+	p := ps.find(id)
+	if p != nil && p.kind != newcomer && p.Incarnation == incarnation && position.Group > p.logPosition.Group {
 		p.logPosition, p.positionUnsaved = position, true
 	}
 }
@@ -201,7 +213,7 @@ func (ps *peerSet) ownRank() (rank int) {
 func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.all {
-		helps := p.isMember && p.helloAccepted && !p.suspected && !p.lacksState
+		helps := p.isMember() && p.helloAccepted && !p.suspected && !p.lacksState
 		if p.Replica == ps.self && p.isVoter || helps && (p.isVoter || joining) {
 			up++
 		}

@@ -114,7 +114,7 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 	if self.Incarnation != n.config.Incarnation || !belongs {
 		return
 	}
-	n.peers.add(&peer{Member: sender, newcomer: true})
+	n.peers.add(&peer{Member: sender, kind: newcomer})
 }
 
 // dropNewcomers drops the newcomers once a quorum of known members has been back for newcomerTimeout, because nothing
@@ -122,7 +122,7 @@ func (n *Node) addNewcomer(h *wire.Hello) {
 // would take the dropped ones for removed.
 func (n *Node) dropNewcomers() {
 	if n.role != Joining && n.now-n.peers.quorumMissedAt >= newcomerTimeout {
-		n.peers.dropFunc(func(p *peer) bool { return p.newcomer })
+		n.peers.dropFunc(func(p *peer) bool { return p.kind == newcomer })
 	}
 }
 

@@ -110,7 +110,7 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.StateRequest:
 		n.peers.noteEpoch(p, m.Epoch)
-		if n.probationOver && n.role != Joining && p.isMember {
+		if n.probationOver && n.role != Joining && p.isMember() {
 			n.stateSender.onStateRequest(n.now, p, &m)
 		}
 	case epaxos.StateChunk:

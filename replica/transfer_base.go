@@ -157,7 +157,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			}
 		}
 		switch {
-		case p.Replica == b.peers.self || !p.isMember:
+		case p.Replica == b.peers.self || !p.isMember():
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase

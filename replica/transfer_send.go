@@ -142,7 +142,7 @@ func (s *stateSender) firstChunk(p *peer, m *epaxos.StateRequest) epaxos.StateCh
 }
 
 func (s *stateSender) isDue(p *peer) bool {
-	return p.isMember && p.outgoing.active && p.outgoing.unackedBytes < windowChunks*s.config.ChunkBytes
+	return p.isMember() && p.outgoing.active && p.outgoing.unackedBytes < windowChunks*s.config.ChunkBytes
 }
 
 // hasChunksDue reports whether only the rate or a read keeps us from sending more chunks.

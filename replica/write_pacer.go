@@ -155,7 +155,7 @@ func (s *stateSender) hasLongTransfer(now time.Duration) (found bool) {
 			o.beganAt = o.sentAt // the transfer is over, and must not count again in the next epoch
 		}
 		took := o.sentAt - o.beganAt
-		found = found || took >= longTransferMin && now < o.sentAt+took && p.isMember && !p.suspected
+		found = found || took >= longTransferMin && now < o.sentAt+took && p.isMember() && !p.suspected
 	}
 	return found
 }
