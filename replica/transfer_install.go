@@ -21,8 +21,7 @@ var errNotInstallable = errors.New("the received state cannot be installed")
 // this.
 func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	r := &n.stateReceiver
-	if p := n.peers.find(r.source); p == nil || p.isRemoved() { // the last chunk may have come before the next tick
-		r.abortTransfer(n.now, fmt.Sprintf("replica %d is no longer a peer", r.source))
+	if r.abortIfSourceIsGone(n.now) { // the last chunk may have come before the next tick
 		return answers, nil
 	}
 	members, err := r.receivedMembers()

@@ -98,18 +98,27 @@ func (r *stateReceiver) tick(now time.Duration) {
 		r.startedAt, r.answeredAt = now, now
 	}
 	r.trackProgress(now)
-	switch source := r.peers.find(r.source); {
+	switch {
 	case r.source == 0:
 		if now >= r.nextTransferAt && r.needsState(now) {
 			r.beginTransfer(now)
 		}
 	case r.isObsolete(r.progress.Epoch):
 		r.abortTransfer(now, "")
-	case source != nil && source.isRemoved():
-		r.abortTransfer(now, fmt.Sprintf("replica %d was removed", r.source))
+	case r.abortIfSourceIsGone(now):
 	case !r.progress.Complete && now-max(r.requestedAt, r.answeredAt) >= r.timeout:
 		r.retryChunk(now)
 	}
+}
+
+// abortIfSourceIsGone cancels the transfer if its source was removed or dropped, or if its ID now belongs to another
+// incarnation (rule M14). It reports whether it has done so.
+func (r *stateReceiver) abortIfSourceIsGone(now time.Duration) bool {
+	if p := r.peers.find(r.source); p != nil && !p.isRemoved() && p.Incarnation == r.progress.Origin.Incarnation {
+		return false
+	}
+	r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
+	return true
 }
 
 // trackProgress records when this replica last executed a command of an epoch that has already ended elsewhere.
@@ -261,13 +270,9 @@ func (r *stateReceiver) hasStateOf(id epaxos.ReplicaID) bool {
 }
 
 // retryChunk asks again for the next chunk. If the source has been silent for too long, it is replaced with another
-// one.
+// one. The source must be a peer.
 func (r *stateReceiver) retryChunk(now time.Duration) {
 	p := r.peers.find(r.source)
-	if p == nil || p.Incarnation != r.progress.Origin.Incarnation {
-		r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
-		return
-	}
 	limit := sourceTimeout
 	// Wait longer, because a new source would have to start over.
 	if (r.stateChosen() || r.progress.SinceGroup > 0) && !p.suspected {
