@@ -87,7 +87,7 @@ func NewHost(config Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
 	resetKey := quic.StatelessResetKey(config.ResetKey)
 	h.quic = &quic.Transport{
-		Conn:                enableReceiveOffload(config.Conn),
+		Conn:                splitDatagrams(config.Conn),
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,

@@ -1,136 +1,18 @@
 package transport
 
 import (
-	"bytes"
 	"encoding/binary"
-	"hash/maphash"
 	"net"
 
-	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 )
 
-const (
-	datagramsMax        = 8 // datagrams for one system call, as in quic-go
-	datagramBytes       = 64 << 10
-	controlMessageBytes = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
-
-	packetBytesMin = 21   // shorter packets are never valid (RFC 9000, section 10.3)
-	quicBits       = 0xc0 // in the first byte of a packet, one of them is set
-	// longHeadersMax limits coalesced packets (RFC 9000, section 12.2). A handshake needs three. There is room for 120,
-	// and quic-go would parse each of them.
-	longHeadersMax = 4
-
-	longHeaderBit   = 0x80
-	resetTokenBytes = 16 // a stateless reset ends with its token (RFC 9000, section 10.3)
-)
-
-// datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
-// each of which quic-go would allocate a new buffer, and repeated stateless resets.
-type datagramSplitter struct {
-	*net.UDPConn
-	batchReader *ipv4.PacketConn // also works for IPv6
-	buffers     []ipv4.Message
-	unread      []ipv4.Message // a part of buffers
-	offset      int            // start of the next packet in unread[0]
-	resets      statelessResetFilter
-}
-
-// statelessResetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until
-// the connection has ended, and a client can delay that. A reset looks like any packet with a short header. But it ends
-// with its token, whereas other packets end with an authentication tag, which only a duplicate repeats.
-type statelessResetFilter struct {
-	seed maphash.Seed
-	// The hashes of recent ends. In a table with fixed slots, a sender could find two ends that displace each other.
-	newer, older map[uint64]struct{}
-}
-
-// resetFilterEntries is the size at which the newer set replaces the older one. A sender needs this many other packets
-// to make us forget one.
-const resetFilterEntries = 1 << 14
-
-func newStatelessResetFilter() statelessResetFilter {
-	return statelessResetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
-}
-
-// isRepeated reports whether a packet has a short header and the same end as a recent one. It remembers this end.
-func (f *statelessResetFilter) isRepeated(packet []byte) bool {
-	if packet[0]&longHeaderBit != 0 || len(packet) < resetTokenBytes {
-		return false
+// enableReceiveOffload enables generic receive offload (GRO), so that many packets of a sender pass the kernel as one
+// datagram. quic-go only does this for sending. If it fails, each datagram contains one packet.
+func enableReceiveOffload(socket *net.UDPConn) {
+	if raw, err := socket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) })
 	}
-	hash := maphash.Bytes(f.seed, packet[len(packet)-resetTokenBytes:])
-	_, repeated := f.older[hash]
-	count := len(f.newer)
-	f.newer[hash] = struct{}{}
-	if repeated = repeated || len(f.newer) == count; len(f.newer) >= resetFilterEntries {
-		clear(f.older)
-		f.newer, f.older = f.older, f.newer
-	}
-	return repeated
-}
-
-// enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
-// kernel as one datagram. quic-go only does this for sending. After that, only a quic.Transport may read, and only from
-// the result.
-func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
-	socket, ok := conn.(*net.UDPConn)
-	if !ok {
-		return conn
-	}
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return socket
-	}
-	// If this fails, each datagram contains one packet.
-	_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) })
-	s := &datagramSplitter{
-		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
-		resets: newStatelessResetFilter(),
-	}
-	for i := range s.buffers {
-		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
-	}
-	return s
-}
-
-// ReadBatch stores one packet in the first buffer of each message, and returns their number. It truncates packets
-// that are too long. quic-go reads with this method if a connection has it. It is not safe for concurrent use.
-func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, err error) {
-	for n == 0 || n < len(packets) && len(s.unread) > 0 {
-		if len(s.unread) == 0 {
-			count, err := s.batchReader.ReadBatch(s.buffers, flags)
-			if err != nil || count == 0 {
-				return 0, err
-			}
-			s.unread = s.buffers[:count]
-		}
-		from, to := &s.unread[0], &packets[n]
-		control := from.OOB[:from.NN]
-		end := min(s.offset+packetBytes(control), from.N)
-		switch packet := from.Buffers[0][s.offset:end]; {
-		case len(packet) < packetBytesMin:
-			end = from.N // no later packet of the datagram is longer
-		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
-			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
-			if !s.resets.isRepeated(to.Buffers[0][:to.N]) {
-				n++
-			}
-		}
-		if s.offset = end; end == from.N {
-			s.unread, s.offset = s.unread[1:], 0
-		}
-	}
-	return n, nil
-}
-
-// countLongHeaders returns the number of coalesced packets with a long header. They all repeat the version and the
-// connection ID of the first. data must have at least packetBytesMin bytes.
-func countLongHeaders(data []byte) int {
-	const idOffset = 6 // after the flags, the version and the length of the ID (RFC 8999)
-	if data[0]&longHeaderBit == 0 {
-		return 0
-	}
-	return bytes.Count(data, data[1:min(idOffset+int(data[idOffset-1]), packetBytesMin)])
 }
 
 // packetBytes returns the size of the packets in a datagram. The last one may be shorter.

@@ -4,4 +4,8 @@ package transport
 
 import "net"
 
-func enableReceiveOffload(conn net.PacketConn) net.PacketConn { return conn }
+// Only Linux combines packets.
+
+func enableReceiveOffload(*net.UDPConn) {}
+
+func packetBytes([]byte) int { return datagramBytes }

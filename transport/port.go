@@ -44,7 +44,7 @@ func OpenPort(
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
-			Conn: enableReceiveOffload(conn), ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
+			Conn: splitDatagrams(conn), ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
 		},
 	}
 	tlsConfig := credential.ServerConfig(func(remote net.Addr, err error) {
