@@ -1,0 +1,21 @@
+package replica
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Rule S8: we keep no log position of a newcomer, so we must not vote for its messages once it is a member.
+func TestMessagesOfNewcomersAreNotBuffered(t *testing.T) {
+	n := &Node{probationOver: true}
+	n.members.Epoch = 1
+	next := epaxos.ReadQuery{Epoch: 2}
+	n.step(&peer{Member: wire.Member{Replica: 2}, kind: currentMember}, next)
+	require.Len(t, n.nextEpochBuffer.messages, 1)
+	n.step(&peer{Member: wire.Member{Replica: 4}, kind: newcomer}, next)
+	require.Len(t, n.nextEpochBuffer.messages, 1, "violation of durability: the message of a newcomer is kept")
+}
