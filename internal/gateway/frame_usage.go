@@ -62,9 +62,9 @@ func (c *conn) releaseFrames() {
 	f.set(c, 0)
 }
 
-// awaitClosingSlot blocks until the user's other evicted connections have ended. quic-go handles up to 32 queued packets
-// before it notices a close, and a client can make each take milliseconds. Go divides the processors between goroutines,
-// so hundreds of such connections at once would leave little for others.
+// awaitClosingSlot blocks until no other evicted connection of the user is handling its last packets. quic-go handles
+// up to 32 before it notices a close, and a client can make each take milliseconds. Go divides the processors between
+// goroutines, so hundreds of such connections at once would leave little for others.
 func (c *conn) awaitClosingSlot() {
 	select {
 	case c.user.closingSlot <- struct{}{}:
