@@ -179,6 +179,33 @@ func TestPausedUserIsChargedAndNotRetried(t *testing.T) {
 	c.mustAnswer(c.lastProposal)
 }
 
+// Rule U7: the caller must learn of the commands that it has not proposed itself.
+func TestReproposalsAreReported(t *testing.T) {
+	c := newSmallBatchCluster(t, smallBudgets, 0)
+	var reported []epaxos.ProposalID
+	c.configs[0].OnReproposed = func(_ time.Duration, id epaxos.ProposalID, _ epaxos.Request, _ epaxos.Footprint) {
+		reported = append(reported, id)
+	}
+	c.crash(0)
+	c.exchangeHellos()
+	c.put(0, "small", "1")
+	require.Empty(t, reported)
+
+	deferred, err := c.proposeLargeTxn(0, epaxos.SessionID{}, 0)
+	require.NoError(t, err)
+	c.runFor(time.Second)
+	require.Contains(t, reported, deferred, "violation of boundedness: a deferred attempt is not reported")
+
+	read := c.read(0, "sum", wire.Linearizable, wire.ReadToken{})
+	for range 20 { // each attempt is invalidated
+		c.add(0, "sum", 1)
+		for i := range c.nodes {
+			c.turn(i)
+		}
+	}
+	require.Contains(t, reported, read, "violation of boundedness: a read that has become a command is not reported")
+}
+
 // Rule O10: the results that the sessions of a user record must be limited.
 func TestRecordedResultsAreLimited(t *testing.T) {
 	const limit, burst = 5, 30 // documents

@@ -129,6 +129,8 @@ type window struct {
 	load        int           // load of the calls in flight; the last one may take it above size
 	pausedUntil time.Duration // no call starts before this time
 	sparedFrom  time.Duration // the time from which the next keep-alive may pass the throttle
+	// Until this time, the calls need room in recentBytes although they do not count, because one has become a command.
+	needsRoomUntil time.Duration
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -244,7 +246,8 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 		if c.isBulkCommand() && !s.throttle.allowsBulk(c.user()) {
 			return false
 		}
-		return !c.class.countsAsRecent() || s.admitsRecent(c.user(), voters*c.cost.bytes)
+		needsRoom := c.class.countsAsRecent() || now < c.window.needsRoomUntil
+		return !needsRoom || s.admitsRecent(c.user(), voters*c.cost.bytes)
 	}
 	for range classCount {
 		s.lastClass = (s.lastClass + 1) % classCount
@@ -281,12 +284,14 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	if w := c.window; c.class == classKeepAlive && !s.throttle.allows(c.user(), w.load-c.load) {
 		w.sparedFrom = max(w.sparedFrom, now-sparedKeepAlivesBurst) + time.Second/sparedKeepAlivesPerSecond
 	}
-	if !c.class.countsAsRecent() {
-		return
+	if c.class.countsAsRecent() {
+		s.chargeRecent(memoryCharge{c.user(), voters * c.cost.bytes, now})
 	}
-	next := memoryCharge{c.user(), voters * c.cost.bytes, now}
+}
+
+func (s *scheduler) chargeRecent(next memoryCharge) {
 	s.recentBytes.Add(next.user, next.bytes)
-	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == now {
+	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == next.at {
 		s.charges[n-1].bytes += next.bytes
 	} else {
 		s.charges = append(s.charges, next)
@@ -336,6 +341,20 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 		began = ended
 	}
 	s.inbox.wake()
+}
+
+// chargeReproposal implements replica.Config.OnReproposed. The command is not held back, because it would starve behind
+// the new calls of its user. These wait instead.
+func (s *Server) chargeReproposal(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) {
+	switch c, isDeferred := s.calls.open[id], r.BudgetBytes > 0; {
+	case c == nil: // the copy of a forwarded request, or a request of the service
+	case c.class == classRead:
+		c.window.needsRoomUntil = now + commandLifetime
+	case c.class == classMultiRead && !isDeferred:
+		return // it counts from its start
+	}
+	voters := len(s.publishedMembers.members.Voters)
+	s.scheduler.chargeRecent(memoryCharge{r.Account(), voters * costOf(r.Payload, f).bytes, now})
 }
 
 // operationCounter is a state machine whose requests can use the same key many times.

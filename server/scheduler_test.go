@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -95,6 +97,40 @@ func TestRecentCommandsAreShared(t *testing.T) {
 	s.send(2, "modest", classCommand, cost{bytes: 1000})
 	s.wantStarts(commandLifetime/2, map[string]int{"modest": 2})
 	s.wantStarts(commandLifetime, map[string]int{"greedy": 8})
+}
+
+func TestReproposalsCountAsRecentCommands(t *testing.T) {
+	for _, test := range []struct {
+		class       callClass
+		budgetBytes uint64
+		wantStarts  []callClass // after a reproposal that fills the share
+	}{
+		{classCommand, 1, []callClass{classRead}},
+		{classMultiRead, 1, []callClass{classRead}},
+		{classMultiRead, 0, []callClass{classCommand, classRead}}, // it has counted from its start
+		{classRead, 0, nil},
+	} {
+		server := &Server{scheduler: newSchedulerTest(t, 16*3000).scheduler}
+		server.publishedMembers.members.Voters = make([]wire.Member, 3)
+		s, request := &server.scheduler, epaxos.Request{User: "greedy"}
+		startAll := func(now time.Duration) (classes []callClass) {
+			for c := s.pop(now, 3); c != nil; c = s.pop(now, 3) {
+				classes = append(classes, c.class)
+			}
+			return classes
+		}
+		first := &call{request: request, class: test.class}
+		s.push(first)
+		startAll(0)
+		server.calls.open = map[epaxos.ProposalID]*call{first.id: first}
+		s.push(&call{request: request, class: classCommand, cost: cost{bytes: 1}})
+		s.push(&call{request: request, class: classRead, cost: cost{bytes: 1}})
+
+		request.Payload, request.BudgetBytes = make([]byte, 12_000), test.budgetBytes
+		server.chargeReproposal(0, first.id, request, nil)
+		require.ElementsMatch(t, test.wantStarts, startAll(0), "violation of boundedness: after class %d", test.class)
+		require.Len(t, startAll(commandLifetime), 2-len(test.wantStarts), "violation of progress: calls still wait")
+	}
 }
 
 func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {

@@ -168,7 +168,7 @@ func (s *Server) openNode() error {
 	// B7).
 	s.store, s.startedAt = store, time.Now()
 	config := s.nodeConfig(store)
-	config.Throttle = s.scheduler.throttle
+	config.Throttle, config.OnReproposed = s.scheduler.throttle, s.chargeReproposal
 	s.node, err = replica.New(config)
 	if err != nil {
 		return s.config.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))

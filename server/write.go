@@ -196,7 +196,7 @@ func (s *Server) enqueueCommand(c *call) {
 	s.enqueue(c)
 }
 
-// smallReadBytesMax is the payload up to which the read of one key does not count as a command. It can become one, too
+// smallReadBytesMax is the payload up to which the read of one key only counts as a command once it has become one
 // (rule Q2).
 const smallReadBytesMax = 2 * wire.KeyMax
 
