@@ -82,14 +82,16 @@ func TestFramesOfEvictedConnectionsCountUntilTheyEnd(t *testing.T) {
 			return endsSoon(handled) && !endsSoon(c.conn.Context().Done())
 		}
 		resume := r.stall(first)
+		require.True(t, survives(third, limit/8))
 		survives(first, 2*limit)
 		require.False(t, survives(second, limit/4), "violation of boundedness: an evicted connection does not count")
-		require.True(t, survives(modest, limit/4), "violation of progress: another user is disconnected")
+		require.True(t, survives(modest, limit*3/4), "violation of progress: another user is disconnected")
+		require.True(t, survives(third, 0), "violation of progress: a connection that does not grow is closed")
 
 		resume()
 		<-r.serveErrs
 		<-r.serveErrs
-		require.True(t, survives(third, limit/2), "violation of progress: ended connections still count")
+		require.True(t, survives(third, limit/16), "violation of progress: ended connections still count")
 	})
 }
 

@@ -48,7 +48,9 @@ type conn struct {
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}
 
-	evicted bool // whether it is being closed for its QUIC frames; under frameUsage.mu
+	// frameUsage.mu protects these.
+	evicted bool // whether it is being closed for its QUIC frames
+	evictedBytes int // what it held at that time
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

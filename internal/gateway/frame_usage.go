@@ -19,10 +19,11 @@ const writePartBytes = 32 << 10
 
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
 // far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
-// of the user who has the most. A connection counts until it has ended, which its client can delay.
+// of the user who has the most. A client can delay the end of this connection. Meanwhile, it counts for a separate limit
+// of its user, so that nobody else is closed for it.
 type frameUsage struct {
 	mu         sync.Mutex
-	byConn     map[*conn]int // without those that hold nothing
+	byConn     map[*conn]int // without those that hold nothing or are evicted
 	byUser     map[*user]int // without those that hold nothing
 	totalBytes int
 }
@@ -43,13 +44,17 @@ func (c *conn) limitFrames(bytes int) bool {
 	if c.gateway.shares.shortOfMemory.Load() {
 		limit /= share.ScarceDivisor
 	}
-	grows := bytes > f.byConn[c]
-	if f.set(c, bytes); grows && f.totalBytes > limit {
-		// A user within an equal part is spared, because the excess then belongs to connections that are ending.
-		if worst := f.worstConn(); f.byUser[worst.user] > limit/len(f.byUser) {
-			f.evict(worst, fmt.Sprintf("small unread packets and unacknowledged responses of user %q take %d bytes, "+
-				"more than its share: send less", worst.user.name, f.byUser[worst.user]))
-		}
+	if bytes > f.byConn[c] && c.user.evictedBytes > limit {
+		f.evict(c, fmt.Sprintf("the connections of user %q that are being closed still take %d bytes: send less",
+			c.user.name, c.user.evictedBytes))
+		return false
+	}
+	for f.set(c, bytes); f.totalBytes > limit; {
+		worst := slices.MaxFunc(slices.Collect(maps.Keys(f.byConn)), func(a, b *conn) int {
+			return cmp.Or(cmp.Compare(f.byUser[a.user], f.byUser[b.user]), cmp.Compare(f.byConn[a], f.byConn[b]))
+		})
+		f.evict(worst, fmt.Sprintf("small unread packets and unacknowledged responses of user %q take %d bytes, "+
+			"more than those of any other user: send less", worst.user.name, f.byUser[worst.user]))
 	}
 	return !c.evicted
 }
@@ -59,6 +64,7 @@ func (c *conn) releaseFrames() {
 	f := &c.gateway.frameUsage
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	c.user.evictedBytes -= c.evictedBytes
 	f.set(c, 0)
 }
 
@@ -102,19 +108,12 @@ func (c *conn) exceedsFrameShare() bool {
 	return f.byUser[c.user] > c.gateway.config.QUICFrameBytesMax/(2*share.ScarceDivisor)/max(len(f.byUser), 1)
 }
 
-// worstConn returns the largest connection of the user who has the most. It ignores evicted connections, and there must
-// be another one. mu must be held.
-func (f *frameUsage) worstConn() *conn {
-	conns := slices.DeleteFunc(slices.Collect(maps.Keys(f.byConn)), func(c *conn) bool { return c.evicted })
-	return slices.MaxFunc(conns, func(a, b *conn) int {
-		return cmp.Or(cmp.Compare(f.byUser[a.user], f.byUser[b.user]), cmp.Compare(f.byConn[a], f.byConn[b]))
-	})
-}
-
 // evict begins to close a connection. mu must be held.
 func (f *frameUsage) evict(c *conn, reason string) {
 	go clientproto.Close(c.quic, clientproto.CloseTooManyConns, reason)
-	c.evicted = true
+	c.evicted, c.evictedBytes = true, f.byConn[c]
+	c.user.evictedBytes += c.evictedBytes
+	f.set(c, 0)
 }
 
 // set replaces what a connection holds. mu must be held.

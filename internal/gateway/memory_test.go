@@ -141,7 +141,7 @@ func TestShortFramesAreShared(t *testing.T) {
 		greedy.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
 		modest.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
 		require.NoError(t, sendBytewise(greedy, 5*pings/2))
-		require.NoError(t, sendBytewise(modest, 5*pings/4), "the user with less is disconnected")
+		require.NoError(t, sendBytewise(modest, 3*pings/2), "the user with less is disconnected")
 		require.Error(t, greedy.conn.Context().Err())
 		close(blocked)
 	})
