@@ -42,7 +42,8 @@ func (h *Host) reloadLoop() {
 			if credential.CheckStillTrusted(conn.ConnectionState().TLS.PeerCertificates) != nil {
 				h.config.Logger.Info("closing a connection whose authority is no longer trusted",
 					slog.Any("remote", conn.RemoteAddr()))
-				closeConn(conn, CloseUntrusted, "the connection began with a certificate whose authority was removed")
+				const reason = "the connection began with a certificate whose authority was removed"
+				h.wg.Go(func() { closeConn(conn, CloseUntrusted, reason) }) // a client can delay the end
 			}
 		}
 	}
