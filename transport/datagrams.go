@@ -6,6 +6,8 @@ import (
 	"net"
 
 	"golang.org/x/net/ipv4"
+
+	"github.com/epaxos/epaxos/internal/framemeter"
 )
 
 const (
@@ -24,7 +26,7 @@ const (
 )
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
-// each of which quic-go would allocate a new buffer, and repeated stateless resets.
+// each of which quic-go would allocate a new buffer, and stateless resets that are repeated or blocked.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
@@ -32,11 +34,13 @@ type datagramSplitter struct {
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
 	resets      statelessResetFilter
+	blocked     *framemeter.BlockedResets
 }
 
 // statelessResetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until
 // the connection has ended, and a client can delay that. A reset looks like any packet with a short header. But it ends
 // with its token, whereas other packets end with an authentication tag, which only a duplicate repeats.
+// Whoever sees a packet on its way can thus make us drop it, by sending its end first.
 type statelessResetFilter struct {
 	seed maphash.Seed
 	// The hashes of recent ends. In a table with fixed slots, a sender could find two ends that displace each other.
@@ -51,12 +55,9 @@ func newStatelessResetFilter() statelessResetFilter {
 	return statelessResetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
 }
 
-// isRepeated reports whether a packet has a short header and the same end as a recent one. It remembers this end.
-func (f *statelessResetFilter) isRepeated(packet []byte) bool {
-	if packet[0]&longHeaderBit != 0 || len(packet) < resetTokenBytes {
-		return false
-	}
-	hash := maphash.Bytes(f.seed, packet[len(packet)-resetTokenBytes:])
+// isRepeated reports whether a recent packet had the same end. It remembers this end.
+func (f *statelessResetFilter) isRepeated(end framemeter.ResetToken) bool {
+	hash := maphash.Bytes(f.seed, end[:])
 	_, repeated := f.older[hash]
 	count := len(f.newer)
 	f.newer[hash] = struct{}{}
@@ -69,7 +70,7 @@ func (f *statelessResetFilter) isRepeated(packet []byte) bool {
 
 // splitDatagrams returns a datagramSplitter if conn is a UDP socket, and otherwise conn. After that, only a
 // quic.Transport may read, and only from the result.
-func splitDatagrams(conn net.PacketConn) net.PacketConn {
+func splitDatagrams(conn net.PacketConn, blocked *framemeter.BlockedResets) net.PacketConn {
 	socket, ok := conn.(*net.UDPConn)
 	if !ok {
 		return conn
@@ -77,7 +78,7 @@ func splitDatagrams(conn net.PacketConn) net.PacketConn {
 	enableReceiveOffload(socket)
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
-		resets: newStatelessResetFilter(),
+		resets: newStatelessResetFilter(), blocked: blocked,
 	}
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
@@ -104,7 +105,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			end = from.N // no later packet of the datagram is longer
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
-			if !s.resets.isRepeated(to.Buffers[0][:to.N]) {
+			if !s.isUnwantedReset(to.Buffers[0][:to.N]) {
 				n++
 			}
 		}
@@ -113,6 +114,14 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		}
 	}
 	return n, nil
+}
+
+func (s *datagramSplitter) isUnwantedReset(packet []byte) bool {
+	if packet[0]&longHeaderBit != 0 || len(packet) < resetTokenBytes {
+		return false
+	}
+	end := framemeter.ResetToken(packet[len(packet)-resetTokenBytes:])
+	return s.blocked.Contains(end) || s.resets.isRepeated(end)
 }
 
 // countLongHeaders returns the number of coalesced packets with a long header. They all repeat the version and the

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
+
+	"github.com/epaxos/epaxos/internal/framemeter"
 )
 
 func TestPacketsKeepTheirBounds(t *testing.T) {
@@ -19,7 +21,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver := splitDatagrams(socket).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.BlockedResets{}).(*datagramSplitter)
 	sender, err := net.DialUDP("udp", nil, socket.LocalAddr().(*net.UDPAddr))
 	check(err)
 	defer sender.Close()
@@ -75,7 +77,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 
 func TestResetFilterRemembersAllRecentEnds(t *testing.T) {
 	f := newStatelessResetFilter()
-	packet := func(i int) []byte { return fmt.Appendf(nil, "a%020d", i) }
+	packet := func(i int) framemeter.ResetToken { return framemeter.ResetToken(fmt.Appendf(nil, "%016d", i)) }
 	for i := range 5 * resetFilterEntries {
 		require.False(t, f.isRepeated(packet(i)))
 		require.True(t, f.isRepeated(packet(max(i-resetFilterEntries/4, 0))), "violation of boundedness: a repeat passes")

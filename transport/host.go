@@ -85,15 +85,15 @@ func NewHost(config Config) (*Host, error) {
 	}
 	h.peerTable.Store(&peerTable{})
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
-	resetKey := quic.StatelessResetKey(config.ResetKey)
+	resetKey, blockedResets := quic.StatelessResetKey(config.ResetKey), &framemeter.BlockedResets{}
 	h.quic = &quic.Transport{
-		Conn:                splitDatagrams(config.Conn),
+		Conn:                splitDatagrams(config.Conn, blockedResets),
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
 	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
-	quicConfig := acceptConfig(h.ctx)
+	quicConfig := acceptConfig(h.ctx, blockedResets)
 	quicConfig.AllowConnectionWindowIncrease = h.allowWindowIncrease
 	h.listener, err = h.quic.Listen(tlsConfig, quicConfig)
 	if err != nil {
@@ -117,11 +117,12 @@ func closeSocket(conn net.PacketConn) error {
 }
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func acceptConfig(ctx context.Context) *quic.Config {
+func acceptConfig(ctx context.Context, blockedResets *framemeter.BlockedResets) *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams, config.RequireStreamCreditRelease = 1, true // so there is never a second stream
 	config.InitialConnectionReceiveWindow = initialWindowBytes
-	config.Tracer = framemeter.Tracer(ctx, 2*handshakeIdleTimeout+time.Second) // after the timeout of quic-go
+	const handshakeTimeout = 2*handshakeIdleTimeout + time.Second // after the timeout of quic-go
+	config.Tracer = framemeter.Tracer(ctx, handshakeTimeout, blockedResets)
 	return config
 }
 

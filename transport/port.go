@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -40,18 +41,20 @@ func OpenPort(
 	conn net.PacketConn, credential *identity.Credential, handle CallHandler, log *slog.Logger,
 ) (*Port, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	admission := newAdmission(portHandshakesMax)
+	admission, blockedResets := newAdmission(portHandshakesMax), &framemeter.BlockedResets{}
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
-			Conn: splitDatagrams(conn), ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
+			Conn:        splitDatagrams(conn, blockedResets),
+			ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
 		},
 	}
 	tlsConfig := credential.ServerConfig(func(remote net.Addr, err error) {
 		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))
 	})
 	var err error
-	if p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig(ctx)); err != nil {
+	p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig(ctx, blockedResets))
+	if err != nil {
 		cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", conn.LocalAddr(), err), p.quic.Close())
 	}

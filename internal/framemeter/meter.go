@@ -12,7 +12,9 @@ package framemeter
 import (
 	"context"
 	"io"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -62,6 +64,7 @@ type Meter struct {
 	handshakeTimeout time.Duration
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
+	blockedResets    *BlockedResets
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit
@@ -79,6 +82,7 @@ type Meter struct {
 	handshakeBytes int
 	overhead       overhead
 	sent           sentHistory
+	resetTokens    resetTokens
 	overdue        bool // whether a sent packet has exceeded packetAgeMax or rttMax
 }
 
@@ -91,11 +95,12 @@ type run struct {
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot abort a handshake. So if one
 // has too many frames or bytes, the Meter blocks its connection until handshakeTimeout has passed or ctx ends.
 func Tracer(
-	ctx context.Context, handshakeTimeout time.Duration,
+	ctx context.Context, handshakeTimeout time.Duration, blocked *BlockedResets,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 		return &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
+			blockedResets: blocked, resetTokens: resetTokens{},
 		}
 	}
 }
@@ -118,7 +123,7 @@ func (m *Meter) SetLimit(limit Limit) {
 }
 
 // OnRefused sets a function that is called once, after the first packet that exceeds a limit which has returned false.
-// It may block. The connection then neither handles packets nor ends.
+// It may block. The connection then neither handles packets nor ends, and its stateless resets are blocked.
 func (m *Meter) OnRefused(wait func()) {
 	if m == nil {
 		return
@@ -214,7 +219,10 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 			}
 			missing := m.sent.noteAcked(f, now)
 			cost += controlFrameCost + missing/missingPacketsPerCost + m.sent.spanUpTo(f.LargestAcked())/slotsPerCost
-		case *qlog.NewConnectionIDFrame, *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
+		case *qlog.NewConnectionIDFrame:
+			m.resetTokens.noteAnnounced(f.SequenceNumber, f.StatelessResetToken)
+			cost += pathChangeCost
+		case *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
 			cost += pathChangeCost
 		default:
 			cost += controlFrameCost
@@ -244,7 +252,7 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 
 func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
-		m.overhead.overflowed() || m.overdue
+		m.overhead.overflowed() || m.overdue || len(m.resetTokens) > resetTokensMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
@@ -284,6 +292,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 	case qlog.PacketSent:
 		if e.Header.PacketType == qlog.PacketType1RTT {
 			m.sent.noteSent(&e, time.Since(m.createdAt))
+			m.resetTokens.dropRetired(e.Frames)
 		}
 	case qlog.PacketLost:
 		if e.Header.PacketType == qlog.PacketType1RTT && e.Trigger != "" { // path probes have none, and are not in order
@@ -317,13 +326,16 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 
 func (m *Meter) pauseAfterRefusal() {
 	var wait func()
+	var tokens []ResetToken
 	m.mu.Lock()
-	if m.refused {
-		wait, m.onRefused = m.onRefused, nil
+	if m.refused && m.onRefused != nil {
+		wait, m.onRefused, tokens = m.onRefused, nil, slices.Collect(maps.Values(m.resetTokens))
 	}
 	m.mu.Unlock()
 	if wait != nil {
+		m.blockedResets.add(tokens, 1)
 		wait()
+		m.blockedResets.add(tokens, -1)
 	}
 	time.Sleep(refusedPacketDelay)
 }

@@ -49,8 +49,8 @@ type conn struct {
 	wake         chan struct{}
 
 	// frameUsage.mu protects these.
-	evicted bool // whether it is being closed for its QUIC frames
-	evictedBytes int // what it held at that time
+	evicted      bool // whether it is being closed for its QUIC frames
+	evictedBytes int  // what it held at that time
 
 	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
 	helloMu sync.Mutex

@@ -19,8 +19,8 @@ const writePartBytes = 32 << 10
 
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
 // far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
-// of the user who has the most. A client can delay the end of this connection. Meanwhile, it counts for a separate limit
-// of its user, so that nobody else is closed for it.
+// of the user who has the most. A client can delay the end of this connection. Meanwhile, it counts for a separate
+// limit of its user, so that nobody else is closed for it.
 type frameUsage struct {
 	mu         sync.Mutex
 	byConn     map[*conn]int // without those that hold nothing or are evicted

@@ -32,7 +32,7 @@ type user struct {
 	closingSlot    chan struct{} // a semaphore, see conn.awaitClosingSlot
 	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
 	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
-	evictedBytes int // the sum of conn.evictedBytes; under frameUsage.mu
+	evictedBytes   int           // the sum of conn.evictedBytes; under frameUsage.mu
 
 	mu          sync.Mutex
 	serviceTime time.Duration // 0 until the replica has been overloaded
