@@ -191,17 +191,10 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 		}
 		if r.proposed = n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil; r.proposed {
 			d.budgetsInFlight.Add(user, budget)
-			n.reportReproposal(r.proposal, r.request, r.footprint)
 		}
 		return r.proposed
 	})
 	return answers
-}
-
-func (n *Node) reportReproposal(id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) {
-	if n.config.OnReproposed != nil {
-		n.config.OnReproposed(n.now, id, r, f)
-	}
 }
 
 // refuseDeferred removes a deferred request and appends an answer with the reason. A home drops a forwarded request

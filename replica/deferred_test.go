@@ -182,19 +182,19 @@ func TestPausedUserIsChargedAndNotRetried(t *testing.T) {
 // Rule U7: the caller must learn of the commands that it has not proposed itself.
 func TestReproposalsAreReported(t *testing.T) {
 	c := newSmallBatchCluster(t, smallBudgets, 0)
-	var reported []epaxos.ProposalID
-	c.configs[0].OnReproposed = func(_ time.Duration, id epaxos.ProposalID, _ epaxos.Request, _ epaxos.Footprint) {
-		reported = append(reported, id)
-	}
+	var reads []epaxos.ProposalID
+	attempts := 0
+	c.configs[0].OnReadProposed = func(_ time.Duration, id epaxos.ProposalID) { reads = append(reads, id) }
+	c.configs[0].OnDeferredExecuted = func(time.Duration, *epaxos.Command) { attempts++ }
 	c.crash(0)
 	c.exchangeHellos()
 	c.put(0, "small", "1")
-	require.Empty(t, reported)
+	require.Zero(t, attempts)
 
-	deferred, err := c.proposeLargeTxn(0, epaxos.SessionID{}, 0)
+	_, err := c.proposeLargeTxn(1, epaxos.SessionID{}, 0)
 	require.NoError(t, err)
 	c.runFor(time.Second)
-	require.Contains(t, reported, deferred, "violation of boundedness: a deferred attempt is not reported")
+	require.Positive(t, attempts, "violation of boundedness: the deferred attempt of another leader is not reported")
 
 	read := c.read(0, "sum", wire.Linearizable, wire.ReadToken{})
 	for range 20 { // each attempt is invalidated
@@ -203,7 +203,7 @@ func TestReproposalsAreReported(t *testing.T) {
 			c.turn(i)
 		}
 	}
-	require.Contains(t, reported, read, "violation of boundedness: a read that has become a command is not reported")
+	require.Contains(t, reads, read, "violation of boundedness: a read that has become a command is not reported")
 }
 
 // Rule O10: the results that the sessions of a user record must be limited.

@@ -188,6 +188,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 	n.reads.noteExecuted(v.Command.Footprint)
 	if r := v.Command.Requests; len(r) == 1 && r[0].BudgetBytes > 0 {
 		n.deferred.pause(n.now, r[0].Account(), n.state.Work()-workBefore)
+		if n.config.OnDeferredExecuted != nil {
+			n.config.OnDeferredExecuted(n.now, v.Command)
+		}
 	}
 	_, led := n.led[v.ID]
 	if led {

@@ -372,7 +372,9 @@ func (n *Node) attemptRead(r *pendingRead) (waits bool, err error) {
 	if !r.denied && n.needsCommand(r, &request) {
 		if err = n.Propose(n.now, r.Proposal, request, r.Footprint); err == nil {
 			n.reads.proposed[r.Proposal] = struct{}{}
-			n.reportReproposal(r.Proposal, request, r.Footprint)
+			if n.config.OnReadProposed != nil {
+				n.config.OnReadProposed(n.now, r.Proposal)
+			}
 		}
 		return false, err
 	}

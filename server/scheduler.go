@@ -129,8 +129,11 @@ type window struct {
 	load        int           // load of the calls in flight; the last one may take it above size
 	pausedUntil time.Duration // no call starts before this time
 	sparedFrom  time.Duration // the time from which the next keep-alive may pass the throttle
-	// Until this time, the calls need room in recentBytes although they do not count, because one has become a command.
-	needsRoomUntil time.Duration
+
+	// These are only used for classRead, see scheduler.chargeProposedRead.
+	proposedBytes  int // what its reads have added to recentBytes since proposedSince
+	proposedSince  time.Duration
+	needsRoomUntil time.Duration // until then, a read only starts if recentBytes has room
 }
 
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
@@ -226,9 +229,7 @@ func (s *scheduler) push(c *call) {
 // pop returns the next call that may start, or nil. We multiply the bytes of a command by the number of voters. The
 // user may send as much to each of the other voters, and this replica keeps those commands in memory, too.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
-	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
-		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
-	}
+	s.expireCharges(now)
 	fits := func(c *call) bool {
 		if c.window.load >= c.window.size || now < c.window.pausedUntil {
 			return false
@@ -289,7 +290,39 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	}
 }
 
+// chargeDeferred adds a further attempt of a deferred request to recentBytes. All replicas do this, because the one that
+// admits the next calls of the user may have forwarded the request. The attempt itself never waits for room: it would
+// starve behind these calls.
+func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
+	r := &c.Requests[0]
+	s.chargeRecent(memoryCharge{r.Originator(), costOf(r.Payload, c.Footprint).bytes, now})
+}
+
+// chargeProposedRead adds a read that has become a command to recentBytes, unless it has counted from its start. If
+// there are many, the next reads need room. A few must not have this effect, or the reads of a user would wait for each
+// of its writes.
+func (s *scheduler) chargeProposedRead(now time.Duration, voters int, c *call) {
+	if c.class.countsAsRecent() {
+		return
+	}
+	w, bytes := c.window, voters*c.cost.bytes
+	s.chargeRecent(memoryCharge{c.user(), bytes, now})
+	if now-w.proposedSince >= commandLifetime {
+		w.proposedSince, w.proposedBytes = now, 0
+	}
+	if w.proposedBytes += bytes; w.proposedBytes > s.recentBytes.MinShare() {
+		w.needsRoomUntil = now + commandLifetime
+	}
+}
+
+func (s *scheduler) expireCharges(now time.Duration) {
+	for ; len(s.charges) > 0 && now-s.charges[0].at >= commandLifetime; s.charges = s.charges[1:] {
+		s.recentBytes.Add(s.charges[0].user, -s.charges[0].bytes)
+	}
+}
+
 func (s *scheduler) chargeRecent(next memoryCharge) {
+	s.expireCharges(next.at) // a replica without clients never calls pop
 	s.recentBytes.Add(next.user, next.bytes)
 	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == next.at {
 		s.charges[n-1].bytes += next.bytes
@@ -341,20 +374,6 @@ func (s *Server) dispatchCalls(now time.Duration, arrived []*call) {
 		began = ended
 	}
 	s.inbox.wake()
-}
-
-// chargeReproposal implements replica.Config.OnReproposed. The command is not held back, because it would starve behind
-// the new calls of its user. These wait instead.
-func (s *Server) chargeReproposal(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) {
-	switch c, isDeferred := s.calls.open[id], r.BudgetBytes > 0; {
-	case c == nil: // the copy of a forwarded request, or a request of the service
-	case c.class == classRead:
-		c.window.needsRoomUntil = now + commandLifetime
-	case c.class == classMultiRead && !isDeferred:
-		return // it counts from its start
-	}
-	voters := len(s.publishedMembers.members.Voters)
-	s.scheduler.chargeRecent(memoryCharge{r.Account(), voters * costOf(r.Payload, f).bytes, now})
 }
 
 // operationCounter is a state machine whose requests can use the same key many times.

@@ -99,38 +99,35 @@ func TestRecentCommandsAreShared(t *testing.T) {
 	s.wantStarts(commandLifetime, map[string]int{"greedy": 8})
 }
 
-func TestReproposalsCountAsRecentCommands(t *testing.T) {
-	for _, test := range []struct {
-		class       callClass
-		budgetBytes uint64
-		wantStarts  []callClass // after a reproposal that fills the share
-	}{
-		{classCommand, 1, []callClass{classRead}},
-		{classMultiRead, 1, []callClass{classRead}},
-		{classMultiRead, 0, []callClass{classCommand, classRead}}, // it has counted from its start
-		{classRead, 0, nil},
-	} {
-		server := &Server{scheduler: newSchedulerTest(t, 16*3000).scheduler}
-		server.publishedMembers.members.Voters = make([]wire.Member, 3)
-		s, request := &server.scheduler, epaxos.Request{User: "greedy"}
-		startAll := func(now time.Duration) (classes []callClass) {
-			for c := s.pop(now, 3); c != nil; c = s.pop(now, 3) {
-				classes = append(classes, c.class)
-			}
-			return classes
-		}
-		first := &call{request: request, class: test.class}
-		s.push(first)
-		startAll(0)
-		server.calls.open = map[epaxos.ProposalID]*call{first.id: first}
-		s.push(&call{request: request, class: classCommand, cost: cost{bytes: 1}})
-		s.push(&call{request: request, class: classRead, cost: cost{bytes: 1}})
-
-		request.Payload, request.BudgetBytes = make([]byte, 12_000), test.budgetBytes
-		server.chargeReproposal(0, first.id, request, nil)
-		require.ElementsMatch(t, test.wantStarts, startAll(0), "violation of boundedness: after class %d", test.class)
-		require.Len(t, startAll(commandLifetime), 2-len(test.wantStarts), "violation of progress: calls still wait")
+func TestDeferredAttemptsCountAsRecentCommands(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	attempt := &epaxos.Command{Requests: []epaxos.Request{{OnBehalfOf: "greedy", Payload: make([]byte, 36_000)}}}
+	s.chargeDeferred(0, attempt)
+	s.send(1, "greedy", classCommand, cost{bytes: 1})
+	s.send(1, "modest", classCommand, cost{bytes: 1})
+	s.wantStarts(0, map[string]int{"modest": 1})
+	s.wantStarts(commandLifetime, map[string]int{"greedy": 1})
+	for i := range time.Duration(10) {
+		s.chargeDeferred((2+i)*commandLifetime, attempt)
 	}
+	require.Len(t, s.charges, 1, "violation of boundedness: charges stay while no call arrives")
+}
+
+func TestReadsThatBecomeCommandsCountAsRecent(t *testing.T) {
+	s := newSchedulerTest(t, 64*3000)
+	read := func(now time.Duration, class callClass, want map[string]int) []*call {
+		s.send(1, "greedy", class, cost{bytes: 600})
+		return s.wantStarts(now, want)
+	}
+	one := map[string]int{"greedy": 1}
+	s.chargeProposedRead(0, 3, read(0, classMultiRead, one)[0])
+	require.Equal(t, 1800, s.recentBytes.Held("greedy"), "a large read counts twice")
+
+	s.chargeRecent(memoryCharge{"greedy", 48 * 3000, 0})
+	s.chargeProposedRead(0, 3, read(0, classRead, one)[0])
+	s.chargeProposedRead(0, 3, read(0, classRead, one)[0]) // one such read holds back no others
+	read(0, classRead, map[string]int{})
+	s.wantStarts(commandLifetime, one)
 }
 
 func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {

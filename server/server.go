@@ -168,7 +168,12 @@ func (s *Server) openNode() error {
 	// B7).
 	s.store, s.startedAt = store, time.Now()
 	config := s.nodeConfig(store)
-	config.Throttle, config.OnReproposed = s.scheduler.throttle, s.chargeReproposal
+	config.Throttle, config.OnDeferredExecuted = s.scheduler.throttle, s.scheduler.chargeDeferred
+	config.OnReadProposed = func(now time.Duration, read epaxos.ProposalID) {
+		if c := s.calls.open[read]; c != nil {
+			s.scheduler.chargeProposedRead(now, len(s.publishedMembers.members.Voters), c)
+		}
+	}
 	s.node, err = replica.New(config)
 	if err != nil {
 		return s.config.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))

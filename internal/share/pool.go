@@ -65,8 +65,11 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 //     for all of n, another user could starve it by taking whatever is released.
 func (p *Pool) Admits(user string, admin bool, n int) bool {
 	held := p.held[user]
-	return held == 0 || held+n <= p.capacity/64 || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0
+	return held == 0 || held+n <= p.MinShare() || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0
 }
+
+// MinShare returns what Admits lets every user hold.
+func (p *Pool) MinShare() int { return p.capacity / 64 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.
 func (p *Pool) Take(user string, admin bool, n int) bool {
