@@ -10,7 +10,8 @@ import (
 // ResetToken is the end of a stateless reset (RFC 9000, section 10.3).
 type ResetToken = [16]byte
 
-// resetTokensMax limits the tokens of a connection. quic-go keeps up to 8, and retires up to 32 more at a time.
+// resetTokensMax limits the tokens of a connection. quic-go keeps up to 8, and retires up to 32 more at a time. We
+// also keep one that is repeated just after we have retired it, which is rare for an honest client.
 const resetTokensMax = 128
 
 // BlockedResets holds the reset tokens of the connections that wait in the function of Meter.OnRefused. The reader of

@@ -17,6 +17,10 @@ import (
 // writePartBytes is the most that a connection writes without checking what its user has in flight.
 const writePartBytes = 32 << 10
 
+// evictionsMax limits the connections that one change closes. The choice of each visits all connections while writers
+// wait, and a shortage of memory can put thousands above the limit.
+const evictionsMax = 16
+
 // frameUsage limits the memory for the QUIC frames of all connections, see package framemeter. Writers wait to stay
 // far below the limit. We cannot prevent the other frames, so at the limit we close a connection: the largest one
 // of the user who has the most. A client can delay the end of this connection. Meanwhile, it counts for a separate
@@ -49,7 +53,8 @@ func (c *conn) limitFrames(bytes int) bool {
 			c.user.name, c.user.evictedBytes))
 		return false
 	}
-	for f.set(c, bytes); f.totalBytes > limit; {
+	f.set(c, bytes)
+	for i := 0; i < evictionsMax && f.totalBytes > limit; i++ {
 		worst := slices.MaxFunc(slices.Collect(maps.Keys(f.byConn)), func(a, b *conn) int {
 			return cmp.Or(cmp.Compare(f.byUser[a.user], f.byUser[b.user]), cmp.Compare(f.byConn[a], f.byConn[b]))
 		})
