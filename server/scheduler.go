@@ -290,9 +290,9 @@ func (s *scheduler) markStarted(now time.Duration, voters int, c *call) {
 	}
 }
 
-// chargeDeferred adds a further attempt of a deferred request to recentBytes. All replicas do this, because the one that
-// admits the next calls of the user may have forwarded the request. The attempt itself never waits for room: it would
-// starve behind these calls.
+// chargeDeferred adds a further attempt of a deferred request to recentBytes. All replicas do this, because the one
+// that admits the next calls of the user may have forwarded the request. The attempt itself never waits for room: it
+// would starve behind these calls.
 func (s *scheduler) chargeDeferred(now time.Duration, c *epaxos.Command) {
 	r := &c.Requests[0]
 	s.chargeRecent(memoryCharge{r.Originator(), costOf(r.Payload, c.Footprint).bytes, now})
