@@ -88,6 +88,7 @@ func NewHost(config Config) (*Host, error) {
 	resetKey, blockedResets := quic.StatelessResetKey(config.ResetKey), &framemeter.BlockedResets{}
 	h.quic = &quic.Transport{
 		Conn:                splitDatagrams(config.Conn, blockedResets),
+		ConnectionIDLength:  connIDBytes,
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
@@ -115,6 +116,10 @@ func closeSocket(conn net.PacketConn) error {
 	}
 	return conn.Close()
 }
+
+// connIDBytes is the length of our connection IDs. With quic-go's default of 4, a client that keeps retiring IDs gets
+// one of another connection within seconds. It can then make the listener of quic-go 0.67 wait forever (decision 0061).
+const connIDBytes = 8
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
 func acceptConfig(ctx context.Context, blockedResets *framemeter.BlockedResets) *quic.Config {

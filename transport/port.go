@@ -45,7 +45,7 @@ func OpenPort(
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
-			Conn:        splitDatagrams(conn, blockedResets),
+			Conn: splitDatagrams(conn, blockedResets), ConnectionIDLength: connIDBytes,
 			ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
 		},
 	}

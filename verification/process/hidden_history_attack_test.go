@@ -63,7 +63,7 @@ func (a *attacker) dialManual(addr string) *manualConn {
 	ipv4.NewConn(socket.UDPConn).SetTOS(3) // the replica acknowledges a congestion mark at once
 	m := &manualConn{tappedConn: c, socket: socket.UDPConn, buffer: make([]byte, 1500)}
 	// NEW_CONNECTION_ID retires all our other IDs. The replica would otherwise do this later, and need a real ACK.
-	m.sendFrames(append([]byte{0x18, 50, 50, 4}, randomKey(24)[4:]...)...)
+	m.sendFrames(append([]byte{0x18, 50, 50, connIDBytes}, randomKey(20 + connIDBytes)[4:]...)...)
 	m.sendFrames(0x05, 0, 0) // STOP_SENDING, for the same reason: the replica repeats its hello when it gets slow
 	for began := time.Now(); time.Since(began) < 300*time.Millisecond; {
 		if number, frames := m.next(100 * time.Millisecond); len(afterAck(frames)) > 0 {

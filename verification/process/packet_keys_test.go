@@ -10,8 +10,10 @@ import (
 	endian "encoding/binary"
 )
 
-// numberOffset is the position of the packet number, after the flags and a connection ID of quic-go.
-const numberOffset = 5
+const (
+	connIDBytes  = 8               // as in package transport; the attacker uses the same length
+	numberOffset = 1 + connIDBytes // the position of the packet number
+)
 
 // packetKeys protects the 1-RTT packets of one direction with AES-128-GCM (RFC 9001, section 5).
 type packetKeys struct {
@@ -55,7 +57,7 @@ func (k *packetKeys) headerMask(packet []byte) (mask [aes.BlockSize]byte) {
 	return mask
 }
 
-func (k *packetKeys) seal(connID [4]byte, number uint32, frames []byte) []byte {
+func (k *packetKeys) seal(connID [connIDBytes]byte, number uint32, frames []byte) []byte {
 	header := endian.BigEndian.AppendUint32(append([]byte{0x43 | k.phase<<2}, connID[:]...), number)
 	packet := k.aead.Seal(bytes.Clone(header), k.nonce(uint64(number)), frames, header)
 	mask := k.headerMask(packet)

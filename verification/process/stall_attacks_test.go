@@ -71,7 +71,7 @@ func (a *attacker) dialStalling(addr string) *stallingConn {
 	s.quic.CloseWithError(0, "")
 	rand.Read(s.token[:])
 	for _, sequence := range []byte{10, 11} { // NEW_CONNECTION_ID, which retires all earlier ones
-		s.sendFrames(append([]byte{0x18, sequence, 10, 4, 1, 2, 3, sequence}, s.token[:]...)...)
+		s.sendFrames(append([]byte{0x18, sequence, 10, connIDBytes, 1, 2, 3, 4, 5, 6, 7, sequence}, s.token[:]...)...)
 	}
 	return s
 }
