@@ -3,7 +3,7 @@ package transport
 import (
 	"context"
 	"crypto/tls"
-	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"runtime"
@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/clientproto"
 )
 
 const (
@@ -29,11 +31,14 @@ const (
 	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
 	// limit, a pause of the whole process would delay the next handshake by as much again.
 	handshakeBackoffMax = 100 * time.Millisecond
-	// handshakeWaitMax is how long a handshake may wait for its key exchange. Its caller is about to give up by then.
+	// handshakeWaitMax is how long a handshake may wait for one step. Its caller is about to give up by then.
 	handshakeWaitMax = handshakeIdleTimeout / 2
 )
 
-var errTooManyHandshakes = errors.New("too many handshakes at the same time")
+// errTooManyHandshakes contains the alert for clientproto.HandshakeAborted. Otherwise, crypto/tls could tell the caller
+// that its certificate is bad, and it would not try again.
+var errTooManyHandshakes = fmt.Errorf("too many handshakes at the same time: %w",
+	tls.AlertError(clientproto.HandshakeAborted&0xff))
 
 // admission limits the connections without a completed handshake. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
@@ -46,6 +51,8 @@ type admission struct {
 	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
 	nextTurnAt time.Time
 	yield      func() // runtime.Gosched, except in tests
+
+	verifying chan struct{} // a semaphore for the handshake whose certificates are being verified
 }
 
 // handshakeCounter counts the handshakes in progress.
@@ -57,7 +64,8 @@ type handshakeCounter struct {
 
 type sourceHandshakes struct {
 	count int
-	turn  chan struct{} // a semaphore, so that only one handshake of the source waits for admission.turn
+	// These semaphores let only one handshake of the source wait for each of those in admission.
+	turn, verifying chan struct{}
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -69,8 +77,8 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 // handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
-	release    func()
-	sourceTurn chan struct{} // see sourceHandshakes.turn
+	release                     func()
+	sourceTurn, sourceVerifying chan struct{} // see sourceHandshakes
 }
 
 type slotKey struct{}
@@ -85,6 +93,7 @@ func newAdmission(handshakesMax int) *admission {
 		},
 		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
 		turn:                 make(chan struct{}, 1),
+		verifying:            make(chan struct{}, 1),
 		yield:                runtime.Gosched,
 	}
 }
@@ -105,10 +114,12 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	kind.total++
 	own := kind.bySource[source]
 	if own.count++; own.count == 1 {
-		own.turn = make(chan struct{}, 1)
+		own.turn, own.verifying = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own
-	s := &handshakeSlot{release: sync.OnceFunc(func() { a.release(kind, source) }), sourceTurn: own.turn}
+	s := &handshakeSlot{
+		release: sync.OnceFunc(func() { a.release(kind, source) }), sourceTurn: own.turn, sourceVerifying: own.verifying,
+	}
 	timer := time.AfterFunc(handshakeSlotTimeout, s.release)
 	context.AfterFunc(ctx, func() {
 		timer.Stop()
@@ -128,41 +139,75 @@ func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
 	}
 }
 
-// paceHandshakes makes config wait for the turn of each handshake before the key exchange. Go divides the processors
-// evenly between goroutines, so hundreds of concurrent handshakes would leave almost no time for the event loop.
-// A handshake without a turn fails with clientproto.HandshakeAborted, as do those that wait when ctx ends.
+// paceHandshakes makes config wait before each expensive step of a handshake, because a caller can choose when they
+// happen. Go divides the processors evenly between goroutines, so hundreds of steps at once would leave almost no time
+// for the event loop. A handshake that waits too long, or until ctx ends, fails with errTooManyHandshakes.
+// config must come from identity.Credential.ServerConfig.
 func (a *admission) paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
 	next := config.GetConfigForClient
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if s, ok := hello.Context().Value(slotKey{}).(*handshakeSlot); ok && !a.awaitTurn(ctx, s) {
-			return nil, errTooManyHandshakes
+		s, ok := hello.Context().Value(slotKey{}).(*handshakeSlot)
+		if !ok {
+			return next(hello)
 		}
-		return next(hello)
+		if err := a.awaitTurn(ctx, s); err != nil {
+			return nil, err
+		}
+		own, err := next(hello)
+		if err == nil {
+			a.paceLaterSteps(ctx, s, own)
+		}
+		return own, err
 	}
 	return config
 }
 
-// awaitTurn waits until a handshake may start its key exchange. It returns false if this takes longer than
-// handshakeWaitMax, or if ctx ends. Only one handshake of each source waits for a.turn, so a source with many
-// handshakes cannot keep other sources waiting.
-func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) bool {
+// paceLaterSteps changes the configuration of one handshake.
+func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config *tls.Config) {
+	// The key exchange for a second hello comes before any callback, so we only offer cheap ones.
+	config.CurvePreferences = []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256}
+	getCertificate, verify := config.GetCertificate, config.VerifyConnection
+	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if hello.HelloRetryRequest { // our signature follows
+			if err := a.awaitTurn(ctx, s); err != nil {
+				return nil, err
+			}
+		}
+		return getCertificate(hello)
+	}
+	config.VerifyConnection = func(state tls.ConnectionState) error { // a forged chain can take 30 ms
+		return runInTurn(ctx, s.sourceVerifying, a.verifying, func() error { return verify(state) })
+	}
+}
+
+// awaitTurn waits until a handshake may start its key exchange.
+func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
+	return runInTurn(ctx, s.sourceTurn, a.turn, func() error {
+		time.Sleep(time.Until(a.nextTurnAt))
+		// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes,
+		// and we delay the next handshake by that time.
+		yieldedAt := time.Now()
+		a.yield()
+		a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
+		return nil
+	})
+}
+
+// runInTurn calls step while it holds a semaphore of the source and a common one. Only one handshake of each source
+// waits for the common one, so a source with many cannot keep other sources waiting. It returns errTooManyHandshakes
+// after handshakeWaitMax, or if ctx ends.
+func runInTurn(ctx context.Context, source, common chan struct{}, step func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, handshakeWaitMax)
 	defer cancel()
-	for _, turn := range []chan struct{}{s.sourceTurn, a.turn} {
+	for _, turn := range []chan struct{}{source, common} {
 		select {
 		case turn <- struct{}{}:
 			defer func() { <-turn }()
 		case <-ctx.Done():
-			return false
+			return errTooManyHandshakes
 		}
 	}
-	time.Sleep(time.Until(a.nextTurnAt))
-	// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes, and
-	// we delay the next handshake by that time.
-	yieldedAt := time.Now()
-	a.yield()
-	a.nextTurnAt = time.Now().Add(handshakeInterval + min(time.Since(yieldedAt), handshakeBackoffMax))
-	return true
+	return step()
 }
 
 // mustVerifySource reports whether a caller must verify its address first.

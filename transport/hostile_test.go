@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/verification/poll"
 )
@@ -294,6 +296,43 @@ func TestHandshakeFloodsArePaced(t *testing.T) {
 		if took := <-flooded; took < (flood-1)*handshakeInterval {
 			t.Errorf("%d handshakes of one source take only %v", flood, took)
 		}
+	})
+}
+
+// A caller can hold back its second hello or its certificates, and send those of all its handshakes at once.
+func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 2)
+		host := cluster.startFake(network, 1, nil)
+		var turns atomic.Int64
+		host.admission.turn <- struct{}{}
+		host.admission.yield = func() { turns.Add(1) }
+		<-host.admission.turn
+		alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
+		require.NoError(t, err)
+		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+		defer dialer.Close()
+		connect := func(curves ...tls.CurveID) error {
+			config := alice.ClientConfig()
+			config.CurvePreferences = curves
+			turns.Store(0)
+			conn, err := dialer.Dial(t.Context(), host.Addr(), config, dialConfig())
+			if err != nil {
+				return err
+			}
+			time.Sleep(handshakeWaitMax + time.Second) // the host verifies after Dial has returned
+			return context.Cause(conn.Context())
+		}
+		require.NoError(t, connect(tls.X25519))
+		alone := turns.Load()
+		require.NoError(t, connect(tls.SecP384r1MLKEM1024, tls.X25519)) // its first hello only has a key for the first
+		require.Greater(t, turns.Load(), alone, "violation of boundedness: a second hello needs no turn")
+		require.Error(t, connect(tls.CurveP521), "violation of boundedness: an expensive key exchange is accepted")
+
+		host.admission.verifying <- struct{}{}
+		failed, _ := errors.AsType[*quic.TransportError](connect())
+		require.NotNil(t, failed, "violation of boundedness: two chains are verified at the same time")
+		require.Equal(t, clientproto.HandshakeAborted, failed.ErrorCode, "violation of progress: the caller gives up")
 	})
 }
 
