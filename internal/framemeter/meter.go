@@ -83,7 +83,7 @@ type Meter struct {
 	overhead       overhead
 	sent           sentHistory
 	resetTokens    resetTokens
-	overdue        bool // whether a sent packet has exceeded packetAgeMax or rttMax
+	overdue        bool // whether the client has exceeded packetAgeMax, rttMax or ackDelayMax
 }
 
 // run contains frames that end at or before an offset.
@@ -302,6 +302,8 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		if m.overhead.add(pathChangeCost); e.TupleID == "" { // the connection has moved to the new address
 			m.sent.noteMigration()
 		}
+	case qlog.ParametersSet:
+		m.overdue = m.overdue || e.MaxAckDelay > ackDelayMax
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)
 		m.overdue = m.overdue || m.sent.rtt > rttMax

@@ -275,6 +275,15 @@ func TestScansOfMissingPacketsAreLimited(t *testing.T) {
 	})
 }
 
+func TestAckDelayIsLimited(t *testing.T) {
+	for delay, want := range map[time.Duration]int{ackDelayMax: 0, 16 * time.Second: Abusive} {
+		m, held := limitedMeter()
+		m.RecordEvent(qlog.ParametersSet{Initiator: qlog.InitiatorRemote, MaxAckDelay: delay})
+		receiveCopies(m, 1, &qlog.PingFrame{})
+		require.Equal(t, want, *held, "violation of boundedness: with a delay of %v", delay)
+	}
+}
+
 func TestRoundTripIsLimited(t *testing.T) {
 	m, held := limitedMeter()
 	m.RecordEvent(qlog.MetricsUpdated{LatestRTT: 4 * time.Minute})

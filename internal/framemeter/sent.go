@@ -22,6 +22,9 @@ const (
 	// We only notice the age when a packet arrives. A client may be silent for about 25 round trips, so rttMax limits
 	// how late that is.
 	rttMax = 30 * time.Second
+	// ackDelayMax limits the max_ack_delay of a client, which is usually 25 ms. quic-go keeps the IDs of a closed
+	// connection for three times as long, and a client would not even have to wait for that.
+	ackDelayMax = 250 * time.Millisecond
 )
 
 // sentHistory follows the packets that quic-go has sent, and keeps until they are acknowledged or lost. Each of their
