@@ -75,7 +75,10 @@ func (sim *simulator) applyFault(fault *activeFault) {
 		if h.crashFault == nil { // another fault may already wait for its moment
 			h.crashFault = fault
 		}
-	case CrashAtEpochSwitch, CrashInstall, CrashSource:
+	case CrashInstall:
+		fault.skipsLeft = 0 // it rarely gets a second opportunity
+		sim.transitionFaults = append(sim.transitionFaults, fault)
+	case CrashAtEpochSwitch, CrashSource:
 		fault.skipsLeft = int(fault.Intensity * 3)
 		sim.transitionFaults = append(sim.transitionFaults, fault)
 	case AddVoter, AddLearner, PromoteLearner, RemoveMember, ReplaceMember, ChangeQuorums, ConcurrentChanges,
