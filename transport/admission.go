@@ -13,6 +13,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/identity"
 )
 
 const (
@@ -31,6 +33,8 @@ const (
 	// handshakeBackoffMax limits the time that awaitTurn adds to handshakeInterval if the processors are busy. Without a
 	// limit, a pause of the whole process would delay the next handshake by as much again.
 	handshakeBackoffMax = 100 * time.Millisecond
+	// largeHandshakesMax limits the handshakes with large certificates, all of which may be parsed at the same moment.
+	largeHandshakesMax = 48
 	// handshakeWaitMax is how long a handshake may wait for one step. Its caller is about to give up by then.
 	handshakeWaitMax = handshakeIdleTimeout / 2
 )
@@ -46,6 +50,7 @@ type admission struct {
 	mu                   sync.Mutex
 	verifiedHandshakes   handshakeCounter
 	unverifiedHandshakes handshakeCounter
+	largeHandshakes      handshakeCounter // these also count for one of the others
 	refusedCount         uint64
 
 	turn       chan struct{} // a semaphore for the handshake that starts next; it guards nextTurnAt
@@ -77,7 +82,7 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 // handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
-	release                     func()
+	release                     func()        // it may be called repeatedly
 	sourceTurn, sourceVerifying chan struct{} // see sourceHandshakes
 }
 
@@ -92,6 +97,7 @@ func newAdmission(handshakesMax int) *admission {
 			limit: handshakesMax - unverified, bySource: make(map[netip.Addr]sourceHandshakes),
 		},
 		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
+		largeHandshakes:      handshakeCounter{limit: largeHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
 		turn:                 make(chan struct{}, 1),
 		verifying:            make(chan struct{}, 1),
 		yield:                runtime.Gosched,
@@ -105,27 +111,39 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	if info.AddrVerified {
 		kind = &a.verifiedHandshakes
 	}
+	own, ok := a.take(kind, source)
+	if !ok {
+		return nil, errTooManyHandshakes
+	}
+	held, release := context.WithTimeout(ctx, handshakeSlotTimeout)
+	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
+	context.AfterFunc(held, releaseOwn)
+	s := &handshakeSlot{release: func() { release(); releaseOwn() }, sourceTurn: own.turn, sourceVerifying: own.verifying}
+	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
+	return framemeter.WithHandshake(ctx, framemeter.Handshake{Abort: abort, AdmitLarge: func() bool {
+		_, ok := a.take(&a.largeHandshakes, source)
+		if ok {
+			context.AfterFunc(held, func() { a.release(&a.largeHandshakes, source) })
+		}
+		return ok
+	}}), nil
+}
+
+// take counts a handshake if its source has room, and returns the entry of the source.
+func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceHandshakes, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !kind.hasRoom(source) {
 		a.refusedCount++
-		return nil, errTooManyHandshakes
+		return own, false
 	}
 	kind.total++
-	own := kind.bySource[source]
+	own = kind.bySource[source]
 	if own.count++; own.count == 1 {
 		own.turn, own.verifying = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own
-	s := &handshakeSlot{
-		release: sync.OnceFunc(func() { a.release(kind, source) }), sourceTurn: own.turn, sourceVerifying: own.verifying,
-	}
-	timer := time.AfterFunc(handshakeSlotTimeout, s.release)
-	context.AfterFunc(ctx, func() {
-		timer.Stop()
-		s.release()
-	})
-	return context.WithValue(ctx, slotKey{}, s), nil
+	return own, true
 }
 
 func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
@@ -175,7 +193,12 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 		}
 		return getCertificate(hello)
 	}
-	config.VerifyConnection = func(state tls.ConnectionState) error { // a forged chain can take 30 ms
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		// With intermediate authorities, the caller chooses the keys, and can make this take 30 ms. An oversized chain
+		// fails at once, and must not stay in memory.
+		if chain := state.PeerCertificates; len(chain) == 1 || identity.CheckChainSize(chain) != nil {
+			return verify(state)
+		}
 		return runInTurn(ctx, s.sourceVerifying, a.verifying, func() error { return verify(state) })
 	}
 }

@@ -5,11 +5,14 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/internal/identity"
@@ -40,4 +43,47 @@ func TestHugeCertificateStopsItsHandshake(t *testing.T) {
 	_, err = Call(ctx, config, conn.LocalAddr().String(), strings.NewReader(""))
 	require.True(t, sent.Load())
 	require.ErrorIs(t, err, errSilent, "the replica has looked at the certificate")
+}
+
+// lineCounter counts the lines of a log.
+type lineCounter struct{ atomic.Int64 }
+
+func (c *lineCounter) Write(line []byte) (int, error) { c.Add(1); return len(line), nil }
+
+// All handshakes with large certificates may have them parsed at the same moment, also after they were stopped.
+func TestLargeHandshakesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, network := newFakeCluster(t, 1)
+		own, socket, rejections := cluster.identities.Replicas[0], network.listen("192.0.2.9:1"), &lineCounter{}
+		port, err := OpenPort(socket, own, nil, slog.New(slog.NewTextHandler(rejections, nil)))
+		require.NoError(t, err)
+		defer port.Close()
+		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
+		defer dialer.Close()
+		// countParsed shows chains of about a size at the same time. Each is rejected once it is parsed.
+		countParsed := func(count, bytes int) int {
+			config := own.ClientConfig()
+			pair, _ := config.GetClientCertificate(nil)
+			chain := &tls.Certificate{
+				Certificate: slices.Repeat(pair.Certificate, bytes/len(pair.Certificate[0])), PrivateKey: pair.PrivateKey,
+			}
+			sendAt := time.Now().Add(2 * time.Second)
+			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				time.Sleep(time.Until(sendAt))
+				return chain, nil
+			}
+			for range count {
+				go dialer.Dial(t.Context(), socket.LocalAddr(), config, dialConfig())
+				time.Sleep(10 * time.Millisecond)
+			}
+			time.Sleep(2 * handshakeSlotTimeout)
+			return int(rejections.Swap(0))
+		}
+		const count = largeHandshakesMax/2 + 8
+		for range 2 { // a chain of 16 KiB needs a second round trip, so they all overlap
+			require.Equal(t, largeHandshakesMax/2, countParsed(count, 18<<10), "violation of boundedness: large chains")
+		}
+		require.Equal(t, count, countParsed(count, 3500), "violation of progress: a small chain is stopped")
+		require.Zero(t, countParsed(1, 24<<10), "violation of boundedness: a stopped handshake continues")
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -312,8 +313,8 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		require.NoError(t, err)
 		dialer := &quic.Transport{Conn: network.listen("192.0.2.1:1")}
 		defer dialer.Close()
+		config := alice.ClientConfig()
 		connect := func(curves ...tls.CurveID) error {
-			config := alice.ClientConfig()
 			config.CurvePreferences = curves
 			turns.Store(0)
 			conn, err := dialer.Dial(t.Context(), host.Addr(), config, dialConfig())
@@ -330,6 +331,10 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		require.Error(t, connect(tls.CurveP521), "violation of boundedness: an expensive key exchange is accepted")
 
 		host.admission.verifying <- struct{}{}
+		require.NoError(t, connect(), "violation of progress: a certificate without intermediates waits")
+		pair, _ := config.GetClientCertificate(nil)
+		chain := &tls.Certificate{Certificate: slices.Repeat(pair.Certificate, 2), PrivateKey: pair.PrivateKey}
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return chain, nil }
 		failed, _ := errors.AsType[*quic.TransportError](connect())
 		require.NotNil(t, failed, "violation of boundedness: two chains are verified at the same time")
 		require.Equal(t, clientproto.HandshakeAborted, failed.ErrorCode, "violation of progress: the caller gives up")

@@ -80,6 +80,8 @@ type Meter struct {
 	cryptoCount    int   // all CRYPTO frames so far
 	cryptoOffset   int64 // the end of the highest one
 	handshakeBytes int
+	handshake      Handshake // zero once TLS has ended
+	tooLarge       bool      // whether handshake.AdmitLarge has returned false
 	overhead       overhead
 	sent           sentHistory
 	resetTokens    resetTokens
@@ -92,15 +94,17 @@ type run struct {
 	count, bytes int
 }
 
-// Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot abort a handshake. So if one
-// has too many frames or bytes, the Meter blocks its connection until handshakeTimeout has passed or ctx ends.
+// Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot close a connection. So if a
+// handshake has too many frames or bytes, the Meter aborts TLS (see WithHandshake), and blocks the connection until
+// handshakeTimeout has passed or ctx ends.
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration, blocked *BlockedResets,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
-	return func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
+	return func(connCtx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
+		handshake, _ := connCtx.Value(handshakeKey{}).(Handshake)
 		return &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
-			blockedResets: blocked, resetTokens: resetTokens{},
+			blockedResets: blocked, resetTokens: resetTokens{}, handshake: handshake,
 		}
 	}
 }
@@ -252,7 +256,7 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 
 func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
-		m.overhead.overflowed() || m.overdue || len(m.resetTokens) > resetTokensMax
+		m.tooLarge || m.overhead.overflowed() || m.overdue || len(m.resetTokens) > resetTokensMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
@@ -288,7 +292,14 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		if e.Header.PacketType != qlog.PacketType1RTT {
 			m.handshakeBytes += e.Raw.Length
 		}
+		if e.Header.PacketType == qlog.PacketTypeHandshake && !m.handshake.admits(e.Frames) {
+			m.tooLarge = true
+		}
 		return m.noteFrames(e.Frames)
+	case qlog.KeyUpdated:
+		if e.KeyType == qlog.KeyTypeClient1RTT {
+			m.handshake = Handshake{} // after an abort, the listener would forget the connection without closing it
+		}
 	case qlog.PacketSent:
 		if e.Header.PacketType == qlog.PacketType1RTT {
 			m.sent.noteSent(&e, time.Since(m.createdAt))
@@ -319,10 +330,22 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
 		m.pauseAfterRefusal()
 	default:
-		select {
-		case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
-		case <-m.cancelled:
-		}
+		m.stopHandshake()
+	}
+}
+
+// stopHandshake aborts TLS before it blocks, because quic-go still handles its queued packets afterwards.
+func (m *Meter) stopHandshake() {
+	m.mu.Lock()
+	abort := m.handshake.Abort
+	m.handshake = Handshake{}
+	m.mu.Unlock()
+	if abort != nil {
+		abort()
+	}
+	select {
+	case <-time.After(m.handshakeTimeout - time.Since(m.createdAt)):
+	case <-m.cancelled:
 	}
 }
 

@@ -153,9 +153,9 @@ const (
 	chainURIsMax   = 32 // a URI of two bytes takes 150 bytes of memory
 )
 
-// checkChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
+// CheckChainSize returns an error if presented certificates would take much memory to keep, or much time to verify.
 // With several authorities of one name, verification would try each of them at each step.
-func checkChainSize(presented []*x509.Certificate) error {
+func CheckChainSize(presented []*x509.Certificate) error {
 	size, uris, subjects := 0, 0, map[string]*x509.Certificate{}
 	for i, cert := range presented {
 		size, uris = size+len(cert.Raw), uris+len(cert.URIs)
@@ -177,7 +177,7 @@ func checkChainSize(presented []*x509.Certificate) error {
 func (m *keyMaterial) verify(
 	name Name, presented []*x509.Certificate, at time.Time,
 ) (chain []*x509.Certificate, _ error) {
-	if err := checkChainSize(presented); err != nil {
+	if err := CheckChainSize(presented); err != nil {
 		return nil, fmt.Errorf("the certificate of %s: %w", name, err)
 	}
 	options := x509.VerifyOptions{Roots: m.roots, Intermediates: newPool(presented[1:]...), CurrentTime: at}

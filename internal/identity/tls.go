@@ -1,13 +1,11 @@
 package identity
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 )
 
@@ -29,18 +27,13 @@ func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
 		}
 		config := base.Clone()
 		config.GetConfigForClient = nil
-		report := func(err error) error {
+		config.VerifyConnection = func(state tls.ConnectionState) error { // it runs as soon as the certificates have arrived
+			err := c.verifyCaller(state)
 			if err != nil && refused != nil {
 				refused(remote, err)
 			}
 			return err
 		}
-		// This runs as soon as the certificates have arrived. Until VerifyConnection, a caller could make us hold them.
-		config.VerifyPeerCertificate = func(raw [][]byte, _ [][]*x509.Certificate) error {
-			presented, err := x509.ParseCertificates(slices.Concat(raw...))
-			return report(cmp.Or(err, checkChainSize(presented)))
-		}
-		config.VerifyConnection = func(state tls.ConnectionState) error { return report(c.verifyCaller(state)) }
 		return config, nil
 	}
 	return base
@@ -98,6 +91,9 @@ func (c *Credential) baseConfig(protocols ...string) *tls.Config {
 func (c *Credential) verifyRemote(m *keyMaterial, state tls.ConnectionState) (Name, error) {
 	if len(state.PeerCertificates) == 0 {
 		return Name{}, errors.New("no certificate shown")
+	}
+	if err := CheckChainSize(state.PeerCertificates); err != nil {
+		return Name{}, err
 	}
 	name, err := NameOf(state.PeerCertificates[0])
 	if err != nil {
