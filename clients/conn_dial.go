@@ -263,7 +263,7 @@ func explainDialError(err error) error {
 	switch {
 	case !ok || !failed.ErrorCode.IsCryptoError():
 		return err
-	case failed.ErrorCode == clientproto.HandshakeAborted:
+	case clientproto.IsHandshakeAborted(failed.ErrorCode):
 		return fmt.Errorf("the replica has too many handshakes in progress, or is stopping: %w", err)
 	case failed.Remote:
 		return fmt.Errorf("the replica rejected this client's certificate; see the replica's log for the reason: %w", err)
@@ -279,7 +279,7 @@ func isPermanent(err error) bool {
 		return true
 	}
 	if failed, ok := errors.AsType[*quic.TransportError](err); ok && failed.ErrorCode.IsCryptoError() {
-		return failed.ErrorCode != clientproto.HandshakeAborted // one end does not accept a certificate or an authority
+		return !clientproto.IsHandshakeAborted(failed.ErrorCode) // one end does not accept a certificate or an authority
 	}
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
 	return ok && closed.Remote && clientproto.IsPermanent(closed.ErrorCode)

@@ -194,7 +194,7 @@ func translateCallError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return errSilent
-	case ok && failed.ErrorCode.IsCryptoError() && failed.ErrorCode != clientproto.HandshakeAborted:
+	case ok && failed.ErrorCode.IsCryptoError() && !clientproto.IsHandshakeAborted(failed.ErrorCode):
 		return fmt.Errorf("%w: %w", ErrUntrusted, err)
 	default:
 		return translateError(err)

@@ -189,7 +189,7 @@ func translateError(err error) error {
 	case errors.As(err, &application) && application.Remote:
 		return &PeerError{Code: CloseCode(application.ErrorCode), Reason: application.ErrorMessage}
 	case errors.As(err, &transport) && transport.Remote &&
-		(transport.ErrorCode == quic.ConnectionRefused || transport.ErrorCode == clientproto.HandshakeAborted):
+		(transport.ErrorCode == quic.ConnectionRefused || clientproto.IsHandshakeAborted(transport.ErrorCode)):
 		return fmt.Errorf("%w: %w", errPeerHandshakeLimit, err)
 	case errors.As(err, &transport) && transport.Remote && transport.ErrorCode.IsCryptoError():
 		return fmt.Errorf("%w: %w", errCertRefused, err)

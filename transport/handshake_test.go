@@ -87,3 +87,8 @@ func TestLargeHandshakesAreLimited(t *testing.T) {
 		require.Zero(t, countParsed(1, 24<<10), "violation of boundedness: a stopped handshake continues")
 	})
 }
+
+func TestCancelledHandshakeIsNoRefusal(t *testing.T) {
+	closeNotify := &quic.TransportError{Remote: true, ErrorCode: 0x100}
+	require.ErrorIs(t, translateError(closeNotify), errPeerHandshakeLimit)
+}

@@ -31,6 +31,13 @@ const (
 // handshake, or is stopping. Unlike other alerts, it says nothing about certificates.
 const HandshakeAborted quic.TransportErrorCode = 0x100 + 80
 
+// IsHandshakeAborted reports whether a code is HandshakeAborted or the TLS alert close_notify, which crypto/tls sends
+// instead if the replica has cancelled the context of the handshake.
+func IsHandshakeAborted(code quic.TransportErrorCode) bool {
+	const closeNotify = 0x100
+	return code == HandshakeAborted || code == closeNotify
+}
+
 // IsPermanent reports whether the same hello would be rejected again by the replica, which means that there is no point
 // in redialing soon.
 func IsPermanent(code quic.ApplicationErrorCode) bool {
