@@ -57,7 +57,8 @@ type admission struct {
 	nextTurnAt time.Time
 	yield      func() // runtime.Gosched, except in tests
 
-	verifying chan struct{} // a semaphore for the handshake whose certificates are being verified
+	// These are semaphores for the handshakes whose certificates are being verified, with and without intermediates.
+	verifyingChain, verifyingLeaf chan struct{}
 }
 
 // handshakeCounter counts the handshakes in progress.
@@ -99,7 +100,8 @@ func newAdmission(handshakesMax int) *admission {
 		unverifiedHandshakes: handshakeCounter{limit: unverified, bySource: make(map[netip.Addr]sourceHandshakes)},
 		largeHandshakes:      handshakeCounter{limit: largeHandshakesMax, bySource: make(map[netip.Addr]sourceHandshakes)},
 		turn:                 make(chan struct{}, 1),
-		verifying:            make(chan struct{}, 1),
+		verifyingChain:       make(chan struct{}, 1),
+		verifyingLeaf:        make(chan struct{}, 1),
 		yield:                runtime.Gosched,
 	}
 }
@@ -194,12 +196,14 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 		return getCertificate(hello)
 	}
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		// With intermediate authorities, the caller chooses the keys, and can make this take 30 ms. An oversized chain
-		// fails at once, and must not stay in memory.
-		if chain := state.PeerCertificates; len(chain) == 1 || identity.CheckChainSize(chain) != nil {
-			return verify(state)
+		if identity.CheckChainSize(state.PeerCertificates) != nil {
+			return verify(state) // it fails at once, and must not stay in memory
 		}
-		return runInTurn(ctx, s.sourceVerifying, a.verifying, func() error { return verify(state) })
+		verifying := a.verifyingLeaf
+		if len(state.PeerCertificates) > 1 { // the caller chooses the keys, and can make this take 30 ms
+			verifying = a.verifyingChain
+		}
+		return runInTurn(ctx, s.sourceVerifying, verifying, func() error { return verify(state) })
 	}
 }
 

@@ -330,7 +330,7 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		require.Greater(t, turns.Load(), alone, "violation of boundedness: a second hello needs no turn")
 		require.Error(t, connect(tls.CurveP521), "violation of boundedness: an expensive key exchange is accepted")
 
-		host.admission.verifying <- struct{}{}
+		host.admission.verifyingChain <- struct{}{}
 		require.NoError(t, connect(), "violation of progress: a certificate without intermediates waits")
 		pair, _ := config.GetClientCertificate(nil)
 		chain := &tls.Certificate{Certificate: slices.Repeat(pair.Certificate, 2), PrivateKey: pair.PrivateKey}
