@@ -7,7 +7,7 @@ import (
 )
 
 // largeFlightBytes is the size above which the certificates and the signature of a client are large. crypto/tls parses
-// certificates before any callback, which takes up to 150 ns and 75 bytes for each byte, and the client chooses when.
+// certificates before any callback, which can take 75 times their size in memory, and the client chooses when.
 // We only see a packet after quic-go has handled it, so all limits may be exceeded by one.
 const largeFlightBytes = 4 << 10
 
