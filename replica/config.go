@@ -57,9 +57,10 @@ type Config struct {
 	// IsAwaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If IsAwaited is nil, no read is skipped.
 	IsAwaited func(epaxos.ProposalID) bool
-	// These report commands that the caller has not proposed. They must not use the node, and may be nil.
-	OnReadProposed func(now time.Duration, read epaxos.ProposalID) // a read has become a command (rule Q2)
+	// OnReadProposed is called when a read has become a command (rule Q2). It must not use the node, and may be nil.
+	OnReadProposed func(now time.Duration, read epaxos.ProposalID)
 	// OnDeferredExecuted receives each further attempt of a deferred request, whichever replica has led it (rule X12).
+	// It must not use the node, and may be nil.
 	OnDeferredExecuted func(now time.Duration, c *epaxos.Command)
 	// Stopwatch returns a monotonic time, by which a turn limits its commands, reads and polls. If it is nil, only
 	// estimates of their work count, and the node is deterministic.

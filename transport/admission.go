@@ -122,7 +122,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	context.AfterFunc(held, releaseOwn)
 	s := &handshakeSlot{release: func() { release(); releaseOwn() }, sourceTurn: own.turn, sourceVerifying: own.verifying}
 	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
-	return framemeter.WithHandshake(ctx, framemeter.Handshake{Abort: abort, AdmitLarge: func() bool {
+	return framemeter.WithHandshakeHooks(ctx, framemeter.HandshakeHooks{Abort: abort, AdmitLarge: func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
 		if ok {
 			context.AfterFunc(held, func() { a.release(&a.largeHandshakes, source) })

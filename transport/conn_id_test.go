@@ -25,8 +25,8 @@ func (r *idRecorder) ReadFrom(p []byte) (int, net.Addr, error) {
 	return n, from, err
 }
 
-// A client can make us hold a million IDs. Two of them must never be equal.
-func TestConnectionIDsDoNotCollide(t *testing.T) {
+// A client can make us hold a million IDs. They must be long enough that two are unlikely to be equal.
+func TestConnectionIDsAreLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		host := cluster.startFake(network, 1, nil)

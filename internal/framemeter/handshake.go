@@ -11,23 +11,23 @@ import (
 // We only see a packet after quic-go has handled it, so all limits may be exceeded by one.
 const largeFlightBytes = 4 << 10
 
-// Handshake connects a Meter to the handshake of its connection. The Meter calls each function at most once.
-type Handshake struct {
+// HandshakeHooks let a Meter limit the handshake of its connection. It calls each function at most once.
+type HandshakeHooks struct {
 	// Abort must cancel the context that crypto/tls uses, so that it looks at no further packet.
 	Abort func()
 	// AdmitLarge reports whether the client may send large certificates. It must not block.
 	AdmitLarge func() bool
 }
 
-type handshakeKey struct{}
+type handshakeHooksKey struct{}
 
-// WithHandshake returns a context for quic.Transport.ConnContext that passes a Handshake to the Meter.
-func WithHandshake(ctx context.Context, h Handshake) context.Context {
-	return context.WithValue(ctx, handshakeKey{}, h)
+// WithHandshakeHooks returns a context for quic.Transport.ConnContext that passes hooks to the Meter.
+func WithHandshakeHooks(ctx context.Context, h HandshakeHooks) context.Context {
+	return context.WithValue(ctx, handshakeHooksKey{}, h)
 }
 
 // admits reports whether the handshake may continue after a packet of the client's second flight.
-func (h *Handshake) admits(frames []qlog.Frame) bool {
+func (h *HandshakeHooks) admits(frames []qlog.Frame) bool {
 	for _, frame := range frames {
 		if f, ok := frame.Frame.(*qlog.CryptoFrame); ok && f.Offset+f.Length > largeFlightBytes && h.AdmitLarge != nil {
 			admit := h.AdmitLarge

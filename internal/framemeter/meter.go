@@ -80,8 +80,8 @@ type Meter struct {
 	cryptoCount    int   // all CRYPTO frames so far
 	cryptoOffset   int64 // the end of the highest one
 	handshakeBytes int
-	handshake      Handshake // zero once TLS has ended
-	tooLarge       bool      // whether handshake.AdmitLarge has returned false
+	handshake      HandshakeHooks // zero once TLS has ended
+	tooLarge       bool           // whether handshake.AdmitLarge has returned false
 	overhead       overhead
 	sent           sentHistory
 	resetTokens    resetTokens
@@ -95,13 +95,13 @@ type run struct {
 }
 
 // Tracer returns a quic.Config.Tracer that gives each connection a Meter. A tracer cannot close a connection. So if a
-// handshake has too many frames or bytes, the Meter aborts TLS (see WithHandshake), and blocks the connection until
+// handshake has too many frames or bytes, the Meter aborts TLS (see HandshakeHooks), and blocks the connection until
 // handshakeTimeout has passed or ctx ends.
 func Tracer(
 	ctx context.Context, handshakeTimeout time.Duration, blocked *BlockedResets,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(connCtx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
-		handshake, _ := connCtx.Value(handshakeKey{}).(Handshake)
+		handshake, _ := connCtx.Value(handshakeHooksKey{}).(HandshakeHooks)
 		return &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
 			blockedResets: blocked, resetTokens: resetTokens{}, handshake: handshake,
@@ -298,7 +298,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		return m.noteFrames(e.Frames)
 	case qlog.KeyUpdated:
 		if e.KeyType == qlog.KeyTypeClient1RTT {
-			m.handshake = Handshake{} // after an abort, the listener would forget the connection without closing it
+			m.handshake = HandshakeHooks{} // after an abort, the listener would forget the connection without closing it
 		}
 	case qlog.PacketSent:
 		if e.Header.PacketType == qlog.PacketType1RTT {
@@ -338,7 +338,7 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 func (m *Meter) stopHandshake() {
 	m.mu.Lock()
 	abort := m.handshake.Abort
-	m.handshake = Handshake{}
+	m.handshake = HandshakeHooks{}
 	m.mu.Unlock()
 	if abort != nil {
 		abort()
