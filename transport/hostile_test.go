@@ -330,6 +330,10 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		require.Greater(t, turns.Load(), alone, "violation of boundedness: a second hello needs no turn")
 		require.Error(t, connect(tls.CurveP521), "violation of boundedness: an expensive key exchange is accepted")
 
+		host.admission.verifyingLeaf <- struct{}{}
+		require.Error(t, connect(), "violation of boundedness: two certificates are verified at the same time")
+		<-host.admission.verifyingLeaf
+
 		host.admission.verifyingChain <- struct{}{}
 		require.NoError(t, connect(), "violation of progress: a certificate without intermediates waits")
 		pair, _ := config.GetClientCertificate(nil)
