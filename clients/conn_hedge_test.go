@@ -68,6 +68,22 @@ func TestLateReplicaCanStillRespond(t *testing.T) {
 	})
 }
 
+// The copy has already ended the operation, so the client is idle when the late replica responds.
+func TestIdleClientReturnsFromTheFallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
+		w.replicas[1].proposer.setHandler(echoAfter(500 * ms))
+		began := time.Now()
+		if reply, err := c.Raw().Query(t.Context(), nil); err != nil || reply.Replica != 2 {
+			t.Fatalf("read: %+v, %v", reply, err)
+		}
+		w.replicas[1].proposer.setHandler(echo)
+		time.Sleep(530*ms - time.Since(began))
+		wantServedBy(t, c, 1)
+	})
+}
+
 // If the first replica rejects a write after the client has sent a copy, the write can still take effect.
 func TestLateRefusalIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -66,7 +66,7 @@ func (c *Client) wakeTimerLoop() {
 }
 
 // nextWakeup returns how long the timer loop can sleep. This is until the next probe, or until the next tick if
-// operations are in flight. If the timer loop is idle, Future.start wakes it.
+// operations are in flight or a replica is late. If the timer loop is idle, Future.start wakes it.
 func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) time.Duration {
 	c.timerIdle.Store(true)
 	c.mu.Lock()
@@ -79,6 +79,9 @@ func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) t
 	pause := c.probeInterval
 	for _, health := range healthByConn {
 		pause = min(pause, health.nextProbeAt.Sub(now))
+		if health.almostLate { // only a tick notices that the replica has responded, and returns to it
+			pause = min(pause, busyTickInterval)
+		}
 		if health.lastStats.probeAge > 0 { // notice a silent replica in time even without traffic
 			pause = min(pause, c.probeInterval/4)
 		}
