@@ -44,6 +44,7 @@ type conn struct {
 	clientLabel  string // name and host of the client
 	user         *user
 	certIssuedAt uint64 // when the client's certificate became valid, see Request.CertIssuedAt
+	weight       int    // see connWeight
 	format       uint32 // the highest format that both sides support
 	windowGrowth int    // bytes by which the receive window has grown; under Gateway.mu
 	wake         chan struct{}

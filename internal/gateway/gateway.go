@@ -196,7 +196,7 @@ func New(config Config) *Gateway {
 // connection was closed normally by the client. The connection must be authenticated.
 func (g *Gateway) Serve(qc *quic.Conn) error {
 	c := newConn(g, qc)
-	c.certIssuedAt, c.ended = certIssuedAt(qc), qc.Context().Done()
+	c.certIssuedAt, c.weight, c.ended = certIssuedAt(qc), connWeight(qc), qc.Context().Done()
 	if code, err := g.admitConn(c); err != nil {
 		clientproto.Close(qc, code, err.Error())
 		return err
@@ -210,7 +210,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	c.releaseFrames()
 	g.mu.Lock()
 	delete(g.conns, qc)
-	g.shares.release(c.user.name, connections, 1)
+	g.shares.release(c.user.name, connections, c.weight)
 	g.shares.release(c.user.name, windowBytes, c.windowGrowth)
 	g.mu.Unlock()
 	if err != nil {
@@ -229,7 +229,7 @@ func (g *Gateway) admitConn(c *conn) (quic.ApplicationErrorCode, error) {
 	if g.closed {
 		return errStopping.code, errStopping
 	}
-	if err := g.shares.take(name, connections, 1); err != nil {
+	if err := g.shares.take(name, connections, c.weight); err != nil {
 		return clientproto.CloseTooManyConns, err
 	}
 	if g.users[name] == nil {

@@ -33,6 +33,9 @@ var resourceNames = [resourceCount]string{
 const (
 	// ConnBytes is the approximate memory for a connection with a full receive window that has not grown.
 	ConnBytes = 192 << 10
+	// largeChainBytes is the size above which the certificates of a client count as another connection. crypto/tls keeps
+	// them parsed, which can take 16 times their size, so the largest that we accept take about ConnBytes.
+	largeChainBytes = 4 << 10
 	// requestOverheadBytes is the approximate memory for an open request without its payload.
 	requestOverheadBytes = 1 << 10
 	// largestRequestBytes is the memory for the largest request with its footprint.
@@ -42,6 +45,18 @@ const (
 	windowGrowthMax     = 4 << 20
 	windowGrowthDivisor = 8
 )
+
+// connWeight returns how much of the resource connections a connection takes.
+func connWeight(qc *quic.Conn) int {
+	bytes := 0
+	for _, cert := range qc.ConnectionState().TLS.PeerCertificates {
+		bytes += len(cert.Raw)
+	}
+	if bytes > largeChainBytes {
+		return 2
+	}
+	return 1
+}
 
 // shares counts how much of each resource each user holds. It is safe for concurrent use.
 type shares struct {

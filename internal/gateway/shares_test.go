@@ -1,6 +1,8 @@
 package gateway_test
 
 import (
+	"crypto/tls"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -55,6 +57,27 @@ func TestConnectionsAreShared(t *testing.T) {
 		}
 		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 3 connections`)
 		r.asUser("modest").handshake()
+	})
+}
+
+// A user can pad its valid certificate with others, which crypto/tls keeps.
+func TestConnectionWithLargeCertificatesCountsTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
+		original := r.userCertificate
+		r.userCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			own, err := original(info)
+			return &tls.Certificate{Certificate: slices.Repeat(own.Certificate, 16), PrivateKey: own.PrivateKey}, err
+		}
+		first := r.handshake()
+		r.connect().wantClosed(clientproto.CloseTooManyConns, `user "greedy" has 2 connections`)
+		<-r.serveErrs
+		first.conn.CloseWithError(0, "")
+		<-r.serveErrs
+		r.userCertificate = original
+		for range 3 {
+			r.handshake()
+		}
 	})
 }
 
