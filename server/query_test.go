@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -79,4 +80,26 @@ func TestUsersShareTheQueryPool(t *testing.T) {
 			t.Error("violation of progress: a read waits for the reads of another user")
 		}
 	})
+}
+
+// A short read must not pay for the unsaved writes that a long one keeps.
+func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
+	for _, payer := range []string{"greedy", "modest"} {
+		synctest.Test(t, func(t *testing.T) {
+			q, endShort, endLong := newQueryPool(64<<20), make(chan struct{}), make(chan struct{})
+			unsaved := make(state.Unsaved, 4096)
+			q.add("greedy", false, nil, func() { <-endLong })
+			q.add(payer, false, unsaved, func() { <-endShort })
+			q.add("greedy", false, unsaved, func() { <-endLong })
+			q.add("greedy", false, unsaved, func() { <-endLong })
+			close(endShort)
+			synctest.Wait()
+			if held, want := q.memory.Held("greedy"), 3*q.pinnedStateBytes+unsaved.Bytes(); held != want {
+				t.Errorf("violation of boundedness: the long reads count as %d bytes, want %d", held, want)
+			}
+			close(endLong)
+			synctest.Wait()
+			require.Zero(t, q.memory.Total())
+		})
+	}
 }

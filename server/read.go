@@ -92,23 +92,31 @@ var (
 type queryPool struct {
 	pinnedStateBytes int // memory that we count for a pinned state, without its unsaved writes
 
-	mu            sync.Mutex
-	waiting       share.Queue[queuedQuery]
-	running       *share.Pool
-	memory        *share.Pool
-	newestUnsaved state.Unsaved // unsaved writes of the last read; nil if none is open
+	mu      sync.Mutex
+	waiting share.Queue[queuedQuery]
+	running *share.Pool
+	memory  *share.Pool
+	newest  map[string]*pinnedWrites // those of each user's last read, while they are in use
+}
+
+// pinnedWrites are the unsaved writes that consecutive reads of a user share. They count until the last one ends.
+type pinnedWrites struct {
+	unsaved   state.Unsaved
+	bytes     int
+	readCount int
 }
 
 type queuedQuery struct {
-	user  string
-	admin bool
-	bytes int
-	run   func()
+	user   string
+	admin  bool
+	writes *pinnedWrites
+	run    func()
 }
 
 func newQueryPool(bytes int) *queryPool {
 	return &queryPool{
 		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
+		newest: make(map[string]*pinnedWrites),
 	}
 }
 
@@ -116,16 +124,20 @@ func newQueryPool(bytes int) *queryPool {
 func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	bytes := q.pinnedStateBytes
-	// Do not count the unsaved writes for a user's first read, which must fit however large they are.
-	if q.memory.Held(user) > 0 && !unsaved.Same(q.newestUnsaved) {
-		bytes += unsaved.Bytes()
+	bytes, writes := q.pinnedStateBytes, q.newest[user]
+	if writes == nil || !writes.unsaved.Same(unsaved) {
+		writes = &pinnedWrites{unsaved: unsaved}
+		if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
+			writes.bytes = unsaved.Bytes()
+			bytes += writes.bytes
+		}
 	}
 	if !q.memory.Take(user, admin, bytes) {
 		return false
 	}
-	q.newestUnsaved = unsaved
-	q.waiting.Push(user, queuedQuery{user, admin, bytes, run})
+	writes.readCount++
+	q.newest[user] = writes
+	q.waiting.Push(user, queuedQuery{user, admin, writes, run})
 	q.startWaiting()
 	return true
 }
@@ -149,15 +161,24 @@ func (q *queryPool) startWaiting() {
 		q.running.Add(next.user, 1)
 		go func() {
 			next.run()
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			q.running.Add(next.user, -1)
-			if q.memory.Add(next.user, -next.bytes); q.memory.Total() == 0 {
-				q.newestUnsaved = nil
-			}
-			q.startWaiting()
+			q.finish(next.user, next.writes)
 		}()
 	}
+}
+
+// finish releases what a read has held, and starts further ones.
+func (q *queryPool) finish(user string, writes *pinnedWrites) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.running.Add(user, -1)
+	q.memory.Add(user, -q.pinnedStateBytes)
+	if writes.readCount--; writes.readCount == 0 {
+		q.memory.Add(user, -writes.bytes)
+		if q.newest[user] == writes {
+			delete(q.newest, user)
+		}
+	}
+	q.startWaiting()
 }
 
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
