@@ -69,8 +69,8 @@ func growWindows(c *rawConn) {
 // expireLongKeys lets so much expire during the chain that the commands for it would cause a renewal (rule M16).
 func expireLongKeys(c *rawConn) {
 	at := time.Now().Add(46 * time.Second)
-	leases := openSessions(c, wire.SessionGrantLease, 400, time.Until(at))
-	writeInParallel(c, len(leases)+330, func(n int) wire.Op {
+	leases := openSessions(c, wire.SessionGrantLease, 570, time.Until(at))
+	writeInParallel(c, len(leases)+160, func(n int) wire.Op {
 		return txn(16, func(int) wire.Op {
 			op := put(randomKey(wire.KeyMax), 0)
 			if n < len(leases) {
