@@ -232,6 +232,10 @@ func (f *Future) admit() *Error {
 	defer timer.Stop()
 	select {
 	case c.inFlightSlots <- struct{}{}:
+		if err := f.contextErr(time.Now()); err != nil { // the slot may come from an operation with the same deadline
+			<-c.inFlightSlots
+			return f.unsentError(err)
+		}
 		return nil
 	case <-f.ctx.Done():
 		return f.unsentError(f.ctx.Err())

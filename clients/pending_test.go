@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -98,6 +100,29 @@ func TestBackPressureOfBatches(t *testing.T) {
 				t.Errorf("operation %d: %v, want %v", i, result.Err, want)
 			}
 		}
+	})
+}
+
+// contextWithoutDone ends like its parent, but wakes nobody. It stands for a select that prefers another ready case.
+type contextWithoutDone struct{ context.Context }
+
+func (contextWithoutDone) Done() <-chan struct{} { return nil }
+
+// Operations with one context end together, so a slot becomes free just when the next one must give up.
+func TestOperationThatEndsWhileItWaitsIsNotSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := dialSingleReplica(t, clients.WithInFlight(1))
+		r.proposer.setHandler(echoAfter(100 * ms))
+		c.Raw().Start(t.Context(), clients.Request{})
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(50*ms, cancel)
+		second := c.Raw().Start(contextWithoutDone{ctx}, clients.Request{})
+		time.Sleep(time.Second)
+		_, err := second.Wait()
+		require.ErrorIs(t, err, context.Canceled)
+		require.Equal(t, clients.NotApplied, clients.OutcomeOf(err))
+		require.EqualValues(t, 1, r.proposer.requestCount())
+		wantServedBy(t, c, 1) // the slot is free
 	})
 }
 
