@@ -56,6 +56,7 @@ type Watches struct {
 	waiting      pollIndex // polls that wait for a change
 	runnable     []*poll   // Serve checks them again, because there may be changes
 	stalledPolls []*poll   // polls that wait until other commands are executed, or until the pause of their user ends
+	comparisons  int       // of changes with waiting polls, since the last call to Serve
 	progress     uint64    // grows whenever something is executed or an epoch begins
 }
 
@@ -115,16 +116,22 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 	}
 }
 
-// falseMatchesMax limits how often we compare a waiting poll with changes that it does not need. After that, it
+// These limit how often we compare waiting polls with changes that they do not need. Above either limit, a poll
 // searches the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every
 // write.
-const falseMatchesMax = 256
+const (
+	falseMatchesMax = 256      // for each poll
+	comparisonsMax  = 16 << 10 // for all polls, between two calls to Serve
+)
 
-// wakePolls makes the polls runnable that wait for a change of the key, or have reached falseMatchesMax. The change is
-// in the last entry of the journal.
+// wakePolls makes the polls runnable that wait for a change of the key, or have reached a limit. The change is in the
+// last entry of the journal.
 func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
-		if p.falseMatches++; p.falseMatches < falseMatchesMax && (!inRange(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
+		p.falseMatches++
+		w.comparisons++
+		mayStay := p.falseMatches < falseMatchesMax && w.comparisons < comparisonsMax
+		if mayStay && (!inRange(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
 			continue
 		}
 		w.waiting.remove(p)
@@ -174,6 +181,7 @@ const (
 // Serve returns the responses to the polls for which there are changes, within a budget. Only its stopwatch limits the
 // time for searching the journal. The caller must call Serve again while HasWork returns true.
 func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, error) {
+	w.comparisons = 0
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
 	}

@@ -3,6 +3,7 @@ package watch
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -178,6 +179,29 @@ func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	if w.Executed(1, falseMatchesMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
 		t.Error("the poll misses its change")
 	}
+}
+
+// Each of these polls stays below its own limit, but one command would compare them millions of times.
+func TestManyPollsDoNotSlowDownACommand(t *testing.T) {
+	const polls = 10_000
+	w := newTestWatches(polls)
+	for id := range epaxos.ProposalID(polls) {
+		require.NoError(t, w.Open(pollOf(id, "ka", "kc")))
+	}
+	serveAll := func() (responses int) {
+		for more := true; more; more = w.HasWork() {
+			responses += len(serve(t, w))
+		}
+		return responses
+	}
+	serveAll()
+	w.Executed(1, 1, slices.Repeat(putOf("kz", 1), falseMatchesMax-1))
+	require.LessOrEqual(t, w.comparisons, comparisonsMax+polls, "violation of boundedness")
+	require.Zero(t, serveAll())
+	w.Executed(1, 2, putOf("kz", 1))
+	require.False(t, w.HasWork(), "the limit applies to each turn")
+	w.Executed(1, 3, putOf("kb", 1))
+	require.Equal(t, polls, serveAll())
 }
 
 // tombstoneState has only deleted keys. Skipping them takes a whole turn.
