@@ -448,6 +448,35 @@ func (c *testCluster) turnUntilAnswered(t *testing.T, id epaxos.ProposalID) {
 	}
 }
 
+// Rule X13: a short command can need the records of many sessions, which are not in memory after a start.
+func TestReadingRecordsOnlyDelaysTheirUser(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.start(0)
+	c.runFor(time.Second)
+	var sessions []epaxos.SessionID
+	for range 32 {
+		session := c.openSession(0, time.Hour)
+		for number := uint64(1); number < state.SessionWindow; number += 16 {
+			c.increment(0, session, number)
+		}
+		sessions = append(sessions, session)
+	}
+	c.runFor(5 * time.Second)
+	c.configs[0].TurnWork = 1000
+	c.crash(0)
+	c.runFor(time.Second)
+	var cold epaxos.ProposalID
+	for _, session := range sessions {
+		cold = c.increment(0, session, 2)
+	}
+	before := c.nodes[0].State().Work()
+	c.turn(0)
+	require.Less(t, c.nodes[0].State().Work()-before, 2*c.configs[0].TurnWork, "violation of boundedness")
+	c.turnUntilAnswered(t, c.proposePuts("other", "o", 1))
+	require.NotContains(t, c.answers, cold, "violation of progress")
+	c.turnUntilAnswered(t, cold)
+}
+
 // Rule X13: a command that arrives during a large one is answered before the next large one begins.
 func TestAnswersDoNotWaitForTheNextLargeCommand(t *testing.T) {
 	c := newTestCluster(t, 1)

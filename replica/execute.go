@@ -129,6 +129,12 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			n.backlogSince = 0
 			break
 		}
+		if n.workLeft, err = n.prefetchRecords(v, &b); err != nil {
+			return answers, err
+		}
+		if n.workLeft {
+			break
+		}
 		switch n.chooseStep(v) {
 		case stepEndTurn:
 			return answers, nil
@@ -164,6 +170,24 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 		n.graph.Yield()
 	}
 	return answers, nil
+}
+
+// prefetchRecords reads the records of the sessions of a command, and stops if this uses up the turn. A short command
+// can have many sessions that are not in memory, and could not be interrupted while it reads them (rule X13).
+func (n *Node) prefetchRecords(v *graph.Vertex, b *turnBudget) (stopped bool, _ error) {
+	for i := range v.Command.Requests {
+		read, err := n.state.PrefetchRecords(&v.Command.Requests[i])
+		if err != nil {
+			n.fatalErr = fmt.Errorf("prefetch the records of %v: %w", v.ID, err)
+			return false, n.fatalErr
+		}
+		if read {
+			if n.chargeUsers(v.Command, b.lap()); b.exhausted() {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
 }
 
 // executeCommand applies the next command, and marks it as executed unless it is interrupted (rule X14).

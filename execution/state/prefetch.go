@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Prefetch reads the entries that executing and saving an access may look up, so that the store has them in its cache.
@@ -23,6 +24,26 @@ func (s *State) Prefetch(a *epaxos.Access) error {
 		_, err = s.prefetchKey(epaxos.SpaceTimers, a.Key)
 	}
 	return err
+}
+
+// PrefetchRecords reads which requests of a session have a record, if executing r needs this and it is not in memory.
+// It reports whether it has done so, which can take milliseconds. It does not change the state.
+func (s *State) PrefetchRecords(r *epaxos.Request) (read bool, err error) {
+	if r.Session.IsZero() || s.windows[r.Session] != nil {
+		return false, nil
+	}
+	if r.Number == 0 {
+		if op, err := wire.DecodeSessionOp(r.Payload); err != nil || !usesRecords(op.Kind) {
+			return false, nil //nolint:nilerr // executing a malformed operation reads no records
+		}
+	}
+	w, err := s.window(r.Session)
+	return w != nil, err
+}
+
+func usesRecords(kind wire.SessionOpKind) bool {
+	return kind == wire.SessionCheckpoint || kind == wire.SessionSettle || kind == wire.SessionClose ||
+		kind == wire.SessionExpire
 }
 
 func (s *State) prefetchKey(space epaxos.Space, key string) (found bool, err error) {
