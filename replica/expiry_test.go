@@ -219,6 +219,33 @@ func TestRangeDoesNotDelayOtherOverdueKeys(t *testing.T) {
 	require.Greater(t, c.nodes[2].Status().ExpiringKeys, 20*wire.TimersMax)
 }
 
+// Rule E8: after a start, a range waits for its own timers, and not for those of the prefixes before it.
+func TestRangeDoesNotWaitForTheTimersOfOtherUsers(t *testing.T) {
+	const keysOfOthers = 16 << 10
+	c := newExpiryCluster(t, ttl.Config{})
+	c.setUser(wire.User{Name: "bob", Write: []string{"z/"}})
+	c.putExpiring(keysOfOthers, time.Hour)
+	c.execute(0, withTTL(wire.OpPut, "z/kept", time.Hour))
+	c.execute(0, withTTL(wire.OpPut, "z/overdue", 3*time.Second))
+	c.runFor(time.Second)
+	c.now += 3 * time.Second
+	c.crash(2)
+	c.exchangeHellos()
+	list := c.submitOp(2, wire.Op{Kind: wire.OpRange, Key: []byte("z/"), End: []byte("z0")}, wire.Linearizable)
+	for end := c.now + 5*time.Second; c.answers[list].Proposal == 0 && c.now < end; c.now += 10 * time.Millisecond {
+		c.nodes[2].Tick(c.now) // the others do not tick, and leave the delete to it
+		for range 10 {
+			for i := range c.nodes {
+				c.turn(i)
+			}
+		}
+	}
+	require.Less(t, c.nodes[2].Status().ExpiringKeys, keysOfOthers, "violation of progress")
+	require.Len(t, c.awaitResult(list).Pairs, 1, "violation of linearizability")
+	c.runFor(time.Second)
+	require.Equal(t, keysOfOthers+1, c.nodes[2].Status().ExpiringKeys)
+}
+
 // Rule U2.
 func TestForbiddenReadDeletesNoOverdueKey(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})

@@ -99,7 +99,7 @@ func TestNearlyUnusedBlocksAreFreed(t *testing.T) {
 
 // tickWithoutState calls Tick before any timer is due.
 func (ts *Timers) tickWithoutState() error {
-	ts.loaded, ts.clock = true, NewAgreedClock(nil)
+	ts.unloaded, ts.clock = nil, NewAgreedClock(nil)
 	return ts.Tick(0, 0, nil, nil)
 }
 

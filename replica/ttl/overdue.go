@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // Request describes a request that must not see overdue keys (rule E8).
@@ -19,7 +18,7 @@ type Request struct {
 func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err error) {
 	ts.noteAgreement(now)
 	settled := ts.Settled(now)
-	if ts.loaded && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > r.ArrivedAt) {
+	if ts.loaded() && (ts.root == nil || settled && ts.root.earliestEnd(allTimers) > r.ArrivedAt) {
 		return false, nil
 	}
 	for i := range r.Footprint {
@@ -56,26 +55,6 @@ func keysOf(a *epaxos.Access) (from, end string, ok bool) {
 	default:
 		return a.Key, a.Key + "\x00", true
 	}
-}
-
-// ensureLoaded reports whether the tree has all timers of a range. A single key does not wait for load.
-func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool, err error) {
-	switch {
-	case ts.loaded || end != "" && end <= ts.loadCursor:
-		return true, nil
-	case end == from+"\x00":
-		t, err := ts.applied.Timer(from)
-		if err == nil {
-			ts.setLoaded(now, t)
-		}
-		return true, err
-	}
-	loaded = true
-	rest, err := ts.applied.Timers(max(from, ts.loadCursor), end, func(wire.Timer) bool {
-		loaded = false
-		return false
-	})
-	return loaded && rest == "", err
 }
 
 // Progress returns a number that changes whenever a request that waits may get further.

@@ -41,3 +41,19 @@ func (o keyOwners) of(key string) string {
 	}
 	return ""
 }
+
+// ranges divides all keys at both ends of each prefix. The result is in ascending order.
+func (o keyOwners) ranges() []keyRange {
+	bounds := []string{""}
+	//lint:ordered the bounds are sorted below
+	for prefix := range o.byPrefix {
+		bounds = append(bounds, prefix, wire.PrefixEnd(prefix))
+	}
+	slices.Sort(bounds)
+	bounds = append(slices.Compact(bounds), "")
+	ranges := make([]keyRange, len(bounds)-1)
+	for i := range ranges {
+		ranges[i] = keyRange{bounds[i], bounds[i+1]}
+	}
+	return ranges
+}

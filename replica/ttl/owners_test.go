@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -17,4 +19,11 @@ func TestKeyOwners(t *testing.T) {
 	for key, want := range map[string]string{"a": "", "a/": "ann", "a/b": "ann", "a/b/c": "bob", "a/shared/x": ""} {
 		assert.Equal(t, want, owners.of(key), key)
 	}
+}
+
+func TestRangesOfOwnersContainEachKeyOnce(t *testing.T) {
+	require.Equal(t, []keyRange{{}}, newKeyOwners(nil).ranges())
+	o := newKeyOwners([]wire.User{{Name: "x", Write: []string{"", "a", "ab", "b", "\xff"}}})
+	want := []keyRange{{"", "a"}, {"a", "ab"}, {"ab", "ac"}, {"ac", "b"}, {"b", "c"}, {"c", "\xff"}, {"\xff", ""}}
+	require.Equal(t, want, o.ranges())
 }

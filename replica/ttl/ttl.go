@@ -29,12 +29,9 @@ const DefaultBytes = 512 << 20
 var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, or raise " +
 	"limits.expiry_bytes and limits.memory")
 
-const (
-	timersLoadedPerTick = 4096 // timers read from the state after a start
-	// lagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room for the
-	// interval of the queries, and a slow round trip.
-	lagMin = 3 * clockQueryInterval
-)
+// lagMin is the time since a voter was last up to date from which it may have missed writes. It leaves room for the
+// interval of the queries, and a slow round trip.
+const lagMin = 3 * clockQueryInterval
 
 // Timers contains a timer for each key that expires. After a state has been installed, it must be replaced.
 type Timers struct {
@@ -46,9 +43,9 @@ type Timers struct {
 	count     int
 	memory    timerMemory
 
-	owners     keyOwners
-	loadCursor string // where load continues; the timers of all earlier keys are in the tree
-	loaded     bool   // whether we have read all timers of the state
+	owners       keyOwners
+	unloaded     []keyRange // ascending; the timers of all other keys are in the tree
+	nextUnloaded int        // the index at which load continues
 
 	hasAgreed  bool          // whether the wall clocks have agreed since the timers were created
 	settlesAt  time.Duration // until when requests wait for that; never before the first tick
@@ -63,9 +60,10 @@ type Timers struct {
 
 // NewTimers returns an empty set of timers. Tick loads those of the state, and assigns them to these users.
 func NewTimers(c Config, applied *state.State, users []wire.User, clock *AgreedClock) *Timers {
+	owners := newKeyOwners(users)
 	return &Timers{
 		applied: applied, clock: clock, unbatched: timersByUser{}, settlesAt: never,
-		memory: newTimerMemory(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: newKeyOwners(users),
+		memory: newTimerMemory(cmp.Or(c.MemoryBytes, DefaultBytes)), owners: owners, unloaded: owners.ranges(),
 	}
 }
 
@@ -91,8 +89,8 @@ func (ts *Timers) Tick(now time.Duration, rank int, throttle share.Throttle, pro
 func (ts *Timers) noteAgreement(now time.Duration) {
 	switch {
 	case !ts.hasAgreed && ts.clock.isFresh(now):
-		ts.hasAgreed, ts.loadCursor, ts.loaded = true, "", false
-	case ts.hasAgreed && !ts.loaded: // if the agreement ends now, the rest of the timers needs the next one
+		ts.hasAgreed, ts.unloaded = true, ts.owners.ranges()
+	case ts.hasAgreed && !ts.loaded(): // if the agreement ends now, the rest of the timers needs the next one
 		_, _, ts.hasAgreed = ts.clock.Bounds(now)
 	}
 }
@@ -104,32 +102,6 @@ func (ts *Timers) Settled(now time.Duration) bool {
 
 // NoteUpToDate records that this replica has executed all writes that were committed before the given time.
 func (ts *Timers) NoteUpToDate(at time.Duration) { ts.upToDateAt = max(ts.upToDateAt, at) }
-
-// load starts up to timersLoadedPerTick more of the timers in the state.
-func (ts *Timers) load(now time.Duration) error {
-	if ts.loaded {
-		return nil
-	}
-	seen := 0
-	ts.loaded = true
-	rest, err := ts.applied.Timers(ts.loadCursor, "", func(t wire.Timer) bool {
-		if seen++; seen > timersLoadedPerTick {
-			ts.loadCursor, ts.loaded = t.Key, false
-			return false
-		}
-		ts.setLoaded(now, t)
-		return true
-	})
-	if rest != "" {
-		ts.loadCursor, ts.loaded = rest, false
-	}
-	return err
-}
-
-// setLoaded starts a timer that was read from the state.
-func (ts *Timers) setLoaded(now time.Duration, t wire.Timer) {
-	ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), true, t)
-}
 
 // Update starts, changes or stops the timer of a key that a command has just written (rules E4 and E7).
 func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
@@ -199,7 +171,7 @@ func (ts *Timers) release(t *timer) {
 
 // Quiet reports whether the timers can do without frequent ticks.
 func (ts *Timers) Quiet(now time.Duration) bool {
-	return ts.loaded && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
+	return ts.loaded() && ts.Settled(now) && ts.root.earliestEnd(unbatchedTimers) > now+time.Second
 }
 
 // Admit returns ErrTooMany if a request could start a timer for which its user has no memory.

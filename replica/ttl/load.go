@@ -1,0 +1,90 @@
+package ttl
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// After a start, the timers are read from the state over many ticks. The prefixes of the users take turns, because a
+// request waits for the timers of its ranges (rule E8).
+
+const (
+	timersLoadedPerTick = 4096
+	// timersLoadedPerScanMin limits the number of scans in a tick.
+	timersLoadedPerScanMin = 64
+)
+
+// keyRange contains the keys in [from, end). An empty end means no upper bound.
+type keyRange struct{ from, end string }
+
+// loaded reports whether we have read all timers of the state.
+func (ts *Timers) loaded() bool { return len(ts.unloaded) == 0 }
+
+// load starts up to timersLoadedPerTick more of the timers in the state.
+func (ts *Timers) load(now time.Duration) error {
+	if ts.loaded() {
+		return nil
+	}
+	scans := min(len(ts.unloaded), timersLoadedPerTick/timersLoadedPerScanMin)
+	workLimit := ts.applied.Work() + graph.TurnWork
+	for i := 0; i < scans && ts.applied.Work() < workLimit; i++ {
+		at := ts.nextUnloaded % len(ts.unloaded)
+		rest, err := ts.loadRange(now, ts.unloaded[at], timersLoadedPerTick/scans)
+		switch {
+		case err != nil:
+			return err
+		case rest == "":
+			ts.unloaded, ts.nextUnloaded = slices.Delete(ts.unloaded, at, at+1), at
+		default:
+			ts.unloaded[at].from, ts.nextUnloaded = rest, at+1
+		}
+	}
+	return nil
+}
+
+// loadRange starts up to count timers of a range. It returns where to continue, or "" if there are no more.
+func (ts *Timers) loadRange(now time.Duration, r keyRange, count int) (rest string, err error) {
+	next := ""
+	rest, err = ts.applied.Timers(r.from, r.end, func(t wire.Timer) bool {
+		if count--; count < 0 {
+			next = t.Key
+			return false
+		}
+		ts.setLoaded(now, t)
+		return true
+	})
+	return cmp.Or(next, rest), err
+}
+
+// setLoaded starts a timer that was read from the state.
+func (ts *Timers) setLoaded(now time.Duration, t wire.Timer) {
+	ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), true, t)
+}
+
+// ensureLoaded reports whether the tree has all timers of a range. A single key does not wait for load.
+func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool, err error) {
+	first := sort.Search(len(ts.unloaded), func(i int) bool {
+		return ts.unloaded[i].end == "" || from < ts.unloaded[i].end
+	})
+	switch {
+	case first == len(ts.unloaded) || end != "" && end <= ts.unloaded[first].from:
+		return true, nil
+	case end == from+"\x00":
+		t, err := ts.applied.Timer(from)
+		if err == nil {
+			ts.setLoaded(now, t)
+		}
+		return true, err
+	}
+	loaded = true
+	rest, err := ts.applied.Timers(max(from, ts.unloaded[first].from), end, func(wire.Timer) bool {
+		loaded = false
+		return false
+	})
+	return loaded && rest == "", err
+}
