@@ -106,6 +106,9 @@ func measureAttack(t *testing.T, name string) {
 	if strings.HasPrefix(name, withRejoin) {
 		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim) }
 	}
+	if strings.HasPrefix(name, withRestart) {
+		replicas, meanwhile = replicas[:2], func() { restartAndList(t, c.Replicas[2], &victim) }
+	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

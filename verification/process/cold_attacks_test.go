@@ -1,0 +1,114 @@
+package process
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/process/cluster"
+)
+
+// These attacks make a replica read what it usually has in memory. They need -memory=1024.
+
+// withRestart begins the names of attacks during which the third replica is restarted, see restartAndList.
+const withRestart = "restart-"
+
+func init() {
+	attacks = append(attacks,
+		attack{withRestart + "timers", fillTimers, nil},
+		attack{"cold-sessions", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).useColdSessions}}},
+	)
+}
+
+// fillTimers writes short keys with a TTL until the share of the user is full.
+func fillTimers(c *rawConn) {
+	const keysPerTxn = 500
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for _, conn := range dialAll(c) {
+		running.Go(func() {
+			for code := wire.CodeOK; code == wire.CodeOK; code = orExit(conn.receive()).Code {
+				first := int(next.Add(keysPerTxn))
+				conn.send(command(txn(keysPerTxn, func(i int) wire.Op {
+					k := first + i
+					op := put(string([]byte{'a', '/', byte(k >> 16), byte(k >> 8), byte(k)}), 0)
+					op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds())
+					return op
+				})))
+			}
+		})
+	}
+	running.Wait()
+}
+
+// restartAndList restarts a replica. As soon as it serves the victim again, the victim lists a key with a TTL.
+func restartAndList(t *testing.T, r *cluster.Replica, victim *profile.Profile) {
+	timed := func(request wire.ClientRequest) time.Duration {
+		conn, err := dialRaw(victim, r.Addr, victimIP)
+		require.NoError(t, err)
+		defer conn.close()
+		began := time.Now()
+		require.NoError(t, conn.do(request))
+		return time.Since(began)
+	}
+	op := put("v-ttl/1", 8)
+	op.Expiry.TTLMillis = uint64(time.Hour.Milliseconds())
+	timed(command(op))
+	time.Sleep(2 * time.Second)
+	require.NoError(t, r.Kill())
+	require.NoError(t, r.Start(t.Context()))
+	awaitService(t, r, victim)
+	took := timed(read(wire.Linearizable, wire.Op{Kind: wire.OpRange, Key: []byte("v-ttl/"), End: []byte("v-ttl0")}))
+	t.Logf("the list after the restart: delay %d ms", took.Milliseconds())
+	assert.LessOrEqual(t, took, victimDelayMax)
+}
+
+// useColdSessions leaves many packs of records in some sessions, and pushes these out of memory with 66,000 others. It
+// then sends one short request in each of them. It needs -isolation=45s.
+func (a *attacker) useColdSessions(addr string) {
+	const packs, recordsPerPack = 64, 16
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	conns, heavy := dialAll(c), openSessions(c, wire.SessionOpen, 768, time.Hour)
+	var light []epaxos.SessionID
+	for range 33 {
+		light = slices.Concat(light, openSessions(c, wire.SessionOpen, 1000, time.Hour),
+			openSessions(c, wire.SessionGrantLease, 1000, time.Hour))
+	}
+	mustDo(c, snapshotRequest(time.Hour))
+	sendAll := func(sessions []epaxos.SessionID, each, offset int, op wire.Op) {
+		a.spread(conns, requestsOf(each*len(sessions), func(i int) wire.ClientRequest {
+			r := command(op)
+			r.Session, r.Number = sessions[i/each], uint64(1+i%each*recordsPerPack+offset)
+			return r
+		}))
+	}
+	for version := range 9 { // enough to make a scan seek past each pack
+		sendAll(heavy, packs, version, txn(0, nil))
+	}
+	for {
+		sendAll(light, 1, 0, txn(0, nil))
+		time.Sleep(2 * time.Second)
+		sendAll(heavy, 1, 0, deleteOf("a/hot"))
+	}
+}
+
+// spread divides requests between connections, and waits for their responses.
+func (a *attacker) spread(conns []*rawConn, requests []wire.ClientRequest) {
+	var running sync.WaitGroup
+	for i, conn := range conns {
+		running.Go(func() {
+			for part := range slices.Chunk(requests[i*len(requests)/len(conns):(i+1)*len(requests)/len(conns)], 2000) {
+				a.exchange(conn, part)
+			}
+		})
+	}
+	running.Wait()
+}
