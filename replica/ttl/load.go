@@ -15,8 +15,7 @@ import (
 
 const (
 	timersLoadedPerTick = 4096
-	// timersLoadedPerScanMin limits the number of scans in a tick.
-	timersLoadedPerScanMin = 64
+	scansPerTickMax     = 64
 )
 
 // keyRange contains the keys in [from, end). An empty end means no upper bound.
@@ -30,27 +29,24 @@ func (ts *Timers) load(now time.Duration) error {
 	if ts.loaded() {
 		return nil
 	}
-	scans := min(len(ts.unloaded), timersLoadedPerTick/timersLoadedPerScanMin)
+	scans := min(len(ts.unloaded), scansPerTickMax)
 	workLimit := ts.applied.Work() + graph.TurnWork
-	for i := 0; i < scans && ts.applied.Work() < workLimit; i++ {
+	for i := 0; i < scans && !ts.loaded() && ts.applied.Work() < workLimit; i++ {
 		at := ts.nextUnloaded % len(ts.unloaded)
-		rest, err := ts.loadRange(now, ts.unloaded[at], timersLoadedPerTick/scans)
-		switch {
-		case err != nil:
+		rest, err := ts.loadFrom(now, ts.unloaded[at].from, timersLoadedPerTick/scans)
+		if err != nil {
 			return err
-		case rest == "":
-			ts.unloaded, ts.nextUnloaded = slices.Delete(ts.unloaded, at, at+1), at
-		default:
-			ts.unloaded[at].from, ts.nextUnloaded = rest, at+1
 		}
+		ts.markLoaded(at, rest)
 	}
 	return nil
 }
 
-// loadRange starts up to count timers of a range. It returns where to continue, or "" if there are no more.
-func (ts *Timers) loadRange(now time.Duration, r keyRange, count int) (rest string, err error) {
+// loadFrom starts up to count timers, beginning at a key. It returns where to continue, or "" if there are no more. It
+// ignores the ends of ranges, because thousands of them may be nearly empty.
+func (ts *Timers) loadFrom(now time.Duration, from string, count int) (rest string, err error) {
 	next := ""
-	rest, err = ts.applied.Timers(r.from, r.end, func(t wire.Timer) bool {
+	rest, err = ts.applied.Timers(from, "", func(t wire.Timer) bool {
 		if count--; count < 0 {
 			next = t.Key
 			return false
@@ -61,6 +57,26 @@ func (ts *Timers) loadRange(now time.Duration, r keyRange, count int) (rest stri
 	return cmp.Or(next, rest), err
 }
 
+// markLoaded removes the keys from the start of unloaded[at] to end, and gives the next range its turn. An empty end
+// means no upper bound.
+func (ts *Timers) markLoaded(at int, end string) {
+	last := len(ts.unloaded)
+	if end != "" {
+		if last = ts.firstUnloadedFrom(end); last < len(ts.unloaded) {
+			ts.unloaded[last].from = max(ts.unloaded[last].from, end)
+		}
+	}
+	ts.unloaded, ts.nextUnloaded = slices.Delete(ts.unloaded, at, last), at
+	if last == at {
+		ts.nextUnloaded++
+	}
+}
+
+// firstUnloadedFrom returns the index of the first unloaded range that contains the key or follows it.
+func (ts *Timers) firstUnloadedFrom(key string) int {
+	return sort.Search(len(ts.unloaded), func(i int) bool { return ts.unloaded[i].end == "" || key < ts.unloaded[i].end })
+}
+
 // setLoaded starts a timer that was read from the state.
 func (ts *Timers) setLoaded(now time.Duration, t wire.Timer) {
 	ts.set(now, ts.startOf(now, &t), ts.owners.of(t.Key), true, t)
@@ -68,9 +84,7 @@ func (ts *Timers) setLoaded(now time.Duration, t wire.Timer) {
 
 // ensureLoaded reports whether the tree has all timers of a range. A single key does not wait for load.
 func (ts *Timers) ensureLoaded(now time.Duration, from, end string) (loaded bool, err error) {
-	first := sort.Search(len(ts.unloaded), func(i int) bool {
-		return ts.unloaded[i].end == "" || from < ts.unloaded[i].end
-	})
+	first := ts.firstUnloadedFrom(from)
 	switch {
 	case first == len(ts.unloaded) || end != "" && end <= ts.unloaded[first].from:
 		return true, nil
