@@ -121,7 +121,7 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 // write.
 const (
 	falseMatchesMax = 256      // for each poll
-	comparisonsMax  = 16 << 10 // for all polls, between two calls to Serve
+	comparisonsMax  = 64 << 10 // for all polls, between two calls to Serve
 )
 
 // wakePolls makes the polls runnable that wait for a change of the key, or have reached a limit. The change is in the
