@@ -477,6 +477,15 @@ func TestReadingRecordsOnlyDelaysTheirUser(t *testing.T) {
 	c.turnUntilAnswered(t, cold)
 }
 
+// The records of an unknown session never stay in memory, like those that other sessions push out.
+func TestRecordsArePrefetchedOnce(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].TurnWork = 1
+	c.start(0)
+	c.runFor(time.Second)
+	c.turnUntilAnswered(t, c.increment(0, sessionOf(1000), 1))
+}
+
 // Rule X13: a command that arrives during a large one is answered before the next large one begins.
 func TestAnswersDoNotWaitForTheNextLargeCommand(t *testing.T) {
 	c := newTestCluster(t, 1)

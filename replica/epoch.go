@@ -149,7 +149,7 @@ func (n *Node) beginEpoch(members wire.Members) error {
 			core.InheritQuiescence(n.epaxos)
 		}
 		g := graph.New(e.membership)
-		n.large.prefetched = map[epaxos.InstanceID]int{}
+		n.prefetched = map[epaxos.InstanceID]prefetchProgress{}
 		g.SetTurnWork(n.config.TurnWork)
 		e.core, e.order, e.epaxos, e.graph = core, g, core, g
 		if n.config.WrapCore != nil {

@@ -172,19 +172,31 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 	return answers, nil
 }
 
+// prefetchProgress counts the parts of an unexecuted command for which we have read the state in advance. We read each
+// only once, so that the command proceeds even if the cache drops them again.
+type prefetchProgress struct{ requests, accesses int }
+
 // prefetchRecords reads the records of the sessions of a command, and stops if this uses up the turn. A short command
 // can have many sessions that are not in memory, and could not be interrupted while it reads them (rule X13).
 func (n *Node) prefetchRecords(v *graph.Vertex, b *turnBudget) (stopped bool, _ error) {
-	for i := range v.Command.Requests {
-		read, err := n.state.PrefetchRecords(&v.Command.Requests[i])
+	done := n.prefetched[v.ID]
+	for done.requests < len(v.Command.Requests) {
+		r := &v.Command.Requests[done.requests]
+		done.requests++
+		read, err := n.state.PrefetchRecords(r)
 		if err != nil {
 			n.fatalErr = fmt.Errorf("prefetch the records of %v: %w", v.ID, err)
 			return false, n.fatalErr
 		}
-		if read {
-			if n.chargeUsers(v.Command, b.lap()); b.exhausted() {
-				return true, nil
-			}
+		if !read {
+			continue
+		}
+		if took := b.lap(); n.config.Throttle != nil {
+			n.config.Throttle.Charge(r.Originator(), took)
+		}
+		if b.exhausted() {
+			n.prefetched[v.ID] = done
+			return true, nil
 		}
 	}
 	return false, nil
@@ -204,7 +216,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		return nil, n.fatalErr
 	}
 	n.order.Pop()
-	delete(n.large.prefetched, v.ID)
+	delete(n.prefetched, v.ID)
 	if deletes := n.state.KeysDeleted() - deletesBefore; deletes > 0 {
 		n.noteDeletes(v.Command.Requests[0].Originator(), deletes)
 	}

@@ -21,8 +21,6 @@ type largeCommands struct {
 	isNext    bool                // whether the next turn begins with a large command
 	admitted  bool                // whether this turn has begun with one, and has executed no small one since
 
-	prefetched map[epaxos.InstanceID]int // how many accesses of each unexecuted large command have been read
-
 	slowUser    string                   // whose command has made the last turn slow, if it may be paused
 	slowTime    time.Duration            // of that command, until TakeSlowCommand
 	pauseEnds   map[string]time.Duration // by user
@@ -71,7 +69,7 @@ const (
 // so that they get their answers, and the next one begins with the large command.
 func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 	l, isLarge := &n.large, n.graph.IsLarge(v.Command)
-	if isLarge && l.prefetched[v.ID] < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
+	if isLarge && n.prefetched[v.ID].accesses < len(v.Command.Footprint) && n.mayPauseUserOf(v.Command) {
 		return stepPrefetch
 	}
 	if isLarge && n.isPaused(v.Command) {
@@ -102,7 +100,7 @@ func (n *Node) chooseStep(v *graph.Vertex) nextStep {
 // lookups are the part of its work that can be spread over several turns.
 func (n *Node) prefetch(v *graph.Vertex, b *turnBudget) error {
 	const accessesPerLap = 64
-	f, next := v.Command.Footprint, n.large.prefetched[v.ID]
+	f, next := v.Command.Footprint, n.prefetched[v.ID].accesses
 	for next < len(f) && !b.exhausted() {
 		for end := min(next+accessesPerLap, len(f)); next < end; next++ {
 			if err := n.state.Prefetch(&f[next]); err != nil {
@@ -112,7 +110,7 @@ func (n *Node) prefetch(v *graph.Vertex, b *turnBudget) error {
 		}
 		n.chargeUsers(v.Command, b.lap())
 	}
-	n.large.prefetched[v.ID] = next
+	n.prefetched[v.ID] = prefetchProgress{requests: len(v.Command.Requests), accesses: next}
 	return nil
 }
 

@@ -53,6 +53,7 @@ type Node struct {
 	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
+	prefetched        map[epaxos.InstanceID]prefetchProgress
 	mustAbortWatches  bool // whether the rights of a user have changed, so that watches must restart
 	usersChanged      bool // whether TakeUsers has a new result
 	measuringUsage    bool // whether state.State.MeasureUsage has more to do

@@ -27,7 +27,7 @@ func (s *State) Prefetch(a *epaxos.Access) error {
 }
 
 // PrefetchRecords reads which requests of a session have a record, if executing r needs this and it is not in memory.
-// It reports whether it has done so, which can take milliseconds. It does not change the state.
+// It reports whether it has looked for them, which can take milliseconds. It does not change the state.
 func (s *State) PrefetchRecords(r *epaxos.Request) (read bool, err error) {
 	if r.Session.IsZero() || s.windows[r.Session] != nil {
 		return false, nil
@@ -37,8 +37,8 @@ func (s *State) PrefetchRecords(r *epaxos.Request) (read bool, err error) {
 			return false, nil //nolint:nilerr // executing a malformed operation reads no records
 		}
 	}
-	w, err := s.window(r.Session)
-	return w != nil, err
+	_, err = s.window(r.Session)
+	return true, err
 }
 
 func usesRecords(kind wire.SessionOpKind) bool {
