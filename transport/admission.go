@@ -71,7 +71,7 @@ type handshakeCounter struct {
 type sourceHandshakes struct {
 	count int
 	// These semaphores let only one handshake of the source wait for each of those in admission.
-	turn, verifying chan struct{}
+	turn, verifyingChain, verifyingLeaf chan struct{}
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -83,8 +83,8 @@ func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
 // handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
 // after handshakeSlotTimeout.
 type handshakeSlot struct {
-	release                     func()        // it may be called repeatedly
-	sourceTurn, sourceVerifying chan struct{} // see sourceHandshakes
+	release func() // it may be called repeatedly
+	source  sourceHandshakes
 }
 
 type slotKey struct{}
@@ -120,7 +120,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	held, release := context.WithTimeout(ctx, handshakeSlotTimeout)
 	releaseOwn := sync.OnceFunc(func() { a.release(kind, source) })
 	context.AfterFunc(held, releaseOwn)
-	s := &handshakeSlot{release: func() { release(); releaseOwn() }, sourceTurn: own.turn, sourceVerifying: own.verifying}
+	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own}
 	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
 	return framemeter.WithHandshakeHooks(ctx, framemeter.HandshakeHooks{Abort: abort, AdmitLarge: func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
@@ -142,7 +142,8 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	kind.total++
 	own = kind.bySource[source]
 	if own.count++; own.count == 1 {
-		own.turn, own.verifying = make(chan struct{}, 1), make(chan struct{}, 1)
+		own.turn = make(chan struct{}, 1)
+		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own
 	return own, true
@@ -199,17 +200,17 @@ func (a *admission) paceLaterSteps(ctx context.Context, s *handshakeSlot, config
 		if identity.CheckChainSize(state.PeerCertificates) != nil {
 			return verify(state) // it fails at once, and must not stay in memory
 		}
-		verifying := a.verifyingLeaf
+		source, common := s.source.verifyingLeaf, a.verifyingLeaf
 		if len(state.PeerCertificates) > 1 { // the caller chooses the keys, and can make this take 30 ms
-			verifying = a.verifyingChain
+			source, common = s.source.verifyingChain, a.verifyingChain
 		}
-		return runInTurn(ctx, s.sourceVerifying, verifying, func() error { return verify(state) })
+		return runInTurn(ctx, source, common, func() error { return verify(state) })
 	}
 }
 
 // awaitTurn waits until a handshake may start its key exchange.
 func (a *admission) awaitTurn(ctx context.Context, s *handshakeSlot) error {
-	return runInTurn(ctx, s.sourceTurn, a.turn, func() error {
+	return runInTurn(ctx, s.source.turn, a.turn, func() error {
 		time.Sleep(time.Until(a.nextTurnAt))
 		// No fixed rate suits all machines, so we measure the load. The busier the processors are, the longer yield takes,
 		// and we delay the next handshake by that time.

@@ -118,7 +118,7 @@ func TestPortCloseEndsWaitingHandshakes(t *testing.T) {
 		require.NoError(t, err)
 		slot, ok := earlier.Value(slotKey{}).(*handshakeSlot)
 		require.True(t, ok)
-		slot.sourceTurn <- struct{}{}
+		slot.source.turn <- struct{}{}
 
 		dialer := &quic.Transport{Conn: remote}
 		defer dialer.Close()

@@ -342,6 +342,18 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		failed, _ := errors.AsType[*quic.TransportError](connect())
 		require.NotNil(t, failed, "violation of boundedness: two chains are verified at the same time")
 		require.Equal(t, clientproto.HandshakeAborted, failed.ErrorCode, "violation of progress: the caller gives up")
+
+		_, err = dialer.Dial(t.Context(), host.Addr(), config, dialConfig())
+		require.NoError(t, err)
+		time.Sleep(100 * time.Millisecond)
+		_, err = dialer.Dial(t.Context(), host.Addr(), alice.ClientConfig(), dialConfig())
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for range 4 { // with those from above
+			_, err = host.AcceptClient(ctx)
+			require.NoError(t, err, "violation of progress: a single certificate waits for a chain from its address")
+		}
 	})
 }
 
