@@ -99,7 +99,7 @@ type queryPool struct {
 	newest  map[string]*pinnedWrites // those of each user's last read, while they are in use
 }
 
-// pinnedWrites are the unsaved writes that consecutive reads of a user share. They count until the last one ends.
+// pinnedWrites are the unsaved writes that consecutive reads of a user share. bytes counts until the last one ends.
 type pinnedWrites struct {
 	unsaved   state.Unsaved
 	bytes     int
