@@ -51,8 +51,8 @@ func (n *Node) isPaused(c *epaxos.Command) bool {
 	if n.now >= n.large.pausedUntil || len(c.Requests) == 0 {
 		return false
 	}
-	user := c.Requests[0].Account()
-	return n.now < n.large.pauseEnds[user] && n.graph.DelaysOnly(user)
+	r := &c.Requests[0]
+	return n.now < n.large.pauseEnds[r.Account()] && n.graph.DelaysOnly(r.Originator())
 }
 
 // nextStep is what a turn does with the next command in the order.

@@ -346,8 +346,9 @@ func (g *Graph) Pending() int { return g.pendingCount }
 // TurnWork is the default for the work of a turn, in units of state.State.Work.
 const TurnWork = 16 << 10
 
-// An access counts as workPerAccess units of work, and bytesPerWork bytes of a command as one.
-const workPerAccess, bytesPerWork = 16, 8
+// An access counts as workPerAccess units of work. bytesPerWork bytes of a command count as one, and so do
+// budgetBytesPerWork bytes of the budget of a deferred request.
+const workPerAccess, bytesPerWork, budgetBytesPerWork = 16, 8, 64
 
 // SetTurnWork replaces TurnWork. It must be called before Learn and Commit. A short write of one key never counts as
 // large, because there are no smaller ones that could overtake it.
@@ -355,8 +356,11 @@ func (g *Graph) SetTurnWork(work uint64) { g.turnWork = max(work, 2*workPerAcces
 
 // IsLarge reports whether executing a command may take a whole turn (rule X13).
 func (g *Graph) IsLarge(c *epaxos.Command) bool {
-	work := max(len(c.Footprint)*workPerAccess, c.Size()/bytesPerWork)
-	return uint64(work) >= g.turnWork && !c.Footprint.ReadsOnly()
+	work := uint64(max(len(c.Footprint)*workPerAccess, c.Size()/bytesPerWork))
+	for i := range c.Requests {
+		work = max(work, c.Requests[i].BudgetBytes/budgetBytesPerWork)
+	}
+	return work >= g.turnWork && !c.Footprint.ReadsOnly()
 }
 
 // AwaitsLarge reports whether a large command is known that is undecided, or has no place in the order yet.

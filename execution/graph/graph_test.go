@@ -113,6 +113,41 @@ func TestMemoryIsReleased(t *testing.T) {
 	s.expectExecuted("")
 }
 
+// Rule X13: a short request can do much work once it has been deferred.
+func TestLargeBudgetMakesACommandLarge(t *testing.T) {
+	for budget, want := range map[uint64]bool{0: false, 1<<20 - 1: false, 1 << 20: true} {
+		c := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write}}, Requests: []epaxos.Request{{BudgetBytes: budget}}}
+		if New(threeVoters()).IsLarge(c) != want {
+			t.Errorf("a budget of %d bytes: want large to be %v", budget, want)
+		}
+	}
+}
+
+// Rule X13: a user must not end its pause with its own commands, or with the deletes of its expired keys.
+func TestOnlyOtherUsersEndAPause(t *testing.T) {
+	greedy, expiry, modest := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}, epaxos.Request{User: "modest"}
+	for name, test := range map[string]struct {
+		behind []epaxos.Request
+		want   bool
+	}{
+		"an expiry":         {[]epaxos.Request{expiry}, true},
+		"many of its own":   {slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax), true},
+		"another user":      {[]epaxos.Request{greedy, modest}, false},
+		"many, and another": {append(slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax), modest), false},
+	} {
+		g := New(threeVoters())
+		for i, r := range append([]epaxos.Request{greedy}, test.behind...) {
+			c := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}, Requests: []epaxos.Request{r}}
+			g.Commit(id(1, i+1), c, epaxos.Dependencies{epaxos.Slot(i), 0, 0})
+		}
+		g.Peek()
+		g.Yield()
+		if g.Peek(); g.DelaysOnly("greedy") != test.want {
+			t.Errorf("%s: want DelaysOnly to be %v", name, test.want)
+		}
+	}
+}
+
 // Rule X13: by default, a write is large from 1,024 accesses or 128 KiB.
 func TestLargeCommandsScaleWithTheTurn(t *testing.T) {
 	g := New(threeVoters())

@@ -44,14 +44,18 @@ func (g *Graph) Yield() {
 	}
 }
 
-// DelaysOnly reports whether all commands that are ordered behind the result of Peek belong to this account, like the
-// result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
-func (g *Graph) DelaysOnly(account string) bool {
-	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > g.gaps.capacity {
+// DelaysOnly reports whether all commands that are ordered behind the result of Peek originate from this user, like
+// the result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
+func (g *Graph) DelaysOnly(user string) bool {
+	if len(g.sequences) == 0 || g.pendingCount > g.gaps.capacity {
 		return false
 	}
-	isOther := func(r epaxos.Request) bool { return r.Account() != account }
-	return !slices.ContainsFunc(g.sequences[0].vertices, func(v Vertex) bool {
+	s, onBehalf := &g.sequences[0], epaxos.Request{OnBehalfOf: user}
+	if len(s.vertices) >= sequenceRefillMax && s.user != user && s.user != onBehalf.Account() {
+		return false // the search of another user has ordered them, and Yield orders no more for that one
+	}
+	isOther := func(r epaxos.Request) bool { return r.Originator() != user }
+	return !slices.ContainsFunc(s.vertices, func(v Vertex) bool {
 		return slices.ContainsFunc(v.Command.Requests, isOther)
 	})
 }
