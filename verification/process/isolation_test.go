@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,18 +28,19 @@ import (
 )
 
 var (
-	isolationFlag  = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
-	attackFlag     = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
-	niceFlag       = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
-	rttFlag        = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
-	lossFlag       = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
-	mbitsFlag      = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
-	globalFlag     = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
-	cgroupFlag     = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
-	memoryFlag     = flag.Int("memory", 256, "limits.memory of the replicas of TestIsolation, in MiB")
-	victimRateFlag = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
-	victimTxnsFlag = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
-	victimKiBFlag  = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
+	isolationFlag   = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
+	attackFlag      = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
+	niceFlag        = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
+	rttFlag         = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
+	lossFlag        = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
+	mbitsFlag       = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
+	globalFlag      = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
+	cgroupFlag      = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
+	memoryFlag      = flag.Int("memory", 256, "limits.memory of the replicas of TestIsolation, in MiB")
+	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
+	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
+	victimStepsFlag = flag.Bool("victim-steps", false, "the victim of TestIsolation also sends requests that take several steps")
+	victimKiBFlag   = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
 const (
@@ -122,7 +124,12 @@ func measureAttack(t *testing.T, name string) {
 			t.Cleanup(conn.close)
 			return conn
 		}
-		for kind, probe := range probes {
+		all := maps.Clone(probes)
+		if *victimStepsFlag {
+			require.NoError(t, dial().do(command(put("v-long/"+r.Addr, 100<<10))))
+			maps.Copy(all, probesWithSteps)
+		}
+		for kind, probe := range all {
 			conn := dial()
 			require.NoError(t, conn.openLease())
 			running.Go(func() { worst.probe(ctx, fmt.Sprint(kind, " at ", r.ID), probeInterval, conn, probe) })
@@ -234,6 +241,21 @@ var probes = map[string]func(c *rawConn) error{
 			fresh.close()
 		}
 		return err
+	},
+}
+
+// probesWithSteps wait for the delete of an overdue key, are deferred, or conflict with those at other replicas.
+var probesWithSteps = map[string]func(c *rawConn) error{
+	"overdue put": func(c *rawConn) error {
+		op := put("v-overdue/"+c.addr, 8)
+		op.Expiry.TTLMillis = 1
+		return c.do(command(op))
+	},
+	"long append": func(c *rawConn) error {
+		return c.do(command(wire.Op{Kind: wire.OpAppend, Key: []byte("v-long/" + c.addr)}))
+	},
+	"shared key": func(c *rawConn) error {
+		return c.do(command(wire.Op{Kind: wire.OpIncrement, Key: []byte("v-shared"), Delta: 1}))
 	},
 }
 
