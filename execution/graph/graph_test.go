@@ -123,17 +123,17 @@ func TestLargeBudgetMakesACommandLarge(t *testing.T) {
 	}
 }
 
-// Rule X13: a user must not end its pause with its own commands, or with the deletes of its expired keys.
-func TestOnlyOtherUsersEndAPause(t *testing.T) {
+// Rule X13: a user must not end its pause with the deletes of its expired keys. A full sequence must end it, because
+// other users may wait for the commands that do not fit.
+func TestOwnExpiriesDoNotEndAPause(t *testing.T) {
 	greedy, expiry, modest := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}, epaxos.Request{User: "modest"}
 	for name, test := range map[string]struct {
 		behind []epaxos.Request
 		want   bool
 	}{
-		"an expiry":         {[]epaxos.Request{expiry}, true},
-		"many of its own":   {slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax), true},
-		"another user":      {[]epaxos.Request{greedy, modest}, false},
-		"many, and another": {append(slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax), modest), false},
+		"an expiry":       {[]epaxos.Request{expiry}, true},
+		"a full sequence": {slices.Repeat([]epaxos.Request{greedy}, sequenceRefillMax), false},
+		"another user":    {[]epaxos.Request{greedy, modest}, false},
 	} {
 		g := New(threeVoters())
 		for i, r := range append([]epaxos.Request{greedy}, test.behind...) {

@@ -47,15 +47,11 @@ func (g *Graph) Yield() {
 // DelaysOnly reports whether all commands that are ordered behind the result of Peek originate from this user, like
 // the result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
 func (g *Graph) DelaysOnly(user string) bool {
-	if len(g.sequences) == 0 || g.pendingCount > g.gaps.capacity {
+	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > g.gaps.capacity {
 		return false
 	}
-	s, onBehalf := &g.sequences[0], epaxos.Request{OnBehalfOf: user}
-	if len(s.vertices) >= sequenceRefillMax && s.user != user && s.user != onBehalf.Account() {
-		return false // the search of another user has ordered them, and Yield orders no more for that one
-	}
 	isOther := func(r epaxos.Request) bool { return r.Originator() != user }
-	return !slices.ContainsFunc(s.vertices, func(v Vertex) bool {
+	return !slices.ContainsFunc(g.sequences[0].vertices, func(v Vertex) bool {
 		return slices.ContainsFunc(v.Command.Requests, isOther)
 	})
 }
