@@ -177,25 +177,24 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 type prefetchProgress struct{ requests, accesses int }
 
 // prefetchRecords reads the records of the sessions of a command, and stops if this uses up the turn. A short command
-// can have many sessions that are not in memory, and could not be interrupted while it reads them (rule X13).
+// can have many sessions that are not in memory, and its execution cannot stop between them (rule X13).
 func (n *Node) prefetchRecords(v *graph.Vertex, b *turnBudget) (stopped bool, _ error) {
 	done := n.prefetched[v.ID]
 	for done.requests < len(v.Command.Requests) {
 		r := &v.Command.Requests[done.requests]
 		done.requests++
-		read, err := n.state.PrefetchRecords(r)
+		searched, err := n.state.PrefetchRecords(r)
 		if err != nil {
 			n.fatalErr = fmt.Errorf("prefetch the records of %v: %w", v.ID, err)
 			return false, n.fatalErr
 		}
-		if !read {
+		if !searched {
 			continue
 		}
 		if took := b.lap(); n.config.Throttle != nil {
 			n.config.Throttle.Charge(r.Originator(), took)
 		}
-		if b.exhausted() {
-			n.prefetched[v.ID] = done
+		if n.prefetched[v.ID] = done; b.exhausted() {
 			return true, nil
 		}
 	}

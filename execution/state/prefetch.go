@@ -28,7 +28,7 @@ func (s *State) Prefetch(a *epaxos.Access) error {
 
 // PrefetchRecords reads which requests of a session have a record, if executing r needs this and it is not in memory.
 // It reports whether it has looked for them, which can take milliseconds. It does not change the state.
-func (s *State) PrefetchRecords(r *epaxos.Request) (read bool, err error) {
+func (s *State) PrefetchRecords(r *epaxos.Request) (searched bool, err error) {
 	if r.Session.IsZero() || s.windows[r.Session] != nil {
 		return false, nil
 	}
