@@ -14,6 +14,7 @@ func init() {
 	attacks = append(attacks,
 		attack{"repeated-work", prepareRepeats, []flood{commands(1, func(*rawConn) wire.Op { return shortRepeatedTxn(3500) })}},
 		attack{"repeats-before-expiries", prepareRepeats, []flood{{conns: 1, run: (*attacker).repeatBeforeExpiries}}},
+		attack{"repeats-before-commands", prepareRepeats, []flood{{conns: 1, run: (*attacker).repeatBeforeCommands}}},
 	)
 }
 
@@ -46,15 +47,21 @@ func shortRepeatedTxn(adds int) wire.Op {
 	return op
 }
 
+// largeRepeatedTxn is expensive in each attempt, and interferes with the keys in a/t/.
+func largeRepeatedTxn() wire.ClientRequest {
+	op, short := expensiveTxn(2950, 0, 100, 0), shortRepeatedTxn(0)
+	op.Compares, op.Then = short.Compares[:3450], append(op.Then, short.Then...)
+	op.Else = []wire.Op{{Kind: wire.OpRange, Key: []byte("a/t/"), End: []byte("a/t0")}}
+	return command(op)
+}
+
+const repeatInterval = 5 * time.Second
+
 // repeatBeforeExpiries gives all leaders a large transaction at once, and lets keys expire that must wait for it.
 func (a *attacker) repeatBeforeExpiries(addr string) {
-	const interval = 5 * time.Second
-	c, short := orExit(dialRaw(&a.profile, addr, attackerIP)), shortRepeatedTxn(0)
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
 	for {
-		op := expensiveTxn(2950, 0, 100, 0)
-		op.Compares, op.Then = short.Compares[:3450], append(op.Then, short.Then...)
-		op.Else = []wire.Op{{Kind: wire.OpRange, Key: []byte("a/t/"), End: []byte("a/t0")}}
-		request, next := command(op), time.Now().Add(interval).Truncate(interval)
+		request, next := largeRepeatedTxn(), time.Now().Add(repeatInterval).Truncate(repeatInterval)
 		time.Sleep(time.Until(next))
 		if addr == a.profile.Endpoints[0] {
 			a.exchange(c, []wire.ClientRequest{command(txn(100, func(i int) wire.Op {
@@ -65,5 +72,28 @@ func (a *attacker) repeatBeforeExpiries(addr string) {
 		}
 		time.Sleep(time.Until(next.Add(500 * time.Millisecond)))
 		a.exchange(c, []wire.ClientRequest{request})
+	}
+}
+
+// repeatBeforeCommands gives two leaders a large transaction at once. The first leader adds enough short commands
+// behind them to fill their sequence.
+func (a *attacker) repeatBeforeCommands(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	for {
+		request, next := largeRepeatedTxn(), time.Now().Add(repeatInterval).Truncate(repeatInterval)
+		time.Sleep(time.Until(next))
+		if addr != a.profile.Endpoints[0] {
+			a.exchange(c, []wire.ClientRequest{request})
+			continue
+		}
+		const commandCount = 200
+		time.Sleep(30 * time.Millisecond)
+		for i := range commandCount { // single puts would be packed if they arrived together
+			c.send(command(put(fmt.Sprint("a/t/", i), 0)))
+			time.Sleep(time.Millisecond)
+		}
+		for range commandCount {
+			orExit(c.receive())
+		}
 	}
 }
