@@ -82,7 +82,7 @@ func TestUsersShareTheQueryPool(t *testing.T) {
 	})
 }
 
-// A short read must not pay for the unsaved writes that a long one keeps.
+// Unsaved writes must count for the reads that keep them, also after an earlier read of the same copy has ended.
 func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 	for _, payer := range []string{"greedy", "modest"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -96,27 +96,27 @@ type queryPool struct {
 	waiting share.Queue[queuedQuery]
 	running *share.Pool
 	memory  *share.Pool
-	newest  map[string]*pinnedWrites // those of each user's last read, while they are in use
+	newest  map[string]*pinnedUnsavedWrites // those of each user's last read, while they are in use
 }
 
-// pinnedWrites are the unsaved writes that consecutive reads of a user share. bytes counts until the last one ends.
-type pinnedWrites struct {
+// pinnedUnsavedWrites is a copy of the unsaved writes that consecutive reads of a user share.
+type pinnedUnsavedWrites struct {
 	unsaved   state.Unsaved
-	bytes     int
+	bytes     int // what it counts in queryPool.memory until its last read ends
 	readCount int
 }
 
 type queuedQuery struct {
 	user   string
 	admin  bool
-	writes *pinnedWrites
+	writes *pinnedUnsavedWrites
 	run    func()
 }
 
 func newQueryPool(bytes int) *queryPool {
 	return &queryPool{
 		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
-		newest: make(map[string]*pinnedWrites),
+		newest: make(map[string]*pinnedUnsavedWrites),
 	}
 }
 
@@ -126,7 +126,7 @@ func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, q.newest[user]
 	if writes == nil || !writes.unsaved.Same(unsaved) {
-		writes = &pinnedWrites{unsaved: unsaved}
+		writes = &pinnedUnsavedWrites{unsaved: unsaved}
 		if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
 			writes.bytes = unsaved.Bytes()
 			bytes += writes.bytes
@@ -167,7 +167,7 @@ func (q *queryPool) startWaiting() {
 }
 
 // finish releases what a read has held, and starts further ones.
-func (q *queryPool) finish(user string, writes *pinnedWrites) {
+func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.running.Add(user, -1)

@@ -350,7 +350,7 @@ func TestLaterStepsOfHandshakesArePaced(t *testing.T) {
 		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		for range 4 { // with those from above
+		for range 4 { // three earlier connections have succeeded, and this one is the fourth
 			_, err = host.AcceptClient(ctx)
 			require.NoError(t, err, "violation of progress: a single certificate waits for a chain from its address")
 		}

@@ -350,8 +350,8 @@ const TurnWork = 16 << 10
 // budgetBytesPerWork bytes of the budget of a deferred request.
 const workPerAccess, bytesPerWork, budgetBytesPerWork = 16, 8, 64
 
-// SetTurnWork replaces TurnWork. It must be called before Learn and Commit. A short write of one key never counts as
-// large, because there are no smaller ones that could overtake it.
+// SetTurnWork replaces TurnWork. It must be called before Learn and Commit. A short write of one key only counts as
+// large if it was deferred. Otherwise, there are no smaller ones that could overtake it.
 func (g *Graph) SetTurnWork(work uint64) { g.turnWork = max(work, 2*workPerAccess) }
 
 // IsLarge reports whether executing a command may take a whole turn (rule X13).
