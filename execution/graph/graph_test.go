@@ -123,24 +123,39 @@ func TestLargeBudgetMakesACommandLarge(t *testing.T) {
 	}
 }
 
-// Rule X13: a user must not end its pause with the deletes of its expired keys. A full sequence must end it, because
-// other users may wait for the commands that do not fit.
-func TestOwnExpiriesDoNotEndAPause(t *testing.T) {
+// Rule X13: a user must not end its pause with its own commands, or with the deletes of its expired keys. Another user
+// must end it, even if it waits for a command that does not fit into the sequence.
+func TestOnlyOtherUsersEndAPause(t *testing.T) {
 	greedy, expiry, modest := epaxos.Request{User: "greedy"}, epaxos.Request{OnBehalfOf: "greedy"}, epaxos.Request{User: "modest"}
+	many := slices.Repeat([]epaxos.Request{greedy}, 2*sequenceRefillMax)
 	for name, test := range map[string]struct {
-		behind []epaxos.Request
-		want   bool
+		first []epaxos.Request
+		last  []epaxos.Request // they depend on the first ones, but are committed earlier
+		want  bool
 	}{
-		"an expiry":       {[]epaxos.Request{expiry}, true},
-		"a full sequence": {slices.Repeat([]epaxos.Request{greedy}, sequenceRefillMax), false},
-		"another user":    {[]epaxos.Request{greedy, modest}, false},
+		"an expiry":                     {first: []epaxos.Request{greedy, expiry}, want: true},
+		"another user":                  {first: []epaxos.Request{greedy, greedy, modest}},
+		"a full sequence":               {first: many, want: true},
+		"another user behind it":        {first: append(slices.Clone(many), modest)},
+		"its own commands wait":         {first: many, last: []epaxos.Request{greedy, expiry}, want: true},
+		"another user waits":            {first: many, last: []epaxos.Request{modest}},
+		"another user waits indirectly": {first: many, last: []epaxos.Request{greedy, modest}},
 	} {
 		g := New(threeVoters())
-		for i, r := range append([]epaxos.Request{greedy}, test.behind...) {
+		var commands []*epaxos.Command
+		for i, r := range slices.Concat(test.first, test.last) {
 			c := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}, Requests: []epaxos.Request{r}}
-			g.Commit(id(1, i+1), c, epaxos.Dependencies{epaxos.Slot(i), 0, 0})
+			commands = append(commands, c)
+			g.Learn(id(1, i+1), c)
 		}
-		g.Peek()
+		commit := func(from, to int) {
+			for i := from; i < to; i++ {
+				g.Commit(id(1, i+1), commands[i], epaxos.Dependencies{epaxos.Slot(i), 0, 0})
+				g.Peek()
+			}
+		}
+		commit(len(test.first), len(commands))
+		commit(0, len(test.first))
 		g.Yield()
 		if g.Peek(); g.DelaysOnly("greedy") != test.want {
 			t.Errorf("%s: want DelaysOnly to be %v", name, test.want)

@@ -44,16 +44,51 @@ func (g *Graph) Yield() {
 	}
 }
 
-// DelaysOnly reports whether all commands that are ordered behind the result of Peek originate from this user, like
-// the result itself. It returns false during a long backlog, in which Yield may not order the commands of others.
+// DelaysOnly reports whether the result of Peek and all commands that wait behind it originate from this user. It
+// returns false during a long backlog, in which Yield may not order the commands of others.
 func (g *Graph) DelaysOnly(user string) bool {
-	if len(g.sequences) == 0 || len(g.sequences[0].vertices) >= sequenceRefillMax || g.pendingCount > g.gaps.capacity {
+	if len(g.sequences) == 0 || g.pendingCount > g.gaps.capacity {
 		return false
 	}
-	isOther := func(r epaxos.Request) bool { return r.Originator() != user }
-	return !slices.ContainsFunc(g.sequences[0].vertices, func(v Vertex) bool {
-		return slices.ContainsFunc(v.Command.Requests, isOther)
-	})
+	s := &g.sequences[0]
+	if slices.ContainsFunc(s.vertices, func(v Vertex) bool { return hasOtherUser(v.Command, user) }) {
+		return false
+	}
+	// A full sequence also holds up its search queue.
+	return len(s.vertices) < sequenceRefillMax || !awaitedByOtherUser(g.searchQueue.Items(s.user), user)
+}
+
+// awaitedByOtherUser reports whether a command of another user is among the entries, or waits for one of them, directly
+// or not.
+func awaitedByOtherUser(entries []searchEntry, user string) bool {
+	var found []*vertex
+	seen := map[*vertex]bool{} // a vertex can be listed several times
+	add := func(v *vertex) {
+		if !seen[v] {
+			seen[v], found = true, append(found, v)
+		}
+	}
+	for _, e := range entries {
+		if e.vertex.state == queued {
+			add(e.vertex)
+		}
+	}
+	for i := 0; i < len(found); i++ {
+		v := found[i]
+		if hasOtherUser(v.command, user) {
+			return true
+		}
+		for _, w := range v.waiters {
+			if w.state == waiting && w.waitsFor == v {
+				add(w)
+			}
+		}
+	}
+	return false
+}
+
+func hasOtherUser(c *epaxos.Command, user string) bool {
+	return slices.ContainsFunc(c.Requests, func(r epaxos.Request) bool { return r.Originator() != user })
 }
 
 // mayOrderEarly reports whether Yield may search from a vertex of the search queue.

@@ -65,6 +65,14 @@ func (q *Queue[T]) Heads(yield func(T) bool) {
 	}
 }
 
+// Items returns the items of a user, oldest first. They must not be changed, and are valid until the queue changes.
+func (q *Queue[T]) Items(user string) []T {
+	if f := q.byUser[user]; f != nil {
+		return f.items
+	}
+	return nil
+}
+
 // DeleteFunc removes the items for which del returns true. del must not use the queue.
 func (q *Queue[T]) DeleteFunc(del func(T) bool) {
 	q.order, q.next = slices.Concat(q.order[q.next:], q.order[:q.next]), 0
