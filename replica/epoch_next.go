@@ -1,19 +1,24 @@
 package replica
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
+)
 
 // nextEpochBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
 type nextEpochBuffer struct {
 	epoch    epaxos.Epoch // the epoch of all messages
 	messages []epaxos.Envelope
-	bytes    int
+	bytes    *share.Pool
 }
 
 const (
-	// bufferedMessagesMax limits the number of messages.
-	bufferedMessagesMax = 4096
-	// bufferedBytesMax limits the size of their commands.
-	bufferedBytesMax = 4 << 20
+	// bufferedBytesMax is shared by the users. It has room for the largest command of one user at two leaders.
+	bufferedBytesMax = 16 << 20
+	// bufferedMessageBytes is what a message counts besides its command or its footprint.
+	bufferedMessageBytes = 2 << 10
+	// longQueries stands for the users of long read queries, whom only the sender knows. It is not a valid user name.
+	longQueries = "*"
 )
 
 // add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a replica
@@ -24,14 +29,13 @@ func (b *nextEpochBuffer) add(current epaxos.Epoch, envelope epaxos.Envelope) {
 		return
 	}
 	if b.epoch != e {
-		*b = nextEpochBuffer{epoch: e}
+		*b = nextEpochBuffer{epoch: e, bytes: share.NewPool(bufferedBytesMax)}
 	}
-	size, ok := bufferedSize(envelope.Message)
-	if !ok || len(b.messages) == bufferedMessagesMax || b.bytes+size > bufferedBytesMax {
-		return
+	const mayUseReserve = true // we do not know the rights in the next epoch
+	user, size, ok := bufferedSize(envelope.Message)
+	if ok && b.bytes.Take(user, mayUseReserve, bufferedMessageBytes+size) {
+		b.messages = append(b.messages, envelope)
 	}
-	b.bytes += size
-	b.messages = append(b.messages, envelope)
 }
 
 // deliverBuffered processes the messages that were received before this replica began the epoch.
@@ -48,18 +52,27 @@ func (n *Node) deliverBuffered() {
 	}
 }
 
-// bufferedSize returns the size of the command in a message, and whether the message is worth buffering.
-func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
+// bufferedSize returns the size of the command or the footprint in a message, and the user for whom it counts. ok is
+// false if the message is not worth buffering.
+func bufferedSize(m epaxos.Message) (user string, bytes int, ok bool) {
 	switch m := m.(type) {
 	case epaxos.Announcement:
-		return m.Footprint.Size(), true
-	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.ReadQuery, epaxos.GrantRequest:
+		return "", m.Footprint.Size(), true
+	case epaxos.ReadQuery:
+		if bytes = m.Footprint.Size(); bytes > bufferedMessageBytes {
+			user = longQueries
+		}
+		return user, bytes, true
+	case epaxos.PreAccept, epaxos.Accept, epaxos.Commit, epaxos.GrantRequest:
 	default:
-		return 0, false
+		return "", 0, false
 	}
 	command := epaxos.CommandOf(m)
 	if command == nil {
-		return 0, true
+		return "", 0, true
 	}
-	return command.Size(), true
+	if len(command.Requests) > 0 {
+		user = command.Requests[0].Originator()
+	}
+	return user, command.Size(), true
 }
