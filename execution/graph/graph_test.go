@@ -158,7 +158,7 @@ func TestOnlyOtherUsersEndAPause(t *testing.T) {
 		commit(0, len(test.first))
 		g.Yield()
 		if g.Peek(); g.DelaysOnly("greedy") != test.want {
-			t.Errorf("%s: want DelaysOnly to be %v", name, test.want)
+			t.Errorf("violation of progress: %s: want DelaysOnly to be %v", name, test.want)
 		}
 	}
 }
