@@ -24,7 +24,10 @@ func StopAfter(o *Options, transactions int) {
 func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 
 // Abandon ends the goroutines of a stopped store. It may still write to the directory, so the test must use a copy.
-func (s *Store) Abandon() { _ = s.db.Close() }
+func (s *Store) Abandon() {
+	_ = s.db.Close()
+	s.stopPostdating()
+}
 
 // Dir returns the data directory.
 func (s *Store) Dir() string { return s.opts.Dir }

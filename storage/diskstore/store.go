@@ -2,6 +2,7 @@ package diskstore
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -39,6 +40,7 @@ type Store struct {
 	readTxn      *badger.Txn // reads the newest version, so it serves for the life of the store
 
 	compactionGuard *compactionGuard
+	stopPostdating  context.CancelFunc // see keepLevelZeroNew
 
 	meta             meta
 	attempt          commitAttempt // the attempt with which the next group is committed
@@ -218,6 +220,8 @@ func translateLogError(err error) error {
 }
 
 func (s *Store) openBadger() error {
+	var ctx context.Context
+	ctx, s.stopPostdating = context.WithCancel(context.Background())
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
 		pacer.busy = s.opts.Busy
@@ -226,6 +230,7 @@ func (s *Store) openBadger() error {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactionGuard.setDB(db)
 			pacer.db.Store(db)
+			err = keepLevelZeroNew(ctx, db)
 		}
 		return err
 	})
@@ -234,7 +239,7 @@ func (s *Store) openBadger() error {
 	}
 	switch {
 	case err == nil:
-	case errors.Is(err, storage.ErrDamaged):
+	case errors.Is(err, storage.ErrDamaged), errors.Is(err, errBadgerVersion):
 		return err
 	case isSystemError(err), strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
 		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
@@ -329,6 +334,7 @@ func (s *Store) Close() error {
 // closeBadger closes the database. It returns as soon as Badger reports a failure, because a failed flush would be
 // retried forever.
 func (s *Store) closeBadger() error {
+	defer s.stopPostdating() // after a failure, the guard admits no compaction
 	s.compactionGuard.setDB(nil)
 	closed := make(chan error, 1)
 	go func() { closed <- catchPanic("close the database", s.db.Close) }()

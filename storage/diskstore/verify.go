@@ -54,7 +54,10 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 	if err != nil {
 		return err
 	}
-	return removeFlushedLogs(s.opts.Dir, flushed)
+	if err := removeFlushedLogs(s.opts.Dir, flushed); err != nil {
+		return err
+	}
+	return touchLevelZero(s.opts, s.badgerLogger)
 }
 
 // renameEmptyLogs renames empty logs, because Badger refuses to open them. They are left behind if the process is
