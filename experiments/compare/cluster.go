@@ -28,6 +28,7 @@ type cluster struct {
 	dir         string
 	network     network
 	members     []*member
+	ownClients  bool // see measureWithBench; the functions below are then nil
 	// connect returns a new connection to one member. If noSession is set, it has no session.
 	connect func(ctx context.Context, member int, noSession bool) (store, error)
 	// addLearner starts a new member that does not vote.
@@ -87,10 +88,11 @@ func (c *cluster) awaitReady(ctx context.Context) error {
 	return nil
 }
 
+func (c *cluster) profilePath() string { return filepath.Join(c.dir, c.name, "client.yaml") }
+
 // startEpaxos starts our members with these flags. The caller must close the cluster, also after an error.
 func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount int, flags ...string) error {
-	dir := filepath.Join(c.dir, c.name)
-	profilePath := filepath.Join(dir, "client.yaml")
+	dir, profilePath := filepath.Join(c.dir, c.name), c.profilePath()
 	run := func(arguments ...string) error {
 		return c.network.do(0, func() error {
 			if out, err := exec.CommandContext(ctx, program, arguments...).CombinedOutput(); err != nil {
@@ -113,6 +115,9 @@ func (c *cluster) startEpaxos(ctx context.Context, program string, memberCount i
 	}
 	if err != nil {
 		return err
+	}
+	if c.ownClients {
+		return run("put", "ready", "", "--profile", profilePath)
 	}
 	access, err := profile.Load(profilePath)
 	if err != nil {

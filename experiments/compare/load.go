@@ -58,6 +58,9 @@ type measurement struct {
 const opTimeout = 10 * time.Second
 
 func (s *scenario) measure(ctx context.Context, side *cluster, length time.Duration, seed int64) (measurement, error) {
+	if side.ownClients {
+		return s.measureWithBench(ctx, side, length, seed)
+	}
 	m := measurement{memberCount: float64(len(side.members))}
 	connections := s.connCount
 	if connections == 0 {

@@ -34,6 +34,7 @@ type options struct {
 	roundCount           int
 	keyCount             int
 	loadBothAtOnce       bool
+	ownClients           bool
 	filter               string
 	network              string
 	plotPath             string // if set, only the failure of a region is measured
@@ -44,6 +45,7 @@ func main() {
 	flag.StringVar(&o.epaxosPath, "epaxos", "epaxos", "our program")
 	flag.StringVar(&o.etcdPath, "etcd", "etcd", "etcd's program")
 	flag.StringVar(&o.baselinePath, "baseline", "", "another version of our program, to measure instead of etcd")
+	flag.BoolVar(&o.ownClients, "own-clients", false, "for an incompatible baseline: only puts, by each program's bench")
 	flag.StringVar(&o.dir, "dir", "", "new directory for all data, on the disk to measure (required)")
 	flag.IntVar(&o.basePort, "port", 7600, "the members use the next 15 ports")
 	flag.DurationVar(&o.duration, "time", 5*time.Second, "time per scenario and side, in all rounds together")
@@ -94,6 +96,9 @@ func compare(ctx context.Context, o options) (err error) {
 	if !slices.Contains([]string{"", "regions", "loopback"}, o.network) {
 		return errors.New("-network must be regions or loopback")
 	}
+	if o.ownClients && (o.baselinePath == "" || o.network != "loopback") {
+		return errors.New("-own-clients needs -baseline and -network loopback")
+	}
 	filter, err := regexp.Compile(o.filter)
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
@@ -127,7 +132,7 @@ func compare(ctx context.Context, o options) (err error) {
 }
 
 func compareLoopback(ctx context.Context, o options, filter *regexp.Regexp) (err error) {
-	all := scenarios(o.keyCount)
+	all := slices.DeleteFunc(scenarios(o.keyCount), func(s *scenario) bool { return o.ownClients && !s.fitsBench() })
 	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && filter.MatchString(s.name) })
 	chosen := slices.DeleteFunc(all, func(s *scenario) bool {
 		return !filter.MatchString(s.name) && (s.kind != fill || !scans) // a scan needs the keys
@@ -161,12 +166,14 @@ func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
 	if err := os.Mkdir(o.dir, 0o700); err != nil {
 		return err
 	}
-	ours := &cluster{name: "epaxos", dir: o.dir, network: network{basePort: o.basePort}}
+	ours := &cluster{name: "epaxos", dir: o.dir, network: network{basePort: o.basePort}, ownClients: o.ownClients}
 	defer ours.close()
 	if err := ours.startEpaxos(ctx, o.epaxosPath, o.memberCount); err != nil {
 		return fmt.Errorf("start epaxos: %w", err)
 	}
-	theirs := &cluster{name: o.otherSide(), resultIndex: 1, dir: o.dir, network: network{basePort: o.basePort + 5}}
+	theirs := &cluster{
+		name: o.otherSide(), resultIndex: 1, dir: o.dir, network: network{basePort: o.basePort + 5}, ownClients: o.ownClients,
+	}
 	defer theirs.close()
 	var err error
 	if o.baselinePath == "" {
