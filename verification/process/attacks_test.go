@@ -72,7 +72,7 @@ var attacks = []attack{
 	{"nested-ranges", nil, []flood{nestedRanges, writes}},
 	{"keys-under-ranges", nil, []flood{broadRanges, manyGets, singleGets}},
 	{"range-walk", nil, []flood{rangeWalk{steps: 100, bursts: 1, puts: 4096, gets: 4096, atOnce: true}.flood()}},
-	{oneDown + "range-walk", nil, []flood{rangeWalk{steps: 360, bursts: 3, puts: 4096}.flood()}}, // needs -isolation=22s
+	{oneDown + "range-walk", nil, []flood{rangeWalk{steps: 360, bursts: 3, puts: 4096}.flood()}},
 	{"shrinking-txns", nil, []flood{shrinkingTxns()}},
 	{"large-tokens", fillJournal(20_000), []flood{largeTokens}},
 	{"many-segments", fillJournal(640_000), []flood{largeTokens}},
@@ -838,8 +838,7 @@ var (
 	})
 )
 
-// allShares fills one share of the memory after the other, most of them at the first replica. It needs -isolation=45s
-// and -nice=0.
+// allShares fills one share of the memory after the other, most of them at the first replica. It needs -nice=0.
 var allShares = []flood{
 	flood{conns: 1, run: (*attacker).holdSessions}.during(0, 5*time.Second),
 	commands(4, func(*rawConn) wire.Op {

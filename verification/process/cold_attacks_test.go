@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// These attacks make a replica read what it usually has in memory. They need -memory=1024.
+// These attacks make a replica read what it usually has in memory.
 
 // withRestart begins the names of attacks during which the third replica is restarted, see restartAndList.
 const withRestart = "restart-"
@@ -72,7 +72,7 @@ func restartAndList(t *testing.T, r *cluster.Replica, victim *profile.Profile) {
 }
 
 // useColdSessions leaves many packs of records in some sessions, and pushes these out of memory with 66,000 others. It
-// then sends one short request in each of them. It needs -isolation=45s.
+// then sends one short request in each of them.
 func (a *attacker) useColdSessions(addr string) {
 	const packs, recordsPerPack = 64, 16
 	c := orExit(dialRaw(&a.profile, addr, attackerIP))

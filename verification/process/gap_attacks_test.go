@@ -66,7 +66,7 @@ var (
 )
 
 // slowScans keeps scans of a snapshot running while Badger flushes its memory tables, and fills many shares. It needs
-// -nice=0 and -isolation=45s.
+// -nice=0.
 var slowScans = []flood{
 	{conns: 1, depth: 7, firstOnly: true, request: func(*rawConn) wire.ClientRequest {
 		from := fmt.Appendf(nil, "a/d/%08d", rand.IntN(300_000))

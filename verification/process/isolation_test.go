@@ -28,7 +28,7 @@ import (
 )
 
 var (
-	isolationFlag   = flag.Duration("isolation", 0, "TestIsolation runs each attack for this long")
+	isolationFlag   = flag.Duration("isolation", 0, "TestIsolation runs each attack for at least this long")
 	attackFlag      = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
 	niceFlag        = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
 	rttFlag         = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
@@ -36,7 +36,7 @@ var (
 	mbitsFlag       = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag      = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 	cgroupFlag      = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
-	memoryFlag      = flag.Int("memory", 256, "limits.memory of the replicas of TestIsolation, in MiB")
+	memoryFlag      = flag.Int("memory", 256, "the least limits.memory of the replicas of TestIsolation, in MiB")
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimStepsFlag = flag.Bool("victim-steps", false, "the victim of TestIsolation also sends requests that take several steps")
@@ -66,8 +66,41 @@ func TestIsolation(t *testing.T) {
 	}
 }
 
+// attackNeeds holds the least time and limits.memory with which some attacks have their effect.
+var attackNeeds = map[string]struct{ seconds, memoryMiB int }{
+	"ack-history":           {seconds: 20},
+	"all-shares":            {seconds: 45},
+	"announced-keep-alives": {seconds: 20},
+	"announced-keys":        {seconds: 20},
+	"announced-txns":        {seconds: 20},
+	"chain-gaps":            {seconds: 40},
+	"chain-renewal":         {seconds: 40},
+	"cold-sessions":         {seconds: 45, memoryMiB: 1024},
+	"copies":                {seconds: 50},
+	"down-all-shares":       {seconds: 45},
+	"down-range-walk":       {seconds: 22},
+	"down-slow-scans":       {seconds: 45},
+	"forward-overflow":      {seconds: 20},
+	"fragments":             {seconds: 55},
+	"hidden-scans":          {seconds: 48},
+	"journal-fragments":     {seconds: 15},
+	"last-acks":             {seconds: 18},
+	"lease-history":         {seconds: 240},
+	"nested-polls":          {seconds: 20},
+	"rejoin-versions":       {seconds: 75},
+	"restart-timers":        {memoryMiB: 1024},
+	"session-backlog":       {memoryMiB: 1024},
+	"silent-largest":        {memoryMiB: 1024},
+	"silent-sessions":       {memoryMiB: 1024},
+	"spanning-table":        {seconds: 300},
+	"timeout-bursts":        {seconds: 15},
+	"unacknowledged":        {seconds: 40},
+}
+
 func measureAttack(t *testing.T, name string) {
-	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(*memoryFlag, "MiB")}}
+	needs := attackNeeds[name]
+	length, memoryMiB := max(*isolationFlag, time.Duration(needs.seconds)*time.Second), max(*memoryFlag, needs.memoryMiB)
+	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(memoryMiB, "MiB")}}
 	if *rttFlag > 0 {
 		o.Profile, o.OwnRouter = cluster.UniformProfile(o.ReplicaCount, *rttFlag), true // relays would end at a renewal
 	}
@@ -75,7 +108,7 @@ func measureAttack(t *testing.T, name string) {
 		o.Flags = append(o.Flags, "--limits-request-keys", fmt.Sprint(lowKeyLimit))
 	}
 	if *cgroupFlag != "" {
-		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, *memoryFlag*5/4)
+		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, memoryMiB*5/4)
 	}
 	c := startClusterWith(t, o)
 	if c.Network != nil {
@@ -104,9 +137,9 @@ func measureAttack(t *testing.T, name string) {
 		require.NoError(t, replicas[2].Kill())
 		replicas = replicas[:2]
 	}
-	meanwhile := func() { time.Sleep(*isolationFlag) }
+	meanwhile := func() { time.Sleep(length) }
 	if strings.HasPrefix(name, withRejoin) {
-		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim) }
+		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim, length) }
 	}
 	if strings.HasPrefix(name, withRestart) {
 		replicas, meanwhile = replicas[:2], func() { restartAndList(t, c.Replicas[2], &victim) }
@@ -163,7 +196,7 @@ func measureAttack(t *testing.T, name string) {
 		assert.NoError(t, err)
 		t.Logf("the slowest writes:\n%s", slow.Stdout)
 	}
-	assert.LessOrEqual(t, worst.anonymousMiB, *memoryFlag*5/4)
+	assert.LessOrEqual(t, worst.anonymousMiB, memoryMiB*5/4)
 	select {
 	case err := <-c.Crashes():
 		t.Error(err)

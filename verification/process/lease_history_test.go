@@ -18,7 +18,7 @@ func leaveLongGaps(c *rawConn) {
 }
 
 // inspectLongHistory keeps adding deleted entries to the list of one lease. At times, it makes the store forget where
-// they are before the next inspection. It needs -isolation=4m for some millions of them.
+// they are before the next inspection.
 func (a *attacker) inspectLongHistory(addr string) {
 	c := orExit(dialRaw(&a.profile, addr, attackerIP))
 	c.openLease()

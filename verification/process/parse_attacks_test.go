@@ -85,7 +85,7 @@ func (a *attacker) showCertificate(addr string, cert []byte, s *gatedSocket, unt
 }
 
 // burstAtTimeout starts handshakes together, and has the meter stop each in its certificate. They all resume 11 s after
-// their start, and parse what quic-go has queued. It needs no valid certificate, and -isolation=15s.
+// their start, and parse what quic-go has queued. It needs no valid certificate.
 func (a *attacker) burstAtTimeout(addr string) {
 	cert, until := certificateWithURIs(28_000), time.Now().Add(13*time.Second)
 	var all sync.WaitGroup

@@ -169,8 +169,7 @@ func (a *attacker) floodFrames(addr string, delay time.Duration, appendFrame fun
 	}
 }
 
-// stopAcknowledging lets the congestion window of the replica grow, and then leaves it full. It needs
-// -isolation=40s.
+// stopAcknowledging lets the congestion window of the replica grow, and then leaves it full.
 func (a *attacker) stopAcknowledging(addr string) {
 	c := a.dialTapped(addr, 150*time.Millisecond)
 	if c == nil {
@@ -195,7 +194,7 @@ func (a *attacker) stopAcknowledging(addr string) {
 }
 
 // scanHistory makes the replica keep thousands of sent packets, and then sends ACK frames that each scan all of them.
-// It only acknowledges expired path probes, which starts no loss detection. It needs -isolation=20s and -nice=0.
+// It only acknowledges expired path probes, which starts no loss detection. It needs -nice=0.
 func (a *attacker) scanHistory(addr string) {
 	c := a.dialTapped(addr, 0)
 	if c == nil {

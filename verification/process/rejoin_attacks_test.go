@@ -35,8 +35,7 @@ var ballastAppends = commands(16, func(*rawConn) wire.Op {
 	}
 })
 
-// chunkOverwrites adds versions to as many keys as fit into one chunk. With ballast, the store keeps millions of them,
-// which takes -isolation=75s.
+// chunkOverwrites adds versions to as many keys as fit into one chunk. With ballast, the store keeps millions of them.
 var chunkOverwrites = commands(1, func(*rawConn) wire.Op {
 	const keyCount = 530
 	first := rand.IntN(4) * keyCount
@@ -53,10 +52,10 @@ var smallNewKeys = commands(4, func(*rawConn) wire.Op {
 })
 
 // killAndAwaitRejoin keeps a replica down for the time of an attack, and then waits until it serves the victim again.
-func killAndAwaitRejoin(t *testing.T, r *cluster.Replica, victim *profile.Profile) {
+func killAndAwaitRejoin(t *testing.T, r *cluster.Replica, victim *profile.Profile, downtime time.Duration) {
 	time.Sleep(2 * time.Second) // so that its base includes the prepared data
 	require.NoError(t, r.Kill())
-	time.Sleep(*isolationFlag)
+	time.Sleep(downtime)
 	require.NoError(t, r.Start(t.Context()))
 	began := time.Now()
 	time.Sleep(2 * time.Second) // it may serve a request before it knows that it is behind

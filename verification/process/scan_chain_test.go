@@ -12,8 +12,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These attacks send about 20 seconds of scans at once, and then try to make others wait for them (rule X16). They
-// need -isolation=40s.
+// These attacks send about 20 seconds of scans at once, and then try to make others wait for them (rule X16).
 
 func longestKey(prefix string) string { return prefix + strings.Repeat("x", wire.KeyMax-len(prefix)) }
 func deleteOf(key string) wire.Op     { return wire.Op{Kind: wire.OpDelete, Key: []byte(key)} }

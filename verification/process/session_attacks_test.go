@@ -9,8 +9,6 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// These attacks need -memory=1024, from which a replica admits the most sessions.
-
 // openSilentSessions opens all sessions and leases that the user may have. They all end at the same moment.
 func openSilentSessions(c *rawConn) {
 	end := time.Now().Add(8 * time.Second)
