@@ -53,7 +53,7 @@ type Config struct {
 	LiveHeapBytes func() int64
 
 	Limits         epaxos.Limits
-	MemoryBytes    int64 // memory of the replica; each cache and buffer gets a fixed fraction; 0 means no limit
+	MemoryBytes    int64 // should be 256 MiB or more; each cache and buffer gets a fixed fraction; 0 means no limit
 	ClientRequests int   // requests in flight per client connection
 	RequestKeys    int   // different keys, ranges and leases in a request; 0 means 4000, which is also the maximum
 	PeerQueueBytes int   // bytes of commands that can be queued for each member

@@ -94,7 +94,8 @@ var keys = []Key{
 		Help: "watches at this replica; further ones must use another replica"},
 	{Name: "limits.memory", kind: kindBytes, Default: "0",
 		Help: "memory of the process, which limits its caches and buffers; close to it, garbage is collected more often; " +
-			"a full heap may exceed it by a sixth; 0 is three quarters of the memory of the machine or container"},
+			"at least 256MiB; a full heap may exceed it by a sixth; " +
+			"0 is three quarters of the memory of the machine or container"},
 	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
 		Help: "memory for the keys with a TTL, 160 bytes and twice the name for each, at most an eighth of " +
 			"limits.memory; users with few such keys may exceed it by a quarter in all; further ones are rejected"},

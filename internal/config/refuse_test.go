@@ -138,7 +138,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"limits.peer_queue_bytes":  {[]string{"1023KiB", "1025MiB"}, "between 1MiB and 1GiB"},
 		"limits.homes":             {[]string{"1048577"}, "between 0 and 1048576"},
 		"limits.watches":           {[]string{"0", "1048577"}, "between 1 and 1048576"},
-		"limits.memory":            {[]string{"64MiB"}, "at least 128MiB"},
+		"limits.memory":            {[]string{"255MiB"}, "at least 256MiB"},
 		"limits.expiry_bytes":      {[]string{"1KiB", "65GiB"}, "between 1MiB and 64GiB"},
 		"watch.journal_bytes":      {[]string{"63KiB", "17GiB"}, "between 64KiB and 16GiB"},
 		"limits.transfer_rate":     {[]string{"1KiB", "5GiB"}, "between 1MiB and 4GiB"},

@@ -9,13 +9,16 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
+// MemoryMin is the least memory within which a replica stays under load. Badger's buffers and the largest commands do
+// not shrink with the limit.
+const MemoryMin = 256 * MiB
+
 const (
 	nameBytesMax      = 64
 	pathBytesMax      = 4096
 	peerQueueBytesMin = 1 * MiB // one frame between replicas
 	transferRateMin   = MiB     // the largest value must arrive before the receiver gives up
 	journalBytesMin   = 64 * KiB
-	memoryMin         = 128 * MiB
 	reserveBytesMin   = 64 * MiB
 	tickMin           = time.Millisecond
 	tickMax           = time.Second
@@ -116,8 +119,8 @@ func (c Config) checkLimits(ch *checker) {
 	ch.requireBetween("limits.request_keys", c.Limits.RequestKeys, requestKeysMin, RequestKeysMax)
 	ch.requireBytesBetween("limits.peer_queue_bytes", c.Limits.PeerQueueBytes, peerQueueBytesMin, 1*GiB)
 	ch.requireBetween("limits.watches", c.Limits.Watches, 1, 1<<20)
-	ch.require(c.Limits.Memory == 0 || c.Limits.Memory >= memoryMin, "limits.memory",
-		"%v is too small: must be 0 or at least %v", c.Limits.Memory, memoryMin)
+	ch.require(c.Limits.Memory == 0 || c.Limits.Memory >= MemoryMin, "limits.memory",
+		"%v is too small: must be 0 or at least %v", c.Limits.Memory, MemoryMin)
 	ch.requireBytesBetween("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
 	ch.requireBytesBetween("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
 	ch.requireBytesBetween("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)

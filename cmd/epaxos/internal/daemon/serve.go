@@ -105,6 +105,10 @@ func serve(ctx context.Context, env *cli.Env, settings config.Config) error {
 	for _, name := range config.UnknownVariables(env.Environ, others...) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
+	if memory := settings.Limits.Memory; memory > 0 && memory < config.MemoryMin { // only the default can be so low
+		configuration.Logger.Warn("heavy load can exhaust the memory of this machine or container: give it more",
+			"limits.memory", memory.String(), "needed", config.MemoryMin.String())
+	}
 	web, err := startAdmin(settings, configuration.Logger)
 	if err != nil {
 		return WithAdvice(err)
