@@ -147,7 +147,7 @@ func (s *Server) loadIdentity() (err error) {
 func (s *Server) openStore() (*diskstore.Store, error) {
 	store, err := diskstore.Open(diskstore.Options{
 		Dir: s.config.Dir, Identity: s.dir.Identity, FreeReserveBytes: s.config.FreeReserveBytes, Logger: s.config.Logger,
-		Busy: s.hasLongTurns,
+		MemoryBytes: s.config.MemoryBytes, Busy: s.hasLongTurns,
 	})
 	if err != nil {
 		return nil, err

@@ -26,7 +26,7 @@ func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 // Abandon ends the goroutines of a stopped store. It may still write to the directory, so the test must use a copy.
 func (s *Store) Abandon() {
 	_ = s.db.Close()
-	s.stopPostdating()
+	s.stopSupervisor()
 }
 
 // Dir returns the data directory.

@@ -17,6 +17,8 @@ const (
 	// returns ErrNoSpace.
 	FreeReserveBytesDefault = 256 << 20
 
+	largeTablesMemoryMin = 1 << 30
+
 	memTableBytesMin = 1 << 20
 	memTableBytesMax = 64 << 20 // with larger tables, parts of a large group would need more space than Batch.Bytes says
 )
@@ -44,6 +46,8 @@ type Options struct {
 	// transaction. If the previous size was larger and a table has not been flushed, the larger one is used until the next
 	// start.
 	MemTableBytes int64
+	// MemoryBytes is the memory of the process, or 0 for no limit. Below 1 GiB, compactions only write tables of 2 MiB.
+	MemoryBytes int64
 	// SaveBytesMax is the size of the largest batch that Save accepts. To save it, this much memory may be required, and
 	// four times as much disk space.
 	SaveBytesMax int
@@ -100,6 +104,11 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.NumLevelZeroTables = 5
 	b.NumLevelZeroTablesStall = 15
 	b.BaseLevelSize = 64 << 20
+	// Badger builds ten or more tables at a time, each in a buffer of twice its size, which doubles with each level.
+	// Small tables have a price, too: each is an open file, and takes time at the beginning of every scan.
+	if o.MemoryBytes > 0 && o.MemoryBytes < largeTablesMemoryMin {
+		b.TableSizeMultiplier = 1
+	}
 	b.NumCompactors = 2
 	b.NumGoroutines = 1
 	b.ValueThreshold = int64(valueBytesMax(o.MemTableBytes)) + 1
@@ -107,7 +116,7 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b.DetectConflicts = false
 	b.MetricsEnabled = false
 	// A block must have room for several of the longest entries. Otherwise, Badger allocates each block twice and repeats
-	// each key in the index. A flush then grows its buffer to 60 MiB, and Badger keeps up to eight buffers.
+	// each key in the index. A flush then grows its buffer to 60 MiB.
 	b.BlockSize = 32 << 10
 	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
 	b.Compression = options.None

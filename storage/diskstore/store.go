@@ -40,7 +40,7 @@ type Store struct {
 	readTxn      *badger.Txn // reads the newest version, so it serves for the life of the store
 
 	compactionGuard *compactionGuard
-	stopPostdating  context.CancelFunc // see keepLevelZeroNew
+	stopSupervisor  context.CancelFunc // see startSupervisor
 
 	meta             meta
 	attempt          commitAttempt // the attempt with which the next group is committed
@@ -221,7 +221,7 @@ func translateLogError(err error) error {
 
 func (s *Store) openBadger() error {
 	var ctx context.Context
-	ctx, s.stopPostdating = context.WithCancel(context.Background())
+	ctx, s.stopSupervisor = context.WithCancel(context.Background())
 	err := catchPanic("open the database", func() error {
 		pacer := newCompactionPacer(s.compactionGuard)
 		pacer.busy = s.opts.Busy
@@ -230,7 +230,7 @@ func (s *Store) openBadger() error {
 			s.db = db // set only on success: a DB that is returned with an error cannot be closed
 			s.compactionGuard.setDB(db)
 			pacer.db.Store(db)
-			err = keepLevelZeroNew(ctx, db)
+			err = startSupervisor(ctx, db)
 		}
 		return err
 	})
@@ -334,7 +334,7 @@ func (s *Store) Close() error {
 // closeBadger closes the database. It returns as soon as Badger reports a failure, because a failed flush would be
 // retried forever.
 func (s *Store) closeBadger() error {
-	defer s.stopPostdating() // after a failure, the guard admits no compaction
+	defer s.stopSupervisor() // after a failure, the guard admits no compaction
 	s.compactionGuard.setDB(nil)
 	closed := make(chan error, 1)
 	go func() { closed <- catchPanic("close the database", s.db.Close) }()

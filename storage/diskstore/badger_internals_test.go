@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"reflect"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/dgraph-io/badger/v4/table"
+	"github.com/dgraph-io/ristretto/v2/z"
 	"github.com/stretchr/testify/assert"
 
 	"github.com/epaxos/epaxos/storage"
@@ -72,7 +74,7 @@ func TestBadgerRevivesDeletedKeys(t *testing.T) {
 	out, err := exec.Command("go", "run", "./testdata/badgermerge").Output()
 	must(t, err)
 	if string(out) != "before: Key not found, after: <nil>\n" {
-		t.Errorf("the program prints %q: if Badger has fixed both faults of decision 0066, delete level_zero.go", out)
+		t.Errorf("the program prints %q: see whether Badger still has the faults of decision 0066", out)
 	}
 }
 
@@ -95,7 +97,22 @@ func TestOtherFieldsOfBadgerAreRefused(t *testing.T) {
 	}
 	type controller struct{ levels []*level }
 	for _, db := range []any{&struct{}{}, &struct{ lc *controller }{&controller{[]*level{{tables: []int{1}}}}}} {
-		_, err := findLevelZero(db)
+		_, err := findInternals(db)
 		assert.ErrorIs(t, err, errBadgerVersion)
 	}
+}
+
+// Badger itself only releases buffers after two seconds without a new table.
+func TestIdleBuffersAreReleased(t *testing.T) {
+	s := testStore(t, 0)
+	pool := *privateField[*z.AllocatorPool](reflect.ValueOf(s.db).Elem(), "allocPool")
+	b, err := findInternals(s.db)
+	must(t, err)
+	for range cap(b.idleBuffers) {
+		pool.Return(z.NewAllocator(1, ""))
+	}
+	poll.Until(t, "the release of buffers", func() (int, bool) {
+		pool.Return(pool.Get(1, ""))
+		return len(b.idleBuffers), len(b.idleBuffers) <= idleBuffersMax
+	})
 }
