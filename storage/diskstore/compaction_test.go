@@ -278,3 +278,45 @@ func TestFlushedLogIsNotReplayed(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(o.Dir, "00001.mem"), old, 0o600))
 	must(t, checkRestart(o, 2))
 }
+
+// The same must hold for a log that ends with the first part of the newest group.
+func TestFlushedLogOfALargeGroupIsNotReplayed(t *testing.T) {
+	b := testStore(t, 1)
+	reader, err := b.newIterator(b.readTxn, badger.IteratorOptions{})
+	must(t, err)
+	var writes []storage.Write
+	for i := range 2000 {
+		writes = append(writes, storage.Write{Key: fmt.Append(nil, i), Value: make([]byte, 1000)})
+	}
+	mustSave(t, b, storage.Batch{Writes: append(writes, storage.Write{Key: []byte("k"), Delete: true})})
+	path := filepath.Join(b.opts.Dir, "00001.mem")
+	old, err := os.ReadFile(path)
+	reader.Close()
+	must(t, err, b.Close())
+	compactClosed(t, b.opts)
+	must(t, os.WriteFile(path, old, 0o600))
+	b, err = Open(b.opts)
+	require.NoError(t, err, "violation of durability: a deleted key is back")
+	must(t, b.Close())
+}
+
+func TestFindFlushedLogs(t *testing.T) {
+	earlier, staged := versionOf(4, 0), lastVersion(4)
+	attempt, undo, retry := versionOf(5, 0), versionOf(5, 1), versionOf(5, 2)
+	for name, test := range map[string]struct {
+		logs    [][]uint64
+		flushed uint64
+		want    []int
+	}{
+		"no table":                    {[][]uint64{{earlier}}, 0, nil},
+		"parts of a large group":      {[][]uint64{{earlier, attempt}, {attempt}}, attempt, []int{0}},
+		"parts of a staged state":     {[][]uint64{{earlier, staged}, {staged}}, staged, []int{0}},
+		"staged before a group":       {[][]uint64{{staged}, {}, {staged, attempt}}, attempt, []int{0, 2}},
+		"staged after an undo":        {[][]uint64{{undo, staged}, {staged}}, attempt, nil},
+		"staged after a flushed undo": {[][]uint64{{staged}, {staged, retry}}, undo, nil},
+		"an attempt that is undone":   {[][]uint64{{staged}, {staged, attempt}, {attempt}}, undo, []int{1, 2}},
+		"an undo before a retry":      {[][]uint64{{undo}, {staged}, {retry}}, retry, []int{0, 1}},
+	} {
+		require.Equal(t, test.want, findFlushedLogs(test.logs, test.flushed), "violation of durability: %s", name)
+	}
+}

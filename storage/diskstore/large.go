@@ -25,6 +25,11 @@ type commitAttempt struct {
 	undone bool
 }
 
+// isUndoVersion reports whether undoLarge writes in this version. Attempts have even steps, and their undos odd ones.
+func isUndoVersion(version uint64) bool {
+	return version%2 == 1 && version != lastVersion(version>>stepBits)
+}
+
 const attemptBytes = 8 + 2 + 1 + 4
 
 func (a commitAttempt) encode() []byte {

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	badger "github.com/dgraph-io/badger/v4"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
 )
@@ -48,25 +50,52 @@ func verifyMemTableLogs(dir string) (v verifiedLogs, err error) {
 	return v, nil
 }
 
-// removeFlushedLogs removes the logs that are older than the highest version in the tables. An open iterator keeps
-// the log of a memory table after its flush. After a crash, Badger would replay it, and a key could return whose
-// deletion has already been compacted away.
+// removeFlushedLogs removes the logs that Badger must not replay. flushed is the highest version in the tables. An open
+// iterator keeps the log of a memory table after its flush. After a crash, Badger would flush it again, above later
+// tables, and a key would return once its deletion is compacted away.
 func removeFlushedLogs(dir string, flushed uint64) error {
 	names, err := listMemTableLogs(dir)
-	for i := 0; i < len(names) && err == nil; i++ {
-		path := filepath.Join(dir, names[i])
-		var data []byte
-		data, err = os.ReadFile(path)
-		// Compare groups and not versions, and count the last version of a group as part of the next group. That version may
-		// be written after an undone attempt of the next group, so versions do not always ascend.
-		if last := scanMemTableLog(data).lastVersion; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
-			err = os.Remove(path)
+	if err != nil {
+		return err
+	}
+	logs := make([][]uint64, len(names))
+	for i, name := range names {
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return fmt.Errorf("storage: read the log of a memory table: %w", err)
+		}
+		logs[i] = scanMemTableLog(data).versions
+	}
+	for _, i := range findFlushedLogs(logs, flushed) {
+		// A killed process may not have synced the record of its last flush.
+		if err = syncFile(dir, badger.ManifestFilename); err == nil {
+			err = os.Remove(filepath.Join(dir, names[i]))
+		}
+		if err != nil {
+			return fmt.Errorf("storage: remove a flushed log: %w", err)
 		}
 	}
-	if err != nil {
-		return fmt.Errorf("storage: remove flushed logs: %w", err)
-	}
 	return nil
+}
+
+// findFlushedLogs returns the indexes of the logs with a transaction from before the version flushed. Badger flushes
+// whole logs in their order, so these are in the tables. Replaying the others is harmless: no later group is
+// flushed that could have deleted their keys.
+//
+// Versions ascend, with one exception: after an undo, Stage writes in the last version of the previous group. If the
+// undo is not flushed, we meet it in a log first. Otherwise, that lower version proves nothing.
+func findFlushedLogs(logs [][]uint64, flushed uint64) (indexes []int) {
+	for i, versions := range logs {
+		for _, version := range versions {
+			if version >= flushed {
+				return slices.Compact(indexes)
+			}
+			if !isUndoVersion(flushed) || version != lastVersion(flushed>>stepBits-1) {
+				indexes = append(indexes, i)
+			}
+		}
+	}
+	return slices.Compact(indexes)
 }
 
 // readUnlessTruncated reads a file. Since Badger truncates a file before deleting it, a file that has become shorter is
@@ -118,15 +147,20 @@ func verifyBadgerLogHeaders(dir string) error {
 func syncMemTableLogs(dir string) error {
 	names, err := listMemTableLogs(dir)
 	for i := 0; i < len(names) && err == nil; i++ {
-		var file *os.File
-		if file, err = os.OpenFile(filepath.Join(dir, names[i]), os.O_RDWR, 0); err == nil {
-			err = errors.Join(segment.SyncData(file), file.Close())
-		}
+		err = syncFile(dir, names[i])
 	}
 	if err != nil {
 		return fmt.Errorf("storage: sync the logs: %w", err)
 	}
 	return syncDir(dir)
+}
+
+func syncFile(dir, name string) error {
+	file, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(segment.SyncData(file), file.Close())
 }
 
 // memtableSuffix is the suffix of the logs of memory tables. Their names are increasing numbers.
@@ -151,9 +185,10 @@ func listMemTableLogs(dir string) (names []string, err error) {
 
 // scannedLog describes the part of a log that Badger would read.
 type scannedLog struct {
-	lastVersion uint64 // the highest version of a complete transaction
-	endsCleanly bool   // whether only zeros follow the last complete transaction
-	bytes       int    // size of this part
+	lastVersion uint64   // the highest version of a complete transaction
+	versions    []uint64 // of the complete transactions, in their order
+	endsCleanly bool     // whether only zeros follow the last complete transaction
+	bytes       int      // size of this part
 }
 
 const (
@@ -180,7 +215,7 @@ func scanMemTableLog(data []byte) (s scannedLog) {
 			s.bytes = len(data) - len(rest)
 			return s
 		case e.meta&endOfTxnFlag > 0:
-			s.lastVersion = max(s.lastVersion, version)
+			s.lastVersion, s.versions = max(s.lastVersion, version), append(s.versions, version)
 			open, rest = 0, at
 		default:
 			open = version
