@@ -59,8 +59,8 @@ func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.Hold > HoldNone {
 		return fmt.Errorf("%w: the value %d of Hold is invalid", ErrBatchTooLarge, b.Hold)
 	}
-	if b.Merge && (b.Adopt || len(b.Writes) > 0) {
-		return fmt.Errorf("%w: a batch that merges the staged writes must not change the state otherwise", ErrBatchTooLarge)
+	if b.Merge && b.Adopt || (b.Merge || b.Adopt) && len(b.Writes) > 0 {
+		return fmt.Errorf("%w: a batch that uses the staged writes must not change the state otherwise", ErrBatchTooLarge)
 	}
 	if size := b.Bytes(); size > bytesMax {
 		return fmt.Errorf("%w: %d of %d bytes", ErrBatchTooLarge, size, bytesMax)

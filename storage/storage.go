@@ -116,7 +116,7 @@ type Batch struct {
 	// KeepFrom, unless it is 0, keeps all states from this group on available, also after a restart, until a later batch
 	// names another group. It must be the group of this batch, or one whose state is available.
 	KeepFrom uint64
-	// Adopt replaces the state with the staged one before Writes are applied. Earlier states are no longer available.
+	// Adopt replaces the state with the staged one. It excludes Writes. Earlier states are no longer available.
 	Adopt bool
 	// Merge applies the staged writes to the state, and then drops them. It excludes Adopt and Writes. It takes time in
 	// proportion to the staged writes, and as much disk space again.

@@ -19,7 +19,7 @@ func (s *Store) summary() summary {
 func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
 	total, generation := s.summary(), s.meta.generation
 	if batch.Adopt {
-		total, generation = s.stagedState.total, s.stagedState.record.generation
+		return s.stagedState.total, nil
 	}
 	var storedKey []byte
 	replace := func(key []byte, next summary) error {

@@ -240,7 +240,9 @@ func randomBatch(r *rand.Rand, m storeModel) storage.Batch {
 	if r.IntN(3) == 0 {
 		b.Hold = storage.HoldAction(r.IntN(3))
 	}
-	b.Adopt = m.stagedNote != "" && r.IntN(3) == 0
+	if b.Adopt = m.stagedNote != "" && r.IntN(3) == 0; b.Adopt {
+		b.Writes = nil
+	}
 	return b
 }
 

@@ -53,20 +53,6 @@ func testLargeBatch(t *testing.T, f Factory) {
 	wantStrings(t, "groups after reopening", readGroups(t, s), want...)
 }
 
-func testLargeAdopt(t *testing.T, f Factory) {
-	s := open(t, f)
-	save(t, s, "", set("a", "old"), set("0001", "old"))
-	stage(t, s, "note", set("0001", "staged"), set("b", "staged"))
-	m := &versionsModel{states: []map[string]string{{}, nil}, staged: map[string]string{"0001": "staged", "b": "staged"}}
-	b := largeBatch(f, 7)
-	b.Adopt, b.Hold = true, storage.HoldThis
-	saveBatch(t, s, b)
-	m.save(b)
-	m.check(t, s)
-	s = f.Crash(t, s)
-	m.check(t, s)
-}
-
 // testDropManyGroups drops more groups at once than one transaction can delete.
 func testDropManyGroups(t *testing.T, f Factory) {
 	s := open(t, f)

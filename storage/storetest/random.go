@@ -151,9 +151,8 @@ func (m *versionsModel) saveRandom(t *testing.T, s storage.Store, r *rand.Rand) 
 	b := storage.Batch{Writes: randomWrites(r, 6, 3)}
 	b.Hold = [...]storage.HoldAction{3: storage.HoldThis, 4: storage.HoldNone, 9: 0}[r.IntN(10)]
 	if m.staged != nil && r.IntN(3) == 0 {
-		if b.Adopt = len(m.stagedDeletes) == 0 && r.IntN(3) > 0; !b.Adopt {
-			b.Merge, b.Writes = true, nil
-		}
+		b.Adopt = len(m.stagedDeletes) == 0 && r.IntN(3) > 0
+		b.Merge, b.Writes = !b.Adopt, nil
 	}
 	if groups := m.readableGroups(); r.IntN(4) == 0 && !b.Adopt {
 		b.KeepFrom = groups[r.IntN(len(groups))]

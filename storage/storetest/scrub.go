@@ -27,6 +27,9 @@ func testScrub(t *testing.T, f Factory) {
 			}
 			b := storage.Batch{Group: []byte(randomString(i*7%900, i)), Writes: []storage.Write{set(fmt.Sprint(i%40), "v")}}
 			b.DropGroups, b.Adopt, b.Hold = i%3, i == 20, storage.HoldAction(i%3)
+			if b.Adopt {
+				b.Writes = nil
+			}
 			if err := s.Save(b); err != nil {
 				t.Error(err)
 				return

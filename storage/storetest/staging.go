@@ -58,10 +58,11 @@ func testStage(t *testing.T, f Factory) {
 	wantStrings(t, "staged", readStaged(t, s), "=new", "b=new", "c=new", "d=new")
 	wantStrings(t, "state", readState(t, s, "", ""), "a=older", "b=old")
 	wantStrings(t, "held", readChanges(t, s, 0, held), "a=old", "b=old")
-	group := saveBatch(t, s, storage.Batch{
-		Adopt: true, Hold: storage.HoldThis, Writes: []storage.Write{set("c", "on top"), del("d"), set("e", "on top")},
-	})
-	want := []string{"=new", "b=new", "c=on top", "e=on top"}
+	if s.Save(storage.Batch{Adopt: true, Writes: []storage.Write{del("d")}}) == nil {
+		t.Fatal("a batch adopts the staged state and writes")
+	}
+	group := saveBatch(t, s, storage.Batch{Adopt: true, Hold: storage.HoldThis})
+	want := []string{"=new", "b=new", "c=new", "d=new"}
 	wantStrings(t, "state", readState(t, s, "", ""), want...)
 	wantNoneStaged(t, s)
 	save(t, s, "5", set("b", "later"), del("c"))
@@ -71,7 +72,7 @@ func testStage(t *testing.T, f Factory) {
 		}
 		wantStrings(t, "held", readChanges(t, s, 0, group), want...)
 		wantStrings(t, "since", readChanges(t, s, group, group+1), "b=later", "c deleted")
-		wantStrings(t, "state", readState(t, s, "", ""), "=new", "b=later", "e=on top")
+		wantStrings(t, "state", readState(t, s, "", ""), "=new", "b=later", "d=new")
 		wantGone(t, s, 0, held) // not available, because it belongs to the previous state
 		wantGone(t, s, held, group)
 		wantAbsent(t, s, "a")
@@ -160,7 +161,7 @@ func testAdoptWithoutStage(t *testing.T, f Factory) {
 	save(t, s, "1", set("a", "1"))
 	refused := func() {
 		t.Helper()
-		err := s.Save(storage.Batch{Adopt: true, Hold: storage.HoldThis, Writes: []storage.Write{set("a", "2")}})
+		err := s.Save(storage.Batch{Adopt: true, Hold: storage.HoldThis})
 		if !errors.Is(err, storage.ErrNotStaged) || s.LastGroup() != 1 || s.Held() != 0 {
 			t.Fatalf("adopt nothing: %v, last group %d, held %d; want ErrNotStaged", err, s.LastGroup(), s.Held())
 		}

@@ -71,7 +71,6 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"only what is staged can be adopted", testAdoptWithoutStage},
 		{"random versions and staged states agree with a model", testRandomVersions},
 		{"a batch may be more than a transaction", testLargeBatch},
-		{"a batch that adopts may be more than a transaction", testLargeAdopt},
 		{"more groups than a transaction takes can be dropped", testDropManyGroups},
 		{"there is a limit to a batch", testBatchAboveSaveLimit},
 		{"a scrub comes to an end, and finds nothing wrong, while others are saved", testScrub},
