@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -147,4 +148,10 @@ func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
 	}
 	b.Abandon()
 	must(t, checkRestart(o, preparedGroupCount+1))
+}
+
+func TestOutdatedBaseLevelIsNoFailure(t *testing.T) {
+	log := newBadgerLogger(slog.New(slog.DiscardHandler))
+	log.Warningf("While running doCompact: %v", errors.New("there is a non-empty level 4 above base level 5"))
+	must(t, log.err())
 }

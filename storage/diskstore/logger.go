@@ -60,8 +60,12 @@ func (l *badgerLogger) err() error {
 	return nil
 }
 
-// isFailure reports whether an error of Badger means more than that a compaction has found nothing to do.
-func isFailure(err error) bool { return err != nil && err.Error() != "Unable to fill tables" }
+// isFailure reports whether an error of Badger means more than that a compaction has found nothing to do, or has
+// not begun because another one has just changed the levels.
+func isFailure(err error) bool {
+	return err != nil && err.Error() != "Unable to fill tables" &&
+		!strings.HasPrefix(err.Error(), "there is a non-empty level")
+}
 
 func formatMessage(format string, args []any) string {
 	return strings.TrimSpace(fmt.Sprintf(format, args...))
