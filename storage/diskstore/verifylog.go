@@ -79,8 +79,9 @@ func removeFlushedLogs(dir string, flushed uint64) error {
 }
 
 // findFlushedLogs returns the indexes of the logs with a transaction from before the version flushed. Badger flushes
-// whole logs in their order, so these are in the tables. Replaying the others is harmless: no later group is
-// flushed that could have deleted their keys.
+// whole logs in their order, so these are in the tables. Replaying the others revives no key of the state, because no
+// later group is flushed. It can revive an old stagedRecord, which a newer one hides, or a key of a dropped transfer,
+// which the checksum of the transfer that reuses its generation reveals.
 //
 // Versions ascend, with one exception: after an undo, Stage writes in the last version of the previous group. If the
 // undo is not flushed, we meet it in a log first. Otherwise, that lower version proves nothing.
