@@ -72,6 +72,8 @@ type sourceHandshakes struct {
 	count int
 	// These semaphores let only one handshake of the source wait for each of those in admission.
 	turn, verifyingChain, verifyingLeaf chan struct{}
+
+	timeSlice *framemeter.TimeSlice // for its connections, until their user is known
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -122,13 +124,14 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	context.AfterFunc(held, releaseOwn)
 	s := &handshakeSlot{release: func() { release(); releaseOwn() }, source: own}
 	ctx, abort := context.WithCancel(context.WithValue(ctx, slotKey{}, s)) // an aborted handshake keeps its slot
-	return framemeter.WithHandshakeHooks(ctx, framemeter.HandshakeHooks{Abort: abort, AdmitLarge: func() bool {
+	hooks := framemeter.HandshakeHooks{Abort: abort, TimeSlice: own.timeSlice, AdmitLarge: func() bool {
 		_, ok := a.take(&a.largeHandshakes, source)
 		if ok {
 			context.AfterFunc(held, func() { a.release(&a.largeHandshakes, source) })
 		}
 		return ok
-	}}), nil
+	}}
+	return framemeter.WithHandshakeHooks(ctx, hooks), nil
 }
 
 // take counts a handshake if its source has room, and returns the entry of the source.
@@ -142,7 +145,7 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	kind.total++
 	own = kind.bySource[source]
 	if own.count++; own.count == 1 {
-		own.turn = make(chan struct{}, 1)
+		own.turn, own.timeSlice = make(chan struct{}, 1), framemeter.NewTimeSlice()
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own

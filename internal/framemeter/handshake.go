@@ -17,6 +17,8 @@ type HandshakeHooks struct {
 	Abort func()
 	// AdmitLarge reports whether the client may send large certificates. It must not block.
 	AdmitLarge func() bool
+	// TimeSlice applies until Meter.SetTimeSlice or Meter.Stop. It may be nil.
+	TimeSlice *TimeSlice
 }
 
 type handshakeHooksKey struct{}

@@ -1,5 +1,6 @@
-// Package framemeter measures the memory for the QUIC frames that a client makes quic-go keep, and detects floods of
-// tiny frames. quic-go has no limits for these that are low enough, and only shows the frames to a tracer.
+// Package framemeter measures the memory for the QUIC frames that a client makes quic-go keep, detects floods of tiny
+// frames, and divides the time for packets. quic-go has no limits for these that are low enough, and only shows the
+// frames to a tracer.
 //
 // Flow control only limits the bytes of received frames, but quic-go keeps each separately until the application reads
 // it. A frame of 128 bytes holds a whole packet buffer, and one of a single byte about 150 bytes, so a receive window
@@ -16,6 +17,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -65,6 +67,7 @@ type Meter struct {
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
 	blockedResets    *BlockedResets
+	timeSlice        atomic.Pointer[TimeSlice] // may be nil
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit
@@ -102,10 +105,12 @@ func Tracer(
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(connCtx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
 		handshake, _ := connCtx.Value(handshakeHooksKey{}).(HandshakeHooks)
-		return &Meter{
+		m := &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
 			blockedResets: blocked, resetTokens: resetTokens{}, handshake: handshake,
 		}
+		m.SetTimeSlice(handshake.TimeSlice)
+		return m
 	}
 }
 
@@ -124,6 +129,13 @@ func (m *Meter) SetLimit(limit Limit) {
 	defer m.mu.Unlock()
 	m.limit, m.allowed = limit, 0
 	m.checkLimit()
+}
+
+// SetTimeSlice replaces the slice that the packets of the connection use.
+func (m *Meter) SetTimeSlice(s *TimeSlice) {
+	if m != nil {
+		m.timeSlice.Store(s)
+	}
 }
 
 // OnRefused sets a function that is called once, after the first packet that exceeds a limit which has returned false.
@@ -145,6 +157,7 @@ func (m *Meter) Stop() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stopped, m.runs = true, nil
+	m.timeSlice.Store(nil)
 }
 
 // AwaitAck waits for a packet, which may acknowledge some of ours, and returns true. It returns false at once if little
@@ -202,9 +215,10 @@ func (m *Meter) noteRead(bytes int) {
 	m.checkLimit()
 }
 
-// noteFrames counts the frames of a received packet, and reports whether they are within the limit. mu must be held.
-func (m *Meter) noteFrames(frames []qlog.Frame) bool {
-	before, cost, now := m.count, -packetCredit, time.Since(m.createdAt)
+// noteFrames counts the frames of a received packet. It returns their cost, and whether they are within the limit. mu
+// must be held.
+func (m *Meter) noteFrames(frames []qlog.Frame) (cost int, ok bool) {
+	before, now := m.count, time.Since(m.createdAt)
 	m.overdue = m.overdue || m.sent.isOverdue(now)
 	ackCount := 0
 	for _, frame := range frames {
@@ -218,7 +232,7 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 			if ackCount++; ackCount > 1 {
 				cost += furtherAckCost
 			}
-			if m.overhead.overflowed() || cost > overheadMax {
+			if m.overhead.overflowed() || cost-packetCredit > overheadMax {
 				continue // the connection is being closed, and the scan would only take more time
 			}
 			missing := m.sent.noteAcked(f, now)
@@ -232,8 +246,8 @@ func (m *Meter) noteFrames(frames []qlog.Frame) bool {
 			cost += controlFrameCost
 		}
 	}
-	m.overhead.add(cost)
-	return m.checkLimit() || m.count == before && !m.isAbusive()
+	m.overhead.add(cost - packetCredit)
+	return cost, m.checkLimit() || m.count == before && !m.isAbusive()
 }
 
 func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
@@ -273,15 +287,18 @@ func (m *Meter) checkLimit() bool {
 	return bytes <= m.allowed
 }
 
-// noteEvent reports false for a received packet that exceeds the limit.
-func (m *Meter) noteEvent(event qlogwriter.Event) bool {
-	if _, dropped := event.(qlog.PacketDropped); dropped {
-		return true // the reader of the socket reports these, and must not wait for mu
+// noteEvent returns the work that an event has taken, and false for a received packet that exceeds the limit.
+func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
+	if e, dropped := event.(qlog.PacketDropped); dropped {
+		if e.Trigger == qlog.PacketDropDOSPrevention {
+			return 0, true // the reader of the socket reports these, and must never wait
+		}
+		return packetWork, true
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stopped {
-		return true
+		return 0, true
 	}
 	switch e := event.(type) {
 	case qlog.PacketReceived:
@@ -295,7 +312,8 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		if e.Header.PacketType == qlog.PacketTypeHandshake && !m.handshake.admits(e.Frames) {
 			m.tooLarge = true
 		}
-		return m.noteFrames(e.Frames)
+		cost, ok := m.noteFrames(e.Frames)
+		return packetWork + cost, ok
 	case qlog.KeyUpdated:
 		if e.KeyType == qlog.KeyTypeClient1RTT {
 			m.handshake = HandshakeHooks{} // after an abort, the listener would forget the connection without closing it
@@ -305,6 +323,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 			m.sent.noteSent(&e, time.Since(m.createdAt))
 			m.resetTokens.dropRetired(e.Frames)
 		}
+		return packetWork, true
 	case qlog.PacketLost:
 		if e.Header.PacketType == qlog.PacketType1RTT && e.Trigger != "" { // path probes have none, and are not in order
 			m.sent.noteLost(e.Header.PacketNumber)
@@ -320,17 +339,21 @@ func (m *Meter) noteEvent(event qlogwriter.Event) bool {
 		m.overdue = m.overdue || m.sent.rtt > rttMax
 		m.checkLimit()
 	}
-	return true
+	return 0, true
 }
 
 // RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
+	work, ok := m.noteEvent(e)
 	switch {
-	case m.noteEvent(e):
+	case ok:
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
 		m.pauseAfterRefusal()
 	default:
 		m.stopHandshake()
+	}
+	if s := m.timeSlice.Load(); s != nil && work > 0 && s.spend(work) {
+		m.waitWithoutResets(s.awaitRenewal)
 	}
 }
 
@@ -351,18 +374,25 @@ func (m *Meter) stopHandshake() {
 
 func (m *Meter) pauseAfterRefusal() {
 	var wait func()
-	var tokens []ResetToken
 	m.mu.Lock()
 	if m.refused && m.onRefused != nil {
-		wait, m.onRefused, tokens = m.onRefused, nil, slices.Collect(maps.Values(m.resetTokens))
+		wait, m.onRefused = m.onRefused, nil
 	}
 	m.mu.Unlock()
 	if wait != nil {
-		m.blockedResets.add(tokens, 1)
-		wait()
-		m.blockedResets.add(tokens, -1)
+		m.waitWithoutResets(wait)
 	}
 	time.Sleep(refusedPacketDelay)
+}
+
+// waitWithoutResets blocks the stateless resets of the connection while it calls wait.
+func (m *Meter) waitWithoutResets(wait func()) {
+	m.mu.Lock()
+	tokens := slices.Collect(maps.Values(m.resetTokens))
+	m.mu.Unlock()
+	m.blockedResets.add(tokens, 1)
+	wait()
+	m.blockedResets.add(tokens, -1)
 }
 
 // AddProducer implements qlogwriter.Trace.

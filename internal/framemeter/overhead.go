@@ -1,7 +1,6 @@
 package framemeter
 
-// The costs of received frames. A packet has room for a thousand of them, and no share of a user counts their work.
-// An ordinary packet has one or two.
+// The costs of received frames. A packet has room for a thousand of them. An ordinary one has one or two.
 const (
 	streamFrameCost  = 2 // a retransmission may have dozens
 	controlFrameCost = 8

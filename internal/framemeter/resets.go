@@ -14,9 +14,9 @@ type ResetToken = [16]byte
 // also keep one that is repeated just after we have retired it, which is rare for an honest client.
 const resetTokensMax = 128
 
-// BlockedResets holds the reset tokens of the connections that wait in the function of Meter.OnRefused. The reader of
-// the socket must drop their resets, because quic-go starts a goroutine for each, which waits for the connection. The
-// zero value is empty, and it is safe for concurrent use.
+// BlockedResets holds the reset tokens of the connections that a Meter makes wait. The reader of the socket must drop
+// their resets, because quic-go starts a goroutine for each, which waits for the connection. The zero value is empty,
+// and it is safe for concurrent use.
 type BlockedResets struct {
 	size atomic.Int64 // the length of counts, so that an ordinary packet needs no lock
 

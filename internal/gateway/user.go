@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/framemeter"
 )
 
 const (
@@ -24,7 +26,8 @@ const (
 // takes the time t, then the replica needs t/n for each (Little's law). This is the service time. Each user has its
 // own.
 type user struct {
-	name string
+	name      string
+	timeSlice *framemeter.TimeSlice // for the packets of all its connections
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots    chan struct{}
@@ -41,7 +44,7 @@ type user struct {
 func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
+		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1), timeSlice: framemeter.NewTimeSlice(),
 	}
 }
 

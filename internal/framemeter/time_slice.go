@@ -1,0 +1,41 @@
+package framemeter
+
+import (
+	"runtime"
+	"sync/atomic"
+)
+
+// Work has the unit of the costs of frames. A slice is about two milliseconds of processor time.
+const (
+	packetWork = 32
+	sliceWork  = 256 * packetWork
+)
+
+// TimeSlice makes many connections take the processors like a single goroutine. Go divides them evenly between
+// goroutines, and each connection has its own. So behind 2,000 busy ones, every other goroutine waits for up to a
+// second whenever it wakes up.
+//
+// When the connections have used up their slice together, one of them goes to the end of Go's run queue, and the others
+// wait for it. This limits no rate: with an idle processor, it continues at once.
+type TimeSlice struct {
+	used     atomic.Int64
+	renewing chan struct{} // a semaphore
+	yield    func()        // runtime.Gosched, except in tests
+}
+
+// NewTimeSlice returns an unused slice. It is safe for concurrent use.
+func NewTimeSlice() *TimeSlice {
+	return &TimeSlice{renewing: make(chan struct{}, 1), yield: runtime.Gosched}
+}
+
+// spend reports whether the slice is used up after this work. The caller must then call awaitRenewal.
+func (s *TimeSlice) spend(work int) (usedUp bool) { return s.used.Add(int64(work)) >= sliceWork }
+
+func (s *TimeSlice) awaitRenewal() {
+	s.renewing <- struct{}{}
+	if s.used.Load() >= sliceWork {
+		s.yield()
+		s.used.Store(0)
+	}
+	<-s.renewing
+}

@@ -1,0 +1,81 @@
+package framemeter
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/qlog"
+	"github.com/quic-go/quic-go/qlogwriter"
+	"github.com/stretchr/testify/require"
+)
+
+// meterWith returns the Meter of a new connection.
+func meterWith(t *testing.T, slice *TimeSlice, blocked *BlockedResets) *Meter {
+	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice})
+	return Tracer(ctx, 0, blocked)(ctx, false, quic.ConnectionID{}).(*Meter)
+}
+
+func TestConnectionsShareATimeSlice(t *testing.T) {
+	const conns = 20
+	header := qlog.PacketHeader{PacketType: qlog.PacketType1RTT}
+	frames := slices.Repeat([]qlog.Frame{{Frame: &qlog.StreamFrame{}}}, 400)
+	for name, test := range map[string]struct {
+		event    qlogwriter.Event
+		perSlice int
+	}{
+		"received":    {qlog.PacketReceived{Header: header}, 256},
+		"many frames": {qlog.PacketReceived{Header: header, Frames: frames}, 10},
+		"sent":        {qlog.PacketSent{Header: header}, 256},
+		"invalid":     {qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError}, 256},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			slice, scheduled := NewTimeSlice(), make(chan struct{})
+			defer close(scheduled) // all connections must then finish
+			slice.yield = func() { <-scheduled }
+			var handled atomic.Int64
+			for range conns {
+				m := meterWith(t, slice, &BlockedResets{})
+				go func() {
+					for range test.perSlice {
+						m.RecordEvent(test.event)
+						handled.Add(1)
+					}
+				}()
+			}
+			for range 3 {
+				synctest.Wait()
+				count := int(handled.Swap(0))
+				require.LessOrEqual(t, count, test.perSlice+conns, "violation of boundedness: %s", name)
+				require.GreaterOrEqual(t, count, test.perSlice-1, "violation of progress: %s", name)
+				scheduled <- struct{}{}
+			}
+		})
+	}
+}
+
+func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slice, scheduled, blocked := NewTimeSlice(), make(chan struct{}), &BlockedResets{}
+		slice.yield = func() { <-scheduled }
+		waiting, peer, user := meterWith(t, slice, blocked), meterWith(t, slice, blocked), meterWith(t, slice, blocked)
+		slice.spend(sliceWork)
+		go announce(waiting, 1, 7)
+		synctest.Wait()
+		require.True(t, blocked.Contains(ResetToken{7}), "violation of boundedness: each reset takes a goroutine")
+
+		// None of these may block.
+		waiting.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropDOSPrevention})
+		waiting.noteRead(1)
+		peer.Stop()
+		receive(peer, 0, 1, 1)
+		user.SetTimeSlice(NewTimeSlice())
+		receive(user, 0, 1, 1)
+
+		close(scheduled)
+		synctest.Wait()
+		require.False(t, blocked.Contains(ResetToken{7}))
+	})
+}
