@@ -73,7 +73,7 @@ type sourceHandshakes struct {
 	// These semaphores let only one handshake of the source wait for each of those in admission.
 	turn, verifyingChain, verifyingLeaf chan struct{}
 
-	timeSlice *framemeter.TimeSlice // for its connections, until their user is known
+	timeSlice *framemeter.TimeSlice // their connections keep it until they are served
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are

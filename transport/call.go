@@ -58,7 +58,8 @@ type CallHandler func(*IncomingCall) (response []byte)
 
 // callServer serves a limited number of calls. It is safe for concurrent use.
 type callServer struct {
-	handle CallHandler // nil refuses all calls
+	handle    CallHandler           // nil refuses all calls
+	timeSlice *framemeter.TimeSlice // for the packets of all open calls
 
 	mu         sync.Mutex
 	openCount  int
@@ -66,7 +67,7 @@ type callServer struct {
 }
 
 func newCallServer(handle CallHandler) *callServer {
-	return &callServer{handle: handle, openByName: map[identity.Name]int{}}
+	return &callServer{handle: handle, timeSlice: framemeter.NewTimeSlice(), openByName: map[identity.Name]int{}}
 }
 
 // serve serves the call on a connection, and closes it.
@@ -81,6 +82,7 @@ func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
 		return
 	}
 	defer s.release(call.Caller)
+	call.frames.SetTimeSlice(s.timeSlice)
 	defer closeWhenDone(ctx, conn)()
 	if err := s.respond(ctx, conn, call); err != nil {
 		closeConnFor(conn, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -99,6 +100,18 @@ func TestShortFramesOfACallAreLimited(t *testing.T) {
 	call := openTestPortForReaders(t, func(*IncomingCall) []byte { <-ended; return nil })
 	_, err := call("greedy", trickle{})
 	require.ErrorContains(t, err, "too many QUIC frames")
+}
+
+func TestCallsShareATimeSlice(t *testing.T) {
+	used := make(chan *framemeter.TimeSlice, 2)
+	call := openTestPortForReaders(t, func(c *IncomingCall) []byte { used <- c.frames.SetTimeSlice(nil); return nil })
+	for range cap(used) {
+		_, err := call("greedy", strings.NewReader("request"))
+		require.NoError(t, err)
+	}
+	first, second := <-used, <-used
+	require.NotNil(t, first)
+	require.Same(t, first, second, "violation of boundedness")
 }
 
 // The listener waits for its handshakes, so Close must end those that wait for their turn.

@@ -15,6 +15,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
@@ -91,4 +92,16 @@ func TestLargeHandshakesAreLimited(t *testing.T) {
 func TestCancelledHandshakeIsNoRefusal(t *testing.T) {
 	closeNotify := &quic.TransportError{Remote: true, ErrorCode: 0x100}
 	require.ErrorIs(t, translateError(closeNotify), errPeerHandshakeLimit)
+}
+
+func TestHandshakesOfAnAddressShareATimeSlice(t *testing.T) {
+	a := newAdmission(DefaultHandshakesMax)
+	begin := func(ip string) *framemeter.TimeSlice {
+		ctx, err := a.admit(t.Context(), &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.ParseIP(ip)}})
+		require.NoError(t, err)
+		return framemeter.Tracer(ctx, 0, nil)(ctx, false, quic.ConnectionID{}).(*framemeter.Meter).SetTimeSlice(nil)
+	}
+	slice := begin("192.0.2.1")
+	require.NotSame(t, slice, begin("192.0.2.2"), "violation of progress")
+	require.Same(t, slice, begin("192.0.2.1"), "violation of boundedness")
 }

@@ -131,11 +131,12 @@ func (m *Meter) SetLimit(limit Limit) {
 	m.checkLimit()
 }
 
-// SetTimeSlice replaces the slice that the packets of the connection use.
-func (m *Meter) SetTimeSlice(s *TimeSlice) {
-	if m != nil {
-		m.timeSlice.Store(s)
+// SetTimeSlice replaces the slice that the packets of the connection use, and returns the previous one.
+func (m *Meter) SetTimeSlice(s *TimeSlice) *TimeSlice {
+	if m == nil {
+		return nil
 	}
+	return m.timeSlice.Swap(s)
 }
 
 // OnRefused sets a function that is called once, after the first packet that exceeds a limit which has returned false.
@@ -290,7 +291,7 @@ func (m *Meter) checkLimit() bool {
 // noteEvent returns the work that an event has taken, and false for a received packet that exceeds the limit.
 func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 	if e, dropped := event.(qlog.PacketDropped); dropped {
-		if e.Trigger == qlog.PacketDropDOSPrevention {
+		if e.Trigger == qlog.PacketDropDOSPrevention && e.Header.PacketType == "" {
 			return 0, true // the reader of the socket reports these, and must never wait
 		}
 		return packetWork, true
@@ -342,7 +343,8 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 	return 0, true
 }
 
-// RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection.
+// RecordEvent implements qlogwriter.Recorder. It runs on the goroutine that handles the packets of the connection,
+// except that the reader of the socket reports those for which the queue has no room.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	work, ok := m.noteEvent(e)
 	switch {

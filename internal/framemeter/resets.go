@@ -18,7 +18,7 @@ const resetTokensMax = 128
 // their resets, because quic-go starts a goroutine for each, which waits for the connection. The zero value is empty,
 // and it is safe for concurrent use.
 type BlockedResets struct {
-	size atomic.Int64 // the length of counts, so that an ordinary packet needs no lock
+	size atomic.Int64 // the length of counts, so that Contains needs no lock while no connection waits
 
 	mu     sync.Mutex
 	counts map[ResetToken]int // a client may use the same token for several connections

@@ -31,11 +31,13 @@ func NewTimeSlice() *TimeSlice {
 // spend reports whether the slice is used up after this work. The caller must then call awaitRenewal.
 func (s *TimeSlice) spend(work int) (usedUp bool) { return s.used.Add(int64(work)) >= sliceWork }
 
+// awaitRenewal yields once for each slice that was used. These can be many, because a packet is charged after it has
+// been handled, so each connection can add one.
 func (s *TimeSlice) awaitRenewal() {
 	s.renewing <- struct{}{}
-	if s.used.Load() >= sliceWork {
+	for s.used.Load() >= sliceWork {
 		s.yield()
-		s.used.Store(0)
+		s.used.Add(-sliceWork)
 	}
 	<-s.renewing
 }

@@ -30,6 +30,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 		"many frames": {qlog.PacketReceived{Header: header, Frames: frames}, 10},
 		"sent":        {qlog.PacketSent{Header: header}, 256},
 		"invalid":     {qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError}, 256},
+		"too early":   {qlog.PacketDropped{Header: header, Trigger: qlog.PacketDropDOSPrevention}, 256},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			slice, scheduled := NewTimeSlice(), make(chan struct{})
@@ -45,15 +46,23 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 					}
 				}()
 			}
-			for range 3 {
+			for used := 1; used <= conns/2; used++ {
 				synctest.Wait()
-				count := int(handled.Swap(0))
-				require.LessOrEqual(t, count, test.perSlice+conns, "violation of boundedness: %s", name)
-				require.GreaterOrEqual(t, count, test.perSlice-1, "violation of progress: %s", name)
+				count := int(handled.Load()) // without the packets after which their connections wait
+				require.LessOrEqual(t, count, used*test.perSlice, "violation of boundedness: %s", name)
+				require.GreaterOrEqual(t, count+conns, used*(test.perSlice-1), "violation of progress: %s", name)
 				scheduled <- struct{}{}
 			}
 		})
 	}
+}
+
+func TestRenewalMakesUpForAllUsedSlices(t *testing.T) {
+	slice, yields := NewTimeSlice(), 0
+	slice.yield = func() { yields++ }
+	slice.spend(200 * sliceWork)
+	slice.awaitRenewal()
+	require.Equal(t, 200, yields, "violation of boundedness")
 }
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
@@ -71,6 +80,7 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 		waiting.noteRead(1)
 		peer.Stop()
 		receive(peer, 0, 1, 1)
+		peer.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError})
 		user.SetTimeSlice(NewTimeSlice())
 		receive(user, 0, 1, 1)
 

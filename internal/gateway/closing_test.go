@@ -107,3 +107,16 @@ func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 		require.NoError(t, err, "violation of progress: the timer waits for a connection")
 	})
 }
+
+func TestEachUserHasATimeSlice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{})
+		connect := func(user string) *framemeter.TimeSlice {
+			conn, _ := r.serverConns.Load(r.asUser(user).handshake().conn.LocalAddr().String())
+			return framemeter.Of(conn.(*quic.Conn)).SetTimeSlice(nil)
+		}
+		slice := connect("greedy")
+		require.NotSame(t, slice, connect("other"), "violation of progress")
+		require.Same(t, slice, connect("greedy"), "violation of boundedness")
+	})
+}

@@ -19,7 +19,8 @@ func init() {
 		return []flood{{conns: manyConns, depth: 1, firstOnly: true, request: always(r)}}
 	}
 	attacks = append(attacks,
-		attack{"conn-frames", sendEmptyFrames, nil},
+		attack{"conn-frames", func(c *rawConn) { sendEmptyFrames(c, 8) }, nil},
+		attack{"conn-waves", func(c *rawConn) { sendEmptyFrames(c, 1) }, nil},
 		attack{"conn-churn", nil, []flood{{conns: 110, run: (*attacker).sendEmptyFramesAndClose}}},
 		attack{"conn-uploads", nil, onAll(wire.ClientRequest{Kind: wire.RequestPing, Payload: make([]byte, 30<<10)})},
 		attack{"conn-downloads", func(c *rawConn) { mustDo(c, write) }, onAll(read(wire.Stale, get("a/large")))},
@@ -38,9 +39,10 @@ var emptyFrames = bytes.Repeat([]byte{0x0a, 0, 0}, 400)
 
 const emptyFramePackets = 80
 
-// sendEmptyFrames spends the points of many connections, with 20,000 packets per second.
-func sendEmptyFrames(c *rawConn) {
-	const burst, interval = 8, 50 * time.Microsecond
+// sendEmptyFrames spends the points of many connections, with 20,000 packets per second. Each sends burst packets in
+// its turn.
+func sendEmptyFrames(c *rawConn, burst int) {
+	const interval = 50 * time.Microsecond
 	a := attacker{profile: *c.profile}
 	var conns []*tappedConn
 	for range manyConns {

@@ -81,6 +81,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB int }{
 	"conn-frames":           {memoryMiB: 4096},
 	"conn-uploads":          {seconds: 30, memoryMiB: 4096},
 	"conn-watches":          {seconds: 30, memoryMiB: 4096},
+	"conn-waves":            {memoryMiB: 4096},
 	"copies":                {seconds: 50},
 	"down-all-shares":       {seconds: 45},
 	"down-range-walk":       {seconds: 22},
