@@ -161,7 +161,7 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 }
 
 func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
-	for user, kept := range map[string]int{"reader": 5, "root": 30} {
+	for _, user := range []string{"reader", "root"} {
 		c := newTestCluster(t, 1)
 		c.configs[0].Snapshots.VersionBytesMax = 10 << 10
 		c.crash(0)
@@ -177,7 +177,7 @@ func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		}
 		sameKey := func(int) string { return "k" }
 		require.NoError(t, write(50, func(i int) string { return fmt.Sprint(i) }))
-		require.NoError(t, write(kept, sameKey))
+		require.NoError(t, write(5, sameKey))
 		require.ErrorIs(t, write(15, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
 	}
 }

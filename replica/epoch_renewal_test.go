@@ -108,7 +108,7 @@ func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 	for _, test := range []struct {
 		keys, versionsMax int
 		down, kept        bool
-	}{{1, 40, true, false}, {50, 40, true, true}, {1, 40, false, true}, {1, 10, false, false}} {
+	}{{1, 40, true, false}, {50, 40, true, true}, {1, 40, false, false}, {1, 160, false, true}} {
 		c := newRenewingCluster(t, 3)
 		for i := range c.nodes {
 			c.configs[i].Snapshots.VersionBytesMax = test.versionsMax * valueBytes

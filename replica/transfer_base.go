@@ -45,9 +45,6 @@ type baseTracker struct {
 // copies from another member.
 const followerTimeout = 10 * time.Minute
 
-// transferBreakMax is how long a suspected member may request nothing before its transfer no longer counts as running.
-const transferBreakMax = time.Minute
-
 // newest returns the current state of the store.
 func (b *baseTracker) newest() savedState {
 	return savedState{
@@ -129,8 +126,8 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 }
 
 // hasTooManyVersions reports whether keeping a state can take too much memory in a compaction.
-func (b *baseTracker) hasTooManyVersions(s savedState, inTransfer bool) bool {
-	return s.group != 0 && b.versions.ExceededSince(s.versions, inTransfer)
+func (b *baseTracker) hasTooManyVersions(s savedState) bool {
+	return s.group != 0 && b.versions.ExceededSince(s.versions, false)
 }
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
@@ -152,17 +149,13 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 	for _, p := range b.peers.all {
 		if p.epoch == 0 { // it is still copying its first state, so followerTimeout has not begun
 			p.outgoing.followedAt = now
-			if !p.suspected {
-				p.outgoing.requestedAt = now
-			}
 		}
 		switch {
 		case p.Replica == b.peers.self || !p.isMember():
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(space),
-			b.hasTooManyVersions(p.base, !p.suspected || now-p.outgoing.requestedAt <= transferBreakMax),
+		case b.garbageSince(p.base) > b.garbageMax(space), b.hasTooManyVersions(p.base),
 			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
@@ -172,7 +165,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 // needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base, false)
+	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base)
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

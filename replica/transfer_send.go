@@ -31,8 +31,7 @@ type stateSender struct {
 type outgoing struct {
 	target       savedState    // the state that we have last chosen for the peer
 	isEpochStart bool          // whether target is the first state of its epoch
-	requestedAt  time.Duration // also advances while the peer runs and has no state; see transferBreakMax
-	followedAt   time.Duration // like requestedAt, but also advances while such a peer is down; see followerTimeout
+	followedAt   time.Duration // its last request; also advances while the peer has no state; see followerTimeout
 	beganAt      time.Duration
 	sentAt       time.Duration // when we last sent a chunk, including an empty one
 
@@ -72,7 +71,7 @@ const (
 // onStateRequest begins a transfer, makes room in its window, or goes back to a chunk that was lost.
 func (s *stateSender) onStateRequest(now time.Duration, p *peer, m *epaxos.StateRequest) {
 	o := &p.outgoing
-	o.requestedAt, o.followedAt = now, now
+	o.followedAt = now
 	switch {
 	case m.Repeat && s.config.IsQueued != nil && s.config.IsQueued(p.Replica):
 	case m.Repeat && m.AtGroup == 0 && o.isReading() && o.next.AfterKey == nil: // a newer target would start over

@@ -25,8 +25,8 @@ type Config struct {
 	// any data written since, even if it was overwritten. The default is DefaultBytes.
 	SavedBytesMax uint64
 	// VersionBytesMax limits the later versions of one key, for snapshots and for the states that are kept for other
-	// members (rule M17). Those of administrators and of running transfers may have four times as much. See
-	// VersionMeter. The default is DefaultVersionBytes.
+	// members (rule M17). The snapshots of restricted users may have at most 4 MiB. See VersionMeter. The default is
+	// DefaultVersionBytes.
 	VersionBytesMax int
 	// HashKey chooses the counter for the versions of a key. Users must not be able to predict it, or they could end the
 	// snapshots of others with a few keys that share one. The default, CRC-32, is for tests.
@@ -66,7 +66,7 @@ var (
 	errReleased     = fmt.Errorf("%w: it was released", ErrGone)
 	errRevoked      = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
 	errWriteLimit   = fmt.Errorf("%w: too much has been written since", ErrGone)
-	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often for limits.memory", ErrGone)
+	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often since it was created", ErrGone)
 	errOtherKeys    = fmt.Errorf("%w: it only contains the keys that its user could read when it was created", ErrGone)
 	errCountLimit   = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
 )
@@ -231,7 +231,7 @@ func (r *Registry) Revoke(user string) {
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
 	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
-	r.drop(errVersionLimit, func(s *snapshot) bool { return r.versions.ExceededSince(s.versionsAtPin, s.user.Admin) })
+	r.drop(errVersionLimit, func(s *snapshot) bool { return r.versions.ExceededSince(s.versionsAtPin, !s.user.Admin) })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.

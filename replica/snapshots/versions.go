@@ -5,14 +5,15 @@ import "github.com/epaxos/epaxos/storage"
 const (
 	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
 	versionCounters = 1024
-	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of Config.VersionBytesMax.
+	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of the limit for restricted users.
 	periodsPerLimit = 4
-	// essentialFactor raises the limit for states that we only give up before the replica would run out of memory.
-	essentialFactor = 4
+	// restrictedVersionBytesMax lowers the limit for the snapshots of restricted users to the size of an ordinary table,
+	// because a compaction cannot pause within a table.
+	restrictedVersionBytesMax = 4 << 20
 )
 
 // VersionMeter measures how much the key that is overwritten most often adds to an earlier state. Badger keeps all
-// versions of a key in one table, which it builds in memory, so each kept state must limit them.
+// versions of a key in one table, and builds five tables at a time in memory, so each kept state must limit them.
 //
 // The meter counts the bytes for each hash of a key, and begins a new period when one counter is large. Its reading is
 // the sum of the largest counters of all periods. So no key has grown by more than the difference of two readings and
@@ -35,7 +36,7 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 		*counter += w.Bytes()
 		m.largest = max(m.largest, *counter)
 	}
-	if m.largest >= m.bytesMax/periodsPerLimit {
+	if m.largest >= m.limit(true)/periodsPerLimit {
 		m.earlierPeaks, m.largest = m.Reading(), 0
 		clear(m.counters[:])
 	}
@@ -44,12 +45,15 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 // Reading returns a number of bytes that never decreases.
 func (m *VersionMeter) Reading() uint64 { return m.earlierPeaks + uint64(m.largest) }
 
-// ExceededSince reports whether one key may have got more than Config.VersionBytesMax of versions since a reading. If
-// the state is essential, because a backup or a transfer needs it, the limit is higher.
-func (m *VersionMeter) ExceededSince(reading uint64, essential bool) bool {
-	limit := uint64(m.bytesMax)
-	if essential {
-		limit *= essentialFactor
+// ExceededSince reports whether one key may have got too many versions since a reading. restricted is whether the state
+// is kept for a restricted user.
+func (m *VersionMeter) ExceededSince(reading uint64, restricted bool) bool {
+	return m.Reading()-reading > uint64(m.limit(restricted))
+}
+
+func (m *VersionMeter) limit(restricted bool) int {
+	if restricted {
+		return min(m.bytesMax, restrictedVersionBytesMax)
 	}
-	return m.Reading()-reading > limit
+	return m.bytesMax
 }

@@ -90,6 +90,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB int }{
 	"fragments":             {seconds: 55},
 	"hidden-scans":          {seconds: 48},
 	"journal-fragments":     {seconds: 15},
+	"large-tables":          {seconds: 120},
 	"last-acks":             {seconds: 18},
 	"lease-history":         {seconds: 240},
 	"nested-polls":          {seconds: 20},

@@ -1,0 +1,37 @@
+package snapshots
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// pinStore only supports pins.
+type pinStore struct{ storage.Store }
+
+func (pinStore) Pin() uint64  { return 1 }
+func (pinStore) Unpin(uint64) {}
+
+func TestRestrictedUsersPinOneTableOfVersions(t *testing.T) {
+	for admin, limit := range map[bool]int{false: restrictedVersionBytesMax, true: DefaultVersionBytes} {
+		r := NewRegistry(pinStore{}, Config{})
+		overwrite := func(key string, bytes int) {
+			batch := storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: make([]byte, 2000)}}}
+			for ; bytes > 0; bytes -= batch.Writes[0].Bytes() {
+				r.NoteSaved(&batch)
+			}
+			r.Expire(0)
+		}
+		overwrite("earlier", 3*restrictedVersionBytesMax) // its counter must not hide that of the next key
+		r.AddPending(epaxos.InstanceID{}, &wire.User{Admin: admin}, epaxos.Footprint{{Mode: epaxos.Read}}, 1000)
+		r.PinPending(0)
+		overwrite("key", limit*9/10)
+		require.Len(t, r.Status(0), 1, "violation of progress: admin is %t", admin)
+		overwrite("key", limit*4/10)
+		require.Empty(t, r.Status(0), "violation of boundedness: admin is %t", admin)
+	}
+}
