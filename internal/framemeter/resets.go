@@ -17,36 +17,43 @@ const resetTokensMax = 128
 // BlockedResets holds the reset tokens of the connections that a Meter makes wait. The reader of the socket must drop
 // their resets, because quic-go starts a goroutine for each, which waits for the connection. The zero value is empty,
 // and it is safe for concurrent use.
+//
+// It has no mutex, because the reader would wait for it behind thousands of connections, while the kernel drops the
+// packets of all users.
 type BlockedResets struct {
-	size atomic.Int64 // the length of counts, so that Contains needs no lock while no connection waits
-
-	mu     sync.Mutex
-	counts map[ResetToken]int // a client may use the same token for several connections
+	total  atomic.Int64 // the sum of counts, so that Contains needs no lookup while no connection waits
+	counts sync.Map     // from ResetToken to a positive int; a client may use the same token for several connections
 }
 
-// Contains reports whether the resets with a token must be dropped.
+// Contains reports whether the resets with a token must be dropped. It never waits.
 func (b *BlockedResets) Contains(token ResetToken) bool {
-	if b.size.Load() == 0 {
+	if b.total.Load() == 0 {
 		return false
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.counts[token] > 0
+	_, found := b.counts.Load(token)
+	return found
 }
 
 // add blocks tokens if delta is 1, and undoes that if it is -1.
 func (b *BlockedResets) add(tokens []ResetToken, delta int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.counts == nil {
-		b.counts = map[ResetToken]int{}
-	}
+	b.total.Add(int64(delta * len(tokens)))
 	for _, token := range tokens {
-		if b.counts[token] += delta; b.counts[token] == 0 {
-			delete(b.counts, token)
+		for added := false; !added; {
+			added = b.tryAdd(token, delta)
 		}
 	}
-	b.size.Store(int64(len(b.counts)))
+}
+
+// tryAdd returns false, and does nothing, if another goroutine changes the count of the token meanwhile.
+func (b *BlockedResets) tryAdd(token ResetToken, delta int) bool {
+	old, found := b.counts.LoadOrStore(token, delta)
+	if !found {
+		return true
+	}
+	if count := old.(int) + delta; count > 0 {
+		return b.counts.CompareAndSwap(token, old, count)
+	}
+	return b.counts.CompareAndDelete(token, old)
 }
 
 // resetTokens holds the tokens that a client has announced and that we have not retired, by the sequence number of

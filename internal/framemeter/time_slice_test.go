@@ -2,6 +2,7 @@ package framemeter
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/qlog"
 	"github.com/quic-go/quic-go/qlogwriter"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -88,4 +90,22 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 		synctest.Wait()
 		require.False(t, blocked.Contains(ResetToken{7}))
 	})
+}
+
+func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
+	var blocked BlockedResets
+	var wg sync.WaitGroup
+	tokens := []ResetToken{{1}, {2}, {1}}
+	blocked.add([]ResetToken{{3}}, 1)
+	for range 8 {
+		wg.Go(func() {
+			for range 2000 {
+				blocked.add(tokens, 1)
+				assert.True(t, blocked.Contains(ResetToken{1}) && blocked.Contains(ResetToken{2}))
+				blocked.add(tokens, -1)
+			}
+		})
+	}
+	wg.Wait()
+	require.False(t, slices.ContainsFunc(tokens, blocked.Contains))
 }
