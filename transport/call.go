@@ -58,16 +58,21 @@ type CallHandler func(*IncomingCall) (response []byte)
 
 // callServer serves a limited number of calls. It is safe for concurrent use.
 type callServer struct {
-	handle    CallHandler           // nil refuses all calls
-	timeSlice *framemeter.TimeSlice // for the packets of all open calls
+	handle CallHandler // nil refuses all calls
 
 	mu         sync.Mutex
 	openCount  int
-	openByName map[identity.Name]int
+	openByName map[identity.Name]*openCalls
+}
+
+// openCalls describes the calls of one name.
+type openCalls struct {
+	count     int
+	timeSlice *framemeter.TimeSlice
 }
 
 func newCallServer(handle CallHandler) *callServer {
-	return &callServer{handle: handle, timeSlice: framemeter.NewTimeSlice(), openByName: map[identity.Name]int{}}
+	return &callServer{handle: handle, openByName: map[identity.Name]*openCalls{}}
 }
 
 // serve serves the call on a connection, and closes it.
@@ -77,12 +82,11 @@ func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
 	}
 	limitFrames(conn)
 	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
-	if s.handle == nil || !s.acquire(call.Caller) {
+	if s.handle == nil || !s.acquire(call) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")
 		return
 	}
 	defer s.release(call.Caller)
-	call.frames.SetTimeSlice(s.timeSlice)
 	defer closeWhenDone(ctx, conn)()
 	if err := s.respond(ctx, conn, call); err != nil {
 		closeConnFor(conn, err)
@@ -113,14 +117,21 @@ func (s *callServer) respond(ctx context.Context, conn *quic.Conn, call *Incomin
 	return call.stream.Close()
 }
 
-func (s *callServer) acquire(name identity.Name) bool {
+// acquire counts a call if there is room, and gives it the time slice of its caller.
+func (s *callServer) acquire(call *IncomingCall) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.openCount == callsMax || s.openByName[name] == callsPerNameMax {
+	own := s.openByName[call.Caller]
+	if own == nil {
+		own = &openCalls{timeSlice: framemeter.NewTimeSlice()}
+	}
+	if s.openCount == callsMax || own.count == callsPerNameMax {
 		return false
 	}
 	s.openCount++
-	s.openByName[name]++
+	own.count++
+	s.openByName[call.Caller] = own
+	call.frames.SetTimeSlice(own.timeSlice)
 	return true
 }
 
@@ -128,7 +139,8 @@ func (s *callServer) release(name identity.Name) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.openCount--
-	if s.openByName[name]--; s.openByName[name] == 0 {
+	own := s.openByName[name]
+	if own.count--; own.count == 0 {
 		delete(s.openByName, name)
 	}
 }

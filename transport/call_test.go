@@ -103,15 +103,15 @@ func TestShortFramesOfACallAreLimited(t *testing.T) {
 }
 
 func TestCallsShareATimeSlice(t *testing.T) {
-	used := make(chan *framemeter.TimeSlice, 2)
-	call := openTestPortForReaders(t, func(c *IncomingCall) []byte { used <- c.frames.SetTimeSlice(nil); return nil })
-	for range cap(used) {
-		_, err := call("greedy", strings.NewReader("request"))
-		require.NoError(t, err)
+	s := newCallServer(nil)
+	begin := func(user string) *framemeter.TimeSlice {
+		call := &IncomingCall{Caller: identity.Name{Client: user}, frames: &framemeter.Meter{}}
+		require.True(t, s.acquire(call))
+		return call.frames.SetTimeSlice(nil)
 	}
-	first, second := <-used, <-used
-	require.NotNil(t, first)
-	require.Same(t, first, second, "violation of boundedness")
+	slice := begin("greedy")
+	require.NotSame(t, slice, begin("other"), "violation of progress")
+	require.Same(t, slice, begin("greedy"), "violation of boundedness")
 }
 
 // The listener waits for its handshakes, so Close must end those that wait for their turn.
