@@ -47,7 +47,7 @@ const SnapshotTTLMax = wire.SnapshotTTLMillisMax * time.Millisecond
 //
 // A replica drops the snapshot when its TTL has passed, when the replica is restarted or installs a state transfer,
 // when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. It also drops it when
-// the later versions of one key take a sixteenth of its memory, or a quarter if the user is an administrator. Reads
+// the later versions of one key take 4 MiB, or a sixteenth of its memory if the user is an administrator. Reads
 // succeed as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
 //
 // A Snapshot can be used as a ReadOption.

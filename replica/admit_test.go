@@ -178,7 +178,7 @@ func TestUsersCannotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		sameKey := func(int) string { return "k" }
 		require.NoError(t, write(50, func(i int) string { return fmt.Sprint(i) }))
 		require.NoError(t, write(5, sameKey))
-		require.ErrorIs(t, write(15, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
+		require.ErrorIs(t, write(30, sameKey), snapshots.ErrGone, "violation of boundedness: the snapshot of %s", user)
 	}
 }
 

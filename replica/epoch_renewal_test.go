@@ -108,7 +108,7 @@ func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 	for _, test := range []struct {
 		keys, versionsMax int
 		down, kept        bool
-	}{{1, 40, true, false}, {50, 40, true, true}, {1, 40, false, false}, {1, 160, false, true}} {
+	}{{1, 16, true, false}, {50, 16, true, true}, {1, 16, false, false}, {1, 160, false, true}} {
 		c := newRenewingCluster(t, 3)
 		for i := range c.nodes {
 			c.configs[i].Snapshots.VersionBytesMax = test.versionsMax * valueBytes
@@ -121,10 +121,26 @@ func TestAbsentVoterDoesNotPinUnlimitedVersionsOfAKey(t *testing.T) {
 		c.nodes[0].Suspect(c.now, 3, test.down)
 		c.overwrite(100, test.keys)
 		old := c.nodes[0].Status().OldStateBytes
-		require.Equal(t, test.kept, old > 20*valueBytes, "violation of boundedness: %+v keeps %d bytes", test, old)
+		require.Equal(t, test.kept, old > 16*valueBytes, "violation of boundedness: %+v keeps %d bytes", test, old)
 		c.nodes[0].Suspect(c.now, 3, false)
 		c.awaitReturn()
 	}
+}
+
+// With a version for each write, the transfer would lose its state again and again.
+func TestHotKeyDoesNotKeepOutAVoter(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.transfer.BytesPerSecond = 15 * valueBytes
+	for i := range c.nodes {
+		c.configs[i].Snapshots.VersionBytesMax = 70 * valueBytes
+		c.crash(i)
+	}
+	c.exchangeHellos()
+	c.isolate(3)
+	c.overwrite(200, 200)
+	c.drop = nil
+	c.overwrite(400, 1)
+	require.Equal(t, c.epochs()[0], c.epochs()[2], "violation of progress: the voter has not returned")
 }
 
 // The outage includes several renewals, deletions, and a restart of all replicas.

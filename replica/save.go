@@ -24,8 +24,9 @@ type unsavedChanges struct {
 	encodedRecords []byte // the unsaved records, encoded and in order
 	recordCount    int
 	executed       []epaxos.InstanceID // marks of the commands whose writes are pending
-	dirtySince     time.Duration       // when the oldest unsaved data was added; valid if dirty
+	dirtySince     time.Duration       // when the oldest unsaved data was added or postponed; valid if dirty
 	dirty          bool
+	stateSavedAt   time.Duration       // when the last batch with applied state was built
 	pendingBatch   *storage.Batch      // could not be saved because the disk was full; comes before everything else
 	buffer         []byte              // the buffer of the previous group, for reuse
 	executedPrefix epaxos.Dependencies // the prefix that is durable once pendingBatch is saved; nil if unchanged
@@ -82,8 +83,12 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 	overdue := n.probationOver && n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBackDelay ||
 		n.compactor.plan != nil
 	if n.pendingReady.MustSync || overdue || n.unsaved.pendingBatch != nil {
-		if err := n.flush(overdue); err != nil {
+		postponed := overdue && n.postponesState()
+		if err := n.flush(overdue && !postponed); err != nil {
 			return nil, n.handleSaveError(err)
+		}
+		if postponed {
+			n.unsaved.dirtySince = n.now // otherwise, each turn would sync its records
 		}
 	}
 	if err := n.advanceTransfers(); err != nil {
@@ -100,6 +105,15 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 	n.proposedInstances, n.pendingReady.Proposed = n.pendingReady.Proposed, nil
 	n.trace(messages)
 	return messages, nil
+}
+
+// postponesState reports whether the applied state waits for a later write-back. Each save adds a version of the hot
+// keys, so fewer saves give a transfer or a backup more time (rule M17).
+func (n *Node) postponesState() bool {
+	const delayFactor, versionsUsedMin = 5, 1.0 / 16
+	return len(n.unsaved.executed) > 0 && n.compactor.plan == nil && n.diskSpace == spaceAmple &&
+		n.now-n.unsaved.stateSavedAt < delayFactor*n.config.WriteBackDelay &&
+		max(n.bases.versionsUsed(n.bases.oldest()), n.snapshots.AdminVersionsUsed()) > versionsUsedMin
 }
 
 func (n *Node) trace(messages []epaxos.Envelope) {
@@ -224,7 +238,7 @@ func (n *Node) buildBatch(withState bool) {
 	u.pendingBatch.Group = wire.AppendGroupRecords(u.buffer[:0], u.encodedRecords, u.recordCount, &rest)
 	u.encodedRecords, u.recordCount = u.encodedRecords[:0], 0
 	if withState {
-		u.executed = u.executed[:0]
+		u.executed, u.stateSavedAt = u.executed[:0], n.now
 	}
 }
 

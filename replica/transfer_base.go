@@ -125,9 +125,13 @@ func (b *baseTracker) garbageMax(space diskSpace) uint64 {
 	return 2*b.store.StateBytes() + b.retainBytes
 }
 
-// hasTooManyVersions reports whether keeping a state can take too much memory in a compaction.
-func (b *baseTracker) hasTooManyVersions(s savedState) bool {
-	return s.group != 0 && b.versions.ExceededSince(s.versions, false)
+// versionsUsed returns the part of the limit for versions that a state keeps. Above 1, they can take too much memory in
+// a compaction.
+func (b *baseTracker) versionsUsed(s savedState) float64 {
+	if s.group == 0 {
+		return 0
+	}
+	return b.versions.UsedSince(s.versions)
 }
 
 // update advances the bases of the voters that keep up, and drops the bases that cost too much.
@@ -155,7 +159,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 			p.base = savedState{}
 		case p.isVoter && p.epoch >= b.epoch.members.Epoch:
 			p.base = b.sharedBase
-		case b.garbageSince(p.base) > b.garbageMax(space), b.hasTooManyVersions(p.base),
+		case b.garbageSince(p.base) > b.garbageMax(space), b.versionsUsed(p.base) > 1,
 			!p.isVoter && !p.suspected && now-p.outgoing.followedAt > followerTimeout:
 			p.base = savedState{}
 		}
@@ -165,7 +169,7 @@ func (b *baseTracker) update(now time.Duration, space diskSpace) {
 // needsRenewal reports whether a voter that is behind makes us keep a state that costs too much.
 func (b *baseTracker) needsRenewal(space diskSpace) bool {
 	base := cmp.Or(b.sharedBase, b.candidate)
-	return b.garbageSince(base) > b.garbageMax(space) || b.hasTooManyVersions(base)
+	return b.garbageSince(base) > b.garbageMax(space) || b.versionsUsed(base) > 0.5 // the rest is for its transfer
 }
 
 // oldest returns the oldest state that is needed, or the newest one if none is.

@@ -81,7 +81,9 @@ type Registry struct {
 	pending          []snapshot // created by the last command; they are pinned once its writes are saved
 	droppedSnapshots []droppedSnapshot
 	savedBytes       uint64 // total bytes saved since the start
-	versions         VersionMeter
+
+	versions           VersionMeter
+	restrictedVersions VersionMeter // for the snapshots of restricted users; it only counts while there is a snapshot
 
 	checksum epaxos.Checksum // checksum of the state at the last snapshot that the voters compare
 }
@@ -95,7 +97,7 @@ type snapshot struct {
 	expiresAt       time.Duration
 	savedBytesAtPin uint64 // Registry.savedBytes when the snapshot was made
 	savedBytesLimit uint64 // value of Registry.savedBytes at which we drop it
-	versionsAtPin   uint64 // the reading of Registry.versions when the snapshot was made
+	versionsAtPin   uint64 // the reading of Registry.meterOf when the snapshot was made
 }
 
 // isComplete reports whether the snapshot contains all keys, including those of the service.
@@ -113,7 +115,10 @@ func NewRegistry(store storage.Store, c Config) *Registry {
 	if c.HashKey == nil {
 		c.HashKey = func(key []byte) uint64 { return uint64(crc32.ChecksumIEEE(key)) }
 	}
-	return &Registry{config: c, store: store, versions: VersionMeter{bytesMax: c.VersionBytesMax, hashKey: c.HashKey}}
+	return &Registry{
+		config: c, store: store, versions: VersionMeter{bytesMax: c.VersionBytesMax, hashKey: c.HashKey},
+		restrictedVersions: VersionMeter{bytesMax: min(c.VersionBytesMax, restrictedVersionBytesMax), hashKey: c.HashKey},
+	}
 }
 
 // Lookup returns the log group whose state a snapshot pins, and the user who created the snapshot.
@@ -141,6 +146,26 @@ func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
 func (r *Registry) NoteSaved(batch *storage.Batch) {
 	r.savedBytes += uint64(batch.Bytes())
 	r.versions.noteSaved(batch.Writes)
+	if len(r.pinnedSnapshots) > 0 {
+		r.restrictedVersions.noteSaved(batch.Writes)
+	}
+}
+
+func (r *Registry) meterOf(s *snapshot) *VersionMeter {
+	if s.user.Admin {
+		return &r.versions
+	}
+	return &r.restrictedVersions
+}
+
+// AdminVersionsUsed returns VersionMeter.UsedSince for the oldest snapshot of an administrator, or 0 if there is none.
+func (r *Registry) AdminVersionsUsed() float64 {
+	for i := range r.pinnedSnapshots {
+		if s := &r.pinnedSnapshots[i]; s.user.Admin {
+			return r.versions.UsedSince(s.versionsAtPin)
+		}
+	}
+	return 0
 }
 
 // Versions returns the meter that NoteSaved updates.
@@ -231,7 +256,7 @@ func (r *Registry) Revoke(user string) {
 func (r *Registry) Expire(now time.Duration) {
 	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
 	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedBytesLimit })
-	r.drop(errVersionLimit, func(s *snapshot) bool { return r.versions.ExceededSince(s.versionsAtPin, !s.user.Admin) })
+	r.drop(errVersionLimit, func(s *snapshot) bool { return r.meterOf(s).UsedSince(s.versionsAtPin) > 1 })
 }
 
 // Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
@@ -266,7 +291,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		}
 		s.logGroup, s.expiresAt = r.store.Pin(), now+s.ttl
 		s.savedBytesAtPin, s.savedBytesLimit = r.savedBytes, r.savedBytes+r.config.SavedBytesMax
-		s.versionsAtPin = r.versions.Reading()
+		s.versionsAtPin = r.meterOf(&s).Reading()
 		r.pinnedSnapshots = append(r.pinnedSnapshots, s)
 	}
 	r.pending = nil

@@ -5,7 +5,7 @@ import "github.com/epaxos/epaxos/storage"
 const (
 	// versionCounters is the number of counters for the versions of keys. Keys with the same hash share one.
 	versionCounters = 1024
-	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of the limit for restricted users.
+	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of its limit.
 	periodsPerLimit = 4
 	// restrictedVersionBytesMax lowers the limit for the snapshots of restricted users to the size of an ordinary table,
 	// because a compaction cannot pause within a table.
@@ -36,7 +36,7 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 		*counter += w.Bytes()
 		m.largest = max(m.largest, *counter)
 	}
-	if m.largest >= m.limit(true)/periodsPerLimit {
+	if m.largest >= m.bytesMax/periodsPerLimit {
 		m.earlierPeaks, m.largest = m.Reading(), 0
 		clear(m.counters[:])
 	}
@@ -45,15 +45,7 @@ func (m *VersionMeter) noteSaved(writes []storage.Write) {
 // Reading returns a number of bytes that never decreases.
 func (m *VersionMeter) Reading() uint64 { return m.earlierPeaks + uint64(m.largest) }
 
-// ExceededSince reports whether one key may have got too many versions since a reading. restricted is whether the state
-// is kept for a restricted user.
-func (m *VersionMeter) ExceededSince(reading uint64, restricted bool) bool {
-	return m.Reading()-reading > uint64(m.limit(restricted))
-}
-
-func (m *VersionMeter) limit(restricted bool) int {
-	if restricted {
-		return min(m.bytesMax, restrictedVersionBytesMax)
-	}
-	return m.bytesMax
+// UsedSince returns the part of the limit that one key may have used since a reading. Above 1, it is exceeded.
+func (m *VersionMeter) UsedSince(reading uint64) float64 {
+	return float64(m.Reading()-reading) / float64(m.bytesMax)
 }
