@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
@@ -154,7 +155,8 @@ func (sim *simulator) start(i int) {
 		Expiry: ttl.Config{WallClock: sim.wallClock(i)}, Store: h.disk, Machine: &checkedMachine{order: order},
 		WriteBackDelay: sim.setup.writeBackDelay, Trace: sim.tracer(), Compaction: sim.setup.compaction,
 		Transfer: sim.transferConfig(i), RetainBytes: sim.setup.retainBytes,
-		Watches: sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		Snapshots: snapshots.Config{VersionBytesMax: sim.setup.retainBytes / 2},
+		Watches:   sim.setup.watchConfig, UnsavedBytesMax: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		RecordedResultBytesMax: sim.setup.recordedResultBytesMax, IsolationTimeout: sim.setup.isolateAfter,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	}))
