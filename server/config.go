@@ -84,7 +84,7 @@ type Timing struct {
 	Tick      time.Duration // how often the replica checks its timeouts
 	Heartbeat time.Duration
 	Suspect   time.Duration // a member that is silent for this long is suspected
-	WriteBack time.Duration // maximum delay for saving data that no response depends on
+	WriteBack time.Duration // maximum delay for saving data that no response depends on; rule M17 has an exception
 	Core      epaxos.Timing
 }
 

@@ -18,8 +18,8 @@ const resetTokensMax = 128
 // their resets, because quic-go starts a goroutine for each, which waits for the connection. The zero value is empty,
 // and it is safe for concurrent use.
 //
-// It has no mutex, because the reader would wait for it behind thousands of connections, while the kernel drops the
-// packets of all users.
+// Contains takes no mutex, because the reader would wait for it behind thousands of connections, while the kernel drops
+// the packets of all users.
 type BlockedResets struct {
 	total  atomic.Int64 // the sum of counts, so that Contains needs no lookup while no connection waits
 	counts sync.Map     // from ResetToken to a positive int; a client may use the same token for several connections
