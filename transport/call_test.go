@@ -110,8 +110,8 @@ func TestCallsShareATimeSlice(t *testing.T) {
 		return call.frames.SetTimeSlice(nil)
 	}
 	slice := begin("greedy")
-	require.NotSame(t, slice, begin("other"), "violation of progress")
-	require.Same(t, slice, begin("greedy"), "violation of boundedness")
+	require.NotSame(t, slice, begin("other"), "violation of progress: strangers share a slice")
+	require.Same(t, slice, begin("greedy"), "violation of boundedness: a second slice")
 }
 
 // The listener waits for its handshakes, so Close must end those that wait for their turn.

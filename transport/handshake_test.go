@@ -102,6 +102,6 @@ func TestHandshakesOfAnAddressShareATimeSlice(t *testing.T) {
 		return framemeter.Tracer(ctx, 0, nil)(ctx, false, quic.ConnectionID{}).(*framemeter.Meter).SetTimeSlice(nil)
 	}
 	slice := begin("192.0.2.1")
-	require.NotSame(t, slice, begin("192.0.2.2"), "violation of progress")
-	require.Same(t, slice, begin("192.0.2.1"), "violation of boundedness")
+	require.NotSame(t, slice, begin("192.0.2.2"), "violation of progress: strangers share a slice")
+	require.Same(t, slice, begin("192.0.2.1"), "violation of boundedness: a second slice")
 }

@@ -64,7 +64,7 @@ func TestRenewalMakesUpForAllUsedSlices(t *testing.T) {
 	slice.yield = func() { yields++ }
 	slice.spend(200 * sliceWork)
 	slice.awaitRenewal()
-	require.Equal(t, 200, yields, "violation of boundedness")
+	require.Equal(t, 200, yields, "violation of boundedness: work is forgiven")
 }
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {

@@ -116,7 +116,7 @@ func TestEachUserHasATimeSlice(t *testing.T) {
 			return framemeter.Of(conn.(*quic.Conn)).SetTimeSlice(nil)
 		}
 		slice := connect("greedy")
-		require.NotSame(t, slice, connect("other"), "violation of progress")
-		require.Same(t, slice, connect("greedy"), "violation of boundedness")
+		require.NotSame(t, slice, connect("other"), "violation of progress: strangers share a slice")
+		require.Same(t, slice, connect("greedy"), "violation of boundedness: a second slice")
 	})
 }
