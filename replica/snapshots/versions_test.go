@@ -26,9 +26,14 @@ func TestRestrictedUsersPinOneTableOfVersions(t *testing.T) {
 			}
 			r.Expire(0)
 		}
+		pin := func() {
+			r.AddPending(epaxos.InstanceID{}, &wire.User{Admin: admin}, epaxos.Footprint{{Mode: epaxos.Read}}, 1000)
+			r.PinPending(0)
+		}
+		pin()                                             // without a snapshot, the meter for restricted users does not count
 		overwrite("earlier", 3*restrictedVersionBytesMax) // its counter must not hide that of the next key
-		r.AddPending(epaxos.InstanceID{}, &wire.User{Admin: admin}, epaxos.Footprint{{Mode: epaxos.Read}}, 1000)
-		r.PinPending(0)
+		r.DropAll(errReleased)
+		pin()
 		overwrite("key", limit*9/10)
 		require.Len(t, r.Status(0), 1, "violation of progress: admin is %t", admin)
 		overwrite("key", limit*4/10)
