@@ -84,7 +84,9 @@ type Timing struct {
 	Tick      time.Duration // how often the replica checks its timeouts
 	Heartbeat time.Duration
 	Suspect   time.Duration // a member that is silent for this long is suspected
-	WriteBack time.Duration // maximum delay for saving data that no response depends on; rule M17 has an exception
+	// WriteBack is the maximum delay for saving data that no response depends on. During a long backup or while a member
+	// is behind, the applied state may wait about five times as long.
+	WriteBack time.Duration
 	Core      epaxos.Timing
 }
 

@@ -355,7 +355,7 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 		m.stopHandshake()
 	}
 	if s := m.timeSlice.Load(); s != nil && work > 0 && s.spend(work) {
-		m.waitWithoutResets(s.awaitRenewal)
+		m.waitWithoutResets(s.awaitNextSlice)
 	}
 }
 

@@ -11,7 +11,7 @@ const (
 	sliceWork  = 256 * packetWork
 )
 
-// TimeSlice makes many connections take the processors like a single goroutine. Go divides them evenly between
+// TimeSlice is the processor time that a group of connections shares. Go divides the processors evenly between
 // goroutines, and each connection has its own. So behind 2,000 busy ones, every other goroutine waits for up to a
 // second whenever it wakes up.
 //
@@ -19,25 +19,25 @@ const (
 // wait for it. This limits no rate: with an idle processor, it continues at once.
 type TimeSlice struct {
 	used     atomic.Int64
-	renewing chan struct{} // a semaphore
+	yielding chan struct{} // a semaphore
 	yield    func()        // runtime.Gosched, except in tests
 }
 
 // NewTimeSlice returns an unused slice. It is safe for concurrent use.
 func NewTimeSlice() *TimeSlice {
-	return &TimeSlice{renewing: make(chan struct{}, 1), yield: runtime.Gosched}
+	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched}
 }
 
-// spend reports whether the slice is used up after this work. The caller must then call awaitRenewal.
+// spend reports whether the slice is used up after this work. The caller must then call awaitNextSlice.
 func (s *TimeSlice) spend(work int) (usedUp bool) { return s.used.Add(int64(work)) >= sliceWork }
 
-// awaitRenewal yields once for each slice that was used. These can be many, because a packet is charged after it has
+// awaitNextSlice yields once for each slice that was used. These can be many, because a packet is charged after it has
 // been handled, so each connection can add one.
-func (s *TimeSlice) awaitRenewal() {
-	s.renewing <- struct{}{}
+func (s *TimeSlice) awaitNextSlice() {
+	s.yielding <- struct{}{}
 	for s.used.Load() >= sliceWork {
 		s.yield()
 		s.used.Add(-sliceWork)
 	}
-	<-s.renewing
+	<-s.yielding
 }

@@ -59,11 +59,11 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 	}
 }
 
-func TestRenewalMakesUpForAllUsedSlices(t *testing.T) {
+func TestEachUsedSliceCostsAYield(t *testing.T) {
 	slice, yields := NewTimeSlice(), 0
 	slice.yield = func() { yields++ }
 	slice.spend(200 * sliceWork)
-	slice.awaitRenewal()
+	slice.awaitNextSlice()
 	require.Equal(t, 200, yields, "violation of boundedness: work is forgiven")
 }
 

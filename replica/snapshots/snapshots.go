@@ -66,7 +66,7 @@ var (
 	errReleased     = fmt.Errorf("%w: it was released", ErrGone)
 	errRevoked      = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
 	errWriteLimit   = fmt.Errorf("%w: too much has been written since", ErrGone)
-	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often since it was created", ErrGone)
+	errVersionLimit = fmt.Errorf("%w: one key has been overwritten too often after the snapshot", ErrGone)
 	errOtherKeys    = fmt.Errorf("%w: it only contains the keys that its user could read when it was created", ErrGone)
 	errCountLimit   = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
 )

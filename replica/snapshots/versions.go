@@ -7,7 +7,7 @@ const (
 	versionCounters = 1024
 	// periodsPerLimit is the resolution of a VersionMeter: it can miss this part of its limit.
 	periodsPerLimit = 4
-	// restrictedVersionBytesMax lowers the limit for the snapshots of restricted users to the size of an ordinary table,
+	// restrictedVersionBytesMax lowers the limit for the snapshots of restricted users to about two ordinary tables,
 	// because a compaction cannot pause within a table.
 	restrictedVersionBytesMax = 4 << 20
 )
