@@ -102,17 +102,9 @@ func (s *Store) checkBatch(number uint64, batch *storage.Batch) (result summary,
 	return result, nil
 }
 
-// groupCopyBytesMax is the size up to which copying a group is cheaper than another system call.
-const groupCopyBytesMax = 64 << 10
-
 // appendGroup makes a group and its checksums durable.
-func (s *Store) appendGroup(tag logTag, group []byte, c checksums) (err error) {
-	if len(group) > groupCopyBytesMax {
-		_, err = s.log.Append(tag.encode(), group, c.append(nil))
-		return err
-	}
-	s.recordBuffer = c.append(append(s.recordBuffer[:0], group...))
-	_, err = s.log.Append(tag.encode(), s.recordBuffer)
+func (s *Store) appendGroup(tag logTag, group []byte, c checksums) error {
+	_, err := s.log.Append(tag.encode(), group, c.append(make([]byte, 0, checksumsBytes)))
 	return err
 }
 

@@ -66,10 +66,9 @@ type Store struct {
 	scannedEntries uint64
 	readers        readerGate // admits the goroutines that do not save
 
-	freeBytes    func() (uint64, error) // tests replace it to simulate a full disk
-	buffer       []byte                 // keys and values of one Save
-	recordBuffer []byte                 // the log record of one Save
-	entries      []badger.Entry         // the entries of one transaction
+	freeBytes func() (uint64, error) // tests replace it to simulate a full disk
+	buffer    []byte                 // keys and values of one Save
+	entries   []badger.Entry         // the entries of one transaction
 
 	usage     usageCache
 	flattener flattener

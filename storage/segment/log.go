@@ -1,9 +1,11 @@
 package segment
 
 import (
+	"bufio"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"sync"
@@ -41,6 +43,7 @@ type Log struct {
 	remover       *fileRemover      // deletes the other dropped files
 	stopErr       error             // why the log cannot be used any more
 	page          [pageBytes]byte   // the buffer for the header of a record, and for a short body
+	bodyWriter    *bufio.Writer     // joins the parts of a longer body
 
 	mu       sync.Mutex  // guards what other goroutines read
 	segments []segment   // segments in use, never empty
@@ -112,15 +115,18 @@ func (l *Log) Reserve(length int64) error {
 	}
 }
 
+// bodyBufferBytes is the size up to which copying a part of a body is cheaper than another system call.
+const bodyBufferBytes = 64 << 10
+
 func (l *Log) writeBody(body [][]byte) error {
-	at := l.end.offset + headerBytes
+	l.bodyWriter.Reset(io.NewOffsetWriter(l.file, l.end.offset+headerBytes))
 	for _, part := range body {
-		if _, err := l.file.WriteAt(part, at); err != nil {
-			return err
+		if len(part) > bodyBufferBytes {
+			_ = l.bodyWriter.Flush() // an empty writer does not copy such a part
 		}
-		at += int64(len(part))
+		_, _ = l.bodyWriter.Write(part)
 	}
-	return nil
+	return l.bodyWriter.Flush() // also returns any earlier error
 }
 
 // pageBytes is the smallest size of a page. The kernel only interrupts the write of a killed process between pages.

@@ -297,3 +297,18 @@ func TestLargeRecordAfterAnEmptySegment(t *testing.T) {
 		require.NoError(t, l.Close())
 	}
 }
+
+func TestPartsOfAllSizesStayInOrder(t *testing.T) {
+	var parts [][]byte
+	for i, size := range []int{10, 0, 40 << 10, 40 << 10, 64<<10 + 1, 64 << 10, 1, 200 << 10, 16} {
+		parts = append(parts, bytes.Repeat([]byte{byte(i + 1)}, size))
+	}
+	o := options(t)
+	l, err := segment.Create(o)
+	require.NoError(t, err)
+	_, err = l.Append(0, parts...)
+	require.NoError(t, errors.Join(err, l.Close()))
+	l, err = segment.Open(o, 1, 1) // it verifies the checksum of the last record
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+}

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"math"
@@ -15,7 +16,10 @@ func newLog(o Options) *Log {
 	if o.SegmentBytes <= 0 {
 		o.SegmentBytes = 16 << 20
 	}
-	return &Log{options: o, identitySum: checksum64(0, o.Identity), remover: newFileRemover()}
+	return &Log{
+		options: o, identitySum: checksum64(0, o.Identity), remover: newFileRemover(),
+		bodyWriter: bufio.NewWriterSize(nil, bodyBufferBytes),
+	}
 }
 
 // Create creates an empty log, and the directory if it does not exist. Both are durable when it returns. It can be
