@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -82,11 +83,28 @@ func (c *compressor) appendPiece(b []byte, p *piece, buffers *compressionBuffers
 // compress compresses data into buffers.span, and reports whether this saves at least an eighth. For long data, it
 // tries a sample from the middle first.
 func (c *compressor) compress(data []byte, buffers *compressionBuffers) bool {
-	if len(data) > 8*sampleBytes && !c.compress(data[len(data)/2:][:sampleBytes], buffers) {
+	if looksRandom(data) || len(data) > 8*sampleBytes && !c.compress(data[len(data)/2:][:sampleBytes], buffers) {
 		return false
 	}
 	buffers.span = c.encoder.EncodeAll(data, buffers.span[:0])
 	return len(buffers.span) <= len(data)*7/8
+}
+
+// looksRandom reports whether eight short samples of data are all as varied as encrypted or compressed bytes. It does
+// not notice if such bytes repeat. data must have at least 512 bytes.
+func looksRandom(data []byte) bool {
+	// On average, 64 random bytes have 57 distinct values, and 64 characters of Base64 have 41.
+	const count, length, distinctMin = 8, 64, 48
+	for i := range count {
+		var seen [256]byte
+		for _, b := range data[(i+1)*len(data)/count-length:][:length] {
+			seen[b] = 1
+		}
+		if bytes.Count(seen[:], []byte{1}) < distinctMin {
+			return false
+		}
+	}
+	return true
 }
 
 func appendSegment(b, data []byte, inflatedBytes int) []byte {

@@ -75,6 +75,17 @@ func TestCompressionIsSkippedIfItDoesNotPay(t *testing.T) {
 	}
 }
 
+func TestOnlyRandomDataLooksRandom(t *testing.T) {
+	random := make([]byte, 4<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
+	require.True(t, looksRandom(random[:wire.SpanBytesMin]))
+	require.True(t, looksRandom(append(jsonBytes(100), random...)), "after a key")
+	require.False(t, looksRandom(jsonBytes(len(random))))
+	for at := 0; at <= len(random); at += 100 {
+		require.False(t, looksRandom(slices.Concat(random[:at], jsonBytes(700), random[at:])), "text at %d", at)
+	}
+}
+
 func TestInflationIsBounded(t *testing.T) {
 	c := mustCompressor(t)
 	zeros := func(n int) []byte { return c.encoder.EncodeAll(make([]byte, n), nil) }
