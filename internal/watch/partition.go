@@ -127,7 +127,8 @@ func (j *Journal) trimPartitions(limit int) {
 func (j *Journal) trimSegment(s *segment, end uint64, limit int) {
 	free := func(p *partition, bytes int) { p.bytes, s.bytes, j.bytes = p.bytes-bytes, s.bytes-bytes, j.bytes-bytes }
 	drop := func(p *partition, bytes int) bool {
-		if p.bytes <= limit {
+		// No watch can use the rest of a partition in a segment, and keeping it would mean packing it again.
+		if isIncomplete := p.oldest == s.firstPosition && p.completeSince >= end; p.bytes <= limit && !isIncomplete {
 			return false
 		}
 		p.oldest = s.firstPosition

@@ -75,6 +75,18 @@ func TestChangesDoNotFragmentTheHeap(t *testing.T) {
 	}
 }
 
+func TestTrimmingKeepsNoUnusableChanges(t *testing.T) {
+	j := newJournal(1 << 20)
+	for slot := range epaxos.Slot(1000) {
+		j.add(1, slot+1, []execution.Change{{Key: "k", Value: make([]byte, 4<<10)}})
+		j.visit(j.segments[0].firstPosition, j.completeSince("", ""), func(at uint64, _ epaxos.InstanceID, _ []change) bool {
+			t.Fatalf("after %d writes, no watch can use position %d", slot+1, at)
+			return false
+		})
+	}
+	checkSizes(t, &j)
+}
+
 // pollOnce returns the result of a poll, and advances its token.
 func pollOnce(t *testing.T, w *Watches, p *Poll) wire.WatchResult {
 	t.Helper()
