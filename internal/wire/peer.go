@@ -163,7 +163,8 @@ func (d *decoder) decodeFrame() frame {
 	if !d.ok() || d.remaining() == 0 {
 		return f
 	}
-	f.messages = make([]epaxos.Message, 0, 1+d.remaining()/typicalMessageBytes)
+	first := d.decodePeerMessage() // a long message has its own frame
+	f.messages = append(make([]epaxos.Message, 0, 2+d.remaining()/typicalMessageBytes), first)
 	for d.ok() && d.remaining() > 0 {
 		f.messages = append(f.messages, d.decodePeerMessage())
 	}

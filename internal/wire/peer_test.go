@@ -326,3 +326,12 @@ func TestMessageUnknown(t *testing.T) {
 	}()
 	AppendMessage(nil, nil)
 }
+
+func TestLongMessageReservesNoRoomForOthers(t *testing.T) {
+	m := typicalPreAccept()
+	epaxos.CommandOf(m).Requests[0].Payload = make([]byte, 1<<20)
+	body, _ := AppendMessageWithSpans(AppendFrameHeader(nil, FrameHeader{}), nil, m)
+	if _, messages, err := DecodeFrame(body); err != nil || cap(messages) > 2 {
+		t.Errorf("room for %d messages: %v", cap(messages), err)
+	}
+}
