@@ -92,7 +92,7 @@ func (rec *keyState) encode() []byte {
 		version, head = version|expiryBit, rec.expiry.append(head)
 	}
 	binary.BigEndian.PutUint64(head, version)
-	return append(append(make([]byte, 0, len(head)+len(rec.value)), head...), rec.value...)
+	return bytes.Join([][]byte{head, rec.value}, nil) // unlike make, it does not clear the memory first
 }
 
 // LeaseEnded implements execution.Leaser. When a lease ends, its keys are deleted in the same way as by a normal

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -418,12 +419,11 @@ func (d *decoder) bytesNoCopy(field string, limit int) []byte {
 
 // bytes reads a byte string into new memory. It preserves the difference between nil and empty.
 func (d *decoder) bytes(field string, limit int) []byte {
-	b := d.bytesNoCopy(field, limit)
-	if b == nil {
-		return nil
-	}
-	return append(make([]byte, 0, len(b)), b...)
+	return cloneBytes(d.bytesNoCopy(field, limit))
 }
+
+// cloneBytes returns a copy without spare capacity. Unlike make, it does not clear the memory first.
+func cloneBytes(b []byte) []byte { return slices.Clone(b)[:len(b):len(b)] }
 
 // text reads a string.
 func (d *decoder) text(field string, limit int) string {

@@ -322,6 +322,10 @@ func (d *decoder) decodeRequests(field string, requests []epaxos.Request) {
 		clear(requests)
 		return
 	}
+	if len(requests) == 1 {
+		requests[0].Payload = cloneBytes(requests[0].Payload)
+		return
+	}
 	memory := make([]byte, 0, size)
 	for i := range requests {
 		if payload := requests[i].Payload; payload != nil {
