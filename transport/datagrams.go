@@ -43,8 +43,11 @@ type datagramSplitter struct {
 // Whoever sees a packet on its way can thus make us drop it, by sending its end first.
 type statelessResetFilter struct {
 	seed maphash.Seed
-	// The hashes of recent ends. In a table with fixed slots, a sender could find two ends that displace each other.
-	newer, older map[uint64]struct{}
+	// slots holds the hashes of recent ends in two sets with linear probing; 0 is a free slot. The sets are interleaved,
+	// so that a packet costs one cache miss. If hashes replaced each other, a sender could find two ends that do.
+	slots      [][2]uint64
+	newer      int // the index of the set that grows
+	newerCount int
 }
 
 // resetFilterEntries is the size at which the newer set replaces the older one. A sender needs this many other packets
@@ -52,20 +55,34 @@ type statelessResetFilter struct {
 const resetFilterEntries = 1 << 14
 
 func newStatelessResetFilter() statelessResetFilter {
-	return statelessResetFilter{seed: maphash.MakeSeed(), newer: map[uint64]struct{}{}, older: map[uint64]struct{}{}}
+	return statelessResetFilter{seed: maphash.MakeSeed(), slots: make([][2]uint64, 2*resetFilterEntries)}
 }
 
 // isRepeated reports whether a recent packet had the same end. It remembers this end.
 func (f *statelessResetFilter) isRepeated(end framemeter.ResetToken) bool {
-	hash := maphash.Bytes(f.seed, end[:])
-	_, repeated := f.older[hash]
-	count := len(f.newer)
-	f.newer[hash] = struct{}{}
-	if repeated = repeated || len(f.newer) == count; len(f.newer) >= resetFilterEntries {
-		clear(f.older)
-		f.newer, f.older = f.older, f.newer
+	hash, older := max(maphash.Bytes(f.seed, end[:]), 1), 1-f.newer
+	slot := f.findSlot(f.newer, hash)
+	if *slot == hash {
+		return true
+	}
+	*slot = hash
+	repeated := *f.findSlot(older, hash) == hash
+	if f.newerCount++; f.newerCount == resetFilterEntries {
+		for i := range f.slots {
+			f.slots[i][older] = 0
+		}
+		f.newer, f.newerCount = older, 0
 	}
 	return repeated
+}
+
+// findSlot returns the slot of a hash in a set, or else the free slot where it belongs.
+func (f *statelessResetFilter) findSlot(set int, hash uint64) *uint64 {
+	for i := hash; ; i++ {
+		if slot := &f.slots[i%(2*resetFilterEntries)][set]; *slot == hash || *slot == 0 {
+			return slot
+		}
+	}
 }
 
 // splitDatagrams returns a datagramSplitter if conn is a UDP socket, and otherwise conn. After that, only a

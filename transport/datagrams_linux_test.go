@@ -82,5 +82,5 @@ func TestResetFilterRemembersAllRecentEnds(t *testing.T) {
 		require.False(t, f.isRepeated(packet(i)))
 		require.True(t, f.isRepeated(packet(max(i-resetFilterEntries/4, 0))), "violation of boundedness: a repeat passes")
 	}
-	require.LessOrEqual(t, len(f.newer)+len(f.older), 2*resetFilterEntries)
+	require.False(t, f.isRepeated(packet(0)), "an old end")
 }
