@@ -26,6 +26,10 @@ func (h *Host) acceptLoop() {
 			return
 		}
 		releaseHandshakeSlot(conn)
+		if isExempt(conn) && !isFromReplica(conn) {
+			h.wg.Go(func() { closeConn(conn, CloseBusy, "a member was expected at your address; connect again") })
+			continue
+		}
 		h.trackConn(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
@@ -90,6 +94,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 		return
 	}
 	defer closeWhenDone(p.ctx, conn)()
+	p.expectConnFrom(conn.RemoteAddr())
 	err = p.receive(conn, g)
 	closeConnFor(conn, err)
 	if g.lane > 0 {

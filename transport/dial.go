@@ -121,6 +121,7 @@ func (d *dialer) dial() (*quic.Conn, error) {
 		d.failedDialCount++
 		return nil, err
 	}
+	d.peer.expectConnFrom(addr)
 	conn, err := d.peer.dial(ctx, addr)
 	if err != nil {
 		d.failedDialCount++

@@ -96,7 +96,7 @@ func NewHost(config Config) (*Host, error) {
 	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
 	quicConfig := acceptConfig(h.ctx, blockedResets)
 	quicConfig.AllowConnectionWindowIncrease = h.allowWindowIncrease
-	h.listener, err = h.quic.Listen(tlsConfig, quicConfig)
+	h.listener, err = h.quic.Listen(tlsConfig, h.exemptExpectedPeers(quicConfig))
 	if err != nil {
 		h.cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", config.Conn.LocalAddr(), err),
@@ -135,6 +135,9 @@ func acceptConfig(ctx context.Context, blockedResets *framemeter.BlockedResets) 
 func (h *Host) limitWindow(conn *quic.Conn) (release func()) {
 	window := new(atomic.Uint64)
 	window.Store(initialWindowBytes)
+	if isExempt(conn) {
+		window.Store(extraLaneWindowBytes)
+	}
 	h.extraLaneWindows.Store(conn, window)
 	return func() { h.extraLaneWindows.Delete(conn) }
 }

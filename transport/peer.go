@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,8 @@ type peer struct {
 
 	lanesUp   atomic.Int32  // dialed lanes that are connected
 	lossRatio atomic.Uint64 // laneControl.lossRatio, as the bits of a float64
+
+	expectedAddr atomic.Pointer[netip.AddrPort] // see exemptExpectedPeers; nil once a connection has come from there
 
 	mu           sync.Mutex
 	receiver     *receiver // the newest incoming lane group; nil if there was none

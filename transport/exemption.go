@@ -1,0 +1,53 @@
+package transport
+
+import (
+	"net"
+	"net/netip"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/identity"
+)
+
+// exemptExpectedPeers returns a configuration that spares members the tracer and the small receive window of limited.
+// Both take processor time for as long as a connection lasts, and must be chosen before we know the caller.
+//
+// An address proves nothing, so it is only good for one connection after each dial to it and after each connection of
+// its member. acceptLoop closes this connection unless it comes from a replica (decision 0061).
+func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
+	config, exempt := limited.Clone(), limited.Clone()
+	exempt.Tracer, exempt.InitialConnectionReceiveWindow = nil, extraLaneWindowBytes
+	config.GetConfigForClient = func(info *quic.ClientInfo) (*quic.Config, error) {
+		from := addrPortOf(info.RemoteAddr)
+		for _, p := range h.peerTable.Load().peers {
+			if addr := p.expectedAddr.Load(); addr != nil && *addr == from && p.expectedAddr.CompareAndSwap(addr, nil) {
+				return exempt, nil
+			}
+		}
+		return limited, nil
+	}
+	return config
+}
+
+// expectConnFrom exempts the next connection from an address, instead of the address of the previous call.
+func (p *peer) expectConnFrom(addr net.Addr) {
+	if from := addrPortOf(addr); from.IsValid() {
+		p.expectedAddr.Store(&from)
+	}
+}
+
+// isExempt reports whether an accepted connection was expected.
+func isExempt(conn *quic.Conn) bool { return framemeter.Of(conn) == nil }
+
+func isFromReplica(conn *quic.Conn) bool {
+	name, err := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0])
+	return err == nil && name.IsReplica()
+}
+
+// addrPortOf returns a UDP address in a comparable form, and the zero value for any other.
+func addrPortOf(addr net.Addr) netip.AddrPort {
+	udp, _ := addr.(*net.UDPAddr)
+	a := udp.AddrPort()
+	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
+}
