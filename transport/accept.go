@@ -26,7 +26,7 @@ func (h *Host) acceptLoop() {
 			return
 		}
 		releaseHandshakeSlot(conn)
-		if isExempt(conn) && !isFromReplica(conn) {
+		if isExempt(conn) && !h.confirmExemption(conn) {
 			h.wg.Go(func() { closeConn(conn, CloseBusy, "a member was expected at your address; connect again") })
 			continue
 		}
@@ -126,6 +126,17 @@ func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err err
 	g.frameReader = newFrameReader(g.stream, helloFrameBytesMax)
 	g.hello, err = readHello(g.frameReader)
 	return g, err
+}
+
+// peerWithCertificateOf returns a member that may use the certificate of a caller, or nil.
+func (h *Host) peerWithCertificateOf(conn *quic.Conn) *peer {
+	table, cert := h.peerTable.Load(), conn.ConnectionState().TLS.PeerCertificates[0]
+	for id, p := range table.peers {
+		if _, err := table.members.Verify(id, cert); err == nil {
+			return p
+		}
+	}
+	return nil
 }
 
 // peerOf returns the member that has dialed a connection. The error is a closeReason. This must be checked after the

@@ -30,7 +30,8 @@ type dialer struct {
 	peer   *peer
 	redial chan struct{} // signals that the peer is alive, so that we dial without a pause
 
-	failedDialCount int // failed dials; each further one may use another address of the peer
+	failedDialCount int       // failed dials; each further one may use another address of the peer
+	expectOnce      sync.Once // whoever holds the address can cause further dials
 
 	mu         sync.Mutex
 	cancelDial context.CancelFunc // nil if there is no dial in progress
@@ -121,7 +122,7 @@ func (d *dialer) dial() (*quic.Conn, error) {
 		d.failedDialCount++
 		return nil, err
 	}
-	d.peer.expectConnFrom(addr)
+	d.expectOnce.Do(func() { d.peer.expectConnFrom(addr) })
 	conn, err := d.peer.dial(ctx, addr)
 	if err != nil {
 		d.failedDialCount++

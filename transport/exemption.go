@@ -7,14 +7,13 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/internal/framemeter"
-	"github.com/epaxos/epaxos/internal/identity"
 )
 
 // exemptExpectedPeers returns a configuration that spares members the tracer and the small receive window of limited.
 // Both take processor time for as long as a connection lasts, and must be chosen before we know the caller.
 //
-// An address proves nothing, so it is only good for one connection after each dial to it and after each connection of
-// its member. acceptLoop closes this connection unless it comes from a replica (decision 0061).
+// An address proves nothing, so it is only good for one connection after the first dial to it, and for one after each
+// connection of its member. Such a connection must be closed unless confirmExemption accepts it (decision 0061).
 func (h *Host) exemptExpectedPeers(limited *quic.Config) *quic.Config {
 	config, exempt := limited.Clone(), limited.Clone()
 	exempt.Tracer, exempt.InitialConnectionReceiveWindow = nil, extraLaneWindowBytes
@@ -40,9 +39,13 @@ func (p *peer) expectConnFrom(addr net.Addr) {
 // isExempt reports whether an accepted connection was expected.
 func isExempt(conn *quic.Conn) bool { return framemeter.Of(conn) == nil }
 
-func isFromReplica(conn *quic.Conn) bool {
-	name, err := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0])
-	return err == nil && name.IsReplica()
+// confirmExemption reports whether an exempt connection comes from a member, and then expects another one.
+func (h *Host) confirmExemption(conn *quic.Conn) bool {
+	p := h.peerWithCertificateOf(conn)
+	if p != nil {
+		p.expectConnFrom(conn.RemoteAddr())
+	}
+	return p != nil
 }
 
 // addrPortOf returns a UDP address in a comparable form, and the zero value for any other.

@@ -10,39 +10,61 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// startWithQuietPeer starts replica 1, which then does not dial replica 2 again.
-func startWithQuietPeer(t *testing.T) (*testCluster, *replica, *peer) {
+// startExpectingPeer starts replica 1 of two, and returns it with its entry for replica 2, which is down.
+func startExpectingPeer(t *testing.T) (*testCluster, *replica, *peer) {
 	cluster := newTestCluster(t, 2)
 	one := cluster.startReplica(1, nil)
 	p := one.peerTable.Load().peers[2]
 	require.Eventually(t, func() bool { return p.expectedAddr.Load() != nil }, time.Minute, time.Millisecond)
-	two := cluster.startReplica(2, nil)
-	awaitValue(t, one.peerUps, "peer")
-	awaitValue(t, two.peerUps, "peer")
+	require.Equal(t, p.member.Addr, p.expectedAddr.Load().String())
 	return cluster, one, p
 }
 
 func TestConnectionsOfMembersAreExempt(t *testing.T) {
-	_, one, p := startWithQuietPeer(t)
-	for conn := range one.trustVersions.Range {
-		require.True(t, isExempt(conn.(*quic.Conn)))
+	cluster, one, p := startExpectingPeer(t)
+	caller := newRawDialer(t)
+	p.expectConnFrom(caller.quic.Conn.LocalAddr())
+	for count := 1; count <= 3; count++ {
+		caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
+		require.Eventually(t, func() bool {
+			exempt := 0
+			for conn := range one.trustVersions.Range {
+				if isExempt(conn.(*quic.Conn)) {
+					exempt++
+				}
+			}
+			return exempt == count
+		}, time.Minute, time.Millisecond)
 	}
-	require.NotNil(t, p.expectedAddr.Load(), "for the next lane")
 }
 
-func TestClientAtTheAddressOfAMemberIsLimited(t *testing.T) {
-	cluster, one, p := startWithQuietPeer(t)
+func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
+	cluster, one, p := startExpectingPeer(t)
 	alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
 	require.NoError(t, err)
+	outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
+	require.NoError(t, err)
 	caller := newRawDialer(t)
-	for _, protocol := range []string{identity.CallProtocol, identity.ClientProtocol} {
+	for protocol, credential := range map[string]*identity.Credential{
+		identity.ClientProtocol: alice, identity.CallProtocol: outsider, identity.PeerProtocol: outsider,
+	} {
 		p.expectConnFrom(caller.quic.Conn.LocalAddr())
-		require.ErrorContains(t, caller.awaitClose(caller.dial(cluster, 1, alice, protocol)), "a member was expected",
-			"violation of isolation: a client keeps a connection without limits")
+		require.ErrorContains(t, caller.awaitClose(caller.dial(cluster, 1, credential, protocol)), "a member was expected",
+			"violation of isolation: a caller keeps a connection without limits")
 		require.Nil(t, p.expectedAddr.Load(), "violation of isolation: an address exempts several connections")
 	}
 	caller.dial(cluster, 1, alice, identity.ClientProtocol)
 	conn, err := one.AcceptClient(t.Context())
 	require.NoError(t, err)
 	require.False(t, isExempt(conn))
+}
+
+func TestFurtherDialsExemptNobody(t *testing.T) {
+	_, _, p := startExpectingPeer(t)
+	p.cancel(nil)
+	<-p.ended
+	p.expectedAddr.Store(nil)
+	_, err := p.dialer.dial()
+	require.Error(t, err)
+	require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: each dial adds an unmetered handshake")
 }
