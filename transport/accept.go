@@ -33,7 +33,6 @@ func (h *Host) acceptLoop() {
 		h.trackConn(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
-			framemeter.Of(conn).Stop()
 			h.wg.Go(func() { h.servePeer(conn) })
 		case identity.CallProtocol:
 			h.wg.Go(func() { h.calls.serve(h.ctx, conn) })
@@ -79,6 +78,14 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 
 // servePeer receives from a member until the connection ends.
 func (h *Host) servePeer(conn *quic.Conn) {
+	// TLS also admits removed and revoked replicas. We need their hello to tell them why they are refused.
+	if h.peerWithCertificateOf(conn) == nil {
+		call, ok := h.calls.admit(conn)
+		if !ok {
+			return
+		}
+		defer h.calls.release(call.Caller)
+	}
 	stopWithHost := closeWhenDone(h.ctx, conn)
 	g, err := acceptHello(h.ctx, conn)
 	var p *peer
@@ -94,6 +101,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 		return
 	}
 	defer closeWhenDone(p.ctx, conn)()
+	framemeter.Of(conn).Stop()
 	p.expectConnFrom(conn.RemoteAddr())
 	err = p.receive(conn, g)
 	closeConnFor(conn, err)

@@ -75,18 +75,31 @@ func newCallServer(handle CallHandler) *callServer {
 	return &callServer{handle: handle, openByName: map[identity.Name]*openCalls{}}
 }
 
-// serve serves the call on a connection, and closes it.
-func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
-	call := &IncomingCall{
+// admit applies the limits of a call to a connection until release. If there is no room, it closes the connection.
+func (s *callServer) admit(conn *quic.Conn) (call *IncomingCall, ok bool) {
+	call = &IncomingCall{
 		Certificate: conn.ConnectionState().TLS.PeerCertificates[0], Addr: conn.RemoteAddr(), frames: framemeter.Of(conn),
 	}
 	limitFrames(conn)
 	call.Caller, _ = identity.NameOf(call.Certificate) // TLS has read it
-	if s.handle == nil || !s.acquire(call) {
+	if !s.acquire(call) {
 		closeConn(conn, CloseBusy, "too many calls at the same time")
+		return nil, false
+	}
+	return call, true
+}
+
+// serve serves the call on a connection, and closes it.
+func (s *callServer) serve(ctx context.Context, conn *quic.Conn) {
+	call, ok := s.admit(conn)
+	if !ok {
 		return
 	}
 	defer s.release(call.Caller)
+	if s.handle == nil {
+		closeConn(conn, CloseBusy, "this replica serves no calls")
+		return
+	}
 	defer closeWhenDone(ctx, conn)()
 	if err := s.respond(ctx, conn, call); err != nil {
 		closeConnFor(conn, err)

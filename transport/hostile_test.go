@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -415,4 +416,32 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		}
 		end()
 	}
+}
+
+// A removed replica, or the thief of a revoked key, passes TLS. We only refuse it after its hello.
+func TestPeerConnectionsOfNonMembersAreLimited(t *testing.T) {
+	cluster := newTestCluster(t, 1)
+	cluster.startReplica(1, nil)
+	outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
+	require.NoError(t, err)
+	caller := newRawDialer(t)
+	ended := make(chan *quic.Conn, callsPerNameMax+1)
+	for range cap(ended) {
+		conn := caller.dial(cluster, 1, outsider, identity.PeerProtocol)
+		context.AfterFunc(conn.Context(), func() { ended <- conn })
+	}
+	require.Equal(t, CloseBusy, caller.awaitClose(awaitValue(t, ended, "refusal")).Code,
+		"violation of boundedness: all connections may wait for their hello")
+}
+
+func TestShortFramesOfANonMemberAreLimited(t *testing.T) {
+	cluster := newTestCluster(t, 1)
+	cluster.startReplica(1, nil)
+	outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
+	require.NoError(t, err)
+	caller := newRawDialer(t)
+	conn := caller.dial(cluster, 1, outsider, identity.PeerProtocol)
+	stream := caller.send(conn, helloFrame(route{}, 0, string(make([]byte, HelloBytesMax)))[:100])
+	_, _ = io.Copy(stream, trickle{}) // until the connection ends
+	require.ErrorContains(t, caller.awaitClose(conn), "too many QUIC frames", "violation of boundedness: unmetered frames")
 }
