@@ -99,7 +99,7 @@ func TestSlowReason(t *testing.T) {
 		command clients.CommandInfo
 		want    string
 	}{
-		{spent(clients.PhaseQueue, clients.CommandInfo{}), "busy with earlier writes"},
+		{spent(clients.PhaseQueue, clients.CommandInfo{}), "earlier writes came first"},
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight_per_key"}), "too many writes to this key"},
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight"}), "too many writes at this replica"},
 		{spent(clients.PhaseSync, clients.CommandInfo{}), "the disk of this replica"},

@@ -217,7 +217,7 @@ func slowReason(c *clients.CommandInfo) string {
 	case longest == clients.PhaseQueue && c.Limit != "":
 		return "too many writes at this replica at once (" + c.Limit + ")"
 	case longest == clients.PhaseQueue:
-		return "the replica was busy with earlier writes, probably its disk"
+		return "earlier writes came first: its user was throttled, or the replica or its disk was busy"
 	case longest == clients.PhaseVotes && c.AwaitedReader != 0:
 		return describeReaderWait(c)
 	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
