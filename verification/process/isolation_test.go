@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -195,8 +196,10 @@ func measureAttack(t *testing.T, name string) {
 	cancel()
 	running.Wait()
 
-	t.Logf("%-18s delay %5d ms (%s), memory %d MiB, anonymous %d MiB; %s",
-		name, worst.delay.Milliseconds(), worst.delayed, worst.totalMiB, worst.anonymousMiB, summary)
+	slices.Sort(worst.delays)
+	t.Logf("%-18s delay %5d ms (%s), p99 %d ms, memory %d MiB, anonymous %d MiB; %s",
+		name, worst.delay.Milliseconds(), worst.delayed, worst.delays[len(worst.delays)*99/100].Milliseconds(),
+		worst.totalMiB, worst.anonymousMiB, summary)
 	assert.NoError(t, worst.err)
 	if !assert.LessOrEqual(t, worst.delay, victimDelayMax) {
 		slow, err := c.Command(t.Context(), "slow")
@@ -342,9 +345,10 @@ type worstCase struct {
 	startedAt time.Time
 
 	mu                     sync.Mutex
-	delay                  time.Duration
-	delayed                string // the probe with this delay
-	err                    error  // the error of a probe that has failed, or nil
+	delays                 []time.Duration // of all probes
+	delay                  time.Duration   // the longest one
+	delayed                string          // the probe with this delay
+	err                    error           // the error of a probe that has failed, or nil
 	totalMiB, anonymousMiB int
 }
 
@@ -355,7 +359,7 @@ func (w *worstCase) probe(ctx context.Context, name string, pause time.Duration,
 		err = probe(conn)
 		took := time.Since(began)
 		w.mu.Lock()
-		if took > w.delay {
+		if w.delays = append(w.delays, took); took > w.delay {
 			w.delay, w.delayed = took, fmt.Sprintf("%s, after %.0f s", name, began.Sub(w.startedAt).Seconds())
 		}
 		if err != nil {
