@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/maphash"
 	"net"
+	"time"
 
 	"golang.org/x/net/ipv4"
 
@@ -26,13 +27,17 @@ const (
 )
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
-// each of which quic-go would allocate a new buffer, and stateless resets that are repeated or blocked.
+// each of which quic-go would allocate a new buffer, stateless resets that are repeated or blocked, and what exceeds
+// the rates of packetLimiter.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
 	buffers     []ipv4.Message
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
+	createdAt   time.Time
+	readAt      time.Duration // when unread was received, since createdAt
+	limiter     packetLimiter
 	resets      statelessResetFilter
 	blocked     *framemeter.BlockedResets
 }
@@ -95,6 +100,7 @@ func splitDatagrams(conn net.PacketConn, blocked *framemeter.BlockedResets) net.
 	enableReceiveOffload(socket)
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
+		createdAt: time.Now(), limiter: packetLimiter{seed: maphash.MakeSeed()},
 		resets: newStatelessResetFilter(), blocked: blocked,
 	}
 	for i := range s.buffers {
@@ -112,7 +118,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			if err != nil || count == 0 {
 				return 0, err
 			}
-			s.unread = s.buffers[:count]
+			s.unread, s.readAt = s.buffers[:count], time.Since(s.createdAt)
 		}
 		from, to := &s.unread[0], &packets[n]
 		control := from.OOB[:from.NN]
@@ -120,6 +126,8 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		switch packet := from.Buffers[0][s.offset:end]; {
 		case len(packet) < packetBytesMin:
 			end = from.N // no later packet of the datagram is longer
+		case !s.limiter.allow(s.readAt, from.Addr, packet):
+			end = from.N // this takes less time than looking at each of the others
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
 			if !s.isUnwantedReset(to.Buffers[0][:to.N]) {

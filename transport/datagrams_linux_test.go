@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/ipv4"
@@ -73,6 +74,23 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
+	socket := listen(t, "127.0.0.1:0")
+	defer socket.Close()
+	receiver := splitDatagrams(socket, &framemeter.BlockedResets{}).(*datagramSplitter)
+	for i := range receiver.limiter.sources {
+		receiver.limiter.sources[i].longHeaders = time.Hour
+	}
+	for _, packet := range []string{"\xe0 a packet with a long header", "a packet with a short header"} {
+		_, err := socket.WriteTo([]byte(packet), socket.LocalAddr())
+		require.NoError(t, err)
+	}
+	packets := []ipv4.Message{{Buffers: [][]byte{make([]byte, 100)}}}
+	_, err := receiver.ReadBatch(packets, 0)
+	require.NoError(t, err)
+	require.Contains(t, string(packets[0].Buffers[0]), "short", "violation of boundedness: the reader ignores the rates")
 }
 
 func TestResetFilterRemembersAllRecentEnds(t *testing.T) {

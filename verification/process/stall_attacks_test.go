@@ -117,16 +117,22 @@ func (s *stallingConn) sendResets(count int) {
 
 func resetWith(token [16]byte) []byte { return append([]byte{0x40, 9, 9, 9, 9}, token[:]...) }
 
-// sendShortPackets sends packets of 21 bytes, 64 in a datagram.
+// sendShortPackets sends packets of 21 bytes.
 func (s *stallingConn) sendShortPackets(packets []byte, perSecond time.Duration) {
+	sendPackets(s.socket.UDPConn, s.remote.(*net.UDPAddr), packets, 21, perSecond)
+}
+
+// sendPackets sends packets of equal size, up to 64 in a datagram.
+func sendPackets(socket *net.UDPConn, to *net.UDPAddr, packets []byte, size int, perSecond time.Duration) {
+	count := min(64, 32<<10/size)
 	control := endian.NativeEndian.AppendUint64(nil, uint64(unix.CmsgLen(2)))
 	control = endian.NativeEndian.AppendUint32(endian.NativeEndian.AppendUint32(control, unix.SOL_UDP), unix.UDP_SEGMENT)
-	control = append(endian.NativeEndian.AppendUint16(control, 21), make([]byte, 6)...)
+	control = append(endian.NativeEndian.AppendUint16(control, uint16(size)), make([]byte, 6)...)
 	next := time.Now()
-	for datagram := range slices.Chunk(packets, 64*21) {
+	for datagram := range slices.Chunk(packets, count*size) {
 		time.Sleep(time.Until(next))
-		next = next.Add(64 * time.Second / perSecond)
-		if _, _, err := s.socket.WriteMsgUDP(datagram, control, s.remote.(*net.UDPAddr)); err != nil {
+		next = next.Add(time.Duration(count) * time.Second / perSecond)
+		if _, _, err := socket.WriteMsgUDP(datagram, control, to); err != nil {
 			log.Fatal(err)
 		}
 	}

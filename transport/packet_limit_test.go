@@ -1,0 +1,33 @@
+package transport
+
+import (
+	"hash/maphash"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestPacketsOfASourceAreLimited(t *testing.T) {
+	const tries = 50_000
+	l := &packetLimiter{seed: maphash.MakeSeed()}
+	flood := func(now time.Duration, host byte, packet []byte) (allowed int) {
+		for port := range tries {
+			if l.allow(now, &net.UDPAddr{IP: net.IP{10, 0, 0, host}, Port: port}, packet) {
+				allowed++
+			}
+		}
+		return allowed
+	}
+	large := make([]byte, smallPacketBytes)
+	for rate, packet := range map[packetRate][]byte{
+		longHeaderRate: append([]byte{longHeaderBit}, large...), smallPacketRate: large[1:],
+	} {
+		require.Equal(t, rate.burst, flood(time.Hour, 1, packet), "violation of boundedness: the burst")
+		require.Equal(t, 10, flood(time.Hour+10*rate.interval, 1, packet), "violation of boundedness: the rate")
+		others := max(flood(time.Hour, 2, packet), flood(time.Hour, 3, packet)) // one may have the same hash
+		require.Equal(t, rate.burst, others, "violation of progress: other sources are limited too")
+	}
+	require.Equal(t, tries, flood(time.Hour, 1, large))
+}
