@@ -210,6 +210,9 @@ func (t *throttle) beginTurn(now time.Duration) {
 // relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
 // have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
 //
+// While a paused user has most of the usage, the others are spared. Usage is elapsed time, so theirs includes the waits
+// for a processor that this user causes.
+//
 // waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
 // garbage. It only counts for heavy users, because pausing a light one would free no processor.
 func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTable) (throttled []string) {
@@ -226,9 +229,10 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	for _, u := range t.users {
 		total += u.recent
 	}
+	dominant := t.pausedUserAbove(total / 2)
 	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
-		if !t.mayPause(name) {
+		if !t.mayPause(name) || dominant != nil && u != dominant {
 			continue
 		}
 		excess := busyTime - turnTarget
@@ -246,6 +250,16 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		}
 	}
 	return throttled
+}
+
+// pausedUserAbove returns a user who is paused and has more than this usage, or nil. mu must be held.
+func (t *throttle) pausedUserAbove(usage time.Duration) *userThrottle {
+	for _, u := range t.users {
+		if u.recent > usage && t.now < u.pause.end {
+			return u
+		}
+	}
+	return nil
 }
 
 // pauseForUsage pauses the users in proportion to their usage in this turn. Their windows stay as they are, because a
