@@ -53,11 +53,12 @@ type Watches struct {
 	openMax int
 
 	open         map[epaxos.ProposalID]*poll
-	waiting      pollIndex // polls that wait for a change
-	runnable     []*poll   // Serve checks them again, because there may be changes
-	stalledPolls []*poll   // polls that wait until other commands are executed, or until the pause of their user ends
-	comparisons  int       // of changes with waiting polls, since the last call to Serve
-	progress     uint64    // grows whenever something is executed or an epoch begins
+	waiting      pollIndex          // polls that wait for a change
+	runnable     []*poll            // Serve checks them again, because there may be changes
+	stalledPolls []*poll            // polls that wait until other commands are executed
+	pausedPolls  map[string][]*poll // polls that wait until the pause of their user ends, and take no time meanwhile
+	comparisons  int                // of changes with waiting polls, since the last call to Serve
+	progress     uint64             // grows whenever something is executed or an epoch begins
 }
 
 // poll is an open poll.
@@ -86,7 +87,7 @@ const (
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, progress: 1,
+		open: map[epaxos.ProposalID]*poll{}, pausedPolls: map[string][]*poll{}, progress: 1,
 	}
 }
 
@@ -182,6 +183,7 @@ const (
 // time for searching the journal. The caller must call Serve again while HasWork returns true.
 func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, error) {
 	w.comparisons = 0
+	w.resumePolls(&budget)
 	if len(w.runnable)+len(w.stalledPolls) == 0 {
 		return nil, nil
 	}
@@ -196,10 +198,14 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 		if w.open[p.ID] != p {
 			continue
 		}
+		if budget.Paused(p.User) {
+			w.pausedPolls[p.User] = append(w.pausedPolls[p.User], p)
+			continue
+		}
 		allowed := budget.Allows(p.User)
 		// CanBegin can become true when an instance commits, so we ask again if the budget allows. Otherwise, the poll waits
 		// until that instance is executed.
-		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) || budget.Paused(p.User) {
+		if p.stalledAt == w.progress && (p.CanBegin == nil || !allowed) {
 			w.stalledPolls = append(w.stalledPolls, p)
 			continue
 		}
@@ -232,6 +238,22 @@ func (w *Watches) Serve(state StateReader, budget share.Budget) ([]Response, err
 	return responses, nil
 }
 
+// resumePolls lets Serve check the polls of the users whose pause has ended.
+func (w *Watches) resumePolls(budget *share.Budget) {
+	var users []string
+	//lint:ordered the results are sorted below
+	for user := range w.pausedPolls {
+		if !budget.Paused(user) {
+			users = append(users, user)
+		}
+	}
+	slices.Sort(users)
+	for _, user := range users {
+		w.runnable = append(w.runnable, w.pausedPolls[user]...)
+		delete(w.pausedPolls, user)
+	}
+}
+
 // wait adds a poll to the index, where it stays until one of its keys changes.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
@@ -253,7 +275,8 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	}
 	delete(w.open, id)
 	if p.state != pollWaiting {
-		return nil // Serve skips polls that are no longer open
+		*p = poll{} // it stays in a list until Serve skips it, which may be after a pause
+		return nil
 	}
 	w.waiting.remove(p)
 	token := *p.Token
@@ -274,6 +297,7 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
+	clear(w.pausedPolls)
 	w.waiting, w.runnable, w.stalledPolls = pollIndex{}, nil, nil
 	return ids
 }

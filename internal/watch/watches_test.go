@@ -276,6 +276,32 @@ func TestPollsOfPausedUsersWait(t *testing.T) {
 	}
 }
 
+// countingThrottle counts the calls of Paused.
+type countingThrottle struct {
+	pausedUser
+	count int
+}
+
+func (c *countingThrottle) Paused(user string) bool {
+	c.count++
+	return c.pausedUser.Paused(user)
+}
+
+func TestPausedPollsAreNotCheckedInEachTurn(t *testing.T) {
+	const polls, turns = 100, 50
+	w, throttle := newTestWatches(polls), &countingThrottle{pausedUser: "greedy"}
+	for id := range epaxos.ProposalID(polls) {
+		require.NoError(t, w.Open(Poll{ID: id, User: "greedy"}))
+	}
+	for range turns {
+		_, err := w.Serve(emptyState{}, share.Budget{Throttle: throttle})
+		require.NoError(t, err)
+	}
+	require.LessOrEqual(t, throttle.count, polls+turns, "violation of isolation: paused polls take time")
+	require.Nil(t, w.Expire(7))
+	require.Len(t, serve(t, w), polls-1)
+}
+
 func TestEndedPollsAreNotKept(t *testing.T) {
 	w := newTestWatches(1)
 	w.Executed(1, 1, putOf("k", 1))
