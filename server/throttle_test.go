@@ -270,12 +270,12 @@ func TestStallsDuringAPauseThrottleNobodyElse(t *testing.T) {
 	}
 	for range 2 {
 		used := map[string]time.Duration{"greedy": 150 * time.Millisecond, "modest": 150 * time.Millisecond}
-		require.Empty(t, th.turn(300*time.Millisecond, used), "violation of isolation: the victim is paused")
+		require.Empty(t, th.turn(300*time.Millisecond, used), "violation of progress: the victim is paused")
 	}
 	for range 8 {
 		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn / 4, "modest": longTurn})
 	}
-	require.True(t, th.Paused("modest"), "violation of isolation: a heavier user hides behind a paused one")
+	require.True(t, th.Paused("modest"), "violation of progress: a heavier user hides behind a paused one")
 }
 
 // The pause for a turn ends after a second, which is too short for the most expensive commands.

@@ -50,8 +50,8 @@ func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
 	} {
 		p.expectConnFrom(caller.quic.Conn.LocalAddr())
 		require.ErrorContains(t, caller.awaitClose(caller.dial(cluster, 1, credential, protocol)), "a member was expected",
-			"violation of isolation: a caller keeps a connection without limits")
-		require.Nil(t, p.expectedAddr.Load(), "violation of isolation: an address exempts several connections")
+			"violation of boundedness: a caller keeps a connection without limits")
+		require.Nil(t, p.expectedAddr.Load(), "violation of boundedness: an address exempts several connections")
 	}
 	caller.dial(cluster, 1, alice, identity.ClientProtocol)
 	conn, err := one.AcceptClient(t.Context())

@@ -297,7 +297,7 @@ func TestPausedPollsAreNotCheckedInEachTurn(t *testing.T) {
 		_, err := w.Serve(emptyState{}, share.Budget{Throttle: throttle})
 		require.NoError(t, err)
 	}
-	require.LessOrEqual(t, throttle.count, polls+turns, "violation of isolation: paused polls take time")
+	require.LessOrEqual(t, throttle.count, polls+turns, "violation of boundedness: paused polls take time")
 	require.Nil(t, w.Expire(7))
 	require.Len(t, serve(t, w), polls-1)
 }
