@@ -3,14 +3,12 @@ package framemeter
 import (
 	"runtime"
 	"sync/atomic"
-	"time"
 )
 
-// Work has the unit of the costs of frames. A slice is about sliceTime of processor time.
+// Work has the unit of the costs of frames. A slice is about two milliseconds of processor time.
 const (
 	packetWork = 32
 	sliceWork  = 256 * packetWork
-	sliceTime  = 2 * time.Millisecond
 )
 
 // TimeSlice is the processor time that a group of connections shares. Go divides the processors evenly between
@@ -18,20 +16,16 @@ const (
 // second whenever it wakes up.
 //
 // When the connections have used up their slice together, one of them goes to the end of Go's run queue, and the others
-// wait for it. With an idle processor, it continues at once, unless its Pace limits the rate.
+// wait for it. This limits no rate: with an idle processor, it continues at once.
 type TimeSlice struct {
 	used     atomic.Int64
 	yielding chan struct{} // a semaphore
 	yield    func()        // runtime.Gosched, except in tests
-	pace     Pace          // may be nil
 }
 
-// A Pace receives the estimated time of each used slice, and returns how long the connections must wait after it.
-type Pace func(took time.Duration) (wait time.Duration)
-
-// NewTimeSlice returns an unused slice. It is safe for concurrent use. pace may be nil.
-func NewTimeSlice(pace Pace) *TimeSlice {
-	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched, pace: pace}
+// NewTimeSlice returns an unused slice. It is safe for concurrent use.
+func NewTimeSlice() *TimeSlice {
+	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched}
 }
 
 // spend reports whether the slice is used up after this work. The caller must then call awaitNextSlice.
@@ -43,9 +37,6 @@ func (s *TimeSlice) awaitNextSlice() {
 	s.yielding <- struct{}{}
 	for s.used.Load() >= sliceWork {
 		s.yield()
-		if s.pace != nil {
-			time.Sleep(s.pace(sliceTime))
-		}
 		s.used.Add(-sliceWork)
 	}
 	<-s.yielding

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/qlog"
@@ -36,7 +35,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 		"too early":   {qlog.PacketDropped{Header: header, Trigger: qlog.PacketDropDOSPrevention}, 256},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			slice, scheduled := NewTimeSlice(nil), make(chan struct{})
+			slice, scheduled := NewTimeSlice(), make(chan struct{})
 			defer close(scheduled) // all connections must then finish
 			slice.yield = func() { <-scheduled }
 			var handled atomic.Int64
@@ -61,7 +60,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 }
 
 func TestEachUsedSliceCostsAYield(t *testing.T) {
-	slice, yields := NewTimeSlice(nil), 0
+	slice, yields := NewTimeSlice(), 0
 	slice.yield = func() { yields++ }
 	slice.spend(200 * sliceWork)
 	slice.awaitNextSlice()
@@ -70,7 +69,7 @@ func TestEachUsedSliceCostsAYield(t *testing.T) {
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slice, scheduled, blocked := NewTimeSlice(nil), make(chan struct{}), &BlockedResets{}
+		slice, scheduled, blocked := NewTimeSlice(), make(chan struct{}), &BlockedResets{}
 		slice.yield = func() { <-scheduled }
 		waiting, peer, user := meterWith(t, slice, blocked), meterWith(t, slice, blocked), meterWith(t, slice, blocked)
 		slice.spend(sliceWork)
@@ -84,7 +83,7 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 		peer.Stop()
 		receive(peer, 0, 1, 1)
 		peer.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError})
-		user.SetTimeSlice(NewTimeSlice(nil))
+		user.SetTimeSlice(NewTimeSlice())
 		receive(user, 0, 1, 1)
 
 		close(scheduled)
@@ -109,13 +108,4 @@ func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
 	}
 	wg.Wait()
 	require.False(t, slices.ContainsFunc(tokens, blocked.Contains))
-}
-
-func TestUsedSlicesArePaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		slice, began := NewTimeSlice(func(took time.Duration) time.Duration { return 8 * took }), time.Now()
-		slice.spend(3 * sliceWork)
-		slice.awaitNextSlice()
-		require.Equal(t, 3*8*sliceTime, time.Since(began), "violation of boundedness: a throttled user's packets do not wait")
-	})
 }
