@@ -80,11 +80,11 @@ func (h *Host) enqueueClient(conn *quic.Conn) {
 func (h *Host) servePeer(conn *quic.Conn) {
 	// TLS also admits removed and revoked replicas. We need their hello to tell them why they are refused.
 	if h.peerWithCertificateOf(conn) == nil {
-		call, ok := h.calls.admit(conn)
+		call, ok := h.nonMembers.admit(conn)
 		if !ok {
 			return
 		}
-		defer h.calls.release(call.Caller)
+		defer h.nonMembers.release(call.Caller)
 	}
 	stopWithHost := closeWhenDone(h.ctx, conn)
 	g, err := acceptHello(h.ctx, conn)

@@ -43,7 +43,8 @@ type Host struct {
 	admission  *admission
 	compressor *compressor
 	calls      *callServer
-	startedAt  time.Time // zero of the clock for heartbeats and peer.lastFrameAt
+	nonMembers *callServer // limits their peer connections; it is separate, so that clients cannot fill it
+	startedAt  time.Time   // zero of the clock for heartbeats and peer.lastFrameAt
 
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -79,6 +80,7 @@ func NewHost(config Config) (*Host, error) {
 		compressor:      compressor,
 		config:          config,
 		calls:           newCallServer(config.HandleCall),
+		nonMembers:      newCallServer(nil),
 		admission:       newAdmission(config.HandshakesMax),
 		startedAt:       time.Now(),
 		acceptedClients: make(chan *quic.Conn, config.ClientsMax),
