@@ -252,10 +252,10 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	return throttled
 }
 
-// pausedUserAbove returns a user who is paused and has more than this usage, or nil. mu must be held.
+// pausedUserAbove returns a user who is paused for long turns and has more than this usage, or nil. mu must be held.
 func (t *throttle) pausedUserAbove(usage time.Duration) *userThrottle {
 	for _, u := range t.users {
-		if u.recent > usage && t.now < u.pause.end {
+		if u.recent > usage && t.now < u.pause.end && u.windowLimit < windowMax {
 			return u
 		}
 	}
