@@ -81,7 +81,7 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	defer socket.Close()
 	receiver := splitDatagrams(socket, &framemeter.BlockedResets{}).(*datagramSplitter)
 	for i := range receiver.limiter.sources {
-		receiver.limiter.sources[i].longHeaders = time.Hour
+		receiver.limiter.sources[i][smallHandshakePacket] = time.Hour
 	}
 	for _, packet := range []string{"\xe0 a packet with a long header", "a packet with a short header"} {
 		_, err := socket.WriteTo([]byte(packet), socket.LocalAddr())

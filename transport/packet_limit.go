@@ -12,36 +12,49 @@ type packetRate struct {
 	burst    int
 }
 
-var (
-	// longHeaderRate is for the packets of handshakes. It is enough for the 400 per second that admission allows. The
-	// burst is half of the queue of quic-go's listener, which all addresses share.
-	longHeaderRate = packetRate{interval: time.Second / 4000, burst: 512}
-	// smallPacketRate is for the other packets below smallPacketBytes. The burst covers what waits in the socket.
-	smallPacketRate = packetRate{interval: time.Second / 125_000, burst: 16 << 10}
+// packetKind selects a rate. Each kind has its own bucket, so new handshakes do not keep others from finishing.
+type packetKind int
+
+const (
+	largeHandshakePacket packetKind = iota // it may begin a connection
+	smallHandshakePacket
+	smallPacket
+	packetKindCount
+
+	largePacketBytes = 1200 // the least for an Initial packet (RFC 9000, section 14.1)
 )
 
-const smallPacketBytes = 1000
+// packetRates are well above what 400 handshakes per second need, because a lower rate is easier to use up with a
+// forged address. The bursts of handshakes fit into the queue of quic-go's listener, which all addresses share.
+var packetRates = [packetKindCount]packetRate{
+	largeHandshakePacket: {interval: time.Second / 8000, burst: 512},
+	smallHandshakePacket: {interval: time.Second / 32_000, burst: 256},
+	smallPacket:          {interval: time.Second / 125_000, burst: 16 << 10}, // about what can wait in the socket
+}
 
-// packetLimiter limits the packets of each source (see sourceOf) that cost much more than their bytes on the link. An
+// packetLimiter limits the packets of each IP address that cost much more than their bytes on the link. An
 // Initial packet makes quic-go build a connection. Any packet for a full queue or a closed connection makes it allocate
 // a new buffer of 1.5 KiB. It is not safe for concurrent use.
 type packetLimiter struct {
 	seed maphash.Seed
-	// For each rate, the time at which its bucket is full again. Sources with the same hash share their buckets.
-	sources [4096]struct{ longHeaders, smallPackets time.Duration }
+	// For each kind, the time at which its bucket is full again. Sources with the same hash share their buckets.
+	sources [4096][packetKindCount]time.Duration
 }
 
 // allow reports whether a packet is within the rate of its source, and counts it if so. now must never decrease.
 func (l *packetLimiter) allow(now time.Duration, from net.Addr, packet []byte) bool {
-	hasLongHeader := packet[0]&longHeaderBit != 0
-	if !hasLongHeader && len(packet) >= smallPacketBytes {
+	kind := smallPacket
+	switch isHandshake, isLarge := packet[0]&longHeaderBit != 0, len(packet) >= largePacketBytes; {
+	case isHandshake && isLarge:
+		kind = largeHandshakePacket
+	case isHandshake:
+		kind = smallHandshakePacket
+	case isLarge:
 		return true
 	}
-	source := &l.sources[maphash.Comparable(l.seed, sourceOf(from).As16())%uint64(len(l.sources))]
-	if hasLongHeader {
-		return longHeaderRate.take(now, &source.longHeaders)
-	}
-	return smallPacketRate.take(now, &source.smallPackets)
+	// Unlike sourceOf, we do not combine an IPv6 network, because a client could then make us drop the votes of a member.
+	source := maphash.Comparable(l.seed, addrPortOf(from).Addr().As16()) % uint64(len(l.sources))
+	return packetRates[kind].take(now, &l.sources[source][kind])
 }
 
 func (r packetRate) take(now time.Duration, fullAt *time.Duration) bool {

@@ -20,10 +20,12 @@ func TestPacketsOfASourceAreLimited(t *testing.T) {
 		}
 		return allowed
 	}
-	large := make([]byte, smallPacketBytes)
-	for rate, packet := range map[packetRate][]byte{
-		longHeaderRate: append([]byte{longHeaderBit}, large...), smallPacketRate: large[1:],
+	large := make([]byte, largePacketBytes)
+	for kind, packet := range [packetKindCount][]byte{
+		largeHandshakePacket: append([]byte{longHeaderBit}, large[1:]...), smallHandshakePacket: {longHeaderBit},
+		smallPacket: large[1:],
 	} {
+		rate := packetRates[kind]
 		require.Equal(t, rate.burst, flood(time.Hour, 1, packet), "violation of boundedness: the burst")
 		require.Equal(t, 10, flood(time.Hour+10*rate.interval, 1, packet), "violation of boundedness: the rate")
 		others := max(flood(time.Hour, 2, packet), flood(time.Hour, 3, packet)) // one may have the same hash
