@@ -104,13 +104,27 @@ func (vm *Interpreter) find(l *lua.LState) int {
 		if m.nextStart = start; m.search() {
 			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.captureValues()[:len(m.captures)]...)
 		}
-	} else if i := strings.Index(subject[start:], pattern); i >= 0 {
-		vm.charge(l, i+len(pattern))
+	} else if i := vm.indexOf(l, subject[start:], pattern); i >= 0 {
 		return push(l, lua.LNumber(start+i+1), lua.LNumber(start+i+len(pattern)))
-	} else {
-		vm.charge(l, len(subject)-start)
 	}
 	return push(l, lua.LNil)
+}
+
+// indexOf is like strings.Index, but charges the budget. strings.Index itself can take quadratic time for a long
+// pattern, so it only searches for the beginning.
+func (vm *Interpreter) indexOf(l *lua.LState, subject, pattern string) int {
+	head := pattern[:min(len(pattern), 32)]
+	for at := 0; ; at++ {
+		skipped := strings.Index(subject[at:], head)
+		if skipped < 0 {
+			vm.charge(l, len(subject)-at)
+			return -1
+		}
+		vm.charge(l, skipped+len(pattern))
+		if at += skipped; strings.HasPrefix(subject[at:], pattern) {
+			return at
+		}
+	}
 }
 
 func (vm *Interpreter) match(l *lua.LState) int {
