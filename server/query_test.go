@@ -103,3 +103,39 @@ func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 		})
 	}
 }
+
+// busySnapshot is a state in which each key takes a microsecond.
+type busySnapshot struct {
+	storage.Snapshot // nil; only embedded to implement the interface
+
+	keyCount, valueBytes int
+	yield                func()
+}
+
+func (s *busySnapshot) SetYield(yield func()) { s.yield = yield }
+
+func (s *busySnapshot) ScanHeads(_, _ []byte, visit storage.HeadVisitor) (err error) {
+	for i := 1; i <= s.keyCount && err == nil; i++ {
+		if time.Sleep(time.Microsecond); i%256 == 0 {
+			s.yield()
+		}
+		err = visit(nil, nil, s.valueBytes, nil)
+	}
+	return err
+}
+
+func TestLongReadsYieldByTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		yields := func(s busySnapshot, wait time.Duration) (count int) {
+			r := newYieldingReader(&s, &call{}, newThrottle())
+			r.gosched = func() { count++; time.Sleep(wait) }
+			require.NoError(t, r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil }))
+			return count
+		}
+		list := busySnapshot{keyCount: 15_000}
+		require.Greater(t, yields(list, 0), list.keyCount/keysPerYield, "with an idle processor")
+		require.Equal(t, 6, yields(list, 10*time.Millisecond), "violation of progress: a list waits too often")
+		require.Equal(t, 4, yields(list, time.Second), "after a stall")
+		require.Equal(t, 7, yields(busySnapshot{keyCount: 7, valueBytes: 1 << 20}, 0), "with large values")
+	})
+}

@@ -186,7 +186,7 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	snapshot, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
-		reader := &yieldingReader{Snapshot: snapshot, call: c, throttle: s.scheduler.throttle, resumedAt: time.Now()}
+		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		reader.pace(0)
@@ -220,25 +220,54 @@ type yieldingReader struct {
 	storage.Snapshot
 	call        *call
 	throttle    *throttle
-	keysRead    int
+	gosched     func()        // runtime.Gosched, except in tests
+	keysLeft    int           // until the next call of yield
 	resumedAt   time.Time     // the end of the last yield
+	timeSlice   time.Duration // how long it continues after that
 	unpacedTime time.Duration // work that the throttle has not seen yet
 }
 
-// keysPerYield is the number of keys between two yields, about 30 µs.
-const keysPerYield = 64
+func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
+	r := &yieldingReader{Snapshot: snapshot, call: c, throttle: t, gosched: runtime.Gosched, resumedAt: time.Now()}
+	if s, ok := snapshot.(storage.YieldingSnapshot); ok {
+		s.SetYield(r.yield)
+	}
+	return r
+}
 
-func (r *yieldingReader) yield() error {
-	if r.keysRead++; r.keysRead%keysPerYield != 1 {
+const (
+	// keysPerYield is the number of keys between two calls of yield, about 30 µs. bytesPerKey count as a further one.
+	keysPerYield = 64
+	bytesPerKey  = 1 << 10
+	// A read continues for a part of the time that its last yield took. Otherwise, a list would wait hundreds of times
+	// behind goroutines that only stop when Go preempts them.
+	timeSliceDivisor = 4
+	timeSliceMax     = 4 * time.Millisecond
+)
+
+// beginKey must be called before each key. It yields regularly, and fails if the client is no longer waiting.
+func (r *yieldingReader) beginKey() error {
+	if r.keysLeft--; r.keysLeft > 0 {
 		return nil
 	}
-	r.pace(time.Millisecond) // shorter sleeps are not exact
-	runtime.Gosched()
-	r.resumedAt = time.Now()
+	r.keysLeft = keysPerYield
+	r.yield()
 	if r.call.abandoned() {
 		return errClientNotReading
 	}
 	return nil
+}
+
+// yield lets other goroutines run if the time slice has ended.
+func (r *yieldingReader) yield() {
+	if time.Since(r.resumedAt) < r.timeSlice {
+		return
+	}
+	r.pace(time.Millisecond) // shorter sleeps are not exact
+	began := time.Now()
+	r.gosched()
+	r.resumedAt = time.Now()
+	r.timeSlice = min(r.resumedAt.Sub(began)/timeSliceDivisor, timeSliceMax)
 }
 
 // pace reports the work since its last report to the throttle if it is at least workMin, and sleeps as long as the
@@ -252,34 +281,38 @@ func (r *yieldingReader) pace(workMin time.Duration) {
 
 // Head implements storage.HeadReader. Every read of a key begins with it.
 func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
-	if err := r.yield(); err != nil {
+	if err := r.beginKey(); err != nil {
 		return nil, 0, false, err
 	}
-	return r.Snapshot.Head(key)
+	head, size, found, err = r.Snapshot.Head(key)
+	r.keysLeft -= (len(key) + size) / bytesPerKey
+	return head, size, found, err
 }
 
 // Scan implements state.Reader.
 func (r *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	if err := r.yield(); err != nil {
+	if err := r.beginKey(); err != nil {
 		return err
 	}
 	return r.Snapshot.Scan(from, to, func(key, value []byte) error {
-		if err := r.yield(); err != nil {
+		if err := r.beginKey(); err != nil {
 			return err
 		}
+		r.keysLeft -= (len(key) + len(value)) / bytesPerKey
 		return visit(key, value)
 	})
 }
 
 // ScanHeads implements storage.HeadReader.
 func (r *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	if err := r.yield(); err != nil {
+	if err := r.beginKey(); err != nil {
 		return err
 	}
 	return r.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if err := r.yield(); err != nil {
+		if err := r.beginKey(); err != nil {
 			return err
 		}
+		r.keysLeft -= (len(key) + size) / bytesPerKey
 		return visit(key, head, size, load)
 	})
 }

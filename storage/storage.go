@@ -86,6 +86,13 @@ type Snapshot interface {
 	Close()
 }
 
+// YieldingSnapshot is a Snapshot whose scans can take long between two keys, and let other goroutines run meanwhile.
+type YieldingSnapshot interface {
+	Snapshot
+	// SetYield makes scans call yield instead of runtime.Gosched, about every 100 µs. It must precede all reads.
+	SetYield(yield func())
+}
+
 // Staging receives the state of another replica, or its differences from the current one. They are stored next to the
 // current state until a Batch adopts or merges them, and survive a restart.
 type Staging interface {

@@ -21,10 +21,15 @@ type snapshot struct {
 	firstGaps weak.Pointer[gapSet]
 	gaps      *gapSet
 	txn       *badger.Txn
-	// yield is runtime.Gosched. A scan calls it regularly, because its caller gets no chance to yield while the scan skips
+	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func()
 }
+
+var _ storage.YieldingSnapshot = (*snapshot)(nil)
+
+// SetYield implements storage.YieldingSnapshot.
+func (snap *snapshot) SetYield(yield func()) { snap.yield = yield }
 
 // At implements storage.Versions.
 func (s *Store) At(group uint64) (storage.Snapshot, error) {
@@ -110,6 +115,9 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	defer func() { scan.it.Close() }()
 	defer scan.values.close()
 	scan.reopen = func() error {
+		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
+			return err
+		}
 		next, _, err := s.newStateIterator(txn, 0, snap.group, true)
 		if err == nil {
 			scan.it.Close()

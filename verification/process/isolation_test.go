@@ -41,6 +41,7 @@ var (
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimStepsFlag = flag.Bool("victim-steps", false, "the victim of TestIsolation also sends requests that take several steps")
+	victimListFlag  = flag.Int("victim-list", 0, "the victim of TestIsolation also lists this many thousand short keys")
 	victimKiBFlag   = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
@@ -67,8 +68,8 @@ func TestIsolation(t *testing.T) {
 	}
 }
 
-// attackNeeds holds the least time and limits.memory with which some attacks have their effect.
-var attackNeeds = map[string]struct{ seconds, memoryMiB int }{
+// attackNeeds holds the least time, limits.memory and -victim-list with which some attacks have their effect.
+var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"ack-history":           {seconds: 20},
 	"all-shares":            {seconds: 45},
 	"announced-keep-alives": {seconds: 20},
@@ -100,8 +101,10 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB int }{
 	"session-backlog":       {memoryMiB: 1024},
 	"silent-largest":        {memoryMiB: 1024},
 	"silent-sessions":       {memoryMiB: 1024},
+	"slow-folders":          {thousandsListed: 15},
 	"spanning-table":        {seconds: 300},
 	"timeout-bursts":        {seconds: 15},
+	"unyielding-reads":      {thousandsListed: 15},
 	"unacknowledged":        {seconds: 40},
 }
 
@@ -169,6 +172,9 @@ func measureAttack(t *testing.T, name string) {
 		if *victimStepsFlag {
 			require.NoError(t, dial().do(command(put("v-long/"+r.Addr, 100<<10))))
 			maps.Copy(all, probesWithSteps)
+		}
+		if thousands := max(*victimListFlag, needs.thousandsListed); thousands > 0 {
+			all["long list"] = prepareLongList(t, dial(), thousands)
 		}
 		for kind, probe := range all {
 			conn := dial()
