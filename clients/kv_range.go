@@ -60,7 +60,7 @@ func KeysOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = w
 //
 // The folder of a key is its beginning, up to and including the first separator after the prefix. For the prefix "a/"
 // and the separator "/", the keys a/b, a/c/1, a/c/2 and a/d/e/3 yield a/b, a/c/1 and a/d/e/3. A page can end after
-// about 1,000 folders. Page.Next is never inside a folder of the page. The separator may have up to 32 bytes.
+// about 1,000 folders. Page.Next is never inside a folder of the page.
 func FirstKeyPerFolder(prefix, separator string) RangeOption {
 	return opOption(func(op *wire.Op) {
 		op.Options, op.Folders = wire.RangeKeys, wire.Folders{Separator: separator, Offset: uint64(len(prefix))}

@@ -141,9 +141,6 @@ func validateSingleOp(op *wire.Op) error {
 		if op.Folders.Separator != "" && op.Options != wire.RangeKeys {
 			return errors.New("a range with folders can only return keys")
 		}
-		if n := len(op.Folders.Separator); n > separatorBytesMax {
-			return fmt.Errorf("the separator has %d bytes, but may only have %d", n, separatorBytesMax)
-		}
 		return validateRange(op.Key, op.End)
 	}
 	if err := validateKey(op.Key); err != nil {
@@ -283,7 +280,3 @@ func accessOf(op *wire.Op) epaxos.Access {
 	}
 	return a
 }
-
-// separatorBytesMax keeps the search for folders linear. With a longer separator, a client can make strings.Index
-// compare all of it at each position of a key.
-const separatorBytesMax = 32

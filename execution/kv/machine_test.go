@@ -319,7 +319,6 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 	}{
 		{"empty key", put("", "v")},
 		{"long key", get(long)},
-		{"long separator", wire.Op{Kind: wire.OpRange, Options: wire.RangeKeys, Folders: wire.Folders{Separator: long[:33]}}},
 		{"large value", put("k", strings.Repeat("x", wire.ValueMax+1))},
 		{"unknown kind", wire.Op{Kind: 99, Key: []byte("k")}},
 		{"no compare", wire.Op{Kind: wire.OpCompareAndSet, Key: []byte("k")}},

@@ -18,7 +18,7 @@ func init() {
 	compares.Compares = slices.Repeat([]wire.Compare{{Target: wire.CompareValue, Relation: wire.NotEqual, Key: []byte("a/large")}}, 7)
 	folders := wire.Op{
 		Kind: wire.OpRange, Key: []byte("a/f/"), End: []byte("a/f0"), Options: wire.RangeKeys,
-		Folders: wire.Folders{Separator: strings.Repeat("a", 31) + "b"},
+		Folders: wire.Folders{Separator: strings.Repeat("a", 2047) + "b"},
 	}
 	keys := txn(120, func(i int) wire.Op { return put(fmt.Sprintf("a/f/%03d%s", i, strings.Repeat("a", 4088)), 0) })
 	readsOf := func(op wire.Op) []flood { return []flood{{conns: 1, depth: 16, request: always(read(wire.Stale, op))}} }
