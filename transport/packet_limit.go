@@ -52,9 +52,12 @@ func (l *packetLimiter) allow(now time.Duration, from net.Addr, packet []byte) b
 	case isLarge:
 		return true
 	}
-	// Unlike sourceOf, we do not combine an IPv6 network, because a client could then make us drop the votes of a member.
-	source := maphash.Comparable(l.seed, addrPortOf(from).Addr().As16()) % uint64(len(l.sources))
-	return packetRates[kind].take(now, &l.sources[source][kind])
+	source := addrPortOf(from).Addr()
+	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
+		source = sourceOf(from)
+	}
+	buckets := &l.sources[maphash.Comparable(l.seed, source.As16())%uint64(len(l.sources))]
+	return packetRates[kind].take(now, &buckets[kind])
 }
 
 func (r packetRate) take(now time.Duration, fullAt *time.Duration) bool {

@@ -33,3 +33,17 @@ func TestPacketsOfASourceAreLimited(t *testing.T) {
 	}
 	require.Equal(t, tries, flood(time.Hour, 1, large))
 }
+
+func TestIPv6NetworkOnlySharesTheRatesOfHandshakes(t *testing.T) {
+	const tries = 50_000
+	l := &packetLimiter{seed: maphash.MakeSeed()}
+	for first, want := range map[byte]int{longHeaderBit: packetRates[smallHandshakePacket].burst, 0: tries} {
+		allowed := 0
+		for host := range tries {
+			if l.allow(0, &net.UDPAddr{IP: net.IP{0: 0xfd, 15: byte(host)}}, []byte{first}) {
+				allowed++
+			}
+		}
+		require.Equal(t, want, allowed)
+	}
+}
