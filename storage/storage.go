@@ -89,7 +89,8 @@ type Snapshot interface {
 // YieldingSnapshot is a Snapshot whose scans can take long between two keys, and let other goroutines run meanwhile.
 type YieldingSnapshot interface {
 	Snapshot
-	// SetYield makes scans call yield instead of runtime.Gosched, about every 100 µs. It must precede all reads.
+	// SetYield makes scans call yield instead of runtime.Gosched, about every 100 µs. It must precede all reads. yield
+	// may sleep, so scans must hold no lock during it.
 	SetYield(yield func())
 }
 
