@@ -45,9 +45,11 @@ func TestOthersAtTheAddressOfAMemberAreLimited(t *testing.T) {
 	outsider, err := cluster.identities.Authority.IssueReplica("outsider", time.Now())
 	require.NoError(t, err)
 	caller := newRawDialer(t)
-	for protocol, credential := range map[string]*identity.Credential{
-		identity.ClientProtocol: alice, identity.CallProtocol: outsider, identity.PeerProtocol: outsider,
-	} {
+	for _, protocol := range []string{identity.CallProtocol, identity.PeerProtocol, identity.ClientProtocol} {
+		credential := outsider
+		if protocol == identity.ClientProtocol {
+			credential = alice
+		}
 		p.expectConnFrom(caller.quic.Conn.LocalAddr())
 		require.ErrorContains(t, caller.awaitClose(caller.dial(cluster, 1, credential, protocol)), "a member was expected",
 			"violation of boundedness: a caller keeps a connection without limits")
