@@ -236,9 +236,9 @@ func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldin
 }
 
 const (
-	// keysPerYield is the number of keys between two calls of yield, about 30 µs. bytesPerKey count as a further one.
+	// keysPerYield is the number of keys between two calls of yield, about 30 µs.
 	keysPerYield = 64
-	bytesPerKey  = 1 << 10
+	bytesPerKey  = 1 << 10 // this many bytes of keys and values count as one more key
 	// A read continues for a part of the time that its last yield took. Otherwise, a list would wait hundreds of times
 	// behind goroutines that only stop when Go preempts them.
 	timeSliceDivisor = 4

@@ -31,7 +31,7 @@ type dialer struct {
 	redial chan struct{} // signals that the peer is alive, so that we dial without a pause
 
 	failedDialCount int       // failed dials; each further one may use another address of the peer
-	expectOnce      sync.Once // whoever holds the address can cause further dials
+	expectOnce      sync.Once // only the first dial exempts a connection, because strangers can cause more dials
 
 	mu         sync.Mutex
 	cancelDial context.CancelFunc // nil if there is no dial in progress

@@ -58,8 +58,8 @@ func (f Folders) Of(key string) string {
 	return key[:int(f.Offset)+at+len(f.Separator)]
 }
 
-// linearIndex is like strings.Index, which a client can make compare all of a long pattern at each position. For these,
-// it uses the algorithm of Knuth, Morris and Pratt.
+// linearIndex returns the same as strings.Index, which can take quadratic time for a crafted pattern. For a long
+// pattern, it uses the algorithm of Knuth, Morris and Pratt.
 func linearIndex(s, pattern string) int {
 	if len(pattern) <= 32 || len(pattern) >= len(s) {
 		return strings.Index(s, pattern)
