@@ -354,8 +354,10 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	default:
 		m.stopHandshake()
 	}
-	if s := m.timeSlice.Load(); s != nil && work > 0 && s.spend(work) {
-		m.waitWithoutResets(s.awaitNextSlice)
+	if s := m.timeSlice.Load(); s != nil && work > 0 {
+		if slice, mustWait := s.spend(work); mustWait {
+			m.waitWithoutResets(func() { s.await(slice) })
+		}
 	}
 }
 

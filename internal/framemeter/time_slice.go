@@ -3,12 +3,14 @@ package framemeter
 import (
 	"runtime"
 	"sync/atomic"
+	"time"
 )
 
-// Work has the unit of the costs of frames. A slice is about two milliseconds of processor time.
+// Work has the unit of the costs of frames. A slice is about sliceTime of processor time.
 const (
 	packetWork = 32
 	sliceWork  = 256 * packetWork
+	sliceTime  = 2 * time.Millisecond
 )
 
 // TimeSlice is the processor time that a group of connections shares. Go divides the processors evenly between
@@ -16,28 +18,43 @@ const (
 // second whenever it wakes up.
 //
 // When the connections have used up their slice together, one of them goes to the end of Go's run queue, and the others
-// wait for it. This limits no rate: with an idle processor, it continues at once.
+// wait for it. With an idle processor, it continues at once, unless its Pace limits the rate.
 type TimeSlice struct {
-	used     atomic.Int64
-	yielding chan struct{} // a semaphore
-	yield    func()        // runtime.Gosched, except in tests
+	totalWork atomic.Int64
+	current   atomic.Int64  // the number of the slice, from 0
+	yielding  chan struct{} // a semaphore
+	yield     func()        // runtime.Gosched, except in tests
+	pace      Pace          // may be nil
 }
 
-// NewTimeSlice returns an unused slice. It is safe for concurrent use.
-func NewTimeSlice() *TimeSlice {
-	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched}
+// A Pace receives the estimated time of each used slice, and returns how long the connections must wait after it. The
+// estimate includes the yield, because a slice takes much longer than sliceTime if the processors are busy.
+type Pace func(took time.Duration) (wait time.Duration)
+
+// NewTimeSlice returns an unused slice. It is safe for concurrent use. pace may be nil.
+func NewTimeSlice(pace Pace) *TimeSlice {
+	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched, pace: pace}
 }
 
-// spend reports whether the slice is used up after this work. The caller must then call awaitNextSlice.
-func (s *TimeSlice) spend(work int) (usedUp bool) { return s.used.Add(int64(work)) >= sliceWork }
+// spend returns the number of the slice in which this work ends, and reports whether that one has yet to begin. The
+// caller must then call await.
+func (s *TimeSlice) spend(work int) (slice int64, mustWait bool) {
+	slice = s.totalWork.Add(int64(work)) / sliceWork
+	return slice, slice > s.current.Load()
+}
 
-// awaitNextSlice yields once for each slice that was used. These can be many, because a packet is charged after it has
-// been handled, so each connection can add one.
-func (s *TimeSlice) awaitNextSlice() {
+// await yields once for each slice up to this one. These can be many, because a packet is charged after it has been
+// handled, so each connection can add one. It does not wait for later work, so a quiet connection is only behind one
+// packet of each busy one.
+func (s *TimeSlice) await(slice int64) {
 	s.yielding <- struct{}{}
-	for s.used.Load() >= sliceWork {
+	for s.current.Load() < slice {
+		began := time.Now()
 		s.yield()
-		s.used.Add(-sliceWork)
+		if s.pace != nil {
+			time.Sleep(s.pace(sliceTime + time.Since(began)))
+		}
+		s.current.Add(1)
 	}
 	<-s.yielding
 }

@@ -41,10 +41,11 @@ type user struct {
 	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
-func newUser(name string) *user {
+func newUser(name string, pace framemeter.Pace) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1), timeSlice: framemeter.NewTimeSlice(),
+		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
+		timeSlice: framemeter.NewTimeSlice(pace),
 	}
 }
 
