@@ -264,18 +264,21 @@ func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 
 // If the event loop loses its processor during a short command, the time counts for the user of this command.
 func TestStallsDuringAPauseThrottleNobodyElse(t *testing.T) {
-	th := throttleTest{throttle: newThrottle(), users: twoUsers}
-	for range 8 {
-		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
+	for _, saturated := range []bool{false, true} {
+		th := throttleTest{throttle: newThrottle(), users: twoUsers}
+		th.setSaturated(saturated)
+		for range 8 {
+			th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
+		}
+		for range 2 {
+			used := map[string]time.Duration{"greedy": 150 * time.Millisecond, "modest": 150 * time.Millisecond}
+			require.Empty(t, th.turn(300*time.Millisecond, used), "violation of progress: the victim is paused")
+		}
+		for range 8 {
+			th.turn(longTurn, map[string]time.Duration{"greedy": longTurn / 4, "modest": longTurn})
+		}
+		require.True(t, th.Paused("modest"), "violation of progress: a heavier user hides behind a paused one")
 	}
-	for range 2 {
-		used := map[string]time.Duration{"greedy": 150 * time.Millisecond, "modest": 150 * time.Millisecond}
-		require.Empty(t, th.turn(300*time.Millisecond, used), "violation of progress: the victim is paused")
-	}
-	for range 8 {
-		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn / 4, "modest": longTurn})
-	}
-	require.True(t, th.Paused("modest"), "violation of progress: a heavier user hides behind a paused one")
 }
 
 // The pause for a turn ends after a second, which is too short for the most expensive commands.
