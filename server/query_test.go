@@ -139,3 +139,22 @@ func TestLongReadsYieldByTime(t *testing.T) {
 		require.Equal(t, 7, yields(busySnapshot{keyCount: 7, valueBytes: 1 << 20}, 0), "with large values")
 	})
 }
+
+func TestLongReadsOfAUserAreThrottledTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const reads, keys = 6, 10_000
+		th, began, done := newThrottle(), time.Now(), make(chan error, reads)
+		th.addUsage("", 0).windowLimit = windowLimitMin
+		for range reads {
+			r := newYieldingReader(&busySnapshot{keyCount: keys}, &call{}, th)
+			go func() {
+				done <- r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil })
+			}()
+		}
+		for range reads {
+			require.NoError(t, <-done)
+		}
+		require.InEpsilon(t, sleepFactorMax*reads*keys*time.Microsecond, time.Since(began), 0.15,
+			"violation of boundedness: each read has its own part of the time")
+	})
+}

@@ -274,7 +274,7 @@ func (r *yieldingReader) yield() {
 // throttle demands.
 func (r *yieldingReader) pace(workMin time.Duration) {
 	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
-		time.Sleep(r.throttle.pace(r.call.user(), r.unpacedTime))
+		time.Sleep(r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime))
 		r.unpacedTime = 0
 	}
 }

@@ -54,14 +54,15 @@ type throttle struct {
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
-	recent         time.Duration
-	whileSaturated time.Duration // the usage of this turn, if a voter is saturated
-	pause          pause         // of all calls
-	bulkPause      pause         // see pauseBulk
-	slowCommandAt  time.Duration // see slowCommandInterval
-	forgivenAt     time.Duration // see stallInterval
-	episodeEnd     time.Duration // see beginsEpisode
-	windowLimit    int           // limits the size of each window of the user
+	recent          time.Duration
+	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
+	pause           pause         // of all calls
+	bulkPause       pause         // see pauseBulk
+	slowCommandAt   time.Duration // see slowCommandInterval
+	forgivenAt      time.Duration // see stallInterval
+	episodeEnd      time.Duration // see beginsEpisode
+	readsSleepUntil time.Time     // see paceRead
+	windowLimit     int           // limits the size of each window of the user
 }
 
 // pause is a period in which calls of a user must not start.
@@ -105,8 +106,25 @@ func (t *throttle) pauseBulk(user string, now, took time.Duration) (throttled bo
 func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	factor := min(windowMax/t.addUsage(user, took/outsideDivisor).windowLimit-1, sleepFactorMax)
-	return min(took*time.Duration(factor), sleepMax)
+	return t.addUsage(user, took/outsideDivisor).sleepAfter(took)
+}
+
+// paceRead is like pace, but the sleeps of a user's concurrent long reads follow each other, up to sleepMax. Otherwise,
+// six reads with a ninth of the time each would still take most of a processor.
+func (t *throttle) paceRead(user string, now time.Time, took time.Duration) (sleep time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.addUsage(user, took/outsideDivisor)
+	if sleep = u.sleepAfter(took); sleep > 0 {
+		sleep = min(sleep+max(u.readsSleepUntil.Sub(now), 0), sleepMax)
+		u.readsSleepUntil = now.Add(sleep)
+	}
+	return sleep
+}
+
+// sleepAfter returns the sleep for some work outside the event loop.
+func (u *userThrottle) sleepAfter(took time.Duration) time.Duration {
+	return min(took*time.Duration(min(windowMax/u.windowLimit-1, sleepFactorMax)), sleepMax)
 }
 
 // addUsage adds to the usage of a user, and returns its entry. mu must be held.
