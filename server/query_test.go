@@ -91,6 +91,7 @@ func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 			q.add("greedy", false, nil, func() { <-endLong })
 			q.add(payer, false, unsaved, func() { <-endShort })
 			q.add("greedy", false, unsaved, func() { <-endLong })
+			q.add("greedy", false, make(state.Unsaved, 1), func() { <-endShort }) // a narrowed copy
 			q.add("greedy", false, unsaved, func() { <-endLong })
 			close(endShort)
 			synctest.Wait()

@@ -81,6 +81,8 @@ func (s *Server) cancelCall(c *call) bool {
 const (
 	runningQueriesMax = 8       // long reads that run at the same time; further ones wait
 	queriesMax        = 1 << 10 // long reads that run or wait; each of them pins a state
+	// narrowedBytesMax limits the unsaved writes that are copied for one read. Above it, reads share a copy of all.
+	narrowedBytesMax = 64 << 10
 )
 
 var (
@@ -96,10 +98,10 @@ type queryPool struct {
 	waiting share.Queue[queuedQuery]
 	running *share.Pool
 	memory  *share.Pool
-	newest  map[string]*pinnedUnsavedWrites // those of each user's last read, while they are in use
+	pinned  map[string][]*pinnedUnsavedWrites // those that the reads of each user keep
 }
 
-// pinnedUnsavedWrites is a copy of the unsaved writes that consecutive reads of a user share.
+// pinnedUnsavedWrites is a copy of the unsaved writes that reads of a user share.
 type pinnedUnsavedWrites struct {
 	unsaved   state.Unsaved
 	bytes     int // what it counts in queryPool.memory until its last read ends
@@ -116,7 +118,7 @@ type queuedQuery struct {
 func newQueryPool(bytes int) *queryPool {
 	return &queryPool{
 		pinnedStateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
-		newest: make(map[string]*pinnedUnsavedWrites),
+		pinned: make(map[string][]*pinnedUnsavedWrites),
 	}
 }
 
@@ -124,19 +126,20 @@ func newQueryPool(bytes int) *queryPool {
 func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	bytes, writes := q.pinnedStateBytes, q.newest[user]
-	if writes == nil || !writes.unsaved.Same(unsaved) {
-		writes = &pinnedUnsavedWrites{unsaved: unsaved}
-		if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
-			writes.bytes = unsaved.Bytes()
-			bytes += writes.bytes
-		}
+	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
+	isSame := func(w *pinnedUnsavedWrites) bool { return w.unsaved.Same(unsaved) }
+	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
+		writes = q.pinned[user][i]
+	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
+		writes.bytes = unsaved.Bytes()
+		bytes += writes.bytes
 	}
 	if !q.memory.Take(user, admin, bytes) {
 		return false
 	}
-	writes.readCount++
-	q.newest[user] = writes
+	if writes.readCount++; writes.readCount == 1 {
+		q.pinned[user] = append(q.pinned[user], writes)
+	}
 	q.waiting.Push(user, queuedQuery{user, admin, writes, run})
 	q.startWaiting()
 	return true
@@ -174,8 +177,9 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 	q.memory.Add(user, -q.pinnedStateBytes)
 	if writes.readCount--; writes.readCount == 0 {
 		q.memory.Add(user, -writes.bytes)
-		if q.newest[user] == writes {
-			delete(q.newest, user)
+		q.pinned[user] = slices.DeleteFunc(q.pinned[user], func(w *pinnedUnsavedWrites) bool { return w == writes })
+		if len(q.pinned[user]) == 0 {
+			delete(q.pinned, user)
 		}
 	}
 	q.startWaiting()
@@ -184,7 +188,9 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
-	snapshot, unsaved := a.Snapshot, a.Unsaved
+	// A read should not keep, and pay for, the unsaved writes of other users.
+	footprint, _ := c.footprintAndPayload()
+	snapshot, unsaved := a.Snapshot, a.Unsaved.Narrow(footprint, narrowedBytesMax)
 	run := func() {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
 		result, err := s.readFrom(reader, unsaved, c)
@@ -204,14 +210,19 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 }
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
-	switch {
-	case c.isSnapshotPart:
-		return s.readSnapshotPart(saved, c.read.Payload)
-	case c.read != nil:
-		return state.Query(saved, unsaved, s.machine, c.read.Footprint, c.read.Payload)
-	default:
-		return state.Query(saved, unsaved, s.machine, c.footprint, c.request.Payload)
+	footprint, payload := c.footprintAndPayload()
+	if c.isSnapshotPart {
+		return s.readSnapshotPart(saved, payload)
 	}
+	return state.Query(saved, unsaved, s.machine, footprint, payload)
+}
+
+// footprintAndPayload returns those of a read or a command.
+func (c *call) footprintAndPayload() (epaxos.Footprint, []byte) {
+	if c.read != nil {
+		return c.read.Footprint, c.read.Payload
+	}
+	return c.footprint, c.request.Payload
 }
 
 // yieldingReader reads a state. It regularly yields to other goroutines, sleeps if its user is throttled, and stops if

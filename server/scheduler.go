@@ -398,10 +398,7 @@ func (c *call) isSessionOp() bool { return c.request.Number == 0 && !c.request.S
 // callCost is like costOf, but also counts repeated operations on one key, the keys of a lease that the call closes or
 // inspects, and the records that it deletes.
 func (s *Server) callCost(c *call) cost {
-	payload, footprint := c.request.Payload, c.footprint
-	if c.read != nil {
-		payload, footprint = c.read.Payload, c.read.Footprint
-	}
+	footprint, payload := c.footprintAndPayload()
 	size := costOf(payload, footprint)
 	if c.read == nil && size.keyCount > 1 && size.load() < instanceLoad && c.user() != "" && !s.isAdmin(c.user()) {
 		size.keyCount = instanceLoad

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"iter"
+	"slices"
 	"sort"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -14,7 +16,7 @@ type Unsaved []cacheEntry
 // another goroutine read the current state, see Query.
 func (s *State) Unsaved() Unsaved {
 	if s.unsavedCopy == nil {
-		entries := s.sortedUnsaved() // usedBy needs them sorted
+		entries := s.sortedUnsaved() // visitCovered needs them sorted
 		s.unsavedCopy = make(Unsaved, len(entries))
 		for i, c := range entries {
 			s.unsavedCopy[i] = cacheEntry{key: c.key, value: c.value, valueSize: c.valueSize, found: c.found}
@@ -53,27 +55,62 @@ func Query(
 	return s.Run(m, footprint, payload)
 }
 
-// usedBy reports for each write whether its key is included in a footprint. A tombstone counts as its key, and the
-// tombstone floor is in every footprint.
+// Narrow returns a copy with only the writes that Query needs for a footprint. If these have more than about bytesMax,
+// it gives up early and returns u.
+func (u Unsaved) Narrow(footprint epaxos.Footprint, bytesMax int) Unsaved {
+	var positions []int
+	for i := range u.positionsOf(footprint) {
+		if bytesMax -= u[i].size(); bytesMax < 0 {
+			return u
+		}
+		positions = append(positions, i)
+	}
+	slices.Sort(positions)
+	if positions = slices.Compact(positions); len(positions) == len(u) {
+		return u
+	}
+	narrowed := make(Unsaved, len(positions))
+	for i, position := range positions {
+		narrowed[i] = u[position]
+	}
+	return narrowed
+}
+
+// usedBy reports for each write whether it is among the positionsOf a footprint.
 func (u Unsaved) usedBy(footprint epaxos.Footprint) []bool {
 	used := make([]bool, len(u))
-	mark := func(a epaxos.Access) {
-		first := sort.Search(len(u), func(i int) bool {
-			space := epaxos.Space(u[i].key[0])
-			return a.Mode == epaxos.Everything || space > a.Space || space == a.Space && u[i].key[1:] >= a.Key
-		})
-		for i := first; i < len(u) && covers(&a, epaxos.Space(u[i].key[0]), u[i].key[1:]); i++ {
-			used[i] = true
-		}
-	}
-	mark(epaxos.Access{Space: epaxos.SpaceTombstones, Key: floorKey})
-	for _, a := range footprint {
-		if mark(a); a.Space == epaxos.SpaceState {
-			a.Space = epaxos.SpaceTombstones
-			mark(a)
-		}
+	for i := range u.positionsOf(footprint) {
+		used[i] = true
 	}
 	return used
+}
+
+// positionsOf yields the positions of the writes whose keys are in a footprint, in any order and perhaps repeatedly. A
+// tombstone counts as its key, and the tombstone floor is in every footprint.
+func (u Unsaved) positionsOf(footprint epaxos.Footprint) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		more := u.visitCovered(epaxos.Access{Space: epaxos.SpaceTombstones, Key: floorKey}, yield)
+		for _, a := range footprint {
+			if more = more && u.visitCovered(a, yield); more && a.Space == epaxos.SpaceState {
+				a.Space = epaxos.SpaceTombstones
+				more = u.visitCovered(a, yield)
+			}
+		}
+	}
+}
+
+// visitCovered visits the positions of the writes that an access covers. It returns false as soon as visit does.
+func (u Unsaved) visitCovered(a epaxos.Access, visit func(int) bool) bool {
+	first := sort.Search(len(u), func(i int) bool {
+		space := epaxos.Space(u[i].key[0])
+		return a.Mode == epaxos.Everything || space > a.Space || space == a.Space && u[i].key[1:] >= a.Key
+	})
+	for i := first; i < len(u) && covers(&a, epaxos.Space(u[i].key[0]), u[i].key[1:]); i++ {
+		if !visit(i) {
+			return false
+		}
+	}
+	return true
 }
 
 func covers(a *epaxos.Access, space epaxos.Space, key string) bool {

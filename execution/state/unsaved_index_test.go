@@ -81,13 +81,18 @@ func TestQueriesUseTheWritesInTheirFootprint(t *testing.T) {
 		for i := range f {
 			f[i] = epaxos.Access{Key: key.Draw(t, "from"), End: key.Draw(t, "end"), Range: rapid.Bool().Draw(t, "range")}
 		}
-		unsaved := s.Unsaved()
+		unsaved, needed := s.Unsaved(), Unsaved{}
 		for i, used := range unsaved.usedBy(f) {
 			space, name := epaxos.Space(unsaved[i].key[0]), unsaved[i].key[1:]
 			want := space == epaxos.SpaceTombstones && name == floorKey ||
 				slices.ContainsFunc(f, func(a epaxos.Access) bool { return covers(&a, epaxos.SpaceState, name) })
 			require.Equal(t, want, used, "key %q", unsaved[i].key)
+			if want {
+				needed = append(needed, unsaved[i])
+			}
 		}
+		require.Equal(t, needed, unsaved.Narrow(f, 1<<20), "violation of integrity: a read gets other writes")
+		require.Equal(t, len(needed) > 0, unsaved.Narrow(f, needed.Bytes()-1).Same(unsaved))
 	})
 }
 
