@@ -228,8 +228,8 @@ func (t *throttle) beginTurn(now time.Duration) {
 // relativeUsage. It returns the users who are paused and had no limit before. The service itself and administrators
 // have their part, but are not paused. Nor is the only restricted user of a cluster, unless an administrator is active.
 //
-// While a throttled user has most of the usage, the others are spared, also if a voter is saturated. Usage is elapsed
-// time, so theirs includes the waits for a processor that this user causes.
+// While a paused user has most of the usage, the others are spared. Usage is elapsed time, so theirs includes the waits
+// for a processor that this user causes.
 //
 // waitTime is how long the turn has let other goroutines run before it began, such as those for packets, handshakes and
 // garbage. It only counts for heavy users, because pausing a light one would free no processor.
@@ -243,7 +243,12 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	if busyTime+waitTime <= turnTarget {
 		return throttled
 	}
-	dominant, total := t.dominantUser(), max(t.totalUsage(), t.recentBusyTime)
+	var total time.Duration
+	for _, u := range t.users {
+		total += u.recent
+	}
+	dominant := t.pausedUserAbove(total / 2)
+	total = max(total, t.recentBusyTime)
 	for name, u := range t.users {
 		if !t.mayPause(name) || dominant != nil && u != dominant {
 			continue
@@ -265,19 +270,10 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	return throttled
 }
 
-// totalUsage returns the usage of all users. mu must be held.
-func (t *throttle) totalUsage() (total time.Duration) {
+// pausedUserAbove returns a user who is paused for long turns and has more than this usage, or nil. mu must be held.
+func (t *throttle) pausedUserAbove(usage time.Duration) *userThrottle {
 	for _, u := range t.users {
-		total += u.recent
-	}
-	return total
-}
-
-// dominantUser returns the user who is throttled for long turns and has most of the usage, or nil. mu must be held.
-func (t *throttle) dominantUser() *userThrottle {
-	half := t.totalUsage() / 2
-	for _, u := range t.users {
-		if u.recent > half && u.windowLimit < windowMax {
+		if u.recent > usage && t.now < u.pause.end && u.windowLimit < windowMax {
 			return u
 		}
 	}
@@ -287,10 +283,17 @@ func (t *throttle) dominantUser() *userThrottle {
 // pauseForUsage pauses the users in proportion to their usage in this turn. Their windows stay as they are, because a
 // saturated voter may be slow however little they send. It returns those whose episode begins. mu must be held.
 func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
-	dominant := t.dominantUser()
+	var highest time.Duration
 	for name, u := range t.users {
-		if u.whileSaturated > 0 && t.mayPause(name) && (dominant == nil || u == dominant) {
-			u.pause.extend(t.now, now, saturatedPauseFactor*u.whileSaturated, saturatedPauseMax)
+		if u.recent > highest && t.mayPause(name) {
+			highest = u.recent
+		}
+	}
+	for name, u := range t.users {
+		if u.whileSaturated > 0 && t.mayPause(name) {
+			// Usage is elapsed time, so that of a lighter user includes the waits for a processor that the heaviest causes.
+			length := float64(saturatedPauseFactor*u.whileSaturated) * u.relativeTo(highest)
+			u.pause.extend(t.now, now, time.Duration(length), saturatedPauseMax)
 			if now < u.pause.end && u.beginsEpisode(now) {
 				throttled = append(throttled, name)
 			}

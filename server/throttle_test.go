@@ -210,6 +210,20 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 	}
 }
 
+func TestSaturationSparesLighterUsers(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	th.setSaturated(true)
+	for range 20 {
+		th.turn(0, map[string]time.Duration{"greedy": turnTarget})
+	}
+	th.turn(0, map[string]time.Duration{"modest": 150 * time.Millisecond})
+	require.False(t, th.Paused("modest"), "violation of progress: a light user is paused for a stall")
+	for range 100 {
+		th.turn(20*time.Millisecond, map[string]time.Duration{"greedy": 11 * time.Millisecond, "modest": 9 * time.Millisecond})
+	}
+	require.True(t, th.Paused("modest"), "violation of boundedness: a heavy user hides behind a heavier one")
+}
+
 // The commands that other replicas lead take more than the share of the user, so no pause here can reduce them.
 func TestPausesForASaturatedVoterAreShort(t *testing.T) {
 	const turn = 10 * time.Millisecond
@@ -264,21 +278,18 @@ func TestBusyUserIsNotThrottledWithAHeavyOne(t *testing.T) {
 
 // If the event loop loses its processor during a short command, the time counts for the user of this command.
 func TestStallsDuringAPauseThrottleNobodyElse(t *testing.T) {
-	for _, saturated := range []bool{false, true} {
-		th := throttleTest{throttle: newThrottle(), users: twoUsers}
-		th.setSaturated(saturated)
-		for range 8 {
-			th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
-		}
-		for range 2 {
-			used := map[string]time.Duration{"greedy": 150 * time.Millisecond, "modest": 150 * time.Millisecond}
-			require.Empty(t, th.turn(300*time.Millisecond, used), "violation of progress: the victim is paused")
-		}
-		for range 8 {
-			th.turn(longTurn, map[string]time.Duration{"greedy": longTurn / 4, "modest": longTurn})
-		}
-		require.True(t, th.Paused("modest"), "violation of progress: a heavier user hides behind a paused one")
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	for range 8 {
+		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn})
 	}
+	for range 2 {
+		used := map[string]time.Duration{"greedy": 150 * time.Millisecond, "modest": 150 * time.Millisecond}
+		require.Empty(t, th.turn(300*time.Millisecond, used), "violation of progress: the victim is paused")
+	}
+	for range 8 {
+		th.turn(longTurn, map[string]time.Duration{"greedy": longTurn / 4, "modest": longTurn})
+	}
+	require.True(t, th.Paused("modest"), "violation of progress: a heavier user hides behind a paused one")
 }
 
 // The pause for a turn ends after a second, which is too short for the most expensive commands.
