@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -72,10 +74,10 @@ func TestUsersShareTheQueryPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, end := newQueryPool(queriesMax), make(chan struct{})
 		defer close(end)
-		for q.add("greedy", false, nil, func() { <-end }) {
+		for q.add("greedy", false, nil, nil, func(state.Unsaved) { <-end }) {
 		}
 		var ran atomic.Bool
-		q.add("modest", false, nil, func() { ran.Store(true) })
+		q.add("modest", false, nil, nil, func(state.Unsaved) { ran.Store(true) })
 		if synctest.Wait(); !ran.Load() {
 			t.Error("violation of progress: a read waits for the reads of another user")
 		}
@@ -88,11 +90,11 @@ func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q, endShort, endLong := newQueryPool(64<<20), make(chan struct{}), make(chan struct{})
 			unsaved := make(state.Unsaved, 4096)
-			q.add("greedy", false, nil, func() { <-endLong })
-			q.add(payer, false, unsaved, func() { <-endShort })
-			q.add("greedy", false, unsaved, func() { <-endLong })
-			q.add("greedy", false, make(state.Unsaved, 1), func() { <-endShort }) // a narrowed copy
-			q.add("greedy", false, unsaved, func() { <-endLong })
+			q.add("greedy", false, nil, nil, func(state.Unsaved) { <-endLong })
+			q.add(payer, false, unsaved, nil, func(state.Unsaved) { <-endShort })
+			q.add("greedy", false, unsaved, nil, func(state.Unsaved) { <-endLong })
+			q.add("greedy", false, make(state.Unsaved, 1), nil, func(state.Unsaved) { <-endShort }) // a narrowed copy
+			q.add("greedy", false, unsaved, nil, func(state.Unsaved) { <-endLong })
 			close(endShort)
 			synctest.Wait()
 			if held, want := q.memory.Held("greedy"), 3*q.pinnedStateBytes+unsaved.Bytes(); held != want {
@@ -103,6 +105,24 @@ func TestUnsavedWritesCountUntilTheirLastReadEnds(t *testing.T) {
 			require.Zero(t, q.memory.Total())
 		})
 	}
+}
+
+func TestWritesOfOthersRefuseNoList(t *testing.T) {
+	s := state.New(&busySnapshot{})
+	s.Put(epaxos.SpaceState, "greedy", make([]byte, 16<<20))
+	s.Put(epaxos.SpaceState, "modest", nil)
+	const lists = 100
+	q, got := newQueryPool(16<<20), make(chan state.Unsaved)
+	own := epaxos.Footprint{{Key: "m", End: "n", Range: true}}
+	for range lists { // each in another turn
+		added := q.add("modest", false, slices.Clone(s.Unsaved()), own, func(u state.Unsaved) { got <- u })
+		require.True(t, added, "violation of progress: a list is refused")
+	}
+	writes := 0
+	for range lists {
+		writes += len(<-got)
+	}
+	require.Equal(t, lists+1, writes, "only the first list keeps the other user's write")
 }
 
 // busySnapshot is a state in which each key takes a microsecond.

@@ -81,8 +81,8 @@ func (s *Server) cancelCall(c *call) bool {
 const (
 	runningQueriesMax = 8       // long reads that run at the same time; further ones wait
 	queriesMax        = 1 << 10 // long reads that run or wait; each of them pins a state
-	// narrowedBytesMax limits the unsaved writes that are copied for one read. Above it, reads share a copy of all.
-	narrowedBytesMax = 64 << 10
+	// narrowedBytesMax limits the unsaved writes that are copied for one read.
+	narrowedBytesMax = 1 << 20
 )
 
 var (
@@ -112,7 +112,7 @@ type queuedQuery struct {
 	user   string
 	admin  bool
 	writes *pinnedUnsavedWrites
-	run    func()
+	run    func(state.Unsaved)
 }
 
 func newQueryPool(bytes int) *queryPool {
@@ -123,7 +123,12 @@ func newQueryPool(bytes int) *queryPool {
 }
 
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
-func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
+//
+// Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
+// footprint, so that the writes of another user cannot get it refused.
+func (q *queryPool) add(
+	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved),
+) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes, writes := q.pinnedStateBytes, &pinnedUnsavedWrites{unsaved: unsaved}
@@ -131,7 +136,10 @@ func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func
 	if i := slices.IndexFunc(q.pinned[user], isSame); i >= 0 {
 		writes = q.pinned[user][i]
 	} else if q.memory.Held(user) > 0 { // a user's first read must fit, however large the writes are
-		writes.bytes = unsaved.Bytes()
+		if writes.bytes = unsaved.Bytes(); writes.bytes > q.memory.Room(user, admin)/2 {
+			writes.unsaved = unsaved.Narrow(footprint, narrowedBytesMax)
+			writes.bytes = writes.unsaved.Bytes()
+		}
 		bytes += writes.bytes
 	}
 	if !q.memory.Take(user, admin, bytes) {
@@ -163,7 +171,7 @@ func (q *queryPool) startWaiting() {
 		}
 		q.running.Add(next.user, 1)
 		go func() {
-			next.run()
+			next.run(next.writes.unsaved)
 			q.finish(next.user, next.writes)
 		}()
 	}
@@ -188,14 +196,12 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
-	// A read should not keep, and pay for, the unsaved writes of other users.
-	footprint, _ := c.footprintAndPayload()
-	snapshot, unsaved := a.Snapshot, a.Unsaved.Narrow(footprint, narrowedBytesMax)
-	run := func() {
+	began, snapshot := s.now(), a.Snapshot
+	run := func(unsaved state.Unsaved) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
-		reader.pace(0)
+		defer reader.pace(0) // after the response
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
@@ -203,10 +209,12 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		reply.Result = result
 		c.done(reply, nil)
 	}
-	if !s.queries.add(c.user(), s.isAdmin(c.user()), unsaved, run) {
+	user := c.user()
+	if footprint, _ := c.footprintAndPayload(); !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run) {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
 	}
+	s.scheduler.throttle.Charge(user, s.now()-began)
 }
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {

@@ -151,7 +151,9 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		}
 		footprint, err := kv.Machine{}.Footprint(o.payload)
 		if err == nil {
-			a.Result, err = state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, o.payload)
+			const narrowedBytesMax = 1 << 10 // some reads need more, and keep all writes
+			unsaved := a.Unsaved.Narrow(footprint, narrowedBytesMax)
+			a.Result, err = state.Query(a.Snapshot, unsaved, kv.Machine{}, footprint, o.payload)
 			a.Snapshot.Close()
 		}
 		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state
