@@ -132,14 +132,6 @@ func (s *Server) hasLongTurns() bool {
 	return start != 0 && s.now()-start > turnTarget || end != 0 && s.now()-end < recent // now may not work before a turn
 }
 
-// yield lets other goroutines run, unless turns are long. It is meant to save a part of a sync, but with busy
-// processors, the event loop would wait for much longer at the end of Go's run queue.
-func (s *Server) yield() {
-	if !s.hasLongTurns() {
-		runtime.Gosched()
-	}
-}
-
 // step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick
 // if the timer has fired.
 func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
@@ -183,7 +175,11 @@ func (s *Server) tick(now time.Duration) error {
 func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved time.Duration, err error) {
 	if early := s.node.BeforeSave(start); len(early) > 0 {
 		s.outbox.send(early)
-		s.yield() // let the transport send first; its goroutines may need this thread, which the sync blocks
+		// Let the transport send first, because its goroutines may need this thread, which the sync blocks. With busy
+		// processors, the wait at the end of Go's run queue would take much longer than the sync.
+		if !s.hasLongTurns() {
+			runtime.Gosched()
+		}
 	}
 	began, group, largeSaves := s.now(), s.store.LastGroup(), s.node.LargeSaveCount()
 	s.scheduler.busyTime += began - start
