@@ -145,7 +145,7 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	kind.total++
 	own = kind.bySource[source]
 	if own.count++; own.count == 1 {
-		own.turn, own.timeSlice = make(chan struct{}, 1), framemeter.NewTimeSlice(nil)
+		own.turn, own.timeSlice = make(chan struct{}, 1), framemeter.NewTimeSlice()
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own

@@ -136,7 +136,7 @@ func (s *callServer) acquire(call *IncomingCall) bool {
 	defer s.mu.Unlock()
 	own := s.openByName[call.Caller]
 	if own == nil {
-		own = &openCalls{timeSlice: framemeter.NewTimeSlice(nil)}
+		own = &openCalls{timeSlice: framemeter.NewTimeSlice()}
 	}
 	if s.openCount == callsMax || own.count == callsPerNameMax {
 		return false

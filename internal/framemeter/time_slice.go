@@ -3,14 +3,12 @@ package framemeter
 import (
 	"runtime"
 	"sync/atomic"
-	"time"
 )
 
-// Work has the unit of the costs of frames. A slice is about sliceTime of processor time.
+// Work has the unit of the costs of frames. A slice is about two milliseconds of processor time.
 const (
 	packetWork = 32
 	sliceWork  = 256 * packetWork
-	sliceTime  = 2 * time.Millisecond
 )
 
 // TimeSlice is the processor time that a group of connections shares. Go divides the processors evenly between
@@ -18,22 +16,17 @@ const (
 // second whenever it wakes up.
 //
 // When the connections have used up their slice together, one of them goes to the end of Go's run queue, and the others
-// wait for it. With an idle processor, it continues at once, unless its Pace limits the rate.
+// wait for it. This limits no rate: with an idle processor, it continues at once.
 type TimeSlice struct {
 	totalWork atomic.Int64
 	current   atomic.Int64  // the number of the slice, from 0
 	yielding  chan struct{} // a semaphore
 	yield     func()        // runtime.Gosched, except in tests
-	pace      Pace          // may be nil
 }
 
-// A Pace receives the estimated time of each used slice, and returns how long the connections must wait after it. The
-// estimate includes the yield, because a slice takes much longer than sliceTime if the processors are busy.
-type Pace func(took time.Duration) (wait time.Duration)
-
-// NewTimeSlice returns an unused slice. It is safe for concurrent use. pace may be nil.
-func NewTimeSlice(pace Pace) *TimeSlice {
-	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched, pace: pace}
+// NewTimeSlice returns an unused slice. It is safe for concurrent use.
+func NewTimeSlice() *TimeSlice {
+	return &TimeSlice{yielding: make(chan struct{}, 1), yield: runtime.Gosched}
 }
 
 // spend returns the number of the slice in which this work ends, and reports whether that one has yet to begin. The
@@ -49,11 +42,7 @@ func (s *TimeSlice) spend(work int) (slice int64, mustWait bool) {
 func (s *TimeSlice) await(slice int64) {
 	s.yielding <- struct{}{}
 	for s.current.Load() < slice {
-		began := time.Now()
 		s.yield()
-		if s.pace != nil {
-			time.Sleep(s.pace(sliceTime + time.Since(began)))
-		}
 		s.current.Add(1)
 	}
 	<-s.yielding

@@ -36,7 +36,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 		"too early":   {qlog.PacketDropped{Header: header, Trigger: qlog.PacketDropDOSPrevention}, 256},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			slice, scheduled := NewTimeSlice(nil), make(chan struct{})
+			slice, scheduled := NewTimeSlice(), make(chan struct{})
 			defer close(scheduled) // all connections must then finish
 			slice.yield = func() { <-scheduled }
 			var handled atomic.Int64
@@ -61,7 +61,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 }
 
 func TestEachUsedSliceCostsAYield(t *testing.T) {
-	slice, yields := NewTimeSlice(nil), 0
+	slice, yields := NewTimeSlice(), 0
 	slice.yield = func() { yields++ }
 	last, _ := slice.spend(200 * sliceWork)
 	slice.await(last)
@@ -70,7 +70,7 @@ func TestEachUsedSliceCostsAYield(t *testing.T) {
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slice, scheduled, blocked := NewTimeSlice(nil), make(chan struct{}), &BlockedResets{}
+		slice, scheduled, blocked := NewTimeSlice(), make(chan struct{}), &BlockedResets{}
 		slice.yield = func() { <-scheduled }
 		waiting, peer, user := meterWith(t, slice, blocked), meterWith(t, slice, blocked), meterWith(t, slice, blocked)
 		slice.spend(sliceWork)
@@ -84,7 +84,7 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 		peer.Stop()
 		receive(peer, 0, 1, 1)
 		peer.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError})
-		user.SetTimeSlice(NewTimeSlice(nil))
+		user.SetTimeSlice(NewTimeSlice())
 		receive(user, 0, 1, 1)
 
 		close(scheduled)
@@ -111,19 +111,10 @@ func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
 	require.False(t, slices.ContainsFunc(tokens, blocked.Contains))
 }
 
-func TestUsedSlicesArePaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		slice, began := NewTimeSlice(func(took time.Duration) time.Duration { return 8 * took }), time.Now()
-		slice.yield = func() { time.Sleep(sliceTime) }
-		slice.await(3)
-		require.Equal(t, 3*(1+2*8)*sliceTime, time.Since(began),
-			"violation of boundedness: a throttled user's packets do not wait")
-	})
-}
-
 func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slice := NewTimeSlice(func(took time.Duration) time.Duration { return took })
+		slice := NewTimeSlice()
+		slice.yield = func() { time.Sleep(time.Millisecond) }
 		packet := qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError}
 		var busy sync.WaitGroup
 		defer busy.Wait()
@@ -140,7 +131,7 @@ func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 			synctest.Wait()
 			began := time.Now()
 			quiet.RecordEvent(packet)
-			require.LessOrEqual(t, time.Since(began), 2*sliceTime, "violation of progress: it waits for later packets")
+			require.LessOrEqual(t, time.Since(began), 2*time.Millisecond, "violation of progress: it waits for later packets")
 		}
 	})
 }

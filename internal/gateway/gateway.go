@@ -84,8 +84,7 @@ type Config struct {
 	// replicas. Nil means never.
 	Congested func() bool
 	// Pace receives the time that the gateway has spent on the requests of a user, about once per millisecond of it,
-	// and estimates before each large frame and after each time slice of packets. It returns how long the gateway must
-	// wait. Nil means no wait.
+	// and an estimate before each large frame. It returns how long the gateway must wait. Nil means no wait.
 	Pace func(user string, took time.Duration) time.Duration
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
@@ -235,7 +234,7 @@ func (g *Gateway) admitConn(c *conn) (quic.ApplicationErrorCode, error) {
 		return clientproto.CloseTooManyConns, err
 	}
 	if g.users[name] == nil {
-		g.users[name] = newUser(name, func(took time.Duration) time.Duration { return g.config.Pace(name, took) })
+		g.users[name] = newUser(name)
 	}
 	c.user, g.conns[c.quic] = g.users[name], c
 	g.wg.Add(1)

@@ -41,11 +41,10 @@ type user struct {
 	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
-func newUser(name string, pace framemeter.Pace) *user {
+func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
-		timeSlice: framemeter.NewTimeSlice(pace),
+		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1), timeSlice: framemeter.NewTimeSlice(),
 	}
 }
 
