@@ -23,10 +23,14 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	deps[r.column] = max(deps[r.column], r.skippedSlot)
 }
 
+// RecoversOwnSlots reports whether a slot that this replica may have used before its restart is undecided. A command
+// that is committed with its vote may then have to wait for that decision.
+func (r *Replica) RecoversOwnSlots() bool { return r.skippedSlot > r.decidedPrefix[r.column] }
+
 // recoverSkippedSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
 // execute until it is decided.
 func (r *Replica) recoverSkippedSlot() {
-	if r.skippedSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.skippedSlot) == nil {
+	if r.RecoversOwnSlots() && r.instances.at(r.column, r.skippedSlot) == nil {
 		in := r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column)
 		r.scheduleTimeout(in)
 		r.considerRecovery(in)

@@ -21,9 +21,15 @@ import (
 // withRestart begins the names of attacks during which the third replica is restarted, see restartAndList.
 const withRestart = "restart-"
 
+// withCrashes begins the names of attacks during which the third replica crashes, see crashRepeatedly.
+const withCrashes = "crash-"
+
 func init() {
 	attacks = append(attacks,
 		attack{withRestart + "timers", fillTimers, nil},
+		attack{withCrashes + "none", nil, nil},
+		attack{withCrashes + "nested-ranges", nil, []flood{nestedRanges, writes}},
+		attack{"long-lease-ends", putSmallValues, []flood{{conns: 1, run: (*attacker).fillLeasesAndRewrite}}},
 		attack{"cold-sessions", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).useColdSessions}}},
 	)
 }
@@ -111,4 +117,32 @@ func (a *attacker) spread(conns []*rawConn, requests []wire.ClientRequest) {
 		})
 	}
 	running.Wait()
+}
+
+// crashRepeatedly kills a replica, and starts it again before the connections of its peers time out.
+func crashRepeatedly(t *testing.T, r *cluster.Replica, length time.Duration) {
+	time.Sleep(4 * time.Second)
+	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(4 * time.Second) {
+		require.NoError(t, r.Kill())
+		time.Sleep(3 * time.Second)
+		require.NoError(t, r.Start(t.Context()))
+	}
+}
+
+// fillLeasesAndRewrite fills leases with long keys. Just before they expire, it begins to rewrite values that these keys
+// have pushed out of the cache.
+func (a *attacker) fillLeasesAndRewrite(addr string) {
+	c := orExit(dialRaw(&a.profile, addr, attackerIP))
+	defer c.close()
+	for end := time.Now().Add(22 * time.Second); time.Until(end) > 2*time.Second; {
+		leases := openSessions(c, wire.SessionGrantLease, 4, time.Until(end))
+		a.exchange(c, requestsOf(len(leases), func(i int) wire.ClientRequest {
+			return command(txn(16, func(int) wire.Op {
+				op := put(randomLongKey(), 0)
+				op.Lease = leases[i]
+				return op
+			}))
+		}))
+	}
+	a.runOnce(rewrites, addr)
 }

@@ -95,6 +95,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"large-tables":          {seconds: 120},
 	"last-acks":             {seconds: 18},
 	"lease-history":         {seconds: 240},
+	"long-lease-ends":       {seconds: 32},
 	"nested-polls":          {seconds: 20},
 	"rejoin-versions":       {seconds: 75},
 	"restart-timers":        {memoryMiB: 1024},
@@ -151,6 +152,9 @@ func measureAttack(t *testing.T, name string) {
 	meanwhile := func() { time.Sleep(length) }
 	if strings.HasPrefix(name, withRejoin) {
 		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim, length) }
+	}
+	if strings.HasPrefix(name, withCrashes) {
+		replicas, meanwhile = replicas[:2], func() { crashRepeatedly(t, c.Replicas[2], length) }
 	}
 	if strings.HasPrefix(name, withRestart) {
 		replicas, meanwhile = replicas[:2], func() { restartAndList(t, c.Replicas[2], &victim) }
