@@ -125,7 +125,7 @@ func newQueryPool(bytes int) *queryPool {
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
-// footprint, so that the writes of another user cannot get it refused.
+// footprint, so that the writes of another user do not get it refused, unless these exceed narrowedBytesMax.
 func (q *queryPool) add(
 	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved),
 ) bool {
@@ -201,7 +201,7 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
-		defer reader.pace(0) // after the response
+		reader.pace(0)
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return

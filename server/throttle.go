@@ -27,7 +27,7 @@ const (
 	// One long turn within stallInterval is forgiven, because it may be a stall of the machine or the disk.
 	stallInterval = 2 * time.Second
 	// saturatedPauseFactor is the pause for each unit of usage while a voter is saturated. Pauses also pass while the
-	// replica works, so a user keeps a quarter of the time.
+	// replica works, so the heaviest user keeps a quarter of the time.
 	saturatedPauseFactor = 4
 	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
 	saturatedPauseMax = 300 * time.Millisecond
@@ -194,7 +194,7 @@ func (t *throttle) anyPaused() bool {
 	return t.now < t.pausedUntil
 }
 
-// setSaturated sets whether a voter is saturated. Meanwhile, users may only take a quarter of the time (rule U18).
+// setSaturated sets whether a voter is saturated. Meanwhile, users only get a part of the time (rule U18).
 func (t *throttle) setSaturated(saturated bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
