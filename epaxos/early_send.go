@@ -27,6 +27,27 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 // that is committed with its vote may then have to wait for that decision.
 func (r *Replica) RecoversOwnSlots() bool { return r.skippedSlot > r.decidedPrefix[r.column] }
 
+// IsLocalReaderOf reports whether the leader of an instance may have to wait for this replica (rule B4).
+func (r *Replica) IsLocalReaderOf(id InstanceID) bool {
+	in := r.lookup(id)
+	return in != nil && in.command != nil && r.grants.ranges.affectedReaders(in.command.Footprint).has(r.column)
+}
+
+// NoteConnected repeats the Recovers of this replica's old slots to a voter that has just connected. A voter only
+// notices a restart when it sends something, so its first replies are lost with its old connection.
+func (r *Replica) NoteConnected(id ReplicaID) {
+	column, votes := r.members.Column(id)
+	if !votes {
+		return
+	}
+	for slot := r.decidedPrefix[r.column] + 1; slot <= r.skippedSlot; slot++ {
+		in := r.instances.at(r.column, slot)
+		if in != nil && in.round != nil && in.round.stage == recovering && !in.round.votes.has(column) {
+			r.send(column, Recover{ID: in.id, Ballot: in.round.ballot})
+		}
+	}
+}
+
 // recoverSkippedSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
 // execute until it is decided.
 func (r *Replica) recoverSkippedSlot() {

@@ -7,8 +7,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// voteDelayMax limits the delay of each vote, because a recovery may wait for a command that needs this vote.
-const voteDelayMax = time.Second
+// voteDelayMax limits the delay of each vote, because a recovery may wait for a command that needs this vote. It is
+// below the default of Timing.Resend, after which the leader takes the vote for lost (rule L14).
+const voteDelayMax = 500 * time.Millisecond
 
 // delayedVote is a PreAcceptReply whose record has been synced.
 type delayedVote struct {
@@ -17,8 +18,8 @@ type delayedVote struct {
 }
 
 // delayVotes holds back the PreAcceptReplies of a restarted voter until it has recovered its own instances (rule S9).
-// Each would make its command wait for this recovery, although the leader can usually commit it with other votes. For
-// the protocol, this is just a slower network. It returns the messages to send now.
+// Each would make its command wait for this recovery, although the leader can usually commit it with other votes. This
+// is safe, because the network may delay any message. It returns the messages to send now.
 func (n *Node) delayVotes(messages []epaxos.Envelope) []epaxos.Envelope {
 	recovering := n.core != nil && n.epaxos.RecoversOwnSlots()
 	if !recovering && len(n.delayedVotes) == 0 {
@@ -26,7 +27,7 @@ func (n *Node) delayVotes(messages []epaxos.Envelope) []epaxos.Envelope {
 	}
 	var due []epaxos.Envelope
 	for _, e := range messages {
-		if _, isVote := e.Message.(epaxos.PreAcceptReply); isVote && recovering {
+		if m, isVote := e.Message.(epaxos.PreAcceptReply); isVote && recovering && !n.epaxos.IsLocalReaderOf(m.ID) {
 			n.delayedVotes = append(n.delayedVotes, delayedVote{e, n.now + voteDelayMax})
 		} else {
 			due = append(due, e)

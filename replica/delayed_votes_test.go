@@ -37,17 +37,35 @@ func TestS9RestartDelaysNoOtherLeader(t *testing.T) {
 
 func TestS9NeededVoteLeavesAfterTheRecovery(t *testing.T) {
 	c := newRestartedCluster(t, new(int))
-	c.runFor(400 * time.Millisecond)
 	c.nodes[2], c.drop = nil, nil
 	put := c.put(0, "after", "")
-	c.runFor(500 * time.Millisecond) // the Recover is repeated, but not the PreAccept
-	require.Contains(t, c.answers, put, "violation of progress: the vote still waits")
+	c.runFor(0)
+	c.exchangeHellos() // the first replica has noticed the restart, and connects again
+	c.runFor(0)
+	require.Contains(t, c.answers, put, "violation of progress: the recovery or the vote waits for a timeout")
 }
 
 func TestS9VotesDoNotWaitForAnEndlessRecovery(t *testing.T) {
 	voteCount := 0
 	c := newRestartedCluster(t, &voteCount)
 	c.put(0, "after", "")
-	c.runFor(1100 * time.Millisecond)
+	c.runFor(600 * time.Millisecond)
 	require.NotZero(t, voteCount, "violation of progress: the vote never leaves")
+}
+
+func TestS9VoteOfALocalReaderIsNotDelayed(t *testing.T) {
+	c := newLocalReadCluster(t)
+	c.put(0, "before", "")
+	c.runFor(time.Second)
+	voted := false
+	c.drop = func(e epaxos.Envelope) bool {
+		_, isVote := e.Message.(epaxos.PreAcceptReply)
+		voted = voted || isVote && e.From == 1
+		return false
+	}
+	c.crash(0)
+	c.exchangeHellos()
+	c.put(1, "p/a", "")
+	c.runFor(0) // without a tick, no recovery begins
+	require.True(t, voted, "violation of progress: the leader waits for the reader")
 }

@@ -86,6 +86,9 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	p.helloAccepted, p.reportsUsRemoved = true, false
 	n.peers.noteEpoch(p, h.Epoch())
 	n.maybeEndProbation()
+	if n.core != nil && n.nextMembers == nil && n.diskFullErr == nil {
+		n.epaxos.NoteConnected(h.Replica)
+	}
 	return nil
 }
 
