@@ -23,16 +23,6 @@ func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	deps[r.column] = max(deps[r.column], r.skippedSlot)
 }
 
-// RecoversOwnSlots reports whether a slot that this replica may have used before its restart is undecided. A command
-// that is committed with its vote may then have to wait for that decision.
-func (r *Replica) RecoversOwnSlots() bool { return r.skippedSlot > r.decidedPrefix[r.column] }
-
-// IsLocalReaderOf reports whether the leader of an instance may have to wait for this replica (rule B4).
-func (r *Replica) IsLocalReaderOf(id InstanceID) bool {
-	in := r.lookup(id)
-	return in != nil && in.command != nil && r.grants.ranges.affectedReaders(in.command.Footprint).has(r.column)
-}
-
 // NoteConnected repeats the Recovers of this replica's old slots to a voter that has just connected. A voter only
 // notices a restart when it sends something, so its first replies are lost with its old connection.
 func (r *Replica) NoteConnected(id ReplicaID) {
@@ -51,7 +41,7 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 // recoverSkippedSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
 // execute until it is decided.
 func (r *Replica) recoverSkippedSlot() {
-	if r.RecoversOwnSlots() && r.instances.at(r.column, r.skippedSlot) == nil {
+	if r.skippedSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.skippedSlot) == nil {
 		in := r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column)
 		r.scheduleTimeout(in)
 		r.considerRecovery(in)

@@ -45,7 +45,6 @@ type epoch struct {
 	membership       epaxos.Membership
 	led              map[epaxos.InstanceID]epaxos.Led // committed by this replica and not executed yet
 	interruptedScans []interruptedScans               // at most one for each user
-	delayedVotes     []delayedVote                    // oldest first
 
 	// These are nil unless this replica is a voter. core and epaxos are the same, and so are order and graph, except in
 	// the simulator and in experiments.

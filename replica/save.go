@@ -95,7 +95,7 @@ func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
 		return nil, n.handleSaveError(err)
 	}
 	n.diskFullErr = nil
-	messages := n.delayVotes(n.dropUseless(n.pendingReady.Messages))
+	messages := n.dropUseless(n.pendingReady.Messages)
 	if n.nextMembers != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
 			return epaxos.EpochOf(e.Message) == n.members.Epoch
