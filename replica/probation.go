@@ -86,7 +86,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	p.helloAccepted, p.reportsUsRemoved = true, false
 	n.peers.noteEpoch(p, h.Epoch())
 	n.maybeEndProbation()
-	if n.core != nil && n.nextMembers == nil && n.diskFullErr == nil {
+	if n.core != nil && n.probationOver && n.nextMembers == nil && n.diskFullErr == nil {
 		n.epaxos.NoteConnected(h.Replica)
 	}
 	return nil
