@@ -162,7 +162,7 @@ func (d *decoder) decodeClientHello() ClientHello {
 		Name:      d.text("name", NameMax),
 	}
 	d.checkFormatRange(h.FormatMin, h.FormatMax)
-	d.skip(extra)
+	d.skipClientFields(extra)
 	return h
 }
 
@@ -338,7 +338,7 @@ func (d *decoder) decodeClientRequest() ClientRequest {
 		r.Token = d.bytes("token", ReadTokenMax)
 		extra -= 2
 	}
-	d.skip(extra)
+	d.skipClientFields(extra)
 	return r
 }
 

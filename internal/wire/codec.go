@@ -441,6 +441,19 @@ func (d *decoder) skip(n int) {
 	}
 }
 
+// unknownClientBytesMax limits the unknown fields of a client's message. Skipping millions of empty ones would keep a
+// processor busy for long.
+const unknownClientBytesMax = 16 << 10
+
+// skipClientFields skips the n unknown fields at the end of a message from a client.
+func (d *decoder) skipClientFields(n int) {
+	if n > 0 && d.remaining() > unknownClientBytesMax {
+		d.fail("unknown fields", "%d bytes, at most %d: upgrade the replica", d.remaining(), unknownClientBytesMax)
+		return
+	}
+	d.skip(n)
+}
+
 func (d *decoder) skipOne(depth int) {
 	const field = "unknown field"
 	code, ok := d.peek(field)

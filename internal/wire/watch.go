@@ -133,7 +133,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax+1), Token: d.bytes("token", WatchTokenMax),
 			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), WaitMillis: d.uint64("wait"),
 		}
-		d.skip(extra)
+		d.skipClientFields(extra)
 		return r
 	})
 }
