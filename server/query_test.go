@@ -41,6 +41,7 @@ func TestLongReadsReleaseTheirResources(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
 		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
 		s.users.Store(&userTable{})
+		s.startedAt = time.Now()
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)
 		require.NoError(t, err)
@@ -57,7 +58,7 @@ func TestLongReadsReleaseTheirResources(t *testing.T) {
 			state := &slowSnapshot{err: failures[random.IntN(len(failures))], openCount: &states}
 			s.startQuery(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
-		time.Sleep(queriesMax * time.Second)
+		time.Sleep(queryWaitMax + 2*time.Second)
 		synctest.Wait()
 		for i := range answered {
 			if n := answered[i].Load(); n != 1 {
@@ -177,5 +178,18 @@ func TestLongReadsOfAUserAreThrottledTogether(t *testing.T) {
 		}
 		require.InEpsilon(t, sleepFactorMax*reads*keys*time.Microsecond, time.Since(began), 0.15,
 			"violation of boundedness: each read has its own part of the time")
+	})
+}
+
+func TestThrottledReadDoesNotPinItsStateForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := newThrottle()
+		th.addUsage("", 0).windowLimit = windowLimitMin
+		r := newYieldingReader(&busySnapshot{keyCount: 10_000}, &call{}, th)
+		err := r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error {
+			time.Sleep(100 * time.Microsecond)
+			return nil
+		})
+		require.ErrorIs(t, err, replica.ErrTooManyReads)
 	})
 }

@@ -81,6 +81,8 @@ func (s *Server) cancelCall(c *call) bool {
 const (
 	runningQueriesMax = 8       // long reads that run at the same time; further ones wait
 	queriesMax        = 1 << 10 // long reads that run or wait; each of them pins a state
+	// A read that has waited for longer than queryWaitMax is refused, because its state keeps old values on the disk.
+	queryWaitMax = 5 * time.Second
 	// narrowedBytesMax limits the unsaved writes that are copied for one read.
 	narrowedBytesMax = 1 << 20
 )
@@ -199,6 +201,7 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 	began, snapshot := s.now(), a.Snapshot
 	run := func(unsaved state.Unsaved) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
+		reader.waitTime = s.now() - began
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		reader.pace(0)
@@ -244,6 +247,7 @@ type yieldingReader struct {
 	resumedAt   time.Time     // the end of the last yield
 	timeSlice   time.Duration // how long it continues after that
 	unpacedTime time.Duration // work that the throttle has not seen yet
+	waitTime    time.Duration // in the queue and for the throttle, see queryWaitMax
 }
 
 func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
@@ -264,7 +268,8 @@ const (
 	timeSliceMax     = 4 * time.Millisecond
 )
 
-// beginKey must be called before each key. It yields regularly, and fails if the client is no longer waiting.
+// beginKey must be called before each key. It yields regularly, and fails if the client is no longer waiting or
+// the read has waited for too long.
 func (r *yieldingReader) beginKey() error {
 	if r.keysLeft--; r.keysLeft > 0 {
 		return nil
@@ -273,6 +278,9 @@ func (r *yieldingReader) beginKey() error {
 	r.yield()
 	if r.call.abandoned() {
 		return errClientNotReading
+	}
+	if r.waitTime > queryWaitMax {
+		return replica.ErrTooManyReads
 	}
 	return nil
 }
@@ -293,8 +301,9 @@ func (r *yieldingReader) yield() {
 // throttle demands.
 func (r *yieldingReader) pace(workMin time.Duration) {
 	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
-		time.Sleep(r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime))
-		r.unpacedTime = 0
+		sleep := r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime)
+		time.Sleep(sleep)
+		r.unpacedTime, r.waitTime = 0, r.waitTime+sleep
 	}
 }
 
@@ -341,6 +350,8 @@ func queryError(err error, c *call) error {
 	switch {
 	case errors.Is(err, errClientNotReading):
 		return c.abortReason()
+	case errors.Is(err, replica.ErrTooManyReads):
+		return replica.ErrTooManyReads
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
