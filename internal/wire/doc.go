@@ -18,7 +18,7 @@
 //
 // It is possible to append fields to an array, but we must never remove a field or change its meaning. Additional
 // fields at the end are ignored by decoders. If older versions must not ignore a change, it needs a new MessageType,
-// which may only be sent at a format level that all members support.
+// which may only be sent at a format level that all members support. A client may append at most 16 KiB.
 //
 // There is one exception: commands, their footprints and their operations have a fixed number of fields. If a replica
 // ignored a part of a command, it would execute something else than the other replicas, and their states would
