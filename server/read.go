@@ -127,7 +127,7 @@ func newQueryPool(bytes int) *queryPool {
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
 //
 // Reads share the unsaved writes of all users if there is plenty of room. Otherwise, run only gets those in the
-// footprint, so that the writes of another user do not get it refused, unless these exceed narrowedBytesMax.
+// footprint, if they fit into narrowedBytesMax. The writes of another user then cannot get it refused.
 func (q *queryPool) add(
 	user string, admin bool, unsaved state.Unsaved, footprint epaxos.Footprint, run func(state.Unsaved),
 ) bool {
