@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -30,8 +31,7 @@ func wantDamageOrNil(t *testing.T, err error) {
 
 // FuzzIdentity checks that an identity is only accepted if it is encoded exactly as we would write it.
 func FuzzIdentity(f *testing.F) {
-	for _, started := range []hasStarted{false, true} {
-		whole := encodeIdentity(goldenIdentity, started, 1)
+	for _, whole := range append(identityEncodings(goldenIdentity, false), identityEncodings(goldenIdentity, true)...) {
 		f.Add(whole, false)
 		f.Add(whole[:bytes.LastIndex(whole, []byte("checksum"))], true)
 	}
@@ -44,7 +44,7 @@ func FuzzIdentity(f *testing.F) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(b), func() { _, _, _ = parseIdentity(b) })
 		id, started, err := parseIdentity(b)
 		wantDamageOrNil(t, err)
-		if err == nil && !bytes.Equal(encodeIdentity(id, started, 1), b) && !bytes.Equal(encodeIdentity(id, started, 2), b) {
+		if err == nil && !slices.ContainsFunc(identityEncodings(id, started), func(e []byte) bool { return bytes.Equal(e, b) }) {
 			t.Errorf("violation of integrity: %q was read as %v, started %v", b, id, started)
 		}
 		if err != nil && id != (Identity{}) && errors.Is(err, storage.ErrDamaged) {
@@ -53,13 +53,22 @@ func FuzzIdentity(f *testing.F) {
 	})
 }
 
-// FuzzMeta checks that a meta record is only accepted if it is encoded exactly as we would write it.
+// identityEncodings encodes an identity in each format that we read.
+func identityEncodings(id Identity, started hasStarted) (all [][]byte) {
+	for format := uint32(formatVersionMin); format <= formatVersion; format++ {
+		all = append(all, encodeIdentity(id, started, format))
+	}
+	return all
+}
+
+// FuzzMeta checks that a meta record is only accepted if it is encoded exactly as we write it, or did in format 1.
 func FuzzMeta(f *testing.F) {
 	whole := newMeta(goldenIdentity).encode()
 	f.Add(whole, false)
 	f.Add(whole, true)
 	f.Add(whole[:metaBytes-1], true)
 	f.Add([]byte{2}, false)
+	f.Add(encodeMetaFormat1(newMeta(goldenIdentity)), false)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
 			b = bytes.Clone(b)
@@ -68,10 +77,17 @@ func FuzzMeta(f *testing.F) {
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(b), func() { _, _ = parseMeta(b) })
 		m, err := parseMeta(b)
 		wantDamageOrNil(t, err)
-		if err == nil && !bytes.Equal(m.encode(), b) {
+		if err == nil && !bytes.Equal(m.encode(), b) && (m.keptGroup != 0 || !bytes.Equal(encodeMetaFormat1(m), b)) {
 			t.Errorf("violation of integrity: %x was read as %+v", b, m)
 		}
 	})
+}
+
+// encodeMetaFormat1 encodes a meta record without its kept group.
+func encodeMetaFormat1(m meta) []byte {
+	b := m.encode()[:metaBytesFormat1-4]
+	b[0] = 1
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // FuzzMark checks that the newer one of the valid slots is used, and that one valid slot is sufficient.
