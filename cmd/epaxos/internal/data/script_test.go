@@ -127,7 +127,7 @@ func TestParseScriptRefused(t *testing.T) {
 func FuzzParseScript(f *testing.F) {
 	for _, seed := range []string{
 		"if a = 1\nthen put \"b\\x00\" 2\nelse incr c -3", `{"if":[{"key":"a","version":0}],"then":[{"op":"get","key":"a"}]}`,
-		"# nothing\n\n", "if-version a > 18446744073709551615\nthen del a", "then put \"a\"b c", "then", "if a ~ b\nelse get x",
+		"if a < 1\nthen get a", "# nothing\n\n", "if-version a > 18446744073709551615\nthen del a", "then put \"a\"b c", "then", "if a ~ b\nelse get x",
 		`{"else":[{"op":"incr","key":"a","delta":-9223372036854775808},{"op":"put","key":"b","value_base64":"/w=="}]} `,
 		"\u2028then\u00a0get\u3000a", `{"if":null,"then":[null]}`,
 		"if-count \"\" > 3\nif-absent b\nthen range a 4\nthen del-range a\nelse swap a b\nelse add n",
@@ -146,7 +146,7 @@ func FuzzParseScript(f *testing.F) {
 		}
 		for i := range s.If {
 			if c := &s.If[i]; relations[c.Relation] == 0 ||
-				c.fieldsSet()+countTrue(c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
+				c.fieldsSet()+countTrue(c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}
 			s.If[i].toCompare()
