@@ -33,7 +33,6 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 	}
 	var newest []byte // the last visited key; its older versions follow
 	reader := valueReader{log: s.values.log}
-	defer reader.close()
 	err = walkItems(it, first, func(item *badger.Item, stored []byte) error {
 		if err := s.readers.err(); err != nil {
 			return err

@@ -73,7 +73,6 @@ func (s *Store) mergeStaged(number uint64) error {
 	var writes []storage.Write
 	size := 0
 	reader := valueReader{log: s.values.log}
-	defer reader.close()
 	err = s.visitStaged(func(stagedKey, stored []byte) error {
 		value, err := reader.value(stagedKey, stored)
 		if err != nil {

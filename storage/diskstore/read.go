@@ -69,7 +69,6 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 		return nil, 0, false, err
 	}
 	reader := valueReader{log: s.values.log}
-	defer reader.close()
 	value, size, err = reader.valuePrefix(s.keyBuffer, bytes.Clone(stored), n)
 	return value, size, err == nil, err
 }
@@ -104,7 +103,6 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
 		foundGaps: gapList{bytesMax: ownGapsBytesMax},
 	}
-	defer scan.values.close()
 	err = scan.visitRange(from, to, visit)
 	if len(scan.foundGaps.gaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
 		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps.gaps, ownGapsBytesMax)

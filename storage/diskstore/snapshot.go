@@ -76,7 +76,6 @@ func (snap *snapshot) getValuePrefix(key []byte, n int) (value []byte, size int,
 	stored, found, err := s.readKey(snap.txn, storedKey)
 	if err == nil && found {
 		reader := valueReader{log: s.values.log}
-		defer reader.close()
 		value, size, err = reader.valuePrefix(storedKey, stored, n)
 	}
 	// Availability must be checked after the read, because versions and values may be discarded while we are reading.
@@ -113,7 +112,6 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		foundGaps: gapList{bytesMax: snapshotGapsBytesMax},
 	}
 	defer func() { scan.it.Close() }()
-	defer scan.values.close()
 	scan.reopen = func() error {
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err

@@ -237,7 +237,6 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	txn := s.db.NewTransactionAt(newestVersion, false)
 	defer txn.Discard()
 	reader := valueReader{log: s.values.log}
-	defer reader.close()
 	prefix := appendStateKey(nil, r.generation, nil)
 	it, err := s.newIterator(txn, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {

@@ -204,32 +204,10 @@ func eachValue(
 	return nil
 }
 
-// valueReader reads values of the state. The buffer is reused for each value from the value log, and the file stays
-// open until close is called.
+// valueReader reads values of the state. The buffer is reused for each value from the value log.
 type valueReader struct {
-	log         *segment.Log
-	buffer      []byte
-	file        *os.File
-	openSegment uint64 // sequence number of the segment in file
-}
-
-func (r *valueReader) close() {
-	if r.file != nil {
-		_ = r.file.Close() // we have only read
-	}
-}
-
-// read fills r.buffer from a location in the value log, and opens its segment if necessary.
-func (r *valueReader) read(from segment.Location) (err error) {
-	if r.file == nil || r.openSegment != from.Segment {
-		r.close()
-		r.openSegment = from.Segment
-		if r.file, err = r.log.OpenSegment(from); err != nil {
-			return err
-		}
-	}
-	_, err = r.file.ReadAt(r.buffer, from.Offset)
-	return err
+	log    *segment.Log
+	buffer []byte
 }
 
 // value returns the value of a key, given what is stored for it in Badger.
@@ -257,7 +235,7 @@ func (r *valueReader) dereference(storedKey []byte, p valuePointer) ([]byte, err
 		return nil, fmt.Errorf("%w: the value of key %q has %d bytes", storage.ErrDamaged, storedKey[2:], p.length)
 	}
 	r.buffer = slices.Grow(r.buffer[:0], int(p.length))[:p.length]
-	err := r.read(p.location)
+	err := r.log.ReadAt(r.buffer, p.location)
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%w: the value of key %q is missing: %w", storage.ErrDamaged, storedKey[2:], err)

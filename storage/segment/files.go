@@ -150,6 +150,7 @@ func (l *Log) discardSegments(segments []segment) {
 		limit = 1 // a new sparse segment is almost as cheap as a reused one
 	}
 	for _, s := range segments {
+		l.takeIdleFile(s.sequence).close()
 		if len(l.spareSegments) < limit {
 			l.spareSegments = append(l.spareSegments, s)
 		} else {

@@ -45,9 +45,10 @@ type Log struct {
 	page          [pageBytes]byte   // the buffer for the header of a record, and for a short body
 	bodyWriter    *bufio.Writer     // joins the parts of a longer body
 
-	mu       sync.Mutex  // guards what other goroutines read
-	segments []segment   // segments in use, never empty
-	end      ScrubCursor // where the next record goes
+	mu        sync.Mutex             // guards what other goroutines read
+	segments  []segment              // segments in use, never empty
+	end       ScrubCursor            // where the next record goes
+	idleFiles [idleFilesMax]idleFile // by sequence number, modulo its length
 }
 
 // Append writes a record after the last one and returns its number. The record is durable when Append returns.
@@ -151,17 +152,6 @@ type Location struct {
 // or before the first record.
 func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
-// OpenSegment opens the file of a location for reading. If the segment has been dropped, the error may wrap
-// os.ErrNotExist, or the file may have been reused and contain other records. A file that is already open can also be
-// reused in this way.
-func (l *Log) OpenSegment(p Location) (*os.File, error) {
-	file, err := os.Open(l.path(p.Segment))
-	if err != nil {
-		return nil, fmt.Errorf("segment: %w", err)
-	}
-	return file, nil
-}
-
 // RemoveLast removes the newest record. This is durable when it returns. It must be called between Open and Append,
 // before any Drop, and the previous record must not have been dropped.
 func (l *Log) RemoveLast() error {
@@ -243,6 +233,9 @@ func (l *Log) BytesFrom(p ScrubCursor) int64 {
 // Close releases the files, and waits until the dropped ones are deleted. Everything that was appended is already
 // durable.
 func (l *Log) Close() error {
+	for _, f := range l.idleFiles {
+		f.close()
+	}
 	err := errors.Join(l.file.Close(), l.remover.wait())
 	if l.spare != nil {
 		if s := <-l.spare; s.err == nil {

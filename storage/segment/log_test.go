@@ -141,10 +141,7 @@ func TestReadAtLocation(t *testing.T) {
 		for number := first; number <= 200; number++ {
 			want := body(number)
 			got := make([]byte, len(want))
-			file, err := l.OpenSegment(locations[number])
-			require.NoError(t, err)
-			_, err = file.ReadAt(got, locations[number].Offset)
-			if err = errors.Join(err, file.Close()); err != nil || !bytes.Equal(got, want) {
+			if err := l.ReadAt(got, locations[number]); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("record %d: %v, or it has a wrong body", number, err)
 			}
 		}
@@ -168,10 +165,11 @@ func TestReadAtLocation(t *testing.T) {
 	}
 	require.NoError(t, l.Drop(190))
 	wantBodies(190)
-	closeLog(t, l) // this waits for the removals
-	if _, err := l.OpenSegment(locations[100]); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a dropped record: %v", err)
-	}
+	require.NoError(t, l.AwaitRemovals())
+	b := make([]byte, 1)
+	require.ErrorIs(t, l.ReadAt(b, locations[100]), os.ErrNotExist, "violation of leftovers: a dropped file is open")
+	require.Zero(t, testing.AllocsPerRun(10, func() { _ = l.ReadAt(b, locations[200]) }), "it opens the file again")
+	closeLog(t, l)
 }
 
 func TestRemoveLast(t *testing.T) {
