@@ -11,17 +11,22 @@ import (
 // collectedPrefix records that the part of the value log before firstKept is no longer needed for the states from
 // sinceGroup on.
 type collectedPrefix struct {
-	firstKept  uint64
-	sinceGroup uint64
+	firstKept   uint64
+	sinceGroup  uint64
+	copiedBytes int64 // valueLog.copiedBytes when the prefix was complete
 }
 
 // collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
 const collectWorkMin = 256 << 10
 
-// collectedPrefixesMax limits how many collected prefixes may wait for their deletion because an old state still needs
-// them. At the limit, collectValues pauses. Copying more values would free nothing, and the copies would take space and
-// count as changes since that old state.
-const collectedPrefixesMax = 8
+// waitingCopySegments limits the copies whose originals cannot be deleted yet, because an old state still needs them.
+// At the limit, collectValues pauses, since further copies would take space and count as changes since that state. The
+// garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
+const waitingCopySegments = 8
+
+// prefixesPerSave is the number of collected prefixes that one save deletes, so that it rarely waits for the removal of
+// files. A save adds at most one.
+const prefixesPerSave = 2
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,
@@ -54,10 +59,13 @@ func (s *Store) collectValues(number uint64, batch *storage.Batch) error {
 		if err != nil {
 			return err
 		}
+		for _, w := range rewrites[generation] {
+			v.copiedBytes += int64(w.Bytes())
+		}
 		delete(rewrites, generation)
 	}
 	if !next.SameSegment(v.collectFrom) { // only whole segments can be deleted
-		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number})
+		v.collectedPrefixes = append(v.collectedPrefixes, collectedPrefix{next.Number(), number, v.copiedBytes})
 	}
 	v.collectFrom = next
 	return nil
@@ -134,8 +142,10 @@ func (s *Store) mayCollectValues(eager bool) bool {
 		tolerated = live / 8
 	}
 	v := &s.values
-	return len(v.collectedPrefixes) < collectedPrefixesMax &&
-		uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
+	if c := v.collectedPrefixes; len(c) > 0 && v.copiedBytes-c[0].copiedBytes >= v.waitingCopyBytesMax {
+		return false
+	}
+	return uint64(v.log.BytesFrom(v.collectFrom)) > live+tolerated+uint64(8*s.opts.MemTableBytes)
 }
 
 // commitWrites appends large values to the value log, and commits the writes in as many transactions as they need. It

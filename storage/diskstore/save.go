@@ -139,8 +139,8 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 		c.checksums.held = total.checksum
 	}
 	c.values.lastRecord = s.values.log.Last()
-	for _, p := range s.values.collectedPrefixes {
-		if !s.retention.FloorReached(p.sinceGroup) {
+	for i, p := range s.values.collectedPrefixes {
+		if i == prefixesPerSave || !s.retention.FloorReached(p.sinceGroup) {
 			break
 		}
 		c.values.firstRecord = p.firstKept

@@ -28,10 +28,12 @@ type valueLog struct {
 	log *segment.Log
 	// recordWorkMax limits the collectWork of a record with several values. collectValues takes whole records, but each
 	// record needs a sync, so they must not be small either.
-	recordWorkMax int
+	recordWorkMax       int
+	waitingCopyBytesMax int64 // see waitingCopySegments
 
 	collectFrom       segment.ScrubCursor // where collectValues continues
 	excessWork        int                 // by which earlier steps have exceeded their budgets to finish a record
+	copiedBytes       int64               // of all values that collectValues has copied since the start
 	collectedPrefixes []collectedPrefix   // prefixes whose segments are not deleted yet, ascending
 }
 
@@ -69,6 +71,7 @@ func valueOptions(o Options) segment.Options {
 func (s *Store) openValues() (err error) {
 	v := &s.values
 	v.recordWorkMax = int(s.opts.MemTableBytes / 2)
+	v.waitingCopyBytesMax = waitingCopySegments * valueOptions(s.opts).SegmentBytes
 	if v.log == nil { // otherwise it was created just now
 		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.firstRecord, s.meta.values.lastRecord); err != nil {
 			return translateLogError(err)

@@ -391,3 +391,19 @@ func TestCollectFreesDeletedValues(t *testing.T) {
 		t.Errorf("the value log still has %d of %d bytes", size, before)
 	}
 }
+
+// Reads or snapshots that overlap always pin some state. That must only keep what was written since the oldest one.
+func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
+	b := testStore(t, 0)
+	const savesPerPin = 48
+	batch := storage.Batch{Writes: []storage.Write{{Key: []byte("key"), Value: make([]byte, b.opts.MemTableBytes*3/4)}}}
+	var pins []uint64
+	for range 5 * savesPerPin {
+		mustSave(t, b, batch)
+		if pins = append(pins, b.Pin()); len(pins) > savesPerPin {
+			b.Unpin(pins[0])
+			pins = pins[1:]
+		}
+	}
+	require.Less(t, b.values.log.Bytes(), 2*savesPerPin*b.opts.MemTableBytes, "violation of boundedness: garbage piles up")
+}
