@@ -41,6 +41,10 @@ func (n *Node) ExtendSnapshot(now time.Duration, id epaxos.InstanceID, ttl time.
 	return n.snapshots.Extend(n.now, id, ttl)
 }
 
+// SavedBytes returns how much this node has saved since its start. The store cannot free what is saved while an
+// Answer.Snapshot is open.
+func (n *Node) SavedBytes() uint64 { return n.snapshots.SavedBytes() }
+
 // globalFootprint is a footprint that interferes with all commands.
 var globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything}}
 

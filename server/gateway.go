@@ -119,6 +119,7 @@ var errorCodes = []struct {
 	{gateway.ErrShareExhausted, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrTooManyReads, wire.CodeOverloaded, true},
+	{errReadTooSlow, wire.CodeOverloaded, true},
 	{sessions.ErrTooMany, wire.CodeOverloaded, true},
 	{ttl.ErrTooMany, wire.CodeOverloaded, true},
 	{sessions.ErrTooManyLeases, wire.CodeOverloaded, true},

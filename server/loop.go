@@ -120,6 +120,7 @@ func (s *Server) turn(in inputs, wokenAt time.Duration, ticked bool) error {
 		return err
 	}
 	s.throttleUsers(executed, s.scheduler.busyTime-busyBefore, start-wokenAt)
+	s.queries.savedBytes.Store(s.node.SavedBytes())
 	s.endTurn(start, saved, len(answers) > 0)
 	return nil
 }

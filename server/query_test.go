@@ -58,7 +58,7 @@ func TestLongReadsReleaseTheirResources(t *testing.T) {
 			state := &slowSnapshot{err: failures[random.IntN(len(failures))], openCount: &states}
 			s.startQuery(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
-		time.Sleep(queryWaitMax + 2*time.Second)
+		time.Sleep(time.Hour)
 		synctest.Wait()
 		for i := range answered {
 			if n := answered[i].Load(); n != 1 {
@@ -131,15 +131,15 @@ type busySnapshot struct {
 	storage.Snapshot // nil; only embedded to implement the interface
 
 	keyCount, valueBytes int
-	yield                func()
+	yield                func() error
 }
 
-func (s *busySnapshot) SetYield(yield func()) { s.yield = yield }
+func (s *busySnapshot) SetYield(yield func() error) { s.yield = yield }
 
 func (s *busySnapshot) ScanHeads(_, _ []byte, visit storage.HeadVisitor) (err error) {
 	for i := 1; i <= s.keyCount && err == nil; i++ {
 		if time.Sleep(time.Microsecond); i%256 == 0 {
-			s.yield()
+			_ = s.yield()
 		}
 		err = visit(nil, nil, s.valueBytes, nil)
 	}
@@ -181,15 +181,19 @@ func TestLongReadsOfAUserAreThrottledTogether(t *testing.T) {
 	})
 }
 
-func TestThrottledReadDoesNotPinItsStateForLong(t *testing.T) {
+func TestLongReadEndsAfterTooManyWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newThrottle()
-		th.addUsage("", 0).windowLimit = windowLimitMin
-		r := newYieldingReader(&busySnapshot{keyCount: 10_000}, &call{}, th)
-		err := r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error {
-			time.Sleep(100 * time.Microsecond)
-			return nil
-		})
-		require.ErrorIs(t, err, replica.ErrTooManyReads)
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
+		s.users.Store(&userTable{})
+		list := replica.Read{Payload: wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange}), Footprint: epaxos.Footprint{{Range: true}}}
+		listWhileSaving := func(bytes uint64) error {
+			done := make(chan error)
+			c := &call{read: &list, done: func(_ Reply, err error) { done <- err }}
+			c.clientNotReading = func() bool { s.queries.savedBytes.Add(bytes); return false }
+			s.startQuery(c, &replica.Answer{Snapshot: &slowSnapshot{openCount: new(atomic.Int64)}}, Reply{})
+			return <-done
+		}
+		require.ErrorIs(t, listWhileSaving(pinnedDiskBytesMax+1), errReadTooSlow, "violation of boundedness: a read keeps its state")
+		require.NoError(t, listWhileSaving(1))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -81,20 +82,22 @@ func (s *Server) cancelCall(c *call) bool {
 const (
 	runningQueriesMax = 8       // long reads that run at the same time; further ones wait
 	queriesMax        = 1 << 10 // long reads that run or wait; each of them pins a state
-	// A read that has waited for longer than queryWaitMax is refused, because its state keeps old values on the disk.
-	queryWaitMax = 5 * time.Second
+	// pinnedDiskBytesMax is how much may be saved while a read waits and runs. Its state keeps all of that on the disk.
+	pinnedDiskBytesMax = snapshots.DefaultBytes
 	// narrowedBytesMax limits the unsaved writes that are copied for one read.
 	narrowedBytesMax = 1 << 20
 )
 
 var (
 	errClientNotReading = errors.New("the client does not read its responses")
+	errReadTooSlow      = errors.New("too much was written during the read: try again, or read less at a time")
 	errStateReplaced    = errors.New("the replica installed another state during the read: try again")
 )
 
 // queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
 type queryPool struct {
-	pinnedStateBytes int // memory that we count for a pinned state, without its unsaved writes
+	pinnedStateBytes int           // memory that we count for a pinned state, without its unsaved writes
+	savedBytes       atomic.Uint64 // replica.Node.SavedBytes after the last turn
 
 	mu      sync.Mutex
 	waiting share.Queue[queuedQuery]
@@ -198,10 +201,10 @@ func (q *queryPool) finish(user string, writes *pinnedUnsavedWrites) {
 // startQuery runs a long read in the queryPool, on the state that the node has pinned in a, and then responds. It
 // refuses the call if the user has no room in the pool.
 func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
-	began, snapshot := s.now(), a.Snapshot
+	began, snapshot, savedBefore := s.now(), a.Snapshot, s.queries.savedBytes.Load()
 	run := func(unsaved state.Unsaved) {
 		reader := newYieldingReader(snapshot, c, s.scheduler.throttle)
-		reader.waitTime = s.now() - began
+		reader.pinsTooMuch = func() bool { return s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax }
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
 		reader.pace(0)
@@ -237,17 +240,17 @@ func (c *call) footprintAndPayload() (epaxos.Footprint, []byte) {
 }
 
 // yieldingReader reads a state. It regularly yields to other goroutines, sleeps if its user is throttled, and stops if
-// the client is no longer waiting.
+// the client is no longer waiting or the state keeps too much disk space.
 type yieldingReader struct {
 	storage.Snapshot
 	call        *call
+	pinsTooMuch func() bool // see pinnedDiskBytesMax; may be nil
 	throttle    *throttle
 	gosched     func()        // runtime.Gosched, except in tests
 	keysLeft    int           // until the next call of yield
 	resumedAt   time.Time     // the end of the last yield
 	timeSlice   time.Duration // how long it continues after that
 	unpacedTime time.Duration // work that the throttle has not seen yet
-	waitTime    time.Duration // in the queue and for the throttle, see queryWaitMax
 }
 
 func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
@@ -268,42 +271,39 @@ const (
 	timeSliceMax     = 4 * time.Millisecond
 )
 
-// beginKey must be called before each key. It yields regularly, and fails if the client is no longer waiting or
-// the read has waited for too long.
+// beginKey must be called before each key. It calls yield regularly.
 func (r *yieldingReader) beginKey() error {
 	if r.keysLeft--; r.keysLeft > 0 {
 		return nil
 	}
 	r.keysLeft = keysPerYield
-	r.yield()
-	if r.call.abandoned() {
-		return errClientNotReading
-	}
-	if r.waitTime > queryWaitMax {
-		return replica.ErrTooManyReads
-	}
-	return nil
+	return r.yield()
 }
 
-// yield lets other goroutines run if the time slice has ended.
-func (r *yieldingReader) yield() {
-	if time.Since(r.resumedAt) < r.timeSlice {
-		return
+// yield lets other goroutines run if the time slice has ended. It fails if the read must end.
+func (r *yieldingReader) yield() error {
+	switch {
+	case r.call.abandoned():
+		return errClientNotReading
+	case r.pinsTooMuch != nil && r.pinsTooMuch():
+		return errReadTooSlow
+	case time.Since(r.resumedAt) < r.timeSlice:
+		return nil
 	}
 	r.pace(time.Millisecond) // shorter sleeps are not exact
 	began := time.Now()
 	r.gosched()
 	r.resumedAt = time.Now()
 	r.timeSlice = min(r.resumedAt.Sub(began)/timeSliceDivisor, timeSliceMax)
+	return nil
 }
 
 // pace reports the work since its last report to the throttle if it is at least workMin, and sleeps as long as the
 // throttle demands.
 func (r *yieldingReader) pace(workMin time.Duration) {
 	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
-		sleep := r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime)
-		time.Sleep(sleep)
-		r.unpacedTime, r.waitTime = 0, r.waitTime+sleep
+		time.Sleep(r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime))
+		r.unpacedTime = 0
 	}
 }
 
@@ -350,8 +350,8 @@ func queryError(err error, c *call) error {
 	switch {
 	case errors.Is(err, errClientNotReading):
 		return c.abortReason()
-	case errors.Is(err, replica.ErrTooManyReads):
-		return replica.ErrTooManyReads
+	case errors.Is(err, errReadTooSlow):
+		return errReadTooSlow
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):

@@ -90,8 +90,8 @@ type Snapshot interface {
 type YieldingSnapshot interface {
 	Snapshot
 	// SetYield makes scans call yield instead of runtime.Gosched, about every 100 µs. It must precede all reads. yield
-	// may sleep, so scans must hold no lock during it.
-	SetYield(yield func())
+	// may sleep, so scans must hold no lock during it. If it returns an error, the scan ends with this error.
+	SetYield(yield func() error)
 }
 
 // Staging receives the state of another replica, or its differences from the current one. They are stored next to the

@@ -151,6 +151,9 @@ func (r *Registry) NoteSaved(batch *storage.Batch) {
 	}
 }
 
+// SavedBytes returns the size of all batches that NoteSaved has counted.
+func (r *Registry) SavedBytes() uint64 { return r.savedBytes }
+
 func (r *Registry) meterOf(s *snapshot) *VersionMeter {
 	if s.user.Admin {
 		return &r.versions

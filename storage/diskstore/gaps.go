@@ -2,6 +2,7 @@ package diskstore
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"sort"
 	"sync"
@@ -182,14 +183,15 @@ type scanner struct {
 	values    valueReader
 	group     uint64 // the group of the state
 	knownGaps *gapSet
-	foundGaps gapList // gaps that this scan has found
-	yield     func()  // lets other goroutines run; may be nil
-	skipsLeft *int    // see Store.ScanHeadsPart; may be nil
+	foundGaps gapList      // gaps that this scan has found
+	yield     func() error // see storage.YieldingSnapshot; may be nil
+	skipsLeft *int         // see Store.ScanHeadsPart; may be nil
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
 
 	rest             []byte // where the scan has stopped for lack of skipsLeft, or nil
+	yieldErr         error  // the first error of yield
 	position         []byte // all keys before it are done
 	gapFrom          []byte // start of the current gap: right after the last key that exists
 	skippedCount     int    // entries since gapFrom that a longer gap would save: deleted keys, other versions and seeks
@@ -248,6 +250,9 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		case to != nil && bytes.Compare(key, to) >= 0:
 			s.recordGap(key, false)
 			return errStop
+		case s.yieldErr != nil:
+			s.recordGap(key, false) // so that the next scan gets further
+			return s.yieldErr
 		case s.skipsLeft != nil && *s.skipsLeft < 0 && bytes.Compare(key, from) > 0:
 			s.rest = slices.Clone(key)
 			s.recordGap(key, false)
@@ -303,7 +308,7 @@ func (s *scanner) addSkipsLeft(n int) {
 func (s *scanner) countEntries(n int) {
 	s.addSkipsLeft(-n)
 	if s.entryCount += n; s.yield != nil && s.entryCount%entriesPerYield < n {
-		s.yield()
+		s.yieldErr = cmp.Or(s.yieldErr, s.yield())
 	}
 }
 

@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"runtime"
@@ -336,7 +337,7 @@ func TestWaitingSnapshotKeepsRecentGaps(t *testing.T) {
 	defer past.Close()
 	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: []byte("new")}}})
 	runtime.GC()
-	past.(*snapshot).yield = func() { t.Error("it reads the deleted keys again") }
+	past.(*snapshot).yield = func() error { return errors.New("it reads the deleted keys again") }
 	scanAll(t, past)
 }
 
@@ -374,10 +375,24 @@ func TestSnapshotsYieldInGapsAndRememberThem(t *testing.T) {
 	require.NoError(t, err)
 	defer past.Close()
 	yields := 0
-	past.(*snapshot).yield = func() { yields++ }
+	past.(*snapshot).yield = func() error { yields++; return nil }
 	scanAll(t, past)
 	scanAll(t, past)
 	require.Equal(t, 10, yields)
+}
+
+func TestCancelledScansMakeProgress(t *testing.T) {
+	s := storeWithGaps(t, 1, 10*entriesPerYield)
+	cancelled, attempts := errors.New("cancelled"), 0
+	for err := cancelled; errors.Is(err, cancelled); attempts++ {
+		require.Less(t, attempts, 20, "violation of progress: each scan begins anew")
+		past, atErr := s.At(s.LastGroup())
+		require.NoError(t, atErr)
+		past.(*snapshot).SetYield(func() error { return cancelled })
+		err = past.Scan(nil, nil, func(_, _ []byte) error { return nil })
+		past.Close()
+	}
+	require.Greater(t, attempts, 10, "violation of boundedness: a cancelled scan continues")
 }
 
 func TestSnapshotsSkipNewerKeysLikeDeletedOnes(t *testing.T) {
@@ -391,7 +406,7 @@ func TestSnapshotsSkipNewerKeysLikeDeletedOnes(t *testing.T) {
 	}
 	mustSave(t, s, batch)
 	yields := 0
-	past.(*snapshot).yield = func() { yields++ }
+	past.(*snapshot).yield = func() error { yields++; return nil }
 	scanAll(t, past)
 	scanAll(t, past)
 	require.Equal(t, 10, yields)

@@ -23,13 +23,13 @@ type snapshot struct {
 	txn       *badger.Txn
 	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
-	yield func()
+	yield func() error
 }
 
 var _ storage.YieldingSnapshot = (*snapshot)(nil)
 
 // SetYield implements storage.YieldingSnapshot.
-func (snap *snapshot) SetYield(yield func()) { snap.yield = yield }
+func (snap *snapshot) SetYield(yield func() error) { snap.yield = yield }
 
 // At implements storage.Versions.
 func (s *Store) At(group uint64) (storage.Snapshot, error) {
@@ -42,7 +42,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	}
 	p := &snapshot{
 		store: s, group: group, firstGaps: weak.Make(s.gaps.atGroup(group)),
-		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: runtime.Gosched,
+		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: func() error { runtime.Gosched(); return nil },
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
