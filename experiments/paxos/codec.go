@@ -73,6 +73,10 @@ func decode(body []byte) (any, error) {
 	if len(body) == 0 || int(body[0]) >= len(encodedTypes) {
 		return nil, fmt.Errorf("%d bytes of another protocol", len(body))
 	}
+	// Unmarshal allocates an array before it has seen the elements, so we first check that they are all there.
+	if err := msgpack.NewDecoder(bytes.NewReader(body[1:])).Skip(); err != nil {
+		return nil, fmt.Errorf("decode %v: %w", encodedTypes[body[0]], err)
+	}
 	value := reflect.New(encodedTypes[body[0]])
 	if err := msgpack.Unmarshal(body[1:], value.Interface()); err != nil {
 		return nil, fmt.Errorf("decode %v: %w", encodedTypes[body[0]], err)

@@ -46,6 +46,7 @@ func FuzzDecode(f *testing.F) {
 	for _, s := range samples() {
 		f.Add(encode(s))
 	}
+	f.Add([]byte("\x02\x93\x92\x05\x02\x01\xdd\xdd\xdd\xdd\x92")) // an array with billions of elements
 	f.Fuzz(func(t *testing.T, body []byte) {
 		got, err := decode(body)
 		if err != nil {
