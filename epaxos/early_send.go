@@ -38,13 +38,16 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 	}
 }
 
-// recoverSkippedSlot recovers the slot that this replica may have forgotten. Commands that depend on the slot cannot
-// execute until it is decided.
-func (r *Replica) recoverSkippedSlot() {
-	if r.skippedSlot > r.decidedPrefix[r.column] && r.instances.at(r.column, r.skippedSlot) == nil {
-		in := r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column)
-		r.scheduleTimeout(in)
-		r.considerRecovery(in)
+// recoverOldSlots recovers the slot that this replica may have forgotten, and the undecided ones before it. Commands
+// that depend on the skipped slot may have to wait for each of them.
+func (r *Replica) recoverOldSlots() {
+	if r.skippedSlot > r.decidedPrefix[r.column] {
+		r.scheduleTimeout(r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column))
+	}
+	for slot := r.decidedPrefix[r.column] + 1; slot <= r.skippedSlot; slot++ {
+		if in := r.instances.at(r.column, slot); in != nil {
+			r.considerRecovery(in)
+		}
 	}
 }
 

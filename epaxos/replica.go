@@ -351,7 +351,7 @@ func (r *Replica) Tick(now time.Duration) {
 	r.expireFastQuorumWaits()
 	r.expireReaderWaits()
 	r.renewGrants()
-	r.recoverSkippedSlot()
+	r.recoverOldSlots()
 	r.handleTimeouts()
 	r.truncate()
 	r.gossip()
