@@ -72,12 +72,16 @@ func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 
 // checkStorage returns an error if a request could add data for which there is no space.
 func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
+	if n.sessions.ListsExceedQuota(u, f) && n.mayGrow(u, payload) {
+		return fmt.Errorf("the leases of user %q list too many keys, including deleted ones; revoke leases: %w",
+			u.Name, ErrQuotaExceeded)
+	}
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
 	if !above && n.diskSpace == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil
 	}
-	switch m, knows := n.config.Machine.(execution.Grower); {
-	case knows && !m.Grows(payload), !knows && u.Admin:
+	switch {
+	case !n.mayGrow(u, payload):
 		return nil
 	case above:
 		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w",
@@ -85,4 +89,12 @@ func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) er
 	default:
 		return ErrDiskLow
 	}
+}
+
+// mayGrow reports whether a write counts as adding data. If the state machine cannot tell, we trust administrators.
+func (n *Node) mayGrow(u *wire.User, payload []byte) bool {
+	if m, knows := n.config.Machine.(execution.Grower); knows {
+		return m.Grows(payload)
+	}
+	return !u.Admin
 }

@@ -2,8 +2,11 @@ package replica_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -35,6 +38,35 @@ func TestQuota(t *testing.T) {
 	if err := errors.Join(c.executeAs("shop", shopDelete), c.executeAs("shop", shopPut)); err != nil {
 		t.Error(err)
 	}
+}
+
+// A key that moves from lease to lease counts once for the quota, but stays in all their lists.
+func TestQuotaLimitsTheListsOfLeases(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.configs[0].RecordedResultBytesMax = 1000
+	c.start(0)
+	c.exchangeHellos()
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 2000})
+	key := fmt.Sprintf("shop/%01000d", 0)
+	var leases [4]epaxos.SessionID
+	for i := range leases {
+		leases[i] = sessionOf(c.lastProposal + 1)
+		c.sessionOpAs("shop", leases[i], wire.SessionGrantLease)
+	}
+	for _, lease := range leases[:3] {
+		require.Equal(t, state.Executed, c.putAs("shop", key, epaxos.SessionID{}, lease)) // at another replica
+	}
+	for range 2 {
+		err := c.executeAs("shop", putWithLease(key, leases[3]))
+		require.ErrorIs(t, err, replica.ErrQuotaExceeded, "violation of boundedness: the lists keep growing")
+		c.runFor(time.Second)
+		c.crash(0)
+		c.exchangeHellos()
+	}
+	require.NoError(t, c.executeAs("shop", shopPut), "without a lease")
+	c.sessionOpAs("shop", leases[0], wire.SessionClose)
+	c.runFor(time.Second)
+	require.NoError(t, c.executeAs("shop", putWithLease(key, leases[3])))
 }
 
 // smallDisk is a store whose free space the test sets.

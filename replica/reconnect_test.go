@@ -29,7 +29,7 @@ func TestS9RecoveryContinuesWhenAPeerConnects(t *testing.T) {
 // Nobody else finishes the proposals of a replica that has restarted before it was suspected.
 func TestS9OldProposalsAreRecoveredAtOnce(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.now = 0 // a node starts at time 0, so all its timeouts would be due after a later restart
+	c.now = 0                                                  // a node starts at time 0, so all its timeouts would be due after a later restart
 	c.drop = func(e epaxos.Envelope) bool { return e.To == 2 } // the votes
 	c.put(1, "in flight", "")
 	c.runFor(0)

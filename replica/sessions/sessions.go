@@ -65,6 +65,7 @@ type Tracker struct {
 	countMax       int            // limit for the number of sessions, and for that of leases
 	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
+	listBytes      map[string]int // bytes in the lists of leases by user
 
 	open        map[epaxos.SessionID]*sessionTimer
 	sessionPool *share.Pool // counts the open sessions that are not leases
@@ -97,6 +98,7 @@ type sessionTimer struct {
 	expiryLoad int           // an estimate, because keys and records may have changed since; see loadOfEnding
 
 	recordedBytes      int // bytes of its records
+	listBytes          int // bytes in its list of keys
 	newlyAttachedCount int // keys that we have attached since we last examined the list
 }
 
@@ -129,7 +131,7 @@ func (t *Tracker) Quiet() bool { return !t.expiryNear && t.cleanUps.queue.Empty(
 // Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
-	t.expiries = nil
+	t.expiries, t.listBytes = nil, map[string]int{}
 	t.sessionPool, t.leasePool = share.NewPool(t.countMax), share.NewPool(t.countMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	t.recordedBytes, t.cleanUps = map[string]int{}, cleanUps{pending: map[string][]pendingInspection{}}
@@ -191,7 +193,7 @@ func (t *Tracker) NoteExecuted(
 	if led {
 		t.countAttached(command.Footprint)
 	}
-	return nil
+	return t.measureLists(command.Footprint)
 }
 
 // updateSession creates, renews or deletes the timer of a session according to the applied state, after an operation of
@@ -206,6 +208,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 	case !found && known:
 		t.addToPool(timer, -1)
 		t.addRecordedBytes(timer, -timer.recordedBytes)
+		t.setListBytes(timer, &wire.Session{})
 		delete(t.open, id)
 		timer.unschedule()
 		t.dropEndedChecks(timer)
@@ -229,6 +232,7 @@ func (t *Tracker) updateSession(now time.Duration, id epaxos.SessionID, kind wir
 		timer.ttl = min(timer.ttl, revokedTTLMax)
 	}
 	timer.version = session.Version
+	t.setListBytes(timer, &session)
 	switch {
 	case kind == wire.SessionExpire && known:
 		// The expiry had no effect (too early, or a key was missing), so allow a retry.

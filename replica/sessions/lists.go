@@ -1,0 +1,50 @@
+package sessions
+
+import (
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// ListsExceedQuota reports whether a request can add to the lists of a user's leases, although they are too large (rule
+// U9). Lists also keep deleted keys (rule T2), so they may exceed the quota by the limit for recorded results.
+func (t *Tracker) ListsExceedQuota(u *wire.User, f epaxos.Footprint) bool {
+	return u.Quota > 0 && uint64(max(t.listBytes[u.Name]-t.recordBytesMax, 0)) >= u.Quota &&
+		slices.ContainsFunc(f, func(a epaxos.Access) bool { return t.writtenLease(&a) != nil })
+}
+
+// writtenLease returns the open lease that an access writes, or nil.
+func (t *Tracker) writtenLease(a *epaxos.Access) *sessionTimer {
+	if a.Space != epaxos.SpaceSession || a.Mode != epaxos.Write {
+		return nil
+	}
+	if id, ok := epaxos.ParseSessionKey(a.Key); ok && t.open[id] != nil && t.open[id].isLease {
+		return t.open[id]
+	}
+	return nil
+}
+
+// measureLists updates the sizes of the lists to which an executed command may have added keys.
+func (t *Tracker) measureLists(f epaxos.Footprint) error {
+	for i := range f {
+		if timer := t.writtenLease(&f[i]); timer != nil {
+			lease, _, err := t.state.Session(timer.id)
+			if err != nil {
+				return err
+			}
+			t.setListBytes(timer, &lease)
+		}
+	}
+	return nil
+}
+
+// setListBytes counts the list of a lease for its user. The lease is zero if it has ended.
+func (t *Tracker) setListBytes(timer *sessionTimer, lease *wire.Session) {
+	bytes := int(lease.KeyBytes + lease.KeyCount*state.KeyOverhead)
+	if t.listBytes[timer.user] += bytes - timer.listBytes; t.listBytes[timer.user] == 0 {
+		delete(t.listBytes, timer.user)
+	}
+	timer.listBytes = bytes
+}
