@@ -90,7 +90,7 @@ type Snapshot interface {
 type YieldingSnapshot interface {
 	Snapshot
 	// SetYield makes scans call yield instead of runtime.Gosched, about every 100 µs. It must precede all reads. yield
-	// may sleep, so scans must hold no lock during it. If it returns an error, the scan ends with this error.
+	// may sleep, so scans must hold no lock during it. If it returns an error, so does an unfinished scan.
 	SetYield(yield func() error)
 }
 

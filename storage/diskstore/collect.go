@@ -19,13 +19,13 @@ type collectedPrefix struct {
 // collectWorkMin is the least collectWork for each change of the state if there is too much garbage.
 const collectWorkMin = 256 << 10
 
-// waitingCopySegments limits the copies whose originals cannot be deleted yet, because an old state still needs them.
+// waitingCopySegments roughly limits the copies whose originals cannot be deleted, because an old state needs them.
 // At the limit, collectValues pauses, since further copies would take space and count as changes since that state. The
 // garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
 const waitingCopySegments = 8
 
 // prefixesPerSave is the number of collected prefixes that one save deletes, so that it rarely waits for the removal of
-// files. A save adds at most one.
+// files. A save adds at most one. It does not apply to Batch.CollectEagerly.
 const prefixesPerSave = 2
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still

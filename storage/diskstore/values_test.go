@@ -406,4 +406,12 @@ func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
 		}
 	}
 	require.Less(t, b.values.log.Bytes(), 2*savesPerPin*b.opts.MemTableBytes, "violation of boundedness: garbage piles up")
+
+	for _, group := range pins {
+		b.Unpin(group)
+	}
+	batch.CollectEagerly = true
+	mustSave(t, b, batch)
+	mustSave(t, b, batch)
+	require.Less(t, b.values.log.Bytes(), 16*b.opts.MemTableBytes, "a nearly full disk must get the space at once")
 }
