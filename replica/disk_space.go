@@ -73,7 +73,7 @@ func (s diskSpace) allowsUser(request *epaxos.Request, f epaxos.Footprint) bool 
 // checkStorage returns an error if a request could add data for which there is no space.
 func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
 	if n.sessions.ListsExceedQuota(u, f) && n.mayGrow(u, payload) {
-		return fmt.Errorf("the leases of user %q list too many keys, including deleted ones; revoke leases: %w",
+		return fmt.Errorf("the leases of user %q list too many keys (inspecting a lease drops its deleted ones): %w",
 			u.Name, ErrQuotaExceeded)
 	}
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota

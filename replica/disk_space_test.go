@@ -63,6 +63,8 @@ func TestQuotaLimitsTheListsOfLeases(t *testing.T) {
 		c.crash(0)
 		c.exchangeHellos()
 	}
+	unknown := sessionOf(c.lastProposal + 100) // another replica may have granted it
+	require.ErrorIs(t, c.executeAs("shop", putWithLease(key, unknown)), replica.ErrQuotaExceeded)
 	require.NoError(t, c.executeAs("shop", shopPut), "without a lease")
 	c.sessionOpAs("shop", leases[0], wire.SessionClose)
 	c.runFor(time.Second)

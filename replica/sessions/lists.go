@@ -12,25 +12,26 @@ import (
 // U9). Lists also keep deleted keys (rule T2), so they may exceed the quota by the limit for recorded results.
 func (t *Tracker) ListsExceedQuota(u *wire.User, f epaxos.Footprint) bool {
 	return u.Quota > 0 && uint64(max(t.listBytes[u.Name]-t.recordBytesMax, 0)) >= u.Quota &&
-		slices.ContainsFunc(f, func(a epaxos.Access) bool { return t.writtenLease(&a) != nil })
+		slices.ContainsFunc(f, func(a epaxos.Access) bool { return !writtenSession(&a).IsZero() })
 }
 
-// writtenLease returns the open lease that an access writes, or nil.
-func (t *Tracker) writtenLease(a *epaxos.Access) *sessionTimer {
-	if a.Space != epaxos.SpaceSession || a.Mode != epaxos.Write {
-		return nil
+// writtenSession returns the session or lease that an access writes, or zero. This replica need not know it yet.
+func writtenSession(a *epaxos.Access) (id epaxos.SessionID) {
+	if a.Space == epaxos.SpaceSession && a.Mode == epaxos.Write {
+		id, _ = epaxos.ParseSessionKey(a.Key) // zero for the record of a request
 	}
-	if id, ok := epaxos.ParseSessionKey(a.Key); ok && t.open[id] != nil && t.open[id].isLease {
-		return t.open[id]
-	}
-	return nil
+	return id
 }
 
 // measureLists updates the sizes of the lists to which an executed command may have added keys.
 func (t *Tracker) measureLists(f epaxos.Footprint) error {
 	for i := range f {
-		if timer := t.writtenLease(&f[i]); timer != nil {
-			lease, _, err := t.state.Session(timer.id)
+		id := writtenSession(&f[i])
+		if id.IsZero() {
+			continue
+		}
+		if timer := t.open[id]; timer != nil && timer.isLease {
+			lease, _, err := t.state.Session(id)
 			if err != nil {
 				return err
 			}
