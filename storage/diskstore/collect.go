@@ -24,9 +24,14 @@ const collectWorkMin = 256 << 10
 // garbage between them must not count. Otherwise, overlapping pins would make the collection slower than the writes.
 const waitingCopySegments = 8
 
-// prefixesPerSave is the number of collected prefixes that one save deletes, so that it rarely waits for the removal of
-// files. A save adds at most one. It does not apply to Batch.CollectEagerly.
-const prefixesPerSave = 2
+// prefixesToDelete returns how many collected prefixes the save of a batch may delete. They are few, so that it rarely
+// waits for the removal of files. A save adds at most one.
+func prefixesToDelete(batch *storage.Batch) int {
+	if batch.CollectEagerly {
+		return 8
+	}
+	return 2
+}
 
 // collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
 // needed are copied to the end. It must be called before other goroutines learn of the group that was just saved,

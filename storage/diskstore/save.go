@@ -140,7 +140,7 @@ func (s *Store) prepareBatch(batch *storage.Batch, merged summary) (c preparedBa
 	}
 	c.values.lastRecord = s.values.log.Last()
 	for i, p := range s.values.collectedPrefixes {
-		if i == prefixesPerSave && !batch.CollectEagerly || !s.retention.FloorReached(p.sinceGroup) {
+		if i == prefixesToDelete(batch) || !s.retention.FloorReached(p.sinceGroup) {
 			break
 		}
 		c.values.firstRecord = p.firstKept
