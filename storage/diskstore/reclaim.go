@@ -28,7 +28,11 @@ func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
 		return true
 	}
 	f := &s.flattener
-	if f.isQuiet(time.Now()) && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) {
+	quiet := f.isQuiet(time.Now())
+	if quiet && f.roundsLeft == 0 {
+		s.findReplacedTables()
+	}
+	if quiet && f.roundsLeft > 0 && s.retention.FloorReached(f.dueGroup) {
 		if f.padded {
 			f.start(s.db)
 		} else {
@@ -74,13 +78,33 @@ func (s *Store) padIfNeeded(number uint64) error {
 // tableBytes returns about how large Badger's tables would be without garbage.
 func (s *Store) tableBytes() int64 { return int64(s.stateTableBytes + s.stagedState.total.tableBytes) }
 
-// findDeletedTables lets the flattener know about data that was deleted before the store was opened.
-func (s *Store) findDeletedTables() {
-	var bytes int64
+// actualTableBytes returns the size of Badger's tables with their garbage.
+func (s *Store) actualTableBytes() (bytes int64) {
 	for _, table := range s.db.Tables() {
 		bytes += int64(table.UncompressedSize)
 	}
-	s.flattener.noteSaved(s.LastGroup(), 0, bytes, s.tableBytes())
+	return bytes
+}
+
+// findDeletedTables lets the flattener know about data that was deleted before the store was opened.
+func (s *Store) findDeletedTables() {
+	s.flattener.noteSaved(s.LastGroup(), 0, s.actualTableBytes(), s.tableBytes())
+}
+
+// usualGarbageMemTables is the garbage that level 0 and the base level can have at any time, in memory tables.
+const usualGarbageMemTables = 16
+
+// findReplacedTables lets the flattener know about deleted data if the state has not shrunk, as in a queue. It only
+// looks after many writes, so that an idle store does not keep flattening if our estimate is too low.
+func (s *Store) findReplacedTables() {
+	f, usual := &s.flattener, usualGarbageMemTables*s.opts.MemTableBytes
+	if f.unmeasuredBytes < usual {
+		return
+	}
+	f.unmeasuredBytes = 0
+	if actual := s.actualTableBytes(); actual > 2*s.tableBytes()+usual {
+		f.noteSaved(s.LastGroup(), 0, actual, s.tableBytes())
+	}
 }
 
 // quietPeriodDefault is how long a store must have few writes before it flattens.
@@ -99,8 +123,9 @@ type flattener struct {
 	needsPadding bool
 	padded       bool
 
-	periodStart  time.Time
-	writtenBytes int64 // bytes saved since periodStart
+	periodStart     time.Time
+	writtenBytes    int64 // bytes saved since periodStart
+	unmeasuredBytes int64 // bytes saved since findReplacedTables has last looked
 
 	run *flattenRun // nil if none is under way
 }
@@ -118,6 +143,7 @@ type flattenRun struct {
 
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
+	f.unmeasuredBytes += int64(batchBytes)
 	f.peakBytes = max(f.peakBytes, before, after)
 	if after < before && f.peakBytes > 2*after+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false

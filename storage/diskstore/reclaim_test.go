@@ -90,6 +90,29 @@ func TestIdleStoreFreesDeletedData(t *testing.T) {
 	}
 }
 
+// The state of a queue never shrinks, but a pin lets its deleted keys reach the last level.
+func TestIdleStoreFreesTheKeysOfAQueue(t *testing.T) {
+	s := testStore(t, 0)
+	pin := s.Pin()
+	for first := 0; first < 30_000; first += 50 {
+		var batch storage.Batch
+		for i := first; i < first+100; i++ {
+			w := storage.Write{Key: fmt.Appendf(nil, "%06d", i), Delete: i < first+50}
+			if !w.Delete {
+				w.Value = make([]byte, 1000)
+			}
+			batch.Writes = append(batch.Writes, w)
+		}
+		mustSave(t, s, batch)
+	}
+	s.flattener.quietPeriod = 0
+	s.Reclaim(0) // ends the period with the writes
+	s.Reclaim(0)
+	s.Unpin(pin)
+	reclaimAll(t, s)
+	require.Less(t, sizeOfData(s), 8*s.opts.MemTableBytes, "violation of boundedness: deleted keys stay on the disk")
+}
+
 // TestFlattenCanBeCancelled fails if Badger changes the message on which the cancellation depends.
 func TestFlattenCanBeCancelled(t *testing.T) {
 	o := storeWithTwoLevels(t)
