@@ -2,10 +2,12 @@ package paxos
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"reflect"
 
 	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -73,8 +75,7 @@ func decode(body []byte) (any, error) {
 	if len(body) == 0 || int(body[0]) >= len(encodedTypes) {
 		return nil, fmt.Errorf("%d bytes of another protocol", len(body))
 	}
-	// Unmarshal allocates an array before it has seen the elements, so we first check that they are all there.
-	if err := msgpack.NewDecoder(bytes.NewReader(body[1:])).Skip(); err != nil {
+	if err := checkStructure(body[1:]); err != nil {
 		return nil, fmt.Errorf("decode %v: %w", encodedTypes[body[0]], err)
 	}
 	value := reflect.New(encodedTypes[body[0]])
@@ -82,6 +83,30 @@ func decode(body []byte) (any, error) {
 		return nil, fmt.Errorf("decode %v: %w", encodedTypes[body[0]], err)
 	}
 	return value.Elem().Interface(), nil
+}
+
+// checkStructure returns an error if an array lacks elements, or if there is a map, which encode never writes.
+// Unmarshal allocates an array before it has seen the elements, and skips the unknown fields of a map recursively.
+func checkStructure(body []byte) error {
+	d := msgpack.NewDecoder(bytes.NewReader(body))
+	for pending := 1; pending > 0; pending-- {
+		code, err := d.PeekCode()
+		elements := 0
+		switch {
+		case err != nil:
+		case msgpcode.IsFixedMap(code) || code == msgpcode.Map16 || code == msgpcode.Map32:
+			err = errors.New("unexpected map")
+		case msgpcode.IsFixedArray(code) || code == msgpcode.Array16 || code == msgpcode.Array32:
+			elements, err = d.DecodeArrayLen()
+		default:
+			err = d.Skip()
+		}
+		if err != nil {
+			return err
+		}
+		pending += elements
+	}
+	return nil
 }
 
 // EncodedSize returns the encoded size of a message or record in bytes.

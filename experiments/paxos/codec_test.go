@@ -1,6 +1,7 @@
 package paxos
 
 import (
+	"bytes"
 	"reflect"
 	"testing"
 
@@ -36,6 +37,14 @@ func TestEncoding(t *testing.T) {
 		body := encode(want)
 		if got, err := decode(body); err != nil || !reflect.DeepEqual(got, want) || int(body[0]) != i {
 			t.Errorf("%T %+v was decoded as %+v, %v", want, want, got, err)
+		}
+	}
+}
+
+func TestDeepNestingDoesNotOverflowTheStack(t *testing.T) {
+	for _, start := range []string{"\x02", "\x02\x81\xa1z"} { // arrays alone, and in the unknown field of a map
+		if _, err := decode(append([]byte(start), bytes.Repeat([]byte{0x91}, 5<<20)...)); err == nil {
+			t.Errorf("%q and five million nested arrays were decoded", start)
 		}
 	}
 }
