@@ -37,3 +37,6 @@ func (s *Server) AnySaturated() (saturated bool) {
 	s.inbox.runOnLoop(func() { saturated = s.node.AnySaturated() })
 	return saturated
 }
+
+// SavedBytesOfLongReads returns the counter with which long reads notice that they pin too much.
+func (s *Server) SavedBytesOfLongReads() uint64 { return s.queries.savedBytes.Load() }

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // wantScan checks that every key of the report has the given value.
@@ -152,4 +153,17 @@ func TestSnapshotTTL(t *testing.T) {
 			t.Errorf("a snapshot of %v: %v", ttl, err)
 		}
 	}
+}
+
+func TestLongReadsLearnOfSaves(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := startCluster(t, 1)
+	const valueBytes = 100 << 10
+	_, err := c.Dial(ctx).Put(ctx, "key", make([]byte, valueBytes))
+	require.NoError(t, err)
+	poll.Until(t, "the put counts for long reads", func() (uint64, bool) {
+		saved := c.Servers[0].SavedBytesOfLongReads()
+		return saved, saved >= valueBytes
+	})
 }

@@ -113,6 +113,21 @@ func TestIdleStoreFreesTheKeysOfAQueue(t *testing.T) {
 	require.Less(t, sizeOfData(s), 8*s.opts.MemTableBytes, "violation of boundedness: deleted keys stay on the disk")
 }
 
+func TestIdleStoreStopsFlatteningIfTheEstimateIsTooLow(t *testing.T) {
+	s := testStore(t, 0)
+	for n := range 200 {
+		var batch storage.Batch
+		for i := range 100 {
+			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "%03d%03d", n, i), Value: make([]byte, 1000)})
+		}
+		mustSave(t, s, batch)
+	}
+	s.stateTableBytes = 0
+	s.flattener.quietPeriod = 0
+	s.Reclaim(0) // ends the period with the writes
+	reclaimAll(t, s)
+}
+
 // TestFlattenCanBeCancelled fails if Badger changes the message on which the cancellation depends.
 func TestFlattenCanBeCancelled(t *testing.T) {
 	o := storeWithTwoLevels(t)

@@ -412,7 +412,22 @@ func TestValueLogStaysSmallWithOverlappingPins(t *testing.T) {
 	}
 	batch.CollectEagerly = true
 	for range 4 {
+		waiting := len(b.values.collectedPrefixes)
 		mustSave(t, b, batch)
+		require.LessOrEqual(t, waiting-len(b.values.collectedPrefixes), prefixesToDelete(&batch))
 	}
 	require.Less(t, b.values.log.Bytes(), 16*b.opts.MemTableBytes, "a nearly full disk must get the space soon")
+}
+
+func TestCollectionPausesDuringALongPin(t *testing.T) {
+	b := testStore(t, 0)
+	const liveValues, overwrites = 16, 150
+	value := make([]byte, b.opts.MemTableBytes/2)
+	for i := range liveValues + overwrites {
+		if i == liveValues {
+			b.Pin()
+		}
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(min(i, liveValues))}, Value: value}}})
+	}
+	require.InEpsilon(t, b.values.waitingCopyBytesMax, b.values.copiedBytes, 0.5, "violation of boundedness: copies pile up")
 }
