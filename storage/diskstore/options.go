@@ -103,7 +103,7 @@ func badgerOptions(o Options, log badger.Logger) badger.Options {
 	// twice as many disk writes.
 	b.NumLevelZeroTables = 5
 	b.NumLevelZeroTablesStall = 15
-	b.BaseLevelSize = 64 << 20
+	b.BaseLevelSize = 8 * o.MemTableBytes
 	// Badger builds ten or more tables at a time, each in a buffer of twice its size, which doubles with each level.
 	// Small tables have a price, too: each is an open file, and takes time at the beginning of every scan.
 	if o.MemoryBytes > 0 && o.MemoryBytes < largeTablesMemoryMin {

@@ -9,8 +9,8 @@ import (
 	badger "github.com/dgraph-io/badger/v4"
 )
 
-// Garbage is normally collected along with new writes. This file frees the space of deleted data while there are no
-// writes.
+// Garbage is normally collected along with new writes (collect.go, last_level.go). This file frees the space of
+// deleted data while there are no writes.
 
 // Reclaim implements storage.Store.
 func (s *Store) Reclaim(keepFrom uint64) (needsBatch bool) {
@@ -94,15 +94,20 @@ func (s *Store) findDeletedTables() {
 // usualGarbageMemTables is the garbage that level 0 and the base level can have at any time, in memory tables.
 const usualGarbageMemTables = 16
 
+// tableBytesTolerated returns the size of Badger's tables above which we make it free their garbage.
+func (s *Store) tableBytesTolerated() int64 {
+	return 2*s.tableBytes() + usualGarbageMemTables*s.opts.MemTableBytes
+}
+
 // findReplacedTables lets the flattener know about deleted data if the state has not shrunk, as in a queue. It only
 // looks after many writes, so that an idle store does not keep flattening if our estimate is too low.
 func (s *Store) findReplacedTables() {
-	f, usual := &s.flattener, usualGarbageMemTables*s.opts.MemTableBytes
-	if f.unmeasuredBytes < usual {
+	f := &s.flattener
+	if f.unmeasuredBytes < usualGarbageMemTables*s.opts.MemTableBytes {
 		return
 	}
 	f.unmeasuredBytes = 0
-	if actual := s.actualTableBytes(); actual > 2*s.tableBytes()+usual {
+	if actual := s.actualTableBytes(); actual > s.tableBytesTolerated() {
 		f.noteSaved(s.LastGroup(), 0, actual, s.tableBytes())
 	}
 }

@@ -49,6 +49,9 @@ func (s *Store) Save(batch storage.Batch) error {
 			err = s.collectValues(number, &batch)
 		}
 		if err == nil {
+			err = s.collectLastLevel(number, txnBytes(c.writes))
+		}
+		if err == nil {
 			err = s.padIfNeeded(number)
 		}
 		if err != nil {

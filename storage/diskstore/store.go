@@ -72,6 +72,7 @@ type Store struct {
 
 	usage     usageCache
 	flattener flattener
+	lastLevel lastLevelCursor
 
 	keyRegistry  []byte // content of Badger's key registry file, which never changes
 	scrubRetries int    // how often a scrub repeats a check that finds damage

@@ -1,0 +1,108 @@
+package diskstore
+
+import (
+	"bytes"
+	"crypto/rand"
+	"slices"
+
+	badger "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/y"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// A compaction moves deleted keys and old versions to the last level if a pinned or kept state still needs them. Badger
+// only rewrites a table there when later writes overlap it, which may never happen, and has no call that rewrites one.
+// So we write fillers next to the keys of these tables (docs/decisions/0067).
+//
+// A filler is an entry that has already expired, with a random key. Readers see the deletion of a key that never
+// existed. It has a large value, because Badger only compacts a level when it is full.
+
+const (
+	// tableBytesPerFillerByte decides how much of the last level the compaction of a table with fillers rewrites.
+	tableBytesPerFillerByte = 16
+	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are garbage,
+	// so it is freed faster than it is written.
+	rewriteFactor = 3
+	// fillersPerMemTable is the number of fillers that fit into a memory table.
+	fillersPerMemTable = 128
+)
+
+// lastLevelCursor is the progress of collectLastLevel.
+type lastLevelCursor struct {
+	writtenBytes int64  // since the last step
+	after        []byte // the first key of the last table that has got fillers
+}
+
+// collectLastLevel makes Badger rewrite the next old tables if more than half of their data is garbage. It takes one
+// step for each memory table that is written. Like collectValues, it writes in the version of the group that was just
+// saved.
+func (s *Store) collectLastLevel(number uint64, writtenBytes int) error {
+	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
+	if c.writtenBytes += int64(writtenBytes); c.writtenBytes < memTableBytes {
+		return nil
+	}
+	c.writtenBytes -= memTableBytes
+	tables, oldBytes := s.oldTables()
+	if oldBytes <= s.tableBytesTolerated() || s.checkSpace(s.opts.FreeReserveBytes, int(memTableBytes)) != nil {
+		return nil
+	}
+	next := slices.IndexFunc(tables, func(t badger.TableInfo) bool { return bytes.Compare(firstKey(t), c.after) > 0 })
+	value := make([]byte, memTableBytes/fillersPerMemTable)
+	coveredBytes := int64(len(value)) * tableBytesPerFillerByte // by each filler
+	var fillers []*badger.Entry
+	for _, t := range tables[max(next, 0):] {
+		if int64(len(fillers))*coveredBytes >= rewriteFactor*memTableBytes {
+			break
+		}
+		c.after = bytes.Clone(firstKey(t))
+		for left := int64(t.UncompressedSize); left > 0; left -= coveredBytes {
+			fillers = append(fillers, newFiller(c.after, value))
+		}
+	}
+	return s.commitFillers(number, fillers...)
+}
+
+// oldTables returns the tables of the last level that have no version which an earlier state still needs, in the order
+// of their keys, and their total size.
+func (s *Store) oldTables() (tables []badger.TableInfo, totalBytes int64) {
+	levels := s.db.Levels()
+	last, floor := levels[len(levels)-1], lastVersion(s.retention.Floor())
+	if last.Size <= s.tableBytesTolerated() {
+		return nil, 0 // this is the usual case, and much faster
+	}
+	for _, t := range s.db.Tables() {
+		if t.Level == last.Level && t.MaxVersion <= floor && t.Left[0] == prefixState {
+			tables, totalBytes = append(tables, t), totalBytes+int64(t.UncompressedSize)
+		}
+	}
+	slices.SortFunc(tables, func(a, b badger.TableInfo) int { return y.CompareKeys(a.Left, b.Left) })
+	return tables, totalBytes
+}
+
+func firstKey(t badger.TableInfo) []byte { return y.ParseKey(t.Left) }
+
+// newFiller returns a filler right after a stored key. Nobody can have written its key, which has 128 random bits.
+func newFiller(after, value []byte) *badger.Entry {
+	suffix := "\x00" + rand.Text()
+	after = after[:min(len(after), storage.KeyBytesMax-len(suffix))]
+	return &badger.Entry{Key: slices.Concat(after, []byte(suffix)), Value: value, ExpiresAt: 1}
+}
+
+func (s *Store) commitFillers(number uint64, fillers ...*badger.Entry) error {
+	for len(fillers) > 0 {
+		err := s.transactAt(lastVersion(number), nil, func(w *txnWriter) error {
+			for room := s.BatchBytesMax() / 2; room > 0 && len(fillers) > 0; fillers = fillers[1:] {
+				room -= len(fillers[0].Key) + len(fillers[0].Value)
+				if err := w.txn.SetEntry(fillers[0]); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

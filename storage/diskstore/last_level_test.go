@@ -1,0 +1,120 @@
+package diskstore
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// queueWriter keeps putting new keys and deleting the previous ones, so the state stays small.
+type queueWriter struct {
+	store *Store
+	key   func(number int) []byte
+	first int // the number of the oldest key that exists
+}
+
+const queueLength, queueValueBytes = 100, 1000
+
+func ascendingKey(number int) []byte { return fmt.Appendf(nil, "%09d", number) }
+
+// write saves about this many bytes.
+func (q *queueWriter) write(tb testing.TB, bytes int64) {
+	value := make([]byte, queueValueBytes)
+	for ; bytes > 0; bytes -= queueLength * queueValueBytes {
+		var batch storage.Batch
+		for i := q.first; i < q.first+queueLength; i++ {
+			batch.Writes = append(batch.Writes,
+				storage.Write{Key: q.key(i), Delete: true}, storage.Write{Key: q.key(i + queueLength), Value: value})
+		}
+		q.first += queueLength
+		require.NoError(tb, q.store.Save(batch))
+	}
+}
+
+func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
+	s := testStore(t, 0)
+	q, memTable := queueWriter{store: s, key: ascendingKey}, s.opts.MemTableBytes
+	want := map[string]string{}
+	pin := s.Pin()
+	for i := range 80 {
+		q.write(t, memTable)
+		key := fmt.Sprint(string(q.key(q.first)), " stays")
+		want[key] = fmt.Sprint(i)
+		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: []byte(want[key])}}})
+	}
+	s.Unpin(pin)
+	garbageEnd := appendStateKey(nil, s.meta.generation, q.key(q.first))
+	garbageBytes := func() (total int64) {
+		for _, table := range s.db.Tables() {
+			if table.Level > 0 && table.Left[0] == prefixState && string(firstKey(table)) < string(garbageEnd) {
+				total += int64(table.UncompressedSize)
+			}
+		}
+		return total
+	}
+	steps := 0
+	for ; garbageBytes() > 2*s.tableBytesTolerated(); steps++ {
+		require.Less(t, steps, 200, "violation of boundedness: deleted keys stay on the disk")
+		q.write(t, memTable)
+	}
+	t.Logf("freed after %d memory tables", steps)
+
+	for i := q.first; i < q.first+queueLength; i++ {
+		want[string(q.key(i))] = string(make([]byte, queueValueBytes))
+	}
+	wantChanges(t, s, 0, s.LastGroup(), want)
+}
+
+// A filler is the deletion of a key that never existed, for the readers of each state and after a restart.
+func TestFillersChangeNoState(t *testing.T) {
+	s := testStore(t, 1)
+	long := make([]byte, storage.KeyBytesMax)
+	since := mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: long, Value: []byte("v")}}, Hold: storage.HoldThis})
+	at := mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("l"), Value: []byte("v")}}})
+	state, changes := map[string]string{string(long): "v", "k": "v", "l": "v"}, map[string]string{"l": "v"}
+	for key := range state {
+		filler := newFiller(appendStateKey(nil, s.meta.generation, []byte(key)), []byte("padding"))
+		require.LessOrEqual(t, len(filler.Key[2:]), storage.KeyBytesMax, "another replica could not stage its deletion")
+		changes[string(filler.Key[2:])] = "deleted"
+		require.NoError(t, s.commitFillers(at, filler))
+	}
+	for range 2 {
+		wantChanges(t, s, 0, at, state)
+		wantChanges(t, s, since, at, changes)
+		scanned := map[string]string{}
+		require.NoError(t, s.Scan(nil, nil, func(key, value []byte) error {
+			scanned[string(key)] = string(value)
+			return nil
+		}))
+		require.Equal(t, state, scanned)
+		s = compact(t, s) // a start verifies the checksums
+	}
+}
+
+// BenchmarkQueueUnderPins reports the size of the tables after 8 GiB were put and deleted. Overlapping pins keep up to
+// 1 GiB of this, like the snapshots of a restricted user.
+func BenchmarkQueueUnderPins(b *testing.B) {
+	for name, key := range map[string]func(int) []byte{
+		"ascending":  ascendingKey,
+		"descending": func(n int) []byte { return ascendingKey(1e9 - 1 - n) },
+		"ten queues": func(n int) []byte { return fmt.Appendf(nil, "%d/%09d", n%10, n) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			o := Options{Dir: b.TempDir(), Identity: goldenIdentity}
+			require.NoError(b, Create(o))
+			s, err := Open(o)
+			require.NoError(b, err)
+			defer s.Close()
+			q, older, newer := queueWriter{store: s, key: key}, s.Pin(), s.Pin()
+			for range 16 * b.N {
+				q.write(b, 512<<20)
+				s.Unpin(older)
+				older, newer = newer, s.Pin()
+			}
+			b.ReportMetric(float64(s.actualTableBytes()>>20), "MiB-of-tables")
+		})
+	}
+}
