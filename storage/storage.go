@@ -56,7 +56,8 @@ type Store interface {
 type Versions interface {
 	// Changes calls visit for each key that was written after group since, with its value at group at. Keys are visited
 	// in ascending order, starting after the given one, or with the first one if after is nil. If since is 0, all keys
-	// of the state are visited. Otherwise, deleted keys are visited as well, with Delete set.
+	// of the state are visited. Otherwise, deleted keys are visited as well, with Delete set. They may include keys that
+	// never existed.
 	//
 	// The state at a group is available if it is the newest one, or not older than one that is held, kept or pinned.
 	// Otherwise, ErrGone is returned. Key and value are only valid during the call. An error of visit is returned.

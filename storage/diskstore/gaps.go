@@ -269,7 +269,8 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 		}
 		s.position, versions = append(append(s.position[:0], key...), 0), 0
 		if item.IsDeletedOrExpired() { // do not seek earlier, because a gap between two puts may have no entry at all
-			s.skippedCount += entries
+			s.countEntries(len(stored) / fillerBytesPerEntry)
+			s.skippedCount += entries + len(stored)/fillerBytesPerEntry
 			next, none := s.knownGaps.skip(s.position)
 			needsSeek = none || !bytes.Equal(next, s.position)
 			return nil

@@ -21,30 +21,35 @@ import (
 const (
 	// tableBytesPerFillerByte decides how much of the last level the compaction of a table with fillers rewrites.
 	tableBytesPerFillerByte = 16
-	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are garbage,
-	// so it is freed faster than it is written.
+	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are
+	// replaced data, so it is freed faster than it is written.
 	rewriteFactor = 3
-	// fillersPerMemTable is the number of fillers that fit into a memory table.
+	// fillersPerMemTable is the number of fillers that fit into a memory table, and the limit for one step.
 	fillersPerMemTable = 128
+	// fillerBytesPerEntry is how much of a filler a scan skips in the time for a short entry.
+	fillerBytesPerEntry = 4 << 10
 )
 
 // lastLevelCursor is the progress of collectLastLevel.
 type lastLevelCursor struct {
-	writtenBytes int64  // since the last step
-	after        []byte // the first key of the last table that has got fillers
+	dueBytes int64  // how much of the old tables may get fillers; negative after a large table
+	after    []byte // the first key of the last table that has got fillers
 }
 
-// collectLastLevel makes Badger rewrite the next old tables if more than half of their data is garbage. It takes one
-// step for each memory table that is written. Like collectValues, it writes in the version of the group that was just
-// saved.
-func (s *Store) collectLastLevel(number uint64, writtenBytes int) error {
+// noteWritten must be called for all writes to Badger, except for fillers.
+func (c *lastLevelCursor) noteWritten(bytes int) { c.dueBytes += rewriteFactor * int64(bytes) }
+
+// collectLastLevel makes Badger rewrite the next old tables if more than half of their data has been replaced or
+// deleted. It takes a step after each memory table that is written. Like collectValues, it writes in the version of the
+// group that was just saved.
+func (s *Store) collectLastLevel(number uint64) error {
 	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
-	if c.writtenBytes += int64(writtenBytes); c.writtenBytes < memTableBytes {
+	if c.dueBytes < rewriteFactor*memTableBytes {
 		return nil
 	}
-	c.writtenBytes -= memTableBytes
 	tables, oldBytes := s.oldTables()
 	if oldBytes <= s.tableBytesTolerated() || s.checkSpace(s.opts.FreeReserveBytes, int(memTableBytes)) != nil {
+		c.dueBytes = 0
 		return nil
 	}
 	next := slices.IndexFunc(tables, func(t badger.TableInfo) bool { return bytes.Compare(firstKey(t), c.after) > 0 })
@@ -52,19 +57,20 @@ func (s *Store) collectLastLevel(number uint64, writtenBytes int) error {
 	coveredBytes := int64(len(value)) * tableBytesPerFillerByte // by each filler
 	var fillers []*badger.Entry
 	for _, t := range tables[max(next, 0):] {
-		if int64(len(fillers))*coveredBytes >= rewriteFactor*memTableBytes {
+		count := min(int(int64(t.UncompressedSize)/coveredBytes)+1, fillersPerMemTable)
+		if c.dueBytes <= 0 || len(fillers)+count > fillersPerMemTable {
 			break
 		}
-		c.after = bytes.Clone(firstKey(t))
-		for left := int64(t.UncompressedSize); left > 0; left -= coveredBytes {
+		c.after, c.dueBytes = bytes.Clone(firstKey(t)), c.dueBytes-int64(count)*coveredBytes
+		for range count {
 			fillers = append(fillers, newFiller(c.after, value))
 		}
 	}
 	return s.commitFillers(number, fillers...)
 }
 
-// oldTables returns the tables of the last level that have no version which an earlier state still needs, in the order
-// of their keys, and their total size.
+// oldTables returns the tables of the last level that are older than all readable states, in the order of their keys,
+// and their total size.
 func (s *Store) oldTables() (tables []badger.TableInfo, totalBytes int64) {
 	levels := s.db.Levels()
 	last, floor := levels[len(levels)-1], lastVersion(s.retention.Floor())

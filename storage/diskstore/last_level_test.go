@@ -34,18 +34,31 @@ func (q *queueWriter) write(tb testing.TB, bytes int64) {
 	}
 }
 
-func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
+// storeWithGarbage returns a queue whose deleted keys fill the last level, and which nobody pins any more. Between them
+// are the keys of the map.
+func storeWithGarbage(t *testing.T, memTables int) (*queueWriter, map[string]string) {
 	s := testStore(t, 0)
-	q, memTable := queueWriter{store: s, key: ascendingKey}, s.opts.MemTableBytes
-	want := map[string]string{}
-	pin := s.Pin()
-	for i := range 80 {
-		q.write(t, memTable)
+	q, lasting := &queueWriter{store: s, key: ascendingKey}, map[string]string{}
+	defer s.Unpin(s.Pin())
+	for i := range memTables {
+		q.write(t, s.opts.MemTableBytes)
 		key := fmt.Sprint(string(q.key(q.first)), " stays")
-		want[key] = fmt.Sprint(i)
-		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: []byte(want[key])}}})
+		lasting[key] = fmt.Sprint(i)
+		mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte(key), Value: []byte(lasting[key])}}})
 	}
-	s.Unpin(pin)
+	require.NoError(t, s.db.Flatten(1))
+	require.Nil(t, s.lastLevel.after, "fillers cannot free what is pinned")
+	return q, lasting
+}
+
+func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
+	q, want := storeWithGarbage(t, 80)
+	s := q.store
+	for range 2 { // other writes can free the garbage by chance
+		before := s.lastLevel.after
+		q.write(t, 2*s.opts.MemTableBytes)
+		require.Greater(t, string(s.lastLevel.after), string(before), "violation of boundedness: no table got fillers")
+	}
 	garbageEnd := appendStateKey(nil, s.meta.generation, q.key(q.first))
 	garbageBytes := func() (total int64) {
 		for _, table := range s.db.Tables() {
@@ -55,17 +68,42 @@ func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 		}
 		return total
 	}
-	steps := 0
-	for ; garbageBytes() > 2*s.tableBytesTolerated(); steps++ {
-		require.Less(t, steps, 200, "violation of boundedness: deleted keys stay on the disk")
-		q.write(t, memTable)
+	for steps := 0; garbageBytes() > 2*s.tableBytesTolerated(); steps++ {
+		require.Less(t, steps, 400, "violation of boundedness: deleted keys stay on the disk")
+		q.write(t, s.opts.MemTableBytes)
 	}
-	t.Logf("freed after %d memory tables", steps)
-
 	for i := q.first; i < q.first+queueLength; i++ {
 		want[string(q.key(i))] = string(make([]byte, queueValueBytes))
 	}
 	wantChanges(t, s, 0, s.LastGroup(), want)
+}
+
+// A learner may only write by merges. The store must also start again if fillers are its last writes.
+func TestMergesCauseFillers(t *testing.T) {
+	q, _ := storeWithGarbage(t, 40)
+	s := q.store
+	var writes []storage.Write
+	for i := range 1200 {
+		writes = append(writes, storage.Write{Key: fmt.Appendf(nil, "merged %04d", i), Value: make([]byte, 1000)})
+	}
+	require.NoError(t, s.Stage(writes, []byte("note")))
+	mustSave(t, s, storage.Batch{Merge: true})
+	require.NotNil(t, s.lastLevel.after, "violation of boundedness: no table got fillers")
+	compact(t, s)
+}
+
+func TestLiveDataGetsNoFillers(t *testing.T) {
+	s := testStore(t, 0)
+	for n := range 400 {
+		var batch storage.Batch
+		for i := range 100 {
+			batch.Writes = append(batch.Writes, storage.Write{Key: ascendingKey(100*n + i), Value: make([]byte, 1000)})
+		}
+		if mustSave(t, s, batch); n == 300 {
+			require.NoError(t, s.db.Flatten(1))
+		}
+	}
+	require.Nil(t, s.lastLevel.after)
 }
 
 // A filler is the deletion of a key that never existed, for the readers of each state and after a restart.

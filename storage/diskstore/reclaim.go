@@ -130,7 +130,7 @@ type flattener struct {
 
 	periodStart     time.Time
 	writtenBytes    int64 // bytes saved since periodStart
-	unmeasuredBytes int64 // bytes saved since findReplacedTables has last looked
+	unmeasuredBytes int64 // bytes written to Badger since findReplacedTables has last looked
 
 	run *flattenRun // nil if none is under way
 }
@@ -148,7 +148,6 @@ type flattenRun struct {
 
 // noteSaved records a change of the state. before and after are the sizes of the keys and values in Badger.
 func (f *flattener) noteSaved(group uint64, batchBytes int, before, after int64) {
-	f.unmeasuredBytes += int64(batchBytes)
 	f.peakBytes = max(f.peakBytes, before, after)
 	if after < before && f.peakBytes > 2*after+f.memTableBytes {
 		f.roundsLeft, f.dueGroup, f.padded = flattenRounds, group, false

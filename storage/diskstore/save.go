@@ -49,7 +49,7 @@ func (s *Store) Save(batch storage.Batch) error {
 			err = s.collectValues(number, &batch)
 		}
 		if err == nil {
-			err = s.collectLastLevel(number, txnBytes(c.writes))
+			err = s.collectLastLevel(number)
 		}
 		if err == nil {
 			err = s.padIfNeeded(number)
@@ -323,7 +323,10 @@ type txnWriter struct {
 // newWriter returns a writer for txn. Its buffers have room for all writes from the beginning, because entries must not
 // move.
 func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
-	if need := txnBytes(writes); cap(s.buffer) < need {
+	need := txnBytes(writes)
+	s.lastLevel.noteWritten(need)
+	s.flattener.unmeasuredBytes += int64(need)
+	if cap(s.buffer) < need {
 		s.buffer = make([]byte, 0, need)
 	}
 	if cap(s.entries) < len(writes) {
