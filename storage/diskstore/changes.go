@@ -20,9 +20,7 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		return err
 	}
 	defer s.Unpin(at)
-	txn := s.db.NewTransactionAt(lastVersion(at), false)
-	defer txn.Discard()
-	it, prefix, err := s.newStateIterator(txn, since, at, since > 0)
+	it, prefix, err := s.newStateIterator(lastVersion(at), since, at, since > 0)
 	if err != nil {
 		return err
 	}
@@ -59,17 +57,15 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 // newStateIterator returns an iterator over the state at group at, and the prefix of its keys. If since is not 0, it
 // only has the writes after that group. While it creates the iterator, no old state can be discarded. After that, the
 // open iterator keeps Badger from deleting the tables that it needs. Unless all is set, it skips deleted keys and old
-// versions.
-func (s *Store) newStateIterator(
-	txn *badger.Txn, since, at uint64, all bool,
-) (it *badger.Iterator, prefix []byte, err error) {
+// versions. It reads up to version, which must not be below the last one of group at.
+func (s *Store) newStateIterator(version, since, at uint64, all bool) (it iterator, prefix []byte, err error) {
 	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
 		o := badger.IteratorOptions{Prefix: prefix, AllVersions: all}
 		if since > 0 {
 			o.SinceTs = lastVersion(since)
 		}
-		it, err = s.newIterator(txn, o)
+		it, err = s.newIterator(version, o)
 		return err
 	})
 	return it, prefix, err

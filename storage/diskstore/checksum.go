@@ -158,9 +158,7 @@ const keysPerYield = 256
 
 // computeSummary reads all keys of the state at a group. It does not read the value log.
 func (s *Store) computeSummary(group uint64) (total summary, err error) {
-	txn := s.db.NewTransactionAt(lastVersion(group), false)
-	defer txn.Discard()
-	it, prefix, err := s.newStateIterator(txn, 0, group, false)
+	it, prefix, err := s.newStateIterator(lastVersion(group), 0, group, false)
 	if err != nil {
 		return total, err
 	}

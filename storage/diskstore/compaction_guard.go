@@ -24,7 +24,8 @@ import (
 
 // This file works around one bug of Badger 4.9.6: if it cannot write a table of a compaction, it drops the error and
 // commits the compaction without that table (docs/decisions/0039). TestBadgerLosesFailedCompaction fails when the bug
-// is gone. Then delete this file, its tests and the calls of its functions.
+// is gone. Then delete this file, its tests and the calls of its functions. iterator.Close then needs another way to
+// learn that its tables were replaced.
 
 // Badger logs these messages synchronously. The first argument of both is the ID of the compactor.
 const (
@@ -38,7 +39,8 @@ type compactionGuard struct {
 	*badgerLogger
 	manifestPath string
 
-	unverified atomic.Bool // whether a compaction is running whose commit we have not seen
+	unverified atomic.Bool   // whether a compaction is running whose commit we have not seen
+	finished   lockedCounter // compactions whose inputs we no longer keep
 
 	mu      sync.Mutex
 	ended   sync.Cond
@@ -144,8 +146,11 @@ func (g *compactionGuard) finish(compactor int) {
 		g.fail("a compaction is missing from the manifest") // has no effect if verifyCommit has already failed
 		return
 	}
+	g.finished.increment()
 	if c.inputs != nil {
+		g.mu.Unlock() // a reader may be waiting in checkNoTableLost, and the deletion can take seconds
 		c.inputs.Close()
+		g.mu.Lock()
 	}
 	_ = c.manifest.Close() // we have only read
 	g.running = nil

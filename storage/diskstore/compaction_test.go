@@ -32,7 +32,7 @@ func compact(t *testing.T, b *Store) *Store {
 // countVersions counts the versions of all keys of the state, including deletions.
 func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
-	it, err := b.newIterator(b.readTxn, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
+	it, err := b.newIterator(newestVersion, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
 	require.NoError(t, err)
 	defer it.Close()
 	err = walkItems(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
@@ -282,7 +282,7 @@ func TestFlushedLogIsNotReplayed(t *testing.T) {
 // The same must hold for a log that ends with the first part of the newest group.
 func TestFlushedLogOfALargeGroupIsNotReplayed(t *testing.T) {
 	b := testStore(t, 1)
-	reader, err := b.newIterator(b.readTxn, badger.IteratorOptions{})
+	reader, err := b.newIterator(newestVersion, badger.IteratorOptions{})
 	must(t, err)
 	var writes []storage.Write
 	for i := range 2000 {

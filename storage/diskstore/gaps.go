@@ -177,7 +177,7 @@ func (l *gapList) sortByRank() {
 // Since Badger reads two keys ahead, it would even do this slow skipping within known gaps and beyond the end of the
 // range. For the same reasons, it must also return the versions that are newer than the state.
 type scanner struct {
-	it        *badger.Iterator
+	it        iterator
 	version   uint64 // the newest version that belongs to the state
 	prefix    []byte // common prefix of the state keys
 	values    valueReader

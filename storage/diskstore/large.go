@@ -152,7 +152,7 @@ func (s *Store) undoLarge() error {
 func (s *Store) undoVersion(version uint64) error {
 	before := s.db.NewTransactionAt(version-1, false)
 	defer before.Discard()
-	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{
+	it, err := s.newIterator(newestVersion, badger.IteratorOptions{
 		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
 	})
 	if err != nil {

@@ -92,7 +92,7 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 		return nil, err
 	}
 	prefix := appendStateKey(nil, s.meta.generation, nil)
-	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ var errStop = errors.New("stop")
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := s.newIterator(s.readTxn, badger.IteratorOptions{Prefix: prefix})
+	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
@@ -129,25 +129,9 @@ func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) erro
 	return walkItems(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
 }
 
-func (s *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
-	err = catchPanic("begin to iterate", func() error {
-		it = txn.NewIterator(o)
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	// One check suffices, because the iterator keeps the tables that it has now.
-	if err := s.compactionGuard.checkNoTableLost(); err != nil {
-		it.Close()
-		return nil, err
-	}
-	return it, nil
-}
-
 // walkItems visits items with their values, beginning with first. It recovers from panics of Badger, which mean that
 // the data is damaged, but not from a panic of visit.
-func walkItems(it *badger.Iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
+func walkItems(it iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
 	advance := func() error { it.Seek(first); return nil }
 	next := func() error { it.Next(); return nil }
 	for {

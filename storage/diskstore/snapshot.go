@@ -97,9 +97,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	defer s.readers.leave()
-	txn := s.db.NewTransactionAt(newestVersion, false) // see scanner
-	defer txn.Discard()
-	it, prefix, err := s.newStateIterator(txn, 0, snap.group, true)
+	it, prefix, err := s.newStateIterator(newestVersion, 0, snap.group, true) // see scanner
 	if err != nil {
 		return err
 	}
@@ -116,7 +114,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		if err := s.readers.err(); err != nil { // Close must not wait for a scan that finds no keys
 			return err
 		}
-		next, _, err := s.newStateIterator(txn, 0, snap.group, true)
+		next, _, err := s.newStateIterator(newestVersion, 0, snap.group, true)
 		if err == nil {
 			scan.it.Close()
 			scan.it = next

@@ -234,11 +234,9 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	}
 	pinned := s.Pin() // otherwise collectValues could delete values
 	defer s.Unpin(pinned)
-	txn := s.db.NewTransactionAt(newestVersion, false)
-	defer txn.Discard()
 	reader := valueReader{log: s.values.log}
 	prefix := appendStateKey(nil, r.generation, nil)
-	it, err := s.newIterator(txn, badger.IteratorOptions{Prefix: prefix})
+	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
