@@ -9,33 +9,47 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// usageMaxAge is how long a measured disk usage is reused. Measuring takes a stat of every file.
+// usageMaxAge is how long a measured disk usage is reused.
 const usageMaxAge = time.Second
 
 type usageCache struct {
 	mu         sync.Mutex
 	measuredAt time.Time
-	diskBytes  uint64
+	measuring  atomic.Bool // whether a goroutine is measuring diskBytes
+	diskBytes  atomic.Uint64
 	freeBytes  atomic.Uint64 // each Save updates it, too
 }
 
-// Usage implements storage.Store. The disk usage and the free space may be up to a second old. If they cannot be
-// measured, the last known values are returned.
+// Usage implements storage.Store. The free space may be up to a second old. Measuring the disk usage takes a stat of
+// every file, so only the first call waits for that. Later calls return the last result, and start a new measurement at
+// most once per second. If a measurement fails, the last known value stays.
 func (s *Store) Usage() storage.Usage {
 	u := &s.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if now := time.Now(); u.measuredAt.IsZero() || now.Sub(u.measuredAt) >= usageMaxAge {
-		u.measuredAt = now
-		logs := [...]string{filepath.Join(s.opts.Dir, logDirName), filepath.Join(s.opts.Dir, valuesDirName)}
-		if disk, err := allocatedBytes(s.opts.Dir, logs[0], logs[1]); err == nil {
-			u.diskBytes = disk
+	if u.measuredAt.IsZero() {
+		s.measureDiskBytes()
+	}
+	usage := storage.Usage{DiskBytes: u.diskBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load()}
+	if now := time.Now(); now.Sub(u.measuredAt) >= usageMaxAge {
+		if !u.measuredAt.IsZero() && u.measuring.CompareAndSwap(false, true) {
+			go func() {
+				defer u.measuring.Store(false)
+				s.measureDiskBytes()
+			}()
 		}
+		u.measuredAt = now
 		if free, err := s.freeBytes(); err == nil {
 			u.freeBytes.Store(free)
 		}
 	}
-	return storage.Usage{
-		DiskBytes: u.diskBytes, FreeBytes: u.freeBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
+	usage.FreeBytes = u.freeBytes.Load()
+	return usage
+}
+
+func (s *Store) measureDiskBytes() {
+	dir := s.opts.Dir
+	if size, err := allocatedBytes(dir, filepath.Join(dir, logDirName), filepath.Join(dir, valuesDirName)); err == nil {
+		s.usage.diskBytes.Store(size)
 	}
 }
