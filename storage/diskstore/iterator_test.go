@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"os"
 	"path/filepath"
 	"reflect"
 	"sync"
@@ -60,6 +61,7 @@ func TestScanDoesNotWaitForDeletedTables(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.compactionGuard.finished.get())
+	require.Equal(t, 1, b.readers.readerCount, "Close would not wait for the deletion")
 	unblock()
 	require.NoError(t, b.Close())
 	for _, table := range tables {
@@ -80,4 +82,21 @@ func TestGuardIsUnlockedWhileItDeletesTables(t *testing.T) {
 		defer g.mu.Unlock()
 		g.verifyCommit()
 	})
+}
+
+// The next start undoes a compaction whose inputs still exist, so nobody may delete them after the lock is released.
+func TestFailedStartWaitsForDeletedTables(t *testing.T) {
+	b := testStore(t, 1)
+	must(t, b.readers.enter()) // like an iterator that is about to be closed
+	aborted := make(chan error, 1)
+	go func() { aborted <- b.abortStart(os.ErrInvalid) }()
+	require.Eventually(t, func() bool {
+		b.readers.mu.Lock()
+		defer b.readers.mu.Unlock()
+		return b.readers.drained != nil
+	}, 30*time.Second, time.Millisecond, "violation of durability: a failed start does not wait")
+	require.False(t, b.db.IsClosed())
+	b.readers.leave()
+	require.ErrorIs(t, <-aborted, os.ErrInvalid)
+	b.stopErr = storage.ErrClosed // for the cleanup
 }

@@ -114,13 +114,20 @@ func Open(o Options) (*Store, error) {
 	s.flattener = flattener{log: s.badgerLogger, memTableBytes: o.MemTableBytes, quietPeriod: quietPeriodDefault}
 	s.cache = newKeyCache(o.MemTableBytes * 3 / 2)
 	if err := s.start(); err != nil {
-		err = fmt.Errorf("open %s: %w", o.Dir, err)
-		if s.db != nil {
-			err = errors.Join(err, s.closeBadger())
-		}
-		return nil, errors.Join(err, s.release())
+		return nil, s.abortStart(fmt.Errorf("open %s: %w", o.Dir, err))
 	}
 	return s, nil
+}
+
+// abortStart releases everything after start has failed with err, and adds its own errors to err.
+func (s *Store) abortStart(err error) error {
+	// An iterator that is closed in the background deletes tables, which the next start could otherwise use again.
+	s.readers.close(err)
+	s.readers.wait()
+	if s.db != nil {
+		err = errors.Join(err, s.closeBadger())
+	}
+	return errors.Join(err, s.release())
 }
 
 func (s *Store) start() error {
