@@ -45,7 +45,7 @@ type Store interface {
 	// true if it can only continue after another Save. The caller must then save a batch, even an empty one, whose
 	// KeepFrom is at least keepFrom.
 	Reclaim(keepFrom uint64) (needsBatch bool)
-	// Usage returns the disk usage. It can be called from any goroutine.
+	// Usage returns the disk usage. It can be called from any goroutine. DiskBytes may date from an earlier call.
 	Usage() Usage
 	// Close releases the store. Everything that was saved is already durable.
 	Close() error

@@ -110,6 +110,9 @@ func Open(o Options) (*Store, error) {
 		scrubRetries: scrubRetriesDefault,
 	}
 	s.freeBytes = func() (uint64, error) { return freeBytes(lock) }
+	s.usage.measureDisk = func() (uint64, error) {
+		return allocatedBytes(o.Dir, filepath.Join(o.Dir, logDirName), filepath.Join(o.Dir, valuesDirName))
+	}
 	s.compactionGuard = newCompactionGuard(o.Dir, s.badgerLogger)
 	s.flattener = flattener{log: s.badgerLogger, memTableBytes: o.MemTableBytes, quietPeriod: quietPeriodDefault}
 	s.cache = newKeyCache(o.MemTableBytes * 3 / 2)

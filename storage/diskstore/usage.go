@@ -1,7 +1,6 @@
 package diskstore
 
 import (
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,11 +12,13 @@ import (
 const usageMaxAge = time.Second
 
 type usageCache struct {
+	measureDisk func() (uint64, error) // tests replace it to simulate a slow disk
+	measuring   atomic.Bool            // whether a goroutine is running measureDisk
+	diskBytes   atomic.Uint64
+	freeBytes   atomic.Uint64 // each Save updates it, too
+
 	mu         sync.Mutex
 	measuredAt time.Time
-	measuring  atomic.Bool // whether a goroutine is measuring diskBytes
-	diskBytes  atomic.Uint64
-	freeBytes  atomic.Uint64 // each Save updates it, too
 }
 
 // Usage implements storage.Store. The free space may be up to a second old. Measuring the disk usage takes a stat of
@@ -27,15 +28,15 @@ func (s *Store) Usage() storage.Usage {
 	u := &s.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.measuredAt.IsZero() {
-		s.measureDiskBytes()
-	}
-	usage := storage.Usage{DiskBytes: u.diskBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load()}
 	if now := time.Now(); now.Sub(u.measuredAt) >= usageMaxAge {
-		if !u.measuredAt.IsZero() && u.measuring.CompareAndSwap(false, true) {
+		if u.measuredAt.IsZero() {
+			u.updateDiskBytes()
+		} else if !u.measuring.Load() && s.readers.enter() == nil {
+			u.measuring.Store(true)
 			go func() {
+				defer s.readers.leave()
 				defer u.measuring.Store(false)
-				s.measureDiskBytes()
+				u.updateDiskBytes()
 			}()
 		}
 		u.measuredAt = now
@@ -43,13 +44,13 @@ func (s *Store) Usage() storage.Usage {
 			u.freeBytes.Store(free)
 		}
 	}
-	usage.FreeBytes = u.freeBytes.Load()
-	return usage
+	return storage.Usage{
+		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
+	}
 }
 
-func (s *Store) measureDiskBytes() {
-	dir := s.opts.Dir
-	if size, err := allocatedBytes(dir, filepath.Join(dir, logDirName), filepath.Join(dir, valuesDirName)); err == nil {
-		s.usage.diskBytes.Store(size)
+func (u *usageCache) updateDiskBytes() {
+	if size, err := u.measureDisk(); err == nil {
+		u.diskBytes.Store(size)
 	}
 }

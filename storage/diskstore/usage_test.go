@@ -1,8 +1,6 @@
 package diskstore
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -12,10 +10,12 @@ import (
 // The event loop calls Usage, and a user can make the store create many files.
 func TestUsageIsMeasuredInTheBackground(t *testing.T) {
 	b := testStore(t, 1)
-	before := b.Usage().DiskBytes
-	require.Positive(t, before)
-	must(t, os.WriteFile(filepath.Join(b.opts.Dir, "extra"), make([]byte, 1<<20), 0o600))
+	require.Positive(t, b.Usage().DiskBytes)
+	sizes := make(chan uint64)
+	defer close(sizes)
+	b.usage.measureDisk = func() (uint64, error) { return <-sizes, nil }
 	b.usage.measuredAt = time.Now().Add(-usageMaxAge)
-	require.Equal(t, before, b.Usage().DiskBytes, "Usage has waited for the measurement")
-	require.Eventually(t, func() bool { return b.Usage().DiskBytes > before }, time.Minute, time.Millisecond)
+	requireReturn(t, "Usage waits for the measurement", func() { b.Usage() })
+	sizes <- 7
+	require.Eventually(t, func() bool { return b.Usage().DiskBytes == 7 }, time.Minute, time.Millisecond)
 }
