@@ -36,15 +36,15 @@ type lastLevelCursor struct {
 	after    []byte // the first key of the last table that has got fillers
 }
 
-// noteWritten must be called for all writes to Badger, except for fillers.
+// noteWritten must be called for the writes that can replace data: those of batches, and those that are staged or merged.
 func (c *lastLevelCursor) noteWritten(bytes int) { c.dueBytes += rewriteFactor * int64(bytes) }
 
 // collectLastLevel makes Badger rewrite the next old tables if more than half of their data has been replaced or
-// deleted. It takes a step after each memory table that is written. Like collectValues, it writes in the version of the
-// group that was just saved.
+// deleted. It takes a step after each memory table that is written. After a large change, or if compactions are behind,
+// it takes the missed steps in later calls. Like collectValues, it writes in the version of the group that was just saved.
 func (s *Store) collectLastLevel(number uint64) error {
 	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
-	if c.dueBytes < rewriteFactor*memTableBytes {
+	if c.dueBytes < rewriteFactor*memTableBytes || s.WriteRateMax() > 0 {
 		return nil
 	}
 	tables, oldBytes := s.oldTables()
@@ -52,6 +52,7 @@ func (s *Store) collectLastLevel(number uint64) error {
 		c.dueBytes = 0
 		return nil
 	}
+	c.dueBytes = min(c.dueBytes, oldBytes) // a second round of fillers would free nothing more
 	next := slices.IndexFunc(tables, func(t badger.TableInfo) bool { return bytes.Compare(firstKey(t), c.after) > 0 })
 	value := make([]byte, memTableBytes/fillersPerMemTable)
 	coveredBytes := int64(len(value)) * tableBytesPerFillerByte // by each filler

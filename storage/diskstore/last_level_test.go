@@ -92,6 +92,36 @@ func TestMergesCauseFillers(t *testing.T) {
 	compact(t, s)
 }
 
+// Otherwise, the fillers after a large state transfer make Badger block writes.
+func TestLargeChangeCausesOneRoundOfFillers(t *testing.T) {
+	q, _ := storeWithGarbage(t, 40)
+	s := q.store
+	_, oldBytes := s.oldTables()
+	s.lastLevel.noteWritten(1 << 40)
+	require.NoError(t, s.collectLastLevel(s.LastGroup()))
+	require.NotNil(t, s.lastLevel.after)
+	require.Less(t, s.lastLevel.dueBytes, oldBytes)
+}
+
+func TestFillersWaitForCompactions(t *testing.T) {
+	q, _ := storeWithGarbage(t, 40)
+	s := q.store
+	s.compactionGuard.admit(-1, 0) // this keeps out all other compactions
+	defer func() {
+		g := s.compactionGuard
+		g.unverified.Store(false)
+		g.finish(-1)
+	}()
+	for s.WriteRateMax() == 0 {
+		s.lastLevel = lastLevelCursor{}
+		q.write(t, s.opts.MemTableBytes/4)
+	}
+	s.lastLevel = lastLevelCursor{dueBytes: 1 << 40}
+	require.NoError(t, s.collectLastLevel(s.LastGroup()))
+	require.Nil(t, s.lastLevel.after)
+	require.Positive(t, s.lastLevel.dueBytes, "the steps are not made up for")
+}
+
 func TestLiveDataGetsNoFillers(t *testing.T) {
 	s := testStore(t, 0)
 	for n := range 400 {
