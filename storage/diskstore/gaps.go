@@ -239,7 +239,10 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	step := func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
-		entries := 1 + len(key)/keyBytesPerEntry
+		entries, isDeleted := 1+len(key)/keyBytesPerEntry, item.IsDeletedOrExpired()
+		if isDeleted {
+			entries += len(stored) / fillerBytesPerEntry
+		}
 		s.countEntries(entries)
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
@@ -268,9 +271,8 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			return nil
 		}
 		s.position, versions = append(append(s.position[:0], key...), 0), 0
-		if item.IsDeletedOrExpired() { // do not seek earlier, because a gap between two puts may have no entry at all
-			s.countEntries(len(stored) / fillerBytesPerEntry)
-			s.skippedCount += entries + len(stored)/fillerBytesPerEntry
+		if isDeleted { // do not seek earlier, because a gap between two puts may have no entry at all
+			s.skippedCount += entries
 			next, none := s.knownGaps.skip(s.position)
 			needsSeek = none || !bytes.Equal(next, s.position)
 			return nil

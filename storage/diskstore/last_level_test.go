@@ -186,3 +186,11 @@ func BenchmarkQueueUnderPins(b *testing.B) {
 		})
 	}
 }
+
+func TestScansCountFillersByTheirSize(t *testing.T) {
+	s := testStore(t, 1)
+	filler := newFiller(appendStateKey(nil, s.meta.generation, []byte("a")), make([]byte, 16*fillerBytesPerEntry))
+	require.NoError(t, s.commitFillers(s.LastGroup(), filler))
+	require.NoError(t, s.Scan(nil, nil, func(_, _ []byte) error { return nil }))
+	require.Greater(t, s.ScannedEntries(), uint64(entriesPerSeek+16))
+}
