@@ -36,12 +36,12 @@ type lastLevelCursor struct {
 	after    []byte // the first key of the last table that has got fillers
 }
 
-// noteWritten must be called for the writes that can replace data: those of batches, and those that are staged or merged.
+// noteWritten must be called for the writes that can replace data, including those that are staged or merged.
 func (c *lastLevelCursor) noteWritten(bytes int) { c.dueBytes += rewriteFactor * int64(bytes) }
 
 // collectLastLevel makes Badger rewrite the next old tables if more than half of their data has been replaced or
 // deleted. It takes a step after each memory table that is written. After a large change, or if compactions are behind,
-// it takes the missed steps in later calls. Like collectValues, it writes in the version of the group that was just saved.
+// it takes the missed steps later. Like collectValues, it writes in the version of the group that was just saved.
 func (s *Store) collectLastLevel(number uint64) error {
 	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
 	if c.dueBytes < rewriteFactor*memTableBytes || s.WriteRateMax() > 0 {

@@ -45,7 +45,8 @@ func (s *Store) Usage() storage.Usage {
 		}
 	}
 	return storage.Usage{
-		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(), FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
+		DiskBytes: u.diskBytes.Load(), FreeBytes: u.freeBytes.Load(),
+		FirstGroup: s.firstGroup.Load(), LastGroup: s.lastGroup.Load(),
 	}
 }
 
