@@ -88,6 +88,9 @@ func TestGuardIsUnlockedWhileItDeletesTables(t *testing.T) {
 func TestFailedStartWaitsForDeletedTables(t *testing.T) {
 	b := testStore(t, 1)
 	must(t, b.readers.enter()) // like an iterator that is about to be closed
+	leave := sync.OnceFunc(b.readers.leave)
+	defer leave()
+	b.stopErr = storage.ErrClosed // the cleanup must not close it again
 	aborted := make(chan error, 1)
 	go func() { aborted <- b.abortStart(os.ErrInvalid) }()
 	require.Eventually(t, func() bool {
@@ -96,7 +99,6 @@ func TestFailedStartWaitsForDeletedTables(t *testing.T) {
 		return b.readers.drained != nil
 	}, 30*time.Second, time.Millisecond, "violation of durability: a failed start does not wait")
 	require.False(t, b.db.IsClosed())
-	b.readers.leave()
+	leave()
 	require.ErrorIs(t, <-aborted, os.ErrInvalid)
-	b.stopErr = storage.ErrClosed // for the cleanup
 }

@@ -112,7 +112,7 @@ func TestFillersWaitForCompactions(t *testing.T) {
 		g.unverified.Store(false)
 		g.finish(-1)
 	}()
-	for s.WriteRateMax() == 0 {
+	for s.db.Levels()[0].NumTables < 7 {
 		s.lastLevel = lastLevelCursor{}
 		q.write(t, s.opts.MemTableBytes/4)
 	}
@@ -189,8 +189,19 @@ func BenchmarkQueueUnderPins(b *testing.B) {
 
 func TestScansCountFillersByTheirSize(t *testing.T) {
 	s := testStore(t, 1)
-	filler := newFiller(appendStateKey(nil, s.meta.generation, []byte("a")), make([]byte, 16*fillerBytesPerEntry))
-	require.NoError(t, s.commitFillers(s.LastGroup(), filler))
-	require.NoError(t, s.Scan(nil, nil, func(_, _ []byte) error { return nil }))
-	require.Greater(t, s.ScannedEntries(), uint64(entriesPerSeek+16))
+	older, err := s.At(s.Pin())
+	require.NoError(t, err)
+	defer older.Close()
+	yields := 0
+	older.(storage.YieldingSnapshot).SetYield(func() error { yields++; return nil })
+	mustSave(t, s, storage.Batch{Writes: []storage.Write{{Key: []byte("k"), Value: []byte("w")}}})
+	const entriesPerFiller = 16
+	after, value := appendStateKey(nil, s.meta.generation, []byte("a")), make([]byte, entriesPerFiller*fillerBytesPerEntry)
+	for range entriesPerYield / entriesPerFiller {
+		require.NoError(t, s.commitFillers(s.LastGroup(), newFiller(after, value)))
+	}
+	skip := func(_, _ []byte) error { return nil }
+	must(t, s.Scan(nil, nil, skip), older.Scan(nil, nil, skip))
+	require.Greater(t, s.ScannedEntries(), uint64(entriesPerYield))
+	require.Positive(t, yields, "fillers that are newer than the scan do not count")
 }
