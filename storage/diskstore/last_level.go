@@ -24,6 +24,9 @@ const (
 	// rewriteFactor is how many bytes of old tables get fillers for each written byte. At least half of them are
 	// replaced data, so it is freed faster than it is written.
 	rewriteFactor = 3
+	// memTablesPerStepMax is how much is written between two steps while compactions are behind. A step can cover
+	// tableBytesPerFillerByte memory tables, so this still keeps up with rewriteFactor.
+	memTablesPerStepMax = 4
 	// fillersPerMemTable is the number of fillers that fit into a memory table, and the limit for one step.
 	fillersPerMemTable = 128
 	// fillerBytesPerEntry is how much of a filler a scan skips in the time for a short entry.
@@ -32,21 +35,27 @@ const (
 
 // lastLevelCursor is the progress of collectLastLevel.
 type lastLevelCursor struct {
-	dueBytes int64  // how much of the old tables may get fillers; negative after a large table
-	after    []byte // the first key of the last table that has got fillers
+	dueBytes     int64  // how much of the old tables may get fillers; negative after a large table
+	writtenBytes int64  // written since the last step
+	after        []byte // the first key of the last table that has got fillers
 }
 
 // noteWritten must be called for the writes that can replace data, including those that are staged or merged.
-func (c *lastLevelCursor) noteWritten(bytes int) { c.dueBytes += rewriteFactor * int64(bytes) }
+func (c *lastLevelCursor) noteWritten(bytes int) {
+	c.dueBytes += rewriteFactor * int64(bytes)
+	c.writtenBytes += int64(bytes)
+}
 
 // collectLastLevel makes Badger rewrite the next old tables if more than half of their data has been replaced or
 // deleted. It takes a step after each memory table that is written. After a large change, or if compactions are behind,
 // it takes the missed steps later. Like collectValues, it writes in the version of the group that was just saved.
 func (s *Store) collectLastLevel(number uint64) error {
 	c, memTableBytes := &s.lastLevel, s.opts.MemTableBytes
-	if c.dueBytes < rewriteFactor*memTableBytes || s.WriteRateMax() > 0 {
+	if c.dueBytes < rewriteFactor*memTableBytes ||
+		c.writtenBytes < memTablesPerStepMax*memTableBytes && s.WriteRateMax() > 0 {
 		return nil
 	}
+	c.writtenBytes = 0
 	tables, oldBytes := s.oldTables()
 	if oldBytes <= s.tableBytesTolerated() || s.checkSpace(s.opts.FreeReserveBytes, int(memTableBytes)) != nil {
 		c.dueBytes = 0

@@ -56,8 +56,8 @@ func TestBusyStoreFreesTheKeysOfAQueue(t *testing.T) {
 	s := q.store
 	for range 2 { // other writes can free the garbage by chance
 		before := s.lastLevel.after
-		q.write(t, 2*s.opts.MemTableBytes)
-		require.Greater(t, string(s.lastLevel.after), string(before), "violation of boundedness: no table got fillers")
+		q.write(t, (memTablesPerStepMax+1)*s.opts.MemTableBytes)
+		require.NotEqual(t, before, s.lastLevel.after, "violation of boundedness: no table got fillers")
 	}
 	garbageEnd := appendStateKey(nil, s.meta.generation, q.key(q.first))
 	garbageBytes := func() (total int64) {
@@ -119,7 +119,10 @@ func TestFillersWaitForCompactions(t *testing.T) {
 	s.lastLevel = lastLevelCursor{dueBytes: 1 << 40}
 	require.NoError(t, s.collectLastLevel(s.LastGroup()))
 	require.Nil(t, s.lastLevel.after)
-	require.Positive(t, s.lastLevel.dueBytes, "the steps are not made up for")
+	s.lastLevel.noteWritten(memTablesPerStepMax * int(s.opts.MemTableBytes))
+	require.NoError(t, s.collectLastLevel(s.LastGroup()))
+	require.NotNil(t, s.lastLevel.after, "violation of boundedness: a busy store never writes fillers")
+	require.Zero(t, s.lastLevel.writtenBytes)
 }
 
 func TestLiveDataGetsNoFillers(t *testing.T) {
