@@ -232,6 +232,13 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 			t.Errorf("violation of boundedness: replica %d: %v", i+1, err)
 		}
 	}
+	unknown := sessionOf(c.lastProposal + 100) // another replica may just have opened it
+	if _, err := c.proposeLargeTxn(0, unknown, 2); !errors.Is(err, sessions.ErrTooManyRecords) {
+		t.Errorf("violation of boundedness: a session that is not known yet: %v", err)
+	}
+	if _, err := c.proposeLargeTxn(0, unknown, 1); err != nil {
+		t.Errorf("violation of progress: the first request of a session that is not known yet: %v", err)
+	}
 	if _, err := c.proposeLargeTxn(0, session, 2); err != nil {
 		t.Errorf("violation of progress: the retry of a recorded request: %v", err)
 	}

@@ -35,7 +35,10 @@ func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
 		return nil
 	}
 	session, found, err := t.state.Session(r.Session)
-	if err != nil || !found || r.Number < session.Floor { // such a request gets no record
+	if !found {
+		session.Floor = 1 // another replica may just have opened it
+	}
+	if err != nil || r.Number < session.Floor { // such a request gets no record
 		return err
 	}
 	if retry, err := t.state.IsRecorded(r); err != nil || retry { // a retry has its record already

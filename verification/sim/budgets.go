@@ -162,9 +162,9 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 		}
 		return true
 	})
-	session, found, _ := state.Session(r.Session)
+	session, _, _ := state.Session(r.Session) // if it is unknown here, it may still be open when the request is executed
 	atLimit := recorded >= sim.setup.recordedResultBytesMax
-	if refused != (atLimit && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
+	if refused != (atLimit && r.Number > max(session.Floor, 1) && !sim.isRetry(i, r)) {
 		sim.failf("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
 	}
 }
