@@ -46,7 +46,7 @@ func requireReturn(t *testing.T, message string, f func()) {
 	select {
 	case <-returned:
 	case <-time.After(30 * time.Second):
-		t.Fatal(message)
+		t.Fatal("violation of progress:", message)
 	}
 }
 

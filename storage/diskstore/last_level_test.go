@@ -118,7 +118,7 @@ func TestFillersWaitForCompactions(t *testing.T) {
 	}
 	s.lastLevel = lastLevelCursor{dueBytes: 1 << 40}
 	require.NoError(t, s.collectLastLevel(s.LastGroup()))
-	require.Nil(t, s.lastLevel.after)
+	require.Nil(t, s.lastLevel.after, "violation of progress: fillers can make Badger block writes")
 	s.lastLevel.noteWritten(memTablesPerStepMax * int(s.opts.MemTableBytes))
 	require.NoError(t, s.collectLastLevel(s.LastGroup()))
 	require.NotNil(t, s.lastLevel.after, "violation of boundedness: a busy store never writes fillers")
