@@ -122,7 +122,7 @@ func (n *Node) collectStep() (weight uint64, err error) {
 	if covered {
 		c.due = true // repeat the rounds until one finds nothing to collect
 		n.proposeCleanup(&wire.Control{
-			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: []byte(from), End: []byte(c.cursor),
+			Kind: wire.ControlCollectTombstones, VersionFloor: floor, From: shortenBound(from), End: shortenBound(c.cursor),
 		})
 	}
 	if c.cursor == "" {
@@ -133,6 +133,10 @@ func (n *Node) collectStep() (weight uint64, err error) {
 	}
 	return weight, nil
 }
+
+// shortenBound returns a bound that fits into a command, and has the same keys below it. A scan can stop at an entry of
+// the store that is longer than any key.
+func shortenBound(bound string) []byte { return []byte(bound[:min(len(bound), wire.KeyMax+1)]) }
 
 // proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
 func (n *Node) proposeCleanup(c *wire.Control) {

@@ -1,7 +1,9 @@
 package replica_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // countTombstones counts the tombstones in a replica's state.
@@ -279,4 +282,38 @@ func TestWritesOvertakeAnInterruptedCollection(t *testing.T) {
 	require.Equal(t, []int{1, 1, 2}, counts())
 	c.runFor(time.Second)
 	require.Equal(t, []int{1, 1, 1}, counts())
+}
+
+// longRestStore ends each partial scan after its first key, at a position that is longer than any key.
+type longRestStore struct{ storage.Store }
+
+func (s longRestStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) (rest []byte, err error) {
+	errPartEnds := errors.New("the part ends")
+	err = s.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := visit(key, head, size, load); err != nil {
+			return err
+		}
+		if next := append(slices.Clone(key), make([]byte, wire.KeyMax+1)...); to == nil || string(next) < string(to) {
+			rest = next
+		}
+		return errPartEnds
+	})
+	if errors.Is(err, errPartEnds) {
+		err = nil
+	}
+	return rest, err
+}
+
+// The fillers of diskstore can be longer than the bounds of a command.
+func TestCollectionStopsAtLongEntries(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Store, c.configs[0].TombstonesMax = longRestStore{c.stores[0]}, 4
+	c.start(0)
+	for i := range 4 {
+		c.execute(0, wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, i)})
+		c.execute(0, wire.Op{Kind: wire.OpDelete, Key: fmt.Append(nil, i)})
+	}
+	require.Equal(t, 4, c.countTombstones(0))
+	c.runFor(time.Minute)
+	require.Zero(t, c.countTombstones(0), "violation of boundedness: the tombstones stay")
 }
