@@ -165,10 +165,14 @@ func (c *Client) classifyError(f *Future, err *Error) {
 	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
 	}
-	if err.Code == CodeTooManyRecords {
-		c.session.forceCheckpoint()
-	}
 	gone := err.Code == CodeSessionGone
+	if err.Code == CodeTooManyRecords {
+		// A replica also sends this for a session that has ended (rule O10), and only then do we replace ours.
+		gone = err.Outcome == NotApplied && f.usesClientSession() && err.Request.Session != c.SessionID()
+		if !gone {
+			c.session.forceCheckpoint()
+		}
+	}
 	if gone {
 		c.session.markExpired(err.Request.Session)
 		err.Outcome, err.Retryable = NotApplied, f.usesClientSession() // this copy had no effect

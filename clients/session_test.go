@@ -569,3 +569,32 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 		}
 	})
 }
+
+// At the limit of rule O10, a replica refuses the requests of an ended session without saying that it has ended.
+func TestEndedSessionAtTheLimitOfRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := c.Put(ctx, "k", nil); err != nil {
+			t.Fatal(err)
+		}
+		ended := c.SessionID()
+		w.replicas[1].proposer.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
+			switch {
+			case r.Session != ended:
+				done(m.execute(&r))
+			case r.Number > 0:
+				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+			default:
+				result := wire.AppendSessionResult(nil, &wire.SessionResult{NotFound: true})
+				done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
+			}
+		})
+		if _, err := c.Put(ctx, "k", nil); err != nil {
+			t.Fatalf("violation of progress: %v", err)
+		}
+	})
+}
