@@ -87,6 +87,7 @@ var attacks = []attack{
 	{"late-inspections", nil, []flood{{conns: 1, run: (*attacker).inspectLate}}},
 	{"lease-history", leaveLongGaps, []flood{{conns: 1, firstOnly: true, run: (*attacker).inspectLongHistory}}},
 	{"spanning-table", nil, []flood{spanningPuts()}},
+	{"expiry-burst", nil, []flood{expiringAt(time.Now().Add(95 * time.Second))}},
 	{"journal-fragments", fragmentWithJournal, unchangingFloods},
 	{"fragments", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).fragmentHeap}}},
 	{"silent-sessions", openSilentSessions, nil},
@@ -544,6 +545,17 @@ func spanningPuts() flood {
 				n = -n
 			}
 			return put(fmt.Sprintf("a/%010d", 5_000_000_000+n), 2000)
+		})
+	})
+}
+
+// expiringAt writes long keys that all expire at the same time, and keys without a TTL from then on.
+func expiringAt(end time.Time) flood {
+	return commands(4, func(*rawConn) wire.Op {
+		return txn(3, func(int) wire.Op {
+			op := put(randomLongKey(), 1900)
+			op.Expiry.TTLMillis = uint64(max(time.Until(end).Milliseconds(), 0))
+			return op
 		})
 	})
 }

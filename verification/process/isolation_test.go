@@ -89,6 +89,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"down-range-walk":       {seconds: 22},
 	"down-slow-scans":       {seconds: 45},
 	"forward-overflow":      {seconds: 20},
+	"expiry-burst":          {seconds: 160, memoryMiB: 4096},
 	"fragments":             {seconds: 55},
 	"hidden-scans":          {seconds: 48},
 	"journal-fragments":     {seconds: 15},
