@@ -2,11 +2,13 @@ package consul_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -31,12 +33,19 @@ func startCountingAgent(t *testing.T) (testAgent, *atomic.Int64) {
 
 // putKeys writes the keys that format yields for the numbers below n.
 func (a testAgent) putKeys(n int, format func(int) string) {
-	batch := a.client.Batch(a.Context())
-	for i := range n {
-		batch.Add(clients.OpPut(format(i), nil))
+	const keysPerBatch = 200
+	for from := 0; from < n; {
+		batch := a.client.Batch(a.Context())
+		for i := from; i < min(from+keysPerBatch, n); i++ {
+			batch.Add(clients.OpPut(format(i), nil))
+		}
+		if _, err := batch.Do(); errors.Is(err, clients.ErrOverloaded) { // the machine is busy
+			time.Sleep(100 * time.Millisecond)
+		} else {
+			require.NoError(a, err)
+			from += keysPerBatch
+		}
 	}
-	_, err := batch.Do()
-	require.NoError(a, err)
 }
 
 // The keys would fill several pages.
