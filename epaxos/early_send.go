@@ -1,5 +1,7 @@
 package epaxos
 
+import "iter"
+
 // A PreAccept can leave before its record is synced (docs/protocol.md, rule S9). A crash may then erase an instance
 // that other replicas know. This can only be the slot after the last one in the log, which we call the skipped slot. A
 // restarted replica does not know whether it has used this slot. So it never proposes in it again, and behaves as if
@@ -30,9 +32,8 @@ func (r *Replica) NoteConnected(id ReplicaID) {
 	if !votes {
 		return
 	}
-	for slot := r.decidedPrefix[r.column] + 1; slot <= r.skippedSlot; slot++ {
-		in := r.instances.at(r.column, slot)
-		if in != nil && in.round != nil && in.round.stage == recovering && !in.round.votes.has(column) {
+	for in := range r.oldInstances() {
+		if in.round != nil && in.round.stage == recovering && !in.round.votes.has(column) {
 			r.send(column, Recover{ID: in.id, Ballot: in.round.ballot})
 		}
 	}
@@ -44,11 +45,14 @@ func (r *Replica) recoverOldSlots() {
 	if r.skippedSlot > r.decidedPrefix[r.column] {
 		r.scheduleTimeout(r.getOrCreate(r.members.ID(r.column, r.skippedSlot), r.column))
 	}
-	for slot := r.decidedPrefix[r.column] + 1; slot <= r.skippedSlot; slot++ {
-		if in := r.instances.at(r.column, slot); in != nil {
-			r.considerRecovery(in)
-		}
+	for in := range r.oldInstances() {
+		r.considerRecovery(in)
 	}
+}
+
+// oldInstances yields this replica's instances from the first undecided one to the skipped slot.
+func (r *Replica) oldInstances() iter.Seq[*instance] {
+	return r.instances.between(r.column, r.decidedPrefix[r.column]+1, r.skippedSlot)
 }
 
 // notePeerSkippedSlot detects the skipped slot of a voter from its vote, deps. The sign is that the vote adds a slot of

@@ -52,8 +52,8 @@ func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinishe
 		}
 	}
 	var left []Unfinished
-	for slot := r.dropped[r.column] + 1; slot < r.nextSlot; slot++ {
-		if in := r.instances.at(r.column, slot); in != nil && in.proposals != nil && !in.executed {
+	for in := range r.instances.between(r.column, r.dropped[r.column]+1, r.nextSlot-1) {
+		if in.proposals != nil && !in.executed {
 			left = append(left, Unfinished{Command: in.command, Proposals: in.proposals})
 			in.proposals = nil
 		}

@@ -1,5 +1,10 @@
 package epaxos
 
+import (
+	"iter"
+	"slices"
+)
+
 // instanceTable finds instances by column and slot. Since slots are used in order and without gaps, they can be stored
 // in pages. The pages are small, so that a message with a wrong slot does not use up much memory.
 type instanceTable struct {
@@ -36,6 +41,30 @@ func (t *instanceTable) at(column int, slot Slot) *instance {
 		return p[slot&(pageSize-1)]
 	}
 	return nil
+}
+
+// between yields the instances of a column from the first to the last slot. It skips missing pages, because a damaged
+// log can leave a gap of any length. It may miss instances that are created meanwhile.
+func (t *instanceTable) between(column int, first, last Slot) iter.Seq[*instance] {
+	return func(yield func(*instance) bool) {
+		if first > last {
+			return
+		}
+		var numbers []Slot
+		//lint:ordered the numbers are sorted below
+		for number := range t.columns[column].pages {
+			numbers = append(numbers, number)
+		}
+		slices.Sort(numbers)
+		for _, number := range numbers {
+			start := number << pageBits
+			for slot := max(start, first); slot <= min(start+pageSize-1, last); slot++ {
+				if in := t.at(column, slot); in != nil && !yield(in) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func (t *instanceTable) set(in *instance) {
