@@ -2,6 +2,7 @@ package epaxos
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -44,6 +45,9 @@ func newWatermarks(n int) watermarks {
 func (r *Replica) RestoreTruncated(floor Dependencies) error {
 	if !r.validVector(floor) {
 		return fmt.Errorf("saved truncation vector %v does not fit %d voters", floor, r.members.N())
+	}
+	if slices.Max(floor) > peerNumberMax {
+		return fmt.Errorf("saved truncation vector %v has an impossible slot", floor)
 	}
 	w := &r.watermarks
 	for _, vector := range []Dependencies{

@@ -429,6 +429,9 @@ func TestK7RestartFromTruncatedLog(t *testing.T) {
 	if err := c.replicas[0].RestoreTruncated(epaxos.Dependencies{1}); err == nil {
 		t.Error("a vector of one voter is restored among three")
 	}
+	if err := c.replicas[0].RestoreTruncated(epaxos.Dependencies{1<<64 - 2, 0, 0}); err == nil {
+		t.Error("a slot that overflows is restored")
+	}
 }
 
 // Rule K7: a rewritten record must be complete, because it replaces all earlier ones.
