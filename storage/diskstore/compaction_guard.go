@@ -39,8 +39,8 @@ type compactionGuard struct {
 	*badgerLogger
 	manifestPath string
 
-	unverified atomic.Bool   // whether a compaction is running whose commit we have not seen
-	finished   lockedCounter // compactions whose inputs we no longer keep
+	unverified atomic.Bool       // whether a compaction is running whose commit we have not seen
+	finished   compactionCounter // compactions whose inputs we no longer keep
 
 	mu      sync.Mutex
 	ended   sync.Cond

@@ -9,7 +9,7 @@ import (
 // iterator is an iterator of Badger whose Close does not wait for the deletion of tables.
 //
 // An iterator keeps all tables that it might read. If a compaction replaces them meanwhile, whoever releases them last
-// deletes their files, which takes about a second for each GiB. This must not happen on the event loop or in a request.
+// deletes their files, which can take seconds. This must not happen on the event loop or in a request.
 type iterator struct {
 	*badger.Iterator
 	store           *Store
@@ -40,7 +40,7 @@ func (s *Store) newIterator(version uint64, o badger.IteratorOptions) (iterator,
 func (it iterator) Close() {
 	s := it.store
 	// Until a compaction has finished, the guard keeps its inputs.
-	if s.compactionGuard.finished.whileEqual(it.compactionCount, it.Iterator.Close) {
+	if s.compactionGuard.finished.runIfUnchanged(it.compactionCount, it.Iterator.Close) {
 		return
 	}
 	if s.readers.enter() != nil { // the store has stopped
@@ -53,26 +53,26 @@ func (it iterator) Close() {
 	}()
 }
 
-// lockedCounter is a counter that can be kept from changing for a moment. It is safe for concurrent use.
-type lockedCounter struct {
+// compactionCounter counts finished compactions. It is safe for concurrent use.
+type compactionCounter struct {
 	mu    sync.RWMutex
 	count uint64
 }
 
-func (c *lockedCounter) get() uint64 {
+func (c *compactionCounter) get() uint64 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.count
 }
 
-func (c *lockedCounter) increment() {
+func (c *compactionCounter) increment() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.count++
 }
 
-// whileEqual reports whether the counter equals count. If so, it calls f before the counter can change.
-func (c *lockedCounter) whileEqual(count uint64, f func()) bool {
+// runIfUnchanged calls f if the counter still equals count, and reports whether it did. increment waits for f.
+func (c *compactionCounter) runIfUnchanged(count uint64, f func()) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.count != count {
