@@ -23,7 +23,8 @@ const (
 )
 
 // HoldUsers keeps the commands of these users in the queue, and forwards none. Their keep-alives and expiries pass at a
-// low rate (rule U17). The caller must repeat it before each Tick, and must not change the slice afterwards.
+// low rate (rule U17). The name of the service's account for a user (see Request.Account) only limits the expiries.
+// The caller must repeat it before each Tick, and must not change the slice afterwards.
 func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	h := &r.admission.hold
@@ -40,6 +41,11 @@ func (r *Replica) HoldUsers(now time.Duration, users []string) {
 	if h.users = users; mayRelease {
 		r.admitKeepAlivesFirst()
 	}
+}
+
+// HoldsExpiries reports whether HoldUsers limits the requests on behalf of a user.
+func (r *Replica) HoldsExpiries(user string) bool {
+	return r.admission.hold.appliesTo(&Request{OnBehalfOf: user})
 }
 
 // PauseUsers keeps all commands of these users in the queue until the next call, including their keep-alives and
@@ -61,6 +67,10 @@ func (r *Replica) admitKeepAlivesFirst() {
 
 func (h *userHold) includes(user string) bool { return slices.Contains(h.users, user) }
 
+func (h *userHold) appliesTo(r *Request) bool {
+	return len(h.users) > 0 && (h.includes(r.Originator()) || h.includes(r.Account()))
+}
+
 func (a *admission) sparedBytesPerPeriod() int {
 	return max(a.limits.InFlightBytes/sparedBytesDivisor, 1)
 }
@@ -69,18 +79,18 @@ func (a *admission) sparedBytesPerPeriod() int {
 func (a *admission) waitsForHold(c *Command) bool {
 	h, r := &a.hold, &c.Requests[0]
 	switch {
-	case len(h.users) == 0:
+	case !h.appliesTo(r):
 		return false
-	case h.includes(r.Account()) && c.kind() == ordinaryCommand:
+	case r.OnBehalfOf == "" && c.kind() == ordinaryCommand:
 		return true
 	default: // the last command may exceed the burst, or a large one would never pass
-		return h.includes(r.Originator()) && h.sparedBytes[r.Account()] >= sparedBurstPeriods*a.sparedBytesPerPeriod()
+		return h.sparedBytes[r.Account()] >= sparedBurstPeriods*a.sparedBytesPerPeriod()
 	}
 }
 
 // countAdmitted counts a command as spared if its user is held.
 func (h *userHold) countAdmitted(c *Command) {
-	if r := &c.Requests[0]; h.includes(r.Originator()) {
+	if r := &c.Requests[0]; h.appliesTo(r) {
 		h.sparedBytes[r.Account()] += c.Size() + sparedOverheadBytes
 	}
 }

@@ -41,7 +41,7 @@ type writePacer struct {
 	rate       int           // in bytes per second; 0 means no limit
 	updatedAt  time.Duration
 	reportedAt time.Duration
-	debtBytes  map[string]int // by user: what the rate has not covered yet
+	debtBytes  map[string]int // by account: what the rate has not covered yet
 }
 
 func newWritePacer(linger time.Duration) writePacer {
@@ -129,7 +129,8 @@ func (n *Node) countWrites() writeCounters {
 }
 
 // chargeWrites charges the users of a command that this replica has led with what it has added to the next save. If the
-// commands of other leaders counted too, a user's clients at one replica could starve those at another.
+// commands of other leaders counted too, a user's clients at one replica could starve those at another. For the same
+// reason, a user's expiries have a debt of their own: the first voter leads nearly all of them.
 func (n *Node) chargeWrites(c *epaxos.Command, before writeCounters) {
 	if n.transferPacer.rate == 0 && n.storePacer.rate == 0 || n.config.Throttle == nil {
 		return
@@ -139,9 +140,9 @@ func (n *Node) chargeWrites(c *epaxos.Command, before writeCounters) {
 	transferBytes := after.pendingBytes - before.pendingBytes + writeCount*keyTransferBytes
 	tableBytes := after.grownBytes - before.grownBytes + writeCount*tableEntryBytes
 	for i := range c.Requests {
-		if r := &c.Requests[i]; n.config.Throttle.MayPause(r.User) {
-			n.transferPacer.charge(r.User, max(transferBytes/len(c.Requests), len(r.Payload)))
-			n.storePacer.charge(r.User, tableBytes/len(c.Requests))
+		if r := &c.Requests[i]; n.config.Throttle.MayPause(r.Originator()) {
+			n.transferPacer.charge(r.Account(), max(transferBytes/len(c.Requests), len(r.Payload)))
+			n.storePacer.charge(r.Account(), tableBytes/len(c.Requests))
 		}
 	}
 }

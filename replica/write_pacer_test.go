@@ -180,3 +180,66 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 		})
 	}
 }
+
+// usageThrottle records the usage of each user, and pauses nobody.
+type usageThrottle map[string]time.Duration
+
+func (u usageThrottle) Charge(user string, took time.Duration) { u[user] += took }
+func (usageThrottle) Paused(string) bool                       { return false }
+func (usageThrottle) MayPause(user string) bool                { return user != "" }
+
+// laggingCluster has the users eve and bob. The store of its first replica asks for a rate once the test sets one.
+type laggingCluster struct {
+	*testCluster
+	store  *laggingStore
+	usages [3]usageThrottle
+}
+
+func newLaggingCluster(t *testing.T) *laggingCluster {
+	c := &laggingCluster{testCluster: newTestCluster(t, 3), usages: [3]usageThrottle{{}, {}, {}}}
+	c.store = &laggingStore{Store: c.stores[0]}
+	c.configs[0].Store = c.store
+	for i := range c.configs {
+		c.configs[i].Throttle = c.usages[i]
+		c.start(i)
+	}
+	c.exchangeHellos()
+	c.setUser(wire.User{Name: "eve", Write: []string{"e"}})
+	c.setUser(wire.User{Name: "bob", Write: []string{"b"}})
+	c.runFor(time.Second)
+	return c
+}
+
+// runWithHolds is like runFor, but also updates the holds of the replicas.
+func (c *laggingCluster) runWithHolds(d time.Duration) {
+	for end := c.now + d; c.now < end; c.runFor(10 * time.Millisecond) {
+		for _, n := range c.nodes {
+			n.HoldUsers(c.now, nil)
+		}
+	}
+}
+
+// Rule U21: a user can store up any number of deletes. Their debt must not stop its other requests.
+func TestExpiriesYieldToALaggingStore(t *testing.T) {
+	const keyCount, ttl = 1000, 3 * time.Second
+	c := newLaggingCluster(t)
+	for i := range keyCount {
+		c.proposeAtAs(0, "eve", withTTL(wire.OpPut, fmt.Sprintf("e/%04000d", i), ttl))
+		c.runFor(0)
+	}
+	c.proposeAtAs(0, "eve", withTTL(wire.OpPut, "e/code", ttl+time.Second))
+	c.store.rate = 256 << 10
+	c.runWithHolds(ttl + 4*time.Second)
+	require.Greater(t, c.nodes[0].Status().ExpiringKeys, keyCount/2, "violation of boundedness: expiries ignore the rate")
+
+	put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/other")})
+	overduePut := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/code")})
+	c.runWithHolds(100 * time.Millisecond)
+	require.Contains(t, c.answers, put, "violation of progress: the expiries hold their user")
+	c.runWithHolds(time.Second)
+	require.Contains(t, c.answers, overduePut, "violation of progress: an overdue key waits behind the backlog")
+
+	c.store.rate = 0
+	c.runWithHolds(5 * time.Second)
+	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
+}

@@ -12,9 +12,12 @@ import (
 // takeoverDelay is the delay per rank before a voter proposes to expire a key.
 const takeoverDelay = time.Second
 
+// HeldFunc reports whether the replica only proposes the requests on behalf of a user at a low rate (rule U17).
+type HeldFunc func(user string) bool
+
 // batchBacklog adds the most overdue timers to batches, for which users take turns. The first voter does so at once.
 // The others only do if nobody expires their most overdue key (rule E4).
-func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle) {
+func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle, isHeld HeldFunc) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return
@@ -26,7 +29,11 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 	next, _ := slices.BinarySearch(users, ts.lastBacklogUser+"\x00")
 	for left, idleTurns := backlogBatchesMax*wire.TimersMax, 0; left > 0 && idleTurns < len(users); next++ {
 		user := users[next%len(users)]
-		if added := ts.batchDue(user, dueBy); added > 0 {
+		batchesMax := backlogBatchesMax
+		if isHeld(user) {
+			batchesMax = 1 // the ends of its leases, and the deletes that requests need, would wait behind further ones
+		}
+		if added := ts.batchDue(user, dueBy, batchesMax); added > 0 {
 			left, idleTurns, ts.lastBacklogUser = left-added, 0, user
 		} else {
 			idleTurns++
@@ -35,9 +42,9 @@ func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throt
 }
 
 // batchDue adds up to one command's worth of a user's most overdue timers to the backlog, and returns their number.
-func (ts *Timers) batchDue(user string, dueBy time.Duration) (added int) {
+func (ts *Timers) batchDue(user string, dueBy time.Duration, batchesMax int) (added int) {
 	for h := ts.unbatched[user]; added < wire.TimersMax && h != nil && len(*h) > 0; added++ {
-		if first := (*h)[0]; first.expiresAt > dueBy || !ts.addToBatch(batchOwner{isBacklog: true}, first) {
+		if first := (*h)[0]; first.expiresAt > dueBy || !ts.addToBatch(batchOwner{isBacklog: true}, batchesMax, first) {
 			break
 		}
 	}

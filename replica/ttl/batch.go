@@ -33,14 +33,12 @@ type batchOwner struct {
 // ProposeFunc proposes a control request on behalf of a user. It returns false if the replica refuses it.
 type ProposeFunc func(user string, c *wire.Control) (epaxos.ProposalID, bool)
 
-// addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner has no room. There is
-// always room for one batch of each user, because the batches of another one may wait for its slow commands.
-func (ts *Timers) addToBatch(owner batchOwner, t *timer) bool {
+// addToBatch adds a timer to a batch that is not proposed yet. It returns false if the owner would have more than
+// batchesMax. There is always room for one batch of each user, because the batches of another one may wait for its slow
+// commands.
+func (ts *Timers) addToBatch(owner batchOwner, batchesMax int, t *timer) bool {
 	var last *expiryBatch
-	room := userBatchesMax
-	if owner.isBacklog {
-		room = backlogBatchesMax
-	}
+	room := batchesMax
 	for _, b := range ts.batches {
 		if b.owner != owner {
 			continue

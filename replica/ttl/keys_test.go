@@ -86,7 +86,7 @@ func TestNearlyUnusedBlocksAreFreed(t *testing.T) {
 		}
 		for i := range blocks {
 			if key := fmt.Sprint(i); stops {
-				require.True(t, ts.addToBatch(batchOwner{}, ts.root.find(key)))
+				require.True(t, ts.addToBatch(batchOwner{}, userBatchesMax, ts.root.find(key)))
 				ts.set(0, 0, "eve", false, wire.Timer{Key: key})
 			} else {
 				require.NoError(t, ts.tickWithoutState())
@@ -100,7 +100,7 @@ func TestNearlyUnusedBlocksAreFreed(t *testing.T) {
 // tickWithoutState calls Tick before any timer is due.
 func (ts *Timers) tickWithoutState() error {
 	ts.unloaded, ts.clock = nil, NewAgreedClock(nil)
-	return ts.Tick(0, 0, nil, nil)
+	return ts.Tick(0, 0, nil, nil, nil)
 }
 
 // The worst case for the event loop: a few long keys move blocks with many short ones.

@@ -34,7 +34,7 @@ func (ts *Timers) ExpireOverdue(now time.Duration, r Request) (waits bool, err e
 		}
 		owner := batchOwner{user: r.User, forRange: !r.Footprint[i : i+1].IsSingleKey()}
 		for t := ts.root.findDue(allTimers, from, end, r.ArrivedAt); t != nil; {
-			if waits = true; !t.batched && !ts.addToBatch(owner, t) {
+			if waits = true; !t.batched && !ts.addToBatch(owner, userBatchesMax, t) {
 				return true, nil
 			}
 			t = ts.root.findDue(unbatchedTimers, from, end, r.ArrivedAt)
