@@ -228,9 +228,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		}
 	}
 	_, led := n.led[v.ID]
-	if led {
-		n.chargeWrites(v.Command, writesBefore)
-	}
+	n.chargeWrites(v.Command, led, writesBefore)
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err
 		return nil, err

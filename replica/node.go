@@ -85,7 +85,8 @@ type Node struct {
 	stateReceiver      stateReceiver
 	transferPacer      writePacer // rule U20
 	storePacer         writePacer // rule U21
-	storeWriteRate     int        // the last result of Store.WriteRateMax
+	recentWrites       recentWrites
+	storeWriteRate     int // the last result of Store.WriteRateMax
 	nextStorePollAt    time.Duration
 	heldUsers          []string // see HoldUsers
 

@@ -243,3 +243,28 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 	c.runWithHolds(5 * time.Second)
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
 }
+
+// Rule U14: a user who is held, or has stopped, still answers for the compactions that it has caused.
+func TestWritersAreChargedForCompactions(t *testing.T) {
+	c := newLaggingCluster(t)
+	c.putsOfEve(10 * time.Second)
+	usageIn := func(d time.Duration) (eve, bob time.Duration) {
+		clear(c.usages[1])
+		for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
+			c.proposeAtAs(1, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b")})
+		}
+		return c.usages[1]["eve"], c.usages[1]["bob"]
+	}
+	c.runFor(time.Second)
+	eve, _ := usageIn(time.Second)
+	require.Zero(t, eve, "compactions that keep up yield to the event loop")
+
+	c.store.rate = 1 << 20
+	eve, bob := usageIn(2 * time.Second)
+	require.Greater(t, eve, 500*time.Millisecond, "violation of fairness: nobody answers for the compactions")
+	require.Less(t, bob, 10*time.Millisecond)
+
+	c.runFor(90 * time.Second)
+	eve, bob = usageIn(2 * time.Second)
+	require.Less(t, eve+bob, 20*time.Millisecond, "old or few writes do not explain the compactions")
+}
