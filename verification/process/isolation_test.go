@@ -37,6 +37,7 @@ var (
 	mbitsFlag       = flag.Int("mbits", 0, "with -rtt: the bandwidth between two of these replicas, in Mbit/s")
 	globalFlag      = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 	cgroupFlag      = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
+	coresFlag       = flag.Float64("cores", 0, "with -cgroup: limit each replica and the attacker to these cores instead")
 	memoryFlag      = flag.Int("memory", 256, "the least limits.memory of the replicas of TestIsolation, in MiB")
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
@@ -120,8 +121,9 @@ func measureAttack(t *testing.T, name string) {
 	if strings.HasPrefix(name, withKeyLimit) {
 		o.Flags = append(o.Flags, "--limits-request-keys", fmt.Sprint(lowKeyLimit))
 	}
+	var attackerGroup string
 	if *cgroupFlag != "" {
-		o.ControlGroups = newControlGroups(t, *cgroupFlag, o.ReplicaCount, memoryMiB*5/4)
+		o.ControlGroups, attackerGroup = limitProcesses(t, o.ReplicaCount, memoryMiB*5/4)
 	}
 	c := startClusterWith(t, o)
 	if c.Network != nil {
@@ -203,7 +205,7 @@ func measureAttack(t *testing.T, name string) {
 	if *globalFlag > 0 || strings.HasPrefix(name, withGlobals) {
 		running.Go(func() { listUsersRegularly(ctx, t, c) })
 	}
-	summary := runAttacker(t, c, name, meanwhile)
+	summary := runAttacker(t, c, name, attackerGroup, meanwhile)
 	cancel()
 	running.Wait()
 
@@ -223,6 +225,20 @@ func measureAttack(t *testing.T, name string) {
 		t.Error(err)
 	default:
 	}
+}
+
+// limitProcesses returns the control groups for -cgroup. That of the attacker has no limit without -cores.
+func limitProcesses(t *testing.T, replicaCount, memoryMiB int) (replicaGroups []string, attackerGroup string) {
+	groups := newControlGroups(t, *cgroupFlag, replicaCount+1)
+	for i, group := range groups {
+		switch {
+		case *coresFlag > 0:
+			limitCores(t, group, *coresFlag)
+		case i < replicaCount:
+			limitMemory(t, group, memoryMiB)
+		}
+	}
+	return groups[:replicaCount], groups[replicaCount]
 }
 
 // exportNamespaces tells listenNear the network namespaces of the replicas. They stay usable when a replica ends.
@@ -256,8 +272,9 @@ func listUsersRegularly(ctx context.Context, t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// runAttacker runs attackerMain in another process until meanwhile returns, and returns its summary.
-func runAttacker(t *testing.T, c *cluster.Cluster, name string, meanwhile func()) string {
+// runAttacker runs attackerMain in another process until meanwhile returns, and returns its summary. controlGroup may
+// be empty.
+func runAttacker(t *testing.T, c *cluster.Cluster, name, controlGroup string, meanwhile func()) string {
 	cmd := exec.CommandContext(t.Context(), "nice", "-n", fmt.Sprint(*niceFlag), os.Args[0], attackerCommand, name,
 		filepath.Join(c.Dir(), "attacker.yaml"))
 	cmd.Stderr = os.Stderr
@@ -266,6 +283,9 @@ func runAttacker(t *testing.T, c *cluster.Cluster, name string, meanwhile func()
 	pipe, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
+	if controlGroup != "" {
+		writeSetting(t, controlGroup, "cgroup.procs", cmd.Process.Pid)
+	}
 	output := bufio.NewReader(pipe)
 	_, err = output.ReadString('\n')
 	require.NoError(t, err, "the attacker has not prepared its data")
