@@ -26,7 +26,10 @@ const (
 	elementBytes     = 32  // price of an entry in the array of a table
 	fieldBytes       = 128 // price of an entry in the map of a table
 	valuesMax        = 8000
-	pcallDepthMax    = 32 // nested calls of pcall
+	stackValuesMax   = 4 * valuesMax
+	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
+	pcallDepthMax    = 32                  // nested calls of pcall
+	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
@@ -60,7 +63,7 @@ func (m *meteredContext) Done() <-chan struct{} {
 func New(ctx context.Context, seed uint64, charge func(bytes int) bool) *Interpreter {
 	l := lua.NewState(lua.Options{
 		SkipOpenLibs: true, MinimizeStackMemory: true, CallStackSize: 200,
-		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: 4 * valuesMax,
+		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: stackValuesMax,
 	})
 	vm := &Interpreter{
 		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnlyTables: map[*lua.LTable]bool{},
@@ -319,6 +322,9 @@ func (vm *Interpreter) pcall(l *lua.LState) int {
 		l.RaiseError("stack overflow")
 	}
 	if vm.pcallDepth == len(vm.pcallThreads) {
+		if vm.pcallDepth >= freePcallDepth {
+			vm.charge(l, stackBytes)
+		}
 		thread, cancel := l.NewThread()
 		cancel()
 		thread.SetContext(vm.meter)

@@ -85,6 +85,7 @@ func TestHostilePrograms(t *testing.T) {
 		`s:find('x*y')`, "t = {" + strings.Repeat("1,", 20000) + "}",
 		`local function f() return 1 + f() end f()`,
 		`local function f() pcall(f) pcall(f) end f()`,
+		`local function f(depth, ...) if depth > 0 then pcall(f, depth - 1, ...) end end f(30, unpack({}, 1, 7000))`,
 		`t[6e7] = 1`, `t = {[6e7] = 1}`, `rawset(t, 6e7, 1)`, `table.insert(t, 6e7, 1)`,
 		`setmetatable({}, {__newindex = t})[6e7] = 1`,
 		`s:rep(1e15)`, `s:gsub('.', s)`, `s:gsub('.', {x = s})`, `('%999999s'):format('')`,
