@@ -44,16 +44,25 @@ func reportConfig(r request) reply {
 	if r.lowerArg(1) != "get" || len(r.args) < 3 {
 		return r.errUnknownSubcommand()
 	}
+	settings := map[string]string{
+		"appendfsync": "always", "appendonly": "yes", "cluster-enabled": "no", "databases": strconv.Itoa(databaseCount),
+		"maxclients": strconv.Itoa(r.conn.server.options.MaxConnections), "maxmemory": "0",
+		"maxmemory-policy": "noeviction", "notify-keyspace-events": "", "proto-max-bulk-len": strconv.Itoa(valueBytesMax),
+		"save": "", "timeout": "0",
+	}
+	var patterns []string
+	for i := 2; i < len(r.args); i++ {
+		patterns = append(patterns, r.lowerArg(i))
+	}
+	ctx, cancel := r.conn.server.commandContext()
+	defer cancel()
+	names, err := r.conn.user.filterNames(ctx, slices.Sorted(maps.Keys(settings)), patterns...)
+	if err != nil {
+		return errorReply(err)
+	}
 	var found mapReply
-	for _, setting := range [][2]string{
-		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"},
-		{"databases", strconv.Itoa(databaseCount)}, {"maxclients", strconv.Itoa(r.conn.server.options.MaxConnections)},
-		{"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
-		{"proto-max-bulk-len", strconv.Itoa(valueBytesMax)}, {"save", ""}, {"timeout", "0"},
-	} {
-		if slices.ContainsFunc(r.args[2:], func(p string) bool { return matchGlob(strings.ToLower(p), setting[0]) }) {
-			found = append(found, setting[0], setting[1])
-		}
+	for _, name := range names {
+		found = append(found, name, settings[name])
 	}
 	return found
 }

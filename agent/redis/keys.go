@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ const (
 	databaseCount     = 16
 	patternBytesMax   = 1024
 	errPatternTooLong = respError("ERR a pattern can have at most 1024 bytes")
+	errPatternTimeout = respError("NOTAPPLIED the patterns of this user took too long to match")
 	// scanCountDefault is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
 	scanCountDefault = 100
 )
@@ -92,15 +94,41 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	ctx, cancel := r.conn.server.commandContext()
 	defer cancel()
 	page, err := r.conn.user.Client.Range(ctx, span, clients.KeysOnly(), clients.Limit(limit))
-	for _, pair := range page.Pairs {
-		if name := strings.TrimPrefix(pair.Key, prefix); matchGlob(pattern, name) {
-			names = append(names, name)
-		}
+	if err != nil {
+		return nil, "", err
 	}
-	if !r.conn.workMemory.Take(sizeOfReply(names)) {
+	all, bytes := make([]string, len(page.Pairs)), 0
+	for i, pair := range page.Pairs {
+		all[i], bytes = strings.TrimPrefix(pair.Key, prefix), bytes+len(pair.Key)+argumentOverheadBytes
+	}
+	before := r.conn.workMemory.Held()
+	if !r.conn.workMemory.Take(bytes) {
 		return nil, "", errOutOfMemory
 	}
+	matching, err := r.conn.user.filterNames(ctx, all, pattern)
+	for _, name := range matching {
+		names = append(names, name)
+	}
+	r.conn.workMemory.Set(before + sizeOfReply(names))
 	return names, page.Next, err
+}
+
+// filterNames returns the names that match one of the patterns. A short request can cause seconds of this work,
+// and Go divides the processors between goroutines, so the connections of a user take turns.
+func (u *userState) filterNames(ctx context.Context, names []string, patterns ...string) (matching []string, _ error) {
+	if !u.matcherSlots.acquire(ctx) {
+		return nil, errPatternTimeout
+	}
+	defer u.matcherSlots.release()
+	for _, name := range names {
+		if ctx.Err() != nil {
+			return nil, errPatternTimeout
+		}
+		if slices.ContainsFunc(patterns, func(p string) bool { return matchGlob(p, name) }) {
+			matching = append(matching, name)
+		}
+	}
+	return matching, nil
 }
 
 // scan implements SCAN. It keeps its positions in the agent, because clients expect a cursor to be a number. The

@@ -25,6 +25,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -86,12 +87,14 @@ type userState struct {
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
+	matcherSlots     semaphore // see filterNames
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
 	state, _ := s.userStates.LoadOrStore(user, &userState{
 		User: user, interpreterSlots: make(semaphore, interpretersMax),
-		queues: queues{server: s, user: user, byName: map[string]*queue{}},
+		matcherSlots: make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1)),
+		queues:       queues{server: s, user: user, byName: map[string]*queue{}},
 	})
 	return state.(*userState)
 }

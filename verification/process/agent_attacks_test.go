@@ -3,12 +3,13 @@ package process
 import (
 	"bufio"
 	"context"
-	"flag"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -20,18 +21,13 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-var agentConnsFlag = flag.Int("agent-conns", 300, "the connections of the attacker of TestAgentIsolation")
-
-var slowGlob = "*" + strings.Repeat("x", 1022) + "y"
+const agentAttackerConns = 300
 
 // agentAttacks are the Redis commands that each connection of the attacker repeats.
 var agentAttacks = map[string][]string{
-	"page-scans":  {"scan", "0", "match", "a/?y", "count", "1000"}, // the same pages as glob-scans, with a cheap pattern
-	"glob-scans":  {"scan", "0", "match", "a/" + slowGlob[:1021] + "y", "count", "1000"},
-	"glob-config": {"config", "get", "*[" + strings.Repeat("~", 500<<10) + "]"},
-	"long-config": {"config", "get", strings.Repeat("~", 500<<10)}, // as large as glob-config, with a cheap pattern
-	"lua-stacks":  {"eval", nestedStacks, "0", "7000"},
-	"lua-shallow": {"eval", nestedStacks, "0", "1"}, // like lua-stacks, with nearly empty stacks
+	"agent-glob-scans":  {"scan", "0", "match", "a/*" + strings.Repeat("x", 1020) + "y", "count", "1000"},
+	"agent-glob-config": {"config", "get", "*[" + strings.Repeat("~", 500<<10) + "]"},
+	"agent-lua-stacks":  {"eval", nestedStacks, "0", "7000"},
 }
 
 // nestedStacks fills the stack of each level of pcall, and then waits for its timeout with few instructions.
@@ -48,14 +44,14 @@ const nestedStacks = `
 	end
 	nest(31)`
 
-// TestAgentIsolation lets one user of an agent attack it, while another one sends small commands.
-func TestAgentIsolation(t *testing.T) {
+// TestIsolationInAgent lets one user of an agent attack it, while another one sends small commands.
+func TestIsolationInAgent(t *testing.T) {
 	if *isolationFlag == 0 {
-		t.Skip("measures time: run it with -isolation and -attack")
+		t.Skip("measures time, and needs Linux: run it with make campaign NAME=isolation")
 	}
-	for name := range strings.SplitSeq(*attackFlag, ",") {
-		if command := agentAttacks[name]; command != nil {
-			t.Run(name, func(t *testing.T) { measureAgentAttack(t, command) })
+	for _, name := range slices.Sorted(maps.Keys(agentAttacks)) {
+		if isSelected(name) {
+			t.Run(name, func(t *testing.T) { measureAgentAttack(t, agentAttacks[name]) })
 		}
 	}
 }
@@ -91,7 +87,7 @@ func measureAgentAttack(t *testing.T, command []string) {
 	for i := range 300 {
 		require.Equal(t, "+OK", conns[0].do("set", fmt.Sprintf("a/%03d%s", i, strings.Repeat("x", 4000)), "1"))
 	}
-	for len(conns) < *agentConnsFlag {
+	for len(conns) < agentAttackerConns {
 		conns = append(conns, dial("attacker"))
 	}
 

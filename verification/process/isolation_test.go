@@ -63,10 +63,14 @@ func TestIsolation(t *testing.T) {
 		t.Skip("measures time, and needs Linux: run it with make campaign NAME=isolation")
 	}
 	for _, a := range attacks {
-		if *attackFlag == "" || strings.Contains(","+*attackFlag+",", ","+a.name+",") {
+		if isSelected(a.name) {
 			t.Run(a.name, func(t *testing.T) { measureAttack(t, a.name) })
 		}
 	}
+}
+
+func isSelected(attack string) bool {
+	return *attackFlag == "" || slices.Contains(strings.Split(*attackFlag, ","), attack)
 }
 
 // attackNeeds holds the least time, limits.memory and -victim-list with which some attacks have their effect.
