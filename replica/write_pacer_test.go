@@ -268,3 +268,17 @@ func TestWritersAreChargedForCompactions(t *testing.T) {
 	eve, bob = usageIn(2 * time.Second)
 	require.Less(t, eve+bob, 20*time.Millisecond, "old or few writes do not explain the compactions")
 }
+
+// Rule U21: the store moves other values, with their keys, to free the space of large ones.
+func TestLargeValuesYieldToALaggingStore(t *testing.T) {
+	c := newLaggingCluster(t)
+	c.store.rate = 32 << 10
+	count := 0
+	for i := range 40 {
+		id := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, "e", i), Value: make([]byte, 512<<10)})
+		if c.runWithHolds(100 * time.Millisecond); c.answers[id].Proposal == id {
+			count++
+		}
+	}
+	require.Less(t, count, 8, "violation of boundedness: a large value counts like a short one")
+}

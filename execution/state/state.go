@@ -214,11 +214,15 @@ func (s *State) Delete(space epaxos.Space, key string) {
 // PendingBytes returns the size of the writes that TakeWrites would return now.
 func (s *State) PendingBytes() int { return s.pendingBytes }
 
-// grownEntryBytesMax is the size up to which a write counts for GrownBytes. Compactions do not move large values.
-const grownEntryBytesMax = 6 << 10
+// tableBytes estimates what a write of this size adds to the tables of the store. They do not contain large values.
+// But the store frees the space of old ones by moving others, and must then write their keys again.
+func tableBytes(size int) int {
+	const entryBytesMax, largeValueDivisor = 6 << 10, 16
+	return min(size, entryBytesMax+(size-entryBytesMax)/largeValueDivisor)
+}
 
-// GrownBytes returns by how much the unsaved writes have grown since New, with up to 6 KiB for each. It never
-// falls: a write that shrinks, is saved or is undone does not reduce it.
+// GrownBytes returns by how much the unsaved writes have grown since New, where each counts with 6 KiB and a
+// sixteenth of the rest. It never falls: a write that shrinks, is saved or is undone does not reduce it.
 func (s *State) GrownBytes() int { return s.grownBytes }
 
 // PendingCount returns the number of writes that TakeWrites would return now.
@@ -318,9 +322,9 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 	if s.undo.active {
 		s.undo.writes = append(s.undo.writes, undoEntry{c, c.value, c.found, c.dirty})
 	}
-	grown := min(len(c.key)+len(value), grownEntryBytesMax)
+	grown := tableBytes(len(c.key) + len(value))
 	if c.dirty {
-		grown -= len(c.key) + len(c.value)
+		grown -= tableBytes(len(c.key) + len(c.value))
 	}
 	s.grownBytes += max(grown, 0)
 	if !c.dirty {
