@@ -21,7 +21,8 @@
 //	m                  the meta record: format, identity, the first group that the log needs, the newest group that has
 //	                   changed the state, and the groups whose states are held and kept
 //	s generation key   the state: CRC-32C of all that is stored for this key, 0 and the value, or 1 and a pointer to it;
-//	                   2 marks a staged deletion; an expired entry is a filler, see last_level.go
+//	                   2 marks a staged deletion; with 128 more, padding follows, see paddingBytes; an expired entry
+//	                   is a deletion with padding, or a filler, see last_level.go
 //	n sequence         what is staged: in which generation, and a note
 //	l                  a change that needs several transactions; see large.go
 //

@@ -10,8 +10,8 @@ import (
 
 // formatVersion is the format of the files that this package writes. It must be increased with each change that an
 // older program would misread. Format 2 adds checksums to the records of the log. Format 3 adds the kept group to the
-// meta record, and staged deletions.
-const formatVersion = 3
+// meta record, and staged deletions. Format 4 adds padding to the values of long keys.
+const formatVersion = 4
 
 const (
 	formatVersionMin = 1 // the oldest format that this package reads
@@ -59,10 +59,14 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 		return nil, false, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
 	}
 	value = stored[stateHeaderBytes:]
-	if isPointer = stored[4] == kindPointer; isPointer && len(value) < pointerBytes || stored[4] > kindDeletion {
+	size, kind := len(value), kindOf(stored)
+	if stored[4]&flagPadded != 0 {
+		size -= len(storedKey[2:]) / paddingDivisor
+	}
+	if isPointer = kind == kindPointer; size < 0 || isPointer && size < pointerBytes || kind > kindDeletion {
 		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", storage.ErrDamaged, storedKey[2:])
 	}
-	return value, isPointer, nil
+	return value[:size], isPointer, nil
 }
 
 // The kinds of a stored value.
@@ -71,6 +75,27 @@ const (
 	kindPointer  = 1
 	kindDeletion = 2 // only among staged keys; the value is empty
 )
+
+// flagPadded is added to the kind of a value that is followed by padding.
+const flagPadded = 0x80
+
+// kindOf returns the kind of a stored value that has a complete header.
+func kindOf(stored []byte) byte { return stored[4] &^ flagPadded }
+
+const (
+	paddedKeyBytesMin = 256
+	paddingDivisor    = 8
+)
+
+// paddingBytes returns how many zeros follow a value in Badger. Badger stores a common prefix once in each block, and
+// limits its tables and levels by their size on disk. But a compaction compares, hashes and copies each whole key.
+// Without padding, a level of 64 MiB could have 5 GB of keys, and a table would take seconds to build.
+func paddingBytes(key, value []byte) int {
+	if padding := len(key) / paddingDivisor; len(key) >= paddedKeyBytesMin && len(value) < padding {
+		return padding
+	}
+	return 0
+}
 
 // meta is the record that is required to read all other keys. It is written with each change of the state.
 type meta struct {

@@ -38,7 +38,7 @@ func (s *Store) summaryAfter(batch *storage.Batch) (total summary, err error) {
 			if err != nil {
 				return err
 			}
-			if stored[4] == kindDeletion {
+			if kindOf(stored) == kindDeletion {
 				next = summary{}
 			}
 			return replace(stagedKey[2:], next)
@@ -78,7 +78,7 @@ func (s *Store) mergeStaged(number uint64) error {
 		if err != nil {
 			return err
 		}
-		w := storage.Write{Key: bytes.Clone(stagedKey[2:]), Value: bytes.Clone(value), Delete: stored[4] == kindDeletion}
+		w := storage.Write{Key: bytes.Clone(stagedKey[2:]), Value: bytes.Clone(value), Delete: kindOf(stored) == kindDeletion}
 		writes, size = append(writes, w), size+w.Bytes()
 		if size >= int(s.opts.MemTableBytes/2) {
 			err = s.commitWrites(version, s.meta.generation, writes)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -347,15 +348,33 @@ func (w *txnWriter) writeAll(generation byte, writes []storedWrite) error {
 func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	start := len(w.buffer)
 	w.buffer = appendStateKey(w.buffer, generation, write.Key)
-	keyEnd := len(w.buffer)
+	key, padding := slices.Clip(w.buffer[start:]), paddingBytes(write.Key, write.Value)
 	if write.Delete {
-		w.cache.put(w.buffer[start:], nil)
-		return w.txn.Delete(w.buffer[start:keyEnd:keyEnd])
+		if w.cache.put(key, nil); padding == 0 {
+			return w.txn.Delete(key)
+		}
+		// A deletion cannot have a value, but Badger treats an expired entry in the same way.
+		return w.set(badger.Entry{Key: key, Value: w.appendZeros(padding), ExpiresAt: 1})
 	}
-	w.buffer = append(append(w.buffer, 0, 0, 0, 0, write.kind), write.Value...)
-	end := len(w.buffer)
-	binary.BigEndian.PutUint32(w.buffer[keyEnd:], stateEntryCRC(w.buffer[start:keyEnd], w.buffer[keyEnd+4:]))
-	w.cache.put(w.buffer[start:keyEnd], w.buffer[keyEnd:])
-	w.entries = append(w.entries, badger.Entry{Key: w.buffer[start:keyEnd:keyEnd], Value: w.buffer[keyEnd:end:end]})
+	start, kind := len(w.buffer), write.kind
+	if padding > 0 {
+		kind |= flagPadded
+	}
+	w.buffer = append(append(w.buffer, 0, 0, 0, 0, kind), write.Value...)
+	w.appendZeros(padding)
+	stored := slices.Clip(w.buffer[start:])
+	binary.BigEndian.PutUint32(stored, stateEntryCRC(key, stored[4:]))
+	w.cache.put(key, stored)
+	return w.set(badger.Entry{Key: key, Value: stored})
+}
+
+// appendZeros appends zeros to the buffer, and returns them.
+func (w *txnWriter) appendZeros(count int) []byte {
+	w.buffer = append(w.buffer, make([]byte, count)...)
+	return slices.Clip(w.buffer[len(w.buffer)-count:])
+}
+
+func (w *txnWriter) set(entry badger.Entry) error {
+	w.entries = append(w.entries, entry)
 	return w.txn.SetEntry(&w.entries[len(w.entries)-1])
 }

@@ -109,6 +109,9 @@ type storedWrite struct {
 	kind byte // what Value is
 }
 
+// Bytes returns the space that the write takes in a transaction.
+func (w *storedWrite) Bytes() int { return w.Write.Bytes() + paddingBytes(w.Key, w.Value) }
+
 // txnBytes returns the space that is required for these writes in a transaction.
 func txnBytes(writes []storedWrite) (bytes int) {
 	for i := range writes {

@@ -1,0 +1,79 @@
+package diskstore
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// The time for a compaction depends on the whole keys, so Badger must not fit many more of them into a level because
+// they have a common prefix.
+func TestCommonPrefixesTakeSpaceInTables(t *testing.T) {
+	const keyCount, keyBytes = 1000, 4096
+	for _, isDelete := range []bool{false, true} {
+		s := testStore(t, 0)
+		var batch storage.Batch
+		for i := range keyCount {
+			batch.Writes = append(batch.Writes, storage.Write{Key: fmt.Appendf(nil, "%0*d", keyBytes, i), Delete: isDelete})
+		}
+		mustSave(t, s, batch)
+		require.NoError(t, s.Close())
+		s, err := Open(s.opts)
+		require.NoError(t, err)
+		defer s.Close()
+		var size uint32
+		for _, table := range s.db.Tables() {
+			size += table.OnDiskSize
+		}
+		require.Greater(t, int(size), keyCount*keyBytes/10, "violation of boundedness: a level can hold too many keys")
+	}
+}
+
+// Padding is no part of the state, whether a write is saved directly or staged and merged.
+func TestPaddingChangesNoState(t *testing.T) {
+	for _, isStaged := range []bool{false, true} {
+		s, want := testStore(t, 0), map[string]string{}
+		var old, writes []storage.Write
+		var checksum uint64
+		for _, keyBytes := range []int{paddedKeyBytesMin - 1, paddedKeyBytesMin, 4096, storage.KeyBytesMax} {
+			padding := keyBytes / paddingDivisor
+			for i, valueBytes := range []int{0, 1, padding - 1, padding, largeValueBytesMin + 1} {
+				key, value := fmt.Appendf(nil, "%0*d", keyBytes, i), strings.Repeat("\x00v", valueBytes)[:valueBytes]
+				deleted := bytes.ReplaceAll(key, []byte("0"), []byte("d"))
+				old = append(old, storage.Write{Key: deleted, Value: []byte("old")})
+				writes = append(writes, storage.Write{Key: key, Value: []byte(value)}, storage.Write{Key: deleted, Delete: true})
+				want[string(key)], checksum = value, checksum+storage.EntryHash(key, []byte(value))
+			}
+		}
+		since := mustSave(t, s, storage.Batch{Writes: old, Hold: storage.HoldThis})
+		if isStaged {
+			require.NoError(t, s.Stage(writes, nil))
+			mustSave(t, s, storage.Batch{Merge: true})
+		} else {
+			mustSave(t, s, storage.Batch{Writes: writes})
+		}
+		changes := map[string]string{}
+		for _, w := range writes {
+			if changes[string(w.Key)] = string(w.Value); w.Delete {
+				changes[string(w.Key)] = "deleted"
+			}
+		}
+		for range 2 {
+			require.Equal(t, checksum, s.Checksum())
+			wantChanges(t, s, 0, s.LastGroup(), want)
+			wantChanges(t, s, since, s.LastGroup(), changes)
+			for _, w := range writes {
+				value, found, err := s.Get(w.Key)
+				require.NoError(t, err)
+				require.Equal(t, !w.Delete, found)
+				require.Equal(t, string(w.Value), string(value))
+			}
+			s = compact(t, s)
+		}
+	}
+}
