@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -73,7 +74,7 @@ type sourceHandshakes struct {
 	// These semaphores let only one handshake of the source wait for each of those in admission.
 	turn, verifyingChain, verifyingLeaf chan struct{}
 
-	timeSlice *framemeter.TimeSlice // their connections keep it until they are served
+	timeSlice *timeslice.Slice // their connections keep it until they are served
 }
 
 // hasRoom reports whether a source is allowed to start another handshake. It must have fewer handshakes than there are
@@ -145,7 +146,7 @@ func (a *admission) take(kind *handshakeCounter, source netip.Addr) (own sourceH
 	kind.total++
 	own = kind.bySource[source]
 	if own.count++; own.count == 1 {
-		own.turn, own.timeSlice = make(chan struct{}, 1), framemeter.NewTimeSlice()
+		own.turn, own.timeSlice = make(chan struct{}, 1), timeslice.New(runtime.Gosched)
 		own.verifyingChain, own.verifyingLeaf = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	kind.bySource[source] = own

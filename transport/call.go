@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // A call is a connection with identity.CallProtocol that carries one request and one response. Any replica or client of
@@ -68,7 +70,7 @@ type callServer struct {
 // openCalls describes the calls of one name.
 type openCalls struct {
 	count     int
-	timeSlice *framemeter.TimeSlice
+	timeSlice *timeslice.Slice
 }
 
 func newCallServer(handle CallHandler) *callServer {
@@ -136,7 +138,7 @@ func (s *callServer) acquire(call *IncomingCall) bool {
 	defer s.mu.Unlock()
 	own := s.openByName[call.Caller]
 	if own == nil {
-		own = &openCalls{timeSlice: framemeter.NewTimeSlice()}
+		own = &openCalls{timeSlice: timeslice.New(runtime.Gosched)}
 	}
 	if s.openCount == callsMax || own.count == callsPerNameMax {
 		return false

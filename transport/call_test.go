@@ -17,6 +17,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // openTestPort opens a port on loopback, and returns a function that calls it as a user.
@@ -104,7 +105,7 @@ func TestShortFramesOfACallAreLimited(t *testing.T) {
 
 func TestCallsShareATimeSlice(t *testing.T) {
 	s := newCallServer(nil)
-	begin := func(user string) *framemeter.TimeSlice {
+	begin := func(user string) *timeslice.Slice {
 		call := &IncomingCall{Caller: identity.Name{Client: user}, frames: &framemeter.Meter{}}
 		require.True(t, s.acquire(call))
 		return call.frames.SetTimeSlice(nil)

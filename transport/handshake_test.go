@@ -17,6 +17,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 func TestHugeCertificateStopsItsHandshake(t *testing.T) {
@@ -96,7 +97,7 @@ func TestCancelledHandshakeIsNoRefusal(t *testing.T) {
 
 func TestHandshakesOfAnAddressShareATimeSlice(t *testing.T) {
 	a := newAdmission(DefaultHandshakesMax)
-	begin := func(ip string) *framemeter.TimeSlice {
+	begin := func(ip string) *timeslice.Slice {
 		ctx, err := a.admit(t.Context(), &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.ParseIP(ip)}})
 		require.NoError(t, err)
 		return framemeter.Tracer(ctx, 0, nil)(ctx, false, quic.ConnectionID{}).(*framemeter.Meter).SetTimeSlice(nil)

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/quic-go/quic-go/qlog"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // largeFlightBytes is the size above which the certificates and the signature of a client are large. crypto/tls parses
@@ -18,7 +20,7 @@ type HandshakeHooks struct {
 	// AdmitLarge reports whether the client may send large certificates. It must not block.
 	AdmitLarge func() bool
 	// TimeSlice applies until Meter.SetTimeSlice or Meter.Stop. It may be nil.
-	TimeSlice *TimeSlice
+	TimeSlice *timeslice.Slice
 }
 
 type handshakeHooksKey struct{}

@@ -23,6 +23,14 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/qlog"
 	"github.com/quic-go/quic-go/qlogwriter"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
+)
+
+// Work has the unit of the costs of frames.
+const (
+	packetWork  = 32
+	timePerWork = timeslice.Length / (256 * packetWork)
 )
 
 const (
@@ -67,7 +75,7 @@ type Meter struct {
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
 	blockedResets    *BlockedResets
-	timeSlice        atomic.Pointer[TimeSlice] // may be nil
+	timeSlice        atomic.Pointer[timeslice.Slice] // may be nil
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit
@@ -132,7 +140,7 @@ func (m *Meter) SetLimit(limit Limit) {
 }
 
 // SetTimeSlice replaces the slice that the packets of the connection use, and returns the previous one.
-func (m *Meter) SetTimeSlice(s *TimeSlice) *TimeSlice {
+func (m *Meter) SetTimeSlice(s *timeslice.Slice) *timeslice.Slice {
 	if m == nil {
 		return nil
 	}
@@ -355,8 +363,8 @@ func (m *Meter) RecordEvent(e qlogwriter.Event) {
 		m.stopHandshake()
 	}
 	if s := m.timeSlice.Load(); s != nil && work > 0 {
-		if slice, mustWait := s.spend(work); mustWait {
-			m.waitWithoutResets(func() { s.await(slice) })
+		if slice, mustWait := s.Spend(time.Duration(work) * timePerWork); mustWait {
+			m.waitWithoutResets(func() { s.Await(slice) })
 		}
 	}
 }

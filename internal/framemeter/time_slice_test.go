@@ -1,6 +1,7 @@
 package framemeter
 
 import (
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,10 +14,12 @@ import (
 	"github.com/quic-go/quic-go/qlogwriter"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // meterWith returns the Meter of a new connection.
-func meterWith(t *testing.T, slice *TimeSlice, blocked *BlockedResets) *Meter {
+func meterWith(t *testing.T, slice *timeslice.Slice, blocked *BlockedResets) *Meter {
 	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice})
 	return Tracer(ctx, 0, blocked)(ctx, false, quic.ConnectionID{}).(*Meter)
 }
@@ -36,9 +39,9 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 		"too early":   {qlog.PacketDropped{Header: header, Trigger: qlog.PacketDropDOSPrevention}, 256},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			slice, scheduled := NewTimeSlice(), make(chan struct{})
+			scheduled := make(chan struct{})
 			defer close(scheduled) // all connections must then finish
-			slice.yield = func() { <-scheduled }
+			slice := timeslice.New(func() { <-scheduled })
 			var handled atomic.Int64
 			for range conns {
 				m := meterWith(t, slice, &BlockedResets{})
@@ -60,20 +63,12 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 	}
 }
 
-func TestEachUsedSliceCostsAYield(t *testing.T) {
-	slice, yields := NewTimeSlice(), 0
-	slice.yield = func() { yields++ }
-	last, _ := slice.spend(200 * sliceWork)
-	slice.await(last)
-	require.Equal(t, 200, yields, "violation of boundedness: work is forgiven")
-}
-
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slice, scheduled, blocked := NewTimeSlice(), make(chan struct{}), &BlockedResets{}
-		slice.yield = func() { <-scheduled }
+		scheduled, blocked := make(chan struct{}), &BlockedResets{}
+		slice := timeslice.New(func() { <-scheduled })
 		waiting, peer, user := meterWith(t, slice, blocked), meterWith(t, slice, blocked), meterWith(t, slice, blocked)
-		slice.spend(sliceWork)
+		slice.Spend(timeslice.Length)
 		go announce(waiting, 1, 7)
 		synctest.Wait()
 		require.True(t, blocked.Contains(ResetToken{7}), "violation of boundedness: each reset takes a goroutine")
@@ -84,7 +79,7 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 		peer.Stop()
 		receive(peer, 0, 1, 1)
 		peer.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError})
-		user.SetTimeSlice(NewTimeSlice())
+		user.SetTimeSlice(timeslice.New(runtime.Gosched))
 		receive(user, 0, 1, 1)
 
 		close(scheduled)
@@ -113,8 +108,7 @@ func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
 
 func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slice := NewTimeSlice()
-		slice.yield = func() { time.Sleep(time.Millisecond) }
+		slice := timeslice.New(func() { time.Sleep(time.Millisecond) })
 		packet := qlog.PacketDropped{Trigger: qlog.PacketDropPayloadDecryptError}
 		var busy sync.WaitGroup
 		defer busy.Wait()

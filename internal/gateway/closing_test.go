@@ -14,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // stall keeps the gateway's side of a connection from ending until resume is called or the test ends.
@@ -111,7 +112,7 @@ func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 func TestEachUserHasATimeSlice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{})
-		connect := func(user string) *framemeter.TimeSlice {
+		connect := func(user string) *timeslice.Slice {
 			conn, _ := r.serverConns.Load(r.asUser(user).handshake().conn.LocalAddr().String())
 			return framemeter.Of(conn.(*quic.Conn)).SetTimeSlice(nil)
 		}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 // own.
 type user struct {
 	name      string
-	timeSlice *framemeter.TimeSlice // for the packets of all its connections
+	timeSlice *timeslice.Slice // for the packets of all its connections
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots    chan struct{}
@@ -44,7 +44,8 @@ type user struct {
 func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1), timeSlice: framemeter.NewTimeSlice(),
+		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
+		timeSlice: timeslice.New(runtime.Gosched),
 	}
 }
 
