@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,6 +30,7 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/metrics"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/httpguard"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -63,6 +65,7 @@ type Handler struct {
 	watches       *watchRegistry
 	indexes       *indexTable
 	snapshotSlots sync.Map // a semaphore for each user, which limits the reads that need more than one page
+	timeSlices    sync.Map // a timeslice.Slice for each user
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
@@ -110,6 +113,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		err = r.readBody(req)
 	}
 	if err == nil {
+		r.useTimeSlice(len(r.body) + len(req.RequestURI))
 		err = r.route(req.Method, req.URL.Path)
 	}
 	if err != nil {
@@ -152,6 +156,18 @@ func (r *request) authenticate(req *http.Request) (err error) {
 		return errorf(http.StatusForbidden, "Permission denied: this agent requires a token")
 	}
 	return r.countConnection()
+}
+
+// useTimeSlice keeps the requests of a user from taking all processors. bytes is the size of a request or a reply.
+// The requests without a user share a slice, too.
+func (r *request) useTimeSlice(bytes int) {
+	const timePerMessage, timePerByte = 25 * time.Microsecond, 10 * time.Nanosecond
+	value, found := r.timeSlices.Load(r.user)
+	if !found {
+		value, _ = r.timeSlices.LoadOrStore(r.user, timeslice.New(runtime.Gosched))
+	}
+	slice, _ := value.(*timeslice.Slice)
+	slice.Use(timePerMessage + time.Duration(bytes)*timePerByte)
 }
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.
@@ -308,6 +324,7 @@ func (r *request) replyWithStatus(code int, value any) error {
 }
 
 func (r *request) send(code int, contentType string, body []byte) {
+	r.useTimeSlice(len(body))
 	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // best effort
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))

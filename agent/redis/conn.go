@@ -38,6 +38,13 @@ const (
 	gatherTimeMax  = 100 * time.Millisecond
 )
 
+// These estimate the processor time of a connection, besides the measured time for dispatching its commands.
+const (
+	timePerRead      = 10 * time.Microsecond
+	timePerInputByte = 4 * time.Nanosecond
+	timePerCommand   = time.Microsecond
+)
+
 const errNoAuth = respError("NOAUTH Authentication required.")
 
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
@@ -209,6 +216,7 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		c.unauthenticatedBytes += n
 	}
 	c.commandBytesRead += n
+	c.user.timeSlice.Use(timePerRead + time.Duration(n)*timePerInputByte)
 	if c.bufferFilled = n == len(p); c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
@@ -224,7 +232,9 @@ func (c *conn) handleCommand(args []string) {
 		return
 	}
 	c.server.metrics.Requests.Inc()
+	began := time.Now()
 	next := c.dispatch(args)
+	c.user.timeSlice.Use(timePerCommand + time.Since(began))
 	if c.mustLogIn {
 		c.unauthenticatedCount++
 		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax

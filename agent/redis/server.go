@@ -34,6 +34,7 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/agent/internal/metrics"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // DefaultPrefix is the default of Options.Prefix.
@@ -87,14 +88,15 @@ type userState struct {
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
-	matcherSlots     semaphore // see filterNames
+	matcherSlots     semaphore        // see filterNames
+	timeSlice        *timeslice.Slice // for reading and parsing the commands of all its connections
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
 	state, _ := s.userStates.LoadOrStore(user, &userState{
 		User: user, interpreterSlots: make(semaphore, interpretersMax),
-		matcherSlots: make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1)),
-		queues:       queues{server: s, user: user, byName: map[string]*queue{}},
+		matcherSlots: make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1)), timeSlice: timeslice.New(runtime.Gosched),
+		queues: queues{server: s, user: user, byName: map[string]*queue{}},
 	})
 	return state.(*userState)
 }

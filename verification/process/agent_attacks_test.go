@@ -27,6 +27,7 @@ const agentAttackerConns = 300
 var agentAttacks = map[string][]string{
 	"agent-glob-scans":  {"scan", "0", "match", "a/*" + strings.Repeat("x", 1020) + "y", "count", "1000"},
 	"agent-glob-config": {"config", "get", "*[" + strings.Repeat("~", 500<<10) + "]"},
+	"agent-long-args":   {"select", strings.Repeat("~", 500<<10)},
 	"agent-lua-stacks":  {"eval", nestedStacks, "0", "7000"},
 }
 
