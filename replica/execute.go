@@ -228,7 +228,9 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 		}
 	}
 	_, led := n.led[v.ID]
-	n.chargeWrites(v.Command, led, writesBefore)
+	if led {
+		n.chargeWrites(v.Command, writesBefore)
+	}
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fatalErr = err
 		return nil, err

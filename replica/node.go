@@ -85,8 +85,7 @@ type Node struct {
 	stateReceiver      stateReceiver
 	transferPacer      writePacer // rule U20
 	storePacer         writePacer // rule U21
-	recentWrites       recentWrites
-	storeWriteRate     int // the last result of Store.WriteRateMax
+	storeWriteRate     int        // the last result of Store.WriteRateMax
 	nextStorePollAt    time.Duration
 	heldUsers          []string // see HoldUsers
 

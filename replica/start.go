@@ -28,7 +28,6 @@ func New(config Config) (*Node, error) {
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.clock = ttl.NewAgreedClock(config.Expiry.WallClock)
 	n.transferPacer, n.storePacer = newWritePacer(transferLinger), newWritePacer(storeLinger)
-	n.recentWrites.bytes = map[string]int{}
 	n.initWatches()
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)

@@ -98,8 +98,10 @@ func (n *Node) updateWriteRates() {
 	}
 	n.epaxos.SetWriteRateMax(n.now, uint64(n.storeWriteRate))
 	n.storePacer.update(n.now, int(n.epaxos.WriteRateMax(n.now)))
-	n.recentWrites.charge(n.now, n.storePacer.rate > 0, n.config.Throttle)
 }
+
+// StoreIsBehind reports whether the store of this voter asks for a rate (rule U21).
+func (n *Node) StoreIsBehind() bool { return n.core != nil && n.storeWriteRate > 0 }
 
 // writeRateForTransfers returns this leader's part of what a user may write during a long transfer, or 0 without one.
 func (n *Node) writeRateForTransfers() int {
@@ -129,22 +131,19 @@ func (n *Node) countWrites() writeCounters {
 	return writeCounters{n.state.PendingCount(), n.state.PendingBytes(), n.state.GrownBytes()}
 }
 
-// chargeWrites charges the users of a command with what it has added to the next save. Only its leader counts this
-// towards the rates, or a user's clients at one replica could starve those at another. For the same reason, a user's
-// expiries have a debt of their own: the first voter leads nearly all of them.
-func (n *Node) chargeWrites(c *epaxos.Command, led bool, before writeCounters) {
-	if n.config.Throttle == nil {
+// chargeWrites charges the users of a command that this replica has led with what it has added to the next save. If the
+// commands of other leaders counted too, a user's clients at one replica could starve those at another. For the same
+// reason, a user's expiries have a debt of their own: the first voter leads nearly all of them.
+func (n *Node) chargeWrites(c *epaxos.Command, before writeCounters) {
+	if n.transferPacer.rate == 0 && n.storePacer.rate == 0 || n.config.Throttle == nil {
 		return
 	}
 	after := n.countWrites()
 	writeCount := after.pendingCount - before.pendingCount
 	transferBytes := after.pendingBytes - before.pendingBytes + writeCount*keyTransferBytes
 	tableBytes := after.grownBytes - before.grownBytes + writeCount*tableEntryBytes
-	isLimited := led && n.lowestWriteRate() > 0
 	for i := range c.Requests {
-		r := &c.Requests[i]
-		n.recentWrites.bytes[r.Originator()] += tableBytes / len(c.Requests)
-		if isLimited && n.config.Throttle.MayPause(r.Originator()) {
+		if r := &c.Requests[i]; n.config.Throttle.MayPause(r.Originator()) {
 			n.transferPacer.charge(r.Account(), max(transferBytes/len(c.Requests), len(r.Payload)))
 			n.storePacer.charge(r.Account(), tableBytes/len(c.Requests))
 		}

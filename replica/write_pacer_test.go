@@ -181,26 +181,18 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 	}
 }
 
-// usageThrottle records the usage of each user, and pauses nobody.
-type usageThrottle map[string]time.Duration
-
-func (u usageThrottle) Charge(user string, took time.Duration) { u[user] += took }
-func (usageThrottle) Paused(string) bool                       { return false }
-func (usageThrottle) MayPause(user string) bool                { return user != "" }
-
 // laggingCluster has the users eve and bob. The store of its first replica asks for a rate once the test sets one.
 type laggingCluster struct {
 	*testCluster
-	store  *laggingStore
-	usages [3]usageThrottle
+	store *laggingStore
 }
 
 func newLaggingCluster(t *testing.T) *laggingCluster {
-	c := &laggingCluster{testCluster: newTestCluster(t, 3), usages: [3]usageThrottle{{}, {}, {}}}
+	c := &laggingCluster{testCluster: newTestCluster(t, 3)}
 	c.store = &laggingStore{Store: c.stores[0]}
 	c.configs[0].Store = c.store
 	for i := range c.configs {
-		c.configs[i].Throttle = c.usages[i]
+		c.configs[i].Throttle = &switchedThrottle{}
 		c.start(i)
 	}
 	c.exchangeHellos()
@@ -230,6 +222,7 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 	c.proposeAtAs(0, "eve", withTTL(wire.OpPut, "e/code", ttl+time.Second))
 	c.store.rate = 256 << 10
 	c.runWithHolds(ttl + 4*time.Second)
+	require.True(t, c.nodes[0].StoreIsBehind() && !c.nodes[1].StoreIsBehind())
 	require.Greater(t, c.nodes[0].Status().ExpiringKeys, keyCount/2, "violation of boundedness: expiries ignore the rate")
 
 	put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/other")})
@@ -242,31 +235,6 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 	c.store.rate = 0
 	c.runWithHolds(5 * time.Second)
 	require.Zero(t, c.nodes[0].Status().ExpiringKeys)
-}
-
-// Rule U14: a user who is held, or has stopped, still answers for the compactions that it has caused.
-func TestWritersAreChargedForCompactions(t *testing.T) {
-	c := newLaggingCluster(t)
-	c.putsOfEve(10 * time.Second)
-	usageIn := func(d time.Duration) (eve, bob time.Duration) {
-		clear(c.usages[1])
-		for end := c.now + d; c.now < end; c.runFor(50 * time.Millisecond) {
-			c.proposeAtAs(1, "bob", wire.Op{Kind: wire.OpPut, Key: []byte("b")})
-		}
-		return c.usages[1]["eve"], c.usages[1]["bob"]
-	}
-	c.runFor(time.Second)
-	eve, _ := usageIn(time.Second)
-	require.Zero(t, eve, "compactions that keep up yield to the event loop")
-
-	c.store.rate = 1 << 20
-	eve, bob := usageIn(2 * time.Second)
-	require.Greater(t, eve, 500*time.Millisecond, "violation of fairness: nobody answers for the compactions")
-	require.Less(t, bob, 10*time.Millisecond)
-
-	c.runFor(90 * time.Second)
-	eve, bob = usageIn(2 * time.Second)
-	require.Less(t, eve+bob, 20*time.Millisecond, "old or few writes do not explain the compactions")
 }
 
 // Rule U21: the store moves other values, with their keys, to free the space of large ones.
