@@ -84,15 +84,15 @@ func (sim *simulator) noteTurnTimes(i int) {
 	}
 }
 
-// holdUsers lets a host that measures times hold back two accounts for one second in four (rule U17), and the users who
-// outrun a transfer or a store (rules U20 and U21).
+// holdUsers lets a host that measures times hold back a tenant for one second in four (rule U17), and two accounts
+// beyond what is spared. It also holds back the users who outrun a transfer or a store (rules U20 and U21).
 func (sim *simulator) holdUsers(i int) {
 	if !sim.setup.speeds[i].timed {
 		return
 	}
 	var held []string
 	if sim.faultsActive && sim.now/time.Second%4 == 0 {
-		held = append(held, (&epaxos.Request{OnBehalfOf: "u1"}).Account(), "u2") // u2 only beyond what is spared
+		held = append(held, tenantNames[0], (&epaxos.Request{OnBehalfOf: "u1"}).Account(), "u2")
 	}
 	sim.hosts[i].node.HoldUsers(sim.localTime(i), held)
 }
