@@ -159,9 +159,11 @@ func (r *request) authenticate(req *http.Request) (err error) {
 }
 
 // useTimeSlice keeps the requests of a user from taking all processors. bytes is the size of a request or a reply.
-// The requests without a user share a slice, too.
 func (r *request) useTimeSlice(bytes int) {
 	const timePerMessage, timePerByte = 25 * time.Microsecond, 10 * time.Nanosecond
+	if r.memory == nil {
+		return // a stranger must not use the slice of the default user
+	}
 	value, found := r.timeSlices.Load(r.user)
 	if !found {
 		value, _ = r.timeSlices.LoadOrStore(r.user, timeslice.New(runtime.Gosched))

@@ -216,11 +216,18 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		c.unauthenticatedBytes += n
 	}
 	c.commandBytesRead += n
-	c.user.timeSlice.Use(timePerRead + time.Duration(n)*timePerInputByte)
+	c.useTimeSlice(timePerRead + time.Duration(n)*timePerInputByte)
 	if c.bufferFilled = n == len(p); c.bufferFilled {
 		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
+}
+
+// useTimeSlice keeps the connections of a user from taking all processors. Those that must log in belong to nobody yet.
+func (c *conn) useTimeSlice(work time.Duration) {
+	if !c.mustLogIn {
+		c.user.timeSlice.Use(work)
+	}
 }
 
 func (c *conn) handleCommand(args []string) {
@@ -234,7 +241,7 @@ func (c *conn) handleCommand(args []string) {
 	c.server.metrics.Requests.Inc()
 	began := time.Now()
 	next := c.dispatch(args)
-	c.user.timeSlice.Use(timePerCommand + time.Since(began))
+	c.useTimeSlice(timePerCommand + time.Since(began))
 	if c.mustLogIn {
 		c.unauthenticatedCount++
 		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
