@@ -62,7 +62,8 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 	result.done = true
 	var keys [][]byte
 	err = s.iterate(prefix, from, func(key, _ []byte) error {
-		if spare -= storage.WriteBytesOverhead + len(key); spare < 0 || len(keys) == sweepKeysMax {
+		spare -= storage.WriteBytesOverhead + len(key) + paddingBytes(key[2:], nil)
+		if spare < 0 || len(keys) == sweepKeysMax {
 			result.done = false
 			return errStop
 		}
@@ -70,7 +71,7 @@ func (s *Store) sweepStaleKeys(txn *badger.Txn, spare int) (result sweepResult, 
 		return nil
 	})
 	for i := 0; i < len(keys) && err == nil; i++ {
-		err = txn.Delete(keys[i])
+		err = deleteStateKey(txn, keys[i])
 	}
 	switch {
 	case result.done:

@@ -2,6 +2,7 @@ package diskstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"strings"
 	"testing"
@@ -76,4 +77,14 @@ func TestPaddingChangesNoState(t *testing.T) {
 			s = compact(t, s)
 		}
 	}
+}
+
+// Existing disks depend on the length of the padding, which is not stored.
+func TestPaddedValueOfFormat4(t *testing.T) {
+	key := appendStateKey(nil, 1, make([]byte, 263))
+	body := append([]byte{0x80, 'v'}, make([]byte, 32)...)
+	value, isPointer, err := parseStateValue(key, append(binary.BigEndian.AppendUint32(nil, stateEntryCRC(key, body)), body...))
+	require.NoError(t, err)
+	require.Equal(t, "v", string(value))
+	require.False(t, isPointer)
 }

@@ -348,33 +348,32 @@ func (w *txnWriter) writeAll(generation byte, writes []storedWrite) error {
 func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	start := len(w.buffer)
 	w.buffer = appendStateKey(w.buffer, generation, write.Key)
-	key, padding := slices.Clip(w.buffer[start:]), paddingBytes(write.Key, write.Value)
+	key := slices.Clip(w.buffer[start:])
 	if write.Delete {
-		if w.cache.put(key, nil); padding == 0 {
-			return w.txn.Delete(key)
-		}
-		// A deletion cannot have a value, but Badger treats an expired entry in the same way.
-		return w.set(badger.Entry{Key: key, Value: w.appendZeros(padding), ExpiresAt: 1})
+		w.cache.put(key, nil)
+		return deleteStateKey(w.txn, key)
 	}
-	start, kind := len(w.buffer), write.kind
+	start, kind, padding := len(w.buffer), write.kind, paddingBytes(write.Key, write.Value)
 	if padding > 0 {
 		kind |= flagPadded
 	}
 	w.buffer = append(append(w.buffer, 0, 0, 0, 0, kind), write.Value...)
-	w.appendZeros(padding)
+	w.buffer = append(w.buffer, paddingZeros[:padding]...)
 	stored := slices.Clip(w.buffer[start:])
 	binary.BigEndian.PutUint32(stored, stateEntryCRC(key, stored[4:]))
 	w.cache.put(key, stored)
-	return w.set(badger.Entry{Key: key, Value: stored})
-}
-
-// appendZeros appends zeros to the buffer, and returns them.
-func (w *txnWriter) appendZeros(count int) []byte {
-	w.buffer = append(w.buffer, make([]byte, count)...)
-	return slices.Clip(w.buffer[len(w.buffer)-count:])
-}
-
-func (w *txnWriter) set(entry badger.Entry) error {
-	w.entries = append(w.entries, entry)
+	w.entries = append(w.entries, badger.Entry{Key: key, Value: stored})
 	return w.txn.SetEntry(&w.entries[len(w.entries)-1])
+}
+
+// paddingZeros is the longest padding. Nobody may write to it.
+var paddingZeros [storage.KeyBytesMax / paddingDivisor]byte
+
+// deleteStateKey adds a deletion with its padding to a transaction. A deletion of Badger cannot have a value, but an
+// expired entry has the same effect.
+func deleteStateKey(txn *badger.Txn, storedKey []byte) error {
+	if padding := paddingBytes(storedKey[2:], nil); padding > 0 {
+		return txn.SetEntry(&badger.Entry{Key: storedKey, Value: paddingZeros[:padding:padding], ExpiresAt: 1})
+	}
+	return txn.Delete(storedKey)
 }
