@@ -100,9 +100,6 @@ func (n *Node) updateWriteRates() {
 	n.storePacer.update(n.now, int(n.epaxos.WriteRateMax(n.now)))
 }
 
-// StoreIsBehind reports whether the store of this voter asks for a rate (rule U21).
-func (n *Node) StoreIsBehind() bool { return n.core != nil && n.storeWriteRate > 0 }
-
 // writeRateForTransfers returns this leader's part of what a user may write during a long transfer, or 0 without one.
 func (n *Node) writeRateForTransfers() int {
 	if !n.epaxos.AnySendsState(n.now) {

@@ -222,7 +222,6 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 	c.proposeAtAs(0, "eve", withTTL(wire.OpPut, "e/code", ttl+time.Second))
 	c.store.rate = 256 << 10
 	c.runWithHolds(ttl + 4*time.Second)
-	require.True(t, c.nodes[0].StoreIsBehind() && !c.nodes[1].StoreIsBehind())
 	require.Greater(t, c.nodes[0].Status().ExpiringKeys, keyCount/2, "violation of boundedness: expiries ignore the rate")
 
 	put := c.proposeAtAs(0, "eve", wire.Op{Kind: wire.OpPut, Key: []byte("e/other")})

@@ -164,7 +164,6 @@ func (s *Server) tick(now time.Duration) error {
 	s.checkMemory(now)
 	s.node.Tick(now)
 	s.scheduler.setSaturated(s.node.AnySaturated())
-	s.scheduler.throttle.setCompacting(s.node.StoreIsBehind())
 	s.expireCalls(time.Now())
 	s.refuseWaiting()
 	s.refreshStatus(now)

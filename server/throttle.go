@@ -8,9 +8,6 @@ import (
 const (
 	// turnTarget is the longest turn that pauses nobody. A write takes about six turns at its leader and a voter.
 	turnTarget = 30 * time.Millisecond
-	// compactingTurnTarget replaces turnTarget while compactions are behind. They then take processors from the event loop,
-	// and whoever has caused them is held (rule U21), so the users who are left would be paused for nothing.
-	compactingTurnTarget = 3 * turnTarget
 	// pauseFactor is the pause for each unit of time by which a turn exceeds turnTarget.
 	pauseFactor = 8
 	// pauseTolerance is the sum of pauses that a user is spared, so that occasional long turns have no effect.
@@ -53,7 +50,6 @@ type throttle struct {
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
-	compacting     bool                     // see setCompacting
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
@@ -205,13 +201,6 @@ func (t *throttle) setSaturated(saturated bool) {
 	t.saturated = saturated
 }
 
-// setCompacting sets whether the compactions of this replica are behind, see compactingTurnTarget.
-func (t *throttle) setCompacting(compacting bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.compacting = compacting
-}
-
 // beginTurn sets the time, lets usage decay, and raises the limits of the users who are not paused.
 func (t *throttle) beginTurn(now time.Duration) {
 	t.mu.Lock()
@@ -251,11 +240,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	if t.saturated {
 		throttled = t.pauseForUsage(now)
 	}
-	target := turnTarget
-	if t.compacting {
-		target = compactingTurnTarget
-	}
-	if busyTime+waitTime <= target {
+	if busyTime+waitTime <= turnTarget {
 		return throttled
 	}
 	var total time.Duration
@@ -268,7 +253,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		if !t.mayPause(name) || dominant != nil && u != dominant {
 			continue
 		}
-		excess := busyTime - target
+		excess := busyTime - turnTarget
 		if u.recent >= heavyUsageMin {
 			excess += waitTime
 		}

@@ -356,16 +356,3 @@ func TestLongTurnIsRemembered(t *testing.T) {
 		require.False(t, s.hasLongTurns())
 	})
 }
-
-// Compactions that are behind make every request seem slow. They must not shield the slowest commands, though.
-func TestCompactionsThrottleNobody(t *testing.T) {
-	for took, wantThrottled := range map[time.Duration]bool{80 * time.Millisecond: false, 160 * time.Millisecond: true} {
-		th := throttleTest{throttle: newThrottle(), users: twoUsers}
-		th.setCompacting(true)
-		var throttled []string
-		for range 20 {
-			throttled = append(throttled, th.turn(took, map[string]time.Duration{"modest": took})...)
-		}
-		require.Equal(t, wantThrottled, len(throttled) > 0, "violation of fairness: turns of %v", took)
-	}
-}
