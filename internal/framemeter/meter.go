@@ -54,13 +54,16 @@ const (
 	cryptoOffsetMax = 20 << 10
 	// handshakeBytesMax limits the packets of a handshake, including their padding and retransmissions.
 	handshakeBytesMax = 64 << 10
+	// packetNumberMax is more than an honest client sends in decades. Each packet can raise the number by 2^31, and
+	// quic-go 0.67 panics when it acknowledges 2^62, which would take some hours.
+	packetNumberMax = 1 << 50
 	// refusedPacketDelay is the pause after each packet with further frames above the limit. A packet can have hundreds of
 	// them, and closing the connection needs another goroutine to run.
 	refusedPacketDelay = time.Millisecond
 )
 
 // Abusive is passed to a Limit for a connection with too many frames or changes of address, an oversized handshake,
-// or an overdue acknowledgement. It is above any limit.
+// an overdue acknowledgement or a huge packet number. It is above any limit.
 const Abusive = math.MaxInt / 2
 
 // A Limit reports whether a connection may hold this many bytes in frames. If not, it must begin to close the
@@ -97,6 +100,7 @@ type Meter struct {
 	sent           sentHistory
 	resetTokens    resetTokens
 	overdue        bool // whether the client has exceeded packetAgeMax, rttMax or ackDelayMax
+	numberTooHigh  bool // whether the client has exceeded packetNumberMax
 }
 
 // run contains frames that end at or before an offset.
@@ -279,7 +283,7 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 
 func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
-		m.tooLarge || m.overhead.overflowed() || m.overdue || len(m.resetTokens) > resetTokensMax
+		m.tooLarge || m.overhead.overflowed() || m.overdue || m.numberTooHigh || len(m.resetTokens) > resetTokensMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
@@ -321,6 +325,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 		if e.Header.PacketType == qlog.PacketTypeHandshake && !m.handshake.admits(e.Frames) {
 			m.tooLarge = true
 		}
+		m.numberTooHigh = m.numberTooHigh || e.Header.PacketNumber > packetNumberMax
 		cost, ok := m.noteFrames(e.Frames)
 		return packetWork + cost, ok
 	case qlog.KeyUpdated:

@@ -304,3 +304,12 @@ func TestRoundTripIsLimited(t *testing.T) {
 		})
 	}
 }
+
+func TestPacketNumbersAreLimited(t *testing.T) {
+	m, held := limitedMeter()
+	for _, number := range []qlog.PacketNumber{1 << 45, 1 << 55} {
+		require.Zero(t, *held)
+		m.RecordEvent(qlog.PacketReceived{Header: qlog.PacketHeader{PacketType: qlog.PacketType1RTT, PacketNumber: number}})
+	}
+	require.Equal(t, Abusive, *held, "violation of progress: the client can go on until quic-go panics")
+}
