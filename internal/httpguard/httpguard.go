@@ -2,8 +2,10 @@
 package httpguard
 
 import (
+	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -18,22 +20,42 @@ func HasForeignHost(r *http.Request) bool {
 	return host != "" && !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil
 }
 
-// LimitConns returns a function for http.Server.ConnState that closes the oldest connection when there are too many.
-// If we refused the newest one, idle connections could make health checks fail, and so get a replica restarted.
+// LimitConns returns a function for http.Server.ConnState that closes a connection when there are too many: the oldest
+// one of the IP address with the most. If we refused the newest one, or let one address replace all others, a stranger
+// could make health checks fail, and so get a replica restarted.
 func LimitConns(limit int) func(net.Conn, http.ConnState) {
+	type openConn struct {
+		net.Conn
+		ip netip.Addr
+	}
 	var mu sync.Mutex
-	var open []net.Conn
+	var open []openConn // the oldest first
+	counts := map[netip.Addr]int{}
+	remove := func(i int) {
+		ip := open[i].ip
+		if counts[ip]--; counts[ip] == 0 {
+			delete(counts, ip)
+		}
+		open = slices.Delete(open, i, i+1)
+	}
 	return func(c net.Conn, state http.ConnState) {
 		mu.Lock()
 		defer mu.Unlock()
 		switch state {
 		case http.StateNew:
-			if open = append(open, c); len(open) > limit {
-				_ = open[0].Close() // it may be closed already
-				open = slices.Delete(open, 0, 1)
+			remote, _ := c.RemoteAddr().(*net.TCPAddr)
+			ip := remote.AddrPort().Addr()
+			counts[ip]++
+			if open = append(open, openConn{c, ip}); len(open) > limit {
+				most := slices.Max(slices.Collect(maps.Values(counts)))
+				i := slices.IndexFunc(open, func(o openConn) bool { return counts[o.ip] == most })
+				_ = open[i].Close() // it may be closed already
+				remove(i)
 			}
 		case http.StateClosed, http.StateHijacked:
-			open = slices.DeleteFunc(open, func(other net.Conn) bool { return other == c })
+			if i := slices.IndexFunc(open, func(o openConn) bool { return o.Conn == c }); i >= 0 {
+				remove(i)
+			}
 		default:
 		}
 	}

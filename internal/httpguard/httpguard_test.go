@@ -12,8 +12,11 @@ import (
 
 type fakeConn struct {
 	net.Conn
+	host   byte
 	closed bool
 }
+
+func (c *fakeConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host)} }
 
 func (c *fakeConn) Close() error {
 	c.closed = true
@@ -31,6 +34,17 @@ func TestLimitConns(t *testing.T) {
 	}
 	if track(&c[3], http.StateNew); !c[0].closed || c[2].closed || c[3].closed {
 		t.Errorf("got %v, want only the oldest closed", c)
+	}
+}
+
+func TestOneAddressCannotReplaceTheConnsOfOthers(t *testing.T) {
+	check, track := fakeConn{host: 1}, LimitConns(4)
+	track(&check, http.StateNew)
+	for range 100 {
+		track(&fakeConn{host: 2}, http.StateNew)
+	}
+	if check.closed {
+		t.Error("the health check was closed")
 	}
 }
 
