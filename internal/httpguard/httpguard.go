@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // HasForeignHost reports whether the Host of a request is a name other than localhost. With DNS rebinding, a web page
@@ -59,6 +61,41 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 		default:
 		}
 	}
+}
+
+// ShareTime makes all connections of a listener share a time slice. Otherwise, their goroutines could take nearly all
+// processor time by parsing headers, before any handler sees them.
+func ShareTime(l net.Listener, slice *timeslice.Slice) net.Listener { return slicedListener{l, slice} }
+
+// These estimate the processor time for a connection, and for parsing and answering its requests.
+const (
+	timePerConn = 100 * time.Microsecond
+	timePerByte = 250 * time.Nanosecond
+)
+
+type slicedListener struct {
+	net.Listener
+	slice *timeslice.Slice
+}
+
+func (l slicedListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.slice.Use(timePerConn)
+	return slicedConn{c, l.slice}, nil
+}
+
+type slicedConn struct {
+	net.Conn
+	slice *timeslice.Slice
+}
+
+func (c slicedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.slice.Use(time.Duration(n) * timePerByte)
+	return n, err
 }
 
 // Throttle lets a handler compute one response at a time. After each, it pauses nine times as long as the computation

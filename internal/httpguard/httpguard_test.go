@@ -4,10 +4,16 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 type fakeConn struct {
@@ -46,6 +52,21 @@ func TestOneAddressCannotReplaceTheConnsOfOthers(t *testing.T) {
 	if check.closed {
 		t.Error("the health check was closed")
 	}
+}
+
+func TestHeadersUseTheTimeSlice(t *testing.T) {
+	var yields atomic.Int64
+	web := httptest.NewUnstartedServer(http.NotFoundHandler())
+	web.Listener = ShareTime(web.Listener, timeslice.New(func() { yields.Add(1) }))
+	web.Start()
+	defer web.Close()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, web.URL, http.NoBody)
+	require.NoError(t, err)
+	request.Header.Set("Padding", strings.Repeat("x", 16<<10))
+	response, err := web.Client().Do(request)
+	require.NoError(t, err)
+	response.Body.Close()
+	require.NotZero(t, yields.Load())
 }
 
 func TestThrottleHandler(t *testing.T) {

@@ -5,11 +5,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
 	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/httpguard"
+	"github.com/epaxos/epaxos/internal/timeslice"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
 )
@@ -35,6 +37,11 @@ func newAdminHTTPServer(handler http.Handler) *http.Server {
 	}
 }
 
+// serveAdminHTTP is like web.Serve, but leaves processor time for the rest of the process.
+func serveAdminHTTP(web *http.Server, listener net.Listener) error {
+	return web.Serve(httpguard.ShareTime(listener, timeslice.New(runtime.Gosched)))
+}
+
 // startAdmin listens at the address of admin.listen. If that is off, or is auto and in use, the result serves nothing.
 func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) {
 	a := &adminServer{}
@@ -48,7 +55,7 @@ func startAdmin(settings config.Config, log *slog.Logger) (*adminServer, error) 
 	switch {
 	case err == nil:
 		a.options = admin.Options{Details: listener.Addr().(*net.TCPAddr).IP.IsLoopback(), PProf: settings.Admin.PProf}
-		go a.http.Serve(listener) //nolint:errcheck // it always returns an error, after close
+		go serveAdminHTTP(a.http, listener) //nolint:errcheck // it always returns an error, after close
 	case settings.Admin.Listen == config.AdminAuto:
 		log.Warn("no metrics and health checks: set admin.listen to a free address", "error", err)
 	default:
