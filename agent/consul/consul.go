@@ -65,7 +65,7 @@ type Handler struct {
 	watches       *watchRegistry
 	indexes       *indexTable
 	snapshotSlots sync.Map // a semaphore for each user, which limits the reads that need more than one page
-	timeSlices    sync.Map // a timeslice.Slice for each user
+	timeSlices    sync.Map // a timeslice.Slice for each user, and one for strangers
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
@@ -112,8 +112,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		defer r.memory.Set(0)
 		err = r.readBody(req)
 	}
+	r.useTimeSlice(len(r.body) + len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(r.query))
 	if err == nil {
-		r.useTimeSlice(len(r.body) + len(req.RequestURI))
 		err = r.route(req.Method, req.URL.Path)
 	}
 	if err != nil {
@@ -161,12 +161,13 @@ func (r *request) authenticate(req *http.Request) (err error) {
 // useTimeSlice keeps the requests of a user from taking all processors. bytes is the size of a request or a reply.
 func (r *request) useTimeSlice(bytes int) {
 	const timePerMessage, timePerByte = 25 * time.Microsecond, 10 * time.Nanosecond
+	user := r.user
 	if r.memory == nil {
-		return // a stranger must not use the slice of the default user
+		user = nil // strangers must not use the slice of the default user
 	}
-	value, found := r.timeSlices.Load(r.user)
+	value, found := r.timeSlices.Load(user)
 	if !found {
-		value, _ = r.timeSlices.LoadOrStore(r.user, timeslice.New(runtime.Gosched))
+		value, _ = r.timeSlices.LoadOrStore(user, timeslice.New(runtime.Gosched))
 	}
 	slice, _ := value.(*timeslice.Slice)
 	slice.Use(timePerMessage + time.Duration(bytes)*timePerByte)
@@ -188,14 +189,7 @@ func (r *request) readBody(req *http.Request) (err error) {
 	if size < 0 {
 		size = valueBytesMax
 	}
-	size += len(req.RequestURI)
-	for _, fields := range []map[string][]string{req.Header, r.query} {
-		for name, values := range fields {
-			for _, value := range values {
-				size += len(name) + len(value) + fieldOverheadBytes
-			}
-		}
-	}
+	size += len(req.RequestURI) + fieldsSize(req.Header) + fieldsSize(r.query)
 	if err := r.reserveMemory(bufferCopies * size); err != nil {
 		return err
 	}
@@ -206,6 +200,16 @@ func (r *request) readBody(req *http.Request) (err error) {
 		return errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
 	}
 	return nil
+}
+
+// fieldsSize returns the memory for headers or query parameters.
+func fieldsSize(fields map[string][]string) (size int) {
+	for name, values := range fields {
+		for _, value := range values {
+			size += len(name) + len(value) + fieldOverheadBytes
+		}
+	}
+	return size
 }
 
 // isDNSRebinding reports whether a request reached loopback under a foreign name. A web page can do this with DNS

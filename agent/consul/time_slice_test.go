@@ -30,4 +30,10 @@ func TestConsulRequestsUseATimeSlice(t *testing.T) {
 		require.Equal(t, http.StatusOK, w.Code)
 		require.NotZero(t, yields, method)
 	}
+
+	h.timeSlices.Store((*agent.User)(nil), timeslice.New(func() { yields++ }))
+	refused := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/kv/key?token=wrong", http.NoBody)
+	refused.Header["A"], yields = make([]string, 5000), 0
+	h.ServeHTTP(httptest.NewRecorder(), refused)
+	require.NotZero(t, yields, "the headers of strangers take no time")
 }
