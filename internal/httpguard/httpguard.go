@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/internal/timeslice"
@@ -67,10 +68,11 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 // processor time by parsing headers, before any handler sees them.
 func ShareTime(l net.Listener, slice *timeslice.Slice) net.Listener { return slicedListener{l, slice} }
 
-// These estimate the processor time for a connection, and for parsing and answering its requests.
 const (
-	timePerConn = 100 * time.Microsecond
+	// timePerByte estimates the processor time for parsing and answering requests.
 	timePerByte = 250 * time.Nanosecond
+	// freeBytes is what each connection may send without waiting for the slice, so that health checks pass a flood.
+	freeBytes = 1 << 10
 )
 
 type slicedListener struct {
@@ -83,19 +85,33 @@ func (l slicedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.slice.Use(timePerConn)
-	return slicedConn{c, l.slice}, nil
+	return &slicedConn{Conn: c, slice: l.slice, closed: make(chan struct{})}, nil
 }
 
 type slicedConn struct {
 	net.Conn
-	slice *timeslice.Slice
+	slice     *timeslice.Slice
+	readBytes atomic.Int64
+	closeOnce sync.Once
+	closed    chan struct{} // ends a wait, or the connections that LimitConns has replaced would pile up
 }
 
-func (c slicedConn) Read(p []byte) (int, error) {
+func (c *slicedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	c.slice.Use(time.Duration(n) * timePerByte)
-	return n, err
+	if n > 0 && c.readBytes.Add(int64(n)) > freeBytes {
+		c.slice.UseUntil(c.closed, time.Duration(n)*timePerByte)
+	}
+	select {
+	case <-c.closed:
+		return 0, net.ErrClosed
+	default:
+		return n, err
+	}
+}
+
+func (c *slicedConn) Close() error {
+	c.closeOnce.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }
 
 // Throttle lets a handler compute one response at a time. After each, it pauses nine times as long as the computation

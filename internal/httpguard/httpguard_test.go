@@ -69,6 +69,24 @@ func TestHeadersUseTheTimeSlice(t *testing.T) {
 	require.NotZero(t, yields.Load())
 }
 
+func TestShortAndClosedConnsDoNotWaitForTheTimeSlice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		scheduled := make(chan struct{})
+		defer close(scheduled)
+		slice := timeslice.New(func() { <-scheduled })
+		go slice.Use(timeslice.Length)
+		synctest.Wait()
+		near, far := net.Pipe()
+		c, buffer := &slicedConn{Conn: near, slice: slice, closed: make(chan struct{})}, make([]byte, freeBytes)
+		go far.Write(make([]byte, 2*freeBytes))
+		_, err := c.Read(buffer)
+		require.NoError(t, err)
+		time.AfterFunc(time.Second, func() { c.Close() })
+		_, err = c.Read(buffer)
+		require.ErrorIs(t, err, net.ErrClosed)
+	})
+}
+
 func TestThrottleHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Throttle(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

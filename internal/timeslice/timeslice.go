@@ -27,9 +27,12 @@ func New(yield func()) *Slice { return &Slice{yielding: make(chan struct{}, 1), 
 
 // Use spends some work, and waits for its slice. The work counts with at most one slice, so it may be a measured time
 // that includes waits. The caller must not hold a lock.
-func (s *Slice) Use(work time.Duration) {
+func (s *Slice) Use(work time.Duration) { s.UseUntil(nil, work) }
+
+// UseUntil is like Use, but gives up its place in the queue when done is closed.
+func (s *Slice) UseUntil(done <-chan struct{}, work time.Duration) {
 	if number, mustWait := s.Spend(min(work, Length)); mustWait {
-		s.Await(number)
+		s.await(done, number)
 	}
 }
 
@@ -42,8 +45,14 @@ func (s *Slice) Spend(work time.Duration) (number int64, mustWait bool) {
 
 // Await yields once for each slice up to this one. These can be many, because each goroutine can add some. It does not
 // wait for later work, so a quiet goroutine is only behind one piece of work of each busy one.
-func (s *Slice) Await(number int64) {
-	s.yielding <- struct{}{}
+func (s *Slice) Await(number int64) { s.await(nil, number) }
+
+func (s *Slice) await(done <-chan struct{}, number int64) {
+	select {
+	case s.yielding <- struct{}{}:
+	case <-done:
+		return
+	}
 	for s.current.Load() < number {
 		s.yield()
 		s.current.Add(1)
