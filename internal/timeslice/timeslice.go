@@ -1,7 +1,7 @@
 // Package timeslice lets a group of goroutines take no more processor time than a few would.
 //
-// Go divides the processors evenly between goroutines, and each connection has its own. So behind 2,000 busy ones, every
-// other goroutine waits for up to a second whenever it wakes up.
+// Go divides the processors evenly between goroutines, and each connection has its own. So behind 2,000 busy ones,
+// every other goroutine waits for up to a second whenever it wakes up.
 package timeslice
 
 import (

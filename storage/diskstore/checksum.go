@@ -37,7 +37,8 @@ func (s summary) minus(o summary) summary {
 
 // summarize returns the summary of a value, or of the value that a pointer refers to.
 func summarize(storedKey, value []byte, isPointer bool) summary {
-	tableBytes := uint64(tableEntryBytes + len(storedKey) + stateHeaderBytes + len(value) + paddingBytes(storedKey[2:], value))
+	storedBytes := stateHeaderBytes + len(value) + paddingBytes(storedKey[2:], value)
+	tableBytes := uint64(tableEntryBytes + len(storedKey) + storedBytes)
 	if !isPointer {
 		return summary{
 			checksum: storage.EntryHash(storedKey[2:], value), bytes: uint64(len(storedKey[2:]) + len(value)),
