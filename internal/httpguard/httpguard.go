@@ -114,18 +114,35 @@ func (c *slicedConn) Close() error {
 	return c.Conn.Close()
 }
 
+// throttledRequestsMax limits the requests that wait in a Throttle. The limit for connections does not: if a client has
+// sent further bytes, net/http does not notice that its connection is closed.
+const throttledRequestsMax = 32
+
 // Throttle lets a handler compute one response at a time. After each, it pauses nine times as long as the computation
 // took, but at most a second. The computation ends with the first write, so a client that reads slowly delays nobody.
+// If too many requests are waiting, it responds with status 503.
 func Throttle(h http.Handler) http.Handler {
 	busy := make(chan struct{}, 1)
+	var waiting atomic.Int64
+	awaitTurn := func(r *http.Request) bool {
+		defer waiting.Add(-1)
+		if waiting.Add(1) > throttledRequestsMax {
+			return false
+		}
+		select {
+		case busy <- struct{}{}:
+			return true
+		case <-r.Context().Done():
+			return false
+		}
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 { // with an unread body, net/http does not notice that a waiting client has left
 			http.Error(w, "the request must not have a body", http.StatusBadRequest)
 			return
 		}
-		select {
-		case busy <- struct{}{}:
-		case <-r.Context().Done():
+		if !awaitTurn(r) {
+			http.Error(w, "too many requests are waiting; try again later", http.StatusServiceUnavailable)
 			return
 		}
 		began := time.Now()

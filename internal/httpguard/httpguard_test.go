@@ -105,3 +105,22 @@ func TestThrottleHandler(t *testing.T) {
 		}
 	})
 }
+
+func TestFewRequestsWaitInAThrottle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := Throttle(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Millisecond) }))
+		var served atomic.Int64
+		var requests sync.WaitGroup
+		for range 1000 {
+			requests.Go(func() {
+				w := httptest.NewRecorder()
+				if h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil)); w.Code == http.StatusOK {
+					served.Add(1)
+				}
+			})
+			synctest.Wait()
+		}
+		requests.Wait()
+		require.EqualValues(t, 1+throttledRequestsMax, served.Load())
+	})
+}

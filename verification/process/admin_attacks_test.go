@@ -19,16 +19,17 @@ func init() {
 	}
 	attacks = append(attacks,
 		attack{"admin-pipelines", nil, with(120, pipelineHTTP([]byte("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")))},
-		attack{"admin-headers", nil, with(120, pipelineHTTP(requestWithManyHeaders()))},
-		attack{"admin-churn", nil, with(512, churnHTTP(requestWithManyHeaders()))},
+		attack{"admin-headers", nil, with(120, pipelineHTTP(requestWithManyHeaders("/livez")))},
+		attack{"admin-churn", nil, with(512, churnHTTP(requestWithManyHeaders("/livez")))},
+		attack{"admin-metrics", nil, with(200, churnHTTP(requestWithManyHeaders("/metrics")))},
 		attack{"admin-reconnects", nil, with(400, (*attacker).holdHTTP)},
 	)
 }
 
 // requestWithManyHeaders has as many different headers as fit into the limit.
-func requestWithManyHeaders() []byte {
+func requestWithManyHeaders(path string) []byte {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-	request := []byte("GET /livez HTTP/1.1\r\nHost: localhost\r\n")
+	request := []byte("GET " + path + " HTTP/1.1\r\nHost: localhost\r\n")
 	for i := 0; len(request) < 20_000; i++ {
 		request = fmt.Appendf(request, "%c%c%c:\n", letters[i%36], letters[i/36%36], letters[i/36/36])
 	}
