@@ -109,6 +109,14 @@ func (c *slicedConn) Read(p []byte) (int, error) {
 	}
 }
 
+// CloseWrite lets net/http end an error response before the client has sent its whole request.
+func (c *slicedConn) CloseWrite() error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return nil
+}
+
 func (c *slicedConn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
 	return c.Conn.Close()
