@@ -220,7 +220,7 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 		c.runFor(0)
 	}
 	c.proposeAtAs(0, "eve", withTTL(wire.OpPut, "e/code", ttl+time.Second))
-	c.store.rate = 256 << 10
+	c.store.rate = 32 << 10 // less than a hold spares, so it does not end
 	c.runWithHolds(ttl + 4*time.Second)
 	require.Greater(t, c.nodes[0].Status().ExpiringKeys, keyCount/2, "violation of boundedness: expiries ignore the rate")
 
