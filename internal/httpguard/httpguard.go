@@ -66,7 +66,9 @@ func LimitConns(limit int) func(net.Conn, http.ConnState) {
 
 // ShareTime makes all connections of a listener share a time slice. Otherwise, their goroutines could take nearly all
 // processor time by parsing headers, before any handler sees them.
-func ShareTime(l net.Listener, slice *timeslice.Slice) net.Listener { return slicedListener{l, slice} }
+func ShareTime(l net.Listener, slice *timeslice.Slice) net.Listener {
+	return timeSlicedListener{l, slice}
+}
 
 const (
 	// timePerByte estimates the processor time for parsing and answering requests.
@@ -75,20 +77,22 @@ const (
 	freeBytes = 1 << 10
 )
 
-type slicedListener struct {
+// timeSlicedListener gives all its connections the same time slice.
+type timeSlicedListener struct {
 	net.Listener
 	slice *timeslice.Slice
 }
 
-func (l slicedListener) Accept() (net.Conn, error) {
+func (l timeSlicedListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &slicedConn{Conn: c, slice: l.slice, closed: make(chan struct{})}, nil
+	return &timeSlicedConn{Conn: c, slice: l.slice, closed: make(chan struct{})}, nil
 }
 
-type slicedConn struct {
+// timeSlicedConn is a connection whose reads wait for a time slice, beyond the first freeBytes.
+type timeSlicedConn struct {
 	net.Conn
 	slice     *timeslice.Slice
 	readBytes atomic.Int64
@@ -96,7 +100,7 @@ type slicedConn struct {
 	closed    chan struct{} // ends a wait, or the connections that LimitConns has replaced would pile up
 }
 
-func (c *slicedConn) Read(p []byte) (int, error) {
+func (c *timeSlicedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && c.readBytes.Add(int64(n)) > freeBytes {
 		c.slice.UseUntil(c.closed, time.Duration(n)*timePerByte)
@@ -110,20 +114,20 @@ func (c *slicedConn) Read(p []byte) (int, error) {
 }
 
 // CloseWrite lets net/http end an error response before the client has sent its whole request.
-func (c *slicedConn) CloseWrite() error {
+func (c *timeSlicedConn) CloseWrite() error {
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
 		return tcp.CloseWrite()
 	}
 	return nil
 }
 
-func (c *slicedConn) Close() error {
+func (c *timeSlicedConn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
 
-// throttledRequestsMax limits the requests that wait in a Throttle. The limit for connections does not: if a client has
-// sent further bytes, net/http does not notice that its connection is closed.
+// throttledRequestsMax limits the requests that wait in a Throttle. A request can outlive its connection: if the client
+// has sent further bytes, net/http does not notice that the connection is closed.
 const throttledRequestsMax = 32
 
 // Throttle lets a handler compute one response at a time. After each, it pauses nine times as long as the computation

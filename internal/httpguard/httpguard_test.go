@@ -77,7 +77,7 @@ func TestShortAndClosedConnsDoNotWaitForTheTimeSlice(t *testing.T) {
 		go slice.Use(timeslice.Length)
 		synctest.Wait()
 		near, far := net.Pipe()
-		c, buffer := &slicedConn{Conn: near, slice: slice, closed: make(chan struct{})}, make([]byte, freeBytes)
+		c, buffer := &timeSlicedConn{Conn: near, slice: slice, closed: make(chan struct{})}, make([]byte, freeBytes)
 		go far.Write(make([]byte, 2*freeBytes))
 		_, err := c.Read(buffer)
 		require.NoError(t, err)

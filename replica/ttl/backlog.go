@@ -12,12 +12,12 @@ import (
 // takeoverDelay is the delay per rank before a voter proposes to expire a key.
 const takeoverDelay = time.Second
 
-// HeldFunc reports whether the replica only proposes the requests on behalf of a user at a low rate (rule U17).
-type HeldFunc func(user string) bool
+// IsHeldFunc reports whether the replica only proposes the requests on behalf of a user at a low rate (rule U17).
+type IsHeldFunc func(user string) bool
 
 // batchBacklog adds the most overdue timers to batches, for which users take turns. The first voter does so at once.
 // The others only do if nobody expires their most overdue key (rule E4).
-func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle, isHeld HeldFunc) {
+func (ts *Timers) batchBacklog(now time.Duration, rank int, throttle share.Throttle, isHeld IsHeldFunc) {
 	dueBy := now - time.Duration(rank)*takeoverDelay
 	if ts.peerExpiredAt > dueBy || ts.root.earliestEnd(unbatchedTimers) > dueBy {
 		return

@@ -73,7 +73,7 @@ func (ts *Timers) Len() int { return ts.count }
 // Tick loads more timers from the state, and proposes to delete the keys whose time is up. rank is the number of live
 // voters before this one. throttle may be nil.
 func (ts *Timers) Tick(
-	now time.Duration, rank int, throttle share.Throttle, isHeld HeldFunc, propose ProposeFunc,
+	now time.Duration, rank int, throttle share.Throttle, isHeld IsHeldFunc, propose ProposeFunc,
 ) error {
 	ts.settlesAt = min(ts.settlesAt, now+clockSettleTime)
 	ts.noteAgreement(now)
