@@ -156,16 +156,8 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 		"a suspected voter":          {2, 1, true, 80, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newTestCluster(t, 3)
-			store := &laggingStore{Store: c.stores[test.lagging], rate: test.rate}
-			c.configs[test.lagging].Store = store
-			for i := range c.configs {
-				c.configs[i].Throttle = &switchedThrottle{}
-				c.start(i)
-			}
-			c.exchangeHellos()
-			c.setUser(wire.User{Name: "eve", Write: []string{"e"}})
-			c.setUser(wire.User{Name: "bob", Write: []string{"b"}})
+			c := newLaggingCluster(t, test.lagging)
+			c.store.rate = test.rate
 			c.nodes[0].Suspect(c.now, 3, test.suspected)
 			c.putsOfEve(time.Second)
 			require.InDelta(t, test.want, c.putsOfEve(4*time.Second), 1+float64(test.want)/10,
@@ -175,22 +167,22 @@ func TestWritersYieldToALaggingStore(t *testing.T) {
 			c.runFor(200 * time.Millisecond)
 			c.mustAnswer(id)
 
-			store.rate = 0
+			c.store.rate = 0
 			require.Greater(t, c.putsOfEve(2*time.Second), 10, "violation of progress: eve is still limited")
 		})
 	}
 }
 
-// laggingCluster has the users eve and bob. The store of its first replica asks for a rate once the test sets one.
+// laggingCluster has the users eve and bob. The store of one replica asks for a rate once the test sets one.
 type laggingCluster struct {
 	*testCluster
 	store *laggingStore
 }
 
-func newLaggingCluster(t *testing.T) *laggingCluster {
+func newLaggingCluster(t *testing.T, lagging int) *laggingCluster {
 	c := &laggingCluster{testCluster: newTestCluster(t, 3)}
-	c.store = &laggingStore{Store: c.stores[0]}
-	c.configs[0].Store = c.store
+	c.store = &laggingStore{Store: c.stores[lagging]}
+	c.configs[lagging].Store = c.store
 	for i := range c.configs {
 		c.configs[i].Throttle = &switchedThrottle{}
 		c.start(i)
@@ -214,7 +206,7 @@ func (c *laggingCluster) runWithHolds(d time.Duration) {
 // Rule U21: a user can store up any number of deletes. Their debt must not stop its other requests.
 func TestExpiriesYieldToALaggingStore(t *testing.T) {
 	const keyCount, ttl = 1000, 3 * time.Second
-	c := newLaggingCluster(t)
+	c := newLaggingCluster(t, 0)
 	for i := range keyCount {
 		c.proposeAtAs(0, "eve", withTTL(wire.OpPut, fmt.Sprintf("e/%04000d", i), ttl))
 		c.runFor(0)
@@ -238,7 +230,7 @@ func TestExpiriesYieldToALaggingStore(t *testing.T) {
 
 // Rule U21: the store moves other values, with their keys, to free the space of large ones.
 func TestLargeValuesYieldToALaggingStore(t *testing.T) {
-	c := newLaggingCluster(t)
+	c := newLaggingCluster(t, 0)
 	c.store.rate = 32 << 10
 	count := 0
 	for i := range 40 {
