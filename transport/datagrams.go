@@ -28,7 +28,7 @@ const (
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
 // each of which quic-go would allocate a new buffer, stateless resets that are repeated or blocked, and what exceeds
-// the rates of packetLimiter.
+// the rates of packetLimiter or the limits of framemeter.Filter.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
@@ -39,7 +39,7 @@ type datagramSplitter struct {
 	readAt      time.Duration // when unread was received, since createdAt
 	limiter     packetLimiter
 	resets      statelessResetFilter
-	blocked     *framemeter.BlockedResets
+	filter      *framemeter.Filter
 }
 
 // statelessResetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until
@@ -92,7 +92,7 @@ func (f *statelessResetFilter) findSlot(set int, hash uint64) *uint64 {
 
 // splitDatagrams returns a datagramSplitter if conn is a UDP socket, and otherwise conn. After that, only a
 // quic.Transport may read, and only from the result.
-func splitDatagrams(conn net.PacketConn, blocked *framemeter.BlockedResets) net.PacketConn {
+func splitDatagrams(conn net.PacketConn, filter *framemeter.Filter) net.PacketConn {
 	socket, ok := conn.(*net.UDPConn)
 	if !ok {
 		return conn
@@ -101,7 +101,7 @@ func splitDatagrams(conn net.PacketConn, blocked *framemeter.BlockedResets) net.
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
 		createdAt: time.Now(), limiter: packetLimiter{seed: maphash.MakeSeed()},
-		resets: newStatelessResetFilter(), blocked: blocked,
+		resets: newStatelessResetFilter(), filter: filter,
 	}
 	for i := range s.buffers {
 		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlMessageBytes)}
@@ -130,7 +130,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			end = from.N // this takes less time than looking at each of the others
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr
-			if !s.isUnwantedReset(to.Buffers[0][:to.N]) {
+			if kept := to.Buffers[0][:to.N]; !s.isUnwantedReset(kept) && s.filter.Admit(kept) {
 				n++
 			}
 		}
@@ -146,7 +146,7 @@ func (s *datagramSplitter) isUnwantedReset(packet []byte) bool {
 		return false
 	}
 	end := framemeter.ResetToken(packet[len(packet)-resetTokenBytes:])
-	return s.blocked.Contains(end) || s.resets.isRepeated(end)
+	return s.filter.BlocksReset(end) || s.resets.isRepeated(end)
 }
 
 // countLongHeaders returns the number of coalesced packets with a long header. They all repeat the version and the

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/qlog"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -22,7 +24,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.BlockedResets{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.Filter{}).(*datagramSplitter)
 	sender, err := net.DialUDP("udp", nil, socket.LocalAddr().(*net.UDPAddr))
 	check(err)
 	defer sender.Close()
@@ -79,7 +81,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	socket := listen(t, "127.0.0.1:0")
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.BlockedResets{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.Filter{}).(*datagramSplitter)
 	for i := range receiver.limiter.sources {
 		receiver.limiter.sources[i][smallHandshakePacket] = time.Hour
 	}
@@ -91,6 +93,28 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	_, err := receiver.ReadBatch(packets, 0)
 	require.NoError(t, err)
 	require.Contains(t, string(packets[0].Buffers[0]), "short", "violation of boundedness: the reader ignores the rates")
+}
+
+func TestPacketsThatTheFilterRefusesTakeNoBuffer(t *testing.T) {
+	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.Filter{}, framemeter.NewGroup()
+	defer socket.Close()
+	receiver := splitDatagrams(socket, filter).(*datagramSplitter)
+	var refused []byte
+	for i := 0; i == 0 || filter.Admit(refused); i++ {
+		require.Less(t, i, 10_000, "violation of boundedness: the filter admits everything")
+		refused = fmt.Appendf(nil, "@%08d%1000s", i, "")
+		m := framemeter.Tracer(t.Context(), 0, filter)(t.Context(), false, quic.ConnectionID{}).(*framemeter.Meter)
+		m.RecordEvent(qlog.PacketSent{Header: qlog.PacketHeader{SrcConnectionID: quic.ConnectionIDFromBytes(refused[1:9])}})
+		m.Join(group)
+	}
+	for _, packet := range [][]byte{refused, []byte("a packet for another connection")} {
+		_, err := socket.WriteTo(packet, socket.LocalAddr())
+		require.NoError(t, err)
+	}
+	packets := []ipv4.Message{{Buffers: [][]byte{make([]byte, 1500)}}}
+	_, err := receiver.ReadBatch(packets, 0)
+	require.NoError(t, err)
+	require.Contains(t, string(packets[0].Buffers[0]), "another", "violation of boundedness: the reader ignores the filter")
 }
 
 func TestResetFilterRemembersAllRecentEnds(t *testing.T) {

@@ -87,16 +87,16 @@ func NewHost(config Config) (*Host, error) {
 	}
 	h.peerTable.Store(&peerTable{})
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
-	resetKey, blockedResets := quic.StatelessResetKey(config.ResetKey), &framemeter.BlockedResets{}
+	resetKey, filter := quic.StatelessResetKey(config.ResetKey), &framemeter.Filter{}
 	h.quic = &quic.Transport{
-		Conn:                splitDatagrams(config.Conn, blockedResets),
-		ConnectionIDLength:  connIDBytes,
+		Conn:                splitDatagrams(config.Conn, filter),
+		ConnectionIDLength:  framemeter.ConnIDBytes,
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
 	tlsConfig := h.admission.paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
-	quicConfig := acceptConfig(h.ctx, blockedResets)
+	quicConfig := acceptConfig(h.ctx, filter)
 	quicConfig.AllowConnectionWindowIncrease = h.allowWindowIncrease
 	h.listener, err = h.quic.Listen(tlsConfig, h.exemptExpectedPeers(quicConfig))
 	if err != nil {
@@ -119,17 +119,13 @@ func closeSocket(conn net.PacketConn) error {
 	return conn.Close()
 }
 
-// connIDBytes is the length of our connection IDs. With quic-go's default of 4, a client that keeps retiring IDs gets
-// one of another connection within seconds. It can then make the listener of quic-go 0.67 wait forever (decision 0061).
-const connIDBytes = 8
-
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func acceptConfig(ctx context.Context, blockedResets *framemeter.BlockedResets) *quic.Config {
+func acceptConfig(ctx context.Context, filter *framemeter.Filter) *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams, config.RequireStreamCreditRelease = 1, true // so there is never a second stream
 	config.InitialConnectionReceiveWindow = initialWindowBytes
 	const handshakeTimeout = 2*handshakeIdleTimeout + time.Second // after the timeout of quic-go
-	config.Tracer = framemeter.Tracer(ctx, handshakeTimeout, blockedResets)
+	config.Tracer = framemeter.Tracer(ctx, handshakeTimeout, filter)
 	return config
 }
 

@@ -41,11 +41,11 @@ func OpenPort(
 	conn net.PacketConn, credential *identity.Credential, handle CallHandler, log *slog.Logger,
 ) (*Port, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	admission, blockedResets := newAdmission(portHandshakesMax), &framemeter.BlockedResets{}
+	admission, filter := newAdmission(portHandshakesMax), &framemeter.Filter{}
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
-			Conn: splitDatagrams(conn, blockedResets), ConnectionIDLength: connIDBytes,
+			Conn: splitDatagrams(conn, filter), ConnectionIDLength: framemeter.ConnIDBytes,
 			ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
 		},
 	}
@@ -53,7 +53,7 @@ func OpenPort(
 		log.Warn("rejected a connection", slog.Any("remote", remote), slog.Any("reason", err))
 	})
 	var err error
-	p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig(ctx, blockedResets))
+	p.listener, err = p.quic.Listen(admission.paceHandshakes(ctx, tlsConfig), acceptConfig(ctx, filter))
 	if err != nil {
 		cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", conn.LocalAddr(), err), p.quic.Close())

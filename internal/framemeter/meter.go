@@ -77,8 +77,10 @@ type Meter struct {
 	handshakeTimeout time.Duration
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
-	blockedResets    *BlockedResets
+	filter           *Filter
 	timeSlice        atomic.Pointer[timeslice.Slice] // may be nil
+	group            atomic.Pointer[Group]           // nil until Join
+	wakeupBytes      atomic.Int64                    // the packet that has woken the connection, 0 or cannotWake
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit
@@ -99,6 +101,7 @@ type Meter struct {
 	overhead       overhead
 	sent           sentHistory
 	resetTokens    resetTokens
+	connIDs        connIDs
 	overdue        bool // whether the client has exceeded packetAgeMax, rttMax or ackDelayMax
 	numberTooHigh  bool // whether the client has exceeded packetNumberMax
 }
@@ -113,13 +116,13 @@ type run struct {
 // handshake has too many frames or bytes, the Meter aborts TLS (see HandshakeHooks), and blocks the connection until
 // handshakeTimeout has passed or ctx ends.
 func Tracer(
-	ctx context.Context, handshakeTimeout time.Duration, blocked *BlockedResets,
+	ctx context.Context, handshakeTimeout time.Duration, filter *Filter,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(connCtx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
 		handshake, _ := connCtx.Value(handshakeHooksKey{}).(HandshakeHooks)
 		m := &Meter{
 			createdAt: time.Now(), handshakeTimeout: handshakeTimeout, cancelled: ctx.Done(), received: make(chan struct{}, 1),
-			blockedResets: blocked, resetTokens: resetTokens{}, handshake: handshake,
+			filter: filter, resetTokens: resetTokens{}, handshake: handshake,
 		}
 		m.SetTimeSlice(handshake.TimeSlice)
 		return m
@@ -151,6 +154,16 @@ func (m *Meter) SetTimeSlice(s *timeslice.Slice) *timeslice.Slice {
 	return m.timeSlice.Swap(s)
 }
 
+// Join makes the connection use the time slice of a group, and subjects it to the limits of the Filter. It must be
+// called at most once.
+func (m *Meter) Join(g *Group) {
+	if m == nil {
+		return
+	}
+	m.group.Store(g)
+	m.timeSlice.Store(g.timeSlice)
+}
+
 // OnRefused sets a function that is called once, after the first packet that exceeds a limit which has returned false.
 // It may block. The connection then neither handles packets nor ends, and its stateless resets are blocked.
 func (m *Meter) OnRefused(wait func()) {
@@ -171,6 +184,7 @@ func (m *Meter) Stop() {
 	defer m.mu.Unlock()
 	m.stopped, m.runs = true, nil
 	m.timeSlice.Store(nil)
+	m.forgetConnIDs(never)
 }
 
 // AwaitAck waits for a packet, which may acknowledge some of ours, and returns true. It returns false at once if little
@@ -253,13 +267,17 @@ func (m *Meter) noteFrames(frames []qlog.Frame) (cost int, ok bool) {
 		case *qlog.NewConnectionIDFrame:
 			m.resetTokens.noteAnnounced(f.SequenceNumber, f.StatelessResetToken)
 			cost += pathChangeCost
-		case *qlog.RetireConnectionIDFrame, *qlog.PathChallengeFrame:
+		case *qlog.RetireConnectionIDFrame:
+			m.retireConnID(f.SequenceNumber, now)
+			cost += pathChangeCost
+		case *qlog.PathChallengeFrame:
 			cost += pathChangeCost
 		default:
 			cost += controlFrameCost
 		}
 	}
 	m.overhead.add(cost - packetCredit)
+	m.connIDs.peakTimeout = m.connIDs.timeout
 	return cost, m.checkLimit() || m.count == before && !m.isAbusive()
 }
 
@@ -283,7 +301,8 @@ func (m *Meter) addStreamFrame(f *qlog.StreamFrame) {
 
 func (m *Meter) isAbusive() bool {
 	return m.cryptoCount > cryptoFramesMax || m.cryptoOffset > cryptoOffsetMax || m.handshakeBytes > handshakeBytesMax ||
-		m.tooLarge || m.overhead.overflowed() || m.overdue || m.numberTooHigh || len(m.resetTokens) > resetTokensMax
+		m.tooLarge || m.overhead.overflowed() || m.overdue || m.numberTooHigh || len(m.resetTokens) > resetTokensMax ||
+		len(m.connIDs.entries) > connIDsMax
 }
 
 // checkLimit passes a change to the limit, and reports whether the amount is allowed. mu must be held.
@@ -321,6 +340,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 		}
 		if e.Header.PacketType != qlog.PacketType1RTT {
 			m.handshakeBytes += e.Raw.Length
+			m.addConnID(e.Header.DestConnectionID, 0)
 		}
 		if e.Header.PacketType == qlog.PacketTypeHandshake && !m.handshake.admits(e.Frames) {
 			m.tooLarge = true
@@ -333,6 +353,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 			m.handshake = HandshakeHooks{} // after an abort, the listener would forget the connection without closing it
 		}
 	case qlog.PacketSent:
+		m.addSentConnIDs(&e)
 		if e.Header.PacketType == qlog.PacketType1RTT {
 			m.sent.noteSent(&e, time.Since(m.createdAt))
 			m.resetTokens.dropRetired(e.Frames)
@@ -350,6 +371,7 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 		m.overdue = m.overdue || e.MaxAckDelay > ackDelayMax
 	case qlog.MetricsUpdated:
 		m.sent.noteMetrics(&e)
+		m.connIDs.noteMetrics(&e)
 		m.overdue = m.overdue || m.sent.rtt > rttMax
 		m.checkLimit()
 	}
@@ -360,6 +382,9 @@ func (m *Meter) noteEvent(event qlogwriter.Event) (work int, ok bool) {
 // except that the reader of the socket reports those for which the queue has no room.
 func (m *Meter) RecordEvent(e qlogwriter.Event) {
 	work, ok := m.noteEvent(e)
+	if work > 0 {
+		m.resetWakeup(0)
+	}
 	switch {
 	case ok:
 	case e.(qlog.PacketReceived).Header.PacketType == qlog.PacketType1RTT:
@@ -407,9 +432,11 @@ func (m *Meter) waitWithoutResets(wait func()) {
 	m.mu.Lock()
 	tokens := slices.Collect(maps.Values(m.resetTokens))
 	m.mu.Unlock()
-	m.blockedResets.add(tokens, 1)
+	m.filter.resets.add(tokens, 1)
+	m.resetWakeup(cannotWake)
 	wait()
-	m.blockedResets.add(tokens, -1)
+	m.resetWakeup(0)
+	m.filter.resets.add(tokens, -1)
 }
 
 // AddProducer implements qlogwriter.Trace.
@@ -419,4 +446,10 @@ func (m *Meter) AddProducer() qlogwriter.Recorder { return m }
 func (m *Meter) SupportsSchemas(schema string) bool { return schema == qlog.EventSchema }
 
 // Close implements qlogwriter.Recorder. The frames of a closed connection still count, because its stream keeps them.
-func (m *Meter) Close() error { return nil }
+func (m *Meter) Close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.forgetConnIDs(never)
+	m.resetWakeup(cannotWake)
+	return nil
+}

@@ -14,19 +14,16 @@ type ResetToken = [16]byte
 // also keep one that is repeated just after we have retired it, which is rare for an honest client.
 const resetTokensMax = 128
 
-// BlockedResets holds the reset tokens of the connections that a Meter makes wait. The reader of the socket must drop
+// blockedResets holds the reset tokens of the connections that a Meter makes wait. The reader of the socket must drop
 // their resets, because quic-go starts a goroutine for each, which waits for the connection. The zero value is empty,
 // and it is safe for concurrent use.
-//
-// Contains takes no mutex, because the reader would wait for it behind thousands of connections, while the kernel drops
-// the packets of all users.
-type BlockedResets struct {
-	total  atomic.Int64 // the sum of counts, so that Contains needs no lookup while no connection waits
+type blockedResets struct {
+	total  atomic.Int64 // the sum of counts, so that contains needs no lookup while no connection waits
 	counts sync.Map     // from ResetToken to a positive int; a client may use the same token for several connections
 }
 
-// Contains reports whether the resets with a token must be dropped. It never waits.
-func (b *BlockedResets) Contains(token ResetToken) bool {
+// contains reports whether the resets with a token must be dropped. It never waits.
+func (b *blockedResets) contains(token ResetToken) bool {
 	if b.total.Load() == 0 {
 		return false
 	}
@@ -35,7 +32,7 @@ func (b *BlockedResets) Contains(token ResetToken) bool {
 }
 
 // add blocks tokens if delta is 1, and undoes that if it is -1.
-func (b *BlockedResets) add(tokens []ResetToken, delta int) {
+func (b *blockedResets) add(tokens []ResetToken, delta int) {
 	b.total.Add(int64(delta * len(tokens)))
 	for _, token := range tokens {
 		for added := false; !added; {
@@ -45,7 +42,7 @@ func (b *BlockedResets) add(tokens []ResetToken, delta int) {
 }
 
 // tryAdd returns false, and does nothing, if another goroutine changes the count of the token meanwhile.
-func (b *BlockedResets) tryAdd(token ResetToken, delta int) bool {
+func (b *blockedResets) tryAdd(token ResetToken, delta int) bool {
 	old, found := b.counts.LoadOrStore(token, delta)
 	if !found {
 		return true

@@ -20,15 +20,15 @@ func retire(m *Meter, number uint64) {
 }
 
 func TestResetsAreBlockedWhileTheirConnectionWaits(t *testing.T) {
-	var blocked BlockedResets
-	newTrace := Tracer(t.Context(), 0, &blocked)
+	var filter Filter
+	newTrace := Tracer(t.Context(), 0, &filter)
 	first := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)
 	second := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)
 	wantBlocked := func(want ...byte) {
 		t.Helper()
 		var got []byte
 		for token := range byte(8) {
-			if blocked.Contains(ResetToken{token}) {
+			if filter.BlocksReset(ResetToken{token}) {
 				got = append(got, token)
 			}
 		}

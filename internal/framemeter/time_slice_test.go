@@ -19,9 +19,9 @@ import (
 )
 
 // meterWith returns the Meter of a new connection.
-func meterWith(t *testing.T, slice *timeslice.Slice, blocked *BlockedResets) *Meter {
+func meterWith(t *testing.T, slice *timeslice.Slice, filter *Filter) *Meter {
 	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice})
-	return Tracer(ctx, 0, blocked)(ctx, false, quic.ConnectionID{}).(*Meter)
+	return Tracer(ctx, 0, filter)(ctx, false, quic.ConnectionID{}).(*Meter)
 }
 
 func TestConnectionsShareATimeSlice(t *testing.T) {
@@ -44,7 +44,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 			slice := timeslice.New(func() { <-scheduled })
 			var handled atomic.Int64
 			for range conns {
-				m := meterWith(t, slice, &BlockedResets{})
+				m := meterWith(t, slice, &Filter{})
 				go func() {
 					for range test.perSlice {
 						m.RecordEvent(test.event)
@@ -65,13 +65,13 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scheduled, blocked := make(chan struct{}), &BlockedResets{}
+		scheduled, filter := make(chan struct{}), &Filter{}
 		slice := timeslice.New(func() { <-scheduled })
-		waiting, peer, user := meterWith(t, slice, blocked), meterWith(t, slice, blocked), meterWith(t, slice, blocked)
+		waiting, peer, user := meterWith(t, slice, filter), meterWith(t, slice, filter), meterWith(t, slice, filter)
 		slice.Spend(timeslice.Length)
 		go announce(waiting, 1, 7)
 		synctest.Wait()
-		require.True(t, blocked.Contains(ResetToken{7}), "violation of boundedness: each reset takes a goroutine")
+		require.True(t, filter.BlocksReset(ResetToken{7}), "violation of boundedness: each reset takes a goroutine")
 
 		// None of these may block.
 		waiting.RecordEvent(qlog.PacketDropped{Trigger: qlog.PacketDropDOSPrevention})
@@ -84,26 +84,26 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 
 		close(scheduled)
 		synctest.Wait()
-		require.False(t, blocked.Contains(ResetToken{7}))
+		require.False(t, filter.BlocksReset(ResetToken{7}))
 	})
 }
 
 func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
-	var blocked BlockedResets
+	var filter Filter
 	var wg sync.WaitGroup
 	tokens := []ResetToken{{1}, {2}, {1}}
-	blocked.add([]ResetToken{{3}}, 1)
+	filter.resets.add([]ResetToken{{3}}, 1)
 	for range 8 {
 		wg.Go(func() {
 			for range 2000 {
-				blocked.add(tokens, 1)
-				assert.True(t, blocked.Contains(ResetToken{1}) && blocked.Contains(ResetToken{2}))
-				blocked.add(tokens, -1)
+				filter.resets.add(tokens, 1)
+				assert.True(t, filter.BlocksReset(ResetToken{1}) && filter.BlocksReset(ResetToken{2}))
+				filter.resets.add(tokens, -1)
 			}
 		})
 	}
 	wg.Wait()
-	require.False(t, slices.ContainsFunc(tokens, blocked.Contains))
+	require.False(t, slices.ContainsFunc(tokens, filter.BlocksReset))
 }
 
 func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
@@ -113,14 +113,14 @@ func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 		var busy sync.WaitGroup
 		defer busy.Wait()
 		for range 100 {
-			m := meterWith(t, slice, &BlockedResets{})
+			m := meterWith(t, slice, &Filter{})
 			busy.Go(func() {
 				for range 1000 {
 					m.RecordEvent(packet)
 				}
 			})
 		}
-		quiet := meterWith(t, slice, &BlockedResets{})
+		quiet := meterWith(t, slice, &Filter{})
 		for range 20 {
 			synctest.Wait()
 			began := time.Now()

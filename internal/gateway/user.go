@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/epaxos/epaxos/internal/timeslice"
+	"github.com/epaxos/epaxos/internal/framemeter"
 )
 
 const (
@@ -26,8 +26,8 @@ const (
 // takes the time t, then the replica needs t/n for each (Little's law). This is the service time. Each user has its
 // own.
 type user struct {
-	name      string
-	timeSlice *timeslice.Slice // for the packets of all its connections
+	name  string
+	conns *framemeter.Group // limits the time for the packets of all its connections
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots    chan struct{}
@@ -45,7 +45,7 @@ func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
-		timeSlice: timeslice.New(runtime.Gosched),
+		conns: framemeter.NewGroup(),
 	}
 }
 

@@ -43,6 +43,9 @@ func (s *Slice) Spend(work time.Duration) (number int64, mustWait bool) {
 	return number, number > s.current.Load()
 }
 
+// Backlog returns the number of slices that were spent, but have yet to begin.
+func (s *Slice) Backlog() int64 { return s.totalWork.Load()/int64(Length) - s.current.Load() }
+
 // Await yields once for each slice up to this one. These can be many, because each goroutine can add some. It does not
 // wait for later work, so a quiet goroutine is only behind one piece of work of each busy one.
 func (s *Slice) Await(number int64) { s.await(nil, number) }

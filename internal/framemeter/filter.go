@@ -1,0 +1,96 @@
+package framemeter
+
+import (
+	"encoding/binary"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"github.com/epaxos/epaxos/internal/timeslice"
+)
+
+// A Meter only sees a packet after quic-go has handled it. So thousands of idle connections could each take the time
+// for one expensive packet at once, while the socket overflows. A Filter prevents this with two limits for a Group.
+const (
+	// wakeupBytesMax limits the packets that have woken a connection which has not run yet. This is about 430 full
+	// packets, which take 0.1 s with the most frames.
+	wakeupBytesMax = 512 << 10
+	// backlogMax limits the time slices for which connections wait. Without expensive frames, the most connections that
+	// a user can have cause half as many.
+	backlogMax = 32
+)
+
+// Group holds what the connections of a user share. It is safe for concurrent use.
+type Group struct {
+	timeSlice   *timeslice.Slice
+	wakeupBytes atomic.Int64 // the sum of the positive Meter.wakeupBytes
+}
+
+// NewGroup returns a group without connections.
+func NewGroup() *Group { return &Group{timeSlice: timeslice.New(runtime.Gosched)} }
+
+// Filter tells the reader of a socket which packets it must drop. The zero value drops none, and it is safe for
+// concurrent use.
+//
+// Its methods take no mutex, because the reader would wait for it behind thousands of connections, while the kernel
+// drops the packets of all users.
+type Filter struct {
+	resets blockedResets
+	meters sync.Map // from each connID of a connection to its *Meter
+}
+
+// BlocksReset reports whether the stateless resets with a token must be dropped.
+func (f *Filter) BlocksReset(token ResetToken) bool { return f.resets.contains(token) }
+
+// Admit reports whether a packet may go to quic-go, and counts it for the Group of its connection if so. Only one
+// goroutine may call it.
+func (f *Filter) Admit(packet []byte) bool {
+	id, ok := destinationOf(packet)
+	if !ok {
+		return true
+	}
+	m, found := f.meters.Load(id)
+	return !found || m.(*Meter).admit(int64(len(packet)))
+}
+
+// destinationOf returns false if a packet cannot have an ID of ours. A long header counts too, because a packet with a
+// short one may follow it in the datagram.
+func destinationOf(packet []byte) (id connID, ok bool) {
+	const longHeaderBit, lengthOffset = 0x80, 5 // RFC 8999
+	switch {
+	case len(packet) <= lengthOffset+ConnIDBytes:
+		return 0, false
+	case packet[0]&longHeaderBit == 0:
+		return connID(binary.BigEndian.Uint64(packet[1:])), true
+	default:
+		return connID(binary.BigEndian.Uint64(packet[lengthOffset+1:])), packet[lengthOffset] == ConnIDBytes
+	}
+}
+
+// cannotWake is the Meter.wakeupBytes of a connection that waits in the Meter or has ended.
+const cannotWake = -1
+
+func (m *Meter) admit(bytes int64) bool {
+	g := m.group.Load()
+	switch {
+	case g == nil:
+		return true
+	case g.timeSlice.Backlog() > backlogMax:
+		return false
+	case m.wakeupBytes.Load() != 0:
+		return true
+	case g.wakeupBytes.Load()+bytes > wakeupBytesMax:
+		return false
+	}
+	if m.wakeupBytes.CompareAndSwap(0, bytes) {
+		g.wakeupBytes.Add(bytes)
+	}
+	return true
+}
+
+// resetWakeup stops counting the packet that has woken the connection. state is 0 or cannotWake.
+func (m *Meter) resetWakeup(state int64) {
+	if bytes := m.wakeupBytes.Swap(state); bytes > 0 {
+		m.group.Load().wakeupBytes.Add(-bytes)
+	}
+}
