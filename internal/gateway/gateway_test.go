@@ -554,6 +554,17 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	})
 }
 
+func TestClientThatStopsTheResponsesIsDisconnected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{})
+		p := r.handshake()
+		p.stream.CancelRead(0)
+		p.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
+		time.Sleep(time.Second)
+		require.Error(t, p.conn.Context().Err(), "violation of boundedness: responses pile up without a writer")
+	})
+}
+
 func TestDrainAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &manualProposer{}

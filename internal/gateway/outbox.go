@@ -150,7 +150,8 @@ func (c *conn) writeLoop() {
 		}
 		switch state, err := c.writeOutbox(); {
 		case err != nil:
-			return // the reader gets the same error
+			c.close(err) // the reader may not notice: the client can stop this direction alone
+			return
 		case state == connFinishing:
 			c.closeGracefully()
 			return
