@@ -80,7 +80,7 @@ type conn struct {
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
 
-	mu     sync.Mutex // protects labels, which CLIENT LIST reads from other connections
+	mu     sync.Mutex // protects labels and changes of user, which CLIENT LIST reads from other connections
 	labels clientLabels
 }
 
@@ -100,7 +100,10 @@ func (c *conn) setUser(user *agent.User) error {
 		c.closing = true
 		return errTooManyClients
 	}
-	c.user, c.assignedToUser = c.server.stateOf(user), true
+	state := c.server.stateOf(user)
+	c.mu.Lock()
+	c.user, c.assignedToUser = state, true
+	c.mu.Unlock()
 	if !c.inputMemory.Transfer(user.Name) || !c.workMemory.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
 		c.closing = true
 		return errOutOfMemory

@@ -134,6 +134,13 @@ func (c *conn) setLabel(field *string, text string) reply {
 	return statusOK
 }
 
+// belongsTo reports whether the connection acts as a user. Any goroutine may call it.
+func (c *conn) belongsTo(user *userState) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.user == user
+}
+
 // describe returns the connection's line in CLIENT LIST. Any goroutine may call it.
 func (c *conn) describe() string {
 	c.mu.Lock()
@@ -174,7 +181,9 @@ func manageClient(r request) reply {
 		c.server.mu.Unlock()
 		var list strings.Builder
 		for _, id := range slices.Sorted(maps.Keys(conns)) {
-			list.WriteString(conns[id].describe() + "\n")
+			if conns[id].belongsTo(c.user) {
+				list.WriteString(conns[id].describe() + "\n")
+			}
 		}
 		return list.String()
 	default:

@@ -642,6 +642,21 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	f.dial().expect("ping", "PONG")
 }
 
+func TestClientListOnlyShowsTheOwnUser(t *testing.T) {
+	const secret = "0123456789abcdef"
+	admin := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
+	check(t, err)
+	setup := startFixtureWithProfile(t, admin, Options{}).users.Default().Client
+	check(t, setup.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
+	f := startFixtureWithProfile(t, shop, Options{}, agent.Account{Secret: secret, Profile: admin})
+	f.dial().expect("client setname own", "OK")
+	f.dial().expect("auth "+secret+"; client setname foreign", "OK OK")
+	if list := f.dial().do("client list"); !strings.Contains(list, "name=own") || strings.Contains(list, "foreign") {
+		t.Errorf("CLIENT LIST returned %s", list)
+	}
+}
+
 func TestQuota(t *testing.T) {
 	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
