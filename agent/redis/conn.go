@@ -80,7 +80,7 @@ type conn struct {
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
 
-	mu     sync.Mutex // protects labels and changes of user, which CLIENT LIST reads from other connections
+	mu     sync.Mutex // protects labels and changes of the user, which CLIENT LIST reads from other connections
 	labels clientLabels
 }
 

@@ -134,11 +134,11 @@ func (c *conn) setLabel(field *string, text string) reply {
 	return statusOK
 }
 
-// belongsTo reports whether the connection acts as a user. Any goroutine may call it.
+// belongsTo reports whether the connection has begun to act as a user. Any goroutine may call it.
 func (c *conn) belongsTo(user *userState) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.user == user
+	return c.assignedToUser && c.user.Name == user.Name
 }
 
 // describe returns the connection's line in CLIENT LIST. Any goroutine may call it.

@@ -652,7 +652,8 @@ func TestClientListOnlyShowsTheOwnUser(t *testing.T) {
 	f := startFixtureWithProfile(t, shop, Options{}, agent.Account{Secret: secret, Profile: admin})
 	f.dial().expect("client setname own", "OK")
 	f.dial().expect("auth "+secret+"; client setname foreign", "OK OK")
-	if list := f.dial().do("client list"); !strings.Contains(list, "name=own") || strings.Contains(list, "foreign") {
+	f.dial() // it may still log in
+	if list := f.dial().do("client list"); !strings.Contains(list, "name=own") || strings.Count(list, "laddr=") != 2 {
 		t.Errorf("CLIENT LIST returned %s", list)
 	}
 }
