@@ -45,8 +45,8 @@ func (m *Meter) addConnID(raw quic.ConnectionID, number uint64) {
 		return
 	}
 	id := connID(binary.BigEndian.Uint64(raw.Bytes()))
-	// The client chooses the first ID, so it must not replace that of another connection.
-	if _, known := m.filter.meters.LoadOrStore(id, m); !known {
+	// The client chooses the first ID, and may use it for another connection once quic-go has forgotten it.
+	if previous, _ := m.filter.meters.Swap(id, m); previous != m {
 		m.connIDs.entries = append(m.connIDs.entries, connIDEntry{id: id, number: number, expiresAt: never})
 	}
 }
@@ -74,7 +74,10 @@ func (m *Meter) retireConnID(number uint64, now time.Duration) {
 // forgetConnIDs removes the IDs that have expired at a time. mu must be held.
 func (m *Meter) forgetConnIDs(now time.Duration) {
 	m.connIDs.entries = slices.DeleteFunc(m.connIDs.entries, func(e connIDEntry) bool {
-		return e.expiresAt <= now && m.filter.meters.CompareAndDelete(e.id, m)
+		if e.expiresAt <= now {
+			m.filter.meters.CompareAndDelete(e.id, m)
+		}
+		return e.expiresAt <= now
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 // A Meter only sees a packet after quic-go has handled it. So thousands of idle connections could each take the time
 // for one expensive packet at once, while the socket overflows. A Filter prevents this with two limits for a Group.
 const (
-	// wakeupBytesMax limits the packets that have woken a connection which has not run yet. This is about 430 full
-	// packets, which take 0.1 s with the most frames.
+	// wakeupBytesMax limits the packets for connections that have not run since, where only the largest one of each
+	// counts. This is about 430 full packets, which take 0.1 s with the most frames.
 	wakeupBytesMax = 512 << 10
 	// backlogMax limits the time slices for which connections wait. Without expensive frames, the most connections that
 	// a user can have cause half as many.
@@ -29,8 +29,8 @@ type Group struct {
 // NewGroup returns a group without connections.
 func NewGroup() *Group { return &Group{timeSlice: timeslice.New(runtime.Gosched)} }
 
-// Filter tells the reader of a socket which packets it must drop. The zero value drops none, and it is safe for
-// concurrent use.
+// Filter tells the reader of a socket which packets it must drop. The zero value is ready for use. Only the reader
+// may call its methods, while the meters of all connections change it.
 //
 // Its methods take no mutex, because the reader would wait for it behind thousands of connections, while the kernel
 // drops the packets of all users.
@@ -42,8 +42,7 @@ type Filter struct {
 // BlocksReset reports whether the stateless resets with a token must be dropped.
 func (f *Filter) BlocksReset(token ResetToken) bool { return f.resets.contains(token) }
 
-// Admit reports whether a packet may go to quic-go, and counts it for the Group of its connection if so. Only one
-// goroutine may call it.
+// Admit reports whether a packet may go to quic-go, and counts it for the Group of its connection if so.
 func (f *Filter) Admit(packet []byte) bool {
 	id, ok := destinationOf(packet)
 	if !ok {
@@ -70,25 +69,27 @@ func destinationOf(packet []byte) (id connID, ok bool) {
 // cannotWake is the Meter.wakeupBytes of a connection that waits in the Meter or has ended.
 const cannotWake = -1
 
+// admit counts the largest packet that the connection has received since it last ran. The first one is not enough,
+// because a tiny one could precede it.
 func (m *Meter) admit(bytes int64) bool {
-	g := m.group.Load()
+	g, counted := m.group.Load(), m.wakeupBytes.Load()
 	switch {
 	case g == nil:
 		return true
 	case g.timeSlice.Backlog() > backlogMax:
 		return false
-	case m.wakeupBytes.Load() != 0:
+	case counted == cannotWake || counted >= bytes:
 		return true
-	case g.wakeupBytes.Load()+bytes > wakeupBytesMax:
+	case g.wakeupBytes.Load()+bytes-counted > wakeupBytesMax:
 		return false
 	}
-	if m.wakeupBytes.CompareAndSwap(0, bytes) {
-		g.wakeupBytes.Add(bytes)
+	if m.wakeupBytes.CompareAndSwap(counted, bytes) {
+		g.wakeupBytes.Add(bytes - counted)
 	}
 	return true
 }
 
-// resetWakeup stops counting the packet that has woken the connection. state is 0 or cannotWake.
+// resetWakeup stops counting the packet that admit has counted. state is 0 or cannotWake.
 func (m *Meter) resetWakeup(state int64) {
 	if bytes := m.wakeupBytes.Swap(state); bytes > 0 {
 		m.group.Load().wakeupBytes.Add(-bytes)

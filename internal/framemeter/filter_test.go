@@ -77,6 +77,18 @@ func TestFewConnectionsOfAUserWakeAtOnce(t *testing.T) {
 	require.Zero(t, group.wakeupBytes.Load())
 }
 
+func TestTinyPacketDoesNotAdmitALargeOne(t *testing.T) {
+	const tinyBytes = 21
+	filter, group := &Filter{}, overloadedGroup()
+	connect(t, filter, group, 1)
+	group.wakeupBytes.Add(-tinyBytes)
+	require.True(t, filter.Admit(packetTo(1)[:tinyBytes]))
+	require.False(t, filter.Admit(packetTo(1)), "violation of boundedness: only the first packet counts")
+	group.wakeupBytes.Add(tinyBytes - testPacketBytes)
+	require.True(t, filter.Admit(packetTo(1)))
+	require.EqualValues(t, wakeupBytesMax, group.wakeupBytes.Load())
+}
+
 func TestPacketsAreDroppedBehindALongBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		scheduled, filter := make(chan struct{}), &Filter{}
@@ -95,24 +107,22 @@ func TestPacketsAreDroppedBehindALongBacklog(t *testing.T) {
 }
 
 func TestFilterKnowsAllIDsOfAConnection(t *testing.T) {
-	const first, chosen, later, foreign = 100, 101, 1, 200
+	const first, chosen, later = 100, 101, 1
 	filter := &Filter{}
-	connect(t, filter, NewGroup(), foreign)
-	m := connect(t, filter, overloadedGroup(), first)
-	for _, id := range []uint64{chosen, foreign} {
-		m.RecordEvent(qlog.PacketReceived{Header: qlog.PacketHeader{PacketType: qlog.PacketTypeInitial, DestConnectionID: testConnID(id)}})
-	}
+	earlier, m := connect(t, filter, NewGroup(), chosen), connect(t, filter, overloadedGroup(), first)
+	header := qlog.PacketHeader{PacketType: qlog.PacketTypeInitial, DestConnectionID: testConnID(chosen)}
+	m.RecordEvent(qlog.PacketReceived{Header: header})
+	require.NoError(t, earlier.Close())
 	issueConnID(m, later)
 	for _, id := range []uint64{first, chosen, later} {
 		require.False(t, filter.Admit(packetTo(id)), "violation of boundedness: ID %d", id)
 		longHeader := append([]byte{0xc0, 0, 0, 0, 1, ConnIDBytes}, packetTo(id)[1:]...)
 		require.False(t, filter.Admit(longHeader), "violation of boundedness: ID %d in a long header", id)
 	}
-	require.True(t, filter.Admit(packetTo(foreign)), "violation of progress: the ID of another connection was taken over")
 
 	require.NoError(t, m.Close())
 	for id := range filter.meters.Range {
-		require.Equal(t, connID(foreign), id)
+		t.Errorf("violation of boundedness: ID %d remains", id)
 	}
 }
 

@@ -80,7 +80,7 @@ type Meter struct {
 	filter           *Filter
 	timeSlice        atomic.Pointer[timeslice.Slice] // may be nil
 	group            atomic.Pointer[Group]           // nil until Join
-	wakeupBytes      atomic.Int64                    // the packet that has woken the connection, 0 or cannotWake
+	wakeupBytes      atomic.Int64                    // what admit has counted, or cannotWake
 
 	mu             sync.Mutex
 	limit          Limit  // nil until SetLimit

@@ -203,7 +203,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	}
 	defer g.wg.Done()
 	frames := framemeter.Of(qc)
-	frames.Join(c.user.conns)
+	frames.Join(c.user.group)
 	frames.OnRefused(c.awaitClosingSlot)
 	frames.SetLimit(c.limitFrames)
 	err := c.serve()
