@@ -251,6 +251,45 @@ func TestLargestTransactions(t *testing.T) {
 	}
 }
 
+func TestTransactionsCountWhatTheyWriteAndRead(t *testing.T) {
+	a, _ := startTwoAgents(t)
+	set := `set k ,"Value":"` + strings.Repeat("eHh4", 100<<10) + `"`
+	for _, read := range []string{"get k", "get-tree k"} {
+		a.wantResponse(txnRequest(set, read, read, read), "413 Transaction too large")
+		a.wantResponse(txnRequest(set, read, read), "200 ")
+		a.wantResponse("DELETE kv/k", "200 ")
+	}
+}
+
+// A user can store any session and any key without an agent.
+func TestRepliesCountWithTheirJSON(t *testing.T) {
+	a, _ := startTwoAgents(t)
+	id := a.createSession(`{"TTL": "1h", "Name": "` + strings.Repeat("<", 4000) + `"}`)
+	a.wantResponse("PUT session/renew/"+id, "200 ", id)
+	put := func(key, value string) {
+		_, err := a.client.Put(t.Context(), key, []byte(value))
+		require.NoError(t, err)
+	}
+	key := ".consul/admin/id/" + strings.ReplaceAll(id, "-", "")
+	put(key, `{"ServiceChecks":[{"a":`+strings.Repeat("[", 2000)+strings.Repeat("]", 2000)+"}]}")
+	a.wantResponse("GET session/list?pretty", "200 ", `"ServiceChecks":[{}]`)
+	put(key, `{"Name":"`+strings.Repeat("x", 100<<10)+`"}`)
+	a.wantResponse("GET session/list", "200 []")
+
+	a.handler.MemoryPool().Reserve("admin").Set(memory.CapacityBytes)
+	for _, value := range []string{`{"Name":"` + strings.Repeat("<", 1000) + `"}`, `{"NodeChecks":[` + strings.Repeat(`"",`, 500) + `""]}`} {
+		put(key, value)
+		a.wantResponse("GET session/list", "429 ")
+		a.wantResponse("PUT session/renew/"+id, "429 ")
+	}
+	put("plain/"+strings.Repeat("x", 1000), "")
+	put("escaped/"+strings.Repeat("<", 1000), "")
+	for _, query := range []string{"?keys", "?recurse"} {
+		a.wantResponse("GET kv/plain"+query, "200 ")
+		a.wantResponse("GET kv/escaped"+query, "429 ")
+	}
+}
+
 // Increments by transactions at two agents must not get lost.
 func TestConcurrentTransactions(t *testing.T) {
 	a, b := startTwoAgents(t)

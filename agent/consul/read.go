@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
@@ -168,7 +169,7 @@ func (r *reader) readNames() ([]byte, error) {
 			addToHash(r.content, name, version)
 		}
 		if visible {
-			if err := r.reserve(len(name) + nameOverheadBytes); err != nil {
+			if err := r.reserve(escapedBytes(name) + nameOverheadBytes); err != nil {
 				return nil, err
 			}
 			names = append(names, name)
@@ -199,7 +200,7 @@ func (r *reader) hasVisibleKey(folder string) (bool, error) {
 func (r *reader) readSessions() ([]byte, error) {
 	sessions := []session{}
 	for pair, err := range r.scan(r.span) {
-		if err = cmp.Or(err, r.reserve(pairBytes(pair))); err != nil {
+		if err = cmp.Or(err, r.reserve(sessionBytes(pair.Value)+pairOverheadBytes)); err != nil {
 			return nil, err
 		}
 		if s := storedSessionOf(pair.Value, pair.Version); s != nil {
@@ -251,4 +252,18 @@ func (r *reader) reserve(bytes int) error {
 	return nil
 }
 
-func pairBytes(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverheadBytes }
+func pairBytes(p clients.Pair) int { return escapedBytes(p.Key) + len(p.Value) + pairOverheadBytes }
+
+// escapeBytes is the length of the longest escape sequence for one byte in JSON.
+const escapeBytes = len(`\u0000`)
+
+// escapedBytes estimates the length of a text in JSON. It ignores the escape sequences that only double their byte.
+func escapedBytes(text string) int {
+	size := len(text)
+	for _, c := range text {
+		if c < ' ' || c == '<' || c == '>' || c == '&' || c == utf8.RuneError {
+			size += escapeBytes - 1
+		}
+	}
+	return size
+}

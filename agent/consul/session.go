@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -28,7 +29,9 @@ const (
 	lockDelayMin = 10 * time.Millisecond
 
 	sessionBytesMax = 4 << 10
-	nodeCheckName   = "serfHealth"
+	// storedSessionBytesMax leaves room for escaping each byte of a request.
+	storedSessionBytesMax = (escapeBytes + 1) * sessionBytesMax
+	nodeCheckName         = "serfHealth"
 )
 
 var errInvalidSession = errors.New("invalid session")
@@ -42,7 +45,7 @@ type session struct {
 	Behavior      string
 	TTL           string
 	NodeChecks    []string
-	ServiceChecks []json.RawMessage
+	ServiceChecks []struct{} // we support none
 	CreateIndex   uint64
 	ModifyIndex   uint64
 }
@@ -103,20 +106,30 @@ func (r *request) explainMissingRights(err error) error {
 	return err
 }
 
-// storedSessionOf decodes the description of a session. It returns nil if there is none.
+// storedSessionOf decodes the description of a session. It returns nil if there is none. The user can write these keys
+// without an agent, so the value may be anything.
 func storedSessionOf(value []byte, version uint64) *storedSession {
 	var s storedSession
-	if json.Unmarshal(value, &s) != nil {
+	if len(value) > storedSessionBytesMax || json.Unmarshal(value, &s) != nil {
 		return nil
 	}
 	s.CreateIndex, s.ModifyIndex = version, version
 	return &s
 }
 
+// sessionBytes estimates the size of a stored session in a reply. Indentation adds a line for each comma.
+func sessionBytes(value []byte) int {
+	const lineBytes = 16
+	return escapedBytes(string(value)) + lineBytes*bytes.Count(value, []byte(","))
+}
+
 // findSession reads the description of one of the user's sessions. It returns nil if the session does not exist.
 func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*storedSession, error) {
 	result, err := client.Get(r.ctx, r.sessionKey(id))
-	return storedSessionOf(result.Value, result.Version), err
+	if err = cmp.Or(err, r.reserveMemory(bufferCopies*sessionBytes(result.Value))); err != nil {
+		return nil, err
+	}
+	return storedSessionOf(result.Value, result.Version), nil
 }
 
 // parseSession decodes the request for a new session.

@@ -93,14 +93,16 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 // transaction is one attempt to execute some operations.
 type transaction struct {
 	*request
-	fetched         map[string]clients.Result // the keys that were read, not all at the same moment
-	readSet         map[string]bool           // the keys of fetched that the outcome depends on
-	countGuards     []clients.Compare         // conditions on the number of keys in each tree to delete
-	staged          map[string]*stagedEntry
-	deletedPrefixes []string                 // prefixes that have been deleted
-	growingLeases   map[clients.LeaseID]bool // leases that get more keys
-	writes          []clients.Op
-	resultBuilders  []resultBuilder
+	fetched           map[string]clients.Result // the keys that were read, not all at the same moment
+	readSet           map[string]bool           // the keys of fetched that the outcome depends on
+	countGuards       []clients.Compare         // conditions on the number of keys in each tree to delete
+	staged            map[string]*stagedEntry
+	deletedPrefixes   []string                 // prefixes that have been deleted
+	growingLeases     map[clients.LeaseID]bool // leases that get more keys
+	writes            []clients.Op
+	resultBuilders    []resultBuilder
+	stagedResultBytes int // what the results take from staged entries
+	treeResultBytes   int // what they are expected to take from trees, including their staged entries
 
 	results  []txnResult
 	failures []txnFailure // if there are any, nothing was written
@@ -197,33 +199,34 @@ func (t *transaction) readKeys(keys []string) error {
 // checkSize returns an error if the operations read or delete more than one command can. It reserves memory for the
 // results, and adds a condition to countGuards for each tree to delete.
 func (t *transaction) checkSize(ops []kvOp) error {
-	readable, deletable := treeReadBytesMax, treeDeleteBytesMax
-	for _, op := range ops {
-		if op.Verb == "get" || op.Verb == "get-or-empty" {
-			readable -= len(t.fetched[op.Key].Value)
-		}
-	}
+	deletable := treeDeleteBytesMax
 	trees, err := t.readTrees(ops)
 	if err != nil {
 		return err
 	}
 	for _, tree := range trees {
-		room := &readable
 		if tree.deleted {
-			room = &deletable
+			deletable -= pageBytes(tree.Page)
 			t.countGuards = append(t.countGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
-		}
-		for _, p := range tree.Pairs {
-			*room -= pairBytes(p)
+		} else {
+			t.treeResultBytes += pageBytes(tree.Page)
 		}
 		if tree.More() {
 			return errTxnTooLarge
 		}
 	}
-	if min(readable, deletable) < 0 {
+	resultBytes := t.stagedResultBytes + t.treeResultBytes
+	if resultBytes > treeReadBytesMax || deletable < 0 {
 		return errTxnTooLarge
 	}
-	return t.reserveMemory(bufferCopies * (treeReadBytesMax - readable))
+	return t.reserveMemory(bufferCopies * resultBytes)
+}
+
+func pageBytes(page clients.Page) (bytes int) {
+	for _, p := range page.Pairs {
+		bytes += pairBytes(p)
+	}
+	return bytes
 }
 
 // treePage is the first page of a span that a transaction reads or deletes.
@@ -276,10 +279,12 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, err
 		}
 	}
+	growth, incomplete := -t.treeResultBytes, false
 	for _, result := range committed.Results {
-		if result.Page.More() {
-			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
-		}
+		growth, incomplete = growth+pageBytes(result.Page), incomplete || result.Page.More()
+	}
+	if incomplete || growth > 0 && !t.memory.Take(bufferCopies*growth) {
+		return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
 	}
 	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {

@@ -168,6 +168,7 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	if !withValue {
 		d.value = nil
 	}
+	t.stagedResultBytes += len(d.value)
 	t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
 		if d.index == uncommittedIndex {
 			d.index = results[d.putIndex].Version
@@ -180,6 +181,11 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 // writes. A deletion also drops the staged entries in the tree.
 func (t *transaction) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
+		for key, d := range t.staged {
+			if d.index == uncommittedIndex && strings.HasPrefix(key, op.Key) {
+				t.treeResultBytes += pairBytes(clients.Pair{Key: key, Value: d.value})
+			}
+		}
 		for _, span := range treeSpans(op.Key) {
 			at := len(t.writes)
 			t.writes = append(t.writes, clients.OpRange(span))
