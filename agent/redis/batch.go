@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -62,6 +62,7 @@ func (s keySet) addAll(keys iter.Seq[string]) {
 type batch struct {
 	server    *Server
 	client    *clients.Client
+	timeSlice *timeslice.Slice // of the user
 	jobs      []*job
 	shared    bool // whether the jobs come from a queue
 	stepCount int  // steps that use the cluster
@@ -88,11 +89,12 @@ type batch struct {
 	exact bool
 }
 
-func newBatch(s *Server, user *agent.User, jobs []*job, shared bool) *batch {
+func newBatch(s *Server, user *userState, jobs []*job, shared bool) *batch {
 	b := &batch{
 		server: s, client: user.Client, jobs: jobs, shared: shared, declared: keySet{}, local: keySet{},
 		valueMemory: s.memory.Reserve(user.Name), resultMemory: s.memory.Reserve(user.Name),
 		keyMemory: s.memory.Reserve(user.Name), claims: newClaims(jobs[0].arrivedAt, s.options.Timeout),
+		timeSlice: user.timeSlice,
 	}
 	for s := range b.steps() {
 		if s.usesCluster() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/clients"
 )
@@ -77,7 +78,10 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 		if e.workBytes > budgetBytes && s.usesCluster() && b.canSplit() {
 			return errSplit
 		}
-		switch err := e.runStep(j, s, budget); {
+		began := time.Now()
+		err := e.runStep(j, s, budget)
+		b.timeSlice.Use(time.Since(began))
+		switch {
 		case err == nil:
 		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):

@@ -128,7 +128,7 @@ func (c *conn) execute(steps []step) (*job, error) {
 		}
 		c.aloneUntil = time.Now().Add(c.server.options.Timeout)
 	}
-	return j, newBatch(c.server, c.user.User, []*job{j}, false).execute()
+	return j, newBatch(c.server, c.user, []*job{j}, false).execute()
 }
 
 // executeStep executes one step at once. No steps must be pending.

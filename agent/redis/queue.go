@@ -117,7 +117,7 @@ func (qs *queues) takeJobs(q *queue) (jobs []*job) {
 // executeShared executes jobs in one batch and ends them. Further jobs may join it from q, unless q is nil. The cluster
 // does not say which key it has refused, so after a refusal we try each half.
 func (qs *queues) executeShared(q *queue, jobs []*job) {
-	b := newBatch(qs.server, qs.user, jobs, true)
+	b := newBatch(qs.server, qs.server.stateOf(qs.user), jobs, true)
 	if q != nil {
 		b.offerWaitingJobs = func(accept func(*job) bool) {
 			qs.mu.Lock()

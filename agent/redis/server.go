@@ -89,7 +89,7 @@ type userState struct {
 	scripts          cache[*script]
 	interpreterSlots semaphore
 	matcherSlots     semaphore        // see filterNames
-	timeSlice        *timeslice.Slice // for reading and parsing the commands of all its connections
+	timeSlice        *timeslice.Slice // for reading, parsing and evaluating the commands of all its connections
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {

@@ -19,4 +19,9 @@ func TestRedisConnectionsUseATimeSlice(t *testing.T) {
 	require.NotZero(t, yields.Swap(0), "reading takes no time")
 	c.do(strings.Repeat("ping;", 3000) + "ping")
 	require.NotZero(t, yields.Load(), "commands take no time")
+	yields.Store(0)
+	for range 4 {
+		_ = c.do("eval 'for i = 1, 1e6 do end' 0")
+	}
+	require.GreaterOrEqual(t, yields.Load(), int64(3), "steps take no time")
 }
