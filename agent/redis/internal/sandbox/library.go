@@ -56,6 +56,13 @@ func (vm *Interpreter) openLibraries(seed uint64) {
 	vm.defineFunctions(vm.globals, map[string]Function{"rawset": vm.rawSet, "tonumber": toNumber, "tostring": toString})
 	addPrecheck(vm.globals, "setmetatable", func(l *lua.LState) { vm.checkWritable(l) })
 	addPrecheck(vm.globals, "tonumber", func(l *lua.LState) { vm.charge(l, len(lua.LVAsString(l.Get(1)))) })
+	addPrecheck(vm.globals, "error", func(l *lua.LState) {
+		// For the position of a higher level, the interpreter can recurse once for each tail call.
+		const levelMax = 2
+		if l.OptInt(2, 1) > levelMax {
+			l.Replace(2, lua.LNumber(levelMax))
+		}
+	})
 	addPrecheck(vm.globals, "select", func(l *lua.LState) {
 		if n, ok := coerceNumber(l.Get(1)); ok {
 			l.Replace(1, n)

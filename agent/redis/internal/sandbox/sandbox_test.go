@@ -3,6 +3,7 @@ package sandbox
 import (
 	"context"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -67,6 +68,17 @@ func TestNoAccessToTheMachine(t *testing.T) {
 		if got, _ := runScript(t.Context(), "return "+name); !strings.Contains(got, "nonexistent global") {
 			t.Errorf("%s is %s", name, got)
 		}
+	}
+}
+
+// The interpreter finds the position of an error by recursion, with one call for each level.
+func TestErrorAfterTailCallsTakesLittleStack(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20)) // a larger stack ends the test
+	result, _ := runScript(t.Context(), `
+		local function f(n) if n > 0 then return f(n - 1) end error('x', 3) end
+		return select(2, pcall(string.gsub, 'x', 'x', function() return f(30000) end))`)
+	if !strings.HasSuffix(result, " x") {
+		t.Error(result)
 	}
 }
 
