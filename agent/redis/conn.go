@@ -295,6 +295,10 @@ func sizeOfReply(r reply) int {
 		bytes += len(r)
 	case []byte:
 		bytes += len(r)
+	case simpleString:
+		bytes += len(r)
+	case respError:
+		bytes += len(r)
 	case mapReply:
 		bytes = sizeOfReply([]reply(r))
 	case []reply:

@@ -122,7 +122,8 @@ func readBulk(r *bufio.Reader, room int) (string, error) {
 	return bulk.String(), err
 }
 
-// splitInline splits a command that was typed by hand. Arguments can be quoted.
+// splitInline splits a command that was typed by hand. Arguments can be quoted. They are copies, because our
+// limits only count their lengths, and not that of the line.
 func splitInline(line string) ([]string, error) {
 	var args []string
 	for {
@@ -131,7 +132,7 @@ func splitInline(line string) ([]string, error) {
 		}
 		end := strings.IndexAny(line, " \t\"'")
 		if end < 0 {
-			return append(args, line), nil
+			return append(args, strings.Clone(line)), nil
 		}
 		arg := line[:end]
 		if line = line[end:]; line[0] == '"' || line[0] == '\'' {
@@ -141,7 +142,7 @@ func splitInline(line string) ([]string, error) {
 			}
 			arg, line = arg+quoted, rest
 		}
-		args = append(args, arg)
+		args = append(args, strings.Clone(arg))
 	}
 }
 

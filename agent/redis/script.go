@@ -15,6 +15,7 @@ import (
 const (
 	interpretersMax  = 16 // scripts of one user that are compiled or run at the same time
 	replyDepthMax    = 100
+	shebangBytesMax  = 1 << 10 // the compiler does not see this line, so its limit does not apply
 	errScriptTimeout = respError("ERR the script did not finish in time; nothing was written")
 	errNoInterpreter = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
 )
@@ -54,6 +55,9 @@ func newScript(source, digest string) (*script, error) {
 	compiled := &script{source: source, digest: digest}
 	if strings.HasPrefix(source, "#!") {
 		line, _, _ := strings.Cut(source, "\n")
+		if len(line) > shebangBytesMax {
+			return nil, respErrorf("ERR the shebang of a script can have at most %d bytes", shebangBytesMax)
+		}
 		if err := compiled.parseShebang(strings.Fields(line)); err != nil {
 			return nil, err
 		}
@@ -250,7 +254,7 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 	for i := range args {
 		switch arg := l.Get(i + 1).(type) {
 		case lua.LString:
-			args[i] = string(arg)
+			args[i] = detach(arg)
 		case lua.LNumber:
 			args[i] = sandbox.FormatNumber(arg, 17)
 		default:
@@ -310,23 +314,26 @@ func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	}
 }
 
+// detach copies a string that outlives its script. It may be a part of a much larger one, which no limit counts by then.
+func detach(s lua.LString) string { return strings.Clone(string(s)) }
+
 func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 	switch value := value.(type) {
 	case lua.LNumber:
 		return int64(value)
 	case lua.LString:
 		sr.view.chargeBudget(len(value))
-		return string(value)
+		return detach(value)
 	case lua.LBool:
 		if value {
 			return int64(1)
 		}
 	case *lua.LTable:
 		if text, ok := value.RawGetString("err").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
-			return respError(text)
+			return respError(detach(text))
 		}
 		if text, ok := value.RawGetString("ok").(lua.LString); ok && sr.view.chargeBudget(len(text)) {
-			return simpleString(text)
+			return simpleString(detach(text))
 		}
 		for _, kind := range []string{"double", "map", "set", "big_number", "verbatim_string"} {
 			if value.RawGetString(kind) != lua.LNil && sr.view.err == nil {
