@@ -1,13 +1,10 @@
 package process
 
 import (
-	"bufio"
-	"context"
+	"encoding/base64"
 	"fmt"
+	"io"
 	"maps"
-	"net"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,20 +12,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/epaxos/epaxos/verification/process/cluster"
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
-const agentAttackerConns = 300
+// An agentAttack returns when it is over. Its size must not exhaust the machine if the agent has no limit for it.
+type agentAttack func(*testing.T, *sharedAgent)
 
-// agentAttacks are the Redis commands that each connection of the attacker repeats.
-var agentAttacks = map[string][]string{
-	"agent-glob-scans":  {"scan", "0", "match", "a/*" + strings.Repeat("x", 1020) + "y", "count", "1000"},
-	"agent-glob-config": {"config", "get", "*[" + strings.Repeat("~", 500<<10) + "]"},
-	"agent-long-args":   {"select", strings.Repeat("~", 500<<10)},
-	"agent-lua-stacks":  {"eval", nestedStacks, "0", "7000"},
+var agentAttacks = map[string]agentAttack{
+	"agent-floats":          parseLongFloats,
+	"agent-glob-config":     repeatCommand("config", "get", "*["+strings.Repeat("~", 500<<10)+"]"),
+	"agent-glob-scans":      repeatCommand("scan", "0", "match", "a/*"+strings.Repeat("x", 1020)+"y", "count", "1000"),
+	"agent-inline-padding":  queuePaddedCommands,
+	"agent-long-args":       repeatCommand("select", strings.Repeat("~", 500<<10)),
+	"agent-lua-stacks":      repeatCommand("eval", nestedStacks, "0", "7000"),
+	"agent-pretty-sessions": listNestedSessions,
+	"agent-shebangs":        cacheLongShebangs,
+	"agent-staged-gets":     getStagedValues,
+	"agent-tail-calls":      raiseAfterTailCalls,
 }
 
 // nestedStacks fills the stack of each level of pcall, and then waits for its timeout with few instructions.
@@ -45,97 +48,134 @@ const nestedStacks = `
 	end
 	nest(31)`
 
-// TestIsolationInAgent lets one user of an agent attack it, while another one sends small commands.
-func TestIsolationInAgent(t *testing.T) {
-	if *isolationFlag == 0 {
-		t.Skip("measures time, and needs Linux: run it with make campaign NAME=isolation")
-	}
-	for _, name := range slices.Sorted(maps.Keys(agentAttacks)) {
-		if isSelected(name) {
-			t.Run(name, func(t *testing.T) { measureAgentAttack(t, agentAttacks[name]) })
+// repeatCommand writes some long keys, and then repeats a Redis command on many connections.
+func repeatCommand(command ...string) agentAttack {
+	const connCount = 300
+	return func(t *testing.T, a *sharedAgent) {
+		var conns []*redisConn
+		for i := range connCount {
+			conns = append(conns, a.dialRedis(t, "attacker"))
+			require.Equal(t, "+OK", conns[i].do("set", fmt.Sprintf("a/%03d%s", i, strings.Repeat("x", 4000)), "1"))
 		}
+		repeatOnAll(t, conns, func(conn *redisConn) string {
+			time.Sleep(probeInterval)
+			return conn.do(command...)
+		})
 	}
 }
 
-func measureAgentAttack(t *testing.T, command []string) {
-	c := startClusterWith(t, cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", "256MiB"}})
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	addr := listener.Addr().String()
-	listener.Close()
-	args := []string{"agent", "--profile", filepath.Join(c.Dir(), "victim.yaml"), "--redis", addr}
-	for user, prefix := range map[string]string{"attacker": "redis/0/a/", "victim": "redis/0/v"} {
-		result, err := c.Command(t.Context(), "access", "add", user, "--write", prefix)
-		require.NoError(t, err)
-		require.NoError(t, result.Err())
-		path := filepath.Join(c.Dir(), user)
-		require.NoError(t, os.WriteFile(path+".secret", []byte(user+"-0123456789abcdef"), 0o600))
-		args = append(args, "--user", path+".yaml="+path+".secret")
-	}
-	agent := exec.CommandContext(t.Context(), binary, args...)
-	require.NoError(t, agent.Start())
-	t.Cleanup(func() { _ = agent.Wait() })
-	dial := func(user string) (conn *redisConn) {
-		require.Eventually(t, func() bool {
-			socket, err := net.Dial("tcp", addr)
-			conn = &redisConn{socket, bufio.NewReader(socket)}
-			return err == nil
-		}, 10*time.Second, time.Millisecond)
-		require.Equal(t, "+OK", conn.do("auth", user+"-0123456789abcdef"))
-		return conn
-	}
-	victim, conns := dial("victim"), []*redisConn{dial("attacker")}
-	for i := range 300 {
-		require.Equal(t, "+OK", conns[0].do("set", fmt.Sprintf("a/%03d%s", i, strings.Repeat("x", 4000)), "1"))
-	}
-	for len(conns) < agentAttackerConns {
-		conns = append(conns, dial("attacker"))
-	}
-
-	ctx, cancel := context.WithTimeout(t.Context(), *isolationFlag)
-	defer cancel()
+// repeatOnAll repeats an exchange on each connection for the time of -isolation, and logs the different replies.
+func repeatOnAll(t *testing.T, conns []*redisConn, exchange func(*redisConn) (reply string)) {
 	var running sync.WaitGroup
 	var replies sync.Map
 	for _, conn := range conns {
-		context.AfterFunc(ctx, func() { conn.Close() })
+		conn.SetDeadline(time.Now().Add(*isolationFlag))
 		running.Go(func() {
-			for reply := "?"; reply != ""; time.Sleep(probeInterval) {
-				reply = conn.do(command...)
+			for reply := exchange(conn); reply != ""; reply = exchange(conn) {
 				replies.Store(fmt.Sprintf("%.60s", reply), true)
 			}
 		})
 	}
-	worst := worstCase{startedAt: time.Now()}
-	running.Go(func() { worst.sampleMemory(ctx, agent.Process.Pid) })
-	worst.probe(ctx, "set", probeInterval, nil, func(*rawConn) error {
-		if reply := victim.do("set", "v", "1"); reply != "+OK" {
-			return fmt.Errorf("reply %q", reply)
-		}
-		return nil
-	})
 	running.Wait()
-	t.Logf("delay %d ms (%s) in %d probes, anonymous memory of the agent %d MiB",
-		worst.delay.Milliseconds(), worst.delayed, len(worst.delays), worst.anonymousMiB)
 	for reply := range replies.Range {
 		t.Logf("reply to the attacker: %q", reply)
 	}
-	assert.NoError(t, worst.err)
-	assert.LessOrEqual(t, worst.delay, victimDelayMax)
 }
 
-type redisConn struct {
-	net.Conn
-	in *bufio.Reader
-}
-
-// do returns the first line of the reply, or "" if the connection has ended. The rest must arrive with that line.
-func (c *redisConn) do(args ...string) string {
-	request := fmt.Appendf(nil, "*%d\r\n", len(args))
-	for _, arg := range args {
-		request = fmt.Appendf(request, "$%d\r\n%s\r\n", len(arg), arg)
+// cacheLongShebangs loads short scripts whose first line has 4 MiB.
+func cacheLongShebangs(t *testing.T, a *sharedAgent) {
+	conn, shebang := a.dialRedis(t, "attacker"), "#!lua"+strings.Repeat(" ", 4<<20-100)
+	for i := range 300 {
+		require.NotEmpty(t, conn.do("script", "load", fmt.Sprint(shebang, "\nreturn ", i)))
 	}
-	c.Write(request)
-	line, _ := c.in.ReadString('\n')
-	c.in.Discard(c.in.Buffered())
-	return strings.TrimSpace(line)
+}
+
+// queuePaddedCommands queues short inline commands in lines of 64 KiB.
+func queuePaddedCommands(t *testing.T, a *sharedAgent) {
+	conn, line := a.dialRedis(t, "attacker"), "ping"+strings.Repeat(" ", 64<<10-8)+"\r\n"
+	require.Equal(t, "+OK", conn.do("multi"))
+	const count = 16_000
+	go func() {
+		for range count {
+			io.WriteString(conn, line)
+		}
+	}()
+	for range count {
+		reply, _ := conn.in.ReadString('\n')
+		require.Equal(t, "+QUEUED\r\n", reply)
+	}
+}
+
+// raiseAfterTailCalls tries to make LState.where recurse once for each tail call. This needs a Go function at the bottom of the
+// stack. The last function of the ring ends it, so that the others only take two instructions.
+func raiseAfterTailCalls(t *testing.T, a *sharedAgent) {
+	const ring = 150
+	source := "local n = tonumber(ARGV[1]) local first\n" +
+		"local f = function() n = n - 1 if n > 0 then return first() end error('x', 3) end\n" +
+		strings.Repeat("do local g = f f = function() return g() end end\n", ring) +
+		"first = f return {pcall(string.gsub, 'x', 'x', f)}"
+	// Three budgets of nearly 64 MiB fit into the share of a user. Different keys keep the scripts out of one batch.
+	var running sync.WaitGroup
+	for i := range 3 {
+		conn := a.dialRedis(t, "attacker")
+		running.Go(func() {
+			t.Logf("reply: %.100q", conn.do("eval", source, "1", fmt.Sprint("a/", i), fmt.Sprint(1_900_000/(ring+1))))
+		})
+	}
+	running.Wait()
+}
+
+// listNestedSessions stores a session of 40 KB directly in the cluster, and lets the agent indent it.
+func listNestedSessions(t *testing.T, a *sharedAgent) {
+	attacker := orExit(profile.Load(filepath.Join(a.cluster.Dir(), "attacker.yaml")))
+	conn, err := dialRaw(&attacker, a.cluster.Replicas[0].Addr, attackerIP)
+	require.NoError(t, err)
+	defer conn.close()
+	nested := strings.Repeat("[", 9900) + strings.Repeat("]", 9900)
+	value := `{"ServiceChecks":[` + nested + "," + nested + "]}"
+	require.NoError(t, conn.do(command(wire.Op{Kind: wire.OpPut, Key: []byte(".consul/attacker/id/x"), Value: []byte(value)})))
+	t.Logf("a value of %d bytes: %s", len(value), a.beginHTTP(t, "GET /v1/session/list?pretty", "")())
+}
+
+// getStagedValues sends transactions that set a value and get it 63 times.
+func getStagedValues(t *testing.T, a *sharedAgent) {
+	value := base64.StdEncoding.EncodeToString(make([]byte, 375<<10))
+	var finishes []func() string
+	for i := range 60 {
+		body := fmt.Sprintf(`[{"KV":{"Verb":"set","Key":"redis/0/a/%d","Value":"%s"}}`, i, value) +
+			strings.Repeat(fmt.Sprintf(`,{"KV":{"Verb":"get","Key":"redis/0/a/%d"}}`, i), 63) + "]"
+		finishes = append(finishes, a.beginHTTP(t, "PUT /v1/txn", body))
+	}
+	time.Sleep(500 * time.Millisecond)
+	var running sync.WaitGroup
+	var mu sync.Mutex
+	statuses := map[string]int{}
+	for _, finish := range finishes {
+		running.Go(func() {
+			status := finish()
+			mu.Lock()
+			defer mu.Unlock()
+			statuses[status]++
+		})
+	}
+	running.Wait()
+	t.Log(statuses)
+}
+
+// parseLongFloats keeps many goroutines busy with steps that are not scripts, and so need no interpreter.
+func parseLongFloats(t *testing.T, a *sharedAgent) {
+	const connCount, depth = 1000, 150
+	pipelines := map[*redisConn]string{}
+	for i := range connCount {
+		conn := a.dialRedis(t, "attacker")
+		require.Equal(t, "+OK", conn.do("set", fmt.Sprint("a/", i), "1."+strings.Repeat("7", 5100)))
+		pipelines[conn] = strings.Repeat(fmt.Sprintf("incrbyfloat a/%d x\n", i), depth)
+	}
+	repeatOnAll(t, slices.Collect(maps.Keys(pipelines)), func(conn *redisConn) (reply string) {
+		io.WriteString(conn, pipelines[conn])
+		for range depth {
+			reply, _ = conn.in.ReadString('\n')
+		}
+		return reply
+	})
 }
