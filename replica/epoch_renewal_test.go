@@ -161,6 +161,35 @@ func TestShortOutageOnlyCostsTheChanges(t *testing.T) {
 	}
 }
 
+// observedStore calls a function after each save.
+type observedStore struct {
+	storage.Store
+	afterSave func()
+}
+
+func (s observedStore) Save(batch storage.Batch) error {
+	defer s.afterSave()
+	return s.Store.Save(batch)
+}
+
+// A replica can crash after any save, so none may contain only a part of the changes (rule M10).
+func TestChangesAreInstalledInOneSave(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.overwrite(100, 100)
+	c.runFor(3 * time.Second)
+	c.isolate(3)
+	c.put(0, "first", "new")
+	c.put(0, "last", "new")
+	c.overwrite(100, 3)
+	c.configs[2].Store = observedStore{c.stores[2], func() {
+		saved := strings.Join(dumpStore(t, c.stores[2]), " ")
+		require.Equal(t, strings.Contains(saved, "first"), strings.Contains(saved, "last"),
+			"violation of durability: a part of the changes is saved")
+	}}
+	c.start(2)
+	require.Less(t, c.awaitReturn(), uint64(10*valueBytes), "it has received a full state")
+}
+
 // The transfer is three times as fast as the writes, but takes much longer than an epoch lasts.
 func TestTransferOutlastsRenewals(t *testing.T) {
 	c := newRenewingCluster(t, 3)

@@ -63,6 +63,30 @@ func TestLinearizableRead(t *testing.T) {
 	}
 }
 
+// Rule Q4: a token also covers a write that has overtaken an earlier instance of its leader.
+func TestSessionReadWaitsForItsToken(t *testing.T) {
+	for _, overtakes := range []bool{false, true} {
+		c := newTestCluster(t, 3)
+		c.runFor(time.Second)
+		if overtakes {
+			c.drop = func(epaxos.Envelope) bool { return true }
+			c.put(0, "stuck", "")
+			c.runFor(0)
+		}
+		c.drop = func(e epaxos.Envelope) bool {
+			_, commit := e.Message.(epaxos.Commit)
+			return commit && e.To == 3
+		}
+		write := c.put(0, "k", "new")
+		c.runFor(0)
+		read := c.read(2, "k", wire.SessionConsistency, c.mustAnswer(write).Token)
+		c.runFor(0)
+		c.drop = nil
+		c.runFor(5 * time.Second)
+		require.Equal(t, "new", c.resultValue(read), "violation of linearizability: the read misses a write of its session")
+	}
+}
+
 // Rule Q1: only the replies of other replicas tell this one about the write.
 func TestReadIncludesAWriteThatItsReplicaHasMissed(t *testing.T) {
 	c := newTestCluster(t, 3)
