@@ -67,7 +67,23 @@ func Compile(name, source string) (program *Program, err error) {
 	if removeArgTable(proto) && w.constants["arg"] {
 		return nil, errors.New("the implicit table arg is not supported: use {...}")
 	}
-	return &Program{Bytes: 16*len(source) + (w.functionCount+1)*(16<<10), proto: proto}, nil
+	truncateCallNames(proto)
+	return &Program{Bytes: 32*len(source) + (w.functionCount+1)*(16<<10), proto: proto}, nil
+}
+
+// CompileBytes returns the memory that Compile may need for a moment, above 2 MiB. The parser keeps all open
+// parentheses on its stack.
+func CompileBytes(source string) int { return max(512*min(len(source), sourceBytesMax)-2<<20, 0) }
+
+// truncateCallNames limits the names of called functions, which each error repeats for each frame of the stack.
+func truncateCallNames(proto *lua.FunctionProto) {
+	const nameBytesMax = 128
+	for i, call := range proto.DbgCalls {
+		proto.DbgCalls[i].Name = call.Name[:min(len(call.Name), nameBytesMax)]
+	}
+	for _, inner := range proto.FunctionPrototypes {
+		truncateCallNames(inner)
+	}
 }
 
 // removeArgTable removes the table "arg" of Lua 5.0, which each call would allocate without being charged. It reports

@@ -26,7 +26,7 @@ func coerceArguments(library *lua.LTable, name, kinds string) {
 		for i := 1; i <= l.GetTop(); i++ {
 			switch kind, given := kinds[min(i, len(kinds))-1], l.Get(i).Type(); {
 			case kind == 'n' && given == lua.LTString:
-				if n, ok := coerceNumber(l.Get(i)); ok {
+				if n, ok := coerceArgument(l, i); ok {
 					l.Replace(i, n)
 				} else {
 					l.Replace(i, lua.LFalse) // an error if the function uses it
@@ -64,7 +64,7 @@ func (vm *Interpreter) openLibraries(seed uint64) {
 		}
 	})
 	addPrecheck(vm.globals, "select", func(l *lua.LState) {
-		if n, ok := coerceNumber(l.Get(1)); ok {
+		if n, ok := coerceArgument(l, 1); ok {
 			l.Replace(1, n)
 		}
 	})

@@ -29,8 +29,16 @@ func coerceNumber(value lua.LValue) (lua.LNumber, bool) {
 	return lua.LNumber(n), !errors.Is(err, strconv.ErrSyntax) && !strings.Contains(digits, "_")
 }
 
+// coerceArgument is like coerceNumber, but charges for reading a string, which cannot be interrupted.
+func coerceArgument(l *lua.LState, i int) (lua.LNumber, bool) {
+	if s, ok := l.Get(i).(lua.LString); ok {
+		l.Context().(*meteredContext).chargeOrRaise(l, len(s))
+	}
+	return coerceNumber(l.Get(i))
+}
+
 func checkNumber(l *lua.LState, i int) lua.LNumber {
-	n, ok := coerceNumber(l.Get(i))
+	n, ok := coerceArgument(l, i)
 	if !ok {
 		l.TypeError(i, lua.LTNumber)
 	}

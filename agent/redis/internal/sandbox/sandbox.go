@@ -12,6 +12,7 @@ package sandbox
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -30,18 +31,21 @@ const (
 	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
 	pcallDepthMax    = 32                  // nested calls of pcall
 	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
+	stringCopies     = 5                   // see priceOfCopies
+	freeStringBytes  = 64 << 10            // the length of a string whose copies have no price
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
 type Interpreter struct {
-	state          *lua.LState
-	meter          *meteredContext
-	globals        *lua.LTable
-	readOnlyTables map[*lua.LTable]bool
-	pcallThreads   []*lua.LState // one stack for each level of pcall
-	pcallDepth     int
-	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
-	abortErr       error                // why the script was aborted, or nil
+	state           *lua.LState
+	meter           *meteredContext
+	globals         *lua.LTable
+	readOnlyTables  map[*lua.LTable]bool
+	pcallThreads    []*lua.LState // one stack for each level of pcall
+	pcallDepth      int
+	sparseTables    map[*lua.LTable]bool // tables whose arrays may contain nil
+	paidStringBytes int                  // see priceOfCopies
+	abortErr        error                // why the script was aborted, or nil
 }
 
 // meteredContext is the context of the interpreter, which calls Done before each instruction.
@@ -169,6 +173,9 @@ func (vm *Interpreter) defineFunctions(table *lua.LTable, functions map[string]F
 func (vm *Interpreter) SetStrings(name string, values []string) {
 	table := vm.state.CreateTable(len(values), 0)
 	for _, value := range values {
+		if !vm.meter.charge(vm.priceOfCopies(len(value))) {
+			vm.meter.cancel()
+		}
 		table.Append(lua.LString(value))
 	}
 	vm.globals.RawSetString(name, table)
@@ -176,6 +183,13 @@ func (vm *Interpreter) SetStrings(name string, values []string) {
 
 // Run returns the first result of a program. If the program raises an error, it returns that value and false.
 func (vm *Interpreter) Run(p *Program) (result lua.LValue, ok bool) {
+	defer func() {
+		// The interpreter can panic while it builds the traceback of another panic, as after an overflow in a tail call.
+		if cause := recover(); cause != nil {
+			vm.stop(fmt.Sprint(cause))
+			result, ok = lua.LNil, false
+		}
+	}()
 	main := vm.state.NewFunctionFromProto(p.proto)
 	main.Env = vm.DefineLibrary("_G", nil)
 	main.Env.Metatable = vm.constantTable(map[string]Function{
@@ -213,10 +227,20 @@ func (vm *Interpreter) errorValue(err error) lua.LValue {
 }
 
 // charge deducts bytes from the budget. It raises an error if the script must stop.
-func (vm *Interpreter) charge(l *lua.LState, bytes int) {
-	if !vm.meter.charge(bytes) || vm.meter.Err() != nil {
+func (vm *Interpreter) charge(l *lua.LState, bytes int) { vm.meter.chargeOrRaise(l, bytes) }
+
+func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
+	if !m.charge(bytes) || m.Err() != nil {
 		l.RaiseError("the script was stopped")
 	}
+}
+
+// priceOfCopies returns what a new string costs in addition to its length. An error message can hold several copies of
+// any string before we see it. They do not last, so only the longest string pays.
+func (vm *Interpreter) priceOfCopies(length int) int {
+	growth := max(length-freeStringBytes-vm.paidStringBytes, 0)
+	vm.paidStringBytes += growth
+	return stringCopies * growth
 }
 
 // chargeForKey charges the budget for a new key in a table of this length. The interpreter extends the array up to an
@@ -280,7 +304,7 @@ func (vm *Interpreter) concat(l *lua.LState) lua.LValue {
 	left, right := l.Get(1), l.Get(2)
 	if lua.LVCanConvToString(left) && lua.LVCanConvToString(right) {
 		start, end := Text(left), Text(right)
-		vm.charge(l, len(start)+len(end))
+		vm.charge(l, len(start)+len(end)+vm.priceOfCopies(len(start)+len(end)))
 		return lua.LString(start + end)
 	}
 	for _, operand := range []lua.LValue{left, right} {

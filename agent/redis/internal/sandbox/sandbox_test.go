@@ -82,6 +82,31 @@ func TestErrorAfterTailCallsTakesLittleStack(t *testing.T) {
 	}
 }
 
+func TestCopiesInErrorsArePaidFor(t *testing.T) {
+	const long = `local s = ('\0'):rep(2e6) `
+	for _, source := range []string{
+		long + `error(s)`, long + `local n return n[s]`, long + `return #('%q'):format(s)`,
+		`local t = {} setmetatable(t, {__index = function() return function(n)
+			if n > 0 then t.` + strings.Repeat("A", 100_000) + `(n - 1) end error('x')
+		end end}) t.f(190)`,
+	} {
+		program, err := Compile("test", source)
+		if err != nil {
+			t.Fatal(err)
+		}
+		spent := 0
+		interp := New(t.Context(), 1, func(bytes int) bool { spent += bytes; return true })
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		interp.Run(program)
+		runtime.ReadMemStats(&after)
+		interp.Close()
+		if allocated := int(after.TotalAlloc - before.TotalAlloc); allocated > 2*spent+1<<20 {
+			t.Errorf("%.80s\nallocated %d bytes, but paid %d", source, allocated, spent)
+		}
+	}
+}
+
 func TestHostilePrograms(t *testing.T) {
 	const prelude = `local s, t = ('x'):rep(20000), {} `
 	const variables = ", a, b, c, d, e, g, h, j, k, l, m, n, o, p, q, r, v, w, x, y, z"
@@ -97,6 +122,8 @@ func TestHostilePrograms(t *testing.T) {
 		`s:find('x*y')`, "t = {" + strings.Repeat("1,", 20000) + "}",
 		`local function f() return 1 + f() end f()`,
 		`local function f() pcall(f) pcall(f) end f()`,
+		`local function f(...) return f(1, ...) end f(s:byte(1, 15900))`,
+		`s = ('0'):rep(20000) for i = 1, 999 do t[i] = s end math.max(unpack(t))`,
 		`local function f(depth, ...) if depth > 0 then pcall(f, depth - 1, ...) end end f(30, unpack({}, 1, 7000))`,
 		`t[6e7] = 1`, `t = {[6e7] = 1}`, `rawset(t, 6e7, 1)`, `table.insert(t, 6e7, 1)`,
 		`setmetatable({}, {__newindex = t})[6e7] = 1`,

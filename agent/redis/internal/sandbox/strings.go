@@ -23,7 +23,7 @@ func (vm *Interpreter) newBuilder(l *lua.LState) *meteredBuilder {
 }
 
 func (b *meteredBuilder) add(part string) {
-	b.interp.charge(b.state, 2*len(part)+1)
+	b.interp.charge(b.state, 2*len(part)+1+b.interp.priceOfCopies(b.text.Len()+len(part)))
 	b.text.WriteString(part)
 }
 
@@ -55,7 +55,8 @@ func (vm *Interpreter) patchStrings(library *lua.LTable) {
 		}
 	})
 	addPrecheck(library, "rep", func(l *lua.LState) {
-		vm.charge(l, int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<30)))
+		length := int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<28))
+		vm.charge(l, length+vm.priceOfCopies(length))
 	})
 	methods := vm.constantTable(arithmeticMetamethods())
 	methods.RawSetString("__index", library)
@@ -227,6 +228,7 @@ func (vm *Interpreter) formatArgument(l *lua.LState, arg int, options, verb stri
 	s, precise := Text(l.Get(arg)), strings.Contains(options, ".")
 	switch {
 	case verb == "q":
+		vm.charge(l, len(`\000`)*len(s))
 		return `"` + quoter.Replace(s) + `"`
 	case verb == "s" && !precise && len(s) >= 100:
 		return s
