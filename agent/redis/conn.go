@@ -125,6 +125,9 @@ func (c *conn) serve() {
 			c.midCommand = true
 			args, err = readCommand(in)
 		}
+		if err == nil {
+			err = c.reserveArgs(args)
+		}
 		if f, ok := errors.AsType[respError](err); ok {
 			c.pendingSteps = append(c.pendingSteps, replyStep(f))
 		}
@@ -189,6 +192,20 @@ func (c *conn) executeAndPoll(p []byte) (n int) {
 	}
 	c.flush()
 	return n
+}
+
+// reserveArgs reserves what a parsed command takes beyond its input. Many short arguments take ten times as much.
+func (c *conn) reserveArgs(args []string) error {
+	size := sizeOfArgs(args)
+	if size <= max(c.commandBytesRead, allowanceBytes) {
+		return nil
+	}
+	if c.commandBytesRead = size; !c.reserveInput() {
+		if c.executePending(); !c.reserveInput() {
+			return errOutOfMemory
+		}
+	}
+	return nil
 }
 
 // reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.

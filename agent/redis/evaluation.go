@@ -80,7 +80,9 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 		}
 		began := time.Now()
 		err := e.runStep(j, s, budget)
-		b.timeSlice.Use(time.Since(began))
+		if s.usesCluster() { // the others also come from connections that have not logged in
+			b.timeSlice.Use(time.Since(began))
+		}
 		switch {
 		case err == nil:
 		case errors.Is(err, errOverBudget) && b.shared, errors.Is(err, errOutOfMemory), errors.Is(err, errTooManyKeys),

@@ -1,12 +1,16 @@
 package redis
 
 import (
+	"io"
 	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	lua "github.com/yuin/gopher-lua"
+
+	"github.com/epaxos/epaxos/agent/internal/memory"
+	"github.com/epaxos/epaxos/clients"
 )
 
 // Our limits count the lengths of strings, so a short one must not keep a long one in memory.
@@ -37,4 +41,40 @@ func heapBytes() int64 {
 func TestShebangIsLimited(t *testing.T) {
 	_, err := newScript("#!lua"+strings.Repeat(" ", shebangBytesMax)+"\nreturn 1", "")
 	require.ErrorContains(t, err, "at most")
+}
+
+func TestShortRangeKeepsNoValue(t *testing.T) {
+	value := []byte("a long value")
+	f := startFixture(t)
+	r := request{conn: newConn(f.Server, nil, 0), args: []string{"getrange", "k", "0", "0"}, db: new(int)}
+	part := getRange(r).makeReply([]clients.Result{{Value: value}}).([]byte)
+	require.NotSame(t, &value[0], &part[0])
+}
+
+func TestCopiesAreChargedBeforeTheyAreMade(t *testing.T) {
+	c := startFixture(t).dial()
+	c.expect("setrange k 1000000 x", "1000001")
+	for _, pipeline := range []string{
+		`eval "local s, t = ('x'):rep(1e6), {} for i = 1, 1000 do t[i] = s end redis.call(unpack(t))" 0`,
+		"multi; append k x;" + strings.Repeat("getrange k 0 400000;", 2500) + "exec",
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		replies := c.do(pipeline)
+		runtime.ReadMemStats(&after)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(8*budgetBytes), "%.40s", pipeline)
+		require.True(t, strings.HasSuffix(replies, "ERR"), "%.40s", pipeline)
+	}
+}
+
+func TestParsedInputCountsAsMemory(t *testing.T) {
+	f := startFixture(t)
+	full := f.memory.Reserve(f.users.Default().Name)
+	full.Set(memory.CapacityBytes)
+	defer full.Set(0)
+	f.dial().expect("script load '"+strings.Repeat("(", 6000)+"'", "OOM")
+	c := f.dial()
+	_, err := io.WriteString(c, "ping"+strings.Repeat(" a", 1000)+"\r\n")
+	require.NoError(t, err)
+	require.Equal(t, "OOM", c.readReply())
 }

@@ -44,11 +44,21 @@ func (c *conn) compileScript(source string) (*script, error) {
 		return nil, errNoInterpreter
 	}
 	defer c.user.interpreterSlots.release()
-	compiled, err := newScript(source, digest)
+	compiled, err := c.newScript(source, digest)
 	if err == nil {
 		c.user.scripts.add(digest, compiled, compiled.program.Bytes)
 	}
 	return compiled, err
+}
+
+// newScript is like the function, but reserves the memory for the compiler.
+func (c *conn) newScript(source, digest string) (*script, error) {
+	reserved := c.server.memory.Reserve(c.user.Name)
+	defer reserved.Set(0)
+	if !reserved.Take(sandbox.CompileBytes(source)) {
+		return nil, errOutOfMemory
+	}
+	return newScript(source, digest)
 }
 
 func newScript(source, digest string) (*script, error) {
@@ -136,7 +146,7 @@ func eval(r request) step {
 		return errorStep(respError("ERR Number of keys can't be greater than number of args"))
 	}
 	compiled, err := r.loadScript()
-	if errors.Is(err, errNoInterpreter) {
+	if errors.Is(err, errNoInterpreter) || errors.Is(err, errOutOfMemory) {
 		return abortStep(err)
 	} else if err != nil {
 		return errorStep(err)
@@ -161,7 +171,9 @@ func eval(r request) step {
 		defer r.conn.user.interpreterSlots.release()
 		compiled, ok := r.conn.user.scripts.get(digest)
 		if !ok {
-			compiled, _ = newScript(source, digest) // it has been compiled before
+			if compiled, v.err = r.conn.newScript(source, digest); v.err != nil { // only memory can be missing
+				return nil
+			}
 		}
 		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly, seed: seed}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
@@ -254,7 +266,7 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 	for i := range args {
 		switch arg := l.Get(i + 1).(type) {
 		case lua.LString:
-			args[i] = detach(arg)
+			args[i] = string(arg)
 		case lua.LNumber:
 			args[i] = sandbox.FormatNumber(arg, 17)
 		default:
@@ -263,6 +275,9 @@ func (sr *scriptRun) callCommand(l *lua.LState) reply {
 	}
 	if !sr.view.chargeBudget(sizeOfArgs(args)) {
 		return nil
+	}
+	for i, arg := range args {
+		args[i] = detach(lua.LString(arg))
 	}
 	switch cmd, err := sr.conn.server.lookupCommand(args); {
 	case cmd == nil:
@@ -315,6 +330,7 @@ func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 }
 
 // detach copies a string that outlives its script. It may be a part of a much larger one, which no limit counts by then.
+// The caller must have charged for the copy.
 func detach(s lua.LString) string { return strings.Clone(string(s)) }
 
 func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
@@ -322,8 +338,9 @@ func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
 	case lua.LNumber:
 		return int64(value)
 	case lua.LString:
-		sr.view.chargeBudget(len(value))
-		return detach(value)
+		if sr.view.chargeBudget(len(value)) {
+			return detach(value)
+		}
 	case lua.LBool:
 		if value {
 			return int64(1)

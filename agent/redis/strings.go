@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/epaxos/epaxos/clients"
@@ -176,7 +177,11 @@ func getRange(r request) step {
 		if first > last || start < 0 && end < start {
 			return ""
 		}
-		return value[first : last+1]
+		part := value[first : last+1]
+		if len(part) < len(value)/2 {
+			return bytes.Clone(part) // the reply must not keep much more than its length
+		}
+		return part
 	})
 }
 

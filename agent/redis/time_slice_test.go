@@ -20,8 +20,9 @@ func TestRedisConnectionsUseATimeSlice(t *testing.T) {
 	c.do(strings.Repeat("ping;", 3000) + "ping")
 	require.NotZero(t, yields.Load(), "commands take no time")
 	yields.Store(0)
-	for range 4 {
-		_ = c.do("eval 'for i = 1, 1e6 do end' 0")
-	}
-	require.GreaterOrEqual(t, yields.Load(), int64(3), "steps take no time")
+	scripts := strings.Repeat("eval 'for i = 1, 3e5 do end' 0;", 6)
+	c.do(scripts + "ping")
+	require.GreaterOrEqual(t, yields.Swap(0), int64(4), "steps take no time")
+	c.do("multi;" + scripts + "exec")
+	require.GreaterOrEqual(t, yields.Load(), int64(4), "the parts of a transaction take no time")
 }
