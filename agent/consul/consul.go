@@ -161,16 +161,23 @@ func (r *request) authenticate(req *http.Request) (err error) {
 // useTimeSlice keeps the requests of a user from taking all processors. bytes is the size of a request or a reply.
 func (r *request) useTimeSlice(bytes int) {
 	const timePerMessage, timePerByte = 25 * time.Microsecond, 10 * time.Nanosecond
-	user := r.user
+	r.timeSlice().Use(timePerMessage + time.Duration(bytes)*timePerByte)
+}
+
+func (r *request) timeSlice() *timeslice.Slice {
 	if r.memory == nil {
-		user = nil // strangers must not use the slice of the default user
+		return r.timeSliceOf(nil) // strangers must not use the slice of the default user
 	}
-	value, found := r.timeSlices.Load(user)
+	return r.timeSliceOf(r.user)
+}
+
+func (h *Handler) timeSliceOf(user *agent.User) *timeslice.Slice {
+	value, found := h.timeSlices.Load(user)
 	if !found {
-		value, _ = r.timeSlices.LoadOrStore(user, timeslice.New(runtime.Gosched))
+		value, _ = h.timeSlices.LoadOrStore(user, timeslice.New(runtime.Gosched))
 	}
 	slice, _ := value.(*timeslice.Slice)
-	slice.Use(timePerMessage + time.Duration(bytes)*timePerByte)
+	return slice
 }
 
 // reserveMemory reserves memory until the end of the request. Its error tells the program that nothing was written.

@@ -257,15 +257,25 @@ func TestTransactionsCountWhatTheyWriteAndRead(t *testing.T) {
 	for _, read := range []string{"get k", "get-tree k"} {
 		a.wantResponse(txnRequest(set, read, read, read), "413 Transaction too large")
 		a.wantResponse(txnRequest(set, read, read), "200 ")
+		a.wantResponse(txnRequest(set, read, read), "200 ") // the old value does not count
 		a.wantResponse("DELETE kv/k", "200 ")
 	}
+	response, _ := a.do(txnRequest(strings.Repeat("<", 100<<10) + " k"))
+	require.Less(t, len(response), 2000, "the error repeats the verb")
+
+	session := a.createSession(`{"TTL": "1h"}`)
+	a.handler.MemoryPool().Reserve("admin").Set(memory.CapacityBytes)
+	a.wantResponse(txnRequest(`lock k ,"Session":"`+session+`"`, "get-tree k"), "200 ")
 }
 
 // A user can store any session and any key without an agent.
 func TestRepliesCountWithTheirJSON(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	id := a.createSession(`{"TTL": "1h", "Name": "` + strings.Repeat("<", 4000) + `"}`)
+	full := a.handler.MemoryPool().Reserve("admin")
+	full.Set(memory.CapacityBytes)
 	a.wantResponse("PUT session/renew/"+id, "200 ", id)
+	full.Set(0)
 	put := func(key, value string) {
 		_, err := a.client.Put(t.Context(), key, []byte(value))
 		require.NoError(t, err)
@@ -276,8 +286,8 @@ func TestRepliesCountWithTheirJSON(t *testing.T) {
 	put(key, `{"Name":"`+strings.Repeat("x", 100<<10)+`"}`)
 	a.wantResponse("GET session/list", "200 []")
 
-	a.handler.MemoryPool().Reserve("admin").Set(memory.CapacityBytes)
-	for _, value := range []string{`{"Name":"` + strings.Repeat("<", 1000) + `"}`, `{"NodeChecks":[` + strings.Repeat(`"",`, 500) + `""]}`} {
+	full.Set(memory.CapacityBytes)
+	for _, value := range []string{`{"Name":"` + strings.Repeat("<", 7000) + `"}`, `{"NodeChecks":[` + strings.Repeat(`"",`, 2000) + `""]}`} {
 		put(key, value)
 		a.wantResponse("GET session/list", "429 ")
 		a.wantResponse("PUT session/renew/"+id, "429 ")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -107,8 +108,9 @@ func (r *request) explainMissingRights(err error) error {
 }
 
 // storedSessionOf decodes the description of a session. It returns nil if there is none. The user can write these keys
-// without an agent, so the value may be anything.
-func storedSessionOf(value []byte, version uint64) *storedSession {
+// without an agent, so the value may be anything, and can take milliseconds.
+func storedSessionOf(value []byte, version uint64, slice *timeslice.Slice) *storedSession {
+	defer func(began time.Time) { slice.Use(time.Since(began)) }(time.Now())
 	var s storedSession
 	if len(value) > storedSessionBytesMax || json.Unmarshal(value, &s) != nil {
 		return nil
@@ -126,10 +128,12 @@ func sessionBytes(value []byte) int {
 // findSession reads the description of one of the user's sessions. It returns nil if the session does not exist.
 func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*storedSession, error) {
 	result, err := client.Get(r.ctx, r.sessionKey(id))
-	if err = cmp.Or(err, r.reserveMemory(bufferCopies*sessionBytes(result.Value))); err != nil {
+	// A session that an agent has stored is free, so that a user without memory keeps its locks.
+	excess := max(sessionBytes(result.Value)-storedSessionBytesMax, 0)
+	if err = cmp.Or(err, r.reserveMemory(bufferCopies*excess)); err != nil {
 		return nil, err
 	}
-	return storedSessionOf(result.Value, result.Version), nil
+	return storedSessionOf(result.Value, result.Version, r.timeSlice()), nil
 }
 
 // parseSession decodes the request for a new session.

@@ -206,7 +206,9 @@ func (t *transaction) checkSize(ops []kvOp) error {
 	}
 	for _, tree := range trees {
 		if tree.deleted {
-			deletable -= pageBytes(tree.Page)
+			for _, p := range tree.Pairs {
+				deletable -= len(p.Key) + pairOverheadBytes
+			}
 			t.countGuards = append(t.countGuards, clients.CompareCount(tree.span, clients.LessOrEqual, uint64(tree.Count)))
 		} else {
 			t.treeResultBytes += pageBytes(tree.Page)
@@ -279,12 +281,14 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, err
 		}
 	}
-	growth, incomplete := -t.treeResultBytes, false
+	growth := -t.treeResultBytes
 	for _, result := range committed.Results {
-		growth, incomplete = growth+pageBytes(result.Page), incomplete || result.Page.More()
+		if growth += pageBytes(result.Page); result.Page.More() {
+			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
+		}
 	}
-	if incomplete || growth > 0 && !t.memory.Take(bufferCopies*growth) {
-		return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
+	if growth > 0 && !t.memory.Take(bufferCopies*growth) {
+		return false, errors.New("the transaction was applied, but a tree had grown, and this user has no memory left for it")
 	}
 	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {

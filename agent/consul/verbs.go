@@ -70,7 +70,7 @@ func (t *transaction) apply(op *kvOp) error {
 		return nil
 	case "get", "get-or-empty", "check-index", "check-session":
 	default:
-		return fmt.Errorf("unknown KV verb %q", op.Verb)
+		return fmt.Errorf("unknown KV verb %.128q", op.Verb)
 	}
 	t.addResult(*d, strings.HasPrefix(op.Verb, "get"))
 	return nil
@@ -96,7 +96,7 @@ func (e *entry) checkCondition(op *kvOp) error {
 	case verb == "check-index" && e.index != op.Index:
 		return fmt.Errorf("failed index check for key %q, current modify index %d != %d", e.key, e.index, op.Index)
 	case verb == "check-session" && !holds:
-		return fmt.Errorf("failed session check for key %q, current session %q != %q", e.key, holder, op.Session)
+		return fmt.Errorf("failed session check for key %q, current session %q != %.128q", e.key, holder, op.Session)
 	}
 	return nil
 }
@@ -118,10 +118,10 @@ func (t *transaction) put(d *stagedEntry, op *kvOp) {
 func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	id := parseSessionID(op.Session)
 	description := t.readGuarded(t.sessionKey(id))
-	s := storedSessionOf(description.Value, description.Version)
+	s := storedSessionOf(description.Value, description.Version, t.timeSlice())
 	switch {
 	case s == nil || id.IsZero() || description.Lease != id:
-		return fmt.Errorf("%w %q", errInvalidSession, op.Session)
+		return fmt.Errorf("%w %.128q", errInvalidSession, op.Session)
 	case d.Holder == id:
 		t.put(d, op)
 		return nil
@@ -168,7 +168,7 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	if !withValue {
 		d.value = nil
 	}
-	t.stagedResultBytes += len(d.value)
+	t.stagedResultBytes += escapedBytes(d.key) + len(d.value)
 	t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
 		if d.index == uncommittedIndex {
 			d.index = results[d.putIndex].Version
@@ -177,13 +177,27 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	})
 }
 
+// growthOf returns by how much a written entry and its markers may enlarge a tree.
+func (t *transaction) growthOf(d *stagedEntry) int {
+	growth := pairBytes(clients.Pair{Key: d.key, Value: d.encode()})
+	if old := t.fetched[d.key]; old.Found {
+		growth = max(growth-pairBytes(clients.Pair{Key: d.key, Value: old.Value}), 0)
+	}
+	if !d.Holder.IsZero() {
+		for _, marker := range []string{lockMarker, delayMarker} {
+			growth += pairBytes(clients.Pair{Key: d.key + marker, Value: d.Holder[:]})
+		}
+	}
+	return growth
+}
+
 // applyTree adds get-tree or delete-tree to t.writes as range operations, which the cluster executes after the earlier
 // writes. A deletion also drops the staged entries in the tree.
 func (t *transaction) applyTree(op *kvOp) {
 	if op.Verb == "get-tree" {
 		for key, d := range t.staged {
 			if d.index == uncommittedIndex && strings.HasPrefix(key, op.Key) {
-				t.treeResultBytes += pairBytes(clients.Pair{Key: key, Value: d.value})
+				t.treeResultBytes += t.growthOf(d)
 			}
 		}
 		for _, span := range treeSpans(op.Key) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -111,6 +112,7 @@ func (reg *watchRegistry) acquire(q query) (*sharedWatch, error) {
 	case !reserved.Take(memory.AllowanceBytes + goroutineBytes + bufferCopies*len(q.span.From+q.span.End+q.separator)):
 		return nil, errOutOfMemory
 	}
+	q.span.From, q.separator = strings.Clone(q.span.From), strings.Clone(q.separator) // the watch outlives the request
 	ctx, stop := context.WithCancel(reg.ctx)
 	f, l := &sharedWatch{query: q, stop: stop, queryCount: 1}, reg.clientFor(q.user)
 	f.idleTimer = time.AfterFunc(watchIdleTimeout, func() {
