@@ -22,6 +22,10 @@ import (
 type agentAttack func(*testing.T, *sharedAgent)
 
 var agentAttacks = map[string]agentAttack{
+	"agent-exec-floats":     executeFloatsAtOnce,
+	"agent-locks":           lockWithSlowSession,
+	"agent-parentheses":     runOnce(16, "script", "load", "return "+strings.Repeat("(", 131_000)),
+	"agent-quotes":          runOnce(3, "eval", `return #('%q'):format(('\0'):rep(60e6))`, "0"),
 	"agent-floats":          parseLongFloats,
 	"agent-glob-config":     repeatCommand("config", "get", "*["+strings.Repeat("~", 500<<10)+"]"),
 	"agent-glob-scans":      repeatCommand("scan", "0", "match", "a/*"+strings.Repeat("x", 1020)+"y", "count", "1000"),
@@ -127,13 +131,9 @@ func raiseAfterTailCalls(t *testing.T, a *sharedAgent) {
 
 // listNestedSessions stores a session of 40 KB directly in the cluster, and lets the agent indent it.
 func listNestedSessions(t *testing.T, a *sharedAgent) {
-	attacker := orExit(profile.Load(filepath.Join(a.cluster.Dir(), "attacker.yaml")))
-	conn, err := dialRaw(&attacker, a.cluster.Replicas[0].Addr, attackerIP)
-	require.NoError(t, err)
-	defer conn.close()
 	nested := strings.Repeat("[", 9900) + strings.Repeat("]", 9900)
 	value := `{"ServiceChecks":[` + nested + "," + nested + "]}"
-	require.NoError(t, conn.do(command(wire.Op{Kind: wire.OpPut, Key: []byte(".consul/attacker/id/x"), Value: []byte(value)})))
+	storeSession(t, a, "x", value)
 	t.Logf("a value of %d bytes: %s", len(value), a.beginHTTP(t, "GET /v1/session/list?pretty", "")())
 }
 
@@ -146,13 +146,18 @@ func getStagedValues(t *testing.T, a *sharedAgent) {
 			strings.Repeat(fmt.Sprintf(`,{"KV":{"Verb":"get","Key":"redis/0/a/%d"}}`, i), 63) + "]"
 		finishes = append(finishes, a.beginHTTP(t, "PUT /v1/txn", body))
 	}
+	finishTogether(t, finishes)
+}
+
+// finishTogether completes requests concurrently, and logs the numbers of their replies.
+func finishTogether(t *testing.T, finishes []func() string) {
 	time.Sleep(500 * time.Millisecond)
 	var running sync.WaitGroup
 	var mu sync.Mutex
 	statuses := map[string]int{}
 	for _, finish := range finishes {
 		running.Go(func() {
-			status := finish()
+			status := fmt.Sprintf("%.60s", finish())
 			mu.Lock()
 			defer mu.Unlock()
 			statuses[status]++
@@ -178,4 +183,53 @@ func parseLongFloats(t *testing.T, a *sharedAgent) {
 		}
 		return reply
 	})
+}
+
+// storeSession writes the description of a session of the attacker, without the agent.
+func storeSession(t *testing.T, a *sharedAgent, id, value string) {
+	attacker := orExit(profile.Load(filepath.Join(a.cluster.Dir(), "attacker.yaml")))
+	conn, err := dialRaw(&attacker, a.cluster.Replicas[0].Addr, attackerIP)
+	require.NoError(t, err)
+	defer conn.close()
+	require.NoError(t, conn.do(command(wire.Op{Kind: wire.OpPut, Key: []byte(".consul/attacker/id/" + id), Value: []byte(value)})))
+}
+
+// lockWithSlowSession sends transactions in which each operation decodes a session with thousands of elements.
+func lockWithSlowSession(t *testing.T, a *sharedAgent) {
+	id := strings.Repeat("1", 32)
+	storeSession(t, a, id, `{"NodeChecks":[`+strings.Repeat(`"",`, 9400)+`""]}`)
+	op := `{"KV":{"Verb":"lock","Key":"redis/0/a/k","Session":"` + id + `"}}`
+	var finishes []func() string
+	for range 200 {
+		finishes = append(finishes, a.beginHTTP(t, "PUT /v1/txn", "["+strings.Repeat(op+",", 63)+op+"]"))
+	}
+	finishTogether(t, finishes)
+}
+
+// executeFloatsAtOnce is like parseLongFloats, but with transactions that all begin at the same moment.
+func executeFloatsAtOnce(t *testing.T, a *sharedAgent) {
+	const depth = 150
+	var finishes []func() string
+	for i := range 600 {
+		conn, key := a.dialRedis(t, "attacker"), fmt.Sprint("a/", i)
+		conn.do("set", key, "1."+strings.Repeat("7", 5100))
+		io.WriteString(conn, "multi\n"+strings.Repeat("incrbyfloat "+key+" x\n", depth))
+		for range 1 + depth {
+			conn.in.ReadString('\n')
+		}
+		finishes = append(finishes, func() string { return conn.do("exec") })
+	}
+	finishTogether(t, finishes)
+}
+
+// runOnce sends a Redis command on some connections at the same moment.
+func runOnce(connCount int, command ...string) agentAttack {
+	return func(t *testing.T, a *sharedAgent) {
+		var finishes []func() string
+		for range connCount {
+			conn := a.dialRedis(t, "attacker")
+			finishes = append(finishes, func() string { return conn.do(command...) })
+		}
+		finishTogether(t, finishes)
+	}
 }
