@@ -329,8 +329,8 @@ func (sr *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	}
 }
 
-// detach copies a string that outlives its script. It may be a part of a much larger one, which no limit counts by then.
-// The caller must have charged for the copy.
+// detach copies a string that outlives its script. It may be a part of a much larger one, which no limit counts by
+// then. The caller must have charged for the copy.
 func detach(s lua.LString) string { return strings.Clone(string(s)) }
 
 func (sr *scriptRun) fromLua(value lua.LValue, depth int) reply {
