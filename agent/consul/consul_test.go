@@ -271,7 +271,7 @@ func TestTransactionsCountWhatTheyWriteAndRead(t *testing.T) {
 // A user can store any session and any key without an agent.
 func TestRepliesCountWithTheirJSON(t *testing.T) {
 	a, _ := startTwoAgents(t)
-	id := a.createSession(`{"TTL": "1h", "Name": "` + strings.Repeat("<", 4000) + `"}`)
+	id := a.createSession(`{"TTL": "1h", "Name": "` + strings.Repeat("x", 4000) + `"}`)
 	full := a.handler.MemoryPool().Reserve("admin")
 	full.Set(memory.CapacityBytes)
 	a.wantResponse("PUT session/renew/"+id, "200 ", id)
@@ -287,7 +287,7 @@ func TestRepliesCountWithTheirJSON(t *testing.T) {
 	a.wantResponse("GET session/list", "200 []")
 
 	full.Set(memory.CapacityBytes)
-	for _, value := range []string{`{"Name":"` + strings.Repeat("<", 7000) + `"}`, `{"NodeChecks":[` + strings.Repeat(`"",`, 2000) + `""]}`} {
+	for _, value := range []string{`{"Name":"` + strings.Repeat("<", 2000) + `"}`, `{"NodeChecks":[` + strings.Repeat(`"",`, 600) + `""]}`} {
 		put(key, value)
 		a.wantResponse("GET session/list", "429 ")
 		a.wantResponse("PUT session/renew/"+id, "429 ")

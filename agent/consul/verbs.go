@@ -2,6 +2,7 @@ package consul
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"math"
 	"slices"
@@ -179,14 +180,13 @@ func (t *transaction) addResult(d stagedEntry, withValue bool) {
 
 // growthOf returns by how much a written entry and its markers may enlarge a tree.
 func (t *transaction) growthOf(d *stagedEntry) int {
-	growth := pairBytes(clients.Pair{Key: d.key, Value: d.encode()})
-	if old := t.fetched[d.key]; old.Found {
-		growth = max(growth-pairBytes(clients.Pair{Key: d.key, Value: old.Value}), 0)
+	keyBytes, old := escapedBytes(d.key)+pairOverheadBytes, t.fetched[d.key]
+	growth := max(len(headerMagic)+binary.Size(d.header)+len(d.value)-len(old.Value), 0)
+	if !old.Found {
+		growth += keyBytes
 	}
 	if !d.Holder.IsZero() {
-		for _, marker := range []string{lockMarker, delayMarker} {
-			growth += pairBytes(clients.Pair{Key: d.key + marker, Value: d.Holder[:]})
-		}
+		growth += 2*(keyBytes+len(d.Holder)) + escapedBytes(lockMarker+delayMarker)
 	}
 	return growth
 }
