@@ -125,9 +125,6 @@ func (c *conn) serve() {
 			c.midCommand = true
 			args, err = readCommand(in)
 		}
-		if err == nil {
-			err = c.reserveArgs(args)
-		}
 		if f, ok := errors.AsType[respError](err); ok {
 			c.pendingSteps = append(c.pendingSteps, replyStep(f))
 		}
@@ -195,17 +192,13 @@ func (c *conn) executeAndPoll(p []byte) (n int) {
 }
 
 // reserveArgs reserves what a parsed command takes beyond its input. Many short arguments take ten times as much.
-func (c *conn) reserveArgs(args []string) error {
+func (c *conn) reserveArgs(args []string) (ok bool) {
 	size := sizeOfArgs(args)
 	if size <= max(c.commandBytesRead, allowanceBytes) {
-		return nil
+		return true
 	}
-	if c.commandBytesRead = size; !c.reserveInput() {
-		if c.executePending(); !c.reserveInput() {
-			return errOutOfMemory
-		}
-	}
-	return nil
+	c.commandBytesRead = size
+	return c.reserveInput()
 }
 
 // reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.
@@ -275,6 +268,9 @@ func (c *conn) handleCommand(args []string) {
 
 func (c *conn) dispatch(args []string) step {
 	cmd, err := c.server.lookupCommand(args)
+	if !c.reserveArgs(args) {
+		err = errOutOfMemory
+	}
 	if c.mustLogIn && err == nil && cmd.name != "auth" && cmd.name != "hello" && cmd.name != "quit" {
 		return replyStep(errNoAuth)
 	}

@@ -72,9 +72,15 @@ func TestParsedInputCountsAsMemory(t *testing.T) {
 	full := f.memory.Reserve(f.users.Default().Name)
 	full.Set(memory.CapacityBytes)
 	defer full.Set(0)
-	f.dial().expect("script load '"+strings.Repeat("(", 6000)+"'", "OOM")
 	c := f.dial()
 	_, err := io.WriteString(c, "ping"+strings.Repeat(" a", 1000)+"\r\n")
 	require.NoError(t, err)
 	require.Equal(t, "OOM", c.readReply())
+	c.expect("multi; del"+strings.Repeat(" a", 300)+"; exec; ping", "OK OOM EXECABORT PONG")
+}
+
+func TestScriptsOfATransactionShareThePriceOfCopies(t *testing.T) {
+	c := startFixture(t).dial()
+	replies := c.do("multi;" + strings.Repeat(`eval "return #('x'):rep(1e6)" 0;`, 30) + "exec")
+	require.Equal(t, 30, strings.Count(replies, "1000000"), replies)
 }

@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	interpretersMax  = 16 // scripts of one user that are compiled or run at the same time
-	replyDepthMax    = 100
-	shebangBytesMax  = 1 << 10 // the compiler does not see this line, so its limit does not apply
-	errScriptTimeout = respError("ERR the script did not finish in time; nothing was written")
-	errNoInterpreter = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
+	interpretersMax     = 16 // scripts of one user that are compiled or run at the same time
+	replyDepthMax       = 100
+	shortScriptBytesMax = 4 << 10
+	shebangBytesMax     = 1 << 10 // the compiler does not see this line, so its limit does not apply
+	errScriptTimeout    = respError("ERR the script did not finish in time; nothing was written")
+	errNoInterpreter    = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
 )
 
 type script struct {
@@ -44,19 +45,19 @@ func (c *conn) compileScript(source string) (*script, error) {
 		return nil, errNoInterpreter
 	}
 	defer c.user.interpreterSlots.release()
-	compiled, err := c.newScript(source, digest)
+	compiled, err := c.user.newScript(source, digest)
 	if err == nil {
 		c.user.scripts.add(digest, compiled, compiled.program.Bytes)
 	}
 	return compiled, err
 }
 
-// newScript is like the function, but reserves the memory for the compiler.
-func (c *conn) newScript(source, digest string) (*script, error) {
-	reserved := c.server.memory.Reserve(c.user.Name)
-	defer reserved.Set(0)
-	if !reserved.Take(sandbox.CompileBytes(source)) {
-		return nil, errOutOfMemory
+// newScript is like the function, but compiles one long script of the user at a time. The parser keeps all open
+// parentheses on its stack, which can take 500 times the length of the source.
+func (u *userState) newScript(source, digest string) (*script, error) {
+	if len(source) > shortScriptBytesMax {
+		u.longCompilation.Lock()
+		defer u.longCompilation.Unlock()
 	}
 	return newScript(source, digest)
 }
@@ -146,7 +147,7 @@ func eval(r request) step {
 		return errorStep(respError("ERR Number of keys can't be greater than number of args"))
 	}
 	compiled, err := r.loadScript()
-	if errors.Is(err, errNoInterpreter) || errors.Is(err, errOutOfMemory) {
+	if errors.Is(err, errNoInterpreter) {
 		return abortStep(err)
 	} else if err != nil {
 		return errorStep(err)
@@ -171,9 +172,7 @@ func eval(r request) step {
 		defer r.conn.user.interpreterSlots.release()
 		compiled, ok := r.conn.user.scripts.get(digest)
 		if !ok {
-			if compiled, v.err = r.conn.newScript(source, digest); v.err != nil { // only memory can be missing
-				return nil
-			}
+			compiled, _ = r.conn.user.newScript(source, digest) // it has been compiled before
 		}
 		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly, seed: seed}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
@@ -199,6 +198,7 @@ func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	vm.SetStrings("ARGV", args)
 	sr.defineRedisLibrary(vm)
 	result, ok := vm.Run(s.program)
+	v.chargedBytes -= vm.CopyBytes() // further scripts of a transaction need them again
 	if v.err == nil && v.ctx.Err() != nil {
 		v.err = errScriptTimeout
 	}

@@ -88,6 +88,7 @@ type userState struct {
 	scanCursors      cache[string] // the key at which each SCAN continues
 	scripts          cache[*script]
 	interpreterSlots semaphore
+	longCompilation  sync.Mutex       // see newScript
 	matcherSlots     semaphore        // see filterNames
 	timeSlice        *timeslice.Slice // for reading, parsing and evaluating the commands of all its connections
 }

@@ -71,10 +71,6 @@ func Compile(name, source string) (program *Program, err error) {
 	return &Program{Bytes: 32*len(source) + (w.functionCount+1)*(16<<10), proto: proto}, nil
 }
 
-// CompileBytes returns the memory that Compile may need for a moment, above 2 MiB. The parser keeps all open
-// parentheses on its stack.
-func CompileBytes(source string) int { return max(512*min(len(source), sourceBytesMax)-2<<20, 0) }
-
 // truncateCallNames limits the names of called functions, which each error repeats for each frame of the stack.
 func truncateCallNames(proto *lua.FunctionProto) {
 	const nameBytesMax = 128

@@ -243,6 +243,9 @@ func (vm *Interpreter) priceOfCopies(length int) int {
 	return stringCopies * growth
 }
 
+// CopyBytes returns what was charged for short-lived copies of strings. The caller may refund it after Run.
+func (vm *Interpreter) CopyBytes() int { return stringCopies * vm.paidStringBytes }
+
 // chargeForKey charges the budget for a new key in a table of this length. The interpreter extends the array up to an
 // integer key.
 func (vm *Interpreter) chargeForKey(l *lua.LState, length int, key lua.LValue) {
