@@ -79,8 +79,10 @@ func TestParsedInputCountsAsMemory(t *testing.T) {
 	c.expect("multi; del"+strings.Repeat(" a", 300)+"; exec; ping", "OK OOM EXECABORT PONG")
 }
 
-func TestScriptsOfATransactionShareThePriceOfCopies(t *testing.T) {
+func TestCopiesOfStringsDoNotCountForTheBudget(t *testing.T) {
 	c := startFixture(t).dial()
+	c.expect(`eval "return #('x'):rep(3e7)" 0`, "30000000")
+	c.expect(`eval "return #('x'):rep(6e7)" 0`, "OOM")
 	replies := c.do("multi;" + strings.Repeat(`eval "return #('x'):rep(1e6)" 0;`, 30) + "exec")
 	require.Equal(t, 30, strings.Count(replies, "1000000"), replies)
 }

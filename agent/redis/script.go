@@ -192,13 +192,21 @@ type scriptRun struct {
 // limit is reached.
 func (sr *scriptRun) run(s *script, keys, args []string) reply {
 	v := sr.view
-	vm := sandbox.New(v.ctx, sr.seed, v.chargeBudget)
+	reservedBytes := 0
+	defer func() { v.memory.Release(reservedBytes) }()
+	vm := sandbox.New(v.ctx, sr.seed, v.chargeBudget, func(bytes int) bool {
+		if v.memory.Take(bytes) {
+			reservedBytes += bytes
+		} else if v.err == nil {
+			v.err = errOutOfMemory
+		}
+		return v.err == nil
+	})
 	defer vm.Close()
 	vm.SetStrings("KEYS", keys)
 	vm.SetStrings("ARGV", args)
 	sr.defineRedisLibrary(vm)
 	result, ok := vm.Run(s.program)
-	v.chargedBytes -= vm.CopyBytes() // further scripts of a transaction need them again
 	if v.err == nil && v.ctx.Err() != nil {
 		v.err = errScriptTimeout
 	}

@@ -31,21 +31,22 @@ const (
 	stackBytes       = 16 * stackValuesMax // price of a stack, whose growth we cannot see
 	pcallDepthMax    = 32                  // nested calls of pcall
 	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
-	stringCopies     = 5                   // see priceOfCopies
-	freeStringBytes  = 64 << 10            // the length of a string whose copies have no price
+	stringCopies     = 4                   // see reserveCopies
+	freeStringBytes  = 64 << 10            // the length of a string whose copies need no reservation
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
 type Interpreter struct {
-	state           *lua.LState
-	meter           *meteredContext
-	globals         *lua.LTable
-	readOnlyTables  map[*lua.LTable]bool
-	pcallThreads    []*lua.LState // one stack for each level of pcall
-	pcallDepth      int
-	sparseTables    map[*lua.LTable]bool // tables whose arrays may contain nil
-	paidStringBytes int                  // see priceOfCopies
-	abortErr        error                // why the script was aborted, or nil
+	state          *lua.LState
+	meter          *meteredContext
+	globals        *lua.LTable
+	readOnlyTables map[*lua.LTable]bool
+	pcallThreads   []*lua.LState // one stack for each level of pcall
+	pcallDepth     int
+	sparseTables   map[*lua.LTable]bool // tables whose arrays may contain nil
+	reserve        func(bytes int) bool
+	reservedLength int   // see reserveCopies
+	abortErr       error // why the script was aborted, or nil
 }
 
 // meteredContext is the context of the interpreter, which calls Done before each instruction.
@@ -63,14 +64,16 @@ func (m *meteredContext) Done() <-chan struct{} {
 }
 
 // New returns an interpreter that stops when the context ends or charge returns false. Scripts cannot prevent this.
+// It also stops if reserve returns false, which it calls for memory that it may need for a moment before Run returns.
 // The seed determines the results of math.random.
-func New(ctx context.Context, seed uint64, charge func(bytes int) bool) *Interpreter {
+func New(ctx context.Context, seed uint64, charge, reserve func(bytes int) bool) *Interpreter {
 	l := lua.NewState(lua.Options{
 		SkipOpenLibs: true, MinimizeStackMemory: true, CallStackSize: 200,
 		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: stackValuesMax,
 	})
 	vm := &Interpreter{
 		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnlyTables: map[*lua.LTable]bool{},
+		reserve: reserve,
 	}
 	vm.meter.Context, vm.meter.cancel = context.WithCancel(ctx)
 	vm.sparseTables = map[*lua.LTable]bool{}
@@ -173,9 +176,7 @@ func (vm *Interpreter) defineFunctions(table *lua.LTable, functions map[string]F
 func (vm *Interpreter) SetStrings(name string, values []string) {
 	table := vm.state.CreateTable(len(values), 0)
 	for _, value := range values {
-		if !vm.meter.charge(vm.priceOfCopies(len(value))) {
-			vm.meter.cancel()
-		}
+		vm.reserveCopies(len(value))
 		table.Append(lua.LString(value))
 	}
 	vm.globals.RawSetString(name, table)
@@ -235,16 +236,15 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 	}
 }
 
-// priceOfCopies returns what a new string costs in addition to its length. An error message can hold several copies of
-// any string before we see it. They do not last, so only the longest string pays.
-func (vm *Interpreter) priceOfCopies(length int) int {
-	growth := max(length-freeStringBytes-vm.paidStringBytes, 0)
-	vm.paidStringBytes += growth
-	return stringCopies * growth
+// reserveCopies must precede a new string. An error message can hold several copies of any string before we see it.
+// They do not last, so only the longest string counts. If there is no room, the next charge stops the script.
+func (vm *Interpreter) reserveCopies(length int) {
+	if growth := length - freeStringBytes - vm.reservedLength; growth > 0 {
+		if vm.reservedLength += growth; !vm.reserve(stringCopies * growth) {
+			vm.meter.cancel()
+		}
+	}
 }
-
-// CopyBytes returns what was charged for short-lived copies of strings. The caller may refund it after Run.
-func (vm *Interpreter) CopyBytes() int { return stringCopies * vm.paidStringBytes }
 
 // chargeForKey charges the budget for a new key in a table of this length. The interpreter extends the array up to an
 // integer key.
@@ -307,7 +307,8 @@ func (vm *Interpreter) concat(l *lua.LState) lua.LValue {
 	left, right := l.Get(1), l.Get(2)
 	if lua.LVCanConvToString(left) && lua.LVCanConvToString(right) {
 		start, end := Text(left), Text(right)
-		vm.charge(l, len(start)+len(end)+vm.priceOfCopies(len(start)+len(end)))
+		vm.reserveCopies(len(start) + len(end))
+		vm.charge(l, len(start)+len(end))
 		return lua.LString(start + end)
 	}
 	for _, operand := range []lua.LValue{left, right} {

@@ -19,7 +19,7 @@ func runScript(ctx context.Context, source string) (result string, ok bool) {
 	interp := New(ctx, 1, func(bytes int) bool {
 		spent += bytes
 		return spent <= budgetBytes
-	})
+	}, func(int) bool { return true })
 	defer interp.Close()
 	value, ok := interp.Run(program)
 	return value.String(), ok && spent <= budgetBytes
@@ -95,7 +95,8 @@ func TestCopiesInErrorsArePaidFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		spent := 0
-		interp := New(t.Context(), 1, func(bytes int) bool { spent += bytes; return true })
+		spend := func(bytes int) bool { spent += bytes; return true }
+		interp := New(t.Context(), 1, spend, spend)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		interp.Run(program)

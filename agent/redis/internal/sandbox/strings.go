@@ -23,7 +23,8 @@ func (vm *Interpreter) newBuilder(l *lua.LState) *meteredBuilder {
 }
 
 func (b *meteredBuilder) add(part string) {
-	b.interp.charge(b.state, 2*len(part)+1+b.interp.priceOfCopies(b.text.Len()+len(part)))
+	b.interp.reserveCopies(b.text.Len() + len(part))
+	b.interp.charge(b.state, 2*len(part)+1)
 	b.text.WriteString(part)
 }
 
@@ -56,7 +57,9 @@ func (vm *Interpreter) patchStrings(library *lua.LTable) {
 	})
 	addPrecheck(library, "rep", func(l *lua.LState) {
 		length := int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<28))
-		vm.charge(l, length+vm.priceOfCopies(length))
+		vm.charge(l, length) // first, so that a string above the budget gets that error
+		vm.reserveCopies(length)
+		vm.charge(l, 0) // raises the error if there was no room
 	})
 	methods := vm.constantTable(arithmeticMetamethods())
 	methods.RawSetString("__index", library)
