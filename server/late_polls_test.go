@@ -78,7 +78,7 @@ func TestPollsThatTimeOutTogetherEndOverSeveralTurns(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.inbox.runOnLoop(func() {}) // orders the writes of the event loop before our reads
 		require.Equal(t, [][]string{{busy, busy, other}, {busy, busy}, {busy}}, turns)
-		require.Equal(t, s.config.Timing.Tick, longestPause)
+		require.Less(t, longestPause, 2*s.config.Timing.Tick)
 		require.Positive(t, charged, "the throttle does not learn of the time")
 	})
 }

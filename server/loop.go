@@ -15,21 +15,17 @@ import (
 
 // eventLoop runs turns until the replica stops. It is the only goroutine that uses the node.
 func (s *Server) eventLoop() {
-	timer := time.NewTimer(s.config.Timing.Tick)
-	defer timer.Stop()
+	ticks := newTickTimer(s.config.Timing.Tick, s.now())
+	defer ticks.timer.Stop()
 	var taken inputs
-	idle := false
 	for {
-		ticked, wokenAt := false, time.Duration(0)
+		ticked, wokenAt := true, time.Duration(0)
 		select {
 		case mode := <-s.stop:
 			s.endLoop(nil, mode)
 			return
-		case due := <-timer.C:
-			ticked, wokenAt = true, s.now()
-			if !idle {
-				s.stallMeter.tickDelay = max(s.stallMeter.tickDelay, time.Since(due))
-			}
+		case <-ticks.timer.C:
+			wokenAt = s.now()
 		case <-s.outbox.delayTimer.C:
 			s.outbox.sendDelayed()
 			continue
@@ -37,7 +33,9 @@ func (s *Server) eventLoop() {
 			if wokenAt = s.now(); s.expectsMoreInputs(&taken) {
 				runtime.Gosched() // goroutines that are about to add inputs can share the sync of this turn
 			}
+			ticked = ticks.noteInput(wokenAt)
 		}
+		s.stallMeter.tickDelay = max(s.stallMeter.tickDelay, ticks.delay(wokenAt))
 		taken = s.inbox.take(taken)
 		if err := s.turn(taken, wokenAt, ticked); err != nil {
 			s.log.Error("the replica stops", "error", err)
@@ -48,13 +46,10 @@ func (s *Server) eventLoop() {
 			!s.calls.latePollsLeft
 		switch {
 		case ticked && quiet:
-			timer.Reset(s.idleTickInterval())
-		case ticked, idle && !quiet:
-			timer.Reset(s.config.Timing.Tick)
-		default:
-			continue
+			ticks.scheduleIdle(s.idleTickInterval())
+		case ticked, ticks.idle && !quiet:
+			ticks.schedule(s.now())
 		}
-		idle = quiet
 	}
 }
 

@@ -102,7 +102,8 @@ var keys = []Key{
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
 		Help: "memory for recent changes, at most 1/16 of limits.memory; a watch that is further behind gets a resync"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",
-		Help: "how often timers are checked; at most as long as the times below"},
+		Help: "how often timers are checked, up to half of it later while messages arrive; " +
+			"at most as long as the times below"},
 	{Name: "timing.heartbeat", kind: kindDuration, Default: "300ms",
 		Help: "interval between heartbeats"},
 	{Name: "timing.suspect", kind: kindDuration, Default: "1s",

@@ -1,0 +1,50 @@
+package server
+
+import "time"
+
+// tickTimer decides which turns of the event loop tick. While inputs keep arriving, the timer fires half an interval
+// late, and the first input after a whole interval brings the tick. Under a light load, waking a thread costs more than
+// the tick itself.
+type tickTimer struct {
+	timer    *time.Timer
+	interval time.Duration
+
+	idle     bool          // the timer has a longer interval, and inputs bring no tick
+	due      time.Duration // when an input brings the tick
+	deadline time.Duration // when the timer fires
+	hadInput bool          // since the last call of schedule
+}
+
+func newTickTimer(interval, now time.Duration) *tickTimer {
+	return &tickTimer{timer: time.NewTimer(interval), interval: interval, due: now + interval, deadline: now + interval}
+}
+
+// schedule sets the next tick to one interval after now.
+func (t *tickTimer) schedule(now time.Duration) {
+	t.due, t.deadline = now+t.interval, now+t.interval
+	if t.hadInput {
+		t.deadline += t.interval / 2
+	}
+	t.idle, t.hadInput = false, false
+	t.timer.Reset(t.deadline - now)
+}
+
+// scheduleIdle sets the next tick of a replica that has nothing to do.
+func (t *tickTimer) scheduleIdle(interval time.Duration) {
+	t.idle = true
+	t.timer.Reset(interval)
+}
+
+// noteInput reports whether the turn for an input must tick.
+func (t *tickTimer) noteInput(now time.Duration) bool {
+	t.hadInput = true
+	return !t.idle && now >= t.due
+}
+
+// delay returns by how much the next tick is late.
+func (t *tickTimer) delay(now time.Duration) time.Duration {
+	if t.idle {
+		return 0
+	}
+	return max(0, now-t.deadline)
+}
