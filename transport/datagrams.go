@@ -28,7 +28,7 @@ const (
 
 // datagramSplitter splits the datagrams that the kernel has combined. It drops the packets that cannot be QUIC, for
 // each of which quic-go would allocate a new buffer, stateless resets that are repeated or blocked, and what exceeds
-// the rates of packetLimiter or the limits of framemeter.Filter.
+// the rates of packetLimiter or the limits of framemeter.PacketFilter.
 type datagramSplitter struct {
 	*net.UDPConn
 	batchReader *ipv4.PacketConn // also works for IPv6
@@ -39,7 +39,7 @@ type datagramSplitter struct {
 	readAt      time.Duration // when unread was received, since createdAt
 	limiter     packetLimiter
 	resets      statelessResetFilter
-	filter      *framemeter.Filter
+	filter      *framemeter.PacketFilter
 }
 
 // statelessResetFilter detects repeated stateless resets. quic-go starts a goroutine for each one, which waits until
@@ -92,7 +92,7 @@ func (f *statelessResetFilter) findSlot(set int, hash uint64) *uint64 {
 
 // splitDatagrams returns a datagramSplitter if conn is a UDP socket, and otherwise conn. After that, only a
 // quic.Transport may read, and only from the result.
-func splitDatagrams(conn net.PacketConn, filter *framemeter.Filter) net.PacketConn {
+func splitDatagrams(conn net.PacketConn, filter *framemeter.PacketFilter) net.PacketConn {
 	socket, ok := conn.(*net.UDPConn)
 	if !ok {
 		return conn

@@ -24,7 +24,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.Filter{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}).(*datagramSplitter)
 	sender, err := net.DialUDP("udp", nil, socket.LocalAddr().(*net.UDPAddr))
 	check(err)
 	defer sender.Close()
@@ -81,7 +81,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	socket := listen(t, "127.0.0.1:0")
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.Filter{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}).(*datagramSplitter)
 	for i := range receiver.limiter.sources {
 		receiver.limiter.sources[i][smallHandshakePacket] = time.Hour
 	}
@@ -96,7 +96,7 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 }
 
 func TestPacketsThatTheFilterRefusesTakeNoBuffer(t *testing.T) {
-	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.Filter{}, framemeter.NewGroup()
+	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.PacketFilter{}, framemeter.NewConnGroup()
 	defer socket.Close()
 	receiver := splitDatagrams(socket, filter).(*datagramSplitter)
 	var refused []byte

@@ -87,7 +87,7 @@ func NewHost(config Config) (*Host, error) {
 	}
 	h.peerTable.Store(&peerTable{})
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
-	resetKey, filter := quic.StatelessResetKey(config.ResetKey), &framemeter.Filter{}
+	resetKey, filter := quic.StatelessResetKey(config.ResetKey), &framemeter.PacketFilter{}
 	h.quic = &quic.Transport{
 		Conn:                splitDatagrams(config.Conn, filter),
 		ConnectionIDLength:  framemeter.ConnIDBytes,
@@ -120,7 +120,7 @@ func closeSocket(conn net.PacketConn) error {
 }
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func acceptConfig(ctx context.Context, filter *framemeter.Filter) *quic.Config {
+func acceptConfig(ctx context.Context, filter *framemeter.PacketFilter) *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams, config.RequireStreamCreditRelease = 1, true // so there is never a second stream
 	config.InitialConnectionReceiveWindow = initialWindowBytes

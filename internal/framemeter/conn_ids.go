@@ -26,7 +26,7 @@ const (
 
 type connID uint64
 
-// connIDs keeps a Filter informed of all IDs with which a packet can reach a connection.
+// connIDs keeps a PacketFilter informed of all IDs with which a packet can reach a connection.
 type connIDs struct {
 	entries []connIDEntry
 	// quic-go's probe timeout without the delay of ACKs, and its highest value since the previous packet.

@@ -10,9 +10,10 @@ import (
 )
 
 // A Meter only sees a packet after quic-go has handled it. So thousands of idle connections could each take the time
-// for one expensive packet at once, while the socket overflows. A Filter prevents this with two limits for a Group.
+// for one expensive packet at once, while the socket overflows. A PacketFilter prevents this with two limits for a
+// ConnGroup.
 const (
-	// wakeupBytesMax limits the packets for connections that have not run since, where only the largest one of each
+	// wakeupBytesMax limits the packets whose connections still wait for a processor, where only the largest one of each
 	// counts. This is about 430 full packets, which take 0.1 s with the most frames.
 	wakeupBytesMax = 512 << 10
 	// backlogMax limits the time slices for which connections wait. Without expensive frames, the most connections that
@@ -20,30 +21,30 @@ const (
 	backlogMax = 32
 )
 
-// Group holds what the connections of a user share. It is safe for concurrent use.
-type Group struct {
+// ConnGroup holds what the connections of a user share. It is safe for concurrent use.
+type ConnGroup struct {
 	timeSlice   *timeslice.Slice
 	wakeupBytes atomic.Int64 // the sum of the positive Meter.wakeupBytes
 }
 
-// NewGroup returns a group without connections.
-func NewGroup() *Group { return &Group{timeSlice: timeslice.New(runtime.Gosched)} }
+// NewConnGroup returns a group without connections.
+func NewConnGroup() *ConnGroup { return &ConnGroup{timeSlice: timeslice.New(runtime.Gosched)} }
 
-// Filter tells the reader of a socket which packets it must drop. The zero value is ready for use. Only the reader
-// may call its methods, while the meters of all connections change it.
+// PacketFilter tells the reader of a socket which packets it must drop. The zero value is ready for use. Only the
+// reader may call its methods, while the meters of all connections change it.
 //
 // Its methods take no mutex, because the reader would wait for it behind thousands of connections, while the kernel
 // drops the packets of all users.
-type Filter struct {
+type PacketFilter struct {
 	resets blockedResets
 	meters sync.Map // from each connID of a connection to its *Meter
 }
 
 // BlocksReset reports whether the stateless resets with a token must be dropped.
-func (f *Filter) BlocksReset(token ResetToken) bool { return f.resets.contains(token) }
+func (f *PacketFilter) BlocksReset(token ResetToken) bool { return f.resets.contains(token) }
 
-// Admit reports whether a packet may go to quic-go, and counts it for the Group of its connection if so.
-func (f *Filter) Admit(packet []byte) bool {
+// Admit reports whether a packet may go to quic-go, and counts it for the ConnGroup of its connection if so.
+func (f *PacketFilter) Admit(packet []byte) bool {
 	id, ok := destinationOf(packet)
 	if !ok {
 		return true

@@ -27,7 +27,7 @@ func packetTo(id uint64) []byte {
 }
 
 // connect returns the meter of a connection that has one ID.
-func connect(t *testing.T, filter *Filter, group *Group, id uint64) *Meter {
+func connect(t *testing.T, filter *PacketFilter, group *ConnGroup, id uint64) *Meter {
 	m := meterWith(t, nil, filter)
 	m.RecordEvent(qlog.PacketSent{Header: qlog.PacketHeader{PacketType: qlog.PacketTypeInitial, SrcConnectionID: testConnID(id)}})
 	m.Join(group)
@@ -35,8 +35,8 @@ func connect(t *testing.T, filter *Filter, group *Group, id uint64) *Meter {
 }
 
 // overloadedGroup returns a group whose packets are all dropped, and whose connections do not wait for long.
-func overloadedGroup() *Group {
-	g := &Group{timeSlice: timeslice.New(func() {})}
+func overloadedGroup() *ConnGroup {
+	g := &ConnGroup{timeSlice: timeslice.New(func() {})}
 	g.wakeupBytes.Store(wakeupBytesMax)
 	return g
 }
@@ -49,14 +49,14 @@ func issueConnID(m *Meter, number uint64) {
 }
 
 func TestFewConnectionsOfAUserWakeAtOnce(t *testing.T) {
-	filter, group := &Filter{}, NewGroup()
+	filter, group := &PacketFilter{}, NewConnGroup()
 	var meters []*Meter
 	for id := range uint64(wakeupsMax + 3) {
 		meters = append(meters, connect(t, filter, group, id))
 		require.Equal(t, id < wakeupsMax, filter.Admit(packetTo(id)), "violation of boundedness: connection %d", id)
 	}
 	const otherUser, peer = 1 << 20, 1 << 21
-	connect(t, filter, NewGroup(), otherUser)
+	connect(t, filter, NewConnGroup(), otherUser)
 	for _, id := range []uint64{0, otherUser, peer} { // the first is awake already
 		require.True(t, filter.Admit(packetTo(id)), "violation of progress: connection %d", id)
 	}
@@ -79,7 +79,7 @@ func TestFewConnectionsOfAUserWakeAtOnce(t *testing.T) {
 
 func TestTinyPacketDoesNotAdmitALargeOne(t *testing.T) {
 	const tinyBytes = 21
-	filter, group := &Filter{}, overloadedGroup()
+	filter, group := &PacketFilter{}, overloadedGroup()
 	connect(t, filter, group, 1)
 	group.wakeupBytes.Add(-tinyBytes)
 	require.True(t, filter.Admit(packetTo(1)[:tinyBytes]))
@@ -91,9 +91,9 @@ func TestTinyPacketDoesNotAdmitALargeOne(t *testing.T) {
 
 func TestPacketsAreDroppedBehindALongBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scheduled, filter := make(chan struct{}), &Filter{}
+		scheduled, filter := make(chan struct{}), &PacketFilter{}
 		defer close(scheduled)
-		group := &Group{timeSlice: timeslice.New(func() { <-scheduled })}
+		group := &ConnGroup{timeSlice: timeslice.New(func() { <-scheduled })}
 		m := connect(t, filter, group, 1)
 		group.timeSlice.Spend((backlogMax + 1) * timeslice.Length)
 		go receive(m, 0, 1, 1)
@@ -108,8 +108,8 @@ func TestPacketsAreDroppedBehindALongBacklog(t *testing.T) {
 
 func TestFilterKnowsAllIDsOfAConnection(t *testing.T) {
 	const first, chosen, later = 100, 101, 1
-	filter := &Filter{}
-	earlier, m := connect(t, filter, NewGroup(), chosen), connect(t, filter, overloadedGroup(), first)
+	filter := &PacketFilter{}
+	earlier, m := connect(t, filter, NewConnGroup(), chosen), connect(t, filter, overloadedGroup(), first)
 	header := qlog.PacketHeader{PacketType: qlog.PacketTypeInitial, DestConnectionID: testConnID(chosen)}
 	m.RecordEvent(qlog.PacketReceived{Header: header})
 	require.NoError(t, earlier.Close())
@@ -128,7 +128,7 @@ func TestFilterKnowsAllIDsOfAConnection(t *testing.T) {
 
 func TestRetiredIDsCountUntilTheyExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		filter := &Filter{}
+		filter := &PacketFilter{}
 		m := connect(t, filter, overloadedGroup(), 1<<20)
 		rotate := func(number uint64) {
 			issueConnID(m, number)
@@ -158,7 +158,7 @@ func TestRetiredIDsCountUntilTheyExpire(t *testing.T) {
 }
 
 func TestFilterDoesNotAllocate(t *testing.T) {
-	filter, packet := &Filter{}, packetTo(1<<40)
-	connect(t, filter, NewGroup(), 1<<40)
+	filter, packet := &PacketFilter{}, packetTo(1<<40)
+	connect(t, filter, NewConnGroup(), 1<<40)
 	require.Zero(t, testing.AllocsPerRun(100, func() { filter.Admit(packet) }))
 }

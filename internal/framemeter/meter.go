@@ -77,9 +77,9 @@ type Meter struct {
 	handshakeTimeout time.Duration
 	cancelled        <-chan struct{}
 	received         chan struct{} // holds a token after a packet has arrived
-	filter           *Filter
+	filter           *PacketFilter
 	timeSlice        atomic.Pointer[timeslice.Slice] // may be nil
-	group            atomic.Pointer[Group]           // nil until Join
+	group            atomic.Pointer[ConnGroup]       // nil until Join
 	wakeupBytes      atomic.Int64                    // what admit has counted, or cannotWake
 
 	mu             sync.Mutex
@@ -116,7 +116,7 @@ type run struct {
 // handshake has too many frames or bytes, the Meter aborts TLS (see HandshakeHooks), and blocks the connection until
 // handshakeTimeout has passed or ctx ends.
 func Tracer(
-	ctx context.Context, handshakeTimeout time.Duration, filter *Filter,
+	ctx context.Context, handshakeTimeout time.Duration, filter *PacketFilter,
 ) func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace {
 	return func(connCtx context.Context, _ bool, _ quic.ConnectionID) qlogwriter.Trace {
 		handshake, _ := connCtx.Value(handshakeHooksKey{}).(HandshakeHooks)
@@ -154,9 +154,9 @@ func (m *Meter) SetTimeSlice(s *timeslice.Slice) *timeslice.Slice {
 	return m.timeSlice.Swap(s)
 }
 
-// Join makes the connection use the time slice of a group, and subjects it to the limits of the Filter. It must be
-// called at most once.
-func (m *Meter) Join(g *Group) {
+// Join makes the connection use the time slice of a group, and subjects it to the limits of the PacketFilter. It must
+// be called at most once.
+func (m *Meter) Join(g *ConnGroup) {
 	if m == nil {
 		return
 	}

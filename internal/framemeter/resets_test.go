@@ -20,7 +20,7 @@ func retire(m *Meter, number uint64) {
 }
 
 func TestResetsAreBlockedWhileTheirConnectionWaits(t *testing.T) {
-	var filter Filter
+	var filter PacketFilter
 	newTrace := Tracer(t.Context(), 0, &filter)
 	first := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)
 	second := newTrace(t.Context(), false, quic.ConnectionID{}).(*Meter)

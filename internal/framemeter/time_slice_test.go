@@ -19,7 +19,7 @@ import (
 )
 
 // meterWith returns the Meter of a new connection.
-func meterWith(t *testing.T, slice *timeslice.Slice, filter *Filter) *Meter {
+func meterWith(t *testing.T, slice *timeslice.Slice, filter *PacketFilter) *Meter {
 	ctx := WithHandshakeHooks(t.Context(), HandshakeHooks{TimeSlice: slice})
 	return Tracer(ctx, 0, filter)(ctx, false, quic.ConnectionID{}).(*Meter)
 }
@@ -44,7 +44,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 			slice := timeslice.New(func() { <-scheduled })
 			var handled atomic.Int64
 			for range conns {
-				m := meterWith(t, slice, &Filter{})
+				m := meterWith(t, slice, &PacketFilter{})
 				go func() {
 					for range test.perSlice {
 						m.RecordEvent(test.event)
@@ -65,7 +65,7 @@ func TestConnectionsShareATimeSlice(t *testing.T) {
 
 func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scheduled, filter := make(chan struct{}), &Filter{}
+		scheduled, filter := make(chan struct{}), &PacketFilter{}
 		slice := timeslice.New(func() { <-scheduled })
 		waiting, peer, user := meterWith(t, slice, filter), meterWith(t, slice, filter), meterWith(t, slice, filter)
 		slice.Spend(timeslice.Length)
@@ -89,7 +89,7 @@ func TestWaitForATimeSliceOnlyHoldsUpItsConnections(t *testing.T) {
 }
 
 func TestConnectionsBlockTheSameResetsConcurrently(t *testing.T) {
-	var filter Filter
+	var filter PacketFilter
 	var wg sync.WaitGroup
 	tokens := []ResetToken{{1}, {2}, {1}}
 	filter.resets.add([]ResetToken{{3}}, 1)
@@ -113,14 +113,14 @@ func TestQuietConnectionOnlyWaitsForEarlierPackets(t *testing.T) {
 		var busy sync.WaitGroup
 		defer busy.Wait()
 		for range 100 {
-			m := meterWith(t, slice, &Filter{})
+			m := meterWith(t, slice, &PacketFilter{})
 			busy.Go(func() {
 				for range 1000 {
 					m.RecordEvent(packet)
 				}
 			})
 		}
-		quiet := meterWith(t, slice, &Filter{})
+		quiet := meterWith(t, slice, &PacketFilter{})
 		for range 20 {
 			synctest.Wait()
 			began := time.Now()

@@ -144,7 +144,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	transport := &quic.Transport{Conn: &r.serverSocket}
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
-	}, &quic.Config{Tracer: framemeter.Tracer(t.Context(), 0, &framemeter.Filter{})})
+	}, &quic.Config{Tracer: framemeter.Tracer(t.Context(), 0, &framemeter.PacketFilter{})})
 	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {

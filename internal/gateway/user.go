@@ -27,7 +27,7 @@ const (
 // own.
 type user struct {
 	name  string
-	group *framemeter.Group // limits the time for the packets of all its connections
+	group *framemeter.ConnGroup // limits the time for the packets of all its connections
 	// decodeSlots is a semaphore for the goroutines that decode and check requests. Go divides the processors between
 	// goroutines, so a user with many connections would otherwise get nearly all of them.
 	decodeSlots    chan struct{}
@@ -45,7 +45,7 @@ func newUser(name string) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
-		group: framemeter.NewGroup(),
+		group: framemeter.NewConnGroup(),
 	}
 }
 
