@@ -82,12 +82,15 @@ func (d *Description) SetRecord(r Record) {
 // requestBytesMax limits a request without its backup.
 const requestBytesMax = 128 << 10
 
+// parseMu keeps calls that end at the same moment from taking all processors. One can take ten milliseconds.
+var parseMu sync.Mutex
+
 // ReadRequest reads and validates a request. It also returns what follows it.
 func ReadRequest(in io.Reader) (r Request, rest io.Reader, err error) {
 	buffered := bufio.NewReaderSize(in, requestBytesMax)
 	line, err := buffered.ReadSlice('\n') // fails if the line is longer than the buffer
 	if err == nil {
-		err = json.Unmarshal(line, &r)
+		err = r.parse(line)
 	}
 	switch {
 	case err != nil:
@@ -106,6 +109,12 @@ func ReadRequest(in io.Reader) (r Request, rest io.Reader, err error) {
 		return Request{}, nil, fmt.Errorf("read the request: %w", err)
 	}
 	return r, buffered, nil
+}
+
+func (r *Request) parse(line []byte) error {
+	parseMu.Lock()
+	defer parseMu.Unlock()
+	return json.Unmarshal(line, r)
 }
 
 // Encode returns the JSON form of the response.

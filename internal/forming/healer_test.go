@@ -152,3 +152,11 @@ func FuzzReadRequest(f *testing.F) {
 		}
 	})
 }
+
+func TestInvalidMembersTakeLittleWork(t *testing.T) {
+	request := `{"kind":"describe","plan":{"members":[` + strings.Repeat("-1,", 40_000) + "1]}}\n"
+	require.Less(t, testing.AllocsPerRun(1, func() {
+		_, _, err := ReadRequest(strings.NewReader(request))
+		require.Error(t, err)
+	}), 100.0)
+}

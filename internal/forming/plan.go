@@ -3,6 +3,7 @@ package forming
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -56,6 +57,9 @@ func (m Members) MarshalJSON() ([]byte, error) { return json.Marshal(m.encode())
 
 // UnmarshalJSON implements json.Unmarshaler. It rejects an invalid membership.
 func (m *Members) UnmarshalJSON(text []byte) (err error) {
+	if !bytes.HasPrefix(text, []byte(`"`)) { // package json would accept an array, and build an error for each element
+		return errors.New("the members are not a string")
+	}
 	var body []byte
 	if err := json.Unmarshal(text, &body); err != nil {
 		return err

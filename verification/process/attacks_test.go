@@ -121,6 +121,8 @@ var attacks = []attack{
 	{"slow-chains", nil, []flood{slowChains}},
 	{"stalled-chains", nil, []flood{stalledChains}},
 	{"calls", nil, []flood{longCalls}},
+	{"call-bursts", nil, []flood{callBursts(`{"kind":"describe","plan":{"members":[`, "-1,", "1]}}")}},
+	{"call-errors", nil, []flood{callBursts("{", `"plan":1,`, `"kind":"describe"}`)}},
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
 	{oneDown + "large-txns", nil, []flood{largeTxns}},
 	{oneDown + "largest-txns", openLeasesAndDeleteKeys, largestAndDeletes},

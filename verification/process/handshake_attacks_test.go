@@ -22,6 +22,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/transport"
 )
 
 // Floods of certificates and calls, see TestIsolation.
@@ -117,6 +118,32 @@ func (s *stallingSocket) WriteTo(p []byte, to net.Addr) (int, error) {
 		return len(p), nil
 	}
 	return s.PacketConn.WriteTo(p, to)
+}
+
+// callBursts completes all calls of a name at the same moment, at all replicas. Package json builds an error for each
+// repetition of the value.
+func callBursts(start, value, end string) flood {
+	request := start + strings.Repeat(value, 127<<10/len(value)) + end
+	return flood{conns: 16, run: func(a *attacker, addr string) {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		body := io.MultiReader(strings.NewReader(request), burstReader{strings.NewReader("\n")})
+		if _, err := transport.Call(ctx, a.profile.TLS, addr, body); err != nil {
+			a.failed.Add(1)
+		} else {
+			a.applied.Add(1)
+		}
+	}}
+}
+
+// burstReader returns its bytes when the clock reaches the next even second.
+type burstReader struct{ rest *strings.Reader }
+
+func (r burstReader) Read(p []byte) (int, error) {
+	if period := 2 * time.Second; r.rest.Len() > 0 {
+		time.Sleep(time.Until(time.Now().Add(period).Truncate(period)))
+	}
+	return r.rest.Read(p)
 }
 
 // call makes one call, and waits for its end. If stallAfter is not 0, it only sends that many bytes.
