@@ -165,6 +165,9 @@ type writeBuffer struct {
 	bytes []byte
 }
 
+// spareBufferMax limits the unused part of a buffer. No share counts it, and a client can make a write wait.
+const spareBufferMax = 32 << 10
+
 var writeBuffers = sync.Pool{New: func() any { return &writeBuffer{} }}
 
 // writeOutbox writes until the outbox is empty, and returns the state at that time.
@@ -175,10 +178,14 @@ func (c *conn) writeOutbox() (state connState, err error) {
 			writeBuffers.Put(w)
 			return state, nil
 		}
-		w.bytes = w.bytes[:0]
 		size := 0
 		for i := range w.batch {
 			size += w.batch[i].size()
+		}
+		if w.bytes = w.bytes[:0]; cap(w.bytes) > size+spareBufferMax {
+			w.bytes = make([]byte, 0, size)
+		}
+		for i := range w.batch {
 			w.bytes = w.batch[i].append(w.bytes)
 		}
 		clear(w.batch)
