@@ -29,6 +29,8 @@ var luaTemplates = strings.Split(`return string.find($S, $P, $I); return string.
 	return unpack({1, 2, 3}, $I, $I); return table.concat({1, 2, 3}, $S, $I, $I); return select($I, 1, 2, 3);
 	local a, b, t = 1, false, {x = 2} a = $E t.x, b = $E, $E if $E then return a, b, t.x end return $E, a;
 	local function f(t, a, b) b = $E local c, d = $E while $E do return c, d, {$E, $E} end return b end return f({}, 1);
+	local a, b, t = 1, nil, {x = 2} $L $L $L return t, a, b;
+	local t = {5, 3, 8, 1, 9, 2, 7, 4, 6} table.sort(t, function(a, b) return a % $D < b % $D end) return t;
 	local a, b, t = 1, nil, {x = 2} return ($E and 1 or a) + ($E and a or 2), t[$E or 'x'], -($E and a or a), a, b`, ";")
 
 var luaChoices = map[string]string{
@@ -40,6 +42,11 @@ var luaChoices = map[string]string{
 	"M": `floor|ceil|abs|max|min|fmod|modf|sqrt|frexp|deg|rad`, "B": `tobit|band|bxor|lshift|arshift|ror|tohex`,
 	"P": `'$p'|'$p$p'|'$p$p$p'|'^$p$p'|'($p$p)$p'|'$p($p)($p)'`,
 	"p": `a|b|.|.-|.*|a?|%a+|%W|%d*|[^a]|[a-c]+|[%w-.]|[]^]|%b()|%f[%w]|()|%1|%z|%p|$|-|(|)|[|%`,
+	"D": `1|2|3|10`,
+	"L": `$l|$l $l|for _ in ipairs{1, 2} do $L end|for a = 1, 2 do $L end|if $E then $L else $l end|do local a $L end|` +
+		`while $E do $L $x end|repeat $L $x until $E|while true do $L do break end end|if false then $l end $L`,
+	"l": `t[#t+1] = 1|t[#t+1] = type(a)|a = $E|b = $E|local b = $E`,
+	"x": `t[#t+1] = 2 if #t > 20 then break end`,
 	"E": `a|b|t.x|nil|true|3|(not $E)|($E and $E)|($E or $E)|($E == $E)|type($E)|false|(1 < 2)|(a ~= b)|($E and $E or $E)`,
 }
 

@@ -57,6 +57,9 @@ func Compile(name, source string) (program *Program, err error) {
 	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functionCount > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
 	}
+	if w.hasGoto {
+		return nil, errors.New("goto and labels are not part of Lua 5.1")
+	}
 	if float64(w.nodeCount)*float64(len(w.constants)+w.longestListLength) > constantSearchesMax {
 		return nil, errors.New("the script has too many constants: pass them as arguments")
 	}
@@ -97,6 +100,7 @@ func removeArgTable(proto *lua.FunctionProto) (removed bool) {
 type rewriter struct {
 	functionCount     int
 	tooDeep           bool
+	hasGoto           bool
 	nodeCount         int
 	constants         map[string]bool // string constants and identifiers
 	longestListLength int             // each index in a table becomes a constant
@@ -131,6 +135,11 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 			if w.walk(v.Elem(), depth+1); w.functionCount > functions {
 				w.closeOnBreak(v)
 			}
+			switch v.Interface().(type) {
+			case *ast.GotoStmt, *ast.LabelStmt:
+				w.hasGoto = true
+			}
+			padLoop(v.Interface())
 			v.Set(reflect.ValueOf(rewrite(v.Interface())))
 		}
 	}
@@ -163,6 +172,24 @@ func (w *rewriter) closeOnBreak(node reflect.Value) {
 		body := node.Elem().Elem().FieldByName("Stmts")
 		body.Set(reflect.AppendSlice(reflect.ValueOf([]ast.Stmt{capturing}), body))
 		w.functionCount++
+	}
+}
+
+// padLoop makes sure that a loop does not begin with a jump. When the compiler shortens a jump to an earlier one, it
+// takes the distance in that one for the number of a label, and the loop would continue anywhere.
+func padLoop(node any) {
+	pad := func(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
+		return append([]ast.Stmt{withPosition(loop, &ast.LocalAssignStmt{Names: []string{"(pad)"}})}, body...)
+	}
+	switch n := node.(type) {
+	case *ast.WhileStmt:
+		zero := withPosition(n, &ast.NumberExpr{Value: "0"})
+		always := withPosition(n, &ast.RelationalOpExpr{Operator: "==", Lhs: zero, Rhs: zero})
+		n.Condition = withPosition(n, &ast.LogicalOpExpr{Operator: "and", Lhs: always, Rhs: n.Condition})
+	case *ast.RepeatStmt:
+		n.Stmts = pad(n, n.Stmts)
+	case *ast.GenericForStmt:
+		n.Stmts = pad(n, n.Stmts)
 	}
 }
 
@@ -211,25 +238,28 @@ func rewrite(node any) any {
 	return node
 }
 
-// rewriteTable gives each field of a table constructor a key. If the last field has no key, it may be a call with any
-// number of results, so it is passed to hookTable, which appends them. This also avoids bugs of the compiler in lists
-// that end with a call.
+// rewriteTable calls hookTable before a table constructor, whose fields may recurse, and passes the table to the
+// function that it returns. Each field gets a key. If the last field has none, it may be a call with any number of
+// results, so this function appends them. This also avoids bugs of the compiler in lists that end with a call.
 func rewriteTable(n *ast.TableExpr) ast.Expr {
 	var rest []ast.Expr
 	if last := len(n.Fields) - 1; last >= 0 && n.Fields[last].Key == nil {
 		n.Fields, rest = n.Fields[:last], []ast.Expr{n.Fields[last].Value}
 	}
 	length := 0
-	number := func() ast.Expr { return withPosition(n, &ast.NumberExpr{Value: fmt.Sprint(length)}) }
+	number := func(i int) ast.Expr { return withPosition(n, &ast.NumberExpr{Value: fmt.Sprint(i)}) }
 	for _, field := range n.Fields {
 		if field.Key == nil {
 			length++
-			field.Key = number()
+			field.Key = number(length)
 		} else {
 			field.Key = hookCall(n, hookKey, field.Key)
 		}
 	}
-	return hookCall(n, hookTable, append([]ast.Expr{n, number()}, rest...)...)
+	return withPosition(n, &ast.FuncCallExpr{
+		Func: hookCall(n, hookTable, number(len(n.Fields))), Args: append([]ast.Expr{n, number(length)}, rest...),
+		AdjustRet: true,
+	})
 }
 
 // rewriteAssignment evaluates all operands into local variables, and then assigns one at a time. This also avoids

@@ -60,8 +60,8 @@ func toNumber(l *lua.LState) lua.LValue {
 	if !negative {
 		digits = strings.TrimPrefix(digits, "+")
 	}
-	if base == 16 {
-		digits = strings.TrimPrefix(strings.ToLower(digits), "0x")
+	if base == 16 && len(digits) >= 2 && strings.EqualFold(digits[:2], "0x") {
+		digits = digits[2:]
 	}
 	n, err := strconv.ParseUint(digits, base, 64)
 	if errors.Is(err, strconv.ErrSyntax) {

@@ -33,6 +33,7 @@ const (
 	freePcallDepth   = 2                   // levels of pcall whose stacks have no price, because many scripts need them
 	stringCopies     = 4                   // see reserveCopies
 	freeStringBytes  = 64 << 10            // the length of a string whose copies need no reservation
+	stringBytesMax   = 32 << 20            // with its copies, it still fits into the share of a user
 )
 
 // Interpreter is a Lua state with a budget, for one run of a Program. It is not safe for concurrent use.
@@ -85,17 +86,13 @@ func New(ctx context.Context, seed uint64, charge, reserve func(bytes int) bool)
 
 func (vm *Interpreter) defineHooks() {
 	vm.globals.RawSetString(hookModulo, vm.state.GetMetaField(lua.LString(""), "__mod"))
+	finishTable := vm.state.NewFunction(vm.finishTable)
 	vm.defineFunctions(vm.globals, map[string]Function{
 		hookConcat: vm.concat, hookStore: vm.store,
 		hookNumber: func(l *lua.LState) lua.LValue { return checkNumber(l, 1) },
 		hookTable: func(l *lua.LState) lua.LValue {
-			table, length := vm.checkWritable(l), min(max(l.CheckInt(2), 0), sourceBytesMax)
-			vm.charge(l, TableBytes+elementBytes*(2*length+l.GetTop()))
-			for i := 3; i <= l.GetTop(); i++ {
-				table.RawSetInt(length+i-2, l.Get(i))
-			}
-			vm.sparseTables[table] = true
-			return table
+			vm.charge(l, TableBytes+2*elementBytes*min(max(l.CheckInt(1), 0), sourceBytesMax))
+			return finishTable
 		},
 		hookKey: func(l *lua.LState) lua.LValue {
 			vm.chargeForKey(l, 0, l.Get(1))
@@ -112,6 +109,17 @@ func (vm *Interpreter) defineHooks() {
 			return lua.LNumber(vm.arrayLength(l, l.CheckTable(1)))
 		},
 	})
+}
+
+// finishTable appends values to a new table with some length, see rewriteTable.
+func (vm *Interpreter) finishTable(l *lua.LState) int {
+	table, length := vm.checkWritable(l), l.CheckInt(2)
+	vm.charge(l, elementBytes*l.GetTop())
+	for i := 3; i <= l.GetTop(); i++ {
+		table.RawSetInt(length+i-2, l.Get(i))
+	}
+	vm.sparseTables[table] = true
+	return push(l, table)
 }
 
 // Abort stops a script because of a limit or a missing feature of the sandbox. It does not return, and the script
@@ -239,7 +247,10 @@ func (m *meteredContext) chargeOrRaise(l *lua.LState, bytes int) {
 // reserveCopies must precede a new string. An error message can hold several copies of any string before we see it.
 // They do not last, so only the longest string counts. If there is no room, the next charge stops the script.
 func (vm *Interpreter) reserveCopies(length int) {
-	if growth := length - freeStringBytes - vm.reservedLength; growth > 0 {
+	if length > stringBytesMax {
+		vm.stop(fmt.Sprintf("a string can have at most %d MiB", stringBytesMax>>20))
+	} else if growth := length - freeStringBytes - vm.reservedLength; growth > 0 {
+		growth = max(growth, freeStringBytes) // or a growing string would lock the pool for each byte
 		if vm.reservedLength += growth; !vm.reserve(stringCopies * growth) {
 			vm.meter.cancel()
 		}

@@ -25,6 +25,9 @@ func runScript(ctx context.Context, source string) (result string, ok bool) {
 	return value.String(), ok && spent <= budgetBytes
 }
 
+// twoJumps creates labels, at which a miscompiled loop can continue, see padLoop.
+const twoJumps = `local n, f = 0 if n > 0 then n = 100 end if n > 1 then n = 200 end `
+
 // These programs use the parts of Lua that we rewrite or replace.
 var programs = [][2]string{
 	{`local a, b = 1, 2; a, b = b, a; return a .. b`, "21"},
@@ -51,6 +54,10 @@ var programs = [][2]string{
 	{`local x = ('x'):rep(40) return ('xx' .. x .. 'y'):find(x .. 'y') .. tostring(x:find(x .. 'y'))`, "3nil"},
 	{`local t = {3, 1, 2}; table.sort(t); table.insert(t, 1, 0); return table.concat(t, ',')`, "0,1,2,3"},
 	{`return cjson.encode(cjson.decode('{"a":[1,null,"\\n/"],"b":{}}'))`, `{"a":[1,null,"\n\/"],"b":{}}`},
+	{twoJumps + `for _, v in ipairs{1, 2, 3} do if false then f() end n = n + v end return n`, "6"},
+	{twoJumps + `repeat if false then f() end n = n + 1 until n == 6 return n`, "6"},
+	{twoJumps + `while false and f(1, 2) or n < 6 do n = n + 1 end return n`, "6"},
+	{twoJumps + `while true do if false then f() end n = n + 1 if n == 6 then return n end end`, "6"},
 	{`return bit.tohex(bit.bor(bit.lshift(1, 31), 15))`, "8000000f"},
 }
 
@@ -82,6 +89,18 @@ func TestErrorAfterTailCallsTakesLittleStack(t *testing.T) {
 	}
 }
 
+// This comparison makes the pivot end up behind its range, so the range never shrinks.
+func TestInconsistentSortTakesLittleStack(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10))
+	_, ok := runScript(t.Context(), `
+		local s = {} local first = s
+		for i = 1, 8 do s.v = i >= 4 and i <= 6 s.n = i < 8 and {} or first s = s.n end
+		table.sort({1, 2, 3, 4}, function() local o = s s = o.n return o.v end)`)
+	if ok {
+		t.Error("the sort has ended")
+	}
+}
+
 func TestCopiesInErrorsArePaidFor(t *testing.T) {
 	const long = `local s = ('\0'):rep(2e6) `
 	for _, source := range []string{
@@ -89,6 +108,8 @@ func TestCopiesInErrorsArePaidFor(t *testing.T) {
 		`local t = {} setmetatable(t, {__index = function() return function(n)
 			if n > 0 then t.` + strings.Repeat("A", 100_000) + `(n - 1) end error('x')
 		end end}) t.f(190)`,
+		`local function f(n) if n == 0 then error() end return ` + strings.Repeat("{x = ", 40) + "f(n - 1)" +
+			strings.Repeat(strings.Repeat(", a = n", 56)+"}", 40) + ` end f(100)`,
 	} {
 		program, err := Compile("test", source)
 		if err != nil {
@@ -120,6 +141,7 @@ func TestHostilePrograms(t *testing.T) {
 		"for i = 1, 2000 do local u" + variables + " = t; t = function() return u" + variables + " end end",
 		"for i = 1, 2000 do local u" + variables + " = t; local function f() return u" + variables + " end t = f end",
 		"for i = 1, 2000 do local u" + variables + " = t; function t() return u" + variables + " end end",
+		`::top:: goto top`, `do goto x end ::x::`,
 		`s:find('x*y')`, "t = {" + strings.Repeat("1,", 20000) + "}",
 		`local function f() return 1 + f() end f()`,
 		`local function f() pcall(f) pcall(f) end f()`,

@@ -106,19 +106,37 @@ func (vm *Interpreter) sort(l *lua.LState) int {
 	return 0
 }
 
-// quicksort is the algorithm of Lua 5.1, so that equal elements end up in the same order as in Redis.
+// quicksort is the algorithm of Lua 5.1, so that equal elements end up in the same order as in Redis. It only recurses
+// into the shorter part, so the stack stays small whatever less returns.
 func quicksort(l *lua.LState, table *lua.LTable, low, high int, less func(x, y lua.LValue) bool) {
+	for low < high {
+		pivot, sorted := partition(l, table, low, high, less)
+		switch {
+		case sorted:
+			return
+		case pivot-low < high-pivot:
+			quicksort(l, table, low, pivot-1, less)
+			low = pivot + 1
+		default:
+			quicksort(l, table, pivot+1, high, less)
+			high = pivot - 1
+		}
+	}
+}
+
+// partition divides a range of at least two elements, and returns the index of the pivot. It sorts up to three.
+func partition(l *lua.LState, table *lua.LTable, low, high int, less func(x, y lua.LValue) bool) (_ int, sorted bool) {
 	get := table.RawGetInt
 	swap := func(i, j int) {
 		x, y := get(i), get(j)
 		table.RawSetInt(i, y)
 		table.RawSetInt(j, x)
 	}
-	if low < high && less(get(high), get(low)) {
+	if less(get(high), get(low)) {
 		swap(low, high)
 	}
-	if high-low < 2 {
-		return
+	if high-low == 1 {
+		return 0, true
 	}
 	middle := (low + high) / 2
 	if less(get(middle), get(low)) {
@@ -127,7 +145,7 @@ func quicksort(l *lua.LState, table *lua.LTable, low, high int, less func(x, y l
 		swap(middle, high)
 	}
 	if high-low == 2 {
-		return
+		return 0, true
 	}
 	pivot, i, j := get(middle), low, high-1
 	for swap(middle, j); ; swap(i, j) {
@@ -143,6 +161,5 @@ func quicksort(l *lua.LState, table *lua.LTable, low, high int, less func(x, y l
 		}
 	}
 	swap(high-1, i)
-	quicksort(l, table, low, i-1, less)
-	quicksort(l, table, i+1, high, less)
+	return i, false
 }
