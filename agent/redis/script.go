@@ -4,6 +4,7 @@ import (
 	"crypto/sha1"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 
@@ -20,6 +21,10 @@ const (
 	errScriptTimeout    = respError("ERR the script did not finish in time; nothing was written")
 	errNoInterpreter    = respError("NOTAPPLIED other scripts of this user took too long; nothing was written")
 )
+
+func errScriptAborted(cause error) respError {
+	return respErrorf("ERR the script was aborted: %v; nothing was written", cause)
+}
 
 type script struct {
 	source   string
@@ -74,11 +79,28 @@ func newScript(source, digest string) (*script, error) {
 		}
 		source = source[len(line):]
 	}
-	var err error
-	if compiled.program, err = sandbox.Compile("user_script", source); err != nil {
+	if err := runOnNewStack(func() (err error) {
+		compiled.program, err = sandbox.Compile("user_script", source)
+		return err
+	}); err != nil {
 		return nil, respErrorf("ERR Error compiling script (new function): %v", err)
 	}
 	return compiled, nil
+}
+
+// runOnNewStack calls f on another goroutine, and turns a panic into an error. A script can make a stack grow to
+// megabytes, which an idle connection would keep. A bug of the interpreter must not end the agent either.
+func runOnNewStack(f func() error) error {
+	done := make(chan error, 1)
+	go func() {
+		defer func() {
+			if cause := recover(); cause != nil {
+				done <- fmt.Errorf("internal error: %v", cause)
+			}
+		}()
+		done <- f()
+	}()
+	return <-done
 }
 
 func (s *script) parseShebang(words []string) error {
@@ -175,7 +197,14 @@ func eval(r request) step {
 			compiled, _ = r.conn.user.newScript(source, digest) // it has been compiled before
 		}
 		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly, seed: seed}
-		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
+		var result reply
+		if err := runOnNewStack(func() error {
+			result = e.run(compiled, r.args[3:3+count], r.args[3+count:])
+			return nil
+		}); err != nil {
+			v.err = errScriptAborted(err)
+		}
+		return result
 	}}
 }
 
@@ -211,7 +240,7 @@ func (sr *scriptRun) run(s *script, keys, args []string) reply {
 		v.err = errScriptTimeout
 	}
 	if v.err == nil && vm.Err() != nil {
-		v.err = respErrorf("ERR the script was aborted: %v; nothing was written", vm.Err())
+		v.err = errScriptAborted(vm.Err())
 	}
 	if ok {
 		return sr.fromLua(result, 0)
