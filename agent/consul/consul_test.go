@@ -1,11 +1,13 @@
 package consul_test
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -503,7 +505,7 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	startAgent(t, profile).grantAccess("shop", "a")
 	handler := startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler
 	web := httptest.NewUnstartedServer(handler)
-	handler.LimitConnections(web.Config, 4)
+	web.Listener = handler.LimitConnections(web.Config, web.Listener, 4)
 	web.Start()
 	defer web.Close()
 	for i, step := range []struct {
@@ -517,6 +519,31 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 		if resp.Body.Close(); resp.StatusCode != step.want {
 			t.Errorf("connection %d: got status %d, want %d", i, resp.StatusCode, step.want)
 		}
+	}
+}
+
+func TestHeaderLinesAreLimited(t *testing.T) {
+	handler := startAgent(t, servertest.StartCluster(t, 1)).handler
+	web := httptest.NewUnstartedServer(handler)
+	web.Listener = handler.LimitConnections(web.Config, web.Listener, 16)
+	web.Start()
+	defer web.Close()
+	put := func(lineCount int) string {
+		const bodyLines = 1000 // they must not count
+		return fmt.Sprintf("PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n%s\r\n%s",
+			bodyLines, strings.Repeat("A:\n", lineCount), strings.Repeat("\n", bodyLines))
+	}
+	socket, err := net.Dial("tcp", web.Listener.Addr().String())
+	require.NoError(t, err)
+	defer socket.Close()
+	_, err = io.WriteString(socket, put(100)+put(100)+put(200)) // at once, so that net/http could read ahead
+	require.NoError(t, err)
+	in := bufio.NewReader(socket)
+	for _, want := range []int{http.StatusOK, http.StatusOK, http.StatusBadRequest} {
+		response, err := http.ReadResponse(in, nil)
+		require.NoError(t, err)
+		response.Body.Close()
+		require.Equal(t, want, response.StatusCode)
 	}
 }
 

@@ -144,7 +144,7 @@ func (s *Server) Serve(listener net.Listener) error {
 
 func (s *Server) startConn(socket net.Conn) {
 	if s.users.RequiresSecret() {
-		s.sockets.LimitStrangers()
+		s.sockets.LimitStrangers(socket)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -98,6 +98,7 @@ func TestAgentWithTLSPasswordAndMetrics(t *testing.T) {
 	require.Equal(t, "-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n", string(replies))
 	cart := a.consul + "/v1/kv/redis/0/cart?raw"
 	require.Contains(t, a.get("https://"+cart), "403 ")
+	require.Equal(t, "400 This address requires HTTPS.", strings.TrimSpace(a.get("http://"+cart)))
 	require.Equal(t, "200 book", a.get("https://"+cart+"&token="+agentPassword))
 
 	cluster.Stop(0)

@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// An anonymous connection can hold half a MiB of HTTP headers, so strangers may only have a few.
+// A TLS handshake can hold 64 KiB and take milliseconds, so strangers may only have a few such connections.
 const (
 	strangersMax = 256
 	// loginTime is how long a connection may stay anonymous while others wait for its place.
@@ -59,11 +59,11 @@ func (p *Pool) Add(c net.Conn) bool {
 	return true
 }
 
-// LimitStrangers returns when there is room for another anonymous connection, after half a second at most. A server
-// that requires a secret must call it before each Add. It waits before it closes the oldest anonymous connection,
-// because thousands of programs may connect at once, and each needs some round trips to log in.
-func (p *Pool) LimitStrangers() {
-	for !p.makeRoomForStranger() {
+// LimitStrangers returns when there is room for c as an anonymous connection, after half a second at most, and at once
+// if c has no TLS. A server that requires a secret must call it before each Add. It waits before it closes the oldest
+// anonymous connection, because thousands of programs may connect at once, and each needs some round trips to log in.
+func (p *Pool) LimitStrangers(c net.Conn) {
+	for _, secure := c.(*tls.Conn); secure && !p.makeRoomForStranger(); {
 		time.Sleep(loginTime / 100)
 	}
 }

@@ -1,6 +1,7 @@
 package conns
 
 import (
+	"crypto/tls"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -24,7 +25,7 @@ func TestStrangersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, all := NewPool(16<<10), make([]fakeConn, 4*strangersMax)
 		for i := range all {
-			p.LimitStrangers()
+			p.LimitStrangers(&tls.Conn{})
 			require.True(t, p.Add(&all[i]))
 			if i%2 == 0 {
 				time.AfterFunc(200*time.Millisecond, func() { p.Assign(&all[i], "user") })
@@ -40,5 +41,16 @@ func TestStrangersAreLimited(t *testing.T) {
 			}
 		}
 		require.LessOrEqual(t, strangers, strangersMax)
+	})
+}
+
+func TestStrangersWithoutTLSDoNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, all, began := NewPool(16<<10), make([]fakeConn, 4*strangersMax), time.Now()
+		for i := range all {
+			p.LimitStrangers(&all[i])
+			require.True(t, p.Add(&all[i]))
+		}
+		require.Zero(t, time.Since(began))
 	})
 }

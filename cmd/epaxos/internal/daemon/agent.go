@@ -240,8 +240,11 @@ func newConsulServer(users *agent.Users, log *slog.Logger) consulServer {
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
 		ErrorLog: stdlog.New(httpErrorLog{loglimit.New(log)}, "", 0),
 	}
-	handler.LimitConnections(web, httpConnectionsMax)
 	return consulServer{web, handler}
+}
+
+func (s consulServer) Serve(l net.Listener) error {
+	return s.Server.Serve(s.handler.LimitConnections(s.Server, l, httpConnectionsMax))
 }
 
 // httpErrorLog logs the errors of net/http under one message, so that the limit of the log applies to them.

@@ -1,0 +1,128 @@
+package consul
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"sync"
+
+	"github.com/epaxos/epaxos/agent/internal/conns"
+)
+
+// net/http parses the headers of a request before we know its user. A short line takes 25 times its length, and as much
+// time as a hundred bytes. So we limit the lines, and the number of connections in the middle of long headers.
+const (
+	headerLinesMax = 128
+	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
+	readLinesMax     = 32
+	shortHeaderBytes = 4 << 10
+	longHeadersMax   = 512
+)
+
+var errTooManyHeaders = errors.New("too many lines of headers")
+
+type headerLimitedListener struct {
+	net.Listener
+	longHeaders *conns.Pool // closes the oldest connection if there are too many
+	errorLog    *log.Logger
+}
+
+func (l *headerLimitedListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &headerLimitedConn{Conn: c, listener: l, in: bufio.NewReader(c)}, nil
+}
+
+// headerLimitedConn is a connection that counts what net/http reads while it has no complete request.
+type headerLimitedConn struct {
+	net.Conn
+	listener      *headerLimitedListener
+	in            *bufio.Reader
+	handshakeOnce sync.Once
+
+	mu                     sync.Mutex // net/http also reads in the background
+	active                 bool       // whether the headers of a request are complete
+	lineCount, headerBytes int
+}
+
+func (c *headerLimitedConn) Read(p []byte) (int, error) {
+	c.handshakeOnce.Do(c.handshake)
+	if _, err := c.in.Peek(1); err != nil {
+		return 0, err
+	}
+	buffered, _ := c.in.Peek(min(len(p), c.in.Buffered()))
+	length, lineCount := firstLines(buffered, readLinesMax)
+	if !c.countHeaders(length, lineCount) {
+		return 0, errTooManyHeaders
+	}
+	return c.in.Read(p[:length])
+}
+
+// handshake explains a failed TLS handshake, as net/http would if it saw the tls.Conn. Later reads return the error.
+func (c *headerLimitedConn) handshake() {
+	secure, ok := c.Conn.(*tls.Conn)
+	if !ok {
+		return
+	}
+	err := secure.Handshake()
+	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
+		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nThis address requires HTTPS.\n")
+	}
+	if err != nil {
+		c.listener.errorLog.Printf("TLS handshake with %s: %v", c.RemoteAddr(), err)
+	}
+}
+
+// firstLines returns the length of text up to the end of line number limit, and the number of line ends in this part.
+func firstLines(text []byte, limit int) (length, count int) {
+	for ; count < limit; count++ {
+		i := bytes.IndexByte(text[length:], '\n')
+		if i < 0 {
+			return len(text), count
+		}
+		length += i + 1
+	}
+	return length, count
+}
+
+// countHeaders reports whether the request may continue with these bytes.
+func (c *headerLimitedConn) countHeaders(length, lineCount int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.active {
+		return true
+	}
+	if c.lineCount >= headerLinesMax {
+		return false
+	}
+	if c.headerBytes <= shortHeaderBytes && c.headerBytes+length > shortHeaderBytes {
+		c.listener.longHeaders.Add(c.Conn)
+	}
+	c.lineCount, c.headerBytes = c.lineCount+lineCount, c.headerBytes+length
+	return true
+}
+
+// setState must be called for each change of the state.
+func (c *headerLimitedConn) setState(state http.ConnState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.headerBytes > shortHeaderBytes {
+		c.listener.longHeaders.Remove(c.Conn)
+	}
+	c.active, c.lineCount, c.headerBytes = state == http.StateActive, 0, 0
+}
+
+// CloseWrite lets net/http end an error response before the client has sent its whole request.
+func (c *headerLimitedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
