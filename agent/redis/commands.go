@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 type command struct {
@@ -123,7 +124,7 @@ func commandsByName() map[string]*command {
 
 // lookupCommand finds a command and checks the number of arguments. The command is nil if it is unknown.
 func (s *Server) lookupCommand(args []string) (*command, error) {
-	cmd := s.commands[strings.ToLower(args[0])]
+	cmd := s.commands[lowerKeyword(args[0])]
 	if cmd == nil {
 		quoted := ""
 		for i := 1; i < len(args) && len(quoted) < 128; i++ {
@@ -135,6 +136,14 @@ func (s *Server) lookupCommand(args []string) (*command, error) {
 		return cmd, errArity(cmd.name)
 	}
 	return cmd, nil
+}
+
+// operationsBytes returns the memory that parse needs for the second and further keys of a command.
+func (c *command) operationsBytes(args []string) int {
+	if c.keys.last != -1 {
+		return 0
+	}
+	return (len(args) - 2) / int(c.keys.stride) * stepOverheadBytes
 }
 
 func errArity(name string) respError {
@@ -156,8 +165,18 @@ func (r request) keyPrefix(db int) string {
 // key returns the key in the cluster that argument i refers to.
 func (r request) key(i int) string { return r.keyPrefix(*r.db) + r.args[i] }
 
-// lowerArg returns argument i in lower case.
-func (r request) lowerArg(i int) string { return strings.ToLower(r.args[i]) }
+// lowerArg returns argument i in lower case, unless it is too long for a keyword.
+func (r request) lowerArg(i int) string { return lowerKeyword(r.args[i]) }
+
+// lowerKeyword converts a text to lower case if it may be a keyword or a digest. For invalid UTF-8, strings.ToLower is
+// slow and triples the length.
+func lowerKeyword(text string) string {
+	const keywordBytesMax = 64
+	if len(text) > keywordBytesMax || strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return text
+	}
+	return strings.ToLower(text)
+}
 
 func (r request) errUnknownSubcommand() respError {
 	return respErrorf("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
@@ -196,7 +215,7 @@ func executeInChunks(cmd *command, r request) reply {
 	for names := r.args[1:]; len(names) > 0; {
 		n := r.chunkLength(names)
 		r.args, names = append([]string{r.name}, names[:n]...), names[n:]
-		part, err := r.conn.executeStep(cmd.parse(r))
+		part, err := executeChunk(cmd, r)
 		if err != nil {
 			return partialErrorReply(err, sum*boolToInt(cmd.flags&flagWrite != 0))
 		}
@@ -217,6 +236,15 @@ func executeInChunks(cmd *command, r request) reply {
 		return values
 	}
 	return sum
+}
+
+func executeChunk(cmd *command, r request) (reply, error) {
+	bytes := cmd.operationsBytes(r.args)
+	if !r.conn.workMemory.Take(bytes) {
+		return nil, errOutOfMemory
+	}
+	defer r.conn.workMemory.Release(bytes)
+	return r.conn.executeStep(cmd.parse(r))
 }
 
 // partialErrorReply is like errorReply, for a command that may already have deleted some keys.

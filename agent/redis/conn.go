@@ -40,9 +40,10 @@ const (
 
 // These estimate the processor time of a connection, besides the measured time for dispatching its commands.
 const (
-	timePerRead      = 10 * time.Microsecond
-	timePerInputByte = 4 * time.Nanosecond
-	timePerCommand   = time.Microsecond
+	timePerRead       = 10 * time.Microsecond
+	timePerInputByte  = 4 * time.Nanosecond
+	timePerParsedByte = 4 * time.Nanosecond
+	timePerCommand    = time.Microsecond
 )
 
 const errNoAuth = respError("NOAUTH Authentication required.")
@@ -72,6 +73,7 @@ type conn struct {
 	pendingBytes     int
 	midCommand       bool          // whether a part of a command has arrived
 	commandBytesRead int           // received bytes of that command
+	commandArgCount  int           // its complete arguments
 	commandWaitTime  time.Duration // time spent waiting for the rest of that command
 	bufferFilled     bool          // whether the last read filled the buffer
 	gatherCount      int           // fewer pending commands wait for further ones, until gatherUntil
@@ -123,7 +125,8 @@ func (c *conn) serve() {
 		_, err := in.Peek(1)
 		if err == nil {
 			c.midCommand = true
-			args, err = readCommand(in)
+			args, err = readCommand(in, func() { c.commandArgCount++ })
+			c.commandArgCount = 0 // see reserveArgs
 		}
 		if f, ok := errors.AsType[respError](err); ok {
 			c.pendingSteps = append(c.pendingSteps, replyStep(f))
@@ -204,7 +207,8 @@ func (c *conn) reserveArgs(args []string) (ok bool) {
 // reserveInput resizes inputMemory to cover the partial command, the pending and queued commands, and the watched keys.
 // It reports whether the user has room for them.
 func (c *conn) reserveInput() bool {
-	held := c.commandBytesRead + c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
+	held := c.commandBytesRead + c.commandArgCount*argumentOverheadBytes
+	held += c.pendingBytes + len(c.pendingSteps)*stepOverheadBytes
 	if c.multi != nil {
 		held += c.multi.bytes
 	}
@@ -240,6 +244,14 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 func (c *conn) useTimeSlice(work time.Duration) {
 	if !c.mustLogIn {
 		c.user.timeSlice.Use(work)
+	}
+}
+
+// awaitTimeToParse uses the time slice before a large command is parsed. Otherwise, hundreds of connections could begin
+// at the same moment, and only wait afterwards.
+func (c *conn) awaitTimeToParse(bytes int) {
+	if bytes > allowanceBytes {
+		c.useTimeSlice(time.Duration(bytes) * timePerParsedByte)
 	}
 }
 
@@ -281,9 +293,9 @@ func (c *conn) dispatch(args []string) step {
 		err = c.setUser(c.user.User)
 	}
 	if err != nil {
-		return errorStep(err)
+		return c.refuse(cmd, err)
 	}
-	if cmd.flags&flagBarrier != 0 {
+	if c.awaitTimeToParse(sizeOfArgs(args)); cmd.flags&flagBarrier != 0 {
 		c.executePending()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}
@@ -291,7 +303,20 @@ func (c *conn) dispatch(args []string) step {
 		c.executePending()
 		return replyStep(executeInChunks(cmd, r))
 	}
+	if bytes := cmd.operationsBytes(args); !c.workMemory.Take(bytes) {
+		if c.executePending(); !c.workMemory.Take(bytes) {
+			return c.refuse(cmd, errOutOfMemory)
+		}
+	}
 	return cmd.parse(r)
+}
+
+// refuse returns the step for a command that is not parsed. cmd may be nil.
+func (c *conn) refuse(cmd *command, err error) step {
+	if cmd != nil && cmd.name == "watch" && errors.Is(err, errOutOfMemory) {
+		c.watchFailed = true // the client may have sent EXEC already
+	}
+	return errorStep(err)
 }
 
 func sizeOfArgs(args []string) (bytes int) {

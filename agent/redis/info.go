@@ -20,7 +20,9 @@ func info(r request) reply {
 	var sections []string
 	section := func(title, fields string, values ...any) {
 		selects := func(arg string) bool {
-			return slices.Contains([]string{strings.ToLower(title), "all", "default", "everything"}, strings.ToLower(arg))
+			return slices.ContainsFunc([]string{title, "all", "default", "everything"}, func(name string) bool {
+				return strings.EqualFold(name, arg)
+			})
 		}
 		if len(r.args) == 1 || slices.ContainsFunc(r.args[1:], selects) {
 			lines := strings.ReplaceAll(fmt.Sprintf(fields, values...), " ", "\r\n")
@@ -81,7 +83,7 @@ func describeCommands(r request) reply {
 			return errOutOfMemory
 		}
 		for _, name := range names {
-			list = append(list, all[strings.ToLower(name)].describe())
+			list = append(list, all[lowerKeyword(name)].describe())
 		}
 	case len(r.args) == 2 && r.lowerArg(1) == "list":
 		for _, name := range names {

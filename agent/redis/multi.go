@@ -60,9 +60,13 @@ func exec(r request) step {
 		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
 	parsed := 2*m.bytes + len(m.queue)*2*stepOverheadBytes + costOfKeys(maps.Keys(watched))
+	for _, q := range m.queue {
+		parsed += 2 * q.cmd.operationsBytes(q.args)
+	}
 	if !c.workMemory.Take(parsed) {
 		return errorStep(errOutOfMemory)
 	}
+	c.awaitTimeToParse(m.bytes)
 	db := c.db
 	steps := make([]step, len(m.queue))
 	for i, q := range m.queue {

@@ -52,7 +52,8 @@ func parseInt(text string) (int64, bool) {
 
 // readCommand returns the arguments of the next command. There are none if the client sent an empty line. Memory is
 // allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a respError.
-func readCommand(r *bufio.Reader) ([]string, error) {
+// It calls onArg for each argument of an array, before it waits for the next one.
+func readCommand(r *bufio.Reader, onArg func()) ([]string, error) {
 	line, err := readLine(r)
 	if err != nil {
 		return nil, err
@@ -73,6 +74,7 @@ func readCommand(r *bufio.Reader) ([]string, error) {
 		}
 		room -= len(arg)
 		args = append(args, arg)
+		onArg()
 	}
 	return args, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // Our limits count the lengths of strings, so a short one must not keep a long one in memory.
@@ -79,10 +80,53 @@ func TestParsedInputCountsAsMemory(t *testing.T) {
 	c.expect("multi; del"+strings.Repeat(" a", 300)+"; exec; ping", "OK OOM EXECABORT PONG")
 }
 
+func TestRefusedWatchAbortsItsTransaction(t *testing.T) {
+	f := startFixture(t)
+	full := f.memory.Reserve(f.users.Default().Name)
+	full.Set(memory.CapacityBytes)
+	defer full.Set(0)
+	c := f.dial()
+	for _, keyCount := range []int{100, 300} { // too many for the work, and for the input
+		c.expect("watch"+strings.Repeat(" a", keyCount)+"; multi; set a 1; exec", "OOM OK QUEUED EXECABORT")
+	}
+}
+
+func TestOperationsCountAsMemory(t *testing.T) {
+	f := startFixture(t)
+	c, keys := f.dial(), strings.Repeat(" a", 30_000)
+	others := f.memory.Reserve(f.users.Default().Name)
+	for others.Fits(8 << 20) {
+		others.Take(1 << 20)
+	}
+	defer others.Set(0)
+	c.expect("multi; exists"+keys+"; exec", "OK QUEUED OOM")
+}
+
+func TestArgumentsCountBeforeTheirCommandIsComplete(t *testing.T) {
+	f := startFixture(t)
+	const count = 10_000
+	_, err := io.WriteString(f.dial(), "*65536\r\n"+strings.Repeat("$0\r\n\r\n", count))
+	require.NoError(t, err)
+	poll.Until(t, "the arguments to count", func() (struct{}, bool) {
+		return struct{}{}, f.memory.Total() > count*argumentOverheadBytes
+	})
+}
+
+func TestOnlyKeywordsAreConvertedToLowerCase(t *testing.T) {
+	require.Equal(t, "get", lowerKeyword("GeT"))
+	for _, text := range []string{"\xff", "\u212aeys", strings.Repeat("A", 1000)} {
+		require.Equal(t, text, lowerKeyword(text))
+	}
+}
+
+func TestPanicOfAScriptIsAnError(t *testing.T) {
+	require.ErrorContains(t, runOnNewStack(func() error { panic("a bug") }), "a bug")
+}
+
 func TestCopiesOfStringsDoNotCountForTheBudget(t *testing.T) {
 	c := startFixture(t).dial()
 	c.expect(`eval "return #('x'):rep(3e7)" 0`, "30000000")
-	c.expect(`eval "return #('x'):rep(6e7)" 0`, "OOM")
+	c.expect(`eval "return #('x'):rep(4e7)" 0`, "ERR") // not OOM, because another attempt cannot help
 	replies := c.do("multi;" + strings.Repeat(`eval "return #('x'):rep(1e6)" 0;`, 30) + "exec")
 	require.Equal(t, 30, strings.Count(replies, "1000000"), replies)
 }

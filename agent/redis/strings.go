@@ -128,11 +128,17 @@ func getEx(r request) step {
 }
 
 func mget(r request) step {
-	steps := make([]step, len(r.args)-1)
-	for i := range steps {
-		steps[i] = singleOpStep(op{kind: opGet, key: r.key(i + 1), needsOldValue: true}, valueOf)
+	ops := make([]op, len(r.args)-1)
+	for i := range ops {
+		ops[i] = op{kind: opGet, key: r.key(i + 1), needsOldValue: true}
 	}
-	return combineSteps(steps)
+	return opsStep(ops, func(results []clients.Result) reply {
+		values := make([]reply, len(results))
+		for i, result := range results {
+			values[i] = valueOf(result)
+		}
+		return values
+	})
 }
 
 func mset(r request) step {

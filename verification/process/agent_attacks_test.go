@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,6 +23,14 @@ import (
 type agentAttack func(*testing.T, *sharedAgent)
 
 var agentAttacks = map[string]agentAttack{
+	"agent-constructors":    holdConstructors,
+	"agent-empty-args":      holdEmptyArgs,
+	"agent-exec-mgets":      execLongMgets,
+	"agent-invalid-info":    atOnce(500, "info", strings.Repeat("\xff", 350<<10)),
+	"agent-invalid-config":  atOnce(45, "config", "get", "*["+strings.Repeat("\xff", 4<<20-100)),
+	"agent-long-headers":    func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 300) },
+	"agent-many-headers":    func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 0) },
+	"agent-sort-stacks":     keepSortStacks,
 	"agent-exec-floats":     executeFloatsAtOnce,
 	"agent-locks":           lockWithSlowSession,
 	"agent-parentheses":     runOnce(16, "script", "load", "return "+strings.Repeat("(", 131_000)),
@@ -232,4 +241,105 @@ func runOnce(connCount int, command ...string) agentAttack {
 		}
 		finishTogether(t, finishes)
 	}
+}
+
+// holdConstructors recurses inside nested table constructors, so that none of them is completed.
+func holdConstructors(t *testing.T, a *sharedAgent) {
+	const nest = 60
+	source := `local f local function last(d) if d > 0 then pcall(f, 150, d-1) end return 1 end
+f = function(n, d) if n == 0 then last(d) error() end return ` +
+		strings.Repeat("{x=", nest) + "f(n-1, d)" + strings.Repeat(strings.Repeat(",a=n", 56)+"}", nest) +
+		" end return pcall(f, 150, tonumber(ARGV[1]))"
+	runOnce(3, "eval", source, "0", "31")(t, a)
+}
+
+// keepSortStacks makes quicksort repeat the same range until the budget ends, on connections that stay open.
+func keepSortStacks(t *testing.T, a *sharedAgent) {
+	const source = `local s = {} local first = s
+for i = 1, 8 do s.v = i >= 4 and i <= 6 s.n = i < 8 and {} or first s = s.n end
+table.sort({1,2,3,4}, function() local o = s s = o.n return o.v end)`
+	for range 100 { // this makes collections rare
+		c := a.dialRedis(t, "attacker")
+		c.do("multi")
+		c.do("echo", strings.Repeat("x", 1<<20))
+	}
+	for range 75 {
+		a.dialRedis(t, "attacker").do("eval", source, "0")
+	}
+}
+
+// sendSecondHeaders logs in with one request, and leaves the headers of the next one incomplete.
+func sendSecondHeaders(t *testing.T, a *sharedAgent, valueBytes int) {
+	var head strings.Builder
+	head.WriteString("GET / HTTP/1.1\r\nHost: localhost\r\n")
+	const letters = "abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~"
+	for i, n := 0, len(letters); head.Len() < 35<<10; i++ {
+		fmt.Fprintf(&head, "%c%c%c:%s\n", letters[i%n], letters[i/n%n], letters[i/n/n], strings.Repeat("x", valueBytes))
+	}
+	var sockets []net.Conn
+	buf := make([]byte, 4096)
+	for range 8000 {
+		socket := orExit(net.Dial("tcp", a.httpAddr))
+		t.Cleanup(func() { socket.Close() })
+		fmt.Fprintf(socket, "GET /v1/agent/self HTTP/1.1\r\nHost: localhost\r\nX-Consul-Token: %s\r\n\r\n",
+			secretOf("attacker"))
+		socket.Read(buf)
+		sockets = append(sockets, socket)
+	}
+	for _, socket := range sockets {
+		io.WriteString(socket, head.String())
+	}
+	time.Sleep(6 * time.Second)
+}
+
+// atOnce sends a command on many connections, and then the last byte on all of them.
+func atOnce(connCount int, args ...string) agentAttack {
+	return func(t *testing.T, a *sharedAgent) {
+		request := fmt.Appendf(nil, "*%d\r\n", len(args))
+		for _, arg := range args {
+			request = fmt.Appendf(request, "$%d\r\n%s\r\n", len(arg), arg)
+		}
+		var conns []*redisConn
+		for range connCount {
+			conn := a.dialRedis(t, "attacker")
+			conn.Write(request[:len(request)-1])
+			conns = append(conns, conn)
+		}
+		time.Sleep(time.Second)
+		for _, conn := range conns {
+			conn.Write([]byte("\n"))
+		}
+		replies := map[string]int{}
+		for _, conn := range conns {
+			line, _ := conn.in.ReadString('\n')
+			replies[fmt.Sprintf("%.40s", line)]++
+		}
+		t.Logf("%#v", replies)
+	}
+}
+
+func holdEmptyArgs(t *testing.T, a *sharedAgent) {
+	request := "*65536\r\n" + strings.Repeat("$0\r\n\r\n", 65535)
+	for range 1000 {
+		io.WriteString(a.dialRedis(t, "attacker"), request)
+	}
+	time.Sleep(2 * time.Second)
+}
+
+func execLongMgets(t *testing.T, a *sharedAgent) {
+	args := make([]string, 65000)
+	args[0] = "mget"
+	var conns []*redisConn
+	for range 30 {
+		conn := a.dialRedis(t, "attacker")
+		conn.do("multi")
+		conn.do(args...)
+		conn.do(args...)
+		conns = append(conns, conn)
+	}
+	var finishes []func() string
+	for _, conn := range conns {
+		finishes = append(finishes, func() string { return conn.do("exec") })
+	}
+	finishTogether(t, finishes)
 }

@@ -96,7 +96,7 @@ func startSharedAgent(t *testing.T) *sharedAgent {
 	require.NoError(t, agent.Start())
 	t.Cleanup(func() {
 		if _ = agent.Wait(); agent.ProcessState.Exited() {
-			t.Errorf("the agent has ended by itself:\n%.1500s", stderr)
+			t.Errorf("the agent has ended by itself:\n%.6000s", stderr)
 		}
 	})
 	a.pid = agent.Process.Pid
