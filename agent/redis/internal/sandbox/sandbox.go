@@ -91,7 +91,7 @@ func (vm *Interpreter) defineHooks() {
 		hookConcat: vm.concat, hookStore: vm.store,
 		hookNumber: func(l *lua.LState) lua.LValue { return checkNumber(l, 1) },
 		hookTable: func(l *lua.LState) lua.LValue {
-			vm.charge(l, TableBytes+2*elementBytes*min(max(l.CheckInt(1), 0), sourceBytesMax))
+			vm.charge(l, TableBytes+elementBytes*min(max(l.CheckInt(1), 0), sourceBytesMax))
 			return finishTable
 		},
 		hookKey: func(l *lua.LState) lua.LValue {
@@ -113,8 +113,8 @@ func (vm *Interpreter) defineHooks() {
 
 // finishTable appends values to a new table with some length, see rewriteTable.
 func (vm *Interpreter) finishTable(l *lua.LState) int {
-	table, length := vm.checkWritable(l), l.CheckInt(2)
-	vm.charge(l, elementBytes*l.GetTop())
+	table, length := vm.checkWritable(l), min(max(l.CheckInt(2), 0), sourceBytesMax)
+	vm.charge(l, elementBytes*(length+l.GetTop()))
 	for i := 3; i <= l.GetTop(); i++ {
 		table.RawSetInt(length+i-2, l.Get(i))
 	}
