@@ -165,7 +165,7 @@ func (r request) keyPrefix(db int) string {
 // key returns the key in the cluster that argument i refers to.
 func (r request) key(i int) string { return r.keyPrefix(*r.db) + r.args[i] }
 
-// lowerArg returns argument i in lower case, unless it is too long for a keyword.
+// lowerArg returns argument i in lower case, unless it is too long for a keyword or not ASCII.
 func (r request) lowerArg(i int) string { return lowerKeyword(r.args[i]) }
 
 // lowerKeyword converts a text to lower case if it may be a keyword or a digest. For invalid UTF-8, strings.ToLower is

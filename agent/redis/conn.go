@@ -69,15 +69,16 @@ type conn struct {
 	aloneUntil           time.Time         // until then, it shares no batch with other connections
 	closing              bool
 
-	pendingSteps     []step // commands that are parsed, but not executed
-	pendingBytes     int
-	midCommand       bool          // whether a part of a command has arrived
-	commandBytesRead int           // received bytes of that command
-	commandArgCount  int           // its complete arguments
-	commandWaitTime  time.Duration // time spent waiting for the rest of that command
-	bufferFilled     bool          // whether the last read filled the buffer
-	gatherCount      int           // fewer pending commands wait for further ones, until gatherUntil
-	gatherUntil      time.Time
+	pendingSteps           []step // commands that are parsed, but not executed
+	pendingBytes           int
+	pendingOperationsBytes int           // their part of workMemory, see command.operationsBytes
+	midCommand             bool          // whether a part of a command has arrived
+	commandBytesRead       int           // received bytes of that command
+	commandArgCount        int           // its complete arguments
+	commandWaitTime        time.Duration // time spent waiting for the rest of that command
+	bufferFilled           bool          // whether the last read filled the buffer
+	gatherCount            int           // fewer pending commands wait for further ones, until gatherUntil
+	gatherUntil            time.Time
 
 	inputMemory *memory.Reservation // commands and watched keys
 	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
@@ -273,7 +274,8 @@ func (c *conn) handleCommand(args []string) {
 	}
 	c.pendingSteps = append(c.pendingSteps, next)
 	c.pendingBytes += sizeOfArgs(args)
-	if max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
+	// With the operations, each batch would end just above the keys of one transaction, and be split.
+	if max(c.pendingBytes, c.workMemory.Held()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
 		c.executePending()
 	}
 }
@@ -303,11 +305,13 @@ func (c *conn) dispatch(args []string) step {
 		c.executePending()
 		return replyStep(executeInChunks(cmd, r))
 	}
-	if bytes := cmd.operationsBytes(args); !c.workMemory.Take(bytes) {
+	bytes := cmd.operationsBytes(args)
+	if !c.workMemory.Take(bytes) {
 		if c.executePending(); !c.workMemory.Take(bytes) {
 			return c.refuse(cmd, errOutOfMemory)
 		}
 	}
+	c.pendingOperationsBytes += bytes
 	return cmd.parse(r)
 }
 

@@ -74,7 +74,7 @@ func (c *conn) flush() (ok bool) {
 // them at once. After a refusal, it tries half as many, so that only the command that is the cause fails.
 func (c *conn) encodePending() {
 	steps, parsedBytes := c.pendingSteps, c.workMemory.Held()
-	c.pendingSteps, c.pendingBytes = nil, 0
+	c.pendingSteps, c.pendingBytes, c.pendingOperationsBytes = nil, 0, 0
 	defer c.workMemory.Set(0)
 	for limit := len(steps); len(steps) > 0; c.workMemory.Set(parsedBytes) {
 		length, _ := prefixLength(steps, limit)
