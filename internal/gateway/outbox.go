@@ -182,7 +182,7 @@ func (c *conn) writeOutbox() (state connState, err error) {
 		for i := range w.batch {
 			size += w.batch[i].size()
 		}
-		if w.bytes = w.bytes[:0]; cap(w.bytes) > size+spareBufferMax {
+		if w.bytes = w.bytes[:0]; cap(w.bytes) < size || cap(w.bytes) > size+spareBufferMax {
 			w.bytes = make([]byte, 0, size)
 		}
 		for i := range w.batch {
