@@ -129,7 +129,7 @@ func (s *Server) hasLongTurns() bool {
 }
 
 // step passes the frames of peers and the calls of clients to the node, runs the functions of runOnLoop, and calls tick
-// if the timer has fired.
+// if one is due.
 func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 	s.noteStall(s.lastTurnEnd, now, idleTickFactor*s.config.Timing.Tick)
 	// Frames come first, because a hello to a restarted peer must cover all frames from its previous process.
