@@ -10,17 +10,25 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 )
 
-// assignUserKey is the key of a function in the context of a request, which counts its connection for a user.
-type assignUserKey struct{}
+// limitedConn is the connection of a request, see LimitConnections.
+type limitedConn struct {
+	*headerLimitedConn
+	pool *conns.Pool
+}
+
+// limitedConnKey is the key of a limitedConn in the context of a request.
+type limitedConnKey struct{}
 
 // LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
 // what the others have left, and gets status 429 above that. It also limits the headers that they are sending.
-// It sets ConnContext and ConnState, and returns the listener that the server must serve. If l is a TLS listener, it
+// It changes the server, and returns the listener that the server must serve. If l is a TLS listener, it
 // must not offer HTTP/2.
 func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit int) net.Listener {
 	pool := conns.NewPool(limit)
-	server.ConnContext = func(ctx context.Context, limited net.Conn) context.Context {
-		c := limited.(*headerLimitedConn).Conn
+	server.DisableGeneralOptionsHandler = true // it waits for a body without a deadline
+	server.ConnContext = func(ctx context.Context, accepted net.Conn) context.Context {
+		limited := accepted.(*headerLimitedConn)
+		c := limited.Conn
 		h.metrics.Connections.Inc()
 		if h.users.RequiresSecret() {
 			pool.LimitStrangers(c)
@@ -28,7 +36,7 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
 		}
-		return context.WithValue(ctx, assignUserKey{}, func(user string) bool { return pool.Assign(c, user) })
+		return context.WithValue(ctx, limitedConnKey{}, limitedConn{limited, pool})
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limited := c.(*headerLimitedConn)
@@ -43,9 +51,16 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 // countConnection assigns the connection to the share of the request's user, see LimitConnections. It returns status
 // 429 if the user has too many connections.
 func (r *request) countConnection() error {
-	if assign, limited := r.ctx.Value(assignUserKey{}).(func(string) bool); !limited || assign(r.user.Name) {
+	if c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn); !limited || c.pool.Assign(c.Conn, r.user.Name) {
 		return nil
 	}
 	r.w.Header().Set("Connection", "close")
 	return errorf(http.StatusTooManyRequests, "This user has too many connections, so nothing was written: close some")
+}
+
+// releaseHeaders must be called once the user's memory counts the headers.
+func (r *request) releaseHeaders() {
+	if c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn); limited {
+		c.releaseHeaders()
+	}
 }

@@ -206,6 +206,7 @@ func (r *request) readBody(req *http.Request) (err error) {
 	} else if err != nil {
 		return errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
 	}
+	r.releaseHeaders()
 	return nil
 }
 

@@ -15,7 +15,8 @@ import (
 )
 
 // net/http parses the headers of a request before we know its user. A short line takes 25 times its length, and as much
-// time as a hundred bytes. So we limit the lines, and the number of connections in the middle of long headers.
+// time as a hundred bytes. So we limit the lines, and the connections with long headers that no user's memory
+// counts yet.
 const (
 	headerLinesMax = 128
 	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
@@ -111,12 +112,22 @@ func (c *headerLimitedConn) countHeaders(length, lineCount int) bool {
 
 // setState must be called for each change of the state.
 func (c *headerLimitedConn) setState(state http.ConnState) {
+	if state != http.StateActive { // net/http keeps complete headers while it waits for the body, even after a refusal
+		c.releaseHeaders()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.active = state == http.StateActive
+}
+
+// releaseHeaders stops counting the headers of the current request.
+func (c *headerLimitedConn) releaseHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.headerBytes > shortHeaderBytes {
 		c.listener.longHeaders.Remove(c.Conn)
 	}
-	c.active, c.lineCount, c.headerBytes = state == http.StateActive, 0, 0
+	c.lineCount, c.headerBytes = 0, 0
 }
 
 // CloseWrite lets net/http end an error response before the client has sent its whole request.

@@ -37,7 +37,9 @@ func TestFewConnectionsHaveIncompleteLongHeaders(t *testing.T) {
 	short, _ := read(shortHeaderBytes)
 	complete, c := read(3 * shortHeaderBytes)
 	c.setState(http.StateActive)
-	first, _ := read(3 * shortHeaderBytes)
+	c.releaseHeaders()
+	first, c := read(3 * shortHeaderBytes)
+	c.setState(http.StateActive) // it waits for its body
 	second, _ := read(3 * shortHeaderBytes)
 	read(3 * shortHeaderBytes)
 	require.Equal(t, []bool{false, false, true, false}, []bool{short.closed, complete.closed, first.closed, second.closed})
