@@ -92,6 +92,7 @@ type request struct {
 	bytes      int // how much it holds of the resource requestBytes
 	aheadCount int // requests of the same user that were open when it arrived
 	answered   atomic.Bool
+	refused    atomic.Bool // whether the answer is an error
 }
 
 func newConn(g *Gateway, qc *quic.Conn) *conn {
@@ -289,6 +290,9 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 		Consistency: r.Consistency, Token: r.Token, Client: c.clientLabel, User: c.user.name, Deadline: opened.deadline,
 		ClientNotReading: opened.clientNotReading, Reserve: opened.reserve, CertIssuedAt: c.certIssuedAt,
 	}, opened.done)
+	if opened.refused.Load() {
+		c.user.paceRefusal(time.Since(now))
+	}
 	return nil
 }
 
@@ -372,6 +376,7 @@ func (r *request) done(answer Answer) {
 	if r.answered.Swap(true) {
 		return
 	}
+	r.refused.Store(answer.Code != wire.CodeOK)
 	g := r.gateway
 	g.shares.release(r.user.name, r.resource, 1)
 	g.shares.release(r.user.name, requestBytes, r.bytes)

@@ -34,6 +34,7 @@ type user struct {
 	largeFrameTurn chan struct{} // a semaphore, see conn.paceLargeFrame
 	closingSlot    chan struct{} // a semaphore, see conn.awaitClosingSlot
 	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
+	refusalTime    atomic.Int64  // nanoseconds for which paceRefusal has not slept yet
 	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
 	evictedBytes   int           // the sum of conn.evictedBytes; under frameUsage.mu
 
@@ -46,6 +47,15 @@ func newUser(name string) *user {
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
 		group: framemeter.NewConnGroup(),
+	}
+}
+
+// paceRefusal sleeps for a request that was refused as soon as it was decoded, so that such requests get a ninth of a
+// decoding slot. They use no window and cause no long turn, so nothing else slows them down.
+func (u *user) paceRefusal(took time.Duration) {
+	const factor, sleepMax = 8, 100 * time.Millisecond // took may include a wait for a processor
+	if u.refusalTime.Add(int64(took)) >= int64(paceInterval) {
+		time.Sleep(min(factor*time.Duration(u.refusalTime.Swap(0)), sleepMax))
 	}
 }
 

@@ -193,6 +193,29 @@ func TestDecodingIsPaced(t *testing.T) {
 	})
 }
 
+// slowProposer answers all requests with a code after a millisecond, before Propose returns.
+type slowProposer wire.Code
+
+func (p slowProposer) Propose(_ Request, done func(Answer)) {
+	time.Sleep(time.Millisecond)
+	done(Answer{Code: wire.Code(p)})
+}
+
+func TestRefusalsArePaced(t *testing.T) {
+	for code, want := range map[wire.Code]time.Duration{
+		wire.CodeOK: time.Millisecond, wire.CodeInvalid: 9 * time.Millisecond, wire.CodeOverloaded: 9 * time.Millisecond,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := New(Config{Proposer: slowProposer(code)})
+			defer g.Close()
+			c := &conn{gateway: g, user: newUser("greedy"), state: connOpen, openRequests: map[uint64]*request{}}
+			began := time.Now()
+			require.NoError(t, c.submit(&wire.ClientRequest{Kind: wire.RequestCommand}))
+			require.Equal(t, want, time.Since(began), code)
+		})
+	}
+}
+
 func TestKeepAlivesPassABacklog(t *testing.T) {
 	g := New(Config{})
 	defer g.Close()

@@ -121,6 +121,10 @@ var attacks = []attack{
 	{"slow-chains", nil, []flood{slowChains}},
 	{"stalled-chains", nil, []flood{stalledChains}},
 	{"calls", nil, []flood{longCalls}},
+	{"invalid-bursts", openManyLeases, []flood{invalidTxns, {conns: 1, run: (*attacker).sendBursts}}},
+	{"invalid-compressible", nil, []flood{
+		invalidTxns, compressibleTxns(2, 4, wire.ValueMax-2048), compressibleTxns(64, 1, 30<<10), longCalls,
+	}},
 	{"call-bursts", nil, []flood{callBursts(`{"kind":"describe","plan":{"members":[`, "-1,", "1]}}")}},
 	{"call-errors", nil, []flood{callBursts("{", `"plan":1,`, `"kind":"describe"}`)}},
 	{"long-deleted-keys", deleteLongKeys, []flood{undeferredCounts}},
