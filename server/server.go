@@ -250,6 +250,7 @@ func (s *Server) openNetwork() error {
 		PeerUp: s.peerUp, PeerDown: s.peerDown, OnNotMember: s.handleNotMember, HandleCall: s.handleCall,
 		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		HandshakesMax:       s.config.handshakesMax(),
+		Busy:                s.hasLongTurns,
 		QueueBytes:          s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})

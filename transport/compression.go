@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -31,16 +33,24 @@ const (
 	sampleBytes = 4 << 10
 	// compressorsMax limits the memory of the library, which is about 1 MiB for each concurrent call.
 	compressorsMax = 4
+	// While the replica is busy, compression gets a ninth of a processor. No user is charged for this time, and votes wait
+	// for it.
+	compressionPauseFactor = 8
+	compressionPauseMax    = 100 * time.Millisecond
 )
 
 // compressor compresses and inflates the frames of all lanes. It is safe for concurrent use.
 type compressor struct {
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder
+
+	busy        func() bool // see Config.Busy
+	createdAt   time.Time
+	pausedUntil atomic.Int64 // nanoseconds since createdAt; it only applies while busy returns true
 }
 
 // newCompressor returns a compressor. It starts no goroutines, and need not be closed.
-func newCompressor() (*compressor, error) {
+func newCompressor(busy func() bool) (*compressor, error) {
 	concurrency := min(runtime.GOMAXPROCS(0), compressorsMax)
 	encoder, encoderErr := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
 		zstd.WithEncoderConcurrency(concurrency), zstd.WithWindowSize(compressionWindowBytes),
@@ -50,7 +60,7 @@ func newCompressor() (*compressor, error) {
 	if err := errors.Join(encoderErr, decoderErr); err != nil {
 		return nil, fmt.Errorf("transport: set up compression: %w", err)
 	}
-	return &compressor{encoder: encoder, decoder: decoder}, nil
+	return &compressor{encoder: encoder, decoder: decoder, busy: busy, createdAt: time.Now()}, nil
 }
 
 // compressionBuffers is the memory that one lane reuses.
@@ -81,11 +91,20 @@ func (c *compressor) appendPiece(b []byte, p *piece, buffers *compressionBuffers
 }
 
 // compress compresses data into buffers.span, and reports whether this saves at least an eighth. For long data, it
-// tries a sample from the middle first.
+// tries a sample from the middle first. While the replica is busy, it skips the data that arrives during a pause.
 func (c *compressor) compress(data []byte, buffers *compressionBuffers) bool {
-	if looksRandom(data) || len(data) > 8*sampleBytes && !c.compress(data[len(data)/2:][:sampleBytes], buffers) {
+	began := time.Since(c.createdAt)
+	if began < time.Duration(c.pausedUntil.Load()) && c.busy() || looksRandom(data) {
 		return false
 	}
+	shrinks := (len(data) <= 8*sampleBytes || c.encode(data[len(data)/2:][:sampleBytes], buffers)) &&
+		c.encode(data, buffers)
+	now := time.Since(c.createdAt)
+	c.pausedUntil.Store(int64(now + min(compressionPauseFactor*(now-began), compressionPauseMax)))
+	return shrinks
+}
+
+func (c *compressor) encode(data []byte, buffers *compressionBuffers) (shrinks bool) {
 	buffers.span = c.encoder.EncodeAll(data, buffers.span[:0])
 	return len(buffers.span) <= len(data)*7/8
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -14,7 +15,7 @@ import (
 )
 
 func mustCompressor(t testing.TB) *compressor {
-	c, err := newCompressor()
+	c, err := newCompressor(func() bool { return false })
 	require.NoError(t, err)
 	return c
 }
@@ -40,6 +41,17 @@ func withSpans(values ...[]byte) (body []byte, spans []wire.Span) {
 func frameOf(c *compressor, values ...[]byte) []byte {
 	body, spans := withSpans(values...)
 	return c.appendPiece(nil, &piece{data: body, spans: spans}, &compressionBuffers{})
+}
+
+func TestBusyReplicaPausesCompression(t *testing.T) {
+	c, value, busy := mustCompressor(t), jsonBytes(8<<10), true
+	c.busy = func() bool { return busy }
+	require.Less(t, len(frameOf(c, value)), len(value))
+	require.Positive(t, c.pausedUntil.Load())
+	c.pausedUntil.Store(math.MaxInt64)
+	require.Greater(t, len(frameOf(c, value)), len(value))
+	busy = false
+	require.Less(t, len(frameOf(c, value)), len(value))
 }
 
 func TestCompressedBodiesArrive(t *testing.T) {

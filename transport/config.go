@@ -79,6 +79,10 @@ type Config struct {
 	ClientsMax        int           // limit for client connections; 0 means DefaultClientsMax
 	HandshakesMax     int           // limit for handshakes in progress; 0 means DefaultHandshakesMax
 
+	// Busy reports whether the replica is short of processor time, so that we compress less. It must be fast, and safe
+	// for concurrent use. Nil means never.
+	Busy func() bool
+
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
 	Rand   func() float64 // in [0,1), for the jitter of redials; nil means math/rand
 }
@@ -91,6 +95,9 @@ func (c Config) withDefaults() (Config, error) {
 	c.SuspectAfter = orDefault(c.SuspectAfter, DefaultSuspectAfter)
 	c.ClientsMax = orDefault(c.ClientsMax, DefaultClientsMax)
 	c.HandshakesMax = orDefault(c.HandshakesMax, DefaultHandshakesMax)
+	if c.Busy == nil {
+		c.Busy = func() bool { return false }
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}

@@ -72,7 +72,7 @@ func NewHost(config Config) (*Host, error) {
 	if err != nil {
 		return nil, errors.Join(err, closeSocket(config.Conn))
 	}
-	compressor, err := newCompressor()
+	compressor, err := newCompressor(config.Busy)
 	if err != nil {
 		return nil, errors.Join(err, config.Conn.Close())
 	}
