@@ -22,7 +22,7 @@ const (
 )
 
 // Rewritten programs call these global functions. Scripts cannot shadow them, because they are not identifiers.
-// But they can call them through _G, so a hook must not trust its arguments.
+// Nor does _G have them, see newEnvironment.
 const (
 	hookConcat  = "(concat)"
 	hookStore   = "(store)"

@@ -200,12 +200,23 @@ func (vm *Interpreter) Run(p *Program) (result lua.LValue, ok bool) {
 		}
 	}()
 	main := vm.state.NewFunctionFromProto(p.proto)
-	main.Env = vm.DefineLibrary("_G", nil)
-	main.Env.Metatable = vm.constantTable(map[string]Function{
+	main.Env = vm.newEnvironment(true)
+	vm.globals.RawSetString("_G", vm.newEnvironment(false))
+	if err := vm.state.CallByParam(lua.P{Fn: main, NRet: 1, Protect: true}); err != nil {
+		return vm.errorValue(err), false
+	}
+	return vm.state.Get(-1), true
+}
+
+// newEnvironment returns a read-only view of the globals. A script must not get hold of the one with the hooks, because
+// it could pass them any arguments.
+func (vm *Interpreter) newEnvironment(withHooks bool) *lua.LTable {
+	env := vm.constantTable(nil)
+	env.Metatable = vm.constantTable(map[string]Function{
 		"__newindex": vm.rawSet,
 		"__index": func(l *lua.LState) lua.LValue {
 			value := vm.globals.RawGet(l.Get(2))
-			if value == lua.LNil {
+			if value == lua.LNil || !withHooks && strings.HasPrefix(l.ToString(2), "(") {
 				if slices.Contains(missingGlobals, l.ToString(2)) {
 					vm.stop(l.ToString(2) + " is not supported")
 				}
@@ -214,10 +225,7 @@ func (vm *Interpreter) Run(p *Program) (result lua.LValue, ok bool) {
 			return value
 		},
 	})
-	if err := vm.state.CallByParam(lua.P{Fn: main, NRet: 1, Protect: true}); err != nil {
-		return vm.errorValue(err), false
-	}
-	return vm.state.Get(-1), true
+	return env
 }
 
 // errorValue returns the value of an error. It aborts the script if the interpreter has panicked or run out of stack.

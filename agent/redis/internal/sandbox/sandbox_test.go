@@ -141,7 +141,7 @@ func TestHostilePrograms(t *testing.T) {
 		"for i = 1, 2000 do local u" + variables + " = t; t = function() return u" + variables + " end end",
 		"for i = 1, 2000 do local u" + variables + " = t; local function f() return u" + variables + " end t = f end",
 		"for i = 1, 2000 do local u" + variables + " = t; function t() return u" + variables + " end end",
-		forever(`_G['(table)'](0)({}, 2e7, 1)`),
+		`_G['(table)'](0)({}, 2e7, 1)`, `return getmetatable(_G).__index(nil, '(table)')`,
 		`::top:: goto top`, `do goto x end ::x::`,
 		`s:find('x*y')`, "t = {" + strings.Repeat("1,", 20000) + "}",
 		`local function f() return 1 + f() end f()`,
