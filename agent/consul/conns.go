@@ -45,13 +45,20 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 			h.metrics.Connections.Dec()
 		}
 	}
-	return &headerLimitedListener{l, conns.NewPool(longHeadersMax), cmp.Or(server.ErrorLog, log.Default())}
+	return &headerLimitedListener{
+		Listener: l, longHeaders: conns.NewPool(longHeadersMax), errorLog: cmp.Or(server.ErrorLog, log.Default()),
+		strangersSlice: h.timeSliceOf(nil),
+	}
 }
 
 // countConnection assigns the connection to the share of the request's user, see LimitConnections. It returns status
 // 429 if the user has too many connections.
 func (r *request) countConnection() error {
-	if c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn); !limited || c.pool.Assign(c.Conn, r.user.Name) {
+	c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn)
+	if !limited {
+		return nil
+	}
+	if c.timeSlice.Store(r.timeSliceOf(r.user)); c.pool.Assign(c.Conn, r.user.Name) {
 		return nil
 	}
 	r.w.Header().Set("Connection", "close")

@@ -41,6 +41,8 @@ const (
 	bufferCopies = 2
 	// fieldOverheadBytes is the memory that we count for a header or query parameter, in addition to its length.
 	fieldOverheadBytes = 48
+	// queryParamsMax limits the parameters of a request, which we parse before we know its user.
+	queryParamsMax = 32
 	// goroutineBytes is the memory that we count for a goroutine that waits for the cluster.
 	goroutineBytes = 8 << 10
 	// transferTimeout limits how long a program may take to send a body or to read a response.
@@ -133,6 +135,9 @@ func (r *request) authenticate(req *http.Request) (err error) {
 	}
 	if !r.users.RequiresSecret() && isDNSRebinding(req) { // a web page does not know the secret
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
+	}
+	if strings.Count(req.URL.RawQuery, "&") >= queryParamsMax {
+		return errorf(http.StatusBadRequest, "Invalid query: more than %d parameters", queryParamsMax)
 	}
 	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {
 		return errorf(http.StatusBadRequest, "Invalid query: %v", err)

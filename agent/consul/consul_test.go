@@ -547,6 +547,11 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 	}
 }
 
+func TestQueryParametersAreLimited(t *testing.T) {
+	a := startAgent(t, servertest.StartCluster(t, 1))
+	a.wantResponse("GET kv/a?"+strings.Repeat("a&", 100), "400 Invalid query: more than 32 parameters")
+}
+
 // TestWithoutQuorum checks that the holder of a lock learns that it is cut off, and that stale queries continue.
 func TestWithoutQuorum(t *testing.T) {
 	t.Parallel()

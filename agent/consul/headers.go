@@ -10,8 +10,11 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/epaxos/epaxos/agent/internal/conns"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 // net/http parses the headers of a request before we know its user. A short line takes 25 times its length, and as much
@@ -25,12 +28,19 @@ const (
 	longHeadersMax   = 512
 )
 
+// These estimate the processor time of net/http. A line may be a header, or begin a chunk of a body.
+const (
+	timePerRead = 10 * time.Microsecond
+	timePerLine = 3 * time.Microsecond
+)
+
 var errTooManyHeaders = errors.New("too many lines of headers")
 
 type headerLimitedListener struct {
 	net.Listener
-	longHeaders *conns.Pool // closes the oldest connection if there are too many
-	errorLog    *log.Logger
+	longHeaders    *conns.Pool // closes the oldest connection if there are too many
+	errorLog       *log.Logger
+	strangersSlice *timeslice.Slice
 }
 
 func (l *headerLimitedListener) Accept() (net.Conn, error) {
@@ -47,6 +57,7 @@ type headerLimitedConn struct {
 	listener      *headerLimitedListener
 	in            *bufio.Reader
 	handshakeOnce sync.Once
+	timeSlice     atomic.Pointer[timeslice.Slice] // that of the last request's user; nil before the first read
 
 	mu                     sync.Mutex // net/http also reads in the background
 	active                 bool       // whether the headers of a request are complete
@@ -62,6 +73,13 @@ func (c *headerLimitedConn) Read(p []byte) (int, error) {
 	length, lineCount := firstLines(buffered, readLinesMax)
 	if !c.countHeaders(length, lineCount) {
 		return 0, errTooManyHeaders
+	}
+	// net/http also reads without a handler, when it discards a body. The first read is free, so that the new connections
+	// of users pass a flood of strangers.
+	if slice := c.timeSlice.Load(); slice != nil {
+		slice.Use(timePerRead + time.Duration(lineCount)*timePerLine)
+	} else {
+		c.timeSlice.Store(c.listener.strangersSlice)
 	}
 	return c.in.Read(p[:length])
 }
