@@ -28,6 +28,8 @@ const (
 	discoveriesMax = 4
 	// keyOverheadBytes is the memory for the operations, conditions and results of a key in a step.
 	keyOverheadBytes = 1 << 10
+	// keyCopies is how often a key is in memory: in the view, the conditions, the reads and the requests.
+	keyCopies = 8
 )
 
 // keyCost returns what a key counts towards txnKeyBytesMax. The minimum leaves room for two conditions on each key.
@@ -152,7 +154,8 @@ func (b *batch) execute() error {
 	}
 	ctx, cancel := b.server.commandContext()
 	defer cancel()
-	if !b.keyMemory.Take(b.keyCount * keyOverheadBytes) {
+	longKeyBytes := b.declaredCost - len(b.declared)*keyCost("")
+	if !b.keyMemory.Take(b.keyCount*keyOverheadBytes + keyCopies*longKeyBytes) {
 		return errOutOfMemory
 	}
 	defer b.keyMemory.Set(0)
@@ -192,7 +195,7 @@ func (b *batch) attempt(ctx context.Context) (done bool, err error) {
 		b.jobs = slices.DeleteFunc(b.jobs, func(j *job) bool { return j == expensive })
 		expensive.done <- errSplit
 		return false, nil
-	case err != nil && ctx.Err() != nil:
+	case err != nil && ctx.Err() != nil, errors.Is(err, errOutOfMemory):
 		return false, err
 	case e.view.hasMissingKeys && b.discoveries >= discoveriesMax && b.canSplit():
 		return false, b.keepPrefix(max(e.settledCount, 1))

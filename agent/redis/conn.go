@@ -40,10 +40,10 @@ const (
 
 // These estimate the processor time of a connection, besides the measured time for dispatching its commands.
 const (
-	timePerRead       = 10 * time.Microsecond
-	timePerInputByte  = 4 * time.Nanosecond
-	timePerParsedByte = 4 * time.Nanosecond
-	timePerCommand    = time.Microsecond
+	timePerRead          = 10 * time.Microsecond
+	timePerInputByte     = 4 * time.Nanosecond
+	timePerProcessedByte = 4 * time.Nanosecond
+	timePerCommand       = time.Microsecond
 )
 
 const errNoAuth = respError("NOAUTH Authentication required.")
@@ -126,7 +126,7 @@ func (c *conn) serve() {
 		_, err := in.Peek(1)
 		if err == nil {
 			c.midCommand = true
-			args, err = readCommand(in, func() { c.commandArgCount++ })
+			args, err = readCommand(in, c.noteArgs)
 			c.commandArgCount = 0 // see reserveArgs
 		}
 		if f, ok := errors.AsType[respError](err); ok {
@@ -142,6 +142,12 @@ func (c *conn) serve() {
 	c.executePending()
 	c.outbox.wait()
 	c.inputMemory.Set(0)
+}
+
+// noteArgs counts arguments of the current command, see readCommand.
+func (c *conn) noteArgs(count int) {
+	c.commandArgCount += count
+	c.awaitTimeFor(count * argumentOverheadBytes)
 }
 
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a
@@ -248,11 +254,11 @@ func (c *conn) useTimeSlice(work time.Duration) {
 	}
 }
 
-// awaitTimeToParse uses the time slice before a large command is parsed. Otherwise, hundreds of connections could begin
-// at the same moment, and only wait afterwards.
-func (c *conn) awaitTimeToParse(bytes int) {
+// awaitTimeFor uses the time slice before we work on a large command or reply. Otherwise, hundreds of connections could
+// begin at the same moment, and only wait afterwards.
+func (c *conn) awaitTimeFor(bytes int) {
 	if bytes > allowanceBytes {
-		c.useTimeSlice(time.Duration(bytes) * timePerParsedByte)
+		c.useTimeSlice(time.Duration(bytes) * timePerProcessedByte)
 	}
 }
 
@@ -267,13 +273,13 @@ func (c *conn) handleCommand(args []string) {
 	c.server.metrics.Requests.Inc()
 	began := time.Now()
 	next := c.dispatch(args)
+	c.pendingBytes += sizeOfArgs(args) // before the wait, which must not keep the arguments of a refused command
 	c.useTimeSlice(timePerCommand + time.Since(began))
 	if c.mustLogIn {
 		c.unauthenticatedCount++
 		c.closing = c.closing || c.unauthenticatedCount >= unauthenticatedCommandsMax
 	}
 	c.pendingSteps = append(c.pendingSteps, next)
-	c.pendingBytes += sizeOfArgs(args)
 	// With the operations, each batch would end just above the keys of one transaction, and be split.
 	if max(c.pendingBytes, c.workMemory.Held()-c.pendingOperationsBytes) >= pendingBytesMax || !c.reserveInput() {
 		c.executePending()
@@ -297,7 +303,7 @@ func (c *conn) dispatch(args []string) step {
 	if err != nil {
 		return c.refuse(cmd, err)
 	}
-	if c.awaitTimeToParse(sizeOfArgs(args)); cmd.flags&flagBarrier != 0 {
+	if c.awaitTimeFor(sizeOfArgs(args)); cmd.flags&flagBarrier != 0 {
 		c.executePending()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}

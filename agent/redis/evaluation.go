@@ -89,7 +89,6 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 			errors.Is(err, errScriptTimeout), errors.Is(err, errNoInterpreter):
 			return err
 		default: // the step was aborted
-			e.view.undoStep()
 			e.outcomes[len(e.outcomes)-1] = stepOutcome{reply: errorReply(err)}
 		}
 	}
@@ -98,7 +97,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 
 // runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.
 func (e *evaluation) runStep(j *job, s *step, budget int) error {
-	v, held := e.view, j.memory.Held()
+	v, held, keyBytes := e.view, j.memory.Held(), e.view.keyBytes
 	v.beginStep(j.memory, budget)
 	var outcome stepOutcome
 	keptBytes := 0
@@ -116,13 +115,25 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 			}
 		}
 	}
-	e.outcomes, e.workBytes = append(e.outcomes, outcome), e.workBytes+v.chargedBytes
+	e.workBytes += v.chargedBytes
 	if !v.hasMissingKeys {
 		e.settledCount++
 	}
-	if j.memory.Set(held); v.err == nil && !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
-		return errOutOfMemory
+	if v.err != nil {
+		keptBytes = 0
 	}
+	keptBytes += keyCopies * (v.keyBytes - keyBytes) // undeclared keys stay in the view even if the step has failed
+	if j.memory.Set(held); !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
+		v.err = errOutOfMemory
+	}
+	if v.err != nil { // nothing counts its reply and its writes any more, and the caller may wait
+		outcome = stepOutcome{}
+		v.undoStep()
+	}
+	if errors.Is(v.err, errOutOfMemory) { // this ends the batch
+		v.entries, v.before = nil, nil
+	}
+	e.outcomes = append(e.outcomes, outcome)
 	return v.err
 }
 

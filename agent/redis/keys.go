@@ -175,7 +175,10 @@ func scan(r request) reply {
 }
 
 func listKeys(r request) reply {
-	return r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
+	result := r.conn.user.sharedReads.do("keys "+r.key(1), r.readMatchingKeys)
+	names, _ := result.([]reply)
+	r.conn.awaitTimeFor(len(names) * argumentOverheadBytes) // all that have shared it wake up together
+	return result
 }
 
 func (r request) readMatchingKeys() reply {

@@ -66,7 +66,7 @@ func exec(r request) step {
 	if !c.workMemory.Take(parsed) {
 		return errorStep(errOutOfMemory)
 	}
-	c.awaitTimeToParse(m.bytes)
+	c.awaitTimeFor(m.bytes)
 	db := c.db
 	steps := make([]step, len(m.queue))
 	for i, q := range m.queue {

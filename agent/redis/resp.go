@@ -52,13 +52,14 @@ func parseInt(text string) (int64, bool) {
 
 // readCommand returns the arguments of the next command. There are none if the client sent an empty line. Memory is
 // allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a respError.
-// It calls onArg for each argument of an array, before it waits for the next one.
-func readCommand(r *bufio.Reader, onArg func()) ([]string, error) {
+// It calls onArgs after each argument of an array, and with the highest possible number before it splits a line.
+func readCommand(r *bufio.Reader, onArgs func(count int)) ([]string, error) {
 	line, err := readLine(r)
 	if err != nil {
 		return nil, err
 	}
 	if !strings.HasPrefix(line, "*") {
+		onArgs((len(line) + 1) / 2)
 		return splitInline(line)
 	}
 	count, ok := parseInt(line[1:])
@@ -74,7 +75,7 @@ func readCommand(r *bufio.Reader, onArg func()) ([]string, error) {
 		}
 		room -= len(arg)
 		args = append(args, arg)
-		onArg()
+		onArgs(1)
 	}
 	return args, nil
 }

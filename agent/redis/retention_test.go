@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"fmt"
 	"io"
 	"runtime"
 	"strings"
@@ -93,13 +94,31 @@ func TestRefusedWatchAbortsItsTransaction(t *testing.T) {
 
 func TestOperationsCountAsMemory(t *testing.T) {
 	f := startFixture(t)
-	c, keys := f.dial(), strings.Repeat(" a", 30_000)
+	c, keys := f.dial(), strings.Repeat(" a", 4000)
 	others := f.memory.Reserve(f.users.Default().Name)
 	for others.Fits(8 << 20) {
 		others.Take(1 << 20)
 	}
 	defer others.Set(0)
-	c.expect("multi; exists"+keys+"; exec", "OK QUEUED OOM")
+	c.expect("multi;"+strings.Repeat("exists"+keys+";", 7)+"exec", "OK "+strings.Repeat("QUEUED ", 7)+"OOM")
+}
+
+func TestLongKeysCountAsMemory(t *testing.T) {
+	f := startFixture(t)
+	c := f.dial()
+	others := f.memory.Reserve(f.users.Default().Name)
+	for others.Fits(3 << 20) {
+		others.Take(256 << 10)
+	}
+	defer others.Set(0)
+	c.expect(`eval "local p = ('x'):rep(4000) for i = 1, 125 do redis.call('exists', p..i) end" 0`, "OOM")
+	args := []string{"exists"}
+	for i := range 125 {
+		args = append(args, fmt.Sprint(strings.Repeat("x", 4000), i))
+	}
+	_, err := io.WriteString(c, encodeCommand(args))
+	require.NoError(t, err)
+	require.Equal(t, "OOM", c.readReply())
 }
 
 func TestArgumentsCountBeforeTheirCommandIsComplete(t *testing.T) {

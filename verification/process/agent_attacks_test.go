@@ -8,6 +8,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -23,14 +24,24 @@ import (
 type agentAttack func(*testing.T, *sharedAgent)
 
 var agentAttacks = map[string]agentAttack{
-	"agent-constructors":    holdConstructors,
-	"agent-empty-args":      holdEmptyArgs,
-	"agent-exec-mgets":      execLongMgets,
-	"agent-invalid-info":    atOnce(500, "info", strings.Repeat("\xff", 350<<10)),
-	"agent-invalid-config":  atOnce(45, "config", "get", "*["+strings.Repeat("\xff", 4<<20-100)),
-	"agent-long-headers":    func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 300) },
-	"agent-many-headers":    func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 0) },
-	"agent-sort-stacks":     keepSortStacks,
+	"agent-constructors":   holdConstructors,
+	"agent-empty-args":     holdEmptyArgs,
+	"agent-exec-mgets":     execLongMgets,
+	"agent-invalid-info":   atOnce(500, "info", strings.Repeat("\xff", 350<<10)),
+	"agent-invalid-config": atOnce(45, "config", "get", "*["+strings.Repeat("\xff", 4<<20-100)),
+	"agent-long-headers":   func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 300) },
+	"agent-many-headers":   func(t *testing.T, a *sharedAgent) { sendSecondHeaders(t, a, 0) },
+	"agent-sort-stacks":    keepSortStacks,
+	"agent-undeclared-keys": scriptOnEach(2500, `local p = KEYS[1]..('x'):rep(4000)
+			for i = 1, 125 do redis.call('exists', p..i) end return 1`),
+	"agent-aborted-replies": scriptOnEach(200, `local s, t = ('x'):rep(60000), {}
+			for i = 1, 1200 do t[i] = s end return t`),
+	"agent-inline-args":  rawRedisAtOnce(2500, "ping"+strings.Repeat(" a", 32000)+"\n"),
+	"agent-query-params": sendLongQueries,
+	"agent-options":      streamHTTP(3000, "", strings.Repeat("OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n", 1000), 3),
+	"agent-tiny-chunks": streamHTTP(400, "PUT /v1/kv/x HTTP/1.1\r\nHost: localhost\r\nX-Consul-Token: wrong\r\n"+
+		"Transfer-Encoding: chunked\r\n\r\n", strings.Repeat("1\r\nx\r\n", 200_000), 1),
+	"agent-shared-keys":     listKeysOnMany,
 	"agent-exec-floats":     executeFloatsAtOnce,
 	"agent-locks":           lockWithSlowSession,
 	"agent-parentheses":     runOnce(16, "script", "load", "return "+strings.Repeat("(", 131_000)),
@@ -340,6 +351,102 @@ func execLongMgets(t *testing.T, a *sharedAgent) {
 	var finishes []func() string
 	for _, conn := range conns {
 		finishes = append(finishes, func() string { return conn.do("exec") })
+	}
+	finishTogether(t, finishes)
+}
+
+func dialMany(t *testing.T, a *sharedAgent, count int) (conns []*redisConn) {
+	for range count {
+		conn := a.dialRedis(t, "attacker")
+		conn.SetDeadline(time.Now().Add(*isolationFlag))
+		conns = append(conns, conn)
+	}
+	return conns
+}
+
+// scriptOnEach runs a script once on each connection, with a key of its own.
+func scriptOnEach(count int, source string) agentAttack {
+	return func(t *testing.T, a *sharedAgent) {
+		var finishes []func() string
+		for i, conn := range dialMany(t, a, count) {
+			finishes = append(finishes, func() string { return conn.do("eval", source, "1", fmt.Sprint("a/", i)) })
+		}
+		finishTogether(t, finishes)
+	}
+}
+
+func rawRedisAtOnce(count int, request string) agentAttack {
+	return func(t *testing.T, a *sharedAgent) {
+		var finishes []func() string
+		for _, conn := range dialMany(t, a, count) {
+			io.WriteString(conn, request[:len(request)-1])
+			finishes = append(finishes, func() string {
+				io.WriteString(conn, request[len(request)-1:])
+				line, _ := conn.in.ReadString('\n')
+				return strings.TrimSpace(line)
+			})
+		}
+		time.Sleep(time.Second)
+		finishTogether(t, finishes)
+	}
+}
+
+func dialManyHTTP(t *testing.T, a *sharedAgent, count int) (sockets []net.Conn) {
+	for range count {
+		socket := orExit(net.Dial("tcp", a.httpAddr))
+		t.Cleanup(func() { socket.Close() })
+		socket.SetDeadline(time.Now().Add(*isolationFlag))
+		sockets = append(sockets, socket)
+	}
+	return sockets
+}
+
+// sendLongQueries sends one request with 8,000 query parameters on each connection.
+func sendLongQueries(t *testing.T, a *sharedAgent) {
+	var query []string
+	for i := range 8000 {
+		query = append(query, strconv.FormatInt(int64(i), 36))
+	}
+	request := []byte("GET /v1/agent/self?" + strings.Join(query, "&") + " HTTP/1.1\r\nHost: localhost\r\nX-Consul-Token: " +
+		secretOf("attacker") + "\r\n\r\n")
+	var finishes []func() string
+	for _, socket := range dialManyHTTP(t, a, 3000) {
+		finishes = append(finishes, func() string {
+			socket.Write(request)
+			status := make([]byte, 12)
+			n, _ := io.ReadFull(socket, status)
+			return string(status[:n])
+		})
+	}
+	finishTogether(t, finishes)
+}
+
+// streamHTTP sends head and then some copies of text on each connection, and discards the responses.
+func streamHTTP(count int, head, text string, copies int) agentAttack {
+	return func(t *testing.T, a *sharedAgent) {
+		var running sync.WaitGroup
+		data := []byte(head + strings.Repeat(text, copies))
+		for _, socket := range dialManyHTTP(t, a, count) {
+			running.Go(func() { socket.Write(data) })
+		}
+		time.Sleep(*isolationFlag / 2)
+		running.Wait()
+	}
+}
+
+// listKeysOnMany lets thousands of connections share one large reply of KEYS.
+func listKeysOnMany(t *testing.T, a *sharedAgent) {
+	conn := a.dialRedis(t, "attacker")
+	for i := range 100 {
+		args := []string{"mset"}
+		for j := range 2000 {
+			args = append(args, fmt.Sprint("a/", i*2000+j), "")
+		}
+		conn.do(args...)
+	}
+	var finishes []func() string
+	for _, conn := range dialMany(t, a, 8000) {
+		finishes = append(finishes, func() string { return conn.do("keys", "a/*") })
 	}
 	finishTogether(t, finishes)
 }
