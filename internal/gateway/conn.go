@@ -291,7 +291,7 @@ func (c *conn) submit(r *wire.ClientRequest) error {
 		ClientNotReading: opened.clientNotReading, Reserve: opened.reserve, CertIssuedAt: c.certIssuedAt,
 	}, opened.done)
 	if opened.refused.Load() {
-		c.user.paceRefusal(time.Since(now))
+		c.user.refusalTime.Add(int64(time.Since(now)))
 	}
 	return nil
 }

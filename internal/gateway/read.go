@@ -138,5 +138,6 @@ func (c *conn) releaseSlot(takenAt time.Time) {
 	if u.unpacedTime.Add(int64(time.Since(takenAt))) >= int64(paceInterval) && !c.discarding.Load() {
 		time.Sleep(c.gateway.config.Pace(u.name, time.Duration(u.unpacedTime.Swap(0))))
 	}
+	u.paceRefusals() // afterwards, because this sleep is no work
 	<-u.decodeSlots
 }

@@ -34,7 +34,7 @@ type user struct {
 	largeFrameTurn chan struct{} // a semaphore, see conn.paceLargeFrame
 	closingSlot    chan struct{} // a semaphore, see conn.awaitClosingSlot
 	unpacedTime    atomic.Int64  // nanoseconds for which slots were held since the last call of Config.Pace
-	refusalTime    atomic.Int64  // nanoseconds for which paceRefusal has not slept yet
+	refusalTime    atomic.Int64  // nanoseconds for which paceRefusals has not slept yet
 	unsentBytes    atomic.Int64  // bytes of responses that the user's clients have not read
 	evictedBytes   int           // the sum of conn.evictedBytes; under frameUsage.mu
 
@@ -50,11 +50,11 @@ func newUser(name string) *user {
 	}
 }
 
-// paceRefusal sleeps for a request that was refused as soon as it was decoded, so that such requests get a ninth of a
-// decoding slot. They use no window and cause no long turn, so nothing else slows them down.
-func (u *user) paceRefusal(took time.Duration) {
-	const factor, sleepMax = 8, 100 * time.Millisecond // took may include a wait for a processor
-	if u.refusalTime.Add(int64(took)) >= int64(paceInterval) {
+// paceRefusals sleeps for the requests that the proposer has refused at once, so that they get a ninth of a decoding
+// slot. They use no window and cause no long turn, so nothing else slows them down.
+func (u *user) paceRefusals() {
+	const factor, sleepMax = 8, 100 * time.Millisecond // their time may include a wait for a processor
+	if u.refusalTime.Load() >= int64(paceInterval) {
 		time.Sleep(min(factor*time.Duration(u.refusalTime.Swap(0)), sleepMax))
 	}
 }

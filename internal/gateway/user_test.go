@@ -206,11 +206,16 @@ func TestRefusalsArePaced(t *testing.T) {
 		wire.CodeOK: time.Millisecond, wire.CodeInvalid: 9 * time.Millisecond, wire.CodeOverloaded: 9 * time.Millisecond,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := New(Config{Proposer: slowProposer(code)})
+			g := New(Config{Proposer: slowProposer(code), Pace: func(_ string, took time.Duration) time.Duration {
+				require.Equal(t, time.Millisecond, took, "the sleep counts as work")
+				return 0
+			}})
 			defer g.Close()
 			c := &conn{gateway: g, user: newUser("greedy"), state: connOpen, openRequests: map[uint64]*request{}}
 			began := time.Now()
+			require.NoError(t, c.acquireSlot())
 			require.NoError(t, c.submit(&wire.ClientRequest{Kind: wire.RequestCommand}))
+			c.releaseSlot(began)
 			require.Equal(t, want, time.Since(began), code)
 		})
 	}
