@@ -99,9 +99,19 @@ func (c *compressor) compress(data []byte, buffers *compressionBuffers) bool {
 	}
 	shrinks := (len(data) <= 8*sampleBytes || c.encode(data[len(data)/2:][:sampleBytes], buffers)) &&
 		c.encode(data, buffers)
-	now := time.Since(c.createdAt)
-	c.pausedUntil.Store(int64(now + min(compressionPauseFactor*(now-began), compressionPauseMax)))
+	c.extendPause(began, time.Since(c.createdAt))
 	return shrinks
+}
+
+// extendPause adds the pause for one span to those of other lanes, which may have begun at the same time.
+func (c *compressor) extendPause(began, now time.Duration) {
+	for {
+		old := c.pausedUntil.Load()
+		until := min(max(time.Duration(old), now)+compressionPauseFactor*(now-began), now+compressionPauseMax)
+		if c.pausedUntil.CompareAndSwap(old, int64(until)) {
+			return
+		}
+	}
 }
 
 func (c *compressor) encode(data []byte, buffers *compressionBuffers) (shrinks bool) {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -52,6 +53,15 @@ func TestBusyReplicaPausesCompression(t *testing.T) {
 	require.Greater(t, len(frameOf(c, value)), len(value))
 	busy = false
 	require.Less(t, len(frameOf(c, value)), len(value))
+}
+
+func TestPausesOfLanesAddUp(t *testing.T) {
+	c := mustCompressor(t)
+	c.extendPause(0, time.Millisecond)
+	c.extendPause(0, time.Millisecond)
+	require.EqualValues(t, 17*time.Millisecond, c.pausedUntil.Load())
+	c.extendPause(0, time.Second)
+	require.EqualValues(t, time.Second+compressionPauseMax, c.pausedUntil.Load())
 }
 
 func TestCompressedBodiesArrive(t *testing.T) {
