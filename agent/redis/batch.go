@@ -35,6 +35,9 @@ const (
 // keyCost returns what a key counts towards txnKeyBytesMax. The minimum leaves room for two conditions on each key.
 func keyCost(key string) int { return max(len(key), 2*txnKeyBytesMax/txnOpsMax) }
 
+// longKeyBytes returns the memory that keys with this total keyCost need beyond keyOverheadBytes.
+func longKeyBytes(cost, count int) int { return keyCopies * (cost - count*keyCost("")) }
+
 func costOfKeys(keys iter.Seq[string]) (bytes int) {
 	for key := range keys {
 		bytes += keyCost(key)
@@ -154,8 +157,7 @@ func (b *batch) execute() error {
 	}
 	ctx, cancel := b.server.commandContext()
 	defer cancel()
-	longKeyBytes := b.declaredCost - len(b.declared)*keyCost("")
-	if !b.keyMemory.Take(b.keyCount*keyOverheadBytes + keyCopies*longKeyBytes) {
+	if !b.keyMemory.Take(b.keyCount*keyOverheadBytes + longKeyBytes(b.declaredCost, len(b.declared))) {
 		return errOutOfMemory
 	}
 	defer b.keyMemory.Set(0)

@@ -97,7 +97,7 @@ func (e *evaluation) runJob(ctx context.Context, j *job) error {
 
 // runStep adds the outcome of a step. Afterwards, the job holds memory for its reply and for what it has written.
 func (e *evaluation) runStep(j *job, s *step, budget int) error {
-	v, held, keyBytes := e.view, j.memory.Held(), e.view.keyBytes
+	v, held := e.view, j.memory.Held()
 	v.beginStep(j.memory, budget)
 	var outcome stepOutcome
 	keptBytes := 0
@@ -122,7 +122,7 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 	if v.err != nil {
 		keptBytes = 0
 	}
-	keptBytes += keyCopies * (v.keyBytes - keyBytes) // undeclared keys stay in the view even if the step has failed
+	keptBytes += v.newKeyBytes // they stay in the view even if the step has failed
 	if j.memory.Set(held); !j.memory.Take(keptBytes) && keptBytes > smallReplyBytes {
 		v.err = errOutOfMemory
 	}
@@ -130,7 +130,7 @@ func (e *evaluation) runStep(j *job, s *step, budget int) error {
 		outcome = stepOutcome{}
 		v.undoStep()
 	}
-	if errors.Is(v.err, errOutOfMemory) { // this ends the batch
+	if errors.Is(v.err, errOutOfMemory) { // this ends the batch, even if the step has guessed
 		v.entries, v.before = nil, nil
 	}
 	e.outcomes = append(e.outcomes, outcome)

@@ -107,11 +107,12 @@ func TestLongKeysCountAsMemory(t *testing.T) {
 	f := startFixture(t)
 	c := f.dial()
 	others := f.memory.Reserve(f.users.Default().Name)
-	for others.Fits(3 << 20) {
-		others.Take(256 << 10)
+	for others.Fits(3600 << 10) {
+		others.Take(64 << 10)
 	}
 	defer others.Set(0)
 	c.expect(`eval "local p = ('x'):rep(4000) for i = 1, 125 do redis.call('exists', p..i) end" 0`, "OOM")
+	c.expect(`eval "redis.call('exists', ('x'):rep(53e4))" 0`, "ERR") // another attempt cannot help
 	args := []string{"exists"}
 	for i := range 125 {
 		args = append(args, fmt.Sprint(strings.Repeat("x", 4000), i))

@@ -38,6 +38,7 @@ type view struct {
 	budgetBytes   int
 	chargedBytes  int   // the used part of budgetBytes
 	reservedBytes int   // bytes taken from memory
+	newKeyBytes   int   // the memory for the undeclared keys that it has added to entries
 	err           error // if it is set, the reply is meaningless and the step must be undone
 }
 
@@ -63,6 +64,7 @@ func (v *view) beginStep(memory *memory.Reservation, budgetBytes int) {
 		v.before = map[string]entry{}
 	}
 	v.memory, v.budgetBytes, v.chargedBytes, v.reservedBytes, v.err = memory, budgetBytes, 0, 0, nil
+	v.newKeyBytes = 0
 }
 
 func (v *view) undoStep() {
@@ -88,10 +90,12 @@ func (v *view) head(key string) *entry {
 		return e
 	}
 	if !v.declared[key] {
-		if v.keyBytes += keyCost(key); v.keyBytes > txnKeyBytesMax {
+		if v.keyBytes+keyCost(key) > txnKeyBytesMax {
 			v.err = errTooManyKeys
 			return &entry{}
 		}
+		v.keyBytes += keyCost(key)
+		v.newKeyBytes += keyOverheadBytes + longKeyBytes(keyCost(key), 1)
 	}
 	r, known := v.snapshot[key]
 	if !known {
