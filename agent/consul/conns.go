@@ -20,9 +20,8 @@ type limitedConn struct {
 type limitedConnKey struct{}
 
 // LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
-// what the others have left, and gets status 429 above that. It also limits the headers that they are sending.
-// It changes the server, and returns the listener that the server must serve. If l is a TLS listener, it
-// must not offer HTTP/2.
+// what the others have left, and gets status 429 above that. It also limits the headers that they are sending. It
+// changes the server, and returns the listener that the server must serve. l must not offer HTTP/2.
 func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit int) net.Listener {
 	pool := conns.NewPool(limit)
 	server.DisableGeneralOptionsHandler = true // it waits for a body without a deadline

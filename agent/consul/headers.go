@@ -17,9 +17,8 @@ import (
 	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
-// net/http parses the headers of a request before we know its user. A short line takes 25 times its length, and as much
-// time as a hundred bytes. So we limit the lines, and the connections with long headers that no user's memory
-// counts yet.
+// net/http parses the headers of a request before we know its user. Short lines take far more memory and time than
+// their bytes suggest. So we limit the lines, and the connections with long headers that no user's memory counts yet.
 const (
 	headerLinesMax = 128
 	// readLinesMax limits the lines in one read. net/http reads ahead, so this many can count for the wrong request.
