@@ -10,14 +10,8 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 )
 
-// limitedConn is the connection of a request, see LimitConnections.
-type limitedConn struct {
-	*headerLimitedConn
-	pool *conns.Pool
-}
-
-// limitedConnKey is the key of a limitedConn in the context of a request.
-type limitedConnKey struct{}
+// connKey is the key of the *headerLimitedConn in the context of a request.
+type connKey struct{}
 
 // LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
 // what the others have left, and gets status 429 above that. It also limits the headers that they are sending. It
@@ -35,7 +29,7 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
 		}
-		return context.WithValue(ctx, limitedConnKey{}, limitedConn{limited, pool})
+		return context.WithValue(ctx, connKey{}, limited)
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limited := c.(*headerLimitedConn)
@@ -45,19 +39,19 @@ func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit in
 		}
 	}
 	return &headerLimitedListener{
-		Listener: l, longHeaders: conns.NewPool(longHeadersMax), errorLog: cmp.Or(server.ErrorLog, log.Default()),
-		strangersSlice: h.timeSliceOf(nil),
+		Listener: l, openConns: pool, longHeaders: conns.NewPool(longHeadersMax),
+		errorLog: cmp.Or(server.ErrorLog, log.Default()), strangersSlice: h.timeSliceOf(nil),
 	}
 }
 
 // countConnection assigns the connection to the share of the request's user, see LimitConnections. It returns status
 // 429 if the user has too many connections.
 func (r *request) countConnection() error {
-	c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn)
+	c, limited := r.ctx.Value(connKey{}).(*headerLimitedConn)
 	if !limited {
 		return nil
 	}
-	if c.timeSlice.Store(r.timeSliceOf(r.user)); c.pool.Assign(c.Conn, r.user.Name) {
+	if c.timeSlice.Store(r.timeSliceOf(r.user)); c.listener.openConns.Assign(c.Conn, r.user.Name) {
 		return nil
 	}
 	r.w.Header().Set("Connection", "close")
@@ -66,7 +60,7 @@ func (r *request) countConnection() error {
 
 // releaseHeaders must be called once the user's memory counts the headers.
 func (r *request) releaseHeaders() {
-	if c, limited := r.ctx.Value(limitedConnKey{}).(limitedConn); limited {
+	if c, limited := r.ctx.Value(connKey{}).(*headerLimitedConn); limited {
 		c.releaseHeaders()
 	}
 }

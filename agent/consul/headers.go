@@ -35,8 +35,10 @@ const (
 
 var errTooManyHeaders = errors.New("too many lines of headers")
 
+// headerLimitedListener accepts headerLimitedConns, and holds what they share.
 type headerLimitedListener struct {
 	net.Listener
+	openConns      *conns.Pool // divides all connections between the users
 	longHeaders    *conns.Pool // closes the oldest connection if there are too many
 	errorLog       *log.Logger
 	strangersSlice *timeslice.Slice
