@@ -69,11 +69,21 @@ func TestCopiesAreChargedBeforeTheyAreMade(t *testing.T) {
 	}
 }
 
+// leaveMemory reserves the memory of the default user, until it has room for about this many bytes.
+func (f *fixture) leaveMemory(bytes int) (release func()) {
+	const stepBytes = 64
+	others := f.memory.Reserve(f.users.Default().Name)
+	for step := memory.CapacityBytes; step >= stepBytes; step /= 2 {
+		for others.Fits(bytes + step) {
+			others.Take(step)
+		}
+	}
+	return func() { others.Set(0) }
+}
+
 func TestParsedInputCountsAsMemory(t *testing.T) {
 	f := startFixture(t)
-	full := f.memory.Reserve(f.users.Default().Name)
-	full.Set(memory.CapacityBytes)
-	defer full.Set(0)
+	defer f.leaveMemory(0)()
 	c := f.dial()
 	_, err := io.WriteString(c, "ping"+strings.Repeat(" a", 1000)+"\r\n")
 	require.NoError(t, err)
@@ -83,9 +93,7 @@ func TestParsedInputCountsAsMemory(t *testing.T) {
 
 func TestRefusedWatchAbortsItsTransaction(t *testing.T) {
 	f := startFixture(t)
-	full := f.memory.Reserve(f.users.Default().Name)
-	full.Set(memory.CapacityBytes)
-	defer full.Set(0)
+	defer f.leaveMemory(0)()
 	c := f.dial()
 	for _, keyCount := range []int{100, 300} { // too many for the work, and for the input
 		c.expect("watch"+strings.Repeat(" a", keyCount)+"; multi; set a 1; exec", "OOM OK QUEUED EXECABORT")
@@ -95,22 +103,14 @@ func TestRefusedWatchAbortsItsTransaction(t *testing.T) {
 func TestOperationsCountAsMemory(t *testing.T) {
 	f := startFixture(t)
 	c, keys := f.dial(), strings.Repeat(" a", 4000)
-	others := f.memory.Reserve(f.users.Default().Name)
-	for others.Fits(8 << 20) {
-		others.Take(1 << 20)
-	}
-	defer others.Set(0)
+	defer f.leaveMemory(8 << 20)()
 	c.expect("multi;"+strings.Repeat("exists"+keys+";", 7)+"exec", "OK "+strings.Repeat("QUEUED ", 7)+"OOM")
 }
 
 func TestLongKeysCountAsMemory(t *testing.T) {
 	f := startFixture(t)
 	c := f.dial()
-	others := f.memory.Reserve(f.users.Default().Name)
-	for others.Fits(3600 << 10) {
-		others.Take(64 << 10)
-	}
-	defer others.Set(0)
+	defer f.leaveMemory(3600 << 10)()
 	c.expect(`eval "local p = ('x'):rep(4000) for i = 1, 125 do redis.call('exists', p..i) end" 0`, "OOM")
 	c.expect(`eval "redis.call('exists', ('x'):rep(53e4))" 0`, "ERR") // another attempt cannot help
 	args := []string{"exists"}
