@@ -78,7 +78,7 @@ func TestPollsThatTimeOutTogetherEndOverSeveralTurns(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.inbox.runOnLoop(func() {}) // orders the writes of the event loop before our reads
 		require.Equal(t, [][]string{{busy, busy, other}, {busy, busy}, {busy}}, turns)
-		require.Less(t, longestPause, 2*s.config.Timing.Tick)
+		require.Equal(t, s.config.Timing.Tick*3/2, longestPause)
 		require.Positive(t, charged, "the throttle does not learn of the time")
 	})
 }
