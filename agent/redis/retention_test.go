@@ -102,7 +102,10 @@ func TestRefusedWatchAbortsItsTransaction(t *testing.T) {
 
 func TestOperationsCountAsMemory(t *testing.T) {
 	f := startFixture(t)
-	c, keys := f.dial(), strings.Repeat(" a", 4000)
+	c, keys := f.dial(), ""
+	for i := range 4000 { // too many different ones, so the transaction would fail with ERR after parsing
+		keys += fmt.Sprint(" ", i)
+	}
 	defer f.leaveMemory(8 << 20)()
 	c.expect("multi;"+strings.Repeat("exists"+keys+";", 7)+"exec", "OK "+strings.Repeat("QUEUED ", 7)+"OOM")
 }
