@@ -36,10 +36,6 @@ func (s *Server) handleCall(call *transport.IncomingCall) []byte {
 func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description) error {
 	view := s.sharedMembers.Load()
 	d.History, d.Started = view.members.HistoryID, true
-	request, _, err := forming.ReadRequest(call)
-	if err != nil {
-		return err
-	}
 	if caller := call.Caller; caller.IsReplica() {
 		if err := identity.CheckNotRevoked(call.Certificate, view.members.NotBefore(caller.Replica)); err != nil {
 			s.log.Warn("a replica with a revoked certificate has called", "name", caller.Replica, "remote", call.Addr)
@@ -47,6 +43,10 @@ func (s *Server) serveCall(call *transport.IncomingCall, d *forming.Description)
 		}
 	} else if s.users.Load().checkCertificate(caller.Client, identity.IssuedAt(call.Certificate)) != nil {
 		view = nil // after a restore, even the user who has formed the cluster may be unknown
+	}
+	request, _, err := forming.ReadRequest(call, view != nil && call.Caller.Client == wire.FirstUser)
+	if err != nil {
+		return err
 	}
 	if view != nil && view.role != replica.Joining {
 		status := s.Status()

@@ -198,7 +198,7 @@ func (w *waitingReplica) record() forming.Record {
 }
 
 func (w *waitingReplica) serveCall(call *transport.IncomingCall) error {
-	request, rest, err := forming.ReadRequest(call)
+	request, rest, err := forming.ReadRequest(call, call.Caller.Client == wire.FirstUser)
 	switch {
 	case err != nil:
 		return err

@@ -79,20 +79,27 @@ func (d *Description) SetRecord(r Record) {
 	}
 }
 
-// requestBytesMax limits a request without its backup.
-const requestBytesMax = 128 << 10
+// These limit a request without its backup. Only a plan can be long, and parsing the longest takes ten milliseconds.
+const (
+	shortRequestBytesMax = 2 << 10
+	requestBytesMax      = 128 << 10
+)
 
-// parseMu keeps calls that end at the same moment from taking all processors. One can take ten milliseconds.
-var parseMu sync.Mutex
-
-// ReadRequest reads and validates a request. It also returns what follows it.
-func ReadRequest(in io.Reader) (r Request, rest io.Reader, err error) {
-	buffered := bufio.NewReaderSize(in, requestBytesMax)
-	line, err := buffered.ReadSlice('\n') // fails if the line is longer than the buffer
+// ReadRequest reads and validates a request. It also returns what follows it. mayForm is whether the caller may form a
+// cluster. The requests of all others must be short.
+func ReadRequest(in io.Reader, mayForm bool) (r Request, rest io.Reader, err error) {
+	limit := shortRequestBytesMax
+	if mayForm {
+		limit = requestBytesMax
+	}
+	buffered := bufio.NewReaderSize(in, limit)
+	line, err := buffered.ReadSlice('\n')
 	if err == nil {
-		err = r.parse(line)
+		err = json.Unmarshal(line, &r)
 	}
 	switch {
+	case errors.Is(err, bufio.ErrBufferFull):
+		err = fmt.Errorf("it exceeds %d bytes, the limit for this caller", limit)
 	case err != nil:
 	case r.Kind == KindPrepare || r.Kind == KindActivate:
 		if r.Plan == nil || r.Plan.Members.Epoch != 1 || len(r.Plan.Members.Learners) > 0 {
@@ -109,12 +116,6 @@ func ReadRequest(in io.Reader) (r Request, rest io.Reader, err error) {
 		return Request{}, nil, fmt.Errorf("read the request: %w", err)
 	}
 	return r, buffered, nil
-}
-
-func (r *Request) parse(line []byte) error {
-	parseMu.Lock()
-	defer parseMu.Unlock()
-	return json.Unmarshal(line, r)
 }
 
 // Encode returns the JSON form of the response.

@@ -1,8 +1,10 @@
 package forming
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -138,7 +140,7 @@ func FuzzReadRequest(f *testing.F) {
 	f.Add(`{"kind":"announce"}` + "\n")
 	f.Add(strings.Repeat(" ", requestBytesMax) + `{"kind":"describe"}` + "\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		r, rest, err := ReadRequest(strings.NewReader(text))
+		r, rest, err := ReadRequest(strings.NewReader(text), true)
 		if err != nil {
 			return
 		}
@@ -153,10 +155,25 @@ func FuzzReadRequest(f *testing.F) {
 	})
 }
 
+func TestOnlyWhoeverMayFormSendsLongRequests(t *testing.T) {
+	long := `{"kind":"describe"` + strings.Repeat(`,"plan":{}`, 1000) + "}\n"
+	_, _, err := ReadRequest(strings.NewReader(long), true)
+	require.NoError(t, err)
+	_, _, err = ReadRequest(strings.NewReader(long), false)
+	require.ErrorContains(t, err, "the limit for this caller")
+
+	longest, err := json.Marshal(&Request{Kind: KindAnnounce, Candidate: &Candidate{
+		Name: strings.Repeat("n", 256), Addr: strings.Repeat("a", wire.EndpointMax), Incarnation: math.MaxUint64,
+	}})
+	require.NoError(t, err)
+	_, _, err = ReadRequest(strings.NewReader(string(longest)+"\n"), false)
+	require.NoError(t, err)
+}
+
 func TestInvalidMembersTakeLittleWork(t *testing.T) {
 	request := `{"kind":"describe","plan":{"members":[` + strings.Repeat("-1,", 40_000) + "1]}}\n"
 	require.Less(t, testing.AllocsPerRun(1, func() {
-		_, _, err := ReadRequest(strings.NewReader(request))
+		_, _, err := ReadRequest(strings.NewReader(request), true)
 		require.Error(t, err)
 	}), 100.0)
 }
