@@ -3,6 +3,7 @@ package transport
 import (
 	"fmt"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -96,7 +97,7 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 }
 
 func TestPacketsThatTheFilterRefusesTakeNoBuffer(t *testing.T) {
-	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.PacketFilter{}, framemeter.NewConnGroup()
+	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.PacketFilter{}, framemeter.NewConnGroup(runtime.Gosched)
 	defer socket.Close()
 	receiver := splitDatagrams(socket, filter).(*datagramSplitter)
 	var refused []byte

@@ -2,7 +2,6 @@ package framemeter
 
 import (
 	"encoding/binary"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -27,8 +26,8 @@ type ConnGroup struct {
 	wakeupBytes atomic.Int64 // the sum of the positive Meter.wakeupBytes
 }
 
-// NewConnGroup returns a group without connections.
-func NewConnGroup() *ConnGroup { return &ConnGroup{timeSlice: timeslice.New(runtime.Gosched)} }
+// NewConnGroup returns a group without connections. Whenever they have used a time slice, they wait until yield returns.
+func NewConnGroup(yield func()) *ConnGroup { return &ConnGroup{timeSlice: timeslice.New(yield)} }
 
 // PacketFilter tells the reader of a socket which packets it must drop. The zero value is ready for use. Only the
 // reader may call its methods, while the meters of all connections change it.

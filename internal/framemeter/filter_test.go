@@ -2,6 +2,7 @@ package framemeter
 
 import (
 	"encoding/binary"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,14 +50,14 @@ func issueConnID(m *Meter, number uint64) {
 }
 
 func TestFewConnectionsOfAUserWakeAtOnce(t *testing.T) {
-	filter, group := &PacketFilter{}, NewConnGroup()
+	filter, group := &PacketFilter{}, NewConnGroup(runtime.Gosched)
 	var meters []*Meter
 	for id := range uint64(wakeupsMax + 3) {
 		meters = append(meters, connect(t, filter, group, id))
 		require.Equal(t, id < wakeupsMax, filter.Admit(packetTo(id)), "violation of boundedness: connection %d", id)
 	}
 	const otherUser, peer = 1 << 20, 1 << 21
-	connect(t, filter, NewConnGroup(), otherUser)
+	connect(t, filter, NewConnGroup(runtime.Gosched), otherUser)
 	for _, id := range []uint64{0, otherUser, peer} { // the first is awake already
 		require.True(t, filter.Admit(packetTo(id)), "violation of progress: connection %d", id)
 	}
@@ -109,7 +110,7 @@ func TestPacketsAreDroppedBehindALongBacklog(t *testing.T) {
 func TestFilterKnowsAllIDsOfAConnection(t *testing.T) {
 	const first, chosen, later = 100, 101, 1
 	filter := &PacketFilter{}
-	earlier, m := connect(t, filter, NewConnGroup(), chosen), connect(t, filter, overloadedGroup(), first)
+	earlier, m := connect(t, filter, NewConnGroup(runtime.Gosched), chosen), connect(t, filter, overloadedGroup(), first)
 	header := qlog.PacketHeader{PacketType: qlog.PacketTypeInitial, DestConnectionID: testConnID(chosen)}
 	m.RecordEvent(qlog.PacketReceived{Header: header})
 	require.NoError(t, earlier.Close())
@@ -159,6 +160,6 @@ func TestRetiredIDsCountUntilTheyExpire(t *testing.T) {
 
 func TestFilterDoesNotAllocate(t *testing.T) {
 	filter, packet := &PacketFilter{}, packetTo(1<<40)
-	connect(t, filter, NewConnGroup(), 1<<40)
+	connect(t, filter, NewConnGroup(runtime.Gosched), 1<<40)
 	require.Zero(t, testing.AllocsPerRun(100, func() { filter.Admit(packet) }))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -106,6 +107,24 @@ func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 		require.NoError(t, other.stream.SetReadDeadline(time.Now().Add(time.Second)))
 		_, err := other.frameReader.Next()
 		require.NoError(t, err, "violation of progress: the timer waits for a connection")
+	})
+}
+
+func TestPacketsOfAUserArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sleep atomic.Int64
+		r := newFixture(t, gateway.Config{Pace: func(user string, took time.Duration) time.Duration {
+			if user != "greedy" || took != timeslice.Length {
+				return 0
+			}
+			return time.Duration(sleep.Load())
+		}})
+		conn, _ := r.serverConns.Load(r.asUser("greedy").handshake().conn.LocalAddr().String())
+		slice := framemeter.Of(conn.(*quic.Conn)).SetTimeSlice(nil)
+		sleep.Store(int64(time.Second))
+		began := time.Now()
+		slice.Use(timeslice.Length)
+		require.Equal(t, time.Second, time.Since(began), "violation of boundedness: packets pass the throttle")
 	})
 }
 

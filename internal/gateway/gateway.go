@@ -84,7 +84,8 @@ type Config struct {
 	// replicas. Nil means never.
 	Congested func() bool
 	// Pace receives the time that the gateway has spent on the requests of a user, about once per millisecond of it,
-	// and an estimate before each large frame. It returns how long the gateway must wait. Nil means no wait.
+	// and estimates for its packets and before each large frame. It returns how long this work must wait. Nil means no
+	// wait.
 	Pace func(user string, took time.Duration) time.Duration
 	// OnRefused is called for each request that the gateway rejects because of a limit or while draining. It may be nil.
 	OnRefused func(wire.Code)
@@ -234,7 +235,7 @@ func (g *Gateway) admitConn(c *conn) (quic.ApplicationErrorCode, error) {
 		return clientproto.CloseTooManyConns, err
 	}
 	if g.users[name] == nil {
-		g.users[name] = newUser(name)
+		g.users[name] = newUser(name, g.config.Pace)
 	}
 	c.user, g.conns[c.quic] = g.users[name], c
 	g.wg.Add(1)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/framemeter"
+	"github.com/epaxos/epaxos/internal/timeslice"
 )
 
 const (
@@ -42,11 +43,15 @@ type user struct {
 	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
-func newUser(name string) *user {
+// newUser returns a user without connections. pace is Config.Pace.
+func newUser(name string, pace func(user string, took time.Duration) time.Duration) *user {
 	return &user{
 		name: name, decodeSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 		largeFrameTurn: make(chan struct{}, 1), closingSlot: make(chan struct{}, 1),
-		group: framemeter.NewConnGroup(),
+		group: framemeter.NewConnGroup(func() {
+			time.Sleep(pace(name, timeslice.Length))
+			runtime.Gosched()
+		}),
 	}
 }
 

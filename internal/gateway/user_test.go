@@ -126,7 +126,7 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 		user string
 		want int
 	}{{"greedy", 100}, {"greedy", 89}, {"modest", 84}} {
-		qc, c := &quic.Conn{}, &conn{user: newUser(test.user)}
+		qc, c := &quic.Conn{}, &conn{user: newUser(test.user, nil)}
 		for g.conns[qc] = c; g.AllowWindowIncrease(qc, 1); {
 		}
 		if c.windowGrowth != test.want {
@@ -144,7 +144,7 @@ func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
 	g.Close()
 	for i := range 24 {
 		qc, window := &quic.Conn{}, uint64(64<<10)
-		for g.conns[qc] = (&conn{user: newUser("shop")}); g.AllowWindowIncrease(qc, window); {
+		for g.conns[qc] = (&conn{user: newUser("shop", nil)}); g.AllowWindowIncrease(qc, window); {
 			window *= 2
 		}
 		if window < 256<<10 || i == 0 && window < 2<<20 {
@@ -155,12 +155,12 @@ func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
 
 func TestDecodingIsLimitedForEachUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		greedy := newUser("greedy")
+		greedy := newUser("greedy", nil)
 		for range cap(greedy.decodeSlots) {
 			greedy.decodeSlots <- struct{}{}
 		}
 		decoded := make(chan error, 3)
-		for _, u := range []*user{greedy, greedy, newUser("modest")} {
+		for _, u := range []*user{greedy, greedy, newUser("modest", nil)} {
 			go func() { decoded <- (&conn{user: u}).handleFrame(nil, 0) }()
 		}
 		if synctest.Wait(); len(decoded) != 1 {
@@ -176,7 +176,7 @@ func TestDecodingIsLimitedForEachUser(t *testing.T) {
 func TestDecodingIsPaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reported []time.Duration
-		c := &conn{user: newUser("greedy"), gateway: &Gateway{config: Config{
+		c := &conn{user: newUser("greedy", nil), gateway: &Gateway{config: Config{
 			Pace: func(_ string, took time.Duration) time.Duration {
 				reported = append(reported, took)
 				return time.Second
@@ -211,7 +211,7 @@ func TestRefusalsArePaced(t *testing.T) {
 				return 0
 			}})
 			defer g.Close()
-			c := &conn{gateway: g, user: newUser("greedy"), state: connOpen, openRequests: map[uint64]*request{}}
+			c := &conn{gateway: g, user: newUser("greedy", nil), state: connOpen, openRequests: map[uint64]*request{}}
 			began := time.Now()
 			require.NoError(t, c.acquireSlot())
 			require.NoError(t, c.submit(&wire.ClientRequest{Kind: wire.RequestCommand}))
@@ -224,7 +224,7 @@ func TestRefusalsArePaced(t *testing.T) {
 func TestKeepAlivesPassABacklog(t *testing.T) {
 	g := New(Config{})
 	defer g.Close()
-	c := &conn{gateway: g, user: newUser("greedy"), state: connOpen}
+	c := &conn{gateway: g, user: newUser("greedy", nil), state: connOpen}
 	c.user.serviceTime = time.Second
 	if err := g.shares.take("greedy", requests, openRequestsMin); err != nil {
 		t.Fatal(err)
@@ -241,9 +241,9 @@ func TestLargeFramesOfAUserArePacedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sleep = largeFrameWaitMax / 3
 		g := &Gateway{config: Config{Pace: func(string, time.Duration) time.Duration { return sleep }}}
-		greedy, began := newUser("greedy"), time.Now()
+		greedy, began := newUser("greedy", nil), time.Now()
 		var readers sync.WaitGroup
-		for _, u := range []*user{greedy, greedy, greedy, newUser("modest")} {
+		for _, u := range []*user{greedy, greedy, greedy, newUser("modest", nil)} {
 			readers.Go(func() { (&conn{gateway: g, user: u}).paceLargeFrame(1 << 20) })
 		}
 		if readers.Wait(); time.Since(began) != 3*sleep {
@@ -277,7 +277,7 @@ func TestLongOutboxIsRarelyMoved(t *testing.T) {
 }
 
 func TestSpareCapacityOfResultsIsFreed(t *testing.T) {
-	c := &conn{gateway: &Gateway{config: Config{}.withDefaults()}, user: newUser("greedy")}
+	c := &conn{gateway: &Gateway{config: Config{}.withDefaults()}, user: newUser("greedy", nil)}
 	c.enqueueResponse(1, &Answer{Result: make([]byte, 10, 1<<20)})
 	if held := cap(c.outbox[0].response.Result); held > c.outbox[0].size() {
 		t.Errorf("violation of boundedness: a response holds %d bytes and counts %d", held, c.outbox[0].size())
@@ -303,7 +303,7 @@ func TestSharesShrinkWhileMemoryIsShort(t *testing.T) {
 		{true, "root", wire.SessionClose, largestRequestBytes + 1, true},
 	} {
 		g.SetShortOfMemory(test.short)
-		c := &conn{gateway: g, user: newUser(test.user), state: connOpen}
+		c := &conn{gateway: g, user: newUser(test.user, nil), state: connOpen}
 		sent := &wire.ClientRequest{Kind: wire.RequestSession, Payload: wire.AppendSessionOp(nil, &wire.SessionOp{Kind: test.kind})}
 		if err := c.admitRequest(&request{resource: requests, bytes: test.bytes}, sent); (err == nil) != test.admitted {
 			t.Errorf("violation of boundedness: request %d: %v", i, err)
