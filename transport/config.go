@@ -79,8 +79,8 @@ type Config struct {
 	ClientsMax        int           // limit for client connections; 0 means DefaultClientsMax
 	HandshakesMax     int           // limit for handshakes in progress; 0 means DefaultHandshakesMax
 
-	// Busy reports whether the replica is short of processor time, so that we compress less. It must be fast, and safe
-	// for concurrent use. Nil means never.
+	// Busy reports whether the replica is short of processor time, so that we compress less and read fewer packets of
+	// handshakes. It must be fast, and safe for concurrent use. Nil means never.
 	Busy func() bool
 
 	Logger *slog.Logger   // nil disables logging; it should limit repeated messages, since other machines can cause them
@@ -96,7 +96,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.ClientsMax = orDefault(c.ClientsMax, DefaultClientsMax)
 	c.HandshakesMax = orDefault(c.HandshakesMax, DefaultHandshakesMax)
 	if c.Busy == nil {
-		c.Busy = func() bool { return false }
+		c.Busy = neverBusy
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -145,3 +145,5 @@ func (c Config) validateIdentity() error {
 	}
 	return nil
 }
+
+func neverBusy() bool { return false }

@@ -36,7 +36,7 @@ type datagramSplitter struct {
 	unread      []ipv4.Message // a part of buffers
 	offset      int            // start of the next packet in unread[0]
 	createdAt   time.Time
-	readAt      time.Duration // when unread was received, since createdAt
+	busy        func() bool // see Config.Busy
 	limiter     packetLimiter
 	resets      statelessResetFilter
 	filter      *framemeter.PacketFilter
@@ -92,7 +92,7 @@ func (f *statelessResetFilter) findSlot(set int, hash uint64) *uint64 {
 
 // splitDatagrams returns a datagramSplitter if conn is a UDP socket, and otherwise conn. After that, only a
 // quic.Transport may read, and only from the result.
-func splitDatagrams(conn net.PacketConn, filter *framemeter.PacketFilter) net.PacketConn {
+func splitDatagrams(conn net.PacketConn, filter *framemeter.PacketFilter, busy func() bool) net.PacketConn {
 	socket, ok := conn.(*net.UDPConn)
 	if !ok {
 		return conn
@@ -100,7 +100,7 @@ func splitDatagrams(conn net.PacketConn, filter *framemeter.PacketFilter) net.Pa
 	enableReceiveOffload(socket)
 	s := &datagramSplitter{
 		UDPConn: socket, batchReader: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax),
-		createdAt: time.Now(), limiter: packetLimiter{seed: maphash.MakeSeed()},
+		createdAt: time.Now(), busy: busy, limiter: packetLimiter{seed: maphash.MakeSeed()},
 		resets: newStatelessResetFilter(), filter: filter,
 	}
 	for i := range s.buffers {
@@ -118,7 +118,8 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 			if err != nil || count == 0 {
 				return 0, err
 			}
-			s.unread, s.readAt = s.buffers[:count], time.Since(s.createdAt)
+			s.unread = s.buffers[:count]
+			s.limiter.advance(time.Since(s.createdAt), s.busy())
 		}
 		from, to := &s.unread[0], &packets[n]
 		control := from.OOB[:from.NN]
@@ -126,7 +127,7 @@ func (s *datagramSplitter) ReadBatch(packets []ipv4.Message, flags int) (n int, 
 		switch packet := from.Buffers[0][s.offset:end]; {
 		case len(packet) < packetBytesMin:
 			end = from.N // no later packet of the datagram is longer
-		case !s.limiter.allow(s.readAt, from.Addr, packet):
+		case !s.limiter.allow(from.Addr, packet):
 			end = from.N // this takes less time than looking at each of the others
 		case packet[0]&quicBits != 0 && countLongHeaders(packet) <= longHeadersMax:
 			to.N, to.NN, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, control), from.Addr

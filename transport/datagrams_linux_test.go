@@ -25,7 +25,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}, neverBusy).(*datagramSplitter)
 	sender, err := net.DialUDP("udp", nil, socket.LocalAddr().(*net.UDPAddr))
 	check(err)
 	defer sender.Close()
@@ -82,7 +82,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 	socket := listen(t, "127.0.0.1:0")
 	defer socket.Close()
-	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}).(*datagramSplitter)
+	receiver := splitDatagrams(socket, &framemeter.PacketFilter{}, neverBusy).(*datagramSplitter)
 	for i := range receiver.limiter.sources {
 		receiver.limiter.sources[i][smallHandshakePacket] = time.Hour
 	}
@@ -99,7 +99,7 @@ func TestPacketsAboveTheirRateTakeNoBuffer(t *testing.T) {
 func TestPacketsThatTheFilterRefusesTakeNoBuffer(t *testing.T) {
 	socket, filter, group := listen(t, "127.0.0.1:0"), &framemeter.PacketFilter{}, framemeter.NewConnGroup(runtime.Gosched)
 	defer socket.Close()
-	receiver := splitDatagrams(socket, filter).(*datagramSplitter)
+	receiver := splitDatagrams(socket, filter, neverBusy).(*datagramSplitter)
 	var refused []byte
 	for i := 0; i == 0 || filter.Admit(refused); i++ {
 		require.Less(t, i, 10_000, "violation of boundedness: the filter admits everything")

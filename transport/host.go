@@ -89,7 +89,7 @@ func NewHost(config Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
 	resetKey, filter := quic.StatelessResetKey(config.ResetKey), &framemeter.PacketFilter{}
 	h.quic = &quic.Transport{
-		Conn:                splitDatagrams(config.Conn, filter),
+		Conn:                splitDatagrams(config.Conn, filter, config.Busy),
 		ConnectionIDLength:  framemeter.ConnIDBytes,
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,

@@ -32,17 +32,33 @@ var packetRates = [packetKindCount]packetRate{
 	smallPacket:          {interval: time.Second / 125_000, burst: 16 << 10}, // about what can wait in the socket
 }
 
+// busyHandshakeDivisor reduces the rates for handshakes while the replica is busy, when it admits fewer of them anyway.
+// At the full rate, refusing those of one address takes a fifth of a processor.
+const busyHandshakeDivisor = 8
+
 // packetLimiter limits the packets of each IP address that cost much more than their bytes on the link. An
 // Initial packet makes quic-go build a connection. Any packet for a full queue or a closed connection makes it allocate
 // a new buffer of 1.5 KiB. It is not safe for concurrent use.
 type packetLimiter struct {
 	seed maphash.Seed
+	now  time.Duration
+	// handshakeClock replaces now for the packets of handshakes. It is slower while the replica is busy.
+	handshakeClock time.Duration
 	// For each kind, the time at which its bucket is full again. Sources with the same hash share their buckets.
 	sources [4096][packetKindCount]time.Duration
 }
 
-// allow reports whether a packet is within the rate of its source, and counts it if so. now must never decrease.
-func (l *packetLimiter) allow(now time.Duration, from net.Addr, packet []byte) bool {
+// advance sets the time, which must never decrease. busy is the result of Config.Busy.
+func (l *packetLimiter) advance(now time.Duration, busy bool) {
+	elapsed := now - l.now
+	if busy {
+		elapsed /= busyHandshakeDivisor
+	}
+	l.now, l.handshakeClock = now, l.handshakeClock+elapsed
+}
+
+// allow reports whether a packet is within the rate of its source, and counts it if so.
+func (l *packetLimiter) allow(from net.Addr, packet []byte) bool {
 	kind := smallPacket
 	switch isHandshake, isLarge := packet[0]&longHeaderBit != 0, len(packet) >= largePacketBytes; {
 	case isHandshake && isLarge:
@@ -52,9 +68,9 @@ func (l *packetLimiter) allow(now time.Duration, from net.Addr, packet []byte) b
 	case isLarge:
 		return true
 	}
-	source := addrPortOf(from).Addr()
+	source, now := addrPortOf(from).Addr(), l.now
 	if kind != smallPacket { // otherwise, a client could make us drop the votes of a member in its IPv6 network
-		source = sourceOf(from)
+		source, now = sourceOf(from), l.handshakeClock
 	}
 	buckets := &l.sources[maphash.Comparable(l.seed, source.As16())%uint64(len(l.sources))]
 	return packetRates[kind].take(now, &buckets[kind])

@@ -45,7 +45,7 @@ func OpenPort(
 	p := &Port{
 		credential: credential, calls: newCallServer(handle), cancel: cancel,
 		quic: &quic.Transport{
-			Conn: splitDatagrams(conn, filter), ConnectionIDLength: framemeter.ConnIDBytes,
+			Conn: splitDatagrams(conn, filter, neverBusy), ConnectionIDLength: framemeter.ConnIDBytes,
 			ConnContext: admission.admit, VerifySourceAddress: admission.mustVerifySource,
 		},
 	}
