@@ -143,14 +143,23 @@ func (r *reader) readTree() ([]byte, error) {
 }
 
 func (r *reader) readEntries() ([]entry, error) {
+	pairs, err := r.readPairs(pairBytes)
+	if err != nil {
+		return nil, err
+	}
+	return entriesOf(pairs), nil
+}
+
+// readPairs reads the span of the query, and reserves the size of each pair.
+func (r *reader) readPairs(sizeOf func(clients.Pair) int) ([]clients.Pair, error) {
 	var pairs []clients.Pair
 	for pair, err := range r.scan(r.span) {
-		if err = cmp.Or(err, r.reserve(pairBytes(pair))); err != nil {
+		if err = cmp.Or(err, r.reserve(sizeOf(pair))); err != nil {
 			return nil, err
 		}
 		pairs = append(pairs, pair)
 	}
-	return entriesOf(pairs), nil
+	return pairs, nil
 }
 
 // readNames lists the keys of the tree, each up to the first separator after the prefix.
@@ -203,11 +212,13 @@ func (r *reader) hasVisibleKey(folder string) (bool, error) {
 }
 
 func (r *reader) readSessions() ([]byte, error) {
+	// All pairs must count before we decode one, because that waits for the time slice.
+	pairs, err := r.readPairs(func(p clients.Pair) int { return sessionBytes(p.Value) + pairOverheadBytes })
+	if err != nil {
+		return nil, err
+	}
 	sessions := []session{}
-	for pair, err := range r.scan(r.span) {
-		if err = cmp.Or(err, r.reserve(sessionBytes(pair.Value)+pairOverheadBytes)); err != nil {
-			return nil, err
-		}
+	for _, pair := range pairs {
 		if s := storedSessionOf(pair.Value, pair.Version, r.timeSlice); s != nil {
 			sessions = append(sessions, s.session)
 			addToHash(r.content, pair.Key, pair.Version)
