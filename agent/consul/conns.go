@@ -14,11 +14,14 @@ import (
 type connKey struct{}
 
 // LimitConnections limits and counts the open connections of the handler's server. A user may have three quarters of
-// what the others have left, and gets status 429 above that. It also limits the headers that they are sending. It
-// changes the server, and returns the listener that the server must serve. l must not offer HTTP/2.
+// what the others have left, and gets status 429 above that. It also limits the headers that they are sending, and
+// the time for a request to arrive. It changes the server, and returns the listener that the server must serve. l must
+// not offer HTTP/2.
 func (h *Handler) LimitConnections(server *http.Server, l net.Listener, limit int) net.Listener {
 	pool := conns.NewPool(limit)
-	server.DisableGeneralOptionsHandler = true // it waits for a body without a deadline
+	// net/http clears the deadline at the end of a request's body, so it does not end a blocking query.
+	server.ReadTimeout = transferTimeout
+	server.DisableGeneralOptionsHandler = true // its requests would count for no user
 	server.ConnContext = func(ctx context.Context, accepted net.Conn) context.Context {
 		limited := accepted.(*headerLimitedConn)
 		c := limited.Conn

@@ -45,7 +45,7 @@ const (
 	queryParamsMax = 32
 	// goroutineBytes is the memory that we count for a goroutine that waits for the cluster.
 	goroutineBytes = 8 << 10
-	// transferTimeout limits how long a program may take to send a body or to read a response.
+	// transferTimeout limits how long a program may take to send a request or to read a response.
 	transferTimeout = 30 * time.Second
 )
 
@@ -130,9 +130,6 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // authenticate checks the Host, parses the query, sets r.user from the token, and counts the connection for this user.
 // Without a token, the agent's own user applies, unless it has a secret.
 func (r *request) authenticate(req *http.Request) (err error) {
-	if req.ContentLength != 0 { // only set a deadline for a body, because net/http clears it at the end of one
-		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
-	}
 	if !r.users.RequiresSecret() && isDNSRebinding(req) { // a web page does not know the secret
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
 	}

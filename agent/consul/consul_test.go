@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -545,6 +546,31 @@ func TestHeaderLinesAreLimited(t *testing.T) {
 		response.Body.Close()
 		require.Equal(t, want, response.StatusCode)
 	}
+}
+
+func TestOnlyIncompleteRequestsTimeOut(t *testing.T) {
+	handler := startAgent(t, servertest.StartCluster(t, 1)).handler
+	web := httptest.NewUnstartedServer(handler)
+	web.Listener = handler.LimitConnections(web.Config, web.Listener, 16)
+	web.Config.ReadTimeout /= 100
+	web.Start()
+	defer web.Close()
+	send := func(request string) string {
+		socket, err := net.Dial("tcp", web.Listener.Addr().String())
+		require.NoError(t, err)
+		defer socket.Close()
+		require.NoError(t, socket.SetDeadline(time.Now().Add(20*time.Second)))
+		_, err = io.WriteString(socket, request)
+		require.NoError(t, err)
+		response, err := io.ReadAll(socket)
+		require.NoError(t, err, "violation of boundedness: the connection stays open")
+		return string(response)
+	}
+	const put = "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n"
+	require.Contains(t, send(put+"\r\n"), "Failed to read the body")
+	send(put + "Expect: unknown\r\n\r\n") // it reaches no handler
+	index := regexp.MustCompile(`X-Consul-Index: (\d+)`).FindStringSubmatch(send("GET /v1/kv/a HTTP/1.0\r\n\r\n"))
+	require.Contains(t, send("GET /v1/kv/a?wait=600ms&index="+index[1]+" HTTP/1.0\r\n\r\n"), "404 Not Found")
 }
 
 func TestQueryParametersAreLimited(t *testing.T) {
