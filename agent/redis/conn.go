@@ -126,7 +126,7 @@ func (c *conn) serve() {
 		_, err := in.Peek(1)
 		if err == nil {
 			c.midCommand = true
-			args, err = readCommand(in, c.noteArgs)
+			args, err = readCommand(in, func() { c.commandArgCount++ })
 			c.commandArgCount = 0 // see reserveArgs
 		}
 		if f, ok := errors.AsType[respError](err); ok {
@@ -142,12 +142,6 @@ func (c *conn) serve() {
 	c.executePending()
 	c.outbox.wait()
 	c.inputMemory.Set(0)
-}
-
-// noteArgs counts arguments of the current command, see readCommand.
-func (c *conn) noteArgs(count int) {
-	c.commandArgCount += count
-	c.awaitTimeFor(count * argumentOverheadBytes)
 }
 
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a

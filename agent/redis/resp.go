@@ -13,6 +13,7 @@ const (
 	argumentsMax          = 64 << 10 // arguments of one command
 	argumentOverheadBytes = 32       // memory for an argument, in addition to its length
 	lineBytesMax          = 64 << 10 // length of an inline command
+	inlineArgumentsMax    = 1 << 10  // its arguments, which are all allocated at once
 )
 
 // A reply is nil, an int64, a string or []byte (both are bulk strings), a []reply, or one of the following types.
@@ -52,15 +53,14 @@ func parseInt(text string) (int64, bool) {
 
 // readCommand returns the arguments of the next command. There are none if the client sent an empty line. Memory is
 // allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a respError.
-// It calls onArgs after each argument of an array, and with the highest possible number before it splits a line.
-func readCommand(r *bufio.Reader, onArgs func(count int)) ([]string, error) {
+// It calls onArg after each argument of an array.
+func readCommand(r *bufio.Reader, onArg func()) ([]string, error) {
 	line, err := readLine(r)
 	if err != nil {
 		return nil, err
 	}
 	if !strings.HasPrefix(line, "*") {
-		onArgs((len(line) + 1) / 2)
-		return splitInline(line)
+		return splitInline(line, inlineArgumentsMax)
 	}
 	count, ok := parseInt(line[1:])
 	if !ok || count > argumentsMax {
@@ -75,7 +75,7 @@ func readCommand(r *bufio.Reader, onArgs func(count int)) ([]string, error) {
 		}
 		room -= len(arg)
 		args = append(args, arg)
-		onArgs(1)
+		onArg()
 	}
 	return args, nil
 }
@@ -127,11 +127,14 @@ func readBulk(r *bufio.Reader, room int) (string, error) {
 
 // splitInline splits a command that was typed by hand. Arguments can be quoted. They are copies, because our
 // limits only count their lengths, and not that of the line.
-func splitInline(line string) ([]string, error) {
+func splitInline(line string, argsMax int) ([]string, error) {
 	var args []string
 	for {
 		if line = strings.TrimLeft(line, " \t"); line == "" {
 			return args, nil
+		}
+		if len(args) == argsMax {
+			return nil, respErrorf("ERR Protocol error: an inline command can have %d arguments", argsMax)
 		}
 		end := strings.IndexAny(line, " \t\"'")
 		if end < 0 {

@@ -35,11 +35,11 @@ func FuzzReadCommand(f *testing.F) {
 	}
 	s := NewServer(nil, Options{})
 	f.Fuzz(func(t *testing.T, input string) {
-		args, err := readCommand(bufio.NewReader(strings.NewReader(input)), func(int) {})
+		args, err := readCommand(bufio.NewReader(strings.NewReader(input)), func() {})
 		if err != nil || len(args) == 0 {
 			return
 		}
-		again, err := readCommand(bufio.NewReader(strings.NewReader(encodeCommand(args))), func(int) {})
+		again, err := readCommand(bufio.NewReader(strings.NewReader(encodeCommand(args))), func() {})
 		if err != nil || !slices.Equal(args, again) {
 			t.Fatalf("%q became %q, %v", args, again, err)
 		}

@@ -185,7 +185,7 @@ func (c *client) do(pipeline string) string {
 func (c *client) send(pipeline string) {
 	var text strings.Builder
 	for line := range strings.SplitSeq(pipeline, ";") {
-		args, _ := splitInline(line)
+		args, _ := splitInline(line, argumentsMax)
 		text.WriteString(encodeCommand(args))
 	}
 	io.WriteString(c, text.String())
@@ -386,6 +386,7 @@ func TestBadInput(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	f := startFixtureWithProfile(t, profile, Options{Timeout: 50 * time.Millisecond})
 	for input, want := range map[string]string{
+		"ping" + strings.Repeat(" a", 1024) + "\n": "ERR closed",
 		"*99999999\r\n":                             "ERR closed",
 		"*1\r\n$9999999999\r\n":                     "ERR closed",
 		"*1\r\n$-1\r\n":                             "ERR closed",
