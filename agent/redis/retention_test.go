@@ -20,8 +20,8 @@ func TestShortStringsKeepNoLongOnes(t *testing.T) {
 	const count, longBytes = 256, 64 << 10
 	run := scriptRun{view: &view{}}
 	for name, shorten := range map[string]func(long string) any{
-		"first inline argument": func(long string) any { args, _ := splitInline("ping" + long, argumentsMax); return args },
-		"last inline argument":  func(long string) any { args, _ := splitInline(long + "ping", argumentsMax); return args },
+		"first inline argument": func(long string) any { args, _ := splitInline("ping"+long, argumentsMax); return args },
+		"last inline argument":  func(long string) any { args, _ := splitInline(long+"ping", argumentsMax); return args },
 		"result of a script":    func(long string) any { return run.fromLua(lua.LString(long[:4]), 0) },
 	} {
 		before, kept := heapBytes(), make([]any, count)

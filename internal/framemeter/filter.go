@@ -26,7 +26,7 @@ type ConnGroup struct {
 	wakeupBytes atomic.Int64 // the sum of the positive Meter.wakeupBytes
 }
 
-// NewConnGroup returns a group without connections. Whenever they have used a time slice, they wait until yield returns.
+// NewConnGroup returns a group without connections. After each time slice, they wait until yield returns.
 func NewConnGroup(yield func()) *ConnGroup { return &ConnGroup{timeSlice: timeslice.New(yield)} }
 
 // PacketFilter tells the reader of a socket which packets it must drop. The zero value is ready for use. Only the
