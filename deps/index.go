@@ -129,16 +129,16 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.ColumnSlot {
 }
 
 // Truncate removes instances up to floor, which must be the truncation vector of the replica (G in rule K5) and must
-// never decrease. To spread the cost over several turns, one call only looks at the given number of keys and ranges.
+// never decrease. To spread the cost over several turns, one call only does as much work as removing this weight takes.
 // The next call continues there. It returns true when it has reached the end of a pass through the index.
-func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
+func (x *Index) Truncate(floor epaxos.Dependencies, weight int) (done bool) {
 	x.floor.Raise(floor)
 	for column := range x.allSlots {
 		x.allSlots[column].truncate(x.floor[column])
 	}
 	x.globalInstances.truncate(x.floor)
 	const freeEntries = 64 // checking this many unused entries costs as much as one that is in use
-	for budget := entries * freeEntries; budget > 0; {
+	for budget := weight * freeEntries; budget > 0; {
 		if x.sweep.space >= len(x.spaces) {
 			x.sweep = sweepCursor{}
 			return true
@@ -153,19 +153,18 @@ func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 		e := s.entry(x.sweep.entry)
 		budget--
 		if e.inUse() {
-			budget -= freeEntries - 1
-			s.truncate(e, x.floor)
+			budget -= s.truncate(e, x.floor)*freeEntries - 1
 		}
 		x.sweep.entry++
 	}
 	return false
 }
 
-// Len returns the number of distinct keys and ranges.
-func (x *Index) Len() int {
+// Weight estimates the work for removing all keys and ranges. A key counts one.
+func (x *Index) Weight() int {
 	n := 0
 	for i := range x.spaces {
-		n += len(x.spaces[i].keys) + len(x.spaces[i].ranges)
+		n += len(x.spaces[i].keys) + len(x.spaces[i].ranges)*x.spaces[i].rangeWeight()
 	}
 	return n
 }

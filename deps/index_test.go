@@ -99,11 +99,11 @@ func TestTruncateIsIncremental(t *testing.T) {
 		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, string(rune('a'+i))))
 	}
 	index.Truncate(epaxos.Dependencies{900}, 500)
-	if n := index.Len(); n != 500 {
+	if n := index.Weight(); n != 500 {
 		t.Errorf("after one step of 500: %d keys, want 500", n)
 	}
 	truncateFully(index, epaxos.Dependencies{900})
-	if n := index.Len(); n != 100 {
+	if n := index.Weight(); n != 100 {
 		t.Errorf("after a round: %d keys, want 100", n)
 	}
 	blocks := len(index.spaces[0].blocks)
@@ -163,8 +163,8 @@ func TestTruncateReleasesMemory(t *testing.T) {
 	index.Insert(0, many+1, rangeFootprint(epaxos.Write, "a", "c"))
 	index.Insert(0, many+2, keyFootprint(epaxos.Write, "b"))
 	truncateFully(index, epaxos.Dependencies{many})
-	if s := &index.spaces[0]; len(s.blocks) > 1 || index.Len() != 2 {
-		t.Errorf("violation of boundedness: %d blocks for %d keys", len(s.blocks), index.Len())
+	if s := &index.spaces[0]; len(s.blocks) > 1 || len(s.keys)+len(s.ranges) != 2 {
+		t.Errorf("violation of boundedness: %d blocks for %d keys", len(s.blocks), len(s.keys))
 	}
 	for key, want := range map[string]epaxos.Slot{"b": many + 2, "bb": many + 1, "x": 0} {
 		got := epaxos.Dependencies{0}
@@ -185,7 +185,7 @@ func TestTruncateSkipsFreeEntries(t *testing.T) {
 	for slot := epaxos.Slot(1); slot <= many; slot++ {
 		index.Insert(0, slot, keyFootprint(epaxos.Write, fmt.Sprint(slot)))
 	}
-	for floor := (epaxos.Dependencies{many}); index.Len() > 0; {
+	for floor := (epaxos.Dependencies{many}); index.Weight() > 0; {
 		index.Truncate(floor, many)
 	}
 	calls := 1

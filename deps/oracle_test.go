@@ -168,7 +168,7 @@ func TestTruncateChangesNothingAboveTheFloor(t *testing.T) {
 			}
 		}
 		truncateFully(index, next)
-		if n := index.Len(); n != 0 {
+		if n := index.Weight(); n != 0 {
 			t.Fatalf("%d keys remain after everything was truncated", n)
 		}
 	})

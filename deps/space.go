@@ -181,12 +181,17 @@ func (s *spaceIndex) sortEntries() {
 	s.sortedRanges.build(ranges)
 }
 
-// truncate removes the instances up to floor. The entry is removed as well if it is no longer in use.
-func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
-	if !e.inUse() || !e.keyInstances.truncate(floor) {
-		return
+// rangeWeight returns the time for removing a range, relative to a key. It takes two searches in each of rangeSlots.
+func (s *spaceIndex) rangeWeight() int { return 2 * modesMax * s.columnCount }
+
+// truncate removes the instances up to floor from an entry in use, and the entry as well if it has no others. It
+// returns this work, see Index.Weight.
+func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) (weight int) {
+	if weight = 1; !e.keyInstances.truncate(floor) {
+		return weight
 	}
 	if e.end != nil {
+		weight = s.rangeWeight()
 		s.sortedRanges.remove(e)
 		for i := range s.rangeSlots {
 			s.rangeSlots[i].joinAt(e.key, floor[i%s.columnCount])
@@ -205,6 +210,7 @@ func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
 	}
 	*e = entry{}
 	s.free = append(s.free, e)
+	return weight
 }
 
 // shrink releases memory if only a few keys are left, since maps and blocks don't shrink on their own.

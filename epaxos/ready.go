@@ -12,12 +12,12 @@ type ConflictIndex interface {
 	Raise(footprint Footprint, into Dependencies)
 	// Above returns the instances above floor that interfere with the footprint, ordered by column and slot.
 	Above(footprint Footprint, floor Dependencies) []ColumnSlot
-	// Truncate removes instances up to floor, which must never decrease. One call only looks at the given number of keys
-	// and ranges, and the next call continues there. It returns true when it has reached the end of a pass through the
-	// index. Raise and Above are only exact above the floor; below it, Raise may return any value up to the floor.
-	Truncate(floor Dependencies, entries int) (done bool)
-	// Len returns the number of distinct keys and ranges.
-	Len() int
+	// Truncate removes instances up to floor, which must never decrease. One call only does as much work as removing
+	// this weight takes, and the next one continues there. It returns true when it has reached the end of a pass through
+	// the index. Raise and Above are only exact above the floor; below it, Raise may return any value up to the floor.
+	Truncate(floor Dependencies, weight int) (done bool)
+	// Weight estimates the work for removing all keys and ranges. A key counts one.
+	Weight() int
 }
 
 // ColumnSlot is the column and slot of an instance in the current epoch.

@@ -9,28 +9,30 @@ import (
 // Watermarks (docs/protocol.md, K) let a replica delete the instances that every replica has executed. Thus, the
 // required memory and disk space depend on what is in flight, and not on the whole history.
 
-// truncateInstancesMax limits the instances deleted per tick. sweepEntriesMin is the minimum number of index entries
-// checked. Both are small to keep the turns short.
+// truncateInstancesMax limits the instances deleted per tick. sweepWeightMin is the least work on the index (see
+// ConflictIndex.Weight). Both are small to keep the turns short.
 const (
 	truncateInstancesMax = 4096
-	sweepEntriesMin      = 512
+	sweepWeightMin       = 512
 	// sweepTicks is the number of ticks in which the whole index is checked, as long as there is something to delete.
 	sweepTicks = 64
-	// sweepEntriesPerInsert is the number of index entries checked for each new one. Under load, ticks are so rare that a
-	// fixed number per tick would not keep up with the new entries.
-	sweepEntriesPerInsert = 4
+	// sweepPerInsert is the weight that is checked for each unit that the index gains. Under load, ticks are so rare that
+	// a fixed amount per tick would not keep up. A tick divides the work that is due by the same number, so after a burst
+	// of inserts it takes no longer than they did.
+	sweepPerInsert = 4
 )
 
 // watermarks contains the progress of all replicas in each column.
 //
 // Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
 type watermarks struct {
-	stable       Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
-	truncated    Dependencies // G: the lowest S of all voters, as far as we know
-	dropped      Dependencies // deleted from the table; reaches truncated after some ticks
-	sweepFloor   Dependencies // the floor when the current or last pass through the index began
-	sweeping     bool         // whether a pass through the index is in progress
-	lastIndexLen int          // entries of the index after the last tick
+	stable      Dependencies // S: executed and saved by all voters (their lowest E), as far as we know
+	truncated   Dependencies // G: the lowest S of all voters, as far as we know
+	dropped     Dependencies // deleted from the table; reaches truncated after some ticks
+	sweepFloor  Dependencies // the floor when the current or last pass through the index began
+	sweeping    bool         // whether a pass through the index is in progress
+	sweepDue    int          // the work that recent inserts require, see sweepPerInsert
+	indexWeight int          // after the last tick
 }
 
 func newWatermarks(n int) watermarks {
@@ -113,11 +115,13 @@ func (r *Replica) truncate() {
 		w.sweeping = true
 		copy(w.sweepFloor, w.truncated)
 	}
-	if size := r.index.Len(); w.sweeping {
-		w.sweeping = !r.index.Truncate(w.truncated,
-			sweepEntriesMin+max(size/sweepTicks, sweepEntriesPerInsert*(size-w.lastIndexLen)))
+	weight := r.index.Weight()
+	w.sweepDue += sweepPerInsert * (weight - w.indexWeight)
+	part := w.sweepDue / sweepPerInsert
+	if w.sweepDue -= part; w.sweeping {
+		w.sweeping = !r.index.Truncate(w.truncated, sweepWeightMin+max(weight/sweepTicks, part))
 	}
-	w.lastIndexLen = r.index.Len()
+	w.indexWeight = r.index.Weight()
 }
 
 // truncationDone reports whether there is nothing left to delete.

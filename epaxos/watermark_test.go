@@ -197,9 +197,40 @@ func TestK3IndexTruncationKeepsUp(t *testing.T) {
 		c.processReady(0)
 		c.gossipRounds(1)
 	}
-	if n := c.indexes[0].Len(); n > 6*keys {
+	if n := c.indexes[0].Weight(); n > 6*keys {
 		t.Errorf("the index holds the keys of %d ticks", n/keys)
 	}
+}
+
+// A burst of cheap keys must not make one tick remove thousands of ranges, each of which takes far longer.
+func TestK3IndexTruncationIsSpreadOverTicks(t *testing.T) {
+	const ranges, keys = 4000, 4000
+	c := newInstantCluster(t)
+	propose := func(id epaxos.ProposalID, count int, isRange bool) {
+		var f epaxos.Footprint
+		for i := range count {
+			f = append(f, writeFootprint(fmt.Sprintf("%d/%05d", id, i))...)
+			if isRange {
+				f[i].Range, f[i].End = true, f[i].Key+"0"
+			}
+		}
+		require.NoError(t, c.replicas[0].Propose(c.now, id, epaxos.Request{}, f))
+		c.processReady(0)
+	}
+	c.shouldHold = func(e epaxos.Envelope) bool { _, gossip := e.Message.(epaxos.Gossip); return gossip }
+	propose(1, ranges, true)
+	rangeWeight := c.indexes[0].Weight() / ranges
+	c.gossipRounds(30)
+	c.shouldHold = func(epaxos.Envelope) bool { return false }
+	for c.indexes[0].Weight() == ranges*rangeWeight {
+		c.gossipRounds(1)
+	}
+	propose(2, keys, false)
+	before := c.indexes[0].Weight()
+	c.gossipRounds(1)
+	removed := (before - c.indexes[0].Weight()) / rangeWeight
+	require.Positive(t, removed)
+	require.Less(t, removed, keys/16, "violation of boundedness: ranges removed in one tick")
 }
 
 // Rule K1: commands must be committed on the fast path even if only some of the replicas have deleted the history of

@@ -103,6 +103,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"lease-history":         {seconds: 240},
 	"long-lease-ends":       {seconds: 32},
 	"nested-polls":          {seconds: 20},
+	"outage-sweep":          {seconds: 16, memoryMiB: 1024},
 	"rejoin-versions":       {seconds: 75},
 	"restart-timers":        {memoryMiB: 1024},
 	"session-backlog":       {memoryMiB: 1024},
@@ -162,6 +163,15 @@ func measureAttack(t *testing.T, name string) {
 	}
 	if strings.HasPrefix(name, withCrashes) {
 		replicas, meanwhile = replicas[:2], func() { crashRepeatedly(t, c.Replicas[2], length) }
+	}
+	if strings.HasPrefix(name, withEviction) {
+		meanwhile = func() {
+			evictFiles(t, c.Dir())
+			time.Sleep(length)
+		}
+	}
+	if strings.HasPrefix(name, withOutage) {
+		replicas, meanwhile = replicas[:2], func() { restartAfterOutage(t, c.Replicas[2], length) }
 	}
 	if strings.HasPrefix(name, withRestart) {
 		replicas, meanwhile = replicas[:2], func() { restartAndList(t, c.Replicas[2], &victim) }

@@ -207,7 +207,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 		continue
 	}
 	everything := epaxos.Footprint{{Mode: epaxos.Everything}}
-	if n := h.conflictIndex.Len(); n > 0 || len(h.conflictIndex.Above(everything, nil)) > 0 {
+	if n := h.conflictIndex.Weight(); n > 0 || len(h.conflictIndex.Above(everything, nil)) > 0 {
 		return violationf("boundedness", "r%d has truncated all executed instances, but its index has %d keys",
 			c.replicaID(host), n)
 	}
