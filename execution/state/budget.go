@@ -112,7 +112,7 @@ func (s *State) RunWithin(
 	return result, nil
 }
 
-// apply calls the state machine, and recovers if charge or scan has ended the call.
+// apply calls the state machine, and recovers if the view has ended the call.
 func (v *view) apply(payload []byte) (result []byte, err error) {
 	defer func() {
 		if v.Remaining() < 0 || errors.Is(v.err, ErrInterrupted) {

@@ -7,20 +7,24 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Scans that take several turns (rule X14 of docs/protocol.md).
+// Commands that take several turns (rule X14 of docs/protocol.md).
 
-// ErrInterrupted means that a command had no effect, because its scans have skipped too many deleted keys for one
-// turn. The caller must execute it again, and before any command that interferes with it. Each attempt continues the
-// scans where the last one has stopped. The state stays usable.
-var ErrInterrupted = errors.New("the scans of the command continue in the next attempt")
+// ErrInterrupted means that a command had no effect, because it has skipped too many deleted keys for one turn, or
+// waited too long for the disk. The caller must execute it again, and before any command that interferes with it. Each
+// attempt gets further than the last one. The state stays usable.
+var ErrInterrupted = errors.New("the command continues in the next attempt")
 
-// skipsPerAttempt is the number of entries that the scans of one attempt may skip, which takes about 10 ms.
+// skipsPerAttempt is the number of entries that the scans of one attempt may skip, which takes about 10 ms. Waits for
+// the disk count as the entries that a scan skips in the same time.
 const skipsPerAttempt = 24 << 10
 
 // partScanner is a Reader whose scans can stop among the entries that they skip, see diskstore.Store.ScanHeadsPart.
 type partScanner interface {
 	ScanHeadsPart(from, to []byte, skipsLeft *int, visit headVisitor) (rest []byte, err error)
 }
+
+// waitCounter is a Reader that measures how long its lookups wait for the disk, see diskstore.Store.LookupWaits.
+type waitCounter interface{ LookupWaits() uint64 }
 
 // scanRecord holds what earlier attempts of a command have found in one of its scans. It stays valid, because the range
 // is in the footprint, and the command is deterministic. It is about as large as the budget that the scan has used.
@@ -30,58 +34,87 @@ type scanRecord struct {
 	complete bool   // whether it has reached the end of its range
 }
 
-// resumableScans tracks the scans of the commands that Execute may interrupt.
-type resumableScans struct {
-	interrupted map[epaxos.InstanceID][]*scanRecord
+// attemptProgress holds how far the interrupted attempts of a command have come.
+type attemptProgress struct {
+	records     []*scanRecord
+	accessCount int // the accesses and scans that they have begun
+}
+
+// attemptTracker tracks the attempts of the commands that Execute may interrupt.
+type attemptTracker struct {
+	interrupted map[epaxos.InstanceID]attemptProgress
+	waits       waitCounter // may be nil
 
 	// These describe the running attempt.
-	active    bool
-	recording bool // false in the first attempt, which is rarely interrupted
-	records   []*scanRecord
-	count     int // scans that have begun
-	skipsLeft int
+	attemptProgress
+	mayInterrupt   bool // whether the command can be undone
+	active         bool // whether the state machine runs for such a command
+	recording      bool // false in the first attempt, which is rarely interrupted
+	scanCount      int  // scans that have begun
+	firstNewAccess int  // accessCount at the beginning of the attempt
+	accessIndex    int  // of the next access or scan
+	skipsLeft      int
+	waitsBefore    uint64 // the result of waits when this attempt got further than the earlier ones
 }
 
-// begin starts an attempt. Only a command with a single request can be undone, but no other one has a range.
-func (r *resumableScans) begin(id epaxos.InstanceID, c *epaxos.Command) {
+// begin starts an attempt. Only a command with a single request can be undone. The requests of all others have one key.
+func (t *attemptTracker) begin(id epaxos.InstanceID, c *epaxos.Command) {
 	// The next attempt repeats all other work, so a large command may skip for about half as long as that takes.
 	const bytesPerSkip, skipsPerAccess = 64, 16
-	r.active, r.count = len(c.Requests) == 1, 0
-	r.skipsLeft = skipsPerAttempt + c.Size()/bytesPerSkip + len(c.Footprint)*skipsPerAccess
-	r.records, r.recording = r.interrupted[id]
+	t.mayInterrupt, t.scanCount, t.accessIndex = len(c.Requests) == 1, 0, 0
+	t.skipsLeft = skipsPerAttempt + c.Size()/bytesPerSkip + len(c.Footprint)*skipsPerAccess
+	t.attemptProgress, t.recording = t.interrupted[id]
+	t.firstNewAccess = t.accessCount
 }
 
-// end ends an attempt, and keeps its records if there will be another one.
-func (r *resumableScans) end(id epaxos.InstanceID, err error) {
+// end ends an attempt, and keeps its progress if there will be another one.
+func (t *attemptTracker) end(id epaxos.InstanceID, err error) {
 	switch {
 	case !errors.Is(err, ErrInterrupted):
-		delete(r.interrupted, id)
-	case r.interrupted == nil:
-		r.interrupted = map[epaxos.InstanceID][]*scanRecord{id: r.records}
+		delete(t.interrupted, id)
+	case t.interrupted == nil:
+		t.interrupted = map[epaxos.InstanceID]attemptProgress{id: t.attemptProgress}
 	default:
-		r.interrupted[id] = r.records
+		t.interrupted[id] = t.attemptProgress
 	}
-	r.active, r.records = false, nil
+	t.mayInterrupt, t.records = false, nil
+}
+
+// admitAccess reports whether the attempt may continue with an access or a scan. Those of earlier attempts and one more
+// are always admitted, so the command proceeds even if the caches have dropped what it has read.
+func (t *attemptTracker) admitAccess() bool {
+	if !t.active || t.waits == nil {
+		return true
+	}
+	switch {
+	case t.accessIndex <= t.firstNewAccess:
+		t.waitsBefore = t.waits.LookupWaits()
+	case int(t.waits.LookupWaits()-t.waitsBefore) > t.skipsLeft:
+		return false
+	}
+	t.accessIndex++
+	t.accessCount = max(t.accessCount, t.accessIndex)
+	return true
 }
 
 // scanForRequest is scanHeads for the keys of the state machine. Within Execute, it can return ErrInterrupted.
 func (s *State) scanForRequest(from, to string, visit func(scanEntry) bool) error {
-	r := &s.scans
-	if !r.active {
+	t := &s.attempts
+	if !t.active {
 		return s.scanHeads(epaxos.SpaceState, from, to, visit)
 	}
-	if !r.recording {
-		_, err := s.scanHeadsPart(epaxos.SpaceState, from, to, &r.skipsLeft, visit)
+	if !t.recording {
+		_, err := s.scanHeadsPart(epaxos.SpaceState, from, to, &t.skipsLeft, visit)
 		return err
 	}
-	if r.count++; r.count > len(r.records) {
-		r.records = append(r.records, &scanRecord{rest: from})
+	if t.scanCount++; t.scanCount > len(t.records) {
+		t.records = append(t.records, &scanRecord{rest: from})
 	}
-	record := r.records[r.count-1]
+	record := t.records[t.scanCount-1]
 	if !s.replay(record, visit) || record.complete {
 		return nil
 	}
-	rest, err := s.scanHeadsPart(epaxos.SpaceState, record.rest, to, &r.skipsLeft, func(e scanEntry) bool {
+	rest, err := s.scanHeadsPart(epaxos.SpaceState, record.rest, to, &t.skipsLeft, func(e scanEntry) bool {
 		record.add(e)
 		return visit(e)
 	})

@@ -22,6 +22,8 @@ import (
 type interruptingStore struct {
 	*memstore.Store
 	random *rand.Rand
+	isSlow bool
+	waits  uint64
 }
 
 func (s *interruptingStore) ScanHeadsPart(from, to []byte, _ *int, visit storage.HeadVisitor) ([]byte, error) {
@@ -34,6 +36,14 @@ func (s *interruptingStore) ScanHeadsPart(from, to []byte, _ *int, visit storage
 		return nil, err
 	}
 	return rest, nil
+}
+
+// LookupWaits makes a quarter of the accesses too slow if isSlow is set.
+func (s *interruptingStore) LookupWaits() uint64 {
+	if s.isSlow && s.random.IntN(4) == 0 {
+		s.waits += 1 << 24
+	}
+	return s.waits
 }
 
 func randomScanningTxn(random *rand.Rand) wire.Op {
@@ -57,7 +67,7 @@ func randomScanningTxn(random *rand.Rand) wire.Op {
 // Rule X14: interruptions, and saves between them, change neither the results nor the writes of a command.
 func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
-	store := &interruptingStore{memstore.New(memstore.Options{}), random}
+	store := &interruptingStore{Store: memstore.New(memstore.Options{}), random: random, isSlow: true}
 	interrupted, reference := state.New(store), state.New(memstore.New(memstore.Options{}))
 	interrupted.RecordChanges()
 	reference.RecordChanges()
@@ -86,6 +96,45 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 		require.Equal(t, reference.TakeChanges(), interrupted.TakeChanges(), "violation of order: changes")
 	}
 	require.Greater(t, interruptions, 3000)
+}
+
+// uncachedStore waits for its disk in each lookup, for a tenth of the time of a small attempt.
+type uncachedStore struct {
+	*memstore.Store
+	lookupCount uint64
+}
+
+func (s *uncachedStore) Head(key []byte) ([]byte, int, bool, error) {
+	s.lookupCount++
+	return s.Store.Head(key)
+}
+
+func (s *uncachedStore) LookupWaits() uint64 { return s.lookupCount * state.SkipsPerAttempt / 10 }
+
+// Rule X14: an attempt only waits for a few new keys. The command ends even if nothing stays in a cache.
+func TestSlowLookupsInterruptACommand(t *testing.T) {
+	const keys = 200
+	txn := wire.Op{Kind: wire.OpTxn}
+	for i := range keys {
+		txn.Then = append(txn.Then, wire.Op{Kind: wire.OpGet, Key: fmt.Append(nil, i)})
+	}
+	payload := wire.AppendOp(nil, &txn)
+	footprint, err := kv.Machine{}.Footprint(payload)
+	require.NoError(t, err)
+	v := &graph.Vertex{Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}}
+	store := &uncachedStore{Store: memstore.New(memstore.Options{})}
+	s := state.New(store)
+	s.LimitCache(0)
+	var lookupsOfLast uint64
+	for err = state.ErrInterrupted; errors.Is(err, state.ErrInterrupted); {
+		before := store.lookupCount
+		_, err = s.Execute(kv.Machine{}, v)
+		lookups := store.lookupCount - before
+		require.Greater(t, lookups, lookupsOfLast, "violation of progress: an attempt gets no further")
+		require.Less(t, lookups, lookupsOfLast+20, "violation of boundedness: waits in one attempt")
+		lookupsOfLast = lookups
+	}
+	require.NoError(t, err)
 }
 
 // deletedKeysStore behaves as if each range began with a number of deleted keys.
@@ -132,7 +181,7 @@ func TestLargeCommandsSkipMoreBeforeAnInterruption(t *testing.T) {
 // Rules X9 and X14: puts and deletes may overtake a collection that is interrupted.
 func TestInterruptedCollectionHasTheSameEffect(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
-	store := &interruptingStore{memstore.New(memstore.Options{}), random}
+	store := &interruptingStore{Store: memstore.New(memstore.Options{}), random: random}
 	interrupted, reference := &sessionTest{t: t, state: state.New(store)}, newSessionTest(t)
 	write := func() {
 		for range 20 {

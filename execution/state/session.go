@@ -105,10 +105,10 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) (results []Re
 	if s.tracksChanges {
 		s.changes = slices.Grow(s.changes, len(results))
 	}
-	s.scans.begin(v.ID, v.Command)
+	s.attempts.begin(v.ID, v.Command)
 	defer func() {
 		s.requestUnixMillis = 0
-		s.scans.end(v.ID, err)
+		s.attempts.end(v.ID, err)
 	}()
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
@@ -139,7 +139,9 @@ func (s *State) executeIfPermitted(m execution.StateMachine, request attempt) (r
 	if denied, err := s.deniesAttempt(m, request); err != nil || denied {
 		return Result{Status: Forbidden}, err
 	}
+	s.attempts.active = s.attempts.mayInterrupt
 	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
+	s.attempts.active = false
 	if errors.Is(err, OverBudget) {
 		return s.budgets.exceededResult(request.Request, s.view.usedBytes), nil
 	}

@@ -68,7 +68,7 @@ type State struct {
 	budgets        Budgets
 	undo           undoLog
 	view           view
-	scans          resumableScans
+	attempts       attemptTracker
 	tombstoneScans map[tombstoneRange]tombstoneScan // those that were interrupted
 	entries        map[string]*cacheEntry           // cached and unsaved entries, by storage key
 	keyBuffer      []byte                           // the last result of storageKey, whose memory is reused
@@ -133,6 +133,7 @@ func New(reader Reader) *State {
 	}
 	s.lru.older, s.lru.newer = &s.lru, &s.lru
 	s.view.state = s
+	s.attempts.waits, _ = reader.(waitCounter)
 	return s
 }
 

@@ -186,6 +186,7 @@ type scanner struct {
 	foundGaps gapList      // gaps that this scan has found
 	yield     func() error // see storage.YieldingSnapshot; may be nil
 	skipsLeft *int         // see Store.ScanHeadsPart; may be nil
+	waitTimer *waitTimer   // only used with skipsLeft
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error
@@ -244,6 +245,7 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 			entries += len(stored) / fillerBytesPerEntry
 		}
 		s.countEntries(entries)
+		s.countWait()
 		switch {
 		case bytes.Compare(key, s.position) < 0: // an old version
 			s.skippedCount += entries
@@ -304,6 +306,13 @@ func (s *scanner) visitUntilSeek(from, to []byte, visit storage.HeadVisitor) (ne
 func (s *scanner) addSkipsLeft(n int) {
 	if s.skipsLeft != nil {
 		*s.skipsLeft += n
+	}
+}
+
+// countWait counts a wait for the disk since its last call as skipped entries.
+func (s *scanner) countWait() {
+	if s.skipsLeft != nil {
+		*s.skipsLeft -= s.waitTimer.lap()
 	}
 }
 

@@ -63,6 +63,8 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	if err := s.checkRunning(); err != nil {
 		return nil, 0, false, err
 	}
+	s.waitTimer.start()
+	defer func() { s.lookupWaits += uint64(s.waitTimer.lap()) }()
 	s.keyBuffer = appendStateKey(s.keyBuffer[:0], s.meta.generation, key)
 	stored, found, err := s.loadStored(s.keyBuffer)
 	if err != nil || !found {
@@ -72,6 +74,9 @@ func (s *Store) getValuePrefix(key []byte, n int) (value []byte, size int, found
 	value, size, err = reader.valuePrefix(s.keyBuffer, bytes.Clone(stored), n)
 	return value, size, err == nil, err
 }
+
+// LookupWaits returns how long Get and Head have waited for the disk, as the entries that a scan skips in this time.
+func (s *Store) LookupWaits() uint64 { return s.lookupWaits }
 
 // Scan implements storage.Store.
 func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
@@ -85,12 +90,14 @@ func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 }
 
 // ScanHeadsPart is like ScanHeads, but subtracts the entries that it reads without visiting them from skipsLeft, unless
-// that is nil. They are counted as in ScannedEntries. When none are left, it may stop early. It has then visited all
-// keys before rest, which is above from and below to. Otherwise, rest is nil.
+// that is nil. They are counted as in ScannedEntries, and its waits for the disk as in LookupWaits. When none are left,
+// it may stop early. It has then visited all keys before rest, which is above from and below to. Otherwise, rest is
+// nil.
 func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) (rest []byte, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, err
 	}
+	s.waitTimer.start()
 	prefix := appendStateKey(nil, s.meta.generation, nil)
 	it, err := s.newIterator(newestVersion, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
@@ -100,10 +107,11 @@ func (s *Store) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.Hea
 	group := s.lastGroup.Load()
 	scan := scanner{
 		it: it, version: newestVersion, prefix: prefix, knownGaps: cmp.Or(s.ownGaps, s.gaps.atGroup(group)),
-		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft,
+		group: group, values: valueReader{log: s.values.log}, skipsLeft: skipsLeft, waitTimer: &s.waitTimer,
 		foundGaps: gapList{bytesMax: ownGapsBytesMax},
 	}
 	err = scan.visitRange(from, to, visit)
+	scan.countWait()
 	if len(scan.foundGaps.gaps) > 0 && s.lastGroup.Load() == group { // visit may have saved
 		s.ownGaps = scan.knownGaps.addAll(scan.foundGaps.gaps, ownGapsBytesMax)
 	}

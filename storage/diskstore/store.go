@@ -64,6 +64,8 @@ type Store struct {
 	// more room, so a command reads each run of deleted keys once, even if gaps does not keep it.
 	ownGaps        *gapSet
 	scannedEntries uint64
+	waitTimer      waitTimer
+	lookupWaits    uint64
 	readers        readerGate // admits the goroutines that do not save
 
 	freeBytes func() (uint64, error) // tests replace it to simulate a full disk

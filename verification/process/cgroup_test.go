@@ -43,6 +43,15 @@ func limitCores(t *testing.T, group string, cores float64) {
 	}
 }
 
+// limitReads limits the reads per second of a control group from a disk, which is given as MAJOR:MINOR.
+func limitReads(t *testing.T, group, disk string, perSecond int) {
+	if hasSetting(group, "io.max") {
+		writeSetting(t, group, "io.max", disk, fmt.Sprint("riops=", perSecond))
+	} else { // version 1
+		writeSetting(t, group, "blkio.throttle.read_iops_device", disk, perSecond)
+	}
+}
+
 func hasSetting(group, name string) bool {
 	_, err := os.Stat(filepath.Join(group, name))
 	return err == nil

@@ -1,6 +1,9 @@
 package process
 
 import (
+	"fmt"
+	"math/rand/v2"
+	"os/exec"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,6 +27,10 @@ const withRestart = "restart-"
 // withCrashes begins the names of attacks during which the third replica crashes, see crashRepeatedly.
 const withCrashes = "crash-"
 
+// withEviction begins the names of attacks at whose start the files of the replicas leave the page cache, as if there
+// were much more data than memory. They need -disk, unless the disk is slow.
+const withEviction = "uncached-"
+
 func init() {
 	attacks = append(attacks,
 		attack{withRestart + "timers", fillTimers, nil},
@@ -31,7 +38,47 @@ func init() {
 		attack{withCrashes + "nested-ranges", nil, []flood{nestedRanges, writes}},
 		attack{"long-lease-ends", putSmallValues, []flood{{conns: 1, run: (*attacker).fillLeasesAndRewrite}}},
 		attack{"cold-sessions", nil, []flood{{conns: 1, firstOnly: true, run: (*attacker).useColdSessions}}},
+		attack{withEviction + "values", putScatteredValues, []flood{scatteredCompares}},
+		attack{withEviction + "ranges", putScatteredValues, []flood{scatteredRanges}},
 	)
+}
+
+const scatteredValues = 1 << 16
+
+func scatteredKey(i int) string { return fmt.Sprintf("a/s/%05d", i) }
+
+// putScatteredValues writes the shortest values that go to the value log, in a random order.
+func putScatteredValues(c *rawConn) {
+	for part := range slices.Chunk(rand.Perm(scatteredValues), 256) {
+		mustDo(c, command(txn(len(part), func(i int) wire.Op { return put(scatteredKey(part[i]), 2048) })))
+	}
+}
+
+// scatteredCompares reads thousands of these values in a write, so that all replicas execute it.
+var scatteredCompares = commands(1, func(*rawConn) wire.Op {
+	op := txn(1, func(int) wire.Op { return put(randomKey(16), 0) })
+	for range 3900 {
+		key := []byte(scatteredKey(rand.IntN(scatteredValues)))
+		op.Compares = append(op.Compares, wire.Compare{Target: wire.CompareValue, Relation: wire.NotEqual, Key: key})
+	}
+	return op
+})
+
+var scatteredRanges = commands(1, func(*rawConn) wire.Op {
+	const keysPerRange = 400
+	op := txn(8, func(int) wire.Op {
+		first := rand.IntN(scatteredValues - keysPerRange)
+		return wire.Op{Kind: wire.OpRange, Key: []byte(scatteredKey(first)), End: []byte(scatteredKey(first + keysPerRange))}
+	})
+	op.Then = append(op.Then, put(randomKey(16), 0))
+	return op
+})
+
+// evictFiles drops the files below a directory from the page cache, except for their mapped pages.
+func evictFiles(t *testing.T, dir string) {
+	find := exec.CommandContext(t.Context(), "find", dir, "-ignore_readdir_race", "-type", "f", "-size", "+1M",
+		"-exec", "dd", "if={}", "iflag=nocache", "count=0", "status=none", ";")
+	require.NoError(t, find.Run())
 }
 
 // fillTimers writes short keys with a TTL until the share of the user is full.

@@ -38,6 +38,7 @@ var (
 	globalFlag      = flag.Duration("global", 0, "TestIsolation runs a command that interferes with everything this often")
 	cgroupFlag      = flag.String("cgroup", "", "TestIsolation limits the memory of each replica in a control group below this one")
 	coresFlag       = flag.Float64("cores", 0, "with -cgroup: limit each replica and the attacker to these cores instead")
+	diskFlag        = flag.String("disk", "", "with -cgroup: limit each replica to 1,000 reads per second from this MAJOR:MINOR instead")
 	memoryFlag      = flag.Int("memory", 256, "the least limits.memory of the replicas of TestIsolation, in MiB")
 	victimRateFlag  = flag.Int("victim-rate", 0, "the victim of TestIsolation also sends this many puts per second to each replica")
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
@@ -112,6 +113,8 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"slow-folders":          {thousandsListed: 15},
 	"spanning-table":        {seconds: 300},
 	"timeout-bursts":        {seconds: 15},
+	"uncached-ranges":       {seconds: 20},
+	"uncached-values":       {seconds: 20},
 	"unyielding-reads":      {thousandsListed: 15},
 	"unacknowledged":        {seconds: 40},
 }
@@ -248,6 +251,8 @@ func limitProcesses(t *testing.T, replicaCount, memoryMiB int) (replicaGroups []
 		switch {
 		case *coresFlag > 0:
 			limitCores(t, group, *coresFlag)
+		case *diskFlag != "":
+			limitReads(t, group, *diskFlag, 1000)
 		case i < replicaCount:
 			limitMemory(t, group, memoryMiB)
 		}

@@ -119,7 +119,7 @@ func (c *client) maybeWriteAndScan(op wire.Op) wire.Op {
 	return txn
 }
 
-// injectScanStops makes the scans of a host that is starting stop at random.
+// injectScanStops makes the scans and commands of a host that is starting stop at random.
 func (sim *simulator) injectScanStops(i int) {
 	h, rate := sim.hosts[i], sim.setup.speeds[i].stopRate
 	if rate == 0 {
@@ -133,6 +133,7 @@ func (sim *simulator) injectScanStops(i int) {
 		sim.report.InterruptedScans++
 		return true
 	}
+	h.disk.waitsForDisk = func() bool { return r.Float64() < rate }
 }
 
 // injectStoreLag lets the store of a host that is starting limit writers for one second in eight (rule U21), if the
@@ -155,6 +156,14 @@ func (d *disk) WriteRateMax() int {
 		return 0
 	}
 	return d.writeRate()
+}
+
+// LookupWaits is like that of diskstore.Store. Each wait is long enough to interrupt a command.
+func (d *disk) LookupWaits() uint64 {
+	if d.waitsForDisk != nil && d.waitsForDisk() {
+		d.lookupWaits += 1 << 24
+	}
+	return d.lookupWaits
 }
 
 var errScanStopped = errors.New("simulated end of the keys that a scan may skip")
