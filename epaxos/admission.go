@@ -111,13 +111,13 @@ type fairQueue struct {
 
 // queueID separates the commands that hasRoom treats differently, and that must therefore not wait behind each other.
 type queueID struct {
-	account string
-	kind    commandKind
-	mayScan bool
+	account          string
+	kind             commandKind
+	mayBeInterrupted bool
 }
 
 func (q *fairQueue) push(p *pendingCommand) {
-	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.Footprint.mayScan()}
+	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.Footprint.MayBeInterrupted()}
 	at := slices.IndexFunc(q.queues, func(u *userQueue) bool { return u.id == id })
 	if at < 0 {
 		at = len(q.queues)
@@ -171,7 +171,7 @@ type admission struct {
 // accountUsage is the number and the size of some commands of one account.
 type accountUsage struct {
 	commands, bytes int
-	scans           int // the commands that may scan
+	scans           int // the commands that may be interrupted
 }
 
 // addUsage adds a command to the usage of its account (sign 1), or removes it (sign -1).
@@ -182,7 +182,7 @@ func addUsage(byAccount map[string]accountUsage, c *Command, sign, bytes int) {
 		delete(byAccount, account)
 		return
 	}
-	if usage.bytes += sign * bytes; c.Footprint.mayScan() {
+	if usage.bytes += sign * bytes; c.Footprint.MayBeInterrupted() {
 		usage.scans += sign
 	}
 	byAccount[account] = usage

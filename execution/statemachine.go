@@ -19,9 +19,10 @@ import (
 //
 // Budget: a request may read, write and return RequestBytesMax bytes in total. Beyond that, its writes are undone and
 // its client gets an error. A write starts with a much smaller budget, and is undone and proposed again if it needs
-// more. A replica also undoes and repeats it if a scan is slow. So Apply may be called several times for one request,
-// and a view ends all but the last call with a panic that this package recovers. Apply must not use the view in other
-// goroutines. Since reads count, too, all replicas must run a version of Apply that makes the same calls to its view.
+// more. A replica also undoes and repeats it if its scans or its disk are slow. So Apply may be called several times
+// for one request, and any method of a view may end all but the last call with a panic that this package recovers.
+// Apply must not use the view in other goroutines. Since reads count, too, all replicas must run a version of Apply
+// that makes the same calls to its view.
 type StateMachine interface {
 	// Footprint returns the keys that the request may access, and how. If it returns an error, the request is rejected
 	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger than

@@ -122,6 +122,22 @@ func TestQuiescenceAdmitsOneScanAtATime(t *testing.T) {
 	c.mustAnswer(global)
 }
 
+// Rule L17: a write with many keys can wait for the disk as long as a scan takes.
+func TestQuiescenceTreatsManyKeysAsAScan(t *testing.T) {
+	c, _ := newDeletersCluster(t, "bob")
+	c.snapshot(0, time.Minute)
+	c.runFor(100 * time.Millisecond)
+	puts := func(count int) wire.Op {
+		txn := wire.Op{Kind: wire.OpTxn}
+		for i := range count {
+			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: []byte{'b', '/', byte(i)}})
+		}
+		return txn
+	}
+	require.True(t, c.nodes[1].Cancel(c.proposeAtAs(1, "bob", puts(65))), "violation of boundedness: it is proposed")
+	require.False(t, c.nodes[1].Cancel(c.proposeAtAs(1, "bob", puts(64))), "violation of progress: few keys wait")
+}
+
 // Rule L17: a replica that runs a long scan knows whom to hold back, even if it has not seen the deletes.
 func TestLongScanOnlyHoldsBackItsUser(t *testing.T) {
 	c, store := newDeletersCluster(t, "bob")

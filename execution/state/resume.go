@@ -26,6 +26,11 @@ type partScanner interface {
 // waitCounter is a Reader that measures how long its lookups wait for the disk, see diskstore.Store.LookupWaits.
 type waitCounter interface{ LookupWaits() uint64 }
 
+// noWaits is the waitCounter for a Reader that has none.
+type noWaits struct{}
+
+func (noWaits) LookupWaits() uint64 { return 0 }
+
 // scanRecord holds what earlier attempts of a command have found in one of its scans. It stays valid, because the range
 // is in the footprint, and the command is deterministic. It is about as large as the budget that the scan has used.
 type scanRecord struct {
@@ -43,7 +48,7 @@ type attemptProgress struct {
 // attemptTracker tracks the attempts of the commands that Execute may interrupt.
 type attemptTracker struct {
 	interrupted map[epaxos.InstanceID]attemptProgress
-	waits       waitCounter // may be nil
+	waits       waitCounter
 
 	// These describe the running attempt.
 	attemptProgress
@@ -54,14 +59,17 @@ type attemptTracker struct {
 	firstNewAccess int  // accessCount at the beginning of the attempt
 	accessIndex    int  // of the next access or scan
 	skipsLeft      int
-	waitsBefore    uint64 // the result of waits when this attempt got further than the earlier ones
+	countedWaits   uint64 // the last result of waits
 }
 
 // begin starts an attempt. Only a command with a single request can be undone. The requests of all others have one key.
 func (t *attemptTracker) begin(id epaxos.InstanceID, c *epaxos.Command) {
 	// The next attempt repeats all other work, so a large command may skip for about half as long as that takes.
 	const bytesPerSkip, skipsPerAccess = 64, 16
-	t.mayInterrupt, t.scanCount, t.accessIndex = len(c.Requests) == 1, 0, 0
+	if t.mayInterrupt = len(c.Requests) == 1 && c.Footprint.MayBeInterrupted(); !t.mayInterrupt {
+		return
+	}
+	t.scanCount, t.accessIndex, t.countedWaits = 0, 0, t.waits.LookupWaits()
 	t.skipsLeft = skipsPerAttempt + c.Size()/bytesPerSkip + len(c.Footprint)*skipsPerAccess
 	t.attemptProgress, t.recording = t.interrupted[id]
 	t.firstNewAccess = t.accessCount
@@ -83,18 +91,27 @@ func (t *attemptTracker) end(id epaxos.InstanceID, err error) {
 // admitAccess reports whether the attempt may continue with an access or a scan. Those of earlier attempts and one more
 // are always admitted, so the command proceeds even if the caches have dropped what it has read.
 func (t *attemptTracker) admitAccess() bool {
-	if !t.active || t.waits == nil {
+	if !t.active {
 		return true
 	}
-	switch {
-	case t.accessIndex <= t.firstNewAccess:
-		t.waitsBefore = t.waits.LookupWaits()
-	case int(t.waits.LookupWaits()-t.waitsBefore) > t.skipsLeft:
+	if t.countWaits(); t.accessIndex > t.firstNewAccess && t.skipsLeft < 0 {
 		return false
 	}
 	t.accessIndex++
 	t.accessCount = max(t.accessCount, t.accessIndex)
 	return true
+}
+
+// countWaits charges the waits of the last access. If that repeats an earlier attempt, this one may instead wait as long
+// again for new ones. Otherwise, a cache that keeps nothing would make the total time quadratic.
+func (t *attemptTracker) countWaits() {
+	total := t.waits.LookupWaits()
+	waits := int(total - t.countedWaits)
+	if t.countedWaits = total; t.accessIndex <= t.firstNewAccess {
+		t.skipsLeft += waits
+	} else {
+		t.skipsLeft -= waits
+	}
 }
 
 // scanForRequest is scanHeads for the keys of the state machine. Within Execute, it can return ErrInterrupted.
@@ -114,6 +131,7 @@ func (s *State) scanForRequest(from, to string, visit func(scanEntry) bool) erro
 	if !s.replay(record, visit) || record.complete {
 		return nil
 	}
+	t.countWaits()
 	rest, err := s.scanHeadsPart(epaxos.SpaceState, record.rest, to, &t.skipsLeft, func(e scanEntry) bool {
 		record.add(e)
 		return visit(e)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -98,43 +99,75 @@ func TestInterruptedCommandsHaveTheSameEffect(t *testing.T) {
 	require.Greater(t, interruptions, 3000)
 }
 
-// uncachedStore waits for its disk in each lookup, for a tenth of the time of a small attempt.
-type uncachedStore struct {
+// slowStore waits for its disk in each lookup and scan, for a tenth of the time of a small attempt.
+type slowStore struct {
 	*memstore.Store
-	lookupCount uint64
+	cached                 map[string]bool // nil if it caches nothing
+	lookupCount, scanCount int
 }
 
-func (s *uncachedStore) Head(key []byte) ([]byte, int, bool, error) {
-	s.lookupCount++
+const slowReadSkips = state.SkipsPerAttempt / 10
+
+func (s *slowStore) Head(key []byte) ([]byte, int, bool, error) {
+	if !s.cached[string(key)] {
+		s.lookupCount++
+	}
+	if s.cached != nil {
+		s.cached[string(key)] = true
+	}
 	return s.Store.Head(key)
 }
 
-func (s *uncachedStore) LookupWaits() uint64 { return s.lookupCount * state.SkipsPerAttempt / 10 }
+func (s *slowStore) ScanHeadsPart(from, to []byte, skipsLeft *int, visit storage.HeadVisitor) ([]byte, error) {
+	s.scanCount++
+	*skipsLeft -= slowReadSkips
+	return nil, s.ScanHeads(from, to, visit)
+}
 
-// Rule X14: an attempt only waits for a few new keys. The command ends even if nothing stays in a cache.
-func TestSlowLookupsInterruptACommand(t *testing.T) {
-	const keys = 200
-	txn := wire.Op{Kind: wire.OpTxn}
-	for i := range keys {
-		txn.Then = append(txn.Then, wire.Op{Kind: wire.OpGet, Key: fmt.Append(nil, i)})
+func (s *slowStore) LookupWaits() uint64 { return uint64(s.lookupCount * slowReadSkips) }
+
+// waitsOfAttempts executes a write with some reads, and returns how often each attempt has waited.
+func (s *slowStore) waitsOfAttempts(t *testing.T, kind wire.OpKind, count int) (waits []int) {
+	txn := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte("a")}}}
+	for i := range count {
+		op := wire.Op{Kind: kind, Key: fmt.Appendf(nil, "%04d", i)}
+		if kind == wire.OpRange {
+			op.End = fmt.Appendf(nil, "%04d0", i)
+		}
+		txn.Then = append(txn.Then, op)
 	}
 	payload := wire.AppendOp(nil, &txn)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	require.NoError(t, err)
-	v := &graph.Vertex{Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}}
-	store := &uncachedStore{Store: memstore.New(memstore.Options{})}
-	s := state.New(store)
-	s.LimitCache(0)
-	var lookupsOfLast uint64
+	requests := []epaxos.Request{{Payload: payload, BudgetBytes: execution.RequestBytesMax}}
+	v := &graph.Vertex{Command: &epaxos.Command{Requests: requests, Footprint: footprint}}
+	s.Store = memstore.New(memstore.Options{})
+	executor := state.New(s)
+	executor.LimitCache(0)
 	for err = state.ErrInterrupted; errors.Is(err, state.ErrInterrupted); {
-		before := store.lookupCount
-		_, err = s.Execute(kv.Machine{}, v)
-		lookups := store.lookupCount - before
-		require.Greater(t, lookups, lookupsOfLast, "violation of progress: an attempt gets no further")
-		require.Less(t, lookups, lookupsOfLast+20, "violation of boundedness: waits in one attempt")
-		lookupsOfLast = lookups
+		before := s.lookupCount + s.scanCount
+		_, err = executor.Execute(kv.Machine{}, v)
+		waits = append(waits, s.lookupCount+s.scanCount-before)
+		require.LessOrEqual(t, len(waits), count, "violation of progress: the command does not end")
 	}
 	require.NoError(t, err)
+	return waits
+}
+
+// Rule X14: an attempt only waits for a few keys or empty ranges. A command with few keys is not interrupted.
+func TestWaitsForTheDiskInterruptACommand(t *testing.T) {
+	for _, kind := range []wire.OpKind{wire.OpGet, wire.OpRange} {
+		waits := (&slowStore{cached: map[string]bool{}}).waitsOfAttempts(t, kind, 100)
+		require.Less(t, slices.Max(waits), 20, "violation of boundedness: waits in one attempt")
+	}
+	require.Len(t, (&slowStore{}).waitsOfAttempts(t, wire.OpGet, 63), 1)
+}
+
+// Rule X14: if nothing stays in a cache, the attempts double.
+func TestInterruptedCommandEndsWithoutACache(t *testing.T) {
+	store := &slowStore{}
+	waits := store.waitsOfAttempts(t, wire.OpGet, 1000)
+	require.Less(t, store.lookupCount, 5*slices.Max(waits), "violation of progress: the attempts repeat too much")
 }
 
 // deletedKeysStore behaves as if each range began with a number of deleted keys.

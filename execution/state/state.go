@@ -133,7 +133,9 @@ func New(reader Reader) *State {
 	}
 	s.lru.older, s.lru.newer = &s.lru, &s.lru
 	s.view.state = s
-	s.attempts.waits, _ = reader.(waitCounter)
+	if s.attempts.waits, ok = reader.(waitCounter); !ok {
+		s.attempts.waits = noWaits{}
+	}
 	return s
 }
 

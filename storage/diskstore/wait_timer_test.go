@@ -33,3 +33,13 @@ func TestLookupsCountWaitsForTheDisk(t *testing.T) {
 	require.NoError(t, err)
 	require.Positive(t, s.LookupWaits())
 }
+
+func TestWaitForAProcessorDoesNotCount(t *testing.T) {
+	timer := waitTimer{blocksRead: blocksRead()}
+	before := timer.blocksRead
+	timer.start()
+	time.Sleep(2 * waitMin)
+	if entries := timer.lap(); blocksRead() == before { // other tests may read meanwhile
+		require.Zero(t, entries)
+	}
+}
