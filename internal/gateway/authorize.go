@@ -47,10 +47,8 @@ func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
 	for _, c := range conns {
 		if err := check(c.user.name, c.certIssuedAt); err != nil {
 			c.mu.Lock()
-			c.closeReason = closeError{clientproto.CloseUserUnconfirmed, err}
-			c.discardOutbox()
+			c.scheduleClose(clientproto.CloseUserUnconfirmed, err)
 			c.mu.Unlock()
-			g.wakeTimer()
 		}
 	}
 }

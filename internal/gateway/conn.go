@@ -64,7 +64,7 @@ type conn struct {
 	outbox           []outgoingFrame // frames for the writer
 	takenFrames      int             // the writer has taken and cleared this many at the start of outbox
 	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
-	closeReason      error           // checkTimeouts closes the connection for this reason
+	closeReason      error           // only scheduleClose sets it; checkTimeouts then closes the connection
 	lingerTimer      *time.Timer
 
 	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
@@ -431,10 +431,9 @@ func (c *conn) checkTimeouts(now time.Time) {
 	if !c.earliestDeadline.IsZero() && !now.Before(c.earliestDeadline.Add(deadlineGrace)) {
 		timedOut = c.expireRequests(now)
 	}
-	if !c.writeStartedAt.IsZero() && now.Sub(c.writeStartedAt) > c.gateway.config.WriteTimeout && c.closeReason == nil {
-		c.closeReason = closeError{
-			clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStartedAt)),
-		}
+	if !c.writeStartedAt.IsZero() && now.Sub(c.writeStartedAt) > c.gateway.config.WriteTimeout {
+		c.scheduleClose(clientproto.CloseTooSlow,
+			fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStartedAt)))
 	}
 	reason := c.closeReason
 	c.mu.Unlock()

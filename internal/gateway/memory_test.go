@@ -42,6 +42,34 @@ func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 	})
 }
 
+// The responses to overdue requests can exceed the limit for all clients in the tick in which the write timeout of
+// their connection ends. The gateway must not keep choosing this connection, which would stop the event loop.
+func TestUnreadAnswersExceedTheLimitAtTheWriteTimeout(t *testing.T) {
+	const writeTimeout, resultBytes = time.Second, 900 << 10
+	for timeout := writeTimeout - 50*time.Millisecond; timeout <= writeTimeout; timeout += 5 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			r := newFixture(t, gateway.Config{
+				WriteTimeout: writeTimeout, UnsentBytesMax: 2*resultBytes + 4<<10,
+				Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
+					if q.Kind == wire.RequestRead {
+						done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, resultBytes)})
+					}
+				}),
+			})
+			requests := make([]wire.ClientRequest, 30)
+			for i := range requests {
+				requests[i] = command(uint64(i + 2))
+				requests[i].TimeoutMicros = uint64(timeout.Microseconds())
+			}
+			read := wire.ClientRequest{ID: 1, Kind: wire.RequestRead, Consistency: wire.Stale, Payload: []byte{0}}
+			r.handshake().sendRequest(append(requests, read)...)
+			time.Sleep(writeTimeout / 2)
+			r.handshake().sendRequest(read) // so that the first connection stays below its own limit
+			require.ErrorContains(t, <-r.serveErrs, "the client has not read")
+		})
+	}
+}
+
 // TestReadsOfSlowClientsAreRejected checks that Request.ClientNotReading, on which the proposer rejects reads, is true
 // while the client has many unread bytes, and false once it has read them.
 func TestReadsOfSlowClientsAreRejected(t *testing.T) {

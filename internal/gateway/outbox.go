@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -68,7 +70,7 @@ func (c *conn) enqueueFrame(o outgoingFrame) {
 	c.outbox = append(c.outbox, o)
 	c.addUnsent(o.size())
 	if unsent := c.unsentBytes.Load(); unsent > int64(c.gateway.config.OutboxBytesMax) {
-		c.scheduleClose(fmt.Errorf("the client has not read %d bytes of responses", unsent))
+		c.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
 }
 
@@ -79,11 +81,11 @@ func (c *conn) addUnsent(bytes int) {
 	c.gateway.unsentBytes.Add(int64(bytes))
 }
 
-// scheduleClose makes the next checkTimeouts close the connection. Closing visits all open requests, and the caller may
-// be the replica's event loop. mu must be held.
-func (c *conn) scheduleClose(why error) {
+// scheduleClose drops the unsent frames, and makes the next checkTimeouts close the connection. Closing visits all open
+// requests, and the caller may be the replica's event loop. mu must be held.
+func (c *conn) scheduleClose(code quic.ApplicationErrorCode, why error) {
 	if c.state != connClosed && c.closeReason == nil {
-		c.closeReason = closeError{clientproto.CloseTooSlow, why}
+		c.closeReason = closeError{code, why}
 		c.discardOutbox()
 		c.gateway.wakeTimer()
 	}
@@ -106,27 +108,31 @@ func (c *conn) flush() {
 // requests, because we only learn the size of a response after the request was executed. We choose the user with the
 // most unread bytes, and then this user's client with the most unread bytes.
 func (g *Gateway) enforceUnsentLimit() {
-	for g.unsentBytes.Load() > int64(g.config.UnsentBytesMax) {
-		g.mu.Lock()
-		conns := g.connList()
-		g.mu.Unlock()
-		if len(conns) == 0 {
-			return
-		}
+	isExceeded := func() bool { return g.unsentBytes.Load() > int64(g.config.UnsentBytesMax) }
+	if !isExceeded() {
+		return
+	}
+	g.mu.Lock()
+	conns := g.connList()
+	g.mu.Unlock()
+	for len(conns) > 0 && isExceeded() { // each is chosen once, so the event loop gets on whatever the counters say
 		worst := slices.MaxFunc(conns, func(a, b *conn) int {
 			return cmp.Or(
 				cmp.Compare(a.user.unsentBytes.Load(), b.user.unsentBytes.Load()),
 				cmp.Compare(a.unsentBytes.Load(), b.unsentBytes.Load()),
 			)
 		})
+		conns = slices.DeleteFunc(conns, func(c *conn) bool { return c == worst })
 		worst.mu.Lock()
 		unsent := worst.unsentBytes.Load()
-		worst.scheduleClose(fmt.Errorf(
-			"the client has not read %d bytes of responses, more than any other client of its user, "+
-				"and all clients together have not read %d", unsent, g.unsentBytes.Load()))
+		if unsent > 0 {
+			worst.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf(
+				"the client has not read %d bytes of responses, more than any other client of its user, "+
+					"and all clients together have not read %d", unsent, g.unsentBytes.Load()))
+		}
 		worst.mu.Unlock()
 		if unsent == 0 {
-			return // closing connections frees no more bytes
+			return // another goroutine has closed it, or the bytes are those of a newer connection
 		}
 	}
 }

@@ -115,6 +115,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"timeout-bursts":        {seconds: 15},
 	"uncached-ranges":       {seconds: 20},
 	"uncached-values":       {seconds: 20},
+	"write-timeouts":        {seconds: 45},
 	"unyielding-reads":      {thousandsListed: 15},
 	"unacknowledged":        {seconds: 40},
 }
