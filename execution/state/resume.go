@@ -102,8 +102,8 @@ func (t *attemptTracker) admitAccess() bool {
 	return true
 }
 
-// countWaits charges the waits of the last access. If that repeats an earlier attempt, this one may instead wait as long
-// again for new ones. Otherwise, a cache that keeps nothing would make the total time quadratic.
+// countWaits charges the waits of the last access. If that repeats an earlier attempt, this one may instead wait as
+// long again for new ones. Otherwise, a cache that keeps nothing would make the total time quadratic.
 func (t *attemptTracker) countWaits() {
 	total := t.waits.LookupWaits()
 	waits := int(total - t.countedWaits)
