@@ -113,7 +113,7 @@ func (g *Gateway) enforceUnsentLimit() {
 		return
 	}
 	g.mu.Lock()
-	conns := g.connList()
+	conns, equalPart := g.connList(), int64(g.config.UnsentBytesMax/max(len(g.users), 1))
 	g.mu.Unlock()
 	for len(conns) > 0 && isExceeded() { // each is chosen once, so the event loop gets on whatever the counters say
 		worst := slices.MaxFunc(conns, func(a, b *conn) int {
@@ -125,14 +125,16 @@ func (g *Gateway) enforceUnsentLimit() {
 		conns = slices.DeleteFunc(conns, func(c *conn) bool { return c == worst })
 		worst.mu.Lock()
 		unsent := worst.unsentBytes.Load()
-		if unsent > 0 {
+		// The counters change while we choose. At the limit, some user has an equal part of it.
+		isStillWorst := unsent > 0 && worst.user.unsentBytes.Load() >= equalPart
+		if isStillWorst {
 			worst.scheduleClose(clientproto.CloseTooSlow, fmt.Errorf(
 				"the client has not read %d bytes of responses, more than any other client of its user, "+
 					"and all clients together have not read %d", unsent, g.unsentBytes.Load()))
 		}
 		worst.mu.Unlock()
-		if unsent == 0 {
-			return // another goroutine has closed it, or the bytes are those of a newer connection
+		if !isStillWorst {
+			return // another goroutine has made room, or the bytes are those of a newer connection
 		}
 	}
 }

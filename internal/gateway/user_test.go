@@ -173,6 +173,20 @@ func TestDecodingIsLimitedForEachUser(t *testing.T) {
 	})
 }
 
+// The counter of the gateway falls last. A flush at that moment must not close the next largest client.
+func TestModestClientSurvivesTheEndOfAGreedyOne(t *testing.T) {
+	g := &Gateway{config: Config{UnsentBytesMax: 1 << 20}, users: map[string]*user{}, conns: map[*quic.Conn]*conn{}}
+	for _, name := range []string{"greedy", "modest"} {
+		g.users[name] = newUser(name, nil)
+	}
+	modest := &conn{gateway: g, user: g.users["modest"], state: connOpen}
+	g.conns[&quic.Conn{}] = modest
+	modest.addUnsent(300)
+	g.unsentBytes.Add(1 << 20)
+	g.enforceUnsentLimit()
+	require.NoError(t, modest.closeReason)
+}
+
 func TestDecodingIsPaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reported []time.Duration
