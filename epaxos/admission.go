@@ -117,7 +117,7 @@ type queueID struct {
 }
 
 func (q *fairQueue) push(p *pendingCommand) {
-	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.Footprint.MayBeInterrupted()}
+	id := queueID{p.command.Requests[0].Account(), p.command.kind(), p.command.MayBeInterrupted()}
 	at := slices.IndexFunc(q.queues, func(u *userQueue) bool { return u.id == id })
 	if at < 0 {
 		at = len(q.queues)
@@ -182,7 +182,7 @@ func addUsage(byAccount map[string]accountUsage, c *Command, sign, bytes int) {
 		delete(byAccount, account)
 		return
 	}
-	if usage.bytes += sign * bytes; c.Footprint.MayBeInterrupted() {
+	if usage.bytes += sign * bytes; c.MayBeInterrupted() {
 		usage.scans += sign
 	}
 	byAccount[account] = usage

@@ -90,7 +90,7 @@ func (r *Replica) admitPastLongScans() {
 
 // waitsForLongScans reports whether a command must wait because of the scans of its user (rule X16).
 func (a *admission) waitsForLongScans(c *Command) bool {
-	if slices.Contains(a.scansAtPeers, c.Requests[0].User) && c.Footprint.MayBeInterrupted() {
+	if slices.Contains(a.scansAtPeers, c.Requests[0].User) && c.MayBeInterrupted() {
 		return true
 	}
 	return slices.Contains(a.longScans.Running, c.Requests[0].Originator()) &&
@@ -109,13 +109,15 @@ func (a *admission) waitsForQuiescence(c *Command) bool {
 	}
 	user := c.Requests[0].Account()
 	return a.byUser[user].bytes+c.Size() > a.reserveBytes() ||
-		a.longScans.mayBeLong(user, a.byUser[user].scans) && c.Footprint.MayBeInterrupted()
+		a.longScans.mayBeLong(user, a.byUser[user].scans) && c.MayBeInterrupted()
 }
 
-// MayBeInterrupted reports whether executing a command may take several turns at all replicas (rule X14): it writes,
-// and either scans, or has so many keys that it can wait long for the disk. Rules X16 and L17 treat both as scans.
-func (f Footprint) MayBeInterrupted() bool {
-	const uninterruptedKeysMax = 64
+// MayBeInterrupted reports whether executing the command may take several turns at all replicas (rule X14): it is a
+// single write that scans, or that has so many accesses that it can wait long for the disk. Rules X16 and L17 treat
+// both as scans. The requests of a batch have one key each, and cannot be undone together.
+func (c *Command) MayBeInterrupted() bool {
+	const uninterruptedAccessesMax = 64
+	f := c.Footprint
 	isScan := func(a Access) bool { return a.Range && a.Space == SpaceState || a.Mode == Everything }
-	return !f.ReadsOnly() && (len(f) > uninterruptedKeysMax || slices.ContainsFunc(f, isScan))
+	return len(c.Requests) == 1 && !f.ReadsOnly() && (len(f) > uninterruptedAccessesMax || slices.ContainsFunc(f, isScan))
 }

@@ -52,7 +52,7 @@ type attemptTracker struct {
 
 	// These describe the running attempt.
 	attemptProgress
-	mayInterrupt   bool // whether the command can be undone
+	mayInterrupt   bool // see epaxos.Command.MayBeInterrupted
 	active         bool // whether the state machine runs for such a command
 	recording      bool // false in the first attempt, which is rarely interrupted
 	scanCount      int  // scans that have begun
@@ -62,11 +62,11 @@ type attemptTracker struct {
 	countedWaits   uint64 // the last result of waits
 }
 
-// begin starts an attempt. Only a command with a single request can be undone. The requests of all others have one key.
+// begin starts an attempt.
 func (t *attemptTracker) begin(id epaxos.InstanceID, c *epaxos.Command) {
 	// The next attempt repeats all other work, so a large command may skip for about half as long as that takes.
 	const bytesPerSkip, skipsPerAccess = 64, 16
-	if t.mayInterrupt = len(c.Requests) == 1 && c.Footprint.MayBeInterrupted(); !t.mayInterrupt {
+	if t.mayInterrupt = c.MayBeInterrupted(); !t.mayInterrupt {
 		return
 	}
 	t.scanCount, t.accessIndex, t.countedWaits = 0, 0, t.waits.LookupWaits()
@@ -107,7 +107,7 @@ func (t *attemptTracker) admitAccess() bool {
 func (t *attemptTracker) countWaits() {
 	total := t.waits.LookupWaits()
 	waits := int(total - t.countedWaits)
-	if t.countedWaits = total; t.accessIndex <= t.firstNewAccess {
+	if t.countedWaits = total; t.recording && t.accessIndex <= t.firstNewAccess {
 		t.skipsLeft += waits
 	} else {
 		t.skipsLeft -= waits
