@@ -157,7 +157,7 @@ func (r *Replica) onForward(from int, m Forward) bool {
 }
 
 // hasRoomForCopy reports whether the queue may take another forwarded command of a user (rule N7). Copies may
-// add half of its limit, and those of one user three quarters of what the others leave of this.
+// fill half of it, and those of one user three quarters of what the others leave of this.
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
 	own := a.withoutClient[command.Requests[0].Account()]

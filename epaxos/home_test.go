@@ -358,17 +358,16 @@ func TestQueueForCopiesIsShared(t *testing.T) {
 		return r.Stats().Queued - before
 	}
 	copies := forward("greedy", half)
-	for i := range epaxos.ProposalID(2 * half * 3 / 4) { // its share at the gateway
+	for i := range epaxos.ProposalID(half * 3 / 4) {
 		require.NoError(t, r.Propose(0, 1<<20+i, epaxos.Request{User: "greedy"}, writeFootprint("x")))
 	}
-	require.NoError(t, r.Propose(0, 1<<30, epaxos.Request{User: "modest"}, writeFootprint("idle")))
 	forward("modest", epaxos.DefaultLimits().InFlightPerKey)
 	modest := forward("modest", half/8)
 	require.Equal(t, half/8, modest, "violation of progress: the requests of another user are dropped")
 	for _, user := range []string{"a", "b", "c"} {
 		copies += forward(user, half)
 	}
-	require.LessOrEqual(t, copies+modest, half, "violation of boundedness: copies exceed their limit")
+	require.LessOrEqual(t, copies+modest, half, "violation of boundedness: copies take the places of clients")
 }
 
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.

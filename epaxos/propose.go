@@ -44,10 +44,8 @@ func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand
 // a request that was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
 	r.advanceClock(now)
-	a := &r.admission
-	// Copies have their own limit. If they counted here, the two shares of one user could add up to the whole queue.
-	full := a.queuedCount-a.copyCount+len(r.forwards.open) >= a.limits.Queue ||
-		request.isSessionOpOnBehalf() && !a.hasRoomOnBehalf(&request)
+	full := r.admission.queuedCount+len(r.forwards.open) >= r.admission.limits.Queue ||
+		request.isSessionOpOnBehalf() && !r.admission.hasRoomOnBehalf(&request)
 	if full && request.BudgetBytes == 0 {
 		return ErrOverloaded
 	}

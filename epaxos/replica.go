@@ -22,7 +22,7 @@ type Limits struct {
 	InFlight       int // proposed instances that this replica has not executed
 	InFlightBytes  int // their size; one command is always admitted
 	InFlightPerKey int // limit of instances in flight for each key and user
-	Queue          int // requests that wait for one of the limits above; half as many forwarded ones may wait, too
+	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
 	Pack           int // requests of a user on different cold keys that are combined in one instance; 1 disables this
 	Homes          int // contended keys that can have a home; 0 disables this
