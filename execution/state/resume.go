@@ -23,13 +23,13 @@ type partScanner interface {
 	ScanHeadsPart(from, to []byte, skipsLeft *int, visit headVisitor) (rest []byte, err error)
 }
 
-// waitCounter is a Reader that measures how long its lookups wait for the disk, see diskstore.Store.LookupWaits.
-type waitCounter interface{ LookupWaits() uint64 }
+// diskWaitCounter is a Reader that measures the time for which its lookups wait, see diskstore.Store.LookupWaits.
+type diskWaitCounter interface{ LookupWaits() uint64 }
 
-// noWaits is the waitCounter for a Reader that has none.
-type noWaits struct{}
+// noDiskWaits is the diskWaitCounter for a Reader that has none.
+type noDiskWaits struct{}
 
-func (noWaits) LookupWaits() uint64 { return 0 }
+func (noDiskWaits) LookupWaits() uint64 { return 0 }
 
 // scanRecord holds what earlier attempts of a command have found in one of its scans. It stays valid, because the range
 // is in the footprint, and the command is deterministic. It is about as large as the budget that the scan has used.
@@ -48,7 +48,7 @@ type attemptProgress struct {
 // attemptTracker tracks the attempts of the commands that Execute may interrupt.
 type attemptTracker struct {
 	interrupted map[epaxos.InstanceID]attemptProgress
-	waits       waitCounter
+	waits       diskWaitCounter
 
 	// These describe the running attempt.
 	attemptProgress

@@ -133,8 +133,8 @@ func New(reader Reader) *State {
 	}
 	s.lru.older, s.lru.newer = &s.lru, &s.lru
 	s.view.state = s
-	if s.attempts.waits, ok = reader.(waitCounter); !ok {
-		s.attempts.waits = noWaits{}
+	if s.attempts.waits, ok = reader.(diskWaitCounter); !ok {
+		s.attempts.waits = noDiskWaits{}
 	}
 	return s
 }

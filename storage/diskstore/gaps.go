@@ -183,10 +183,10 @@ type scanner struct {
 	values    valueReader
 	group     uint64 // the group of the state
 	knownGaps *gapSet
-	foundGaps gapList      // gaps that this scan has found
-	yield     func() error // see storage.YieldingSnapshot; may be nil
-	skipsLeft *int         // see Store.ScanHeadsPart; may be nil
-	waitTimer *waitTimer   // only used with skipsLeft
+	foundGaps gapList        // gaps that this scan has found
+	yield     func() error   // see storage.YieldingSnapshot; may be nil
+	skipsLeft *int           // see Store.ScanHeadsPart; may be nil
+	waitTimer *diskWaitTimer // only used with skipsLeft
 	// reopen replaces the iterator, and may be nil. An iterator keeps Badger's memory tables from being freed after their
 	// flush, so each slow scan would otherwise hold its own.
 	reopen func() error

@@ -64,7 +64,7 @@ type Store struct {
 	// more room, so a command reads each run of deleted keys once, even if gaps does not keep it.
 	ownGaps        *gapSet
 	scannedEntries uint64
-	waitTimer      waitTimer
+	waitTimer      diskWaitTimer
 	lookupWaits    uint64
 	readers        readerGate // admits the goroutines that do not save
 

@@ -12,22 +12,22 @@ const (
 	timePerEntry = 400 * time.Nanosecond
 )
 
-// waitTimer measures how long reads wait for the disk. A mapped file does not tell us this. A slow read may also have
-// waited for a processor, so it only counts if the process has read from a disk since the previous one. The zero value
-// is ready for use. It is not safe for concurrent use.
-type waitTimer struct {
+// diskWaitTimer measures how long reads wait for the disk. A mapped file does not tell us this. A slow read may also
+// have waited for a processor, so it only counts if the process has read from a disk since the previous one. The zero
+// value is ready for use. It is not safe for concurrent use.
+type diskWaitTimer struct {
 	began      time.Duration // since timerEpoch
 	blocksRead int64         // after the last slow read
 }
 
-// timerEpoch lets a waitTimer read only the monotonic clock, which takes half as long as time.Now.
+// timerEpoch lets a diskWaitTimer read only the monotonic clock, which takes half as long as time.Now.
 var timerEpoch = time.Now()
 
 // start begins a read.
-func (t *waitTimer) start() { t.began = time.Since(timerEpoch) }
+func (t *diskWaitTimer) start() { t.began = time.Since(timerEpoch) }
 
 // lap ends a read and begins the next one. It returns the entries that a scan skips in the time of its wait.
-func (t *waitTimer) lap() (entries int) {
+func (t *diskWaitTimer) lap() (entries int) {
 	began, blocksBefore := t.began, t.blocksRead
 	if t.start(); t.began-began < waitMin {
 		return 0

@@ -35,7 +35,7 @@ func TestLookupsCountWaitsForTheDisk(t *testing.T) {
 }
 
 func TestWaitForAProcessorDoesNotCount(t *testing.T) {
-	timer := waitTimer{blocksRead: blocksRead()}
+	timer := diskWaitTimer{blocksRead: blocksRead()}
 	before := timer.blocksRead
 	timer.start()
 	time.Sleep(2 * waitMin)
