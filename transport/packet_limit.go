@@ -33,7 +33,7 @@ var packetRates = [packetKindCount]packetRate{
 }
 
 // busyHandshakeDivisor reduces the rates for handshakes while the replica is busy, when it admits fewer of them anyway.
-// At the full rate, refusing those of one address takes a fifth of a processor.
+// At the full rate, refusing those of one address takes about a tenth of a processor, and causes much garbage.
 const busyHandshakeDivisor = 8
 
 // packetLimiter limits the packets of each IP address that cost much more than their bytes on the link. An
