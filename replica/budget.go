@@ -66,7 +66,7 @@ func (n *Node) newBudget() turnBudget {
 	return b
 }
 
-// newSharedBudget returns the budget of a turn for the reads, the polls, the expiries or the clean-ups of all users.
+// newSharedBudget returns the budget of a turn for one kind of work of all users, such as their reads.
 func (n *Node) newSharedBudget() share.Budget {
 	return share.Budget{Stopwatch: n.config.Stopwatch, Time: turnTime, Throttle: n.config.Throttle}
 }

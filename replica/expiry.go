@@ -109,9 +109,12 @@ func (n *Node) agreedUnixMillis() uint64 {
 	return 0
 }
 
+// stillWaits reports whether the last check has made a request wait, and another one would have the same result.
+func (n *Node) stillWaits(w *expiryWait) bool { return w.waits && w.progress == n.timers.Progress() }
+
 // awaitsExpiry reports whether a request must wait for keys that were overdue when it arrived, and has them deleted.
 func (n *Node) awaitsExpiry(user string, f epaxos.Footprint, w *expiryWait) bool {
-	if w.waits && w.progress == n.timers.Progress() {
+	if n.stillWaits(w) {
 		return true
 	}
 	waits, err := n.timers.ExpireOverdue(n.now, ttl.Request{User: user, Footprint: f, ArrivedAt: w.arrivedAt})
@@ -127,6 +130,7 @@ func (n *Node) mustHold(r *heldRequest) bool {
 	}
 	if !n.timers.Settled(n.now) {
 		if m, ok := n.config.Machine.(execution.Expirer); ok && m.SetsTTL(r.request.Payload) {
+			r.wait.waits, r.wait.progress = true, n.timers.Progress() // until the next tick
 			return true
 		}
 	}
@@ -142,23 +146,38 @@ func (n *Node) hold(r heldRequest) error {
 	return err
 }
 
-// releaseHeld proposes the held requests that need not wait any more, and the deletes that others wait for. It aborts
-// the requests that this replica cannot propose.
+// releaseHeld proposes the held requests that need not wait any more, within the budget of a turn, and the deletes that
+// others wait for. It aborts the requests that this replica cannot propose.
 func (n *Node) releaseHeld(answers []Answer) []Answer {
-	unavailable := n.checkAvailable()
-	n.held = slices.DeleteFunc(n.held, func(r *heldRequest) bool {
+	unavailable, budget := n.checkAvailable(), n.newSharedBudget()
+	held, firstUnchecked := n.held[:0], -1
+	for _, r := range n.held {
 		err := unavailable
-		if err == nil {
-			if n.mustHold(r) {
-				return false
+		switch user := r.request.Originator(); {
+		case err != nil:
+		case n.stillWaits(&r.wait):
+			held = append(held, r)
+		case !budget.Allows(user):
+			if firstUnchecked < 0 {
+				firstUnchecked = len(held)
 			}
-			err = n.proposeNow(r.proposal, r.request, r.footprint)
+			n.workLeft, held = true, append(held, r)
+		default:
+			if budget.Begin(); n.mustHold(r) {
+				held = append(held, r)
+			} else {
+				err = n.proposeNow(r.proposal, r.request, r.footprint)
+			}
+			budget.Spend(user, 0)
 		}
 		if err != nil {
 			answers = append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: err})
 		}
-		return true
-	})
+	}
+	clear(n.held[len(held):])
+	if n.held = held; firstUnchecked > 0 { // as in serveReads
+		rotate(held, firstUnchecked)
+	}
 	n.timers.ProposeBatches(n.proposeControl)
 	return answers
 }

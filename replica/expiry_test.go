@@ -322,6 +322,37 @@ func TestOverdueKeyIsDeletedFirst(t *testing.T) {
 	}
 }
 
+// One delete can release thousands of requests, and each tick checks them all until then.
+func TestUsersTakeTurnsAfterWaitingForAnOverdueKey(t *testing.T) {
+	const greedyCount = 100
+	c, elapsed := newTestCluster(t, 1), time.Duration(0)
+	c.configs[0].Stopwatch = func() time.Duration { elapsed += time.Millisecond; return elapsed }
+	c.crash(0)
+	c.execute(0, withTTL(wire.OpPut, "k", time.Second))
+	c.now += 2 * time.Second
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("k")})
+	footprint, err := kv.Machine{}.Footprint(payload)
+	require.NoError(t, err)
+	var ids []epaxos.ProposalID
+	for _, user := range append(slices.Repeat([]string{"greedy"}, greedyCount), "modest") {
+		ids = append(ids, c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: user}, footprint))
+	}
+	n := c.nodes[0]
+	require.Equal(t, len(ids), n.Queued())
+	for n.Queued() == len(ids) {
+		c.turn(0)
+	}
+	require.Greater(t, n.Queued(), len(ids)-epaxos.DefaultLimits().InFlightPerKey,
+		"violation of boundedness: the turn is too long")
+	require.False(t, n.Cancel(ids[greedyCount]), "violation of progress: a request waits for those of another user")
+	for n.Busy() {
+		c.turn(0)
+	}
+	for _, id := range ids {
+		c.mustAnswer(id)
+	}
+}
+
 // submitOp submits a read or a write without running a turn.
 func (c *testCluster) submitOp(i int, op wire.Op, consistency wire.Consistency) epaxos.ProposalID {
 	payload := wire.AppendOp(nil, &op)

@@ -50,7 +50,7 @@ type Node struct {
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
 	backlogSince      time.Duration     // since when each turn has left commands that it could execute, or 0
 	shortOfMemory     bool              // see SetShortOfMemory
-	workLeft          bool              // whether the last turn reached its limit and left decisions or reads
+	workLeft          bool              // whether the last turn reached its limit and left decisions or requests
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
 	prefetched        map[epaxos.InstanceID]prefetchProgress
@@ -74,7 +74,7 @@ type Node struct {
 	snapshots          *snapshots.Registry
 	clock              *ttl.AgreedClock
 	timers             *ttl.Timers
-	held               []*heldRequest // oldest first
+	held               []*heldRequest // in the order of their next checks
 	watches            *watch.Watches
 	compactor          compactor
 	tombstoneCollector tombstoneCollector
