@@ -174,16 +174,16 @@ type accountUsage struct {
 	scans           int // the commands that may be interrupted
 }
 
-// addUsage adds a command to the usage of its account (sign 1), or removes it (sign -1).
-func addUsage(byAccount map[string]accountUsage, c *Command, sign, bytes int) {
+// addUsage adds to the usage of the account of a command. count and bytes are negative to remove it again.
+func addUsage(byAccount map[string]accountUsage, c *Command, count, bytes int) {
 	account := c.Requests[0].Account()
 	usage := byAccount[account]
-	if usage.commands += sign; usage.commands == 0 {
+	if usage.commands += count; usage.commands == 0 {
 		delete(byAccount, account)
 		return
 	}
-	if usage.bytes += sign * bytes; c.MayBeInterrupted() {
-		usage.scans += sign
+	if usage.bytes += bytes; c.MayBeInterrupted() {
+		usage.scans += count
 	}
 	byAccount[account] = usage
 }
@@ -218,12 +218,10 @@ func newAdmission(limits Limits) admission {
 // countQueued updates the counters for a command that enters the queue (sign 1) or leaves it (sign -1).
 func (a *admission) countQueued(p *pendingCommand, sign int) {
 	a.queuedCount += sign * len(p.proposals)
-	if p.isCopy {
-		a.copyCount += sign
-	}
-	if c := p.command; p.isCopy || c.Requests[0].isSessionOpOnBehalf() {
+	a.copyCount += sign * p.copyCount
+	if c := p.command; p.copyCount > 0 || c.Requests[0].isSessionOpOnBehalf() {
 		const queuedAccessBytes = 128 // an Access and its window, besides the key
-		addUsage(a.withoutClient, c, sign, c.Size()+len(c.Footprint)*queuedAccessBytes)
+		addUsage(a.withoutClient, c, sign*max(p.copyCount, 1), sign*(c.Size()+len(c.Footprint)*queuedAccessBytes))
 	}
 }
 
@@ -332,8 +330,8 @@ func (a *admission) fitsReserve(user string, size int) bool {
 
 // countInFlight updates the usage for a command that is admitted (sign 1) or released (sign -1).
 func (a *admission) countInFlight(c *Command, sign int) {
-	bytes := c.Size()
-	a.inFlightBytes += sign * bytes
+	bytes := sign * c.Size()
+	a.inFlightBytes += bytes
 	addUsage(a.byUser, c, sign, bytes)
 }
 

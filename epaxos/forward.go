@@ -172,7 +172,7 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift |
 		ProposalID(r.forwards.sequence&forwardSequenceMax)
 	p := newPendingCommand(command, []ProposalID{id})
-	p.isCopy = true
+	p.copyCount = 1
 	r.enqueue(p)
 }
 

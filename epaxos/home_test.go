@@ -370,6 +370,41 @@ func TestQueueForCopiesIsShared(t *testing.T) {
 	require.LessOrEqual(t, copies+modest, half, "violation of boundedness: copies take the places of clients")
 }
 
+// Rule N7: no client holds a share for a copy, so it must also count when it returns to the queue.
+func TestCopiesCountAfterANoOp(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	limits.Queue = 16
+	r, err := epaxos.New(epaxos.Config{
+		ID: 1, Membership: epaxos.NewMembership(1, 1, 2, 3), Index: deps.New(3), Limits: limits,
+		Timing: epaxos.DefaultTiming(), Rand: rand.New(rand.NewPCG(1, 1)),
+	})
+	require.NoError(t, err)
+	deliver := func(m epaxos.Message) { r.Step(0, epaxos.Envelope{From: 2, To: 1, Message: m}) }
+	forward := func(session byte, count int) {
+		for i := range uint64(count) {
+			deliver(epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
+				Requests:  []epaxos.Request{{Session: epaxos.SessionID{session}, Number: i + 1, User: "greedy"}},
+				Footprint: writeFootprint("x"),
+			}})
+		}
+	}
+	forward(1, 4)
+	proposed := r.Ready().Proposed
+	require.Len(t, proposed, 1, "the copies share an instance")
+	r.HoldProposals(0, true)
+	deliver(epaxos.Commit{
+		ID: proposed[0].ID, Ballot: epaxos.Ballot{Number: 1, Replica: 2}, Value: epaxos.Value{Kind: epaxos.NoOp},
+		Deps: make(epaxos.Dependencies, 3),
+	})
+	require.Equal(t, 4, r.Stats().Queued)
+	for session := range byte(2) { // the second round shows that the first has released what it has counted
+		r.HoldProposals(0, true)
+		forward(2+session, limits.Queue)
+		require.Equal(t, limits.Queue/2*3/4, r.Stats().Queued, "violation of boundedness")
+		r.HoldProposals(0, false)
+	}
+}
+
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.
 func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 	limits := epaxos.DefaultLimits()

@@ -29,7 +29,7 @@ type pendingCommand struct {
 	command         *Command
 	proposals       []ProposalID
 	cancelled       bool
-	isCopy          bool       // whether it is a copy of a forwarded request
+	copyCount       int        // its requests that count as copies of forwarded ones (rule N7)
 	queue           *userQueue // the queue that contains the command
 	windows         []keyWindow
 	windowsAcquired int // number of windows that it has taken, from the first one on
@@ -424,6 +424,11 @@ func (r *Replica) proposeAgain(in *instance) {
 	}
 	p := newPendingCommand(in.command, in.proposals)
 	in.proposals = nil
+	for _, id := range p.proposals {
+		if isForwarded(id) {
+			p.copyCount++
+		}
+	}
 	r.stats.Reproposed += uint64(len(p.proposals))
 	r.enqueue(p)
 }
