@@ -109,7 +109,7 @@ func Open(o Options) (*Store, error) {
 	}
 	s := &Store{
 		opts: o, lock: lock, badgerLogger: newBadgerLogger(o.Logger), wal: walSyncer{dir: o.Dir},
-		scrubRetries: scrubRetriesDefault,
+		scrubRetries: scrubRetriesDefault, waitTimer: newDiskWaitTimer(),
 	}
 	s.freeBytes = func() (uint64, error) { return freeBytes(lock) }
 	s.usage.measureDisk = func() (uint64, error) {

@@ -13,26 +13,30 @@ const (
 )
 
 // diskWaitTimer measures how long reads wait for the disk. A mapped file does not tell us this. A slow read may also
-// have waited for a processor, so it only counts if the process has read from a disk since the previous one. The zero
-// value is ready for use. It is not safe for concurrent use.
+// have waited for a processor, so it only counts if the process has read from a disk since the previous one. It is not
+// safe for concurrent use.
 type diskWaitTimer struct {
-	began      time.Duration // since timerEpoch
-	blocksRead int64         // after the last slow read
+	now        func() time.Duration
+	blocksRead func() int64
+	began      time.Duration
+	lastBlocks int64 // the result of blocksRead after the last slow read
 }
 
-// timerEpoch lets a diskWaitTimer read only the monotonic clock, which takes half as long as time.Now.
-var timerEpoch = time.Now()
+func newDiskWaitTimer() diskWaitTimer {
+	created := time.Now() // time.Since only reads the monotonic clock, which takes half as long as time.Now
+	return diskWaitTimer{now: func() time.Duration { return time.Since(created) }, blocksRead: blocksRead}
+}
 
 // start begins a read.
-func (t *diskWaitTimer) start() { t.began = time.Since(timerEpoch) }
+func (t *diskWaitTimer) start() { t.began = t.now() }
 
 // lap ends a read and begins the next one. It returns the entries that a scan skips in the time of its wait.
 func (t *diskWaitTimer) lap() (entries int) {
-	began, blocksBefore := t.began, t.blocksRead
+	began, blocksBefore := t.began, t.lastBlocks
 	if t.start(); t.began-began < waitMin {
 		return 0
 	}
-	if t.blocksRead = blocksRead(); t.blocksRead == blocksBefore {
+	if t.lastBlocks = t.blocksRead(); t.lastBlocks == blocksBefore {
 		return 0
 	}
 	return int((t.began - began) / timePerEntry)

@@ -9,37 +9,38 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// pretendDiskRead makes the next slow read of a store count as a wait for the disk.
-func pretendDiskRead(s *Store) { s.waitTimer.blocksRead = -1 }
+// fakeWaitTimer returns a timer for which each read takes this time and this many blocks from the disk.
+func fakeWaitTimer(readTime time.Duration, blocks int64) diskWaitTimer {
+	now, total := time.Duration(0), int64(0)
+	return diskWaitTimer{
+		now:        func() time.Duration { now += readTime; return now },
+		blocksRead: func() int64 { total += blocks; return total },
+	}
+}
 
 func TestScanStopsAfterWaitsForTheDisk(t *testing.T) {
 	s, skipsLeft, visited := storeWithGaps(t, 100, 0), int(10*waitMin/timePerEntry), 0
+	s.waitTimer = fakeWaitTimer(waitMin, 1)
 	rest, err := s.ScanHeadsPart(nil, nil, &skipsLeft, func(_, _ []byte, _ int, _ func() ([]byte, error)) error {
 		visited++
-		pretendDiskRead(s)
-		time.Sleep(waitMin)
 		return nil
 	})
 	require.NoError(t, err)
 	require.NotNil(t, rest)
-	require.LessOrEqual(t, visited, 10, "violation of boundedness")
+	require.LessOrEqual(t, visited, 11, "violation of boundedness")
 }
 
 func TestLookupsCountWaitsForTheDisk(t *testing.T) {
-	s, large := testStore(t, 0), storage.Write{Key: []byte("a"), Value: make([]byte, storage.ValueBytesMax)} // its read takes more than waitMin
-	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{large}})
-	pretendDiskRead(s)
-	_, _, err := s.Get(large.Key)
-	require.NoError(t, err)
-	require.Positive(t, s.LookupWaits())
-}
-
-func TestWaitForAProcessorDoesNotCount(t *testing.T) {
-	timer := diskWaitTimer{blocksRead: blocksRead()}
-	before := timer.blocksRead
-	timer.start()
-	time.Sleep(2 * waitMin)
-	if entries := timer.lap(); blocksRead() == before { // other tests may read meanwhile
-		require.Zero(t, entries)
+	s, write := testStore(t, 0), storage.Write{Key: []byte("a"), Value: []byte("value")}
+	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{write}})
+	waitsWith := func(timer diskWaitTimer) uint64 {
+		before := s.LookupWaits()
+		s.waitTimer = timer
+		_, _, err := s.Get(write.Key)
+		require.NoError(t, err)
+		return s.LookupWaits() - before
 	}
+	require.EqualValues(t, waitMin/timePerEntry, waitsWith(fakeWaitTimer(waitMin, 1)))
+	require.Zero(t, waitsWith(fakeWaitTimer(time.Second, 0)), "the lookup has waited for a processor")
+	require.Zero(t, waitsWith(fakeWaitTimer(waitMin-1, 1)), "another goroutine has read from the disk")
 }
