@@ -128,11 +128,11 @@ func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, highestSlots epaxos.
 	h, id := b.hosts[host], replicaOf(host)
 	l := h.limits
 	// Requests are returned to the queue if their instance becomes a no-op, even if the queue is full. So are deferred
-	// ones, which checkBudgets limits (rule X12).
+	// ones, which checkBudgets limits (rule X12). Copies of forwarded requests have their own limit (rule N7).
 	if s.Queued <= l.Queue {
 		h.deferredCount = 0
 	}
-	queue := l.Queue + l.InFlight*max(l.Gather, l.Pack) + h.deferredCount
+	queue := l.Queue + (l.Queue+1)/2 + l.InFlight*max(l.Gather, l.Pack) + h.deferredCount
 	before := h.lastStats
 	h.lastStats = s
 	switch {

@@ -571,7 +571,7 @@ func TestDetectsExceededLimits(t *testing.T) {
 		highestSlots := epaxos.Dependencies{0, 0, 0}
 		for name, stats := range map[string]epaxos.Stats{
 			"in flight":             {InFlight: 3},
-			"queued":                {Queued: 6},
+			"queued":                {Queued: 8},
 			"bytes without flights": {InFlightBytes: 1},
 			"more decided than led": {Led: 1, FastCommits: 1, SlowCommits: 1},
 		} {
