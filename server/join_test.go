@@ -19,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/transport"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -67,6 +68,27 @@ func requireValue(ctx context.Context, t *testing.T, client *clients.Client, at 
 	got, err := client.Get(ctx, "colour", clients.AtReplica(at))
 	require.NoError(t, err)
 	require.Equal(t, want, string(got.Value))
+}
+
+func TestOnlyAdminSendsLongCalls(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), startCluster(t, 1)
+	tenant, _, err := bootstrap.NewUser(c.Dir, "tenant")
+	require.NoError(t, err)
+	require.NoError(t, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "tenant", Write: []string{"t/"}}))
+	call := func(file string) string {
+		access := must(profile.Load(file))(t)
+		request := strings.NewReader(`{"kind":"describe"` + strings.Repeat(" ", 3<<10) + "}\n")
+		return string(must(transport.Call(ctx, access.TLS, access.Endpoints[0], request))(t).Body)
+	}
+	const refusal = "the limit for this caller"
+	require.Contains(t, call(tenant), refusal)
+	require.NotContains(t, call(c.Profile), refusal)
+
+	c.Stop(0)
+	c.restartEmpty(0)
+	require.Contains(t, call(tenant), refusal)
+	require.NotContains(t, call(c.Profile), refusal)
 }
 
 func TestFormNeedsAllReplicasAndIsSafeToRepeat(t *testing.T) {
