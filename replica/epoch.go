@@ -40,11 +40,11 @@ func (r Role) String() string {
 // epoch contains the data of one epoch. Its core and graph must not be used in any other epoch, so that its instances,
 // votes and watermarks cannot be confused with those of another epoch (rule M4).
 type epoch struct {
-	role             Role
-	members          wire.Members
-	membership       epaxos.Membership
-	led              map[epaxos.InstanceID]epaxos.Led // committed by this replica and not executed yet
-	interruptedScans []interruptedScans               // at most one for each user
+	role                Role
+	members             wire.Members
+	membership          epaxos.Membership
+	led                 map[epaxos.InstanceID]epaxos.Led // committed by this replica and not executed yet
+	interruptedCommands []interruptedCommands            // at most one for each user
 
 	// These are nil unless this replica is a voter. core and epaxos are the same, and so are order and graph, except in
 	// the simulator and in experiments.

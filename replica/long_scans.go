@@ -15,7 +15,7 @@ const (
 	longChainDivisor = 16 * longScanDivisor
 	// deletesHalfLife is the time after which deletes count half. We do not know when Badger has compacted them.
 	deletesHalfLife = time.Hour
-	// scanIdleMax is how long interruptedScans are kept after their last command, while the replica has a backlog.
+	// scanIdleMax is how long interruptedCommands are kept after their last command, while the replica has a backlog.
 	scanIdleMax = time.Second
 )
 
@@ -27,8 +27,8 @@ type deleteCounter struct {
 	deleters []string          // the users with enough deletes for a long chain
 }
 
-// interruptedScans describes the interrupted commands of a user (rule X14) that follow each other closely.
-type interruptedScans struct {
+// interruptedCommands describes the interrupted commands of a user (rule X14) that follow each other closely.
+type interruptedCommands struct {
 	user      string
 	open      []epaxos.InstanceID // those that are not executed yet
 	changedAt time.Duration       // when open last changed
@@ -36,14 +36,14 @@ type interruptedScans struct {
 }
 
 // duration returns for how long the user has had an interrupted command.
-func (s *interruptedScans) duration(now time.Duration) time.Duration {
+func (s *interruptedCommands) duration(now time.Duration) time.Duration {
 	if len(s.open) == 0 {
 		return s.earlier
 	}
 	return s.earlier + now - s.changedAt
 }
 
-func (s *interruptedScans) setOpen(now time.Duration, open []epaxos.InstanceID) {
+func (s *interruptedCommands) setOpen(now time.Duration, open []epaxos.InstanceID) {
 	s.earlier, s.changedAt, s.open = s.duration(now), now, open
 }
 
@@ -71,8 +71,8 @@ func (n *Node) noteDeletes(user string, count uint64) {
 // noteAttempt records whether an attempt to execute a command was interrupted.
 func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted bool) {
 	if !interrupted {
-		for i := range n.interruptedScans {
-			s := &n.interruptedScans[i]
+		for i := range n.interruptedCommands {
+			s := &n.interruptedCommands[i]
 			if at := slices.Index(s.open, id); at >= 0 {
 				s.setOpen(n.now, slices.Delete(s.open, at, at+1))
 			}
@@ -80,11 +80,12 @@ func (n *Node) noteAttempt(id epaxos.InstanceID, c *epaxos.Command, interrupted 
 		return
 	}
 	user := c.Requests[0].Originator()
-	at := slices.IndexFunc(n.interruptedScans, func(s interruptedScans) bool { return s.user == user })
+	at := slices.IndexFunc(n.interruptedCommands, func(s interruptedCommands) bool { return s.user == user })
 	if at < 0 {
-		at, n.interruptedScans = len(n.interruptedScans), append(n.interruptedScans, interruptedScans{user: user})
+		at = len(n.interruptedCommands)
+		n.interruptedCommands = append(n.interruptedCommands, interruptedCommands{user: user})
 	}
-	if s := &n.interruptedScans[at]; !slices.Contains(s.open, id) {
+	if s := &n.interruptedCommands[at]; !slices.Contains(s.open, id) {
 		s.setOpen(n.now, append(s.open, id))
 	}
 }
@@ -106,11 +107,11 @@ func (n *Node) halveDeletesIfDue() {
 // reportLongScans tells the core who has long scans, and who may begin one.
 func (n *Node) reportLongScans() {
 	n.halveDeletesIfDue()
-	n.interruptedScans = slices.DeleteFunc(n.interruptedScans, func(s interruptedScans) bool {
+	n.interruptedCommands = slices.DeleteFunc(n.interruptedCommands, func(s interruptedCommands) bool {
 		return len(s.open) == 0 && (n.backlogSince == 0 || n.now-s.changedAt > scanIdleMax)
 	})
 	var scans epaxos.LongScanUsers
-	for _, s := range n.interruptedScans {
+	for _, s := range n.interruptedCommands {
 		switch {
 		case !n.mayHoldBack(s.user):
 		case s.duration(n.now) < saturatedAfter:
