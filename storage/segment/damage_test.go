@@ -136,3 +136,21 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+// A disk that returns zeros for a long stretch must not make the log seem to end there.
+func TestRecordsBehindZerosAreFound(t *testing.T) {
+	o := options(t)
+	o.SegmentBytes = 1 << 20
+	l := create(t, o)
+	for _, size := range []int{8, 300 << 10, 8} {
+		require.NoError(t, l.Reserve(int64(size)))
+		_, err := l.Append(0, make([]byte, size))
+		require.NoError(t, err)
+	}
+	closeLog(t, l)
+	files := captureImage(t, o.Dir)
+	clear(files[slices.Min(slices.Collect(maps.Keys(files)))][48 : 200<<10]) // from the second record on
+	files.restore(t, o.Dir)
+	_, err := segment.Open(o, 1, 0)
+	require.ErrorIs(t, err, segment.ErrDamaged)
+}

@@ -2,6 +2,7 @@ package segment
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -149,6 +150,9 @@ func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 		n, err := r.file.ReadAt(b, from)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, fmt.Errorf("segment: %w", err)
+		}
+		if bytes.Count(b[:n], []byte{0}) == n {
+			continue // most of a new segment has never been written
 		}
 		for at := 0; at+headerBytes <= n; at += alignment {
 			if binary.LittleEndian.Uint64(b[at+8:])-above-1 >= 1<<32 {
