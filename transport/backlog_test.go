@@ -137,6 +137,9 @@ func TestPoorLinkHoldsNobodyForLong(t *testing.T) {
 
 // The queue to a crashed voter fills up while its link still seems fast.
 func TestCrashedVoterHoldsNobodyForLong(t *testing.T) {
+	if testing.Short() {
+		t.Skip("sends 120 MB, which is slow with the race detector")
+	}
 	held, _ := sendOverTwoLinks(t, 50e6, 50e6, 100e3, 10*time.Millisecond, 2*time.Second)
 	require.Less(t, held, 200*time.Millisecond, "violation of progress: a crash stops the users of other replicas")
 }
