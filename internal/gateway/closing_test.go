@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/framemeter"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/timeslice"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // stall keeps the gateway's side of a connection from ending until resume is called or the test ends.
@@ -95,6 +96,30 @@ func TestFramesOfEvictedConnectionsCountUntilTheyEnd(t *testing.T) {
 		<-r.serveErrs
 		require.True(t, survives(third, limit/16), "violation of progress: ended connections still count")
 	})
+}
+
+// A response stops counting when we begin to close its connection, whose end the client can delay.
+func TestClosingConnectionKeepsNoResponse(t *testing.T) {
+	for waitsFor, frameBytesMax := range map[string]int{"flow control": 0, "acknowledgements": 1 << 20} {
+		t.Run(waitsFor, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newFixture(t, gateway.Config{
+					QUICFrameBytesMax: frameBytesMax, Status: func() []byte { return make([]byte, 2<<20) },
+				})
+				r.delay.Store(int64(70 * ms))
+				c := r.handshake()
+				c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
+				if time.Sleep(380 * ms); frameBytesMax == 0 {
+					time.Sleep(time.Second)
+				}
+				r.stall(c)
+				require.Equal(t, 1, r.gateway.WriterCount())
+				r.gateway.Disconnect(func(string, uint64) error { return errors.New("it was removed") })
+				synctest.Wait()
+				require.Zero(t, r.gateway.WriterCount(), "violation of boundedness")
+			})
+		})
+	}
 }
 
 func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {

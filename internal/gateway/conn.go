@@ -65,6 +65,7 @@ type conn struct {
 	takenFrames      int             // the writer has taken and cleared this many at the start of outbox
 	writeStartedAt   time.Time       // start of the write in progress; zero if there is none
 	closeReason      error           // only scheduleClose sets it; checkTimeouts then closes the connection
+	cancelWrites     func()          // makes the writes of writeLoop fail; nil until that has begun
 	lingerTimer      *time.Timer
 
 	unsentBytes atomic.Int64 // bytes in the outbox and the write in progress; changed under mu

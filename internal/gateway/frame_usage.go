@@ -86,9 +86,9 @@ func (c *conn) awaitClosingSlot() {
 
 // write writes to the stream. It waits for acknowledgements while the user exceeds its share of the frames, because
 // quic-go only limits them for each connection.
-func (c *conn) write(data []byte) error {
+func (c *conn) write(ctx context.Context, data []byte) error {
 	for len(data) > 0 {
-		if c.exceedsFrameShare() && framemeter.Of(c.quic).AwaitAck(c.ended) {
+		if c.exceedsFrameShare() && framemeter.Of(c.quic).AwaitAck(ctx.Done()) {
 			continue
 		}
 		n, err := c.stream.Write(data[:min(len(data), writePartBytes)])

@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -91,9 +92,14 @@ func (c *conn) scheduleClose(code quic.ApplicationErrorCode, why error) {
 	}
 }
 
-// discardOutbox drops the unsent frames and subtracts their bytes from the counters. mu must be held.
+// discardOutbox drops the unsent frames and subtracts their bytes from the counters. It also ends the write in
+// progress, whose buffer would otherwise stay for as long as the client delays the end of the connection. mu must be
+// held.
 func (c *conn) discardOutbox() {
 	c.discarding.Store(true)
+	if c.cancelWrites != nil {
+		c.cancelWrites()
+	}
 	c.outbox, c.takenFrames = nil, 0
 	c.addUnsent(-int(c.unsentBytes.Load()))
 }
@@ -150,13 +156,19 @@ func (c *conn) wakeWriter() {
 // writeLoop sends the outbox until the connection ends. Responses that are added during a write are sent with the next
 // one. This makes batches grow under load, without causing a delay when there is no load.
 func (c *conn) writeLoop() {
+	ctx, cancel := context.WithCancel(c.quic.Context())
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = c.stream.SetWriteDeadline(time.Now()) }) // it cannot fail
+	c.mu.Lock()
+	c.cancelWrites = cancel
+	c.mu.Unlock()
 	for {
 		select {
 		case <-c.wake:
 		case <-c.quic.Context().Done():
 			return
 		}
-		switch state, err := c.writeOutbox(); {
+		switch state, err := c.writeOutbox(ctx); {
 		case err != nil:
 			c.close(err) // the reader may not notice: the client can stop this direction alone
 			return
@@ -179,7 +191,7 @@ const spareBufferMax = 32 << 10
 var writeBuffers = sync.Pool{New: func() any { return &writeBuffer{} }}
 
 // writeOutbox writes until the outbox is empty, and returns the state at that time.
-func (c *conn) writeOutbox() (state connState, err error) {
+func (c *conn) writeOutbox(ctx context.Context) (state connState, err error) {
 	w := writeBuffers.Get().(*writeBuffer)
 	for {
 		if w.batch, state = c.takeFrames(w.batch); len(w.batch) == 0 {
@@ -197,7 +209,7 @@ func (c *conn) writeOutbox() (state connState, err error) {
 			w.bytes = w.batch[i].append(w.bytes)
 		}
 		clear(w.batch)
-		err = c.write(w.bytes)
+		err = c.write(ctx, w.bytes)
 		c.finishWrite(size)
 		if err != nil {
 			return state, err
@@ -288,6 +300,9 @@ func (c *conn) close(reason error) {
 	c.discardOutbox()
 	for _, r := range c.openRequests {
 		c.detachRequest(r)
+	}
+	if c.closeReason != nil { // the write that scheduleClose has ended can get here before checkTimeouts
+		reason = c.closeReason
 	}
 	code, detail := clientproto.CloseDone, ""
 	if why, ok := errors.AsType[closeError](reason); ok {

@@ -83,6 +83,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 	"announced-txns":        {seconds: 20},
 	"chain-gaps":            {seconds: 40},
 	"chain-renewal":         {seconds: 40},
+	"closing-responses":     {seconds: 30},
 	"cold-sessions":         {seconds: 45, memoryMiB: 1024},
 	"conn-churn":            {seconds: 20},
 	"conn-downloads":        {seconds: 30, memoryMiB: 4096},
