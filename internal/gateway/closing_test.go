@@ -100,7 +100,7 @@ func TestFramesOfEvictedConnectionsCountUntilTheyEnd(t *testing.T) {
 
 // A response stops counting when we begin to close its connection, whose end the client can delay.
 func TestClosingConnectionKeepsNoResponse(t *testing.T) {
-	for waitsFor, frameBytesMax := range map[string]int{"flow control": 0, "acknowledgements": 1 << 20} {
+	for waitsFor, frameBytesMax := range map[string]int{"QUIC": 0, "acknowledgements": 1 << 20} {
 		t.Run(waitsFor, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, gateway.Config{
@@ -109,9 +109,10 @@ func TestClosingConnectionKeepsNoResponse(t *testing.T) {
 				r.delay.Store(int64(70 * ms))
 				c := r.handshake()
 				c.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestStatus})
-				if time.Sleep(380 * ms); frameBytesMax == 0 {
-					time.Sleep(time.Second)
-				}
+				_, err := c.frameReader.Next() // this opens the congestion window
+				require.NoError(t, err)
+				c.sendRequest(wire.ClientRequest{ID: 2, Kind: wire.RequestStatus})
+				time.Sleep(100 * ms)
 				r.stall(c)
 				require.Equal(t, 1, r.gateway.WriterCount())
 				r.gateway.Disconnect(func(string, uint64) error { return errors.New("it was removed") })
