@@ -120,7 +120,7 @@ func (r *Replica) gossip() {
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
-		LongScans:  scans[:min(len(scans), GossipUsersMax)],
+		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -150,7 +150,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.roundTrips[from], m.RoundTrips)
-	p.typicalStall = m.TypicalStall
+	p.typicalStall, p.heaviestUser = m.TypicalStall, m.HeaviestUser
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
 	p.writeRate = writeRateReport{m.WriteRateMax, r.reportExpiry(m.WriteRateMax > 0)}
 	r.updateScanReport(&p.longScans, m.LongScans)

@@ -177,6 +177,7 @@ type Gossip struct {
 	SendsState   bool            // whether the sender is the source of a long state transfer (rule U20)
 	WriteRateMax uint64          // the bytes per second to which the store of the sender limits writers, or 0 (rule U21)
 	LongScans    []string        // up to GossipUsersMax users whose scans are running at the sender (rule X16)
+	HeaviestUser string          // empty unless the sender is both behind and short of memory (rule U19)
 }
 
 // GossipUsersMax limits the length of Gossip.LongScans.

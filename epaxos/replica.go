@@ -137,6 +137,7 @@ type peer struct {
 	probes          probeState
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
+	heaviestUser    string        // see SetSaturated; it counts until saturatedUntil
 	sendsStateUntil time.Duration // see SetSendsState
 	writeRate       writeRateReport
 	longScans       longScanReport

@@ -61,10 +61,12 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 }
 
 // SetSaturated sets whether this replica is behind with executing, or short of memory. Its peers learn this from gossip
-// (rule U18). The caller must repeat it before each Tick.
-func (r *Replica) SetSaturated(now time.Duration, saturated bool) {
+// (rule U18). If it is both, heaviestUser may name the user who takes the most of its time (rule U19). The caller must
+// repeat it before each Tick.
+func (r *Replica) SetSaturated(now time.Duration, saturated bool, heaviestUser string) {
 	r.advanceClock(now)
-	r.peers[r.column].saturatedUntil = r.reportExpiry(saturated)
+	self := &r.peers[r.column]
+	self.saturatedUntil, self.heaviestUser = r.reportExpiry(saturated), heaviestUser
 }
 
 // SetSendsState sets whether this replica is the source of a long state transfer (rule U20). It works like
@@ -92,6 +94,16 @@ func (r *Replica) AnySaturated(now time.Duration) bool {
 		}
 	}
 	return false
+}
+
+// HeaviestUsers returns the users whom saturated voters, including this replica, have recently named.
+func (r *Replica) HeaviestUsers(now time.Duration) (users []string) {
+	for i := range r.peers {
+		if p := &r.peers[i]; now < p.saturatedUntil && p.heaviestUser != "" {
+			users = append(users, p.heaviestUser)
+		}
+	}
+	return users
 }
 
 // AnySendsState reports whether a voter, which may be this replica, has recently reported a long state transfer.

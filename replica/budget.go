@@ -129,7 +129,28 @@ func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 const saturatedAfter = 250 * time.Millisecond
 
 // SetShortOfMemory sets whether the replica is short of memory. A voter then counts as saturated (rule U19).
-func (n *Node) SetShortOfMemory(short bool) { n.shortOfMemory = short }
+// heaviestUser is the user who takes the most of its time, or empty.
+func (n *Node) SetShortOfMemory(short bool, heaviestUser string) {
+	n.shortOfMemory, n.heaviestUser = short, heaviestUser
+}
+
+// reportSaturation tells the other voters whether this one is behind or short of memory (rules U18 and U19).
+func (n *Node) reportSaturation() {
+	behind, heaviestUser := n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter, ""
+	if behind && n.shortOfMemory {
+		heaviestUser = n.heaviestUser
+	}
+	n.epaxos.SetSaturated(n.now, behind || n.shortOfMemory, heaviestUser)
+}
+
+// HeaviestUsers returns the heaviest user of each voter that is both behind and short of memory. The caller should slow
+// them down more than others (rule U19).
+func (n *Node) HeaviestUsers() []string {
+	if n.core == nil {
+		return nil
+	}
+	return n.epaxos.HeaviestUsers(n.now)
+}
 
 // AnySaturated reports whether a voter is behind with executing committed commands, or short of memory. The caller
 // should then slow down the users whose commands take the most time (rule U18).

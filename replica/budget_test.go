@@ -161,7 +161,7 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	require.NotContains(t, saturatedAfter(time.Second/2), true, "violation of progress")
 
 	for _, short := range []bool{true, false} {
-		c.nodes[1].SetShortOfMemory(short)
+		c.nodes[1].SetShortOfMemory(short, "")
 		require.NotContains(t, saturatedAfter(time.Second/2), !short, "violation of boundedness: rule U19")
 	}
 
@@ -171,4 +171,29 @@ func TestVotersLearnOfASaturatedOne(t *testing.T) {
 	c.crash(2) // nobody suspects it, as with a full disk
 	c.runFor(2 * time.Second)
 	require.False(t, c.nodes[0].AnySaturated(), "violation of progress: the last report still counts")
+}
+
+// Rule U19. Either condition alone is common: after a restart, or with sustained writes and little memory.
+func TestVoterThatIsBehindAndShortOfMemoryNamesAUser(t *testing.T) {
+	c := newTestCluster(t, 3)
+	store := &stuckScanStore{Store: c.stores[2]}
+	c.configs[2].Store = store
+	for i := range c.nodes {
+		c.start(i)
+	}
+	c.exchangeHellos()
+	namedWith := func(short bool) []string {
+		c.nodes[2].SetShortOfMemory(short, "eve")
+		c.runFor(time.Second)
+		return c.nodes[0].HeaviestUsers()
+	}
+	require.Empty(t, namedWith(true), "violation of progress: the voter is not behind")
+	store.stuck = true
+	c.proposeAs("", scanOfEve)
+	require.Equal(t, []string{"eve"}, namedWith(true), "violation of boundedness: a voter does not know")
+	require.Empty(t, namedWith(false), "violation of progress: the voter has enough memory")
+	require.NotEmpty(t, namedWith(true))
+	c.crash(2)
+	c.runFor(2 * time.Second)
+	require.Empty(t, c.nodes[0].HeaviestUsers(), "violation of progress: the last report still counts")
 }

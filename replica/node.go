@@ -50,6 +50,7 @@ type Node struct {
 	proposedInstances []epaxos.Proposed // instances that the last turn has proposed
 	backlogSince      time.Duration     // since when each turn has left commands that it could execute, or 0
 	shortOfMemory     bool              // see SetShortOfMemory
+	heaviestUser      string            // see SetShortOfMemory
 	workLeft          bool              // whether the last turn reached its limit and left decisions or requests
 	workFactor        uint64            // multiple of TurnWork for executing commands, see NoteTurnTimes
 	large             largeCommands
@@ -303,7 +304,7 @@ func (n *Node) Tick(now time.Duration) {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.ReportBlockers(n.now, blocked)
 		}
-		n.epaxos.SetSaturated(n.now, n.shortOfMemory || n.backlogSince > 0 && n.now-n.backlogSince >= saturatedAfter)
+		n.reportSaturation()
 		n.reportLongScans()
 		n.updateWriteRates()
 		n.epaxos.PauseUsers(n.now, n.graph.StarvedUsers(n.config.ID))

@@ -158,7 +158,7 @@ func (s *Server) tick(now time.Duration) error {
 	s.holdBackloggedUsers(now)
 	s.checkMemory(now)
 	s.node.Tick(now)
-	s.scheduler.setSaturated(s.node.AnySaturated())
+	s.scheduler.setSaturated(s.node.AnySaturated(), s.node.HeaviestUsers()...)
 	s.expireCalls(time.Now())
 	s.refuseWaiting()
 	s.refreshStatus(now)

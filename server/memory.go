@@ -57,10 +57,10 @@ func (s *Server) checkMemory(now time.Duration) {
 		go runtime.GC()
 	}
 	short := s.heap.short
+	s.node.SetShortOfMemory(short, s.scheduler.throttle.heaviestUser())
 	if short == wasShort {
 		return
 	}
-	s.node.SetShortOfMemory(short)
 	s.gateway.SetShortOfMemory(short)
 	s.queries.setScarce(short)
 	s.shortageGauge.Set(oneIf(short))

@@ -266,8 +266,9 @@ func (s *scheduler) admitsRecent(user string, bytes int) bool {
 }
 
 // setSaturated sets whether a voter is saturated, so that restricted users get less time and memory (rule U18).
-func (s *scheduler) setSaturated(saturated bool) {
-	s.throttle.setSaturated(saturated)
+// heaviestUsers get even less time (rule U19).
+func (s *scheduler) setSaturated(saturated bool, heaviestUsers ...string) {
+	s.throttle.setSaturated(saturated, heaviestUsers...)
 	s.recentBytes.SetScarce(saturated)
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -29,6 +30,9 @@ const (
 	// saturatedPauseFactor is the pause for each unit of usage while a voter is saturated. Pauses also pass while the
 	// replica works, so the heaviest user keeps a quarter of the time.
 	saturatedPauseFactor = 4
+	// heaviestPauseFactor replaces it for the heaviest user of a voter that is both behind and short of memory. Such a
+	// voter spends so much on collections that a quarter can be too much, and each further command makes that worse.
+	heaviestPauseFactor = 16
 	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
 	saturatedPauseMax = 300 * time.Millisecond
 	// bulkPauseMax limits the pause of a user's bulk commands. It is well below the default timeout of clients.
@@ -50,6 +54,7 @@ type throttle struct {
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
+	heaviestUsers  []string                 // see setSaturated
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
@@ -153,6 +158,18 @@ func (t *throttle) relativeUsage(user string) float64 {
 	return t.users[user].relativeTo(t.highestUsage)
 }
 
+// heaviestUser returns the user with the highest usage. The result is empty for the service, or if there is no usage.
+func (t *throttle) heaviestUser() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, u := range t.users {
+		if u.recent > 0 && u.recent == t.highestUsage {
+			return name
+		}
+	}
+	return ""
+}
+
 // relativeTo returns the usage as a fraction of another one. u is nil for an idle user.
 func (u *userThrottle) relativeTo(usage time.Duration) float64 {
 	if u == nil || usage == 0 {
@@ -194,11 +211,12 @@ func (t *throttle) anyPaused() bool {
 	return t.now < t.pausedUntil
 }
 
-// setSaturated sets whether a voter is saturated. Meanwhile, users only get a part of the time (rule U18).
-func (t *throttle) setSaturated(saturated bool) {
+// setSaturated sets whether a voter is saturated. Meanwhile, users only get a part of the time (rule U18), and
+// heaviestUsers a smaller one (rule U19).
+func (t *throttle) setSaturated(saturated bool, heaviestUsers ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.saturated = saturated
+	t.saturated, t.heaviestUsers = saturated, heaviestUsers
 }
 
 // beginTurn sets the time, lets usage decay, and raises the limits of the users who are not paused.
@@ -293,6 +311,9 @@ func (t *throttle) pauseForUsage(now time.Duration) (throttled []string) {
 		if u.whileSaturated > 0 && t.mayPause(name) {
 			// Usage is elapsed time, so that of a lighter user includes the waits for a processor that the heaviest causes.
 			length := float64(saturatedPauseFactor*u.whileSaturated) * u.relativeTo(highest)
+			if slices.Contains(t.heaviestUsers, name) {
+				length = float64(heaviestPauseFactor * u.whileSaturated)
+			}
 			u.pause.extend(t.now, now, time.Duration(length), saturatedPauseMax)
 			if now < u.pause.end && u.beginsEpisode(now) {
 				throttled = append(throttled, name)

@@ -415,9 +415,13 @@ func (d *decoder) decodePeerMessage() epaxos.Message {
 	}
 	m := known.read(d)
 	extra := fields - known.fields
-	if gossip, ok := m.(epaxos.Gossip); ok && extra > 0 { // early versions of format 1 have no write rate
+	if gossip, ok := m.(epaxos.Gossip); ok && extra > 0 { // early versions of format 1 lack these fields
 		gossip.WriteRateMax = d.uint("write rate", 0, math.MaxInt32)
-		m, extra = gossip, extra-1
+		if extra--; extra > 0 {
+			gossip.HeaviestUser = d.decodeUserName("heaviest user")
+			extra--
+		}
+		m = gossip
 	}
 	d.skip(extra)
 	return m

@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 10)
+	e.encodeMessageHeader(TypeGossip, 11)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -233,6 +233,7 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 		e.text(user)
 	}
 	e.uint(m.WriteRateMax)
+	e.text(m.HeaviestUser)
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -207,6 +208,7 @@ var gossipCodec = messageCodec("gossip",
 			Saturated: rapid.Bool().Draw(t, "saturated"), SendsState: rapid.Bool().Draw(t, "sends state"),
 			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
 			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
+			HeaviestUser: rapid.SampledFrom([]string{"", "eve"}).Draw(t, "heaviest user"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
@@ -231,6 +233,17 @@ func TestTruncated(t *testing.T)       { truncatedCodec.test(t) }
 func FuzzDecodeGossip(f *testing.F)    { gossipCodec.fuzz(f) }
 func FuzzDecodeFetch(f *testing.F)     { fetchCodec.fuzz(f) }
 func FuzzDecodeTruncated(f *testing.F) { truncatedCodec.fuzz(f) }
+
+func TestGossipOfAnOlderReplica(t *testing.T) {
+	want := epaxos.Gossip{Epoch: 1, Saturated: true}
+	for missing := range 3 { // its last two fields take one byte each
+		message := AppendMessage(nil, want)
+		message[0] -= byte(missing)
+		_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), message[:len(message)-missing]...))
+		require.NoError(t, err)
+		require.Equal(t, []epaxos.Message{want}, got)
+	}
+}
 
 var forwardCodec = messageCodec("forward",
 	func(t *rapid.T) epaxos.Message {
