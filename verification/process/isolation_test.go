@@ -31,6 +31,7 @@ import (
 var (
 	isolationFlag   = flag.Duration("isolation", 0, "TestIsolation runs each attack for at least this long")
 	attackFlag      = flag.String("attack", "", "TestIsolation only runs these attacks, separated by commas")
+	votersFlag      = flag.Int("voters", 3, "the number of replicas of TestIsolation, at least three")
 	niceFlag        = flag.Int("nice", 19, "the niceness of the attacker of TestIsolation; 0 competes with the replicas")
 	rttFlag         = flag.Duration("rtt", 0, "the round trip between the replicas of TestIsolation; needs root")
 	lossFlag        = flag.Float64("loss", 0, "with -rtt: the part of the packets between these replicas that is lost")
@@ -52,7 +53,7 @@ const (
 	probeInterval  = 100 * time.Millisecond
 )
 
-// TestIsolation lets a restricted user attack three replicas, while another user probes each of them. No replica may
+// TestIsolation lets a restricted user attack a cluster, while another user probes each replica. No replica may
 // stop, exceed its memory by more than a quarter, or delay a probe by more than a second. The attacker stands for
 // another machine, so it is a process with the lowest priority and its own address. If there are few processors, it may
 // then be too slow to saturate the replicas, so try -nice=0 as well.
@@ -124,7 +125,7 @@ var attackNeeds = map[string]struct{ seconds, memoryMiB, thousandsListed int }{
 func measureAttack(t *testing.T, name string) {
 	needs := attackNeeds[name]
 	length, memoryMiB := max(*isolationFlag, time.Duration(needs.seconds)*time.Second), max(*memoryFlag, needs.memoryMiB)
-	o := cluster.Options{ReplicaCount: 3, Flags: []string{"--limits-memory", fmt.Sprint(memoryMiB, "MiB")}}
+	o := cluster.Options{ReplicaCount: *votersFlag, Flags: []string{"--limits-memory", fmt.Sprint(memoryMiB, "MiB")}}
 	if *rttFlag > 0 {
 		o.Profile, o.OwnRouter = cluster.UniformProfile(o.ReplicaCount, *rttFlag), true // relays would end at a renewal
 	}
@@ -154,20 +155,20 @@ func measureAttack(t *testing.T, name string) {
 	if o.OwnRouter {
 		exportNamespaces(t, c)
 	}
-	replicas := c.Replicas
+	replicas, withoutThird := c.Replicas, slices.Delete(slices.Clone(c.Replicas), 2, 3)
 	for _, r := range replicas {
 		awaitService(t, r, &victim) // the last one to start may have missed the new users
 	}
 	if strings.HasPrefix(name, oneDown) {
 		require.NoError(t, replicas[2].Kill())
-		replicas = replicas[:2]
+		replicas = withoutThird
 	}
 	meanwhile := func() { time.Sleep(length) }
 	if strings.HasPrefix(name, withRejoin) {
-		replicas, meanwhile = replicas[:2], func() { killAndAwaitRejoin(t, c.Replicas[2], &victim, length) }
+		replicas, meanwhile = withoutThird, func() { killAndAwaitRejoin(t, c.Replicas[2], &victim, length) }
 	}
 	if strings.HasPrefix(name, withCrashes) {
-		replicas, meanwhile = replicas[:2], func() { crashRepeatedly(t, c.Replicas[2], length) }
+		replicas, meanwhile = withoutThird, func() { crashRepeatedly(t, c.Replicas[2], length) }
 	}
 	if strings.HasPrefix(name, withEviction) {
 		meanwhile = func() {
@@ -176,10 +177,10 @@ func measureAttack(t *testing.T, name string) {
 		}
 	}
 	if strings.HasPrefix(name, withOutage) {
-		replicas, meanwhile = replicas[:2], func() { restartAfterOutage(t, c.Replicas[2], length) }
+		replicas, meanwhile = withoutThird, func() { restartAfterOutage(t, c.Replicas[2], length) }
 	}
 	if strings.HasPrefix(name, withRestart) {
-		replicas, meanwhile = replicas[:2], func() { restartAndList(t, c.Replicas[2], &victim) }
+		replicas, meanwhile = withoutThird, func() { restartAndList(t, c.Replicas[2], &victim) }
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
