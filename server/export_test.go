@@ -40,3 +40,9 @@ func (s *Server) AnySaturated() (saturated bool) {
 
 // SavedBytesOfLongReads returns the counter with which long reads notice that they pin too much.
 func (s *Server) SavedBytesOfLongReads() uint64 { return s.queries.savedBytes.Load() }
+
+// HeaviestUsers returns the users whom the throttle slows down by rule U19.
+func (s *Server) HeaviestUsers() (users []string) {
+	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.heaviestUsers })
+	return users
+}

@@ -1,8 +1,11 @@
 package server_test
 
 import (
+	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // failingMachine is a state machine that rejects some requests and fails when executing others.
@@ -92,17 +96,59 @@ func TestWindowPausesAfterASlowExecution(t *testing.T) {
 }
 
 // Rule U14, from the execution of a command to the metric. The requests are too small for the windows to matter.
+// dialGreedy adds two restricted users, and returns a client of the first.
+func (c *cluster) dialGreedy(ctx context.Context) *clients.Client {
+	file, _, err := bootstrap.NewUser(c.Dir, "greedy")
+	require.NoError(c.tb, err)
+	for _, name := range []string{"greedy", "modest"} {
+		require.NoError(c.tb, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: name, Write: []string{""}}))
+	}
+	return must(profile.Dial(ctx, file))(c.tb)
+}
+
+// backlogMachine has commands that take more than a turn, and that cannot share an instance.
+type backlogMachine struct{}
+
+func (backlogMachine) Footprint([]byte) (epaxos.Footprint, error) {
+	return epaxos.Footprint{{Mode: epaxos.Write, Key: "a"}, {Mode: epaxos.Write, Key: "b"}}, nil
+}
+
+func (backlogMachine) Apply(execution.View, []byte) ([]byte, error) {
+	time.Sleep(20 * time.Millisecond)
+	return nil, nil
+}
+
+func TestBacklogDuringAShortageOfMemorySlowsDownItsUser(t *testing.T) {
+	t.Parallel()
+	const limit = 256 << 20
+	c := newCluster(t, 1)
+	c.Machine, c.Configure = backlogMachine{}, func(config *server.Config) {
+		config.MemoryBytes, config.LiveHeapBytes = limit, func() int64 { return limit }
+	}
+	ctx, cancel := context.WithCancel(testContext(t))
+	s, greedy := c.Start(0), c.dialGreedy(ctx)
+	defer greedy.Close()
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer cancel()
+	for range 48 {
+		writers.Go(func() {
+			for ctx.Err() == nil {
+				_, _ = greedy.Raw().Do(ctx, []byte("slow")) // only the load matters
+			}
+		})
+	}
+	poll.Until(t, "the user to be named", func() ([]string, bool) {
+		users := s.HeaviestUsers()
+		return users, slices.Contains(users, "greedy")
+	})
+}
+
 func TestUserOfSlowCommandsIsThrottled(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), newCluster(t, 1)
 	c.Machine = slowMachine{make(chan time.Time, 100)}
-	s := c.Start(0)
-	file, _, err := bootstrap.NewUser(c.Dir, "greedy")
-	require.NoError(t, err)
-	for _, name := range []string{"greedy", "modest"} {
-		require.NoError(t, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: name, Write: []string{""}}))
-	}
-	greedy := must(profile.Dial(ctx, file))(t)
+	s, greedy := c.Start(0), c.dialGreedy(ctx)
 	defer greedy.Close()
 	for s.ThrottleCount() == 0 {
 		must(greedy.Raw().Do(ctx, []byte("slow")))(t)

@@ -158,16 +158,22 @@ func (t *throttle) relativeUsage(user string) float64 {
 	return t.users[user].relativeTo(t.highestUsage)
 }
 
-// heaviestUser returns the user with the highest usage. The result is empty for the service, or if there is no usage.
-func (t *throttle) heaviestUser() string {
+// heaviestUser returns the user with the highest usage of those who may be paused, or an empty name. One who is already
+// among heaviestUsers counts as if it were not, or its own pauses would soon make a lighter user the heaviest.
+func (t *throttle) heaviestUser() (heaviest string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	var highest time.Duration
 	for name, u := range t.users {
-		if u.recent > 0 && u.recent == t.highestUsage {
-			return name
+		usage := u.recent
+		if slices.Contains(t.heaviestUsers, name) {
+			usage *= heaviestPauseFactor / saturatedPauseFactor
+		}
+		if usage > highest && t.mayPause(name) {
+			heaviest, highest = name, usage
 		}
 	}
-	return ""
+	return heaviest
 }
 
 // relativeTo returns the usage as a fraction of another one. u is nil for an idle user.

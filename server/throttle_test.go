@@ -210,23 +210,21 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 	}
 }
 
-// The user need not be the heaviest at this replica, and the one who is keeps its quarter.
+// An administrator is heavier, and so is another user once the pauses have begun. Neither may take its place.
 func TestHeaviestUserOfAVoterKeepsASixteenth(t *testing.T) {
-	const turn, turns = 10 * time.Millisecond, 1000
+	const turn, turns = 10 * time.Millisecond, 2000
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
-	require.Empty(t, th.heaviestUser())
-	th.setSaturated(true, "greedy")
 	var total time.Duration
 	for range turns {
-		used := map[string]time.Duration{"modest": turn / 5}
+		th.setSaturated(true, th.heaviestUser())
+		used := map[string]time.Duration{"modest": turn / 6, "root": turn / 2}
 		if th.beginTurn(th.clock); !th.Paused("greedy") {
-			used["greedy"], total = turn/2, total+turn/2
+			used["greedy"], total = turn/3, total+turn/3
 		}
 		th.turn(turn, used)
-		require.False(t, th.Paused("modest"), "violation of progress")
+		require.False(t, th.Paused("modest"), "violation of progress: a lighter user is paused")
 	}
 	require.InEpsilon(t, 1./16, float64(total)/float64(turns*turn), 0.1, "violation of boundedness: it has another share")
-	require.Equal(t, "modest", th.heaviestUser())
 }
 
 func TestSaturationSparesLighterUsers(t *testing.T) {
