@@ -161,7 +161,12 @@ func (r *Replica) onForward(from int, m Forward) bool {
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
 	own := a.withoutClient[command.Requests[0].Account()]
-	left := (a.limits.Queue+1)/2 - (a.copyCount - own.commands)
+	capacity, counted := (a.limits.Queue+1)/2, a.copyCount
+	//lint:ordered the sum does not depend on the order
+	for _, usage := range a.withoutClient { // what no-ops have returned beyond any share must not keep out other users
+		counted -= max(usage.commands-(capacity-capacity/4), 0)
+	}
+	left := capacity - max(counted-own.commands, 0)
 	return 4*own.commands < 3*left && own.bytes/len(r.members.Voters) < a.limits.InFlightBytes
 }
 

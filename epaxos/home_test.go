@@ -380,29 +380,36 @@ func TestCopiesCountAfterANoOp(t *testing.T) {
 	})
 	require.NoError(t, err)
 	deliver := func(m epaxos.Message) { r.Step(0, epaxos.Envelope{From: 2, To: 1, Message: m}) }
-	forward := func(session byte, count int) {
-		for i := range uint64(count) {
+	number := uint64(0)
+	forward := func(user string, count int) (queued int) {
+		before := r.Stats().Queued
+		for range count {
+			number++
 			deliver(epaxos.Forward{Epoch: 1, Command: &epaxos.Command{
-				Requests:  []epaxos.Request{{Session: epaxos.SessionID{session}, Number: i + 1, User: "greedy"}},
+				Requests:  []epaxos.Request{{Session: epaxos.SessionID{1}, Number: number, User: user}},
 				Footprint: writeFootprint("x"),
 			}})
 		}
+		return r.Stats().Queued - before
 	}
-	forward(1, 4)
-	proposed := r.Ready().Proposed
-	require.Len(t, proposed, 1, "the copies share an instance")
+	const copiesPerInstance, share = 4, 6
+	var noOps []epaxos.Commit
+	for range 2 {
+		forward("greedy", copiesPerInstance)
+		noOps = append(noOps, epaxos.Commit{
+			ID: r.Ready().Proposed[0].ID, Ballot: epaxos.Ballot{Number: 1, Replica: 2},
+			Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: make(epaxos.Dependencies, 3),
+		})
+	}
 	r.HoldProposals(0, true)
-	deliver(epaxos.Commit{
-		ID: proposed[0].ID, Ballot: epaxos.Ballot{Number: 1, Replica: 2}, Value: epaxos.Value{Kind: epaxos.NoOp},
-		Deps: make(epaxos.Dependencies, 3),
-	})
-	require.Equal(t, 4, r.Stats().Queued)
-	for session := range byte(2) { // the second round shows that the first has released what it has counted
-		r.HoldProposals(0, true)
-		forward(2+session, limits.Queue)
-		require.Equal(t, limits.Queue/2*3/4, r.Stats().Queued, "violation of boundedness")
-		r.HoldProposals(0, false)
-	}
+	deliver(noOps[0])
+	require.Equal(t, share-copiesPerInstance, forward("greedy", share), "violation of boundedness: they do not count")
+	deliver(noOps[1])
+	require.Zero(t, forward("greedy", 1), "violation of boundedness: the share grows")
+	require.Equal(t, 1, forward("modest", 1), "violation of progress: the excess keeps out another user")
+	r.HoldProposals(0, false)
+	r.HoldProposals(0, true)
+	require.Equal(t, share, forward("greedy", limits.Queue), "the share is not released")
 }
 
 // Rule X12: a deferred request must be accepted even if the queue is full, because it has been admitted before.
