@@ -322,34 +322,65 @@ func TestOverdueKeyIsDeletedFirst(t *testing.T) {
 	}
 }
 
-// One delete can release thousands of requests, and each tick checks them all until then.
-func TestUsersTakeTurnsAfterWaitingForAnOverdueKey(t *testing.T) {
-	const greedyCount = 100
-	c, elapsed := newTestCluster(t, 1), time.Duration(0)
+// newTimedCluster returns a cluster with overdue keys. At its first replica, any measured work takes a millisecond.
+func newTimedCluster(t *testing.T, overdueKeys ...string) *testCluster {
+	c, elapsed := newTestCluster(t, 3), time.Duration(0)
 	c.configs[0].Stopwatch = func() time.Duration { elapsed += time.Millisecond; return elapsed }
 	c.crash(0)
-	c.execute(0, withTTL(wire.OpPut, "k", time.Second))
+	c.exchangeHellos()
+	for _, key := range overdueKeys {
+		c.execute(0, withTTL(wire.OpPut, key, time.Second))
+	}
 	c.now += 2 * time.Second
-	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("k")})
+	return c
+}
+
+// submitPuts submits puts that take the turns of a user, and returns the last one.
+func (c *testCluster) submitPuts(user, key string, count int) (last epaxos.ProposalID) {
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
-	require.NoError(t, err)
-	var ids []epaxos.ProposalID
-	for _, user := range append(slices.Repeat([]string{"greedy"}, greedyCount), "modest") {
-		ids = append(ids, c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: user}, footprint))
+	require.NoError(c.t, err)
+	for range count {
+		last = c.propose(0, epaxos.Request{Payload: payload, OnBehalfOf: user}, footprint)
 	}
-	n := c.nodes[0]
-	require.Equal(t, len(ids), n.Queued())
-	for n.Queued() == len(ids) {
+	return last
+}
+
+// One delete can release thousands of requests.
+func TestUsersTakeTurnsAfterWaitingForAnOverdueKey(t *testing.T) {
+	const count = 100
+	c := newTimedCluster(t, "k")
+	n, greedy, modest := c.nodes[0], c.submitPuts("greedy", "k", count-1), c.submitPuts("modest", "k", 1)
+	require.Equal(t, count, n.Queued())
+	for n.Queued() == count {
+		c.turn(1)
 		c.turn(0)
 	}
-	require.Greater(t, n.Queued(), len(ids)-epaxos.DefaultLimits().InFlightPerKey,
+	require.Greater(t, n.Queued(), count-epaxos.DefaultLimits().InFlightPerKey,
 		"violation of boundedness: the turn is too long")
-	require.False(t, n.Cancel(ids[greedyCount]), "violation of progress: a request waits for those of another user")
-	for n.Busy() {
+	require.False(t, n.Cancel(modest), "violation of progress: a request waits for those of another user")
+	c.runFor(0)
+	c.mustAnswer(greedy)
+	c.mustAnswer(modest)
+}
+
+// After each tick, the waiting requests need another check, which can take several turns.
+func TestRequestPassesThoseThatKeepWaitingForAnOverdueKey(t *testing.T) {
+	for _, ticks := range []bool{false, true} {
+		c := newTimedCluster(t, "stuck", "k")
+		n := c.nodes[0]
+		c.submitPuts("other", "k", 1)
 		c.turn(0)
-	}
-	for _, id := range ids {
-		c.mustAnswer(id)
+		c.turn(0)
+		c.turn(1) // votes for the delete of k; no later one gets a vote
+		c.submitPuts("eve", "stuck", 50)
+		c.submitPuts("eve", "k", 1)
+		for i := 0; i < 20 && n.Busy(); i++ {
+			if c.turn(0); ticks {
+				n.Tick(c.now)
+			}
+		}
+		require.Equal(t, 50, n.Queued(), "violation of progress: the last request is never checked")
 	}
 }
 
