@@ -123,6 +123,21 @@ func TestClosingConnectionKeepsNoResponse(t *testing.T) {
 	}
 }
 
+func TestClosingConnectionKeepsNoRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}})
+		c := r.handshake()
+		for id := range uint64(1000) {
+			c.sendRequest(command(id + 1))
+		}
+		time.Sleep(100 * ms)
+		r.stall(c)
+		r.gateway.Disconnect(func(string, uint64) error { return errors.New("it was removed") })
+		time.Sleep(time.Second)
+		require.Zero(t, r.gateway.OpenRequestsPeak(), "violation of boundedness: the empty map stays")
+	})
+}
+
 func TestClosingAConnectionDelaysNoDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}, RequestTimeout: 100 * ms})

@@ -1,16 +1,28 @@
 package gateway
 
 // WriterCount returns how many connections are in a write, and thus hold a buffer.
-func (g *Gateway) WriterCount() (count int) {
+func (g *Gateway) WriterCount() int {
+	return g.sumOverConns(func(c *conn) int {
+		if c.writeStartedAt.IsZero() {
+			return 0
+		}
+		return 1
+	})
+}
+
+// OpenRequestsPeak returns for how many requests the connections still keep memory.
+func (g *Gateway) OpenRequestsPeak() int {
+	return g.sumOverConns(func(c *conn) int { return c.openRequestsPeak })
+}
+
+func (g *Gateway) sumOverConns(value func(*conn) int) (sum int) {
 	g.mu.Lock()
 	conns := g.connList()
 	g.mu.Unlock()
 	for _, c := range conns {
 		c.mu.Lock()
-		if !c.writeStartedAt.IsZero() {
-			count++
-		}
+		sum += value(c)
 		c.mu.Unlock()
 	}
-	return count
+	return sum
 }

@@ -301,6 +301,7 @@ func (c *conn) close(reason error) {
 	for _, r := range c.openRequests {
 		c.detachRequest(r)
 	}
+	c.shrinkOpenRequests()
 	if c.closeReason != nil { // the write that scheduleClose has ended can get here before checkTimeouts
 		reason = c.closeReason
 	}
