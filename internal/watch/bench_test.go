@@ -123,3 +123,21 @@ func BenchmarkPartitions(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkLatePoll measures a poll that is 100,000 changes of other keys behind.
+func BenchmarkLatePoll(b *testing.B) {
+	for _, keysEach := range []int{1, 2000} {
+		b.Run(fmt.Sprint("keys=", keysEach), func(b *testing.B) {
+			w := floodedWatches(100_000/keysEach, keysEach)
+			for b.Loop() {
+				if err := w.Open(pollOf(1, "v", "w")); err != nil {
+					b.Fatal(err)
+				}
+				if responses, err := w.Serve(emptyState{}, share.Budget{}); err != nil || len(responses) > 0 {
+					b.Fatal(err, len(responses))
+				}
+				w.Expire(1)
+			}
+		})
+	}
+}

@@ -31,8 +31,9 @@ type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
 	firstPosition  uint64           // number of the first entry
 	entries        []entry
-	changes        []change // the changes of all entries
-	packedCount    int      // number of changes at the beginning that are packed
+	changes        []change  // the changes of all entries
+	packedCount    int       // number of changes at the beginning that are packed
+	keyOrders      [][]uint8 // for each block of changes, the result of sortByKey; it is only valid if their lengths agree
 	bytes          int
 	isOld          bool // whether its changes count for their partitions, and may be dropped; old segments come first
 }
@@ -74,13 +75,22 @@ func (s *segment) isFull(bytesMax int) bool {
 	return count >= segmentEntries && count*entryBytes >= setBytes || count > 0 && s.bytes-setBytes >= bytesMax
 }
 
+// instanceOf returns the ID of an entry.
+func (s *segment) instanceOf(i int) epaxos.InstanceID {
+	return epaxos.InstanceID{Epoch: s.executedBefore.Epoch, Replica: s.entries[i].replica, Slot: s.entries[i].slot}
+}
+
+// changesBefore returns the number of changes in the first n entries.
+func (s *segment) changesBefore(n int) int {
+	if n == 0 {
+		return 0
+	}
+	return int(s.entries[n-1].changesEnd)
+}
+
 // changesOf returns the changes of an entry.
 func (s *segment) changesOf(i int) []change {
-	begin := uint32(0)
-	if i > 0 {
-		begin = s.entries[i-1].changesEnd
-	}
-	return s.changes[begin:s.entries[i].changesEnd]
+	return s.changes[s.changesBefore(i):s.entries[i].changesEnd]
 }
 
 // pack copies the keys and the small values of the changes that are not packed yet into one block each. Go only frees
@@ -232,12 +242,7 @@ func (j *Journal) visit(from, to uint64, f entryVisitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]
 		for k := s.search(from); k < len(s.entries); k++ {
-			e := &s.entries[k]
-			if e.position >= to {
-				return
-			}
-			id := epaxos.InstanceID{Epoch: s.executedBefore.Epoch, Replica: e.replica, Slot: e.slot}
-			if !f(e.position, id, s.changesOf(k)) {
+			if position := s.entries[k].position; position >= to || !f(position, s.instanceOf(k), s.changesOf(k)) {
 				return
 			}
 		}

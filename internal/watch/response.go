@@ -131,13 +131,13 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	j.visit(p.journalPosition, to, func(position uint64, id epaxos.InstanceID, changes []change) bool {
+	j.visitKeys(p.journalPosition, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []change) bool {
 		if delivered.Has(id) {
 			return true
 		}
 		next, full := b.addInstance(id, changes, 0)
 		if full {
-			stopped, index = position, next
+			stopped, index = at, next
 			return false
 		}
 		return b.err == nil

@@ -45,6 +45,7 @@ var (
 	victimTxnsFlag  = flag.Int("victim-txns", 0, "like -victim-rate, with transactions of two keys at the first replica")
 	victimStepsFlag = flag.Bool("victim-steps", false, "the victim of TestIsolation also sends requests that take several steps")
 	victimListFlag  = flag.Int("victim-list", 0, "the victim of TestIsolation also lists this many thousand short keys")
+	victimWatchFlag = flag.Int("victim-watches", 0, "the victim of TestIsolation also wakes this many watches at one replica")
 	victimKiBFlag   = flag.Int("victim-kib", 0, "the victim of TestIsolation also writes this much at each replica, every 2 s")
 )
 
@@ -211,6 +212,10 @@ func measureAttack(t *testing.T, name string) {
 		if *victimKiBFlag > 0 {
 			conn := dial()
 			running.Go(func() { worst.probe(ctx, fmt.Sprint("large write at ", r.ID), 2*time.Second, conn, writeLarge) })
+		}
+		if *victimWatchFlag > 0 && i == 0 {
+			conn, probe := dial(), prepareWatches(t, dial(), *victimWatchFlag)
+			running.Go(func() { worst.probe(ctx, fmt.Sprint("many watches at ", r.ID), time.Second, conn, probe) })
 		}
 		if *victimRateFlag > 0 {
 			conn := dial()

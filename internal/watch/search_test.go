@@ -1,0 +1,85 @@
+package watch
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+)
+
+// Between the searches, segments grow, lose changes and are merged.
+func TestVisitKeysAgreesWithALinearSearch(t *testing.T) {
+	for seed := range uint64(8) {
+		random, w := rand.New(rand.NewPCG(seed, 0)), newTestWatches(1)
+		w.SetUsers(testUsers)
+		j := &w.journal
+		randomKey := func() string {
+			return fmt.Sprint([]string{"a/", "a/", "a/", "z/", "z/", "v"}[random.IntN(6)], random.IntN(1000))
+		}
+		for slot := range epaxos.Slot(600) {
+			changes := make([]execution.Change, random.IntN(1<<random.IntN(4+int(seed))))
+			for i := range changes {
+				changes[i] = putOf(randomKey(), 1000>>seed)[0]
+			}
+			j.add(1, slot+1, changes)
+
+			first, key := j.segments[0].firstPosition, randomKey()
+			from := first + random.Uint64N(j.nextPosition-first+1)
+			to := min(from+random.Uint64N(600), j.nextPosition)
+			end := []string{key + "\x00", key + "~", randomKey(), ""}[random.IntN(4)]
+			var want, got []string
+			j.visit(from, to, func(position uint64, id epaxos.InstanceID, changes []change) bool {
+				if slices.ContainsFunc(changes, func(c change) bool { return inRange(c.Key, key, end) }) {
+					want = append(want, fmt.Sprint(position, id, len(changes)))
+				}
+				return true
+			})
+			j.visitKeys(from, to, key, end, func(position uint64, id epaxos.InstanceID, changes []change) bool {
+				got = append(got, fmt.Sprint(position, id, len(changes)))
+				return true
+			})
+			require.Equal(t, want, got, "violation of watch: seed %d, keys [%q, %q)", seed, key, end)
+		}
+	}
+}
+
+// floodedWatches has a journal in which a user has changed keys on both sides of "v".
+func floodedWatches(instances, keysEach int) *Watches {
+	w := newTestWatches(1)
+	w.journal.bytesMax = 16 << 20
+	for slot := range instances {
+		changes := make([]execution.Change, keysEach)
+		for i := range changes {
+			changes[i].Key = fmt.Sprint(testUsers[0].Write[(slot+i)%2], slot, i)
+		}
+		w.Executed(1, epaxos.Slot(slot+1), changes)
+	}
+	return w
+}
+
+// The test replaces the lowest key of some blocks without telling the journal. Only a linear search finds it.
+func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
+	for _, keysEach := range []int{1, 2000} {
+		w := floodedWatches(20_000/keysEach, keysEach)
+		events := func() int {
+			p := pollOf(1, "v", "w")
+			return len(pollOnce(t, w, &p).Events)
+		}
+		full := w.journal.segments[:len(w.journal.segments)-1]
+		require.Zero(t, events())
+		require.Empty(t, w.journal.segments[(len(full)+1)/2].keyOrders, "a single poll sorts too much")
+		for range 10 {
+			require.Zero(t, events())
+		}
+		for i := range full {
+			block := full[i].changes[:blockChanges]
+			block[sortByKey(block)[0]].Key = "v"
+		}
+		require.Zero(t, events(), "violation of isolation: each poll reads the changes of another user")
+	}
+}
