@@ -13,8 +13,9 @@ type Throttle interface {
 	MayPause(user string) bool
 }
 
-// Budget divides the work of one turn between users whose requests wait in one queue. When the budget is spent, a user
-// who has spent less than a sixteenth of it is still served, so nobody waits behind the backlog of another user.
+// Budget divides the work of one turn between users whose requests wait in one queue. A user may spend as much as is
+// left of two budgets, and at least a sixteenth of one. So the first user with a backlog gets the whole budget, the
+// second half of it, the third a quarter, and nobody waits behind the backlog of another user.
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {
@@ -30,7 +31,7 @@ type Budget struct {
 }
 
 // Allows reports whether another request of a user may be served in this turn.
-func (b *Budget) Allows(user string) bool { return b.totalSpent < 1 || b.spent[user] < 1./16 }
+func (b *Budget) Allows(user string) bool { return b.spent[user] < max(2-b.totalSpent, 1./16) }
 
 // Paused reports whether the throttle has paused a user.
 func (b *Budget) Paused(user string) bool { return b.Throttle != nil && b.Throttle.Paused(user) }

@@ -97,8 +97,8 @@ func TestUsersTakeTurnsAtExpiry(t *testing.T) {
 	}
 	tt.scan(1)
 	counts := tt.scan(2 * time.Second)
-	require.InDelta(t, 100, counts["a"], 2)
-	require.InDelta(t, 100, counts["z"], 2)
+	require.InDelta(t, 133, counts["a"], 2)
+	require.InDelta(t, 133, counts["z"], 2)
 }
 
 func TestRevokedLeaseEndsSoon(t *testing.T) {
