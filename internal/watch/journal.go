@@ -31,9 +31,9 @@ type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
 	firstPosition  uint64           // number of the first entry
 	entries        []entry
-	changes        []change  // the changes of all entries
-	packedCount    int       // number of changes at the beginning that are packed
-	keyOrders      [][]uint8 // for each block of changes, the result of sortByKey; it is only valid if their lengths agree
+	changes        []change // the changes of all entries
+	packedCount    int      // number of changes at the beginning that are packed
+	byKey          []uint32 // the indexes of the first len(byKey) changes, sorted by their keys
 	bytes          int
 	isOld          bool // whether its changes count for their partitions, and may be dropped; old segments come first
 }

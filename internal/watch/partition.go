@@ -155,7 +155,7 @@ func (j *Journal) trimSegment(s *segment, end uint64, limit int) {
 	}
 	if changes < len(s.changes) {
 		s.packedCount = 0 // the others would keep the blocks of the dropped ones
-		s.keyOrders = nil
+		s.byKey = nil
 	}
 	s.entries, s.changes = shorten(s.entries, entries), shorten(s.changes, changes)
 }

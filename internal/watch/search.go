@@ -6,30 +6,28 @@ import (
 	"strings"
 )
 
-const (
-	// blockChanges is the number of consecutive changes of a segment that are sorted together. An offset fits in a byte.
-	blockChanges = 256
-	// sortsPerSearchMax keeps the first search of a large journal from taking ten times as long as reading it.
-	sortsPerSearchMax = 16
-)
-
-// keySearch finds the changes of the keys in [from, end).
-//
 // Most changes in the journal can be those of another user. If each poll had to read them, a user with many watches
-// would be throttled for this work, fall further behind, and read even more. So a search sorts the blocks that it has
-// read in vain, and later ones skip these with a binary search. Writes pay nothing for this.
-type keySearch struct {
-	from, end string
-	sorts     int // number of blocks that it has sorted
-}
+// would use up its time, fall further behind, and read even more. So a search that has read changes in vain adds them
+// to segment.byKey, and later searches skip them. Writes pay nothing for this.
+const (
+	// A search extends byKey if it has read this many changes in vain that are not in it. The last segment still
+	// grows, and each extension moves all of byKey.
+	missesMin            = 16
+	lastSegmentMissesMin = 256
+	// sortedPerSearchMax keeps the first search of a large journal from taking ten times as long as reading it.
+	sortedPerSearchMax = 4 << 10
+	// indexedMatchesMax is the number of matches in byKey above which we read all changes of the segment.
+	indexedMatchesMax = 128
+)
 
 // visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd).
 func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
-	search := keySearch{from: keyFrom, end: keyEnd}
+	sortBudget := sortedPerSearchMax
 	for i := j.segmentOf(from); i < len(j.segments) && j.segments[i].firstPosition < to; i++ {
 		s := &j.segments[i]
+		search := keySearch{segment: s, from: keyFrom, end: keyEnd, indexed: s.lookup(keyFrom, keyEnd)}
 		for k := s.search(from); ; k++ {
-			match, ok := search.next(s, s.changesBefore(k), i == len(j.segments)-1)
+			match, ok := search.next(s.changesBefore(k))
 			if !ok {
 				break
 			}
@@ -40,46 +38,73 @@ func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisi
 				return
 			}
 		}
+		if search.misses >= lastSegmentMissesMin || search.misses >= missesMin && i < len(j.segments)-1 {
+			sortBudget -= s.extendByKey(sortBudget)
+		}
 	}
 }
 
-// next returns the index of the first matching change of a segment, beginning at index i.
-func (q *keySearch) next(s *segment, i int, isGrowing bool) (match int, ok bool) {
-	for ; i < len(s.changes); i += blockChanges - i%blockChanges {
-		n, offset := i/blockChanges, i%blockChanges
-		block := s.changes[i-offset : min(i-offset+blockChanges, len(s.changes))]
-		isSorted := n < len(s.keyOrders) && len(s.keyOrders[n]) == len(block)
-		if isSorted && !q.matchesAny(block, s.keyOrders[n]) {
-			continue
-		}
-		for k := range block[offset:] {
-			if inRange(block[offset+k].Key, q.from, q.end) {
-				return i + k, true
+// keySearch finds the changes of the keys in [from, end) in one segment.
+type keySearch struct {
+	segment   *segment
+	from, end string
+	indexed   []uint32 // the matches in segment.byKey
+	misses    int      // changes of other keys that it has read, and that are not in segment.byKey
+}
+
+// next returns the index of the first match, beginning at index i.
+func (q *keySearch) next(i int) (match int, ok bool) {
+	s := q.segment
+	if len(q.indexed) <= indexedMatchesMax {
+		first := max(i, len(s.byKey))
+		for _, index := range q.indexed {
+			if int(index) >= i {
+				first = min(first, int(index))
 			}
 		}
-		if !isSorted && offset == 0 && (len(block) == blockChanges || !isGrowing) && q.sorts < sortsPerSearchMax {
-			for len(s.keyOrders) <= n {
-				s.keyOrders = append(s.keyOrders, nil)
-			}
-			s.keyOrders[n] = sortByKey(block)
-			q.sorts++
+		i = first
+	}
+	for ; i < len(s.changes); i++ {
+		if inRange(s.changes[i].Key, q.from, q.end) {
+			return i, true
+		}
+		if i >= len(s.byKey) {
+			q.misses++
 		}
 	}
 	return 0, false
 }
 
-// matchesAny reports whether a block has a matching change. order is the result of sortByKey.
-func (q *keySearch) matchesAny(block []change, order []uint8) bool {
-	i := sort.Search(len(order), func(i int) bool { return block[order[i]].Key >= q.from })
-	return i < len(order) && inRange(block[order[i]].Key, q.from, q.end)
+// lookup returns the part of byKey with the keys in [from, end).
+func (s *segment) lookup(from, end string) []uint32 {
+	rest := s.byKey[s.countBelow(s.byKey, from):]
+	if end == "" {
+		return rest
+	}
+	return rest[:s.countBelow(rest, end)]
 }
 
-// sortByKey returns the offsets of the changes in a block, in the order of their keys.
-func sortByKey(block []change) []uint8 {
-	order := make([]uint8, len(block))
-	for i := range order {
-		order[i] = uint8(i)
+// countBelow returns the number of changes in a part of byKey whose keys are less than a key.
+func (s *segment) countBelow(sorted []uint32, key string) int {
+	if len(sorted) == 0 || s.changes[sorted[0]].Key >= key { // saves the second search of a lookup without matches
+		return 0
 	}
-	slices.SortFunc(order, func(a, b uint8) int { return strings.Compare(block[a].Key, block[b].Key) })
-	return order
+	return sort.Search(len(sorted), func(i int) bool { return s.changes[sorted[i]].Key >= key })
+}
+
+// extendByKey adds up to limit further changes to byKey, and returns their number.
+func (s *segment) extendByKey(limit int) int {
+	old := len(s.byKey)
+	added := make([]uint32, min(limit, len(s.changes)-old))
+	for i := range added {
+		added[i] = uint32(old + i)
+	}
+	slices.SortFunc(added, func(a, b uint32) int { return strings.Compare(s.changes[a].Key, s.changes[b].Key) })
+	s.byKey = append(s.byKey, added...)
+	for i, index := range slices.Backward(added) { // merges the two sorted parts
+		below := s.countBelow(s.byKey[:old], s.changes[index].Key)
+		copy(s.byKey[below+i+1:], s.byKey[below:old])
+		s.byKey[below+i], old = index, below
+	}
+	return len(added)
 }

@@ -62,7 +62,7 @@ func floodedWatches(instances, keysEach int) *Watches {
 	return w
 }
 
-// The test replaces the lowest key of some blocks without telling the journal. Only a linear search finds it.
+// The test replaces a key in each segment without telling the journal. Only a linear search finds it.
 func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 	for _, keysEach := range []int{1, 2000} {
 		w := floodedWatches(20_000/keysEach, keysEach)
@@ -72,13 +72,13 @@ func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 		}
 		full := w.journal.segments[:len(w.journal.segments)-1]
 		require.Zero(t, events())
-		require.Empty(t, w.journal.segments[(len(full)+1)/2].keyOrders, "a single poll sorts too much")
+		require.Empty(t, w.journal.segments[(len(full)+1)/2].byKey, "a single poll sorts too much")
 		for range 10 {
 			require.Zero(t, events())
 		}
 		for i := range full {
-			block := full[i].changes[:blockChanges]
-			block[sortByKey(block)[0]].Key = "v"
+			require.NotEmpty(t, full[i].byKey, "violation of isolation: the changes of another user are not sorted")
+			full[i].changes[full[i].byKey[1]].Key = "v"
 		}
 		require.Zero(t, events(), "violation of isolation: each poll reads the changes of another user")
 	}
