@@ -23,6 +23,7 @@ type Journal struct {
 	partitions    []partition // sorted; the first one has no keys, and counts the entries without changes
 	bytes         int
 	nextPosition  uint64 // number of the next entry
+	marks         []byte // reused by markMatches
 }
 
 // segment contains entries of one epoch. They are consecutive, except for those that were dropped. A search starts at
@@ -201,6 +202,18 @@ func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool)
 		return 0, false
 	}
 	return j.segments[beyond-1].firstPosition, true
+}
+
+// skipDelivered returns the position of the first entry in [from, to) that is not in a set, or else to.
+func (j *Journal) skipDelivered(from, to uint64, delivered *wire.InstanceSet) uint64 {
+	first := to
+	j.visit(from, to, func(position uint64, id epaxos.InstanceID, _ []change) bool {
+		if !delivered.Has(id) {
+			first = position
+		}
+		return first == to
+	})
+	return first
 }
 
 // contains reports whether the journal has all changes of the keys in [from, end) since a position.

@@ -131,7 +131,8 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	j.visitKeys(p.journalPosition, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []change) bool {
+	from := j.skipDelivered(p.journalPosition, to, &delivered)
+	j.visitKeys(from, to, p.From, b.rangeEnd, func(at uint64, id epaxos.InstanceID, changes []change) bool {
 		if delivered.Has(id) {
 			return true
 		}

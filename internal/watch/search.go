@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"bytes"
 	"slices"
 	"sort"
 	"strings"
@@ -16,18 +17,19 @@ const (
 	lastSegmentMissesMin = 256
 	// sortedPerSearchMax keeps the first search of a large journal from taking ten times as long as reading it.
 	sortedPerSearchMax = 4 << 10
-	// indexedMatchesMax is the number of matches in byKey above which we read all changes of the segment.
-	indexedMatchesMax = 128
 )
 
-// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd).
+// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). f must not call it.
 func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
 	sortBudget := sortedPerSearchMax
 	for i := j.segmentOf(from); i < len(j.segments) && j.segments[i].firstPosition < to; i++ {
 		s := &j.segments[i]
-		search := keySearch{segment: s, from: keyFrom, end: keyEnd, indexed: s.lookup(keyFrom, keyEnd)}
-		for k := s.search(from); ; k++ {
-			match, ok := search.next(s.changesBefore(k))
+		k, m := s.search(from), keyMatcher{segment: s, keyFrom: keyFrom, keyEnd: keyEnd}
+		if s.changesBefore(k) < len(s.byKey) {
+			m.marks = j.markMatches(s.lookup(keyFrom, keyEnd))
+		}
+		for ; ; k++ {
+			match, ok := m.next(s.changesBefore(k))
 			if !ok {
 				break
 			}
@@ -38,39 +40,42 @@ func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisi
 				return
 			}
 		}
-		if search.misses >= lastSegmentMissesMin || search.misses >= missesMin && i < len(j.segments)-1 {
+		if m.misses >= lastSegmentMissesMin || m.misses >= missesMin && i < len(j.segments)-1 {
 			sortBudget -= s.extendByKey(sortBudget)
 		}
 	}
 }
 
-// keySearch finds the changes of the keys in [from, end) in one segment.
-type keySearch struct {
-	segment   *segment
-	from, end string
-	indexed   []uint32 // the matches in segment.byKey
-	misses    int      // changes of other keys that it has read, and that are not in segment.byKey
+// markMatches returns a slice that is 1 at the given indexes, and otherwise 0. It is valid until the next call.
+func (j *Journal) markMatches(indexes []uint32) []byte {
+	if len(indexes) == 0 {
+		return nil
+	}
+	j.marks = append(j.marks[:0], make([]byte, slices.Max(indexes)+1)...)
+	for _, i := range indexes {
+		j.marks[i] = 1
+	}
+	return j.marks
+}
+
+// keyMatcher finds the changes of the keys in [keyFrom, keyEnd) in one segment.
+type keyMatcher struct {
+	segment         *segment
+	keyFrom, keyEnd string
+	marks           []byte // 1 at the index of each match that is in segment.byKey
+	misses          int    // number of changes of other keys that it has read
 }
 
 // next returns the index of the first match, beginning at index i.
-func (q *keySearch) next(i int) (match int, ok bool) {
-	s := q.segment
-	if len(q.indexed) <= indexedMatchesMax {
-		first := max(i, len(s.byKey))
-		for _, index := range q.indexed {
-			if int(index) >= i {
-				first = min(first, int(index))
-			}
-		}
-		i = first
+func (m *keyMatcher) next(i int) (match int, ok bool) {
+	if offset := bytes.IndexByte(m.marks[min(i, len(m.marks)):], 1); offset >= 0 {
+		return i + offset, true
 	}
-	for ; i < len(s.changes); i++ {
-		if inRange(s.changes[i].Key, q.from, q.end) {
+	for i = max(i, len(m.segment.byKey)); i < len(m.segment.changes); i++ {
+		if inRange(m.segment.changes[i].Key, m.keyFrom, m.keyEnd) {
 			return i, true
 		}
-		if i >= len(s.byKey) {
-			q.misses++
-		}
+		m.misses++
 	}
 	return 0, false
 }

@@ -83,3 +83,10 @@ func TestPollsSkipTheChangesOfOtherKeys(t *testing.T) {
 		require.Zero(t, events(), "violation of isolation: each poll reads the changes of another user")
 	}
 }
+
+func TestCurrentPollReadsNoChanges(t *testing.T) {
+	w, p := floodedWatches(2, 2000), pollOf(1, "v", "w")
+	p.Token.Delivered = w.journal.executed.Clone()
+	require.Empty(t, pollOnce(t, w, &p).Events)
+	require.Empty(t, w.journal.segments[0].byKey, "the poll has read and sorted changes that its token covers")
+}
