@@ -160,13 +160,18 @@ func (r *Replica) onForward(from int, m Forward) bool {
 // fill half of it, and those of one user three quarters of what the others leave of this.
 func (r *Replica) hasRoomForCopy(command *Command) bool {
 	a := &r.admission
-	own := a.withoutClient[command.Requests[0].Account()]
-	capacity, counted := (a.limits.Queue+1)/2, a.copyCount
-	//lint:ordered the sum does not depend on the order
-	for _, usage := range a.withoutClient { // what no-ops have returned beyond any share must not keep out other users
-		counted -= max(usage.commands-(capacity-capacity/4), 0)
+	account := command.Requests[0].Account()
+	own, capacity := a.withoutClient[account], (a.limits.Queue+1)/2
+	others, shareMax := a.copyCount-own.commands, capacity-capacity/4
+	if others > shareMax { // no-ops can return more than any share, and this excess must not keep out other users
+		//lint:ordered the sum does not depend on the order
+		for name, usage := range a.withoutClient {
+			if name != account {
+				others -= max(usage.commands-shareMax, 0)
+			}
+		}
 	}
-	left := capacity - max(counted-own.commands, 0)
+	left := capacity - max(others, 0) // own also counts operations on sessions, which are not copies
 	return 4*own.commands < 3*left && own.bytes/len(r.members.Voters) < a.limits.InFlightBytes
 }
 
