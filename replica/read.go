@@ -44,8 +44,8 @@ const (
 	inlineReadBytesMax = 2 * wire.ReadResultMax // bytes read and returned
 )
 
-// turnReadBytesMax limits the results of the reads in one turn. A write takes several turns, so it is delayed by the
-// reads of each of them.
+// turnReadBytesMax is the share.Budget for the results of the reads in one turn. A write takes several turns, so it is
+// delayed by the reads of each of them.
 const turnReadBytesMax = 2 << 20
 
 // readAttemptsMax is the number of times that a linearizable read requests a read point before it is turned into a

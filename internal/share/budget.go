@@ -14,8 +14,9 @@ type Throttle interface {
 }
 
 // Budget divides the work of one turn between users whose requests wait in one queue. A user may spend as much as is
-// left of two budgets, and at least a sixteenth of one. So the first user with a backlog gets the whole budget, the
-// second half of it, the third a quarter, and nobody waits behind the backlog of another user.
+// left of two budgets, and at least a sixteenth of one. So nobody waits behind the backlog of another user, and a
+// turn takes less than two budgets and these sixteenths. Backlogs that follow each other get one budget, a half, a
+// quarter and so on. If n users alternate, each gets 2/(n+1).
 //
 // Work is measured in fractions of the budget. The zero value is a budget of which nothing is spent.
 type Budget struct {
