@@ -61,7 +61,7 @@ func (r *Replica) Slowness(id ReplicaID) time.Duration {
 }
 
 // SetSaturated sets whether this replica is behind with executing, or short of memory. Its peers learn this from gossip
-// (rule U18). If it is both, heaviestUser may name the user who takes the most of its time (rule U19). The caller must
+// (rule U18). If it is both, heaviestUser may name a user whom all voters should slow down (rule U19). The caller must
 // repeat it before each Tick.
 func (r *Replica) SetSaturated(now time.Duration, saturated bool, heaviestUser string) {
 	r.advanceClock(now)

@@ -129,7 +129,7 @@ func (n *Node) delaysGlobalCommand(dueAt time.Duration) bool {
 const saturatedAfter = 250 * time.Millisecond
 
 // SetShortOfMemory sets whether the replica is short of memory. A voter then counts as saturated (rule U19).
-// heaviestUser is the user who takes the most of its time, or empty.
+// heaviestUser is the user whom all voters should slow down further, or empty.
 func (n *Node) SetShortOfMemory(short bool, heaviestUser string) {
 	n.shortOfMemory, n.heaviestUser = short, heaviestUser
 }

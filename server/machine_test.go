@@ -95,7 +95,6 @@ func TestWindowPausesAfterASlowExecution(t *testing.T) {
 	}
 }
 
-// Rule U14, from the execution of a command to the metric. The requests are too small for the windows to matter.
 // dialGreedy adds two restricted users, and returns a client of the first.
 func (c *cluster) dialGreedy(ctx context.Context) *clients.Client {
 	file, _, err := bootstrap.NewUser(c.Dir, "greedy")
@@ -144,6 +143,7 @@ func TestBacklogDuringAShortageOfMemorySlowsDownItsUser(t *testing.T) {
 	})
 }
 
+// Rule U14, from the execution of a command to the metric. The requests are too small for the windows to matter.
 func TestUserOfSlowCommandsIsThrottled(t *testing.T) {
 	t.Parallel()
 	ctx, c := testContext(t), newCluster(t, 1)

@@ -60,6 +60,7 @@ type throttle struct {
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
 	recent          time.Duration
+	peak            time.Duration // like recent, but it does not decay while the user is among heaviestUsers
 	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
 	pause           pause         // of all calls
 	bulkPause       pause         // see pauseBulk
@@ -144,6 +145,7 @@ func (t *throttle) addUsage(user string, took time.Duration) *userThrottle {
 		t.users[user] = u
 	}
 	u.recent += took
+	u.peak = max(u.peak, u.recent)
 	t.highestUsage = max(t.highestUsage, u.recent)
 	if t.saturated {
 		u.whileSaturated += took
@@ -158,17 +160,14 @@ func (t *throttle) relativeUsage(user string) float64 {
 	return t.users[user].relativeTo(t.highestUsage)
 }
 
-// heaviestUser returns the user with the highest usage of those who may be paused, or an empty name. One who is already
-// among heaviestUsers counts as if it were not, or its own pauses would soon make a lighter user the heaviest.
+// heaviestUser returns the user with the highest usage of those who may be paused, or an empty name. One who is among
+// heaviestUsers counts with its earlier usage, or its own pauses would soon make a lighter user the heaviest.
 func (t *throttle) heaviestUser() (heaviest string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var highest time.Duration
 	for name, u := range t.users {
-		usage := u.recent
-		if slices.Contains(t.heaviestUsers, name) {
-			usage *= heaviestPauseFactor / saturatedPauseFactor
-		}
+		usage := min(u.peak, u.recent*heaviestPauseFactor/saturatedPauseFactor)
 		if usage > highest && t.mayPause(name) {
 			heaviest, highest = name, usage
 		}
@@ -238,7 +237,10 @@ func (t *throttle) beginTurn(now time.Duration) {
 	t.recentBusyTime >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
-		if u.recent >>= halvings; now < u.pause.end {
+		if u.recent >>= halvings; !slices.Contains(t.heaviestUsers, name) {
+			u.peak = u.recent
+		}
+		if now < u.pause.end {
 			continue
 		}
 		u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax)

@@ -214,6 +214,9 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 func TestHeaviestUserOfAVoterKeepsASixteenth(t *testing.T) {
 	const turn, turns = 10 * time.Millisecond, 2000
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	for range 100 { // the voter falls behind
+		th.turn(turn, map[string]time.Duration{"greedy": turn / 4, "modest": turn / 6})
+	}
 	var total time.Duration
 	for range turns {
 		th.setSaturated(true, th.heaviestUser())
@@ -225,6 +228,26 @@ func TestHeaviestUserOfAVoterKeepsASixteenth(t *testing.T) {
 		require.False(t, th.Paused("modest"), "violation of progress: a lighter user is paused")
 	}
 	require.InEpsilon(t, 1./16, float64(total)/float64(turns*turn), 0.1, "violation of boundedness: it has another share")
+}
+
+// The first user needs a little more than a sixteenth, and the second one stays below the quarter of rule U18.
+func TestHeavierUserReplacesTheHeaviestUser(t *testing.T) {
+	const turn, turns = 10 * time.Millisecond, 6000
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	named := map[string]int{}
+	for i := range turns {
+		named[th.heaviestUser()]++
+		th.setSaturated(true, th.heaviestUser())
+		used := map[string]time.Duration{}
+		if th.beginTurn(th.clock); !th.Paused("modest") {
+			used["modest"] = turn / 12
+		}
+		if i >= turns/10 && !th.Paused("greedy") {
+			used["greedy"] = turn / 5
+		}
+		th.turn(turn, used)
+	}
+	require.Greater(t, named["greedy"], turns*8/10, "violation of boundedness: a heavy user hides behind a lighter one")
 }
 
 func TestSaturationSparesLighterUsers(t *testing.T) {
