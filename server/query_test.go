@@ -197,3 +197,27 @@ func TestLongReadEndsAfterTooManyWrites(t *testing.T) {
 		require.NoError(t, listWhileSaving(1))
 	})
 }
+
+type preparedSnapshot struct {
+	slowSnapshot
+	ranges [][2]string
+}
+
+func (s *preparedSnapshot) PrepareScan(from, to string) {
+	s.ranges = append(s.ranges, [2]string{from, to})
+}
+
+func TestLongReadPreparesItsScans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax), scheduler: newScheduler(0, nil, nil)}
+		s.users.Store(&userTable{})
+		list := replica.Read{
+			Payload:   wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange}),
+			Footprint: epaxos.Footprint{{Range: true}, {Key: "k"}, {Range: true, Key: "a", End: "b"}},
+		}
+		done, snapshot := make(chan error), &preparedSnapshot{slowSnapshot: slowSnapshot{openCount: new(atomic.Int64)}}
+		s.startQuery(&call{read: &list, done: func(_ Reply, err error) { done <- err }}, &replica.Answer{Snapshot: snapshot}, Reply{})
+		require.NoError(t, <-done)
+		require.Equal(t, [][2]string{{"\x00", "\x01"}, {"\x00a", "\x00b"}}, snapshot.ranges)
+	})
+}

@@ -216,7 +216,9 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		c.done(reply, nil)
 	}
 	user := c.user()
-	if footprint, _ := c.footprintAndPayload(); !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run) {
+	footprint, _ := c.footprintAndPayload()
+	state.PrepareQuery(snapshot, footprint)
+	if !s.queries.add(user, s.isAdmin(user), a.Unsaved, footprint, run) {
 		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
 	}

@@ -86,10 +86,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 func (s *State) scanHeadsPart(
 	space epaxos.Space, from, to string, skipsLeft *int, visit func(scanEntry) bool,
 ) (rest string, err error) {
-	first, last := string([]byte{byte(space)})+from, string([]byte{byte(space)})+to
-	if to == "" {
-		last = string([]byte{byte(space) + 1})
-	}
+	first, last := storageRange(space, from, to)
 	if c, ok := s.reader.(entryCounter); ok {
 		defer func(before uint64) { s.work += c.ScannedEntries() - before }(c.ScannedEntries())
 	}
@@ -179,4 +176,13 @@ func (m *scanMerger) visitNextUnsaved() bool {
 		m.state.work++
 	}
 	return !next.found || m.visit(scanEntry{next.key[1:], next.value, next.valueSize, nil})
+}
+
+// storageRange returns the bounds of [from, to) in the store. If to is empty, the range ends with its space.
+func storageRange(space epaxos.Space, from, to string) (first, end string) {
+	prefix := string([]byte{byte(space)})
+	if to == "" {
+		return prefix + from, string([]byte{byte(space) + 1})
+	}
+	return prefix + from, prefix + to
 }

@@ -32,6 +32,8 @@ const (
 	ownGapsBytesMax = 16 << 20
 	// snapshotGapsBytesMax is the limit for snapshot.gaps.
 	snapshotGapsBytesMax = 2 * gapsBytesMax
+	// preparedGapsBytesMax is the limit for snapshot.preparedGaps.
+	preparedGapsBytesMax = 10 << 10
 	// agingGroups is the number of groups after which savings count half, because compactions remove deleted keys.
 	agingGroups = 1024
 )
@@ -155,6 +157,21 @@ func (s *gapSet) skip(pos []byte) (next []byte, ended bool) {
 	default:
 		return []byte(g.to), false
 	}
+}
+
+// visitWithin calls f for the parts of the gaps that are in [from, to), ascending, until it returns false. It reports
+// whether it has visited all. to must not be empty.
+func (s *gapSet) visitWithin(from, to string, f func(gap) bool) bool {
+	if s == nil {
+		return true
+	}
+	part := gap{max(s.from, from), to, s.gapWeights}
+	if !s.reaches(to) {
+		part.to = s.to
+	}
+	return (s.from <= from || s.left.visitWithin(from, to, f)) &&
+		(part.from >= part.to || f(part)) &&
+		(s.reaches(to) || s.right.visitWithin(from, to, f))
 }
 
 // add returns the set with another gap, joined with those that it touches. Weights are not added up, because many scans

@@ -17,21 +17,20 @@ import (
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without this cache.
 type gapCache struct {
-	published atomic.Pointer[gapsAtGroup] // known and newestGroup, so that a scan does not wait for mu
+	published atomic.Pointer[gapHistory] // so that a scan does not wait for mu
 
 	mu              sync.Mutex
 	known           *gapSet     // gaps in the newest group
-	recentSets      [8]*gapSet  // the last values of known, which snapshot.firstGaps would not keep in memory
-	newestGroup     uint64      // the group that is saved, or is being saved
+	changedGroup    uint64      // the state is the same since this group, which may still be being saved
 	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
 	recentPutsBytes int         // size of recentPuts
 	putsSinceGroup  uint64      // recentPuts contains all keys that were put after this group
 }
 
-// gapsAtGroup holds the gaps of the state at one log group.
-type gapsAtGroup struct {
-	group uint64
-	gaps  *gapSet
+// gapHistory holds the gaps of the last states in which they have changed, newest first. It is immutable.
+type gapHistory [8]struct {
+	firstGroup uint64 // gaps has no key from this group on, and before the firstGroup of the next newer element
+	gaps       *gapSet
 }
 
 type recentPut struct {
@@ -69,10 +68,13 @@ const seekVersionsMin = 8
 // applyBatch removes the keys that a batch puts from the gaps, and adds them to recentPuts. If the batch uses staged
 // writes, all gaps are dropped. It must be called before the group becomes readable.
 func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
+	if len(batch.Writes) == 0 && !batch.Adopt && !batch.Merge {
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer g.publish()
-	g.newestGroup = group
+	g.changedGroup = group
 	if batch.Adopt || batch.Merge {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
@@ -95,23 +97,30 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Delete(g.recentPuts, 0, dropped)
 }
 
-// publish makes the changes visible to atGroup. mu must be held.
+// publish makes the changes visible to atGroup. Without writes, it displaces no earlier state. mu must be held.
 func (g *gapCache) publish() {
-	if g.recentSets[0] != g.known {
-		copy(g.recentSets[1:], g.recentSets[:])
-		g.recentSets[0] = g.known
+	if g.atGroup(g.changedGroup) == g.known {
+		return
 	}
-	if g.known == nil {
-		g.published.Store(nil)
-	} else {
-		g.published.Store(&gapsAtGroup{g.newestGroup, g.known})
+	var history gapHistory
+	if old := g.published.Load(); old != nil {
+		history = *old
 	}
+	if history[0].firstGroup < g.changedGroup {
+		copy(history[1:], history[:])
+	}
+	history[0].firstGroup, history[0].gaps = g.changedGroup, g.known
+	g.published.Store(&history)
 }
 
-// atGroup returns the gaps if group is the newest one.
+// atGroup returns the gaps of the state at a saved group, or nil if they are forgotten.
 func (g *gapCache) atGroup(group uint64) *gapSet {
-	if p := g.published.Load(); p != nil && p.group == group {
-		return p.gaps
+	if history := g.published.Load(); history != nil {
+		for _, h := range history {
+			if h.firstGroup <= group {
+				return h.gaps
+			}
+		}
 	}
 	return nil
 }

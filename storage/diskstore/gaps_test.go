@@ -46,7 +46,10 @@ func TestGapsHoldNoKey(t *testing.T) {
 				slices.Sort(places)
 				g.addFound(uint64(group), []gap{gapAt(states[group], places[0]), gapAt(states[group], places[1])}, 1000)
 			}
-			checkGapsHaveNoKeys(t, &g, states[len(states)-1])
+			require.Same(t, g.known, g.atGroup(uint64(len(states)-1)))
+			for group, state := range states {
+				checkGapsHaveNoKeys(t, g.atGroup(uint64(group)), state)
+			}
 		}
 	})
 }
@@ -133,13 +136,13 @@ func gapAt(state map[string]bool, pos string) gap {
 	return gap{from: pos}
 }
 
-func checkGapsHaveNoKeys(t *rapid.T, g *gapCache, state map[string]bool) {
+func checkGapsHaveNoKeys(t *rapid.T, gaps *gapSet, state map[string]bool) {
 	for key := range state {
-		if next, ended := g.known.skip([]byte(key)); ended || string(next) != key {
-			t.Fatalf("violation of integrity: key %q is in a gap: %#v", key, g.known.list())
+		if next, ended := gaps.skip([]byte(key)); ended || string(next) != key {
+			t.Fatalf("violation of integrity: key %q is in a gap: %#v", key, gaps.list())
 		}
 	}
-	all := g.known.list()
+	all := gaps.list()
 	for i, entry := range all {
 		if entry.to != "" && entry.from >= entry.to || i > 0 && all[i-1].reaches(entry.from) {
 			t.Fatalf("violation of integrity: gaps %#v", all)
@@ -329,16 +332,51 @@ func TestScansDoNotSeekBetweenLoadedKeys(t *testing.T) {
 	require.Less(t, s.ScannedEntries()-before, uint64(1200))
 }
 
-func TestWaitingSnapshotKeepsRecentGaps(t *testing.T) {
-	s := storeWithGaps(t, 1, 10*entriesPerYield)
-	scanAll(t, s)
+// Otherwise, another user could make each read in a queue skip the same deleted keys.
+func TestWaitingSnapshotKeepsItsGaps(t *testing.T) {
+	put := func(s *Store, i int) {
+		mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: fmt.Append(nil, "new", i)}}})
+	}
+	for name, meanwhile := range map[string]func(*Store, *snapshot){
+		"one write and many scans": func(s *Store, _ *snapshot) {
+			put(s, 0)
+			for range 20 {
+				scanAll(t, s)
+			}
+		},
+		"many writes": func(s *Store, past *snapshot) {
+			past.PrepareScan("0", "1")
+			for i := range 20 {
+				put(s, i)
+			}
+		},
+	} {
+		s := storeWithGaps(t, 1, 10*entriesPerYield)
+		scanAll(t, s)
+		past, err := s.At(s.LastGroup())
+		require.NoError(t, err)
+		meanwhile(s, past.(*snapshot))
+		runtime.GC()
+		past.(*snapshot).yield = func() error { return errors.New("violation of progress: it reads the deleted keys again") }
+		require.NoError(t, past.Scan([]byte("0"), []byte("1"), func(_, _ []byte) error { return nil }), name)
+		past.Close()
+	}
+}
+
+func TestPreparedGapsAreTheFirstInTheirRange(t *testing.T) {
+	s, all := testStore(t, 0), []gap{{from: "z"}}
+	for i := range 1000 {
+		all = append(all, gap{from: fmt.Sprintf("%03da", i), to: fmt.Sprintf("%03dc", i)})
+	}
+	s.gaps.addFound(s.LastGroup(), all, 0)
 	past, err := s.At(s.LastGroup())
 	require.NoError(t, err)
 	defer past.Close()
-	mustSave(t, s, storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: []byte("new")}}})
-	runtime.GC()
-	past.(*snapshot).yield = func() error { return errors.New("it reads the deleted keys again") }
-	scanAll(t, past)
+	for _, r := range [][2]string{{"500b", "501b"}, {"600c", "601a"}, {"700bb", "700b"}, {"y", "zz"}, {"", "z"}} {
+		past.(*snapshot).PrepareScan(r[0], r[1])
+	}
+	want := []gap{{from: "500b", to: "500c"}, {from: "501a", to: "501b"}, {from: "z", to: "zz"}}
+	require.Equal(t, append(want, all[1:]...)[:preparedGapsBytesMax/all[1].bytes()], past.(*snapshot).preparedGaps.gaps)
 }
 
 func TestGapThatTheCacheDropsIsReadOnce(t *testing.T) {
@@ -358,12 +396,12 @@ func TestOldGapsMakeRoom(t *testing.T) {
 	fill := func(prefix string, saving int) {
 		for i := range 400 {
 			key := fmt.Sprintf("%s%04d%04000d", prefix, i, 0)
-			g.addFound(g.newestGroup, []gap{newGap(key, key+"z", saving, g.newestGroup)}, saving)
+			g.addFound(g.changedGroup, []gap{newGap(key, key+"z", saving, g.changedGroup)}, saving)
 		}
 	}
 	fill("a", 1000)
 	for group := range uint64(6 * agingGroups) {
-		g.applyBatch(group+1, &storage.Batch{})
+		g.applyBatch(group+1, &storage.Batch{Writes: []storage.Write{{Delete: true}}})
 	}
 	fill("b", 100)
 	require.Equal(t, "b", g.known.list()[0].from[:1])

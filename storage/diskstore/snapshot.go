@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"runtime"
-	"weak"
 
 	badger "github.com/dgraph-io/badger/v4"
 
@@ -16,17 +15,28 @@ type snapshot struct {
 	store      *Store
 	group      uint64
 	generation byte // generation of the state keys at this group
-	// firstGaps are the gaps at this group, until the first scan moves them to gaps. The pointer is weak, or hundreds of
-	// reads that wait could each keep another set in memory.
-	firstGaps weak.Pointer[gapSet]
-	gaps      *gapSet
-	txn       *badger.Txn
+	// gaps is nil until the first scan, or hundreds of reads that wait could each keep another set in memory.
+	gaps         *gapSet
+	preparedGaps gapList // used if the cache has forgotten this group by then
+	txn          *badger.Txn
 	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
 	yield func() error
 }
 
 var _ storage.YieldingSnapshot = (*snapshot)(nil)
+
+// PrepareScan implements state.ScanPreparer. It keeps the first gaps in the range.
+func (snap *snapshot) PrepareScan(from, to string) {
+	l := &snap.preparedGaps
+	snap.store.gaps.atGroup(snap.group).visitWithin(from, to, func(g gap) bool {
+		fits := l.bytes+g.bytes() <= l.bytesMax
+		if fits {
+			l.add(g)
+		}
+		return fits
+	})
+}
 
 // SetYield implements storage.YieldingSnapshot.
 func (snap *snapshot) SetYield(yield func() error) { snap.yield = yield }
@@ -41,7 +51,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 		return nil, err
 	}
 	p := &snapshot{
-		store: s, group: group, firstGaps: weak.Make(s.gaps.atGroup(group)),
+		store: s, group: group, preparedGaps: gapList{bytesMax: preparedGapsBytesMax},
 		txn: s.db.NewTransactionAt(lastVersion(group), false), yield: func() error { runtime.Gosched(); return nil },
 	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
@@ -102,7 +112,10 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	if snap.gaps == nil {
-		snap.gaps = snap.firstGaps.Value()
+		snap.gaps = s.gaps.atGroup(snap.group)
+	}
+	if snap.gaps == nil {
+		snap.gaps = snap.gaps.addAll(snap.preparedGaps.gaps, snapshotGapsBytesMax)
 	}
 	scan := scanner{
 		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,

@@ -196,6 +196,11 @@ func measureAttack(t *testing.T, name string) {
 			t.Cleanup(conn.close)
 			return conn
 		}
+		if *victimPeeksFlag > 0 && i == 0 {
+			conn := dial()
+			prepareQueue(t, conn)
+			running.Go(func() { peekSteadily(ctx, conn) })
+		}
 		all := maps.Clone(probes)
 		if *victimStepsFlag {
 			require.NoError(t, dial().do(command(put("v-long/"+r.Addr, 100<<10))))
@@ -216,6 +221,10 @@ func measureAttack(t *testing.T, name string) {
 		if *victimWatchFlag > 0 && i == 0 {
 			conn, probe := dial(), prepareWatches(t, dial(), *victimWatchFlag)
 			running.Go(func() { worst.probe(ctx, fmt.Sprint("many watches at ", r.ID), time.Second, conn, probe) })
+		}
+		if *victimBurstsFlag != "" && i == 0 {
+			conn, probe := dial(), prepareBursts(t, dial())
+			running.Go(func() { worst.probe(ctx, fmt.Sprint("burst at ", r.ID), 3*probeInterval, conn, probe) })
 		}
 		if *victimRateFlag > 0 {
 			conn := dial()
