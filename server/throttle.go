@@ -33,6 +33,8 @@ const (
 	// heaviestPauseFactor replaces it for the heaviest user of a voter that is both behind and short of memory. Such a
 	// voter spends so much on collections that a quarter can be too much, and each further command makes that worse.
 	heaviestPauseFactor = 16
+	// peakDecayDivisor halves the earlier usage of that user in about eleven seconds, because it may include a stall.
+	peakDecayDivisor = 64
 	// saturatedPauseMax limits such a pause. It is short, because another user may have saturated the voter.
 	saturatedPauseMax = 300 * time.Millisecond
 	// bulkPauseMax limits the pause of a user's bulk commands. It is well below the default timeout of clients.
@@ -60,7 +62,7 @@ type throttle struct {
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
 	recent          time.Duration
-	peak            time.Duration // like recent, but it does not decay while the user is among heaviestUsers
+	peak            time.Duration // like recent, but it decays slowly while the user is among heaviestUsers
 	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
 	pause           pause         // of all calls
 	bulkPause       pause         // see pauseBulk
@@ -161,7 +163,8 @@ func (t *throttle) relativeUsage(user string) float64 {
 }
 
 // heaviestUser returns the user with the highest usage of those who may be paused, or an empty name. One who is among
-// heaviestUsers counts with its earlier usage, or its own pauses would soon make a lighter user the heaviest.
+// heaviestUsers counts with its earlier usage, up to four times the current one. Otherwise, its own pauses would soon
+// make a lighter user the heaviest.
 func (t *throttle) heaviestUser() (heaviest string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -237,7 +240,9 @@ func (t *throttle) beginTurn(now time.Duration) {
 	t.recentBusyTime >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
-		if u.recent >>= halvings; !slices.Contains(t.heaviestUsers, name) {
+		if u.recent >>= halvings; slices.Contains(t.heaviestUsers, name) {
+			u.peak -= u.peak / peakDecayDivisor
+		} else {
 			u.peak = u.recent
 		}
 		if now < u.pause.end {

@@ -210,17 +210,17 @@ func TestUsersKeepAQuarterWhileAVoterIsSaturated(t *testing.T) {
 	}
 }
 
-// An administrator is heavier, and so is another user once the pauses have begun. Neither may take its place.
+// An administrator is heavier, and so is another user once the pauses have begun. Neither may soon take its place.
 func TestHeaviestUserOfAVoterKeepsASixteenth(t *testing.T) {
-	const turn, turns = 10 * time.Millisecond, 2000
+	const turn, turns = 10 * time.Millisecond, 1000
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	for range 100 { // the voter falls behind
-		th.turn(turn, map[string]time.Duration{"greedy": turn / 4, "modest": turn / 6})
+		th.turn(turn, map[string]time.Duration{"greedy": turn / 4, "modest": turn / 8})
 	}
 	var total time.Duration
 	for range turns {
 		th.setSaturated(true, th.heaviestUser())
-		used := map[string]time.Duration{"modest": turn / 6, "root": turn / 2}
+		used := map[string]time.Duration{"modest": turn / 8, "root": turn / 2}
 		if th.beginTurn(th.clock); !th.Paused("greedy") {
 			used["greedy"], total = turn/3, total+turn/3
 		}
@@ -241,6 +241,9 @@ func TestHeavierUserReplacesTheHeaviestUser(t *testing.T) {
 		used := map[string]time.Duration{}
 		if th.beginTurn(th.clock); !th.Paused("modest") {
 			used["modest"] = turn / 12
+		}
+		if i == turns/20 {
+			th.Charge("modest", 100*time.Millisecond) // a stall
 		}
 		if i >= turns/10 && !th.Paused("greedy") {
 			used["greedy"] = turn / 5
