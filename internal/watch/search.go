@@ -19,7 +19,8 @@ const (
 	sortedPerSearchMax = 4 << 10
 )
 
-// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). f must not call it.
+// visitKeys is like visit, but skips the entries that change no key in [keyFrom, keyEnd). It uses j.marks, so
+// f must not call visitKeys.
 func (j *Journal) visitKeys(from, to uint64, keyFrom, keyEnd string, f entryVisitor) {
 	sortBudget := sortedPerSearchMax
 	for i := j.segmentOf(from); i < len(j.segments) && j.segments[i].firstPosition < to; i++ {
