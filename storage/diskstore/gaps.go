@@ -21,7 +21,7 @@ type gapCache struct {
 
 	mu              sync.Mutex
 	known           *gapSet     // gaps in the newest group
-	changedGroup    uint64      // the state is the same since this group, which may still be being saved
+	lastWriteGroup  uint64      // the state is the same since this group, which may still be being saved
 	recentPuts      []recentPut // the latest puts, which correct gaps that were found in an earlier group
 	recentPutsBytes int         // size of recentPuts
 	putsSinceGroup  uint64      // recentPuts contains all keys that were put after this group
@@ -29,7 +29,7 @@ type gapCache struct {
 
 // gapHistory holds the gaps of the last states in which they have changed, newest first. It is immutable.
 type gapHistory [8]struct {
-	firstGroup uint64 // gaps has no key from this group on, and before the firstGroup of the next newer element
+	firstGroup uint64 // gaps is valid from this group until the firstGroup of the next newer element
 	gaps       *gapSet
 }
 
@@ -74,7 +74,7 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer g.publish()
-	g.changedGroup = group
+	g.lastWriteGroup = group
 	if batch.Adopt || batch.Merge {
 		g.known, g.recentPuts, g.recentPutsBytes, g.putsSinceGroup = nil, nil, 0, group
 		return
@@ -99,17 +99,17 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 
 // publish makes the changes visible to atGroup. Without writes, it displaces no earlier state. mu must be held.
 func (g *gapCache) publish() {
-	if g.atGroup(g.changedGroup) == g.known {
+	if g.atGroup(g.lastWriteGroup) == g.known {
 		return
 	}
 	var history gapHistory
 	if old := g.published.Load(); old != nil {
 		history = *old
 	}
-	if history[0].firstGroup < g.changedGroup {
+	if history[0].firstGroup < g.lastWriteGroup {
 		copy(history[1:], history[:])
 	}
-	history[0].firstGroup, history[0].gaps = g.changedGroup, g.known
+	history[0].firstGroup, history[0].gaps = g.lastWriteGroup, g.known
 	g.published.Store(&history)
 }
 

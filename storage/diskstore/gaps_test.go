@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -344,6 +345,13 @@ func TestWaitingSnapshotKeepsItsGaps(t *testing.T) {
 				scanAll(t, s)
 			}
 		},
+		"heavier gaps": func(s *Store, past *snapshot) {
+			past.PrepareScan("0", "1")
+			for i := range gapsBytesMax / gapBytes {
+				key := fmt.Sprintf("!%05d", i)
+				s.gaps.addFound(s.LastGroup(), []gap{weightedGap(key, key+"z", 50)}, 1)
+			}
+		},
 		"many writes": func(s *Store, past *snapshot) {
 			past.PrepareScan("0", "1")
 			for i := range 20 {
@@ -362,6 +370,8 @@ func TestWaitingSnapshotKeepsItsGaps(t *testing.T) {
 		past.Close()
 	}
 }
+
+var _ state.ScanPreparer = (*snapshot)(nil)
 
 func TestPreparedGapsAreTheFirstInTheirRange(t *testing.T) {
 	s, all := testStore(t, 0), []gap{{from: "z"}}
@@ -396,7 +406,7 @@ func TestOldGapsMakeRoom(t *testing.T) {
 	fill := func(prefix string, saving int) {
 		for i := range 400 {
 			key := fmt.Sprintf("%s%04d%04000d", prefix, i, 0)
-			g.addFound(g.changedGroup, []gap{newGap(key, key+"z", saving, g.changedGroup)}, saving)
+			g.addFound(g.lastWriteGroup, []gap{newGap(key, key+"z", saving, g.lastWriteGroup)}, saving)
 		}
 	}
 	fill("a", 1000)

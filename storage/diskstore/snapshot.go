@@ -17,7 +17,7 @@ type snapshot struct {
 	generation byte // generation of the state keys at this group
 	// gaps is nil until the first scan, or hundreds of reads that wait could each keep another set in memory.
 	gaps         *gapSet
-	preparedGaps gapList // used if the cache has forgotten this group by then
+	preparedGaps gapList // the cache may have dropped them by then
 	txn          *badger.Txn
 	// A scan calls yield regularly, because its caller gets no chance to let other goroutines run while the scan skips
 	// deleted keys. Otherwise, a few such scans would leave little time for the goroutine that saves.
@@ -112,10 +112,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return err
 	}
 	if snap.gaps == nil {
-		snap.gaps = s.gaps.atGroup(snap.group)
-	}
-	if snap.gaps == nil {
-		snap.gaps = snap.gaps.addAll(snap.preparedGaps.gaps, snapshotGapsBytesMax)
+		snap.gaps = snap.firstGaps()
 	}
 	scan := scanner{
 		it: it, version: lastVersion(snap.group), prefix: prefix, knownGaps: snap.gaps,
@@ -153,6 +150,17 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
 	}
 	return err
+}
+
+// firstGaps returns the gaps for the first scan: those in the cache, and the prepared ones that it has dropped.
+func (snap *snapshot) firstGaps() *gapSet {
+	gaps := snap.store.gaps.atGroup(snap.group)
+	for _, g := range snap.preparedGaps.gaps {
+		if cached := floor(gaps, g.from); cached == nil || !cached.reaches(g.to) {
+			gaps = gaps.add(g)
+		}
+	}
+	return gaps
 }
 
 // Close implements storage.Snapshot.

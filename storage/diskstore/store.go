@@ -174,7 +174,7 @@ func (s *Store) start() error {
 	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
 		return err
 	}
-	s.gaps.changedGroup, s.gaps.putsSinceGroup = s.lastGroup.Load(), s.lastGroup.Load()
+	s.gaps.lastWriteGroup, s.gaps.putsSinceGroup = s.lastGroup.Load(), s.lastGroup.Load()
 	s.discardVersionsBefore(s.retention.Floor()) // before this, compaction discards nothing
 	return s.mark.set(s.lastGroup.Load())        // a crash may have come between the group and the mark
 }
