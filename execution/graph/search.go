@@ -134,13 +134,14 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				break
 			}
 			f.slot = w.id.Slot
-			if w == v || !v.footprint.Interferes(&w.footprint) {
+			// In a large component, most edges cannot lower the link, and comparing footprints is expensive.
+			if w.state == visiting && w.index >= v.lowLink || !v.footprint.Interferes(&w.footprint) {
 				continue
 			}
 			if w.state != visiting {
 				return w // finishVisit updates v.lowLink
 			}
-			v.lowLink = min(v.lowLink, w.index)
+			v.lowLink = w.index
 		}
 	}
 	return nil
