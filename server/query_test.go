@@ -3,12 +3,15 @@ package server
 import (
 	"errors"
 	"math/rand/v2"
+	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -219,5 +222,30 @@ func TestLongReadPreparesItsScans(t *testing.T) {
 		s.startQuery(&call{read: &list, done: func(_ Reply, err error) { done <- err }}, &replica.Answer{Snapshot: snapshot}, Reply{})
 		require.NoError(t, <-done)
 		require.Equal(t, [][2]string{{"\x00", "\x01"}, {"\x00a", "\x00b"}}, snapshot.ranges)
+	})
+}
+
+func TestLongReadsOfAUserLeaveHalfOfTheProcessors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 1000
+		th, processors := newThrottle(), max(runtime.GOMAXPROCS(0)/2, 1)
+		th.rights = twoUsers
+		// rounds returns the time for so many reads of each user, as a multiple of that for one.
+		rounds := func(reads int, users ...string) float64 {
+			var running sync.WaitGroup
+			began := time.Now()
+			for _, user := range slices.Repeat(users, reads) {
+				running.Go(func() {
+					r := newYieldingReader(&busySnapshot{keyCount: keys}, &call{read: &replica.Read{User: user}}, th)
+					defer r.suspend(0)
+					assert.NoError(t, r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil }))
+				})
+			}
+			running.Wait()
+			return float64(time.Since(began)) / float64(keys*time.Microsecond)
+		}
+		require.InDelta(t, 3, rounds(3*processors, "greedy"), 0.2, "violation of boundedness: too many run at once")
+		require.InDelta(t, 1, rounds(processors, "greedy", "modest"), 0.2, "users must not wait for each other")
+		require.InDelta(t, 1, rounds(3*processors, "root"), 0.2)
 	})
 }

@@ -207,7 +207,7 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		reader.pinsTooMuch = func() bool { return s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax }
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
-		reader.pace(0)
+		reader.suspend(0)
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
@@ -241,6 +241,21 @@ func (c *call) footprintAndPayload() (epaxos.Footprint, []byte) {
 	return c.footprint, c.request.Payload
 }
 
+// semaphore admits as many goroutines as its capacity, in the order of their arrival. Nil admits all.
+type semaphore chan struct{}
+
+func (s semaphore) acquire() {
+	if s != nil {
+		s <- struct{}{}
+	}
+}
+
+func (s semaphore) release() {
+	if s != nil {
+		<-s
+	}
+}
+
 // yieldingReader reads a state. It regularly yields to other goroutines, sleeps if its user is throttled, and stops if
 // the client is no longer waiting or the state keeps too much disk space.
 type yieldingReader struct {
@@ -248,6 +263,7 @@ type yieldingReader struct {
 	call        *call
 	pinsTooMuch func() bool // see pinnedDiskBytesMax; may be nil
 	throttle    *throttle
+	processors  semaphore     // see throttle.readProcessors
 	gosched     func()        // runtime.Gosched, except in tests
 	keysLeft    int           // until the next call of yield
 	resumedAt   time.Time     // the end of the last yield
@@ -255,8 +271,13 @@ type yieldingReader struct {
 	unpacedTime time.Duration // work that the throttle has not seen yet
 }
 
+// newYieldingReader waits for a processor of the user. The caller must call suspend at the end.
 func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
-	r := &yieldingReader{Snapshot: snapshot, call: c, throttle: t, gosched: runtime.Gosched, resumedAt: time.Now()}
+	r := &yieldingReader{
+		Snapshot: snapshot, call: c, throttle: t, processors: t.readProcessors(c.user()), gosched: runtime.Gosched,
+	}
+	r.processors.acquire()
+	r.resumedAt = time.Now()
 	if s, ok := snapshot.(storage.YieldingSnapshot); ok {
 		s.SetYield(r.yield)
 	}
@@ -292,7 +313,8 @@ func (r *yieldingReader) yield() error {
 	case time.Since(r.resumedAt) < r.timeSlice:
 		return nil
 	}
-	r.pace(time.Millisecond) // shorter sleeps are not exact
+	r.suspend(time.Millisecond) // shorter sleeps are not exact
+	r.processors.acquire()
 	began := time.Now()
 	r.gosched()
 	r.resumedAt = time.Now()
@@ -300,9 +322,10 @@ func (r *yieldingReader) yield() error {
 	return nil
 }
 
-// pace reports the work since its last report to the throttle if it is at least workMin, and sleeps as long as the
-// throttle demands.
-func (r *yieldingReader) pace(workMin time.Duration) {
+// suspend releases the processor. It reports the work since its last report to the throttle if it is at least workMin,
+// and sleeps as long as the throttle demands.
+func (r *yieldingReader) suspend(workMin time.Duration) {
+	r.processors.release()
 	if r.unpacedTime += time.Since(r.resumedAt); r.unpacedTime >= workMin {
 		time.Sleep(r.throttle.paceRead(r.call.user(), time.Now(), r.unpacedTime))
 		r.unpacedTime = 0

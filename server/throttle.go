@@ -1,6 +1,7 @@
 package server
 
 import (
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -70,6 +71,7 @@ type userThrottle struct {
 	forgivenAt      time.Duration // see stallInterval
 	episodeEnd      time.Duration // see beginsEpisode
 	readsSleepUntil time.Time     // see paceRead
+	readProcessors  semaphore     // see throttle.readProcessors
 	windowLimit     int           // limits the size of each window of the user
 }
 
@@ -128,6 +130,22 @@ func (t *throttle) paceRead(user string, now time.Time, took time.Duration) (sle
 		u.readsSleepUntil = now.Add(sleep)
 	}
 	return sleep
+}
+
+// readProcessors returns the semaphore that the long reads of a user must hold while they compute. It leaves half of
+// the processors to others. Yielding is not enough: while each processor has a goroutine to run, Go only looks for
+// packets every 10 ms.
+func (t *throttle) readProcessors(user string) semaphore {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.mayPause(user) {
+		return nil
+	}
+	u := t.addUsage(user, 0)
+	if u.readProcessors == nil {
+		u.readProcessors = make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1))
+	}
+	return u.readProcessors
 }
 
 // sleepAfter returns the sleep for some work outside the event loop.
