@@ -108,19 +108,20 @@ func (r *Replica) gossip() {
 	writeRateMax := self.writeRate.at(r.now)
 	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
 		!last.Stable.Equal(r.stable) || last.Saturated || saturated || sendsState ||
-		len(last.LongScans)+len(scans) > 0 || last.WriteRateMax > 0 || writeRateMax > 0
+		len(last.LongScans)+len(scans) > 0 || last.WriteRateMax > 0 || writeRateMax > 0 || len(last.DelayedUsers) > 0
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
 	}
-	if r.now < due {
+	isUnreported := func(user string) bool { return !slices.Contains(last.DelayedUsers, user) }
+	if r.now < due && !slices.ContainsFunc(self.delayedUsers, isUnreported) {
 		return
 	}
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
 		Stable: r.stable.Clone(), Saturated: saturated, SendsState: sendsState, WriteRateMax: writeRateMax,
-		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser,
+		LongScans: scans[:min(len(scans), GossipUsersMax)], HeaviestUser: self.heaviestUser, DelayedUsers: self.delayedUsers,
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), TypicalStall: r.peers[r.column].typicalStall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -152,6 +153,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.typicalStall, p.heaviestUser = m.TypicalStall, m.HeaviestUser
 	p.saturatedUntil, p.sendsStateUntil = r.reportExpiry(m.Saturated), r.reportExpiry(m.SendsState)
+	p.delayedUsers, p.delayedUntil = m.DelayedUsers, r.reportExpiry(true)
 	p.writeRate = writeRateReport{m.WriteRateMax, r.reportExpiry(m.WriteRateMax > 0)}
 	r.updateScanReport(&p.longScans, m.LongScans)
 	copy(p.highestSlots, m.HighestSlots)

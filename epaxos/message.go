@@ -178,9 +178,10 @@ type Gossip struct {
 	WriteRateMax uint64          // the bytes per second to which the store of the sender limits writers, or 0 (rule U21)
 	LongScans    []string        // up to GossipUsersMax users whose scans are running at the sender (rule X16)
 	HeaviestUser string          // empty unless the sender is both behind and short of memory (rule U19)
+	DelayedUsers []string        // up to GossipUsersMax users whose requests have waited long at the sender (rule U22)
 }
 
-// GossipUsersMax limits the length of Gossip.LongScans.
+// GossipUsersMax limits the length of each list of users in Gossip.
 const GossipUsersMax = 64
 
 // Probe checks that a voter processes messages. The receiver returns it with IsReply set.

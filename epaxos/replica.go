@@ -138,6 +138,8 @@ type peer struct {
 	grants          peerGrants
 	saturatedUntil  time.Duration // see SetSaturated
 	heaviestUser    string        // see SetSaturated; it counts until saturatedUntil
+	delayedUsers    []string      // see SetDelayedUsers; they count until delayedUntil
+	delayedUntil    time.Duration
 	sendsStateUntil time.Duration // see SetSendsState
 	writeRate       writeRateReport
 	longScans       longScanReport

@@ -106,6 +106,25 @@ func (r *Replica) HeaviestUsers(now time.Duration) (users []string) {
 	return users
 }
 
+// SetDelayedUsers sets the users whose requests have waited long at this replica (rule U22). The replica keeps the
+// slice. A further name causes gossip at the next Tick. The caller must repeat the call within Timing.Gossip.
+func (r *Replica) SetDelayedUsers(now time.Duration, users []string) {
+	r.advanceClock(now)
+	self := &r.peers[r.column]
+	self.delayedUsers, self.delayedUntil = users[:min(len(users), GossipUsersMax)], r.reportExpiry(true)
+}
+
+// DelayedUsers returns the users whom voters, including this replica, have recently reported with SetDelayedUsers.
+// Names may repeat.
+func (r *Replica) DelayedUsers(now time.Duration) (users []string) {
+	for i := range r.peers {
+		if p := &r.peers[i]; now < p.delayedUntil {
+			users = append(users, p.delayedUsers...)
+		}
+	}
+	return users
+}
+
 // AnySendsState reports whether a voter, which may be this replica, has recently reported a long state transfer.
 func (r *Replica) AnySendsState(now time.Duration) bool {
 	for i := range r.peers {

@@ -155,3 +155,20 @@ func (n *Node) HeaviestUsers() []string {
 // AnySaturated reports whether a voter is behind with executing committed commands, or short of memory. The caller
 // should then slow down the users whose commands take the most time (rule U18).
 func (n *Node) AnySaturated() bool { return n.core != nil && n.epaxos.AnySaturated(n.now) }
+
+// SetDelayedUsers tells all voters whose requests have waited long here, see epaxos.Replica.SetDelayedUsers. It has no
+// effect at a learner.
+func (n *Node) SetDelayedUsers(users []string) {
+	if n.core != nil {
+		n.epaxos.SetDelayedUsers(n.now, users)
+	}
+}
+
+// DelayedUsers returns the users whose requests have waited long at any voter. If the replica is overloaded, the caller
+// should pause much heavier users for them (rule U22).
+func (n *Node) DelayedUsers() []string {
+	if n.core == nil {
+		return nil
+	}
+	return n.epaxos.DelayedUsers(n.now)
+}

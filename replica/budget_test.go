@@ -197,3 +197,18 @@ func TestVoterThatIsBehindAndShortOfMemoryNamesAUser(t *testing.T) {
 	c.runFor(2 * time.Second)
 	require.Empty(t, c.nodes[0].HeaviestUsers(), "violation of progress: the last report still counts")
 }
+
+// Rule U22.
+func TestVotersLearnOfDelayedUsersAtOnce(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	for _, users := range [][]string{{"bob"}, {"ann", "bob"}, {"eve"}} {
+		c.nodes[2].SetDelayedUsers(users)
+		c.runFor(50 * time.Millisecond)
+		require.Equal(t, users, c.nodes[0].DelayedUsers(), "violation of progress: a voter does not know")
+	}
+	c.crash(2)
+	c.runFor(2 * time.Second)
+	require.Empty(t, c.nodes[0].DelayedUsers(), "violation of progress: the last report still counts")
+}

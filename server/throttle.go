@@ -48,6 +48,8 @@ const (
 // of calls at one replica. The throttle limits the sum, by its measured effect. Since it also sees the commands that
 // other replicas lead, all replicas slow down a user at about the same time. It is safe for concurrent use.
 type throttle struct {
+	processorCount int
+
 	mu             sync.Mutex
 	users          map[string]*userThrottle // without those who have been idle for some time
 	rights         userTable                // of the last turn
@@ -57,16 +59,20 @@ type throttle struct {
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
+	delayedUsers   []string                 // see setDelayedUsers
+	overload       time.Duration            // the sum of long turns and of all userThrottle.outside; it decays too
 	heaviestUsers  []string                 // see setSaturated
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
 	recent          time.Duration
+	outside         time.Duration // the time outside the event loop for each processor; it decays like recent
 	peak            time.Duration // like recent, but it decays slowly while the user is among heaviestUsers
 	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
 	pause           pause         // of all calls
 	bulkPause       pause         // see pauseBulk
+	yieldsUntil     time.Duration // see yieldToDelayedUsers
 	slowCommandAt   time.Duration // see slowCommandInterval
 	forgivenAt      time.Duration // see stallInterval
 	episodeEnd      time.Duration // see beginsEpisode
@@ -82,7 +88,9 @@ type pause struct {
 	end        time.Duration // it is in the past while pauses are within pauseTolerance
 }
 
-func newThrottle() *throttle { return &throttle{users: map[string]*userThrottle{}} }
+func newThrottle() *throttle {
+	return &throttle{processorCount: runtime.GOMAXPROCS(0), users: map[string]*userThrottle{}}
+}
 
 // Charge implements share.Throttle.
 func (t *throttle) Charge(user string, took time.Duration) {
@@ -116,7 +124,7 @@ func (t *throttle) pauseBulk(user string, now, took time.Duration) (throttled bo
 func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.addUsage(user, took/outsideDivisor).sleepAfter(took)
+	return t.addOutsideUsage(user, took).sleepAfter(t.now, took)
 }
 
 // paceRead is like pace, but the sleeps of a user's concurrent long reads follow each other, up to sleepMax. Otherwise,
@@ -124,8 +132,8 @@ func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
 func (t *throttle) paceRead(user string, now time.Time, took time.Duration) (sleep time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	u := t.addUsage(user, took/outsideDivisor)
-	if sleep = u.sleepAfter(took); sleep > 0 {
+	u := t.addOutsideUsage(user, took)
+	if sleep = u.sleepAfter(t.now, took); sleep > 0 {
 		sleep = min(sleep+max(u.readsSleepUntil.Sub(now), 0), sleepMax)
 		u.readsSleepUntil = now.Add(sleep)
 	}
@@ -143,14 +151,24 @@ func (t *throttle) readProcessors(user string) semaphore {
 	}
 	u := t.addUsage(user, 0)
 	if u.readProcessors == nil {
-		u.readProcessors = make(semaphore, max(runtime.GOMAXPROCS(0)/2, 1))
+		u.readProcessors = make(semaphore, max(t.processorCount/2, 1))
 	}
 	return u.readProcessors
 }
 
 // sleepAfter returns the sleep for some work outside the event loop.
-func (u *userThrottle) sleepAfter(took time.Duration) time.Duration {
-	return min(took*time.Duration(min(windowMax/u.windowLimit-1, sleepFactorMax)), sleepMax)
+func (u *userThrottle) sleepAfter(now, took time.Duration) time.Duration {
+	sleep := took * time.Duration(min(windowMax/u.windowLimit-1, sleepFactorMax))
+	whileYielding := min(took*sleepFactorMax, u.yieldsUntil-now)
+	return min(max(sleep, whileYielding), sleepMax)
+}
+
+// addOutsideUsage is addUsage for time outside the event loop.
+func (t *throttle) addOutsideUsage(user string, took time.Duration) *userThrottle {
+	u := t.addUsage(user, took/outsideDivisor)
+	perProcessor := took / time.Duration(t.processorCount)
+	u.outside, t.overload = u.outside+perProcessor, t.overload+perProcessor
+	return u
 }
 
 // addUsage adds to the usage of a user, and returns its entry. mu must be held.
@@ -219,7 +237,7 @@ func (t *throttle) allows(user string, load int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
-	return u == nil || t.now >= u.pause.end && load < u.windowLimit
+	return u == nil || t.now >= max(u.pause.end, u.yieldsUntil) && load < u.windowLimit
 }
 
 // allowsBulk reports whether the pause of a user's bulk commands is over.
@@ -256,8 +274,10 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
+	t.overload >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
+		u.outside >>= halvings
 		if u.recent >>= halvings; slices.Contains(t.heaviestUsers, name) {
 			u.peak -= u.peak / peakDecayDivisor
 		} else {
@@ -289,6 +309,10 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 	if t.saturated {
 		throttled = t.pauseForUsage(now)
 	}
+	if busyTime+waitTime > longTurnThreshold {
+		t.overload += busyTime + waitTime
+	}
+	throttled = append(throttled, t.yieldToDelayedUsers(now)...)
 	if busyTime+waitTime <= turnTarget {
 		return throttled
 	}

@@ -294,8 +294,9 @@ func (c *call) abortReason() error {
 type callTable struct {
 	lastID            atomic.Uint64
 	open              map[epaxos.ProposalID]*call
-	lastExpiryCheckAt time.Time // last run of expireCalls
-	latePollsLeft     bool      // whether that check has left polls for the next tick
+	lastExpiryCheckAt time.Time     // last run of expireCalls
+	nextDelayCheckAt  time.Duration // see reportDelayedUsers
+	latePollsLeft     bool          // whether expireCalls has left polls for the next tick
 }
 
 // callExpiryInterval is the interval at which deadlines are checked.

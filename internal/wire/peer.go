@@ -421,6 +421,10 @@ func (d *decoder) decodePeerMessage() epaxos.Message {
 			gossip.HeaviestUser = d.decodeUserName("heaviest user")
 			extra--
 		}
+		if extra > 0 {
+			gossip.DelayedUsers = d.decodeGossipUsers("delayed users")
+			extra--
+		}
 		m = gossip
 	}
 	d.skip(extra)

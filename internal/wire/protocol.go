@@ -219,7 +219,7 @@ func (d *decoder) decodePending() epaxos.Message {
 }
 
 func (e *encoder) encodeGossip(m *epaxos.Gossip) {
-	e.encodeMessageHeader(TypeGossip, 11)
+	e.encodeMessageHeader(TypeGossip, 12)
 	e.uint(uint64(m.Epoch))
 	e.encodeDependencies(m.Executed)
 	e.encodeDependencies(m.HighestSlots)
@@ -228,12 +228,17 @@ func (e *encoder) encodeGossip(m *epaxos.Gossip) {
 	e.duration(m.TypicalStall)
 	e.bool(m.Saturated)
 	e.bool(m.SendsState)
-	e.array(len(m.LongScans))
-	for _, user := range m.LongScans {
-		e.text(user)
-	}
+	e.encodeGossipUsers(m.LongScans)
 	e.uint(m.WriteRateMax)
 	e.text(m.HeaviestUser)
+	e.encodeGossipUsers(m.DelayedUsers)
+}
+
+func (e *encoder) encodeGossipUsers(users []string) {
+	e.array(len(users))
+	for _, user := range users {
+		e.text(user)
+	}
 }
 
 func (d *decoder) decodeGossip() epaxos.Message {

@@ -209,6 +209,7 @@ var gossipCodec = messageCodec("gossip",
 			WriteRateMax: rapid.Uint64Max(1<<31-1).Draw(t, "write rate"),
 			LongScans:    rapid.SampledFrom([][]string{nil, {"bob", "eve"}}).Draw(t, "long scans"),
 			HeaviestUser: rapid.SampledFrom([]string{"", "eve"}).Draw(t, "heaviest user"),
+			DelayedUsers: rapid.SampledFrom([][]string{nil, {"ann", "bob"}}).Draw(t, "delayed users"),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
@@ -236,7 +237,7 @@ func FuzzDecodeTruncated(f *testing.F) { truncatedCodec.fuzz(f) }
 
 func TestGossipOfAnOlderReplica(t *testing.T) {
 	want := epaxos.Gossip{Epoch: 1, Saturated: true}
-	for missing := range 3 { // its last two fields take one byte each
+	for missing := range 4 { // its last three fields take one byte each
 		message := AppendMessage(nil, want)
 		message[0] -= byte(missing)
 		_, got, err := DecodeFrame(append(AppendFrameHeader(nil, FrameHeader{}), message[:len(message)-missing]...))

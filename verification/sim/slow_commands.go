@@ -85,7 +85,8 @@ func (sim *simulator) noteTurnTimes(i int) {
 }
 
 // holdUsers lets a host that measures times hold back a tenant for one second in four (rule U17), and two accounts
-// beyond what is spared. It also holds back the users who outrun a transfer or a store (rules U20 and U21).
+// beyond what is spared. It also holds back the users who outrun a transfer or a store (rules U20 and U21), and
+// reports the tenant as delayed (rule U22).
 func (sim *simulator) holdUsers(i int) {
 	if !sim.setup.speeds[i].timed {
 		return
@@ -95,6 +96,7 @@ func (sim *simulator) holdUsers(i int) {
 		held = append(held, tenantNames[0], (&epaxos.Request{OnBehalfOf: "u1"}).Account(), "u2")
 	}
 	sim.hosts[i].node.HoldUsers(sim.localTime(i), held)
+	sim.hosts[i].node.SetDelayedUsers(held[:min(len(held), 1)])
 }
 
 // account returns the user whose turns the requests of a client take. It is passed as OnBehalfOf, so that the clients

@@ -1,0 +1,69 @@
+package server
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica"
+)
+
+func TestHeavyUserYieldsToADelayedOne(t *testing.T) {
+	const short, long = longTurnThreshold / 2, 2 * longTurnThreshold
+	for name, test := range map[string]struct {
+		heavy, delayed string
+		turn           time.Duration
+		processorCount int // if set, the user keeps one of them busy, instead of the event loop
+		pausedPart     float64
+	}{
+		"long turns":            {"greedy", "modest", long, 0, 0.5},
+		"delayed administrator": {"greedy", "root", long, 0, 0.5},
+		"half of the machine":   {"greedy", "modest", short, 2, 0.5},
+		"large machine":         {"greedy", "modest", short, 16, 0},
+		"short turns":           {"greedy", "modest", short, 0, 0},
+		"its own delay":         {"greedy", "greedy", long, 0, 0},
+		"heavy administrator":   {"root", "modest", long, 0, 0},
+	} {
+		th := throttleTest{throttle: newThrottle(), users: twoUsers}
+		th.processorCount = max(test.processorCount, 1)
+		th.setDelayedUsers([]string{test.delayed})
+		var paused time.Duration
+		for th.clock < 10*time.Second { // the work goes on during a pause, as if it came from other replicas
+			used := map[string]time.Duration{test.heavy: test.turn, "modest": test.turn / 20}
+			if test.processorCount > 0 {
+				delete(used, test.heavy)
+				sleep := th.pace(test.heavy, test.turn)
+				require.Equal(t, th.Paused(test.heavy), sleep > 0, name)
+			}
+			if th.turn(test.turn, used); !th.allows(test.heavy, windowMax-1) {
+				require.True(t, th.anyPaused(), name)
+				paused += test.turn
+			}
+			require.False(t, th.Paused("modest"), name)
+		}
+		require.InDelta(t, test.pausedPart, paused.Seconds()/th.clock.Seconds(), 0.05, "violation of progress: %s", name)
+	}
+}
+
+func TestOnlyTheHeaviestUsersYield(t *testing.T) {
+	const turn = 2 * longTurnThreshold
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	th.setDelayedUsers([]string{"root"})
+	for range 100 {
+		th.turn(turn, map[string]time.Duration{"greedy": turn * 3 / 4, "modest": turn / 4})
+		require.False(t, th.Paused("modest"))
+	}
+}
+
+func TestPollsAndRecentCallsAreNoDelay(t *testing.T) {
+	calls := callTable{open: map[epaxos.ProposalID]*call{
+		1: {request: epaxos.Request{User: "writer"}},
+		2: {request: epaxos.Request{User: "writer"}},
+		3: {read: &replica.Read{User: "reader"}},
+		4: {poll: &replica.Poll{User: "watcher"}},
+		5: {request: epaxos.Request{User: "recent"}, progress: writeProgress{arrivedAt: 2}},
+	}}
+	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(1))
+}
