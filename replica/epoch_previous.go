@@ -85,7 +85,7 @@ func (n *Node) releasePreviousEpoch() {
 	}
 	n.queryVoters()
 	late := n.now-n.startedAt >= previousEpochRetention
-	if n.previousEpoch.core != nil && (!behind || late || n.retainedBytes() > n.config.RetainBytes/4*5) {
+	if n.previousEpoch.core != nil && (!behind || late || n.retainedBytes() > n.retainLimit()/4*5) {
 		n.previousEpoch = previousEpoch{}
 	}
 	if late {

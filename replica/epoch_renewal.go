@@ -17,7 +17,7 @@ const RetainBytes = 256 << 20
 // renewIfDue proposes a renewal if the commands or the old states that we keep for other voters exceed their limits.
 func (n *Node) renewIfDue() {
 	// Later voters have slightly higher limits, so that as a rule only one of them proposes.
-	limit := n.config.RetainBytes
+	limit := n.retainLimit()
 	limit += limit / (4 * n.membership.N()) * n.peers.ownRank()
 	if n.renewalProposed || n.epaxos.RetainedBytes() <= limit && !n.bases.needsRenewal(n.diskSpace) {
 		return
@@ -29,6 +29,15 @@ func (n *Node) renewIfDue() {
 	next := n.members.Clone()
 	next.Epoch++
 	_, n.renewalProposed = n.proposeControl("", &wire.Control{Kind: wire.ControlReconfigure, Members: &next})
+}
+
+// retainLimit returns the limit for retainedBytes. During an outage, commands are the largest share of the memory, so
+// it must shrink like the others (rule U19). Otherwise, renewals would only cause needless transfers.
+func (n *Node) retainLimit() int {
+	if n.shortOfMemory && slices.ContainsFunc(n.peers.all, func(p *peer) bool { return p.isVoter && p.suspected }) {
+		return n.config.RetainBytes / 2
+	}
+	return n.config.RetainBytes
 }
 
 // retainedBytes estimates the memory of the commands of this epoch and the previous one.

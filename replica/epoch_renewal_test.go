@@ -90,6 +90,22 @@ func TestLongOutageCostsABoundedAmount(t *testing.T) {
 	c.awaitReturn()
 }
 
+// Rule U19.
+func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
+	c := newRenewingCluster(t, 3)
+	c.nodes[1].SetShortOfMemory(true, "")
+	c.overwrite(50, 10)
+	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs())
+	c.isolate(3)
+	for range 100 {
+		c.nodes[1].Suspect(c.now, 3, true)
+		c.overwrite(1, 1)
+		require.Less(t, c.nodes[1].Status().RetainedBytes, smallRetainBytes*3/4, "violation of boundedness: commands")
+	}
+	c.nodes[1].Suspect(c.now, 3, false)
+	c.awaitReturn()
+}
+
 // Small commands that write much, or delete much, use up the disk long before the memory.
 func TestOldStatesCauseARenewal(t *testing.T) {
 	c := newRenewingCluster(t, 3)
