@@ -113,6 +113,9 @@ func (r *Replica) gossip() {
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
 	}
+	if r.now >= self.delayedUntil {
+		self.delayedUsers = nil
+	}
 	isUnreported := func(user string) bool { return !slices.Contains(last.DelayedUsers, user) }
 	if r.now < due && !slices.ContainsFunc(self.delayedUsers, isUnreported) {
 		return

@@ -14,9 +14,9 @@ const (
 	// A user is delayed while one of its calls is older than delayedAfter and two round trips.
 	delayedAfter       = 150 * time.Millisecond
 	delayCheckInterval = 50 * time.Millisecond
-	// yieldTime is the length of a pause for a delayed user, and the least time between two of them.
-	yieldTime = 300 * time.Millisecond
-	// overloadMin is the throttle.overload from which a pause helps others. It is about a third of the time.
+	// delayPause is the length of a pause for a delayed user, and the least time between two of them.
+	delayPause = 300 * time.Millisecond
+	// overloadMin is the throttle.overloadTime from which a pause helps others. It is about a third of the time.
 	overloadMin = usageHalfLife / 2
 )
 
@@ -59,12 +59,15 @@ func (t *throttle) setDelayedUsers(users []string) {
 	t.delayedUsers = users
 }
 
-// yieldToDelayedUsers pauses the heaviest users of an overloaded replica if a delayed one has less than half of their
+// pauseForDelayedUsers pauses the heaviest users of an overloaded replica if a delayed one has less than half of their
 // load. Anybody can pretend to be delayed, so they keep their windows and half of the time. It returns those whose
 // episode begins. mu must be held.
-func (t *throttle) yieldToDelayedUsers(now time.Duration) (throttled []string) {
-	if len(t.delayedUsers) == 0 || t.overload < overloadMin {
+func (t *throttle) pauseForDelayedUsers(now time.Duration) (throttled []string) {
+	if len(t.delayedUsers) == 0 || t.overloadTime < overloadMin {
 		return nil
+	}
+	if t.now < max(t.pausedUntil, t.nextDelayPauseAt) {
+		return nil // a pause lowers the load of its user, so a lighter one would seem to be the heaviest
 	}
 	var highest time.Duration
 	for _, u := range t.users {
@@ -75,10 +78,9 @@ func (t *throttle) yieldToDelayedUsers(now time.Duration) (throttled []string) {
 		lowest = min(lowest, t.users[name].load())
 	}
 	for name, u := range t.users {
-		isHeavy := u.load() > max(heavyUsageMin, highest/2, 2*lowest)
-		if isHeavy && t.now >= max(u.pause.end, u.yieldsUntil+yieldTime) && t.mayPause(name) {
-			u.yieldsUntil = now + yieldTime
-			if t.pausedUntil = max(t.pausedUntil, u.yieldsUntil); u.beginsEpisode(now) {
+		if u.load() > max(t.overloadTime/3, highest/2, 2*lowest) && t.mayPause(name) {
+			u.delayPauseEnd, t.pausedUntil, t.nextDelayPauseAt = now+delayPause, now+delayPause, now+2*delayPause
+			if u.beginsEpisode(now) {
 				throttled = append(throttled, name)
 			}
 		}
@@ -91,5 +93,5 @@ func (u *userThrottle) load() time.Duration {
 	if u == nil {
 		return 0
 	}
-	return u.recent + u.outside
+	return u.recent + u.outsideTime
 }

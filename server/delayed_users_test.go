@@ -48,12 +48,24 @@ func TestHeavyUserYieldsToADelayedOne(t *testing.T) {
 }
 
 func TestOnlyTheHeaviestUsersYield(t *testing.T) {
-	const turn = 2 * longTurnThreshold
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
-	th.setDelayedUsers([]string{"root"})
+	th.setDelayedUsers([]string{"root", "greedy", "modest"})
+	var throttled []string
+	for th.clock < 10*time.Second {
+		used := map[string]time.Duration{"greedy": 15 * time.Millisecond, "modest": 4 * time.Millisecond}
+		if th.Paused("greedy") {
+			th.clock, used["greedy"] = th.clock+used["greedy"], 0
+		}
+		throttled = append(throttled, th.turn(used["greedy"]+used["modest"], used)...)
+	}
+	require.Equal(t, []string{"greedy"}, throttled, "violation of progress: the users who are paused")
+}
+
+func TestUserDoesNotYieldForTheWorkOfNobody(t *testing.T) {
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	th.setDelayedUsers([]string{"greedy"})
 	for range 100 {
-		th.turn(turn, map[string]time.Duration{"greedy": turn * 3 / 4, "modest": turn / 4})
-		require.False(t, th.Paused("modest"))
+		require.Empty(t, th.turn(20*time.Millisecond, map[string]time.Duration{"modest": 5 * time.Millisecond}))
 	}
 }
 

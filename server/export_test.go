@@ -46,3 +46,9 @@ func (s *Server) HeaviestUsers() (users []string) {
 	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.heaviestUsers })
 	return users
 }
+
+// DelayedUsers returns the users for whom the throttle pauses others (rule U22).
+func (s *Server) DelayedUsers() (users []string) {
+	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.delayedUsers })
+	return users
+}

@@ -117,6 +117,21 @@ func (backlogMachine) Apply(execution.View, []byte) ([]byte, error) {
 	return nil, nil
 }
 
+func TestThrottleLearnsOfADelayedUser(t *testing.T) {
+	t.Parallel()
+	ctx, c := testContext(t), newCluster(t, 1)
+	c.Machine = backlogMachine{}
+	s, greedy := c.Start(0), c.dialGreedy(ctx)
+	defer greedy.Close()
+	for !slices.Contains(s.DelayedUsers(), "greedy") {
+		require.NoError(t, ctx.Err())
+		for range 4 {
+			go func() { _, _ = greedy.Raw().Do(ctx, []byte("slow")) }() // Close may end it
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
 func TestBacklogDuringAShortageOfMemorySlowsDownItsUser(t *testing.T) {
 	t.Parallel()
 	const limit = 256 << 20

@@ -237,7 +237,7 @@ func TestLongReadsOfAUserLeaveHalfOfTheProcessors(t *testing.T) {
 			for _, user := range slices.Repeat(users, reads) {
 				running.Go(func() {
 					r := newYieldingReader(&busySnapshot{keyCount: keys}, &call{read: &replica.Read{User: user}}, th)
-					defer r.suspend(0)
+					defer r.finish()
 					assert.NoError(t, r.ScanHeads(nil, nil, func(_, _ []byte, _ int, _ func() ([]byte, error)) error { return nil }))
 				})
 			}

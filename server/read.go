@@ -207,7 +207,7 @@ func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
 		reader.pinsTooMuch = func() bool { return s.queries.savedBytes.Load()-savedBefore > pinnedDiskBytesMax }
 		result, err := s.readFrom(reader, unsaved, c)
 		snapshot.Close()
-		reader.suspend(0)
+		reader.finish()
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
@@ -271,7 +271,7 @@ type yieldingReader struct {
 	unpacedTime time.Duration // work that the throttle has not seen yet
 }
 
-// newYieldingReader waits for a processor of the user. The caller must call suspend at the end.
+// newYieldingReader waits for a processor of the user. The caller must call finish.
 func newYieldingReader(snapshot storage.Snapshot, c *call, t *throttle) *yieldingReader {
 	r := &yieldingReader{
 		Snapshot: snapshot, call: c, throttle: t, processors: t.readProcessors(c.user()), gosched: runtime.Gosched,
@@ -331,6 +331,9 @@ func (r *yieldingReader) suspend(workMin time.Duration) {
 		r.unpacedTime = 0
 	}
 }
+
+// finish releases the processor for good, and reports the rest of the work.
+func (r *yieldingReader) finish() { r.suspend(0) }
 
 // Head implements storage.HeadReader. Every read of a key begins with it.
 func (r *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {

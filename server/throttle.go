@@ -59,20 +59,23 @@ type throttle struct {
 	halvedAt       time.Duration            // when usage was last halved
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
-	delayedUsers   []string                 // see setDelayedUsers
-	overload       time.Duration            // the sum of long turns and of all userThrottle.outside; it decays too
 	heaviestUsers  []string                 // see setSaturated
+
+	// These are for pauseForDelayedUsers.
+	delayedUsers     []string
+	overloadTime     time.Duration // the sum of long turns and of each outsideTime; it decays like usage
+	nextDelayPauseAt time.Duration
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
 type userThrottle struct {
 	recent          time.Duration
-	outside         time.Duration // the time outside the event loop for each processor; it decays like recent
+	outsideTime     time.Duration // the time outside the event loop for each processor; it decays like recent
 	peak            time.Duration // like recent, but it decays slowly while the user is among heaviestUsers
 	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
 	pause           pause         // of all calls
 	bulkPause       pause         // see pauseBulk
-	yieldsUntil     time.Duration // see yieldToDelayedUsers
+	delayPauseEnd   time.Duration // see pauseForDelayedUsers
 	slowCommandAt   time.Duration // see slowCommandInterval
 	forgivenAt      time.Duration // see stallInterval
 	episodeEnd      time.Duration // see beginsEpisode
@@ -159,15 +162,15 @@ func (t *throttle) readProcessors(user string) semaphore {
 // sleepAfter returns the sleep for some work outside the event loop.
 func (u *userThrottle) sleepAfter(now, took time.Duration) time.Duration {
 	sleep := took * time.Duration(min(windowMax/u.windowLimit-1, sleepFactorMax))
-	whileYielding := min(took*sleepFactorMax, u.yieldsUntil-now)
-	return min(max(sleep, whileYielding), sleepMax)
+	withinPause := min(took*sleepFactorMax, u.delayPauseEnd-now)
+	return min(max(sleep, withinPause), sleepMax)
 }
 
 // addOutsideUsage is addUsage for time outside the event loop.
 func (t *throttle) addOutsideUsage(user string, took time.Duration) *userThrottle {
 	u := t.addUsage(user, took/outsideDivisor)
 	perProcessor := took / time.Duration(t.processorCount)
-	u.outside, t.overload = u.outside+perProcessor, t.overload+perProcessor
+	u.outsideTime, t.overloadTime = u.outsideTime+perProcessor, t.overloadTime+perProcessor
 	return u
 }
 
@@ -237,7 +240,7 @@ func (t *throttle) allows(user string, load int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
-	return u == nil || t.now >= max(u.pause.end, u.yieldsUntil) && load < u.windowLimit
+	return u == nil || t.now >= max(u.pause.end, u.delayPauseEnd) && load < u.windowLimit
 }
 
 // allowsBulk reports whether the pause of a user's bulk commands is over.
@@ -274,10 +277,10 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
-	t.overload >>= halvings
+	t.overloadTime >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
-		u.outside >>= halvings
+		u.outsideTime >>= halvings
 		if u.recent >>= halvings; slices.Contains(t.heaviestUsers, name) {
 			u.peak -= u.peak / peakDecayDivisor
 		} else {
@@ -287,7 +290,8 @@ func (t *throttle) beginTurn(now time.Duration) {
 			continue
 		}
 		u.windowLimit = min(u.windowLimit<<min(halvings, 2), windowMax)
-		if u.recent == 0 && u.windowLimit == windowMax && now-u.slowCommandAt >= slowCommandInterval {
+		isIdle := u.recent == 0 && len(u.readProcessors) == 0
+		if isIdle && u.windowLimit == windowMax && now-u.slowCommandAt >= slowCommandInterval {
 			delete(t.users, name)
 		}
 	}
@@ -310,9 +314,9 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		throttled = t.pauseForUsage(now)
 	}
 	if busyTime+waitTime > longTurnThreshold {
-		t.overload += busyTime + waitTime
+		t.overloadTime += busyTime + waitTime
 	}
-	throttled = append(throttled, t.yieldToDelayedUsers(now)...)
+	throttled = append(throttled, t.pauseForDelayedUsers(now)...)
 	if busyTime+waitTime <= turnTarget {
 		return throttled
 	}
