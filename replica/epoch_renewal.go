@@ -32,9 +32,10 @@ func (n *Node) renewIfDue() {
 }
 
 // retainLimit returns the limit for retainedBytes. During an outage, commands are the largest share of the memory, so
-// it must shrink like the others (rule U19). Otherwise, renewals would only cause needless transfers.
+// it must shrink like the others (rule U19). Without an outage, renewals would only cause needless transfers.
 func (n *Node) retainLimit() int {
-	if n.shortOfMemory && slices.ContainsFunc(n.peers.all, func(p *peer) bool { return p.isVoter && p.suspected }) {
+	isAbsent := func(p *peer) bool { return p.isVoter && p.suspected && p.isBehind }
+	if n.shortOfMemory && slices.ContainsFunc(n.peers.all, isAbsent) {
 		return n.config.RetainBytes / 2
 	}
 	return n.config.RetainBytes

@@ -94,9 +94,11 @@ func TestLongOutageCostsABoundedAmount(t *testing.T) {
 func TestOutageTakesLessMemoryDuringAShortage(t *testing.T) {
 	c := newRenewingCluster(t, 3)
 	c.nodes[1].SetShortOfMemory(true, "")
-	c.overwrite(50, 10)
-	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs())
 	c.isolate(3)
+	c.nodes[1].Suspect(c.now, 3, true)
+	c.overwrite(18, 1)
+	require.Equal(t, []epaxos.Epoch{1, 1, 1}, c.epochs(), "a brief outage must not cause a transfer")
+	c.overwrite(40, 1)
 	for range 100 {
 		c.nodes[1].Suspect(c.now, 3, true)
 		c.overwrite(1, 1)
