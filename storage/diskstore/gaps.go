@@ -97,7 +97,8 @@ func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.recentPuts = slices.Delete(g.recentPuts, 0, dropped)
 }
 
-// publish makes the changes visible to atGroup. Without writes, it displaces no earlier state. mu must be held.
+// publish makes the changes visible to atGroup. It displaces at most one earlier state for each group with writes. mu
+// must be held.
 func (g *gapCache) publish() {
 	if g.atGroup(g.lastWriteGroup) == g.known {
 		return

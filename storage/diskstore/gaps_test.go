@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 	"testing"
 
@@ -364,7 +363,6 @@ func TestWaitingSnapshotKeepsItsGaps(t *testing.T) {
 		past, err := s.At(s.LastGroup())
 		require.NoError(t, err)
 		meanwhile(s, past.(*snapshot))
-		runtime.GC()
 		past.(*snapshot).yield = func() error { return errors.New("violation of progress: it reads the deleted keys again") }
 		require.NoError(t, past.Scan([]byte("0"), []byte("1"), func(_, _ []byte) error { return nil }), name)
 		past.Close()
