@@ -116,8 +116,7 @@ func (r *Replica) gossip() {
 	if r.now >= self.delayedUntil {
 		self.delayedUsers = nil
 	}
-	isUnreported := func(user string) bool { return !slices.Contains(last.DelayedUsers, user) }
-	if r.now < due && !slices.ContainsFunc(self.delayedUsers, isUnreported) {
+	if r.now < due && slices.Equal(self.delayedUsers, last.DelayedUsers) {
 		return
 	}
 	r.gossipedAt = r.now

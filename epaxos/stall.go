@@ -107,7 +107,7 @@ func (r *Replica) HeaviestUsers(now time.Duration) (users []string) {
 }
 
 // SetDelayedUsers sets the users whose requests have waited long at this replica (rule U22). The replica keeps the
-// slice. A further name causes gossip at the next Tick. The caller must repeat the call within Timing.Gossip.
+// slice. A change causes gossip at the next Tick. The caller must repeat the call within Timing.Gossip.
 func (r *Replica) SetDelayedUsers(now time.Duration, users []string) {
 	r.advanceClock(now)
 	self := &r.peers[r.column]

@@ -203,7 +203,7 @@ func TestVotersLearnOfDelayedUsersAtOnce(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.exchangeHellos()
 	c.runFor(time.Second)
-	for _, users := range [][]string{{"bob"}, {"ann", "bob"}, {"eve"}} {
+	for _, users := range [][]string{{"bob"}, {"ann", "bob"}, nil, {"eve"}} {
 		c.nodes[2].SetDelayedUsers(users)
 		c.runFor(50 * time.Millisecond)
 		require.Equal(t, users, c.nodes[0].DelayedUsers(), "violation of progress: a voter does not know")
@@ -211,4 +211,31 @@ func TestVotersLearnOfDelayedUsersAtOnce(t *testing.T) {
 	c.crash(2)
 	c.runFor(2 * time.Second)
 	require.Empty(t, c.nodes[0].DelayedUsers(), "violation of progress: the last report still counts")
+}
+
+// Rule U22.
+func TestSuspendedUserOnlyDelaysItself(t *testing.T) {
+	put := func(key string) wire.Op { return wire.Op{Kind: wire.OpPut, Key: []byte(key)} }
+	for name, resume := range map[string]func(*testCluster){
+		"the end":    func(c *testCluster) { c.nodes[0].SuspendUser("") },
+		"a shortage": func(c *testCluster) { c.nodes[0].SetShortOfMemory(true, "") },
+		"a write":    func(c *testCluster) { c.proposeAs("", put("e/")) },
+		"a read": func(c *testCluster) {
+			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("e/")})
+			require.NoError(t, c.nodes[0].Read(c.now, replica.Read{
+				Proposal: 1000, Payload: payload, Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "e/"}},
+				Consistency: wire.Linearizable,
+			}))
+		},
+	} {
+		c, _ := newStuckCluster(t)
+		c.nodes[0].SuspendUser("eve")
+		eve, bob := c.proposeAs("eve", put("e/")), c.proposeAs("bob", put("b/"))
+		c.runFor(100 * time.Millisecond)
+		c.mustAnswer(bob)
+		require.NotContains(t, c.answers, eve, "violation of boundedness: the user is not suspended")
+		resume(c)
+		c.runFor(100 * time.Millisecond)
+		require.Contains(t, c.answers, eve, "violation of progress: after %s", name)
+	}
 }

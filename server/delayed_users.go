@@ -4,19 +4,22 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // A flood can make each commit take 80 ms instead of 2, with turns that are too short for the pauses of rule U14. That
-// is harmless for one request, but adds up for those that are served in series. So the heaviest users regularly leave
+// is harmless for one request, but adds up for those that are served in series. So the heaviest user regularly leaves
 // the replicas to a lighter one who has waited long (docs/protocol.md, rule U22).
 
 const (
 	// A user is delayed while one of its calls is older than delayedAfter and two round trips.
 	delayedAfter       = 150 * time.Millisecond
 	delayCheckInterval = 50 * time.Millisecond
-	// delayPause is the length of a pause for a delayed user, and the least time between two of them.
-	delayPause = 300 * time.Millisecond
-	// overloadMin is the throttle.overloadTime from which a pause helps others. It is about a third of the time.
+	// Time without a pause for delayed users is saved up for the next one, which needs delayCreditMin to begin.
+	delayCreditMin = 200 * time.Millisecond
+	delayCreditMax = 600 * time.Millisecond
+	// overloadMin is the delayPause.overloadTime from which a pause helps others. It is about a third of the time.
 	overloadMin = usageHalfLife / 2
 )
 
@@ -41,51 +44,110 @@ func (s *Server) longestRoundTrip() (longest time.Duration) {
 	return longest
 }
 
-// usersWaitingSince returns the sorted names of the users with a call that has arrived before this time, except polls.
+// usersWaitingSince returns the sorted names of the users with a call that has arrived before this time.
 func (c *callTable) usersWaitingSince(at time.Duration) []string {
 	users := map[string]bool{}
 	for _, one := range c.open {
-		if one.progress.arrivedAt < at && one.poll == nil && one.user() != "" {
+		if one.progress.arrivedAt < at && !one.waitsByDesign() && one.user() != "" {
 			users[one.user()] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(users))
 }
 
-// setDelayedUsers sets the users who are delayed at any voter.
+// waitsByDesign reports whether a call can wait long on idle replicas, so that pausing others would not help.
+func (c *call) waitsByDesign() bool {
+	return c.poll != nil || c.class == classSnapshot ||
+		c.read != nil && (c.read.Consistency == wire.SessionConsistency || c.read.Consistency == wire.SnapshotConsistency)
+}
+
+// delayPause is the state of the pauses for delayed users. They follow gossip, so the voters begin and end them at
+// about the same time. Otherwise, a paused user would keep all of them busy through another leader.
+type delayPause struct {
+	delayedUsers []string      // at any voter
+	overloadTime time.Duration // the sum of long turns and of each outsideTime; it decays like usage
+
+	// These describe the current pause, or the last one.
+	user         string
+	lighterUsers []string // the delayed users for whom it has begun
+	end          time.Duration
+	creditAtEnd  time.Duration
+}
+
+// remaining returns how much longer a user is paused. It is not positive for one who is not.
+func (p *delayPause) remaining(now time.Duration, user string) time.Duration {
+	if user != p.user {
+		return 0
+	}
+	return p.end - now
+}
+
+// endBy shortens the pause, and keeps the rest as credit.
+func (p *delayPause) endBy(at time.Duration) {
+	if at < p.end {
+		p.end, p.creditAtEnd = at, p.creditAtEnd+p.end-at
+	}
+}
+
+// setDelayedUsers sets the users who are delayed at any voter. It ends a pause that is no longer needed.
 func (t *throttle) setDelayedUsers(users []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.delayedUsers = users
+	p := &t.delayPause
+	p.delayedUsers = users
+	if !slices.ContainsFunc(p.lighterUsers, func(user string) bool { return slices.Contains(users, user) }) {
+		p.endBy(t.now)
+	}
 }
 
-// pauseForDelayedUsers pauses the heaviest users of an overloaded replica if a delayed one has less than half of their
-// load. Anybody can pretend to be delayed, so they keep their windows and half of the time. It returns those whose
+// pauseForDelayedUsers pauses the heaviest user of an overloaded replica if a delayed one has less than half of its
+// load. Anybody can pretend to be delayed, so it keeps its windows and half of the time. It returns the user if its
 // episode begins. mu must be held.
 func (t *throttle) pauseForDelayedUsers(now time.Duration) (throttled []string) {
-	if len(t.delayedUsers) == 0 || t.overloadTime < overloadMin {
+	p := &t.delayPause
+	credit := min(p.creditAtEnd+t.now-p.end, delayCreditMax)
+	if len(p.delayedUsers) == 0 || p.overloadTime < overloadMin || t.now < p.end || credit < delayCreditMin {
 		return nil
 	}
-	if t.now < max(t.pausedUntil, t.nextDelayPauseAt) {
-		return nil // a pause lowers the load of its user, so a lighter one would seem to be the heaviest
+	name, u := t.highestLoad()
+	if u.load() <= p.overloadTime/3 || !t.mayPause(name) {
+		return nil
 	}
-	var highest time.Duration
-	for _, u := range t.users {
-		highest = max(highest, u.load())
+	isPaused := t.now < u.pause.end
+	if t.now < t.pausedUntil && !isPaused {
+		return nil // it may only be the heaviest because another one is paused
 	}
-	lowest := highest
-	for _, name := range t.delayedUsers {
-		lowest = min(lowest, t.users[name].load())
+	isHeavy := func(user string) bool { return t.users[user].load() >= u.load()/2 }
+	if p.lighterUsers = slices.DeleteFunc(slices.Clone(p.delayedUsers), isHeavy); len(p.lighterUsers) == 0 {
+		return nil
 	}
-	for name, u := range t.users {
-		if u.load() > max(t.overloadTime/3, highest/2, 2*lowest) && t.mayPause(name) {
-			u.delayPauseEnd, t.pausedUntil, t.nextDelayPauseAt = now+delayPause, now+delayPause, now+2*delayPause
-			if u.beginsEpisode(now) {
-				throttled = append(throttled, name)
-			}
+	if p.user, p.end, p.creditAtEnd = name, now+credit, 0; isPaused {
+		p.endBy(max(u.pause.start+pauseMax, now)) // it must get a turn between two of its other pauses
+	}
+	if u.beginsEpisode(now) {
+		return []string{name}
+	}
+	return nil
+}
+
+// userInDelayPause returns the user who is paused for delayed ones, or an empty name.
+func (t *throttle) userInDelayPause() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.now >= t.delayPause.end {
+		return ""
+	}
+	return t.delayPause.user
+}
+
+// highestLoad returns the user with the highest load, or nil. mu must be held.
+func (t *throttle) highestLoad() (name string, heaviest *userThrottle) {
+	for user, u := range t.users {
+		if u.load() > heaviest.load() {
+			name, heaviest = user, u
 		}
 	}
-	return throttled
+	return name, heaviest
 }
 
 // load is the usage, and the part of the processors that the user takes outside the event loop. u may be nil.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -47,7 +48,7 @@ func TestHeavyUserYieldsToADelayedOne(t *testing.T) {
 	}
 }
 
-func TestOnlyTheHeaviestUsersYield(t *testing.T) {
+func TestOnlyTheHeaviestUserYields(t *testing.T) {
 	th := throttleTest{throttle: newThrottle(), users: twoUsers}
 	th.setDelayedUsers([]string{"root", "greedy", "modest"})
 	var throttled []string
@@ -59,6 +60,23 @@ func TestOnlyTheHeaviestUsersYield(t *testing.T) {
 		throttled = append(throttled, th.turn(used["greedy"]+used["modest"], used)...)
 	}
 	require.Equal(t, []string{"greedy"}, throttled, "violation of progress: the users who are paused")
+}
+
+func TestPauseEndsWithTheDelay(t *testing.T) {
+	const turn = 2 * longTurnThreshold
+	th := throttleTest{throttle: newThrottle(), users: twoUsers}
+	for range 50 {
+		th.turn(turn, map[string]time.Duration{"greedy": turn})
+	}
+	for _, want := range []string{"greedy", "", "greedy"} { // the first pause leaves credit for the second
+		delayed := []string{"greedy"}
+		if want != "" {
+			delayed = append(delayed, "modest")
+		}
+		th.setDelayedUsers(delayed)
+		th.turn(turn, nil)
+		require.Equal(t, want, th.userInDelayPause())
+	}
 }
 
 func TestUserDoesNotYieldForTheWorkOfNobody(t *testing.T) {
@@ -75,7 +93,8 @@ func TestPollsAndRecentCallsAreNoDelay(t *testing.T) {
 		2: {request: epaxos.Request{User: "writer"}},
 		3: {read: &replica.Read{User: "reader"}},
 		4: {poll: &replica.Poll{User: "watcher"}},
-		5: {request: epaxos.Request{User: "recent"}, progress: writeProgress{arrivedAt: 2}},
+		5: {read: &replica.Read{User: "pretender", Consistency: wire.SessionConsistency}},
+		6: {request: epaxos.Request{User: "recent"}, progress: writeProgress{arrivedAt: 2}},
 	}}
 	require.Equal(t, []string{"reader", "writer"}, calls.usersWaitingSince(1))
 }

@@ -49,6 +49,6 @@ func (s *Server) HeaviestUsers() (users []string) {
 
 // DelayedUsers returns the users for whom the throttle pauses others (rule U22).
 func (s *Server) DelayedUsers() (users []string) {
-	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.delayedUsers })
+	s.inbox.runOnLoop(func() { users = s.scheduler.throttle.delayPause.delayedUsers })
 	return users
 }

@@ -199,6 +199,7 @@ func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved ti
 // execute applies committed commands, and returns the answers for the clients of this replica.
 func (s *Server) execute(start, saved time.Duration) ([]replica.Answer, error) {
 	s.node.NoteTurnTimes(s.lastExecuteTime, saved-s.lastTurnEnd)
+	s.node.SuspendUser(s.scheduler.throttle.userInDelayPause())
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
 	s.congested.Store(s.node.Queued()+s.scheduler.waitingCount > 0 || s.now()-start > longTurnThreshold)

@@ -60,11 +60,7 @@ type throttle struct {
 	pausedUntil    time.Duration            // the end of the last pause of any user
 	saturated      bool                     // see setSaturated
 	heaviestUsers  []string                 // see setSaturated
-
-	// These are for pauseForDelayedUsers.
-	delayedUsers     []string
-	overloadTime     time.Duration // the sum of long turns and of each outsideTime; it decays like usage
-	nextDelayPauseAt time.Duration
+	delayPause     delayPause
 }
 
 // userThrottle holds the time that the replica has recently spent for one user (its usage), and the resulting limits.
@@ -75,7 +71,6 @@ type userThrottle struct {
 	whileSaturated  time.Duration // the usage of this turn, if a voter is saturated
 	pause           pause         // of all calls
 	bulkPause       pause         // see pauseBulk
-	delayPauseEnd   time.Duration // see pauseForDelayedUsers
 	slowCommandAt   time.Duration // see slowCommandInterval
 	forgivenAt      time.Duration // see stallInterval
 	episodeEnd      time.Duration // see beginsEpisode
@@ -127,7 +122,7 @@ func (t *throttle) pauseBulk(user string, now, took time.Duration) (throttled bo
 func (t *throttle) pace(user string, took time.Duration) (sleep time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.addOutsideUsage(user, took).sleepAfter(t.now, took)
+	return t.addOutsideUsage(user, took).sleepAfter(took, t.delayPause.remaining(t.now, user))
 }
 
 // paceRead is like pace, but the sleeps of a user's concurrent long reads follow each other, up to sleepMax. Otherwise,
@@ -136,7 +131,7 @@ func (t *throttle) paceRead(user string, now time.Time, took time.Duration) (sle
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.addOutsideUsage(user, took)
-	if sleep = u.sleepAfter(t.now, took); sleep > 0 {
+	if sleep = u.sleepAfter(took, t.delayPause.remaining(t.now, user)); sleep > 0 {
 		sleep = min(sleep+max(u.readsSleepUntil.Sub(now), 0), sleepMax)
 		u.readsSleepUntil = now.Add(sleep)
 	}
@@ -160,9 +155,9 @@ func (t *throttle) readProcessors(user string) semaphore {
 }
 
 // sleepAfter returns the sleep for some work outside the event loop.
-func (u *userThrottle) sleepAfter(now, took time.Duration) time.Duration {
+func (u *userThrottle) sleepAfter(took, delayPauseLeft time.Duration) time.Duration {
 	sleep := took * time.Duration(min(windowMax/u.windowLimit-1, sleepFactorMax))
-	withinPause := min(took*sleepFactorMax, u.delayPauseEnd-now)
+	withinPause := min(took*sleepFactorMax, delayPauseLeft)
 	return min(max(sleep, withinPause), sleepMax)
 }
 
@@ -170,7 +165,7 @@ func (u *userThrottle) sleepAfter(now, took time.Duration) time.Duration {
 func (t *throttle) addOutsideUsage(user string, took time.Duration) *userThrottle {
 	u := t.addUsage(user, took/outsideDivisor)
 	perProcessor := took / time.Duration(t.processorCount)
-	u.outsideTime, t.overloadTime = u.outsideTime+perProcessor, t.overloadTime+perProcessor
+	u.outsideTime, t.delayPause.overloadTime = u.outsideTime+perProcessor, t.delayPause.overloadTime+perProcessor
 	return u
 }
 
@@ -240,7 +235,7 @@ func (t *throttle) allows(user string, load int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	u := t.users[user]
-	return u == nil || t.now >= max(u.pause.end, u.delayPauseEnd) && load < u.windowLimit
+	return u == nil || t.now >= u.pause.end && t.delayPause.remaining(t.now, user) <= 0 && load < u.windowLimit
 }
 
 // allowsBulk reports whether the pause of a user's bulk commands is over.
@@ -255,7 +250,7 @@ func (t *throttle) allowsBulk(user string) bool {
 func (t *throttle) anyPaused() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.now < t.pausedUntil
+	return t.now < max(t.pausedUntil, t.delayPause.end)
 }
 
 // setSaturated sets whether a voter is saturated. Meanwhile, users only get a part of the time (rule U18), and
@@ -277,7 +272,7 @@ func (t *throttle) beginTurn(now time.Duration) {
 	}
 	t.halvedAt += halvings * usageHalfLife
 	t.recentBusyTime >>= halvings
-	t.overloadTime >>= halvings
+	t.delayPause.overloadTime >>= halvings
 	t.highestUsage >>= halvings
 	for name, u := range t.users {
 		u.outsideTime >>= halvings
@@ -314,7 +309,7 @@ func (t *throttle) endTurn(now, busyTime, waitTime time.Duration, users userTabl
 		throttled = t.pauseForUsage(now)
 	}
 	if busyTime+waitTime > longTurnThreshold {
-		t.overloadTime += busyTime + waitTime
+		t.delayPause.overloadTime += busyTime + waitTime
 	}
 	throttled = append(throttled, t.pauseForDelayedUsers(now)...)
 	if busyTime+waitTime <= turnTarget {

@@ -86,7 +86,7 @@ func (sim *simulator) noteTurnTimes(i int) {
 
 // holdUsers lets a host that measures times hold back a tenant for one second in four (rule U17), and two accounts
 // beyond what is spared. It also holds back the users who outrun a transfer or a store (rules U20 and U21), and
-// reports the tenant as delayed (rule U22).
+// reports the tenant as delayed. In another of these seconds, it suspends an account (rule U22).
 func (sim *simulator) holdUsers(i int) {
 	if !sim.setup.speeds[i].timed {
 		return
@@ -97,6 +97,11 @@ func (sim *simulator) holdUsers(i int) {
 	}
 	sim.hosts[i].node.HoldUsers(sim.localTime(i), held)
 	sim.hosts[i].node.SetDelayedUsers(held[:min(len(held), 1)])
+	suspended := ""
+	if sim.faultsActive && int(sim.now/time.Second)%4 == 1+i%2 {
+		suspended = "u3"
+	}
+	sim.hosts[i].node.SuspendUser(suspended)
 }
 
 // account returns the user whose turns the requests of a client take. It is passed as OnBehalfOf, so that the clients
