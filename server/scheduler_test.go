@@ -301,6 +301,17 @@ func TestSteadyLoadDoesNotKeepOutALargeCommand(t *testing.T) {
 	s.wantStarts(0, map[string]int{"modest": 1})
 }
 
+func TestLargeCommandsLeaveAnEvenShare(t *testing.T) {
+	for saturated, want := range map[bool]int{false: 12, true: 7} {
+		s := newSchedulerTest(t, 28*3000)
+		s.setSaturated(saturated)
+		s.send(1, "greedy", classMultiRead, cost{bytes: 21_000})
+		s.wantStarts(0, map[string]int{"greedy": 1})
+		s.send(28, "modest", classCommand, cost{bytes: 1000})
+		s.wantStarts(0, map[string]int{"modest": want})
+	}
+}
+
 func TestLargeCommandsOfTwoUsersLeaveRoomForSmallOnes(t *testing.T) {
 	s := newSchedulerTest(t, 16*3000)
 	s.send(3, "a", classCommand, cost{bytes: 4000})

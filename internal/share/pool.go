@@ -63,9 +63,33 @@ func (p *Pool) CheckRoom(user string, admin bool, full error) error {
 //   - Every user may hold a 64th of the capacity, even if the pool is full.
 //   - A user who has any room may hold up to three quarters of the capacity after adding n. If it had to wait for room
 //     for all of n, another user could starve it by taking whatever is released.
+//   - The user with the most can repeat that for good. So others may have the share that they would get if it held no
+//     more than each of two busy users, which is three sevenths.
 func (p *Pool) Admits(user string, admin bool, n int) bool {
 	held := p.held[user]
-	return held == 0 || held+n <= p.MinShare() || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0
+	return held == 0 || held+n <= p.MinShare() || p.Room(user, admin) > 0 && p.excessOf(user, held+n) == 0 ||
+		held+n <= p.shareBesideLargest(user)
+}
+
+// shareBesideLargest returns the share of a user if the other one with the most only counts with three sevenths of the
+// capacity. It is 0 if none has that much.
+func (p *Pool) shareBesideLargest(user string) int {
+	even, largest := p.capacity/7*3, 0
+	//lint:ordered the maximum does not depend on the order
+	for other, held := range p.held {
+		if other != user && other != "" {
+			largest = max(largest, held)
+		}
+	}
+	if largest <= even {
+		return 0
+	}
+	left := p.capacity - (p.total - p.held[user] - largest + even)
+	share := left - max(left/4, p.capacity/16)
+	if p.scarce {
+		return min(share, p.capacity/ScarceDivisor)
+	}
+	return share
 }
 
 // MinShare returns what Admits lets every user hold.

@@ -33,6 +33,10 @@ var burstRequests = map[string]func(i int, lease epaxos.SessionID) wire.ClientRe
 	"gets":  func(i int, _ epaxos.SessionID) wire.ClientRequest { return read(wire.Linearizable, get(folder(i)+"k")) },
 	"puts":  func(i int, _ epaxos.SessionID) wire.ClientRequest { return command(put(folder(i)+"k", 8)) },
 	"hot":   func(int, epaxos.SessionID) wire.ClientRequest { return command(put("v-hot", 8)) },
+	"blobs": func(i int, _ epaxos.SessionID) wire.ClientRequest { return command(put(folder(i)+"b", 64<<10)) },
+	"multigets": func(int, epaxos.SessionID) wire.ClientRequest {
+		return read(wire.Linearizable, txn(100, func(i int) wire.Op { return get(fmt.Sprintf("v-multi/%092d", i)) }))
+	},
 	"mixed": func(i int, _ epaxos.SessionID) wire.ClientRequest {
 		if i%2 == 0 {
 			return command(put(folder(i)+"k", 8))

@@ -226,6 +226,10 @@ func measureAttack(t *testing.T, name string) {
 			conn, probe := dial(), prepareBursts(t, dial())
 			running.Go(func() { worst.probe(ctx, fmt.Sprint("burst at ", r.ID), 3*probeInterval, conn, probe) })
 		}
+		if *victimSteadyFlag != "" && i == 0 {
+			conn := dial()
+			running.Go(func() { sendSteadily(ctx, conn) })
+		}
 		if *victimRateFlag > 0 {
 			conn := dial()
 			running.Go(func() { writeSteadily(ctx, conn, *victimRateFlag, 1) })
